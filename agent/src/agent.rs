@@ -13,20 +13,20 @@ use tokio::task::JoinSet;
 use tonic::service::Routes;
 
 use crate::Result;
-use crate::carrier::Carrier;
-use crate::containers::Containers;
-use crate::db::{Db, with_all_contents};
-use crate::events::{Events, Kind};
-use crate::executor::{self, Executor, Logging, Parts, blocking};
+use crate::containers::ContainerManager;
+use crate::db::{Db, startable_assignments};
+use crate::events::{EventType, Events};
+use crate::executor::{self, Executor, ExecutorDeps, Logging, blocking};
 use crate::identity::Identity;
 use crate::mounts::{Volumes, mount_secrets};
-use crate::neighbours::{Neighbours, Sources};
-use crate::network::{Networks, Repairs};
+use crate::network::{DriftReporter, NetworkController};
 use crate::paths::Paths;
-use crate::session::{CurrentId, Managers, MessageId, Session, SessionStatus, Told};
+use crate::peer_images::{ImagePeers, ImageSources};
+use crate::reverse_tunnel::ReverseTunnel;
+use crate::session::{CurrentId, ManagerEndpoints, ManagerUpdates, MessageId, Session, SessionStatus};
 
 /// Builds the commands for the agent's helper processes, which may outlive the daemon.
-pub trait Programs: Send + Sync {
+pub trait Reexec: Send + Sync {
     /// Returns the command that runs the shim for `bundle`, with no stdin and a piped stdout.
     fn shim(&self, bundle: &std::path::Path) -> std::process::Command;
     /// Returns the command that cleans up after a dead shim, with a piped stderr.
@@ -44,13 +44,13 @@ pub struct AgentConfig {
     /// The directory for sockets, namespaces and secrets. It does not need to survive a reboot.
     pub run_dir: PathBuf,
     /// The current addresses of the managers.
-    pub managers: watch::Receiver<Managers>,
+    pub managers: watch::Receiver<ManagerEndpoints>,
     /// The channel on which the agent publishes the status of its manager session.
     pub session: watch::Sender<SessionStatus>,
     /// The unpacker for image layers.
     pub unpacker: Unpacker,
     /// The commands for helper processes.
-    pub programs: Arc<dyn Programs>,
+    pub programs: Arc<dyn Reexec>,
     /// The subnet of the default bridge network for standalone containers. Another subnet is chosen if the host already
     /// uses this subnet.
     pub bridge_subnet: IpSubnet,
@@ -59,7 +59,7 @@ pub struct AgentConfig {
     /// The paths of additional OCI runtimes, keyed by runtime name.
     pub runtimes: BTreeMap<String, PathBuf>,
     /// The `--userns-remap` configuration, or `None` if containers use the host's user IDs.
-    pub users: Option<UsersConfig>,
+    pub users: Option<UsernsConfig>,
     /// The directories that contain CDI specifications. `None` selects `/etc/cdi` and `/var/run/cdi`.
     pub cdi: Option<Vec<PathBuf>>,
     /// The registry client settings.
@@ -72,7 +72,7 @@ pub struct AgentConfig {
 
 /// The user namespace remapping configuration (`--userns-remap`).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct UsersConfig {
+pub struct UsernsConfig {
     /// The user whose subordinate IDs are used: `default`, `USER[:GROUP]` or `UID[:GID]`.
     pub remap: String,
     /// Whether bind mounts are idmapped, so that files show the same owner IDs in the container as on the host.
@@ -90,8 +90,8 @@ pub struct Agent {
     current_id: CurrentId,
     description: NodeDescription,
     paths: Paths,
-    containers: Containers,
-    networks: Arc<Networks>,
+    containers: ContainerManager,
+    networks: Arc<NetworkController>,
     loops: JoinSet<()>,
     services: watch::Sender<Option<Routes>>,
 }
@@ -126,7 +126,7 @@ impl Agent {
             let identity = Identity::open(opening.data())?;
             crate::directories::create(&opening)?;
             for dir in opening.namespace_dirs() {
-                netns::keep_apart(&dir)?;
+                netns::mount_private_dir(&dir)?;
             }
             mount_secrets(&opening.secrets())?;
             let images = image::Store::open(opening.data())?;
@@ -144,15 +144,15 @@ impl Agent {
             let dir = paths.data().to_path_buf();
             let kernel = host.kernel;
             host.idmapped_binds = users.idmapped_binds;
-            let find = move || executor::remapped(&users, &dir, kernel);
+            let find = move || executor::load_id_map(&users, &dir, kernel);
             host.users = Some(blocking("reading subordinate ids", find).await?);
         }
         let description = NodeDescription { labels, generic, ..executor::describe(&host) };
         let events = Arc::new(Events::default());
-        let repairs = Repairs::new(identity.id, events.clone());
+        let repairs = DriftReporter::new(identity.id, events.clone());
         let current_id = CurrentId { local: identity.id, managers: managers.clone() };
         let node = current_id.get();
-        let networks = Networks::new(
+        let networks = NetworkController::new(
             (identity.id, node),
             paths.clone(),
             programs.clone(),
@@ -161,11 +161,12 @@ impl Agent {
             contents.local_networks,
             repairs,
         );
-        let with_contents = contents.assigned.as_ref().map(with_all_contents).unwrap_or_default();
+        let with_contents = contents.assigned.as_ref().map(startable_assignments).unwrap_or_default();
         let (contents_sender, contents_receiver) = watch::channel(Arc::new(with_contents));
-        let (assigned, assignments) = watch::channel(contents.assigned.map(|kept| Told::before(node, kept)));
-        let (handing, handed) = watch::channel(Default::default());
-        let executor = Executor::new(Parts {
+        let (assigned, assignments) =
+            watch::channel(contents.assigned.map(|saved| ManagerUpdates::restored(node, saved)));
+        let (handled_tx, submitted) = watch::channel(Default::default());
+        let executor = Executor::new(ExecutorDeps {
             volumes: Arc::new(Volumes::new(paths.volumes(), paths.mounts(), contents.volumes)),
             paths,
             host,
@@ -177,35 +178,35 @@ impl Agent {
             logging,
             runtimes,
             contents: contents_receiver,
-            sources: Arc::new(Sources::new(registries, Neighbours::new(managers.clone(), networks))),
+            sources: Arc::new(ImageSources::new(registries, ImagePeers::new(managers.clone(), networks))),
         });
         let networks = executor.networks().clone();
-        let containers = Containers::new(db, executor, events);
+        let containers = ContainerManager::new(db, executor, events);
         let mut loops = JoinSet::new();
-        networks.set_reached(managers.borrow().reached);
+        networks.set_advertise_addr(managers.borrow().advertise_addr);
         loops.spawn(networks.clone().run());
-        loops.spawn(networks.clone().follow_ways());
-        loops.spawn(follow_address(networks.clone(), managers.clone()));
+        loops.spawn(networks.clone().track_path_mtu());
+        loops.spawn(watch_advertise_addr(networks.clone(), managers.clone()));
         let used = !contents.containers.is_empty();
         containers.recover(contents.containers).await;
-        networks.settle(used).await;
+        networks.finish_restore(used).await;
         loops.spawn(containers.clone().run_timer());
         loops.spawn(crate::service::clean_up_builds(containers.clone()));
-        loops.spawn(crate::published::catch_up(containers.clone()));
+        loops.spawn(crate::cluster_registry::run_tag_sync(containers.clone()));
         let ends = (assignments, session.subscribe());
-        loops.spawn(work(containers.clone(), networks.clone(), ends, contents_sender, handing));
-        let (services, answers) = watch::channel(None);
+        loops.spawn(reconcile_loop(containers.clone(), networks.clone(), ends, contents_sender, handled_tx));
+        let (services, services_rx) = watch::channel(None);
         let session_loop = Session {
-            carrier: Carrier::new(answers),
+            tunnel: ReverseTunnel::new(services_rx),
             local_id: identity.id,
             description: description.clone(),
             managers,
             status: session,
             containers: containers.clone(),
             assigned,
-            handed,
+            submitted,
             networks: networks.clone(),
-            mesh: networks.mesh(),
+            mesh: networks.watch_mesh_endpoint(),
         };
         loops.spawn(session_loop.run());
         Ok(Self { identity, current_id, description, paths: own_paths, containers, networks, loops, services })
@@ -232,17 +233,17 @@ impl Agent {
     }
 
     /// Returns the node's container manager.
-    pub fn containers(&self) -> &Containers {
+    pub fn containers(&self) -> &ContainerManager {
         &self.containers
     }
 
     /// Returns the node's network controller.
-    pub fn networks(&self) -> &Arc<Networks> {
+    pub fn networks(&self) -> &Arc<NetworkController> {
         &self.networks
     }
 
     /// Sets the gRPC services that managers can call on this node through the reverse tunnel.
-    pub fn answer_managers(&self, services: Routes) {
+    pub fn set_tunnel_services(&self, services: Routes) {
         self.services.send_replace(Some(services));
     }
 
@@ -251,15 +252,15 @@ impl Agent {
     pub fn clean_up(&self) {
         let _ = nix::mount::umount2(&self.paths.secrets(), nix::mount::MntFlags::MNT_DETACH);
         for dir in self.paths.namespace_dirs() {
-            netns::keep_no_longer_apart(&dir);
+            netns::unmount_private_dir(&dir);
         }
         // The staging directory only has mounts inside the shims' mount namespaces.
-        let _ = std::fs::remove_dir(executor::stage(&self.identity.key));
+        let _ = std::fs::remove_dir(executor::staging_dir(&self.identity.key));
         let name = format!("orca-{}", self.identity.key);
         let Ok(hierarchies) = std::fs::read_dir("/sys/fs/cgroup") else { return };
         let below = hierarchies.flatten().map(|hierarchy| hierarchy.path().join(&name));
         for cgroup in below.chain([std::path::Path::new("/sys/fs/cgroup").join(&name)]) {
-            remove_empty(&cgroup);
+            remove_empty_cgroups(&cgroup);
         }
     }
 
@@ -269,33 +270,33 @@ impl Agent {
     /// Returns [`Error::Database`](crate::Error::Database) if the flush fails.
     pub async fn shutdown(mut self) -> Result<()> {
         self.loops.shutdown().await;
-        self.containers.abandon().await;
+        self.containers.abort_actions().await;
         self.containers.flush().await
     }
 }
 
 /// Emits `create` and `destroy` events for the networks that were added to or removed from the node's assignments.
-fn tell_of_networks(containers: &Containers, before: &Assignments, now: &Assignments) {
-    let tell = |action: &str, network: &model::NetworkAssignment| {
-        let more = [("name", network.name.clone()), ("type", "bridge".into())];
-        containers.events().record(Kind::Network, action, network.id.to_string(), &more);
+fn emit_network_events(containers: &ContainerManager, before: &Assignments, now: &Assignments) {
+    let emit = |action: &str, network: &model::NetworkAssignment| {
+        let attributes = [("name", network.name.clone()), ("type", "bridge".into())];
+        containers.events().record(EventType::Network, action, network.id.to_string(), &attributes);
     };
     let only = |these: &Assignments, others: &Assignments, action: &str| {
         let alone = these.networks.values().filter(|network| !others.networks.contains_key(&network.id));
-        alone.for_each(|network| tell(action, network));
+        alone.for_each(|network| emit(action, network));
     };
     only(before, now, "destroy");
     only(now, before, "create");
 }
 
 /// Passes the node's advertise address to the network controller whenever it changes.
-async fn follow_address(networks: Arc<Networks>, mut managers: watch::Receiver<Managers>) {
-    let mut known = managers.borrow_and_update().reached;
+async fn watch_advertise_addr(networks: Arc<NetworkController>, mut managers: watch::Receiver<ManagerEndpoints>) {
+    let mut known = managers.borrow_and_update().advertise_addr;
     while managers.changed().await.is_ok() {
-        let reached = managers.borrow_and_update().reached;
-        if reached != known {
-            networks.set_reached(reached);
-            known = reached;
+        let advertise_addr = managers.borrow_and_update().advertise_addr;
+        if advertise_addr != known {
+            networks.set_advertise_addr(advertise_addr);
+            known = advertise_addr;
         }
     }
 }
@@ -304,44 +305,44 @@ async fn follow_address(networks: Arc<Networks>, mut managers: watch::Receiver<M
 ///
 /// Until a manager responds, the loop uses the assignments that the previous daemon saved. If none were saved, it does
 /// not reconcile, and containers follow their own records.
-async fn work(
-    containers: Containers,
-    networks: Arc<Networks>,
-    (mut assignments, session): (watch::Receiver<Option<Told>>, watch::Receiver<SessionStatus>),
+async fn reconcile_loop(
+    containers: ContainerManager,
+    networks: Arc<NetworkController>,
+    (mut assignments, session): (watch::Receiver<Option<ManagerUpdates>>, watch::Receiver<SessionStatus>),
     contents: watch::Sender<Arc<Assignments>>,
-    handing: watch::Sender<(MessageId, u64)>,
+    handled_tx: watch::Sender<(MessageId, u64)>,
 ) {
     let mut changes = containers.changes();
-    let mut known = assignments.borrow().as_ref().map(|told| told.assignments.clone());
+    let mut known = assignments.borrow().as_ref().map(|update| update.assignments.clone());
     loop {
         let leased = containers.lease().is_held();
-        if let Some(Told { message, node, assignments: assigned }) = assignments.borrow_and_update().clone() {
+        if let Some(ManagerUpdates { message, node, assignments: assigned }) = assignments.borrow_and_update().clone() {
             if !known.as_ref().is_some_and(|known| Arc::ptr_eq(known, &assigned)) {
                 known = Some(assigned.clone());
-                let with_contents = session.borrow().view.as_ref().is_some_and(|view| view.keeps_contents);
+                let with_contents = session.borrow().view.as_ref().is_some_and(|view| view.persists_secrets);
                 // Save the assignments before writing any state that is derived from them.
                 containers.db().save_assigned(&assigned, with_contents);
                 contents.send_replace(assigned.clone());
-                let before = networks.assigned();
-                tell_of_networks(&containers, &before, &assigned);
+                let before = networks.assignments();
+                emit_network_events(&containers, &before, &assigned);
                 let nodes = |of: &Assignments| {
-                    (of.data_path_port, of.peers.clone(), of.firewall.clone(), of.neighbours.clone())
+                    (of.data_path_port, of.peers.clone(), of.firewall.clone(), of.peer_endpoints.clone())
                 };
                 let same = (&before.networks, &before.endpoints) == (&assigned.networks, &assigned.endpoints);
                 if !same || node != networks.node() || nodes(&before) != nodes(&assigned) {
                     containers.db().save_networks(&assigned);
-                    networks.assign(node, assigned.clone());
+                    networks.set_assignments(node, assigned.clone());
                     if before.networks.values().chain(assigned.networks.values()).any(|on| !on.claims.is_empty()) {
-                        containers.heed_claims();
+                        containers.on_claims_updated();
                     }
                 }
-                handing.send_replace((message, networks.requested()));
+                handled_tx.send_replace((message, networks.last_request()));
             }
             changes.borrow_and_update();
             containers.reconcile(&assigned);
         }
         let changed = tokio::select! {
-            () = containers.lease().turn(leased) => true,
+            () = containers.lease().wait_for_change(leased) => true,
             changed = assignments.changed() => changed.is_ok(),
             changed = changes.changed() => changed.is_ok(),
         };
@@ -353,10 +354,10 @@ async fn work(
 
 /// Removes a cgroup and the child cgroups created for `--cgroup-parent`. Cgroups that are still in use are left in
 /// place.
-fn remove_empty(cgroup: &std::path::Path) {
+fn remove_empty_cgroups(cgroup: &std::path::Path) {
     for entry in std::fs::read_dir(cgroup).into_iter().flatten().flatten() {
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-            remove_empty(&entry.path());
+            remove_empty_cgroups(&entry.path());
         }
     }
     let _ = std::fs::remove_dir(cgroup);

@@ -9,7 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-pub use settings::{Setting, lifted, settings};
+pub use settings::{Setting, reset_removed, settings};
 
 use crate::{Error, Result};
 
@@ -26,12 +26,12 @@ struct Hierarchies {
 #[derive(Debug, Clone)]
 pub struct Cgroup {
     hierarchies: &'static Hierarchies,
-    below: PathBuf,
+    relative_path: PathBuf,
 }
 
 impl Hierarchies {
     /// Returns the host's hierarchies. They do not change while the host is running, so the result is cached.
-    fn of_host() -> &'static Self {
+    fn host() -> &'static Self {
         static HOST: OnceLock<Hierarchies> = OnceLock::new();
         HOST.get_or_init(|| {
             let unified = rustix::fs::statfs(ROOT).is_ok_and(|stat| stat.f_type == CGROUP2_MAGIC);
@@ -64,8 +64,8 @@ fn mounts(mountinfo: &str) -> Vec<(Vec<String>, PathBuf)> {
 
 impl Cgroup {
     /// Creates a handle for the cgroup at `path` below each hierarchy's root. The cgroup does not need to exist.
-    pub fn of(path: &Path) -> Self {
-        Self { hierarchies: Hierarchies::of_host(), below: path.strip_prefix("/").unwrap_or(path).to_owned() }
+    pub fn new(path: &Path) -> Self {
+        Self { hierarchies: Hierarchies::host(), relative_path: path.strip_prefix("/").unwrap_or(path).to_owned() }
     }
 
     /// Returns whether the host uses only cgroup v2.
@@ -80,7 +80,7 @@ impl Cgroup {
             false => controllers.iter().any(|name| name == controller),
         };
         let (_, mount) = self.hierarchies.mounts.iter().find(|(controllers, _)| wanted(controllers))?;
-        Some(mount.join(&self.below))
+        Some(mount.join(&self.relative_path))
     }
 
     /// Writes limits to the cgroup's files. Failed writes are retried after all others, because limits that constrain
@@ -94,15 +94,15 @@ impl Cgroup {
             let path = dir.join(&setting.file);
             fs::write(&path, &setting.value).map_err(Error::io("write", &path))
         };
-        let refused: Vec<&Setting> = settings.iter().filter(|setting| write(setting).is_err()).collect();
-        refused.into_iter().try_for_each(write)
+        let failed: Vec<&Setting> = settings.iter().filter(|setting| write(setting).is_err()).collect();
+        failed.into_iter().try_for_each(write)
     }
 
     /// Returns the host PIDs of all processes in this cgroup and its descendants.
     pub fn processes(&self) -> BTreeSet<u32> {
         let mut pids = BTreeSet::new();
         for (_, mount) in &self.hierarchies.mounts {
-            collect(&mount.join(&self.below), &mut pids);
+            collect(&mount.join(&self.relative_path), &mut pids);
             // Every process appears in every hierarchy, so one hierarchy is enough.
             if !pids.is_empty() {
                 break;
@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hierarchies_are_found_in_mountinfo() {
+    fn hierarchies_are_parsed_from_mountinfo() {
         let text = "25 1 254:0 / / rw - ext4 /dev/vda rw\n\
             30 25 0:26 / /sys/fs/cgroup/cpu,cpuacct rw,relatime shared:9 - cgroup cgroup rw,cpu,cpuacct\n\
             31 25 0:27 / /sys/fs/cgroup/unified rw,relatime - cgroup2 cgroup2 rw\n\

@@ -8,7 +8,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// The category of an [`Error`], which determines how callers handle it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum ErrorCategory {
     /// The named object does not exist.
     NotFound,
     /// The object already exists, or its state does not allow the operation.
@@ -82,7 +82,7 @@ pub enum Error {
     #[error("cannot parse the built-in seccomp profile: {0}")]
     SeccompProfile(serde_json::Error),
     #[error("cannot join the namespace of a container that is not running: start that container first")]
-    NoPeer,
+    NamespaceOwnerNotRunning,
     #[error("cannot build the OCI runtime configuration: {0}")]
     RuntimeSpec(#[from] oci_spec::OciSpecError),
 
@@ -102,7 +102,7 @@ pub enum Error {
     #[error("bind source path does not exist: {}", path.display())]
     BindSource { path: PathBuf },
     #[error("{kind} {name} is not available on this node: no manager has sent it")]
-    NoContent { kind: &'static str, name: String },
+    PayloadMissing { kind: &'static str, name: String },
 
     #[error("cannot render the template of {kind} {name}: {reason}")]
     Template { kind: &'static str, name: String, reason: String },
@@ -112,7 +112,7 @@ pub enum Error {
     #[error(
         "network {0} not found on this node: standalone containers can join a cluster network only if it was created with --attachable"
     )]
-    NotHere(String),
+    NetworkNotOnNode(String),
     #[error("network id prefix {prefix:?} is ambiguous: it matches {count} networks; use a longer prefix")]
     AmbiguousNetwork { prefix: String, count: usize },
     #[error("network with name {0} already exists")]
@@ -192,15 +192,15 @@ impl Error {
     }
 
     /// Returns the category of this error.
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> ErrorCategory {
         match self {
             Self::NoSuchContainer(_)
             | Self::NoSuchVolume(_)
             | Self::NoSuchNetwork(_)
-            | Self::NotHere(_)
-            | Self::NoSuchFile { .. } => Kind::NotFound,
-            Self::Files { invalid: true, .. } => Kind::Invalid,
-            Self::Image(image::Error::NoSuchImage(_)) => Kind::NotFound,
+            | Self::NetworkNotOnNode(_)
+            | Self::NoSuchFile { .. } => ErrorCategory::NotFound,
+            Self::Files { invalid: true, .. } => ErrorCategory::Invalid,
+            Self::Image(image::Error::NoSuchImage(_)) => ErrorCategory::NotFound,
             Self::NameInUse { .. }
             | Self::NotRunning { .. }
             | Self::Paused { .. }
@@ -217,7 +217,7 @@ impl Error {
             | Self::NetworkInUse { .. }
             | Self::AlreadyConnected { .. }
             | Self::NotConnected { .. }
-            | Self::VolumeInUse { .. } => Kind::Conflict,
+            | Self::VolumeInUse { .. } => ErrorCategory::Conflict,
             Self::AmbiguousContainer { .. }
             | Self::Name(_)
             | Self::NoCommand
@@ -233,8 +233,8 @@ impl Error {
             | Self::AmbiguousNetwork { .. }
             | Self::Network { .. }
             | Self::PredefinedNetwork(_)
-            | Self::PortsWithoutNetwork(_) => Kind::Invalid,
-            _ => Kind::Failed,
+            | Self::PortsWithoutNetwork(_) => ErrorCategory::Invalid,
+            _ => ErrorCategory::Failed,
         }
     }
 }

@@ -16,7 +16,7 @@ pub const LOG_LEN: usize = 5;
 /// The maximum number of bytes of a probe's output that are retained.
 pub const OUTPUT_MAX: usize = 4096;
 /// The maximum number of characters of a probe's output that are reported to managers.
-const SAID_MAX: usize = 200;
+const MAX_REPORTED_CHARS: usize = 200;
 
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(30);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -54,7 +54,7 @@ pub struct Probe {
 impl Check {
     /// Resolves a container's health check, or returns `None` if it has none. The spec overrides the image, which
     /// overrides Docker's defaults. `shell` is the command prefix for shell-form tests.
-    pub fn of(spec: Option<&Healthcheck>, image: Option<&Healthcheck>, shell: &[String]) -> Option<Self> {
+    pub fn resolve(spec: Option<&Healthcheck>, image: Option<&Healthcheck>, shell: &[String]) -> Option<Self> {
         // As in Docker, zero means unset.
         let either = |get: fn(&Healthcheck) -> Option<Duration>| {
             let given = |check: Option<&Healthcheck>| check.and_then(get).filter(|duration| !duration.is_zero());
@@ -102,14 +102,14 @@ impl Monitor {
             health: Health::Starting,
             log: VecDeque::new(),
         };
-        monitor.next = Some(now.monotonic + monitor.pause(now));
+        monitor.next = Some(now.monotonic + monitor.probe_interval(now));
         monitor
     }
 
     /// Creates a monitor for a run that the previous daemon started. The saved health status applies until the first
     /// probe, which is due immediately.
-    pub fn adopt(check: Check, verdict: Health, now: Now) -> Self {
-        let health = if verdict == Health::None { Health::Starting } else { verdict };
+    pub fn adopt(check: Check, saved: Health, now: Now) -> Self {
+        let health = if saved == Health::None { Health::Starting } else { saved };
         Self { next: Some(now.monotonic), health, ..Self::new(check, now) }
     }
 
@@ -129,10 +129,10 @@ impl Monitor {
     }
 
     /// Returns a message that describes the failure, including the last line of the latest probe's output.
-    pub fn complaint(&self) -> String {
-        let said = self.log.back().and_then(|probe| probe.output.trim().lines().last()).unwrap_or_default();
-        let colon = if said.is_empty() { "" } else { ": " };
-        format!("its health check fails{colon}{}", said.chars().take(SAID_MAX).collect::<String>())
+    pub fn failure_message(&self) -> String {
+        let last_line = self.log.back().and_then(|probe| probe.output.trim().lines().last()).unwrap_or_default();
+        let colon = if last_line.is_empty() { "" } else { ": " };
+        format!("its health check fails{colon}{}", last_line.chars().take(MAX_REPORTED_CHARS).collect::<String>())
     }
 
     /// Returns the time at which [`begin`](Self::begin) should next be called.
@@ -162,19 +162,19 @@ impl Monitor {
             self.log.pop_front();
         }
         self.log.push_back(probe);
-        self.next = Some(now.monotonic + self.pause(now));
+        self.next = Some(now.monotonic + self.probe_interval(now));
     }
 
     /// Schedules the next probe without recording a result, for a probe that was inconclusive.
     pub fn postpone(&mut self, now: Now) {
-        self.next = Some(now.monotonic + self.pause(now));
+        self.next = Some(now.monotonic + self.probe_interval(now));
     }
 
     fn in_start_period(&self, now: Now) -> bool {
         now.monotonic.saturating_sub(self.started) < self.check.start_period
     }
 
-    fn pause(&self, now: Now) -> Duration {
+    fn probe_interval(&self, now: Now) -> Duration {
         if self.health == Health::Starting && self.in_start_period(now) {
             self.check.start_interval
         } else {
@@ -184,7 +184,7 @@ impl Monitor {
 }
 
 /// Converts a probe's output to a string, truncated to [`OUTPUT_MAX`] bytes.
-pub fn kept_output(output: &[u8]) -> String {
+pub fn truncate_output(output: &[u8]) -> String {
     String::from_utf8_lossy(&output[..output.len().min(OUTPUT_MAX)]).into_owned()
 }
 
@@ -207,11 +207,11 @@ mod tests {
             start_period: Some(Duration::from_secs(start_period)),
             ..Healthcheck::default()
         };
-        Check::of(Some(&spec), None, &["/bin/sh".into(), "-c".into()]).unwrap()
+        Check::resolve(Some(&spec), None, &["/bin/sh".into(), "-c".into()]).unwrap()
     }
 
     #[test]
-    fn defaults_are_dockers_and_the_image_fills_gaps() {
+    fn spec_overrides_image_and_docker_defaults() {
         let check = check(0);
         assert_eq!(check.args, ["/bin/sh", "-c", "true"]);
         assert_eq!((check.timeout, check.retries), (DEFAULT_TIMEOUT, 3));
@@ -222,16 +222,16 @@ mod tests {
             ..Healthcheck::default()
         };
         let zero = Healthcheck { interval: Some(Duration::ZERO), retries: Some(0), ..Healthcheck::default() };
-        let filled = Check::of(Some(&zero), Some(&image), &[]).unwrap();
+        let filled = Check::resolve(Some(&zero), Some(&image), &[]).unwrap();
         assert_eq!((filled.interval, filled.retries), (Duration::from_secs(5), 7));
         let off = Healthcheck { test: Some(HealthTest::Disabled), ..Healthcheck::default() };
-        assert_eq!(Check::of(None, Some(&image), &[]).unwrap().args, ["a"]);
-        assert_eq!(Check::of(Some(&off), Some(&image), &[]), None);
-        assert_eq!(Check::of(None, None, &[]), None);
+        assert_eq!(Check::resolve(None, Some(&image), &[]).unwrap().args, ["a"]);
+        assert_eq!(Check::resolve(Some(&off), Some(&image), &[]), None);
+        assert_eq!(Check::resolve(None, None, &[]), None);
     }
 
     #[test]
-    fn so_many_failures_in_a_row_are_needed() {
+    fn unhealthy_after_consecutive_failures() {
         let mut monitor = Monitor::new(check(0), now(0));
         assert_eq!(monitor.begin(now(9)), None);
         for (at, code, health) in [
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn an_adopted_run_keeps_its_verdict_and_is_probed_at_once() {
+    fn adopted_run_keeps_health_and_is_probed_immediately() {
         let mut monitor = Monitor::adopt(check(0), Health::Healthy, now(100));
         assert_eq!(monitor.health(), Health::Healthy);
         assert!(monitor.begin(now(100)).is_some());

@@ -18,7 +18,7 @@ const LOCK: &str = "daemon.lock";
 pub(crate) const FORMAT: u32 = 1;
 
 #[derive(Serialize, Deserialize)]
-struct Document {
+struct IdentityFile {
     format: u32,
     id: NodeId,
 }
@@ -49,19 +49,19 @@ impl Identity {
             Err(rustix::io::Errno::WOULDBLOCK) => return Err(Error::DataDirInUse { path: data_dir.into() }),
             Err(errno) => return Err(Error::io("lock", &lock_path)(errno)),
         }
-        let id = read_or_make(data_dir)?;
-        Ok(Self { id, key: NodeKey::of(id), _lock: lock })
+        let id = read_or_create(data_dir)?;
+        Ok(Self { id, key: NodeKey::from_node_id(id), _lock: lock })
     }
 }
 
-fn read_or_make(data_dir: &Path) -> Result<NodeId> {
+fn read_or_create(data_dir: &Path) -> Result<NodeId> {
     let path = data_dir.join(FILE);
     let bytes = match fs::read(&path) {
         Ok(bytes) => bytes,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return make(&path),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return create_id(&path),
         Err(error) => return Err(Error::io("read", &path)(error)),
     };
-    let document: Document = serde_json::from_slice(&bytes)
+    let document: IdentityFile = serde_json::from_slice(&bytes)
         .map_err(|error| Error::Damaged { path: path.clone(), reason: error.to_string() })?;
     if document.format != FORMAT {
         return Err(Error::Format { path, found: document.format, known: FORMAT });
@@ -84,8 +84,8 @@ pub(crate) fn write_durably(path: &Path, mode: u32, content: &[u8]) -> std::io::
     path.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all())
 }
 
-fn make(path: &Path) -> Result<NodeId> {
-    let document = Document { format: FORMAT, id: NodeId::from_random(random::bits128()?) };
+fn create_id(path: &Path) -> Result<NodeId> {
+    let document = IdentityFile { format: FORMAT, id: NodeId::from_random(random::bits128()?) };
     let text = serde_json::to_vec(&document)
         .map_err(|error| Error::Damaged { path: path.into(), reason: error.to_string() })?;
     write_durably(path, 0o644, &text).map_err(Error::io("write", path))?;
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_is_kept_and_the_directory_is_one_daemons() {
+    fn id_persists_and_data_dir_is_locked() {
         let dir = tempfile::tempdir().unwrap();
         let first = Identity::open(dir.path()).unwrap();
         assert!(matches!(Identity::open(dir.path()), Err(Error::DataDirInUse { .. })));
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_format_and_damage_are_refused() {
+    fn newer_format_and_corrupt_file_are_rejected() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join(FILE), r#"{"format":2,"id":"0000000000000000000000001"}"#).unwrap();
         assert!(matches!(Identity::open(dir.path()), Err(Error::Format { found: 2, .. })));

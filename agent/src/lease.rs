@@ -21,7 +21,7 @@ pub struct Lease {
 
 impl Lease {
     /// Loads the lease from `file`. A lease that a previous daemon obtained since boot stays valid until it expires.
-    pub fn of(file: PathBuf) -> Self {
+    pub fn load(file: PathBuf) -> Self {
         let until = std::fs::read_to_string(&file).ok().and_then(|text| parse_lease(&text));
         Self { file, until: watch::Sender::new(until.unwrap_or_default()) }
     }
@@ -48,17 +48,17 @@ impl Lease {
     }
 
     /// Waits until the lease expires if `held` is true, or until it is acquired if `held` is false.
-    pub async fn turn(&self, held: bool) {
+    pub async fn wait_for_change(&self, held: bool) {
         let mut changes = self.until.subscribe();
         loop {
             let until = *changes.borrow_and_update();
-            let rest = until.saturating_sub(clock::now().monotonic);
-            if rest.is_zero() == held {
+            let remaining = until.saturating_sub(clock::now().monotonic);
+            if remaining.is_zero() == held {
                 return;
             }
             let end = async {
                 match held {
-                    true => tokio::time::sleep(rest).await,
+                    true => tokio::time::sleep(remaining).await,
                     false => std::future::pending().await,
                 }
             };
@@ -76,21 +76,21 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn it_ends_by_itself_and_outlives_the_daemon() {
+    async fn lease_expires_and_survives_daemon_restart() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("lease");
-        let lease = Lease::of(file.clone());
+        let lease = Lease::load(file.clone());
         assert!(!lease.is_held());
         let until = clock::now().monotonic + Duration::from_secs(600);
         lease.renew(until);
-        lease.turn(false).await;
-        assert!(lease.is_held() && Lease::of(file.clone()).is_held());
+        lease.wait_for_change(false).await;
+        assert!(lease.is_held() && Lease::load(file.clone()).is_held());
         // A late renewal does not shorten the lease.
         lease.renew(until - Duration::from_secs(600));
         assert!(lease.is_held());
-        let short = Lease::of(dir.path().join("other"));
+        let short = Lease::load(dir.path().join("other"));
         short.renew(clock::now().monotonic + Duration::from_millis(5));
-        short.turn(true).await;
+        short.wait_for_change(true).await;
         assert!(!short.is_held());
     }
 }

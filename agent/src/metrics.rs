@@ -6,8 +6,8 @@ use model::{ContainerPhase, Health, Metric, NetworkMode, Timestamp};
 use net::peers::PeerState;
 
 use crate::clock;
-use crate::containers::{ContainerView, Containers};
-use crate::network::Networks;
+use crate::containers::{ContainerManager, ContainerView};
+use crate::network::NetworkController;
 use crate::stats::{Reader, Sample};
 
 /// The Compose and Swarm labels that identify a container's project and service. The first label that is present is
@@ -27,75 +27,83 @@ const PHASES: [ContainerPhase; 7] = [
 
 /// Collects the current metrics for the node, its containers and its WireGuard `peers`. This reads many files, which
 /// `reader` keeps open between calls.
-pub fn metrics(containers: &Containers, data_dir: &Path, peers: &[PeerState], reader: &mut Reader) -> Vec<Metric> {
+pub fn metrics(
+    containers: &ContainerManager,
+    data_dir: &Path,
+    peers: &[PeerState],
+    reader: &mut Reader,
+) -> Vec<Metric> {
     let views = containers.list();
     let samples = views.iter().map(|view| {
-        let (_, pid, cgroup, mode) = containers.measured(view.id)?;
+        let (_, pid, cgroup, mode) = containers.stats_target(view.id)?;
         let pid = pid?;
         Some(reader.container(&cgroup, (mode != NetworkMode::Host).then_some(pid)))
     });
     let samples: Vec<Option<Sample>> = samples.collect();
-    let mesh = of_mesh(containers.networks(), peers, reader);
+    let mesh = mesh_metrics(containers.networks(), peers, reader);
     reader.finish();
-    let mut metrics = of_node(&views, containers, data_dir);
+    let mut metrics = node_metrics(&views, containers, data_dir);
     metrics.extend(mesh);
-    metrics.extend(of_life(&views));
-    metrics.extend(of_use(&views, &samples));
+    metrics.extend(lifecycle_metrics(&views));
+    metrics.extend(usage_metrics(&views, &samples));
     metrics
 }
 
-fn of_node(views: &[ContainerView], containers: &Containers, data_dir: &Path) -> Vec<Metric> {
+fn node_metrics(views: &[ContainerView], containers: &ContainerManager, data_dir: &Path) -> Vec<Metric> {
     let count = |phase| views.iter().filter(|view| view.status.phase == phase).count();
     let containers_by = PHASES.map(|phase| (phase.to_string(), count(phase)));
     // If the image store cannot be read, omit the metric instead of reporting zero.
     let images = containers.images().list().map(|images| images.len());
     let mut metrics = vec![
-        Metric::gauge("orca_containers", "Containers by state.").of_each("state", containers_by),
-        Metric::gauge("orca_volumes", "Number of volumes.").of(containers.volumes().list().len()),
+        Metric::gauge("orca_containers", "Containers by state.").with_labeled_values("state", containers_by),
+        Metric::gauge("orca_volumes", "Number of volumes.").with_value(containers.volumes().list().len()),
     ];
-    metrics.extend(images.ok().map(|images| Metric::gauge("orca_images", "Number of images.").of(images)));
-    metrics.push(containers.networks().repairs().metric());
-    if let Some((used, most)) = net::nft::connections() {
+    metrics.extend(images.ok().map(|images| Metric::gauge("orca_images", "Number of images.").with_value(images)));
+    metrics.push(containers.networks().drift().metric());
+    if let Some((used, max)) = net::nft::conntrack_usage() {
         let limit = "Capacity of the conntrack table. New connections are refused when it is full.";
-        metrics.push(Metric::gauge("orca_connections", "Number of entries in the host's conntrack table.").of(used));
-        metrics.push(Metric::gauge("orca_connections_limit", limit).of(most));
+        metrics.push(
+            Metric::gauge("orca_connections", "Number of entries in the host's conntrack table.").with_value(used),
+        );
+        metrics.push(Metric::gauge("orca_connections_limit", limit).with_value(max));
     }
     if let Ok(disk) = rustix::fs::statvfs(data_dir) {
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
         metrics.push(
             Metric::gauge("orca_data_disk_size_bytes", "Size of the disk that the data directory is on.")
-                .of(bytes(disk.f_blocks)),
+                .with_value(bytes(disk.f_blocks)),
         );
         metrics.push(
             Metric::gauge("orca_data_disk_free_bytes", "Free space available to Orca on the data directory's disk.")
-                .of(bytes(disk.f_bavail)),
+                .with_value(bytes(disk.f_bavail)),
         );
     }
     metrics
 }
 
 /// Returns the WireGuard mesh metrics, which are empty if the node is not in a cluster.
-fn of_mesh(networks: &Networks, peers: &[PeerState], reader: &mut Reader) -> Vec<Metric> {
+fn mesh_metrics(networks: &NetworkController, peers: &[PeerState], reader: &mut Reader) -> Vec<Metric> {
     let Some(device) = networks.mesh_device() else { return Vec::new() };
-    let (assigned, now) = (networks.assigned(), clock::wall());
+    let (assigned, now) = (networks.assignments(), clock::wall());
     let mut keys = Metric::gauge(
         "orca_mesh_handshake_time_seconds",
         "Unix time of the last WireGuard handshake with another node.",
     );
-    for (node, end) in &assigned.peers {
-        let heard = peers.iter().find(|peer| peer.key == end.key).and_then(|peer| peer.heard);
-        if let Some(ago) = heard.and_then(|ago| i64::try_from(ago).ok()) {
-            let labels = vec![("node", node.to_string()), ("address", end.address.to_string())];
+    for (node, endpoint) in &assigned.peers {
+        let last_handshake = peers.iter().find(|peer| peer.key == endpoint.key).and_then(|peer| peer.heard);
+        if let Some(ago) = last_handshake.and_then(|ago| i64::try_from(ago).ok()) {
+            let labels = vec![("node", node.to_string()), ("address", endpoint.address.to_string())];
             keys.add(labels, seconds(Timestamp(now.0.saturating_sub(ago.saturating_mul(1_000_000)))));
         }
     }
     let (received, sent) = reader.device(&device);
     vec![
-        Metric::gauge("orca_mesh_peers", "Number of other nodes in the WireGuard mesh.").of(assigned.peers.len()),
+        Metric::gauge("orca_mesh_peers", "Number of other nodes in the WireGuard mesh.")
+            .with_value(assigned.peers.len()),
         keys,
         Metric::counter("orca_mesh_received_bytes_total", "Bytes received from containers on other nodes.")
-            .of(received),
-        Metric::counter("orca_mesh_sent_bytes_total", "Bytes sent to containers on other nodes.").of(sent),
+            .with_value(received),
+        Metric::counter("orca_mesh_sent_bytes_total", "Bytes sent to containers on other nodes.").with_value(sent),
     ]
 }
 
@@ -105,7 +113,7 @@ fn labels(view: &ContainerView) -> Vec<(&'static str, String)> {
 }
 
 /// Adds a sample to `metric` for each container for which `number` returns a value.
-fn each<V: model::Measure>(
+fn per_container<V: model::MetricValue>(
     metric: Metric,
     views: &[ContainerView],
     mut number: impl FnMut(usize, &ContainerView) -> Option<V>,
@@ -119,7 +127,7 @@ fn each<V: model::Measure>(
     metric
 }
 
-fn of_life(views: &[ContainerView]) -> Vec<Metric> {
+fn lifecycle_metrics(views: &[ContainerView]) -> Vec<Metric> {
     let mut info =
         Metric::gauge("orca_container_info", "Image, project and service of the container. The value is always 1.");
     for view in views {
@@ -131,17 +139,17 @@ fn of_life(views: &[ContainerView]) -> Vec<Metric> {
     let is_up = |view: &ContainerView| matches!(view.status.phase, ContainerPhase::Running | ContainerPhase::Paused);
     vec![
         info,
-        each(
+        per_container(
             Metric::gauge("orca_container_running", "Whether the container is running or paused."),
             views,
             |_, view| Some(is_up(view)),
         ),
-        each(
+        per_container(
             Metric::gauge("orca_container_start_time_seconds", "Unix time at which the container was last started."),
             views,
             |_, view| (view.status.started_at != Timestamp::default()).then(|| seconds(view.status.started_at)),
         ),
-        each(
+        per_container(
             Metric::counter(
                 "orca_container_restarts_total",
                 "Number of times that the restart policy has restarted the container.",
@@ -149,7 +157,7 @@ fn of_life(views: &[ContainerView]) -> Vec<Metric> {
             views,
             |_, view| Some(view.status.restart_count),
         ),
-        each(
+        per_container(
             Metric::gauge(
                 "orca_container_last_exit_code",
                 "Exit code of the container's last run, or 128+n if signal n killed it.",
@@ -157,7 +165,7 @@ fn of_life(views: &[ContainerView]) -> Vec<Metric> {
             views,
             |_, view| view.status.exit_code,
         ),
-        each(
+        per_container(
             Metric::gauge(
                 "orca_container_oom_killed",
                 "Whether the container's last run was killed by the OOM killer.",
@@ -165,7 +173,7 @@ fn of_life(views: &[ContainerView]) -> Vec<Metric> {
             views,
             |_, view| Some(view.status.oom_killed),
         ),
-        each(
+        per_container(
             Metric::gauge("orca_container_healthy", "Whether the container's health check passes, if it has one."),
             views,
             |_, view| (view.status.health != Health::None).then_some(view.status.health == Health::Healthy),
@@ -183,13 +191,13 @@ fn cpu_seconds(nanoseconds: u64) -> f64 {
     (nanoseconds / 1_000) as f64 / 1e6
 }
 
-fn of_use(views: &[ContainerView], samples: &[Option<Sample>]) -> Vec<Metric> {
+fn usage_metrics(views: &[ContainerView], samples: &[Option<Sample>]) -> Vec<Metric> {
     let of = |metric: Metric, number: &dyn Fn(&Sample) -> Option<u64>| {
-        each(metric, views, |index, _| samples[index].as_ref().and_then(number))
+        per_container(metric, views, |index, _| samples[index].as_ref().and_then(number))
     };
     let cpu = Metric::counter("orca_container_cpu_seconds_total", "CPU time used by the container.");
     vec![
-        each(cpu, views, |index, _| samples[index].as_ref().map(|sample| cpu_seconds(sample.cpu))),
+        per_container(cpu, views, |index, _| samples[index].as_ref().map(|sample| cpu_seconds(sample.cpu))),
         of(
             Metric::gauge(
                 "orca_container_memory_bytes",

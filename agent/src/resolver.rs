@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 ///
 /// # Errors
 /// Returns a message if the name cannot be resolved.
-pub fn address(host: &str) -> Result<IpAddr, String> {
+pub fn resolve_host(host: &str) -> Result<IpAddr, String> {
     if host == "localhost" {
         return Ok(Ipv4Addr::LOCALHOST.into());
     }

@@ -3,7 +3,7 @@
 //! The session reconnects whenever it breaks, without affecting containers. All statuses are resent after each
 //! reconnect. This is harmless, because managers ignore revisions they have already seen.
 
-mod attempts;
+mod backoff;
 mod outgoing;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,42 +16,43 @@ use api::dispatcher::agent_message::Message as ToManager;
 use api::dispatcher::dispatcher_client::DispatcherClient;
 use api::dispatcher::manager_message::Message as FromManager;
 use api::dispatcher::{
-    Acknowledge, AgentMessage, Call, ClusterView, Heartbeat, Hello, Lease, ManagerMessage, TaskReport, Welcome,
+    Acknowledge, AgentMessage, ClusterView, DialRequest, Heartbeat, Hello, Lease, ManagerMessage, SessionAccepted,
+    TaskReport,
 };
-use api::protocol::{SESSION, Versions};
 use api::remote::ClientConfig;
 use api::tls::Identity;
-use model::{Assignments, AssignmentsDiff, IpSubnet, MeshEnd, NodeDescription, NodeId, NodeRole, TaskId};
+use api::version::{SESSION, Versions};
+use model::{Assignments, AssignmentsDiff, IpSubnet, NodeDescription, NodeId, NodeRole, TaskId, WireGuardEndpoint};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
-use crate::carrier::Carrier;
-use crate::containers::Containers;
-use crate::network::Networks;
+use crate::containers::ContainerManager;
+use crate::network::NetworkController;
+use crate::reverse_tunnel::ReverseTunnel;
 use crate::{Error, Result, clock};
-use attempts::Attempts;
-pub(crate) use attempts::CONNECT;
+use backoff::Backoff;
+pub(crate) use backoff::CONNECT_TIMEOUT;
 
 /// Number of outgoing messages that can be queued for the manager.
-const QUEUE: usize = 16;
+const QUEUE_CAPACITY: usize = 16;
 /// Status changes within this interval are batched into one message.
-const COALESCE: Duration = Duration::from_millis(2);
+const STATUS_DEBOUNCE: Duration = Duration::from_millis(2);
 /// Container, volume and image changes within this interval are batched into one node description.
-const DESCRIBE: Duration = Duration::from_millis(100);
+const DESCRIPTION_DEBOUNCE: Duration = Duration::from_millis(100);
 /// Maximum number of images that a node lists in its description.
-const IMAGES: usize = 32;
+const MAX_REPORTED_IMAGES: usize = 32;
 /// Interval between checks of the host's subnets.
-const SURROUNDINGS: Duration = Duration::from_secs(30);
+const SUBNET_POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// How long the first session waits for the node's network to be set up. It must not exceed the time that managers wait
 /// for a node.
-const NETWORK: Duration = Duration::from_secs(2);
+const NETWORK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for the manager's response to the agent's hello.
-const WELCOME: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How to reach the managers, and this node's identity and addresses in the cluster.
 #[derive(Debug, Clone)]
-pub struct Managers {
+pub struct ManagerEndpoints {
     /// The ID that the managers assigned to this node when it joined, or `None` if it uses its local ID.
     pub node: Option<NodeId>,
     /// The Unix socket of the local manager, if there is one. It is tried first.
@@ -61,16 +62,16 @@ pub struct Managers {
     /// The TLS configuration for connecting to remote managers.
     pub tls: Option<Arc<ClientConfig>>,
     /// The address at which other nodes send container traffic to this node. `None` on a standalone node.
-    pub reached: Option<IpAddr>,
+    pub advertise_addr: Option<IpAddr>,
     /// This node's TLS identity in the cluster. `None` on a standalone node.
     pub identity: Option<Arc<Identity>>,
     /// The address at which this node serves images to other nodes.
-    pub images: Option<SocketAddr>,
+    pub image_addr: Option<SocketAddr>,
     /// SHA-256 digest of the CA certificate that issued this node's certificate. Empty on a standalone node.
-    pub authority: Vec<u8>,
+    pub issuer_digest: Vec<u8>,
 }
 
-impl Managers {
+impl ManagerEndpoints {
     /// Creates a configuration that uses only the local manager.
     pub fn local(socket: PathBuf) -> Self {
         Self {
@@ -78,10 +79,10 @@ impl Managers {
             socket: Some(socket),
             addresses: Vec::new(),
             tls: None,
-            reached: None,
+            advertise_addr: None,
             identity: None,
-            images: None,
-            authority: Vec::new(),
+            image_addr: None,
+            issuer_digest: Vec::new(),
         }
     }
 
@@ -91,14 +92,14 @@ impl Managers {
 
     /// Connects to a manager. `failures` is the number of failed attempts so far and selects the next manager in
     /// rotation.
-    pub(crate) async fn connect(&self, failures: usize, patience: Duration) -> Result<Channel> {
+    pub(crate) async fn connect(&self, failures: usize, timeout: Duration) -> Result<Channel> {
         let number = failures % self.count().max(1);
         if let Some(socket) = self.socket.as_ref().filter(|_| number == 0) {
             return Ok(api::client::connect_unix(socket).await?);
         }
         let address = self.addresses.get(number - usize::from(self.socket.is_some()));
         match (address, &self.tls) {
-            (Some(address), Some(tls)) => Ok(api::remote::connect_manager(*address, tls.clone(), patience).await?),
+            (Some(address), Some(tls)) => Ok(api::remote::connect_manager(*address, tls.clone(), timeout).await?),
             _ => Err(Error::Session("no manager address is known".into())),
         }
     }
@@ -108,7 +109,7 @@ impl Managers {
 #[derive(Debug, Clone)]
 pub struct CurrentId {
     pub(crate) local: NodeId,
-    pub(crate) managers: watch::Receiver<Managers>,
+    pub(crate) managers: watch::Receiver<ManagerEndpoints>,
 }
 
 impl CurrentId {
@@ -122,16 +123,16 @@ impl CurrentId {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SessionStatus {
     /// The managers' description of the cluster, once the cluster accepts other nodes.
-    pub view: Option<View>,
+    pub view: Option<ClusterInfo>,
     /// The reason there is currently no session.
     pub error: Option<String>,
     /// The reason no session is possible: this node's certificate has expired and no manager will renew it.
-    pub uncertified: Option<String>,
+    pub certificate_error: Option<String>,
 }
 
 /// Information about the cluster, as reported by the managers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct View {
+pub struct ClusterInfo {
     /// The managers' addresses.
     pub managers: Vec<String>,
     /// The role that this node should have.
@@ -139,12 +140,12 @@ pub struct View {
     /// The trusted CA certificates in PEM format, or empty if the managers sent none.
     pub ca: String,
     /// Whether secrets and configs may be stored, encrypted, on this node's disk.
-    pub keeps_contents: bool,
+    pub persists_secrets: bool,
 }
 
 /// The latest assignments received from the managers.
 #[derive(Debug, Clone)]
-pub struct Told {
+pub struct ManagerUpdates {
     /// The message that delivered the latest change.
     pub message: MessageId,
     /// The node ID to which the assignments were sent.
@@ -153,9 +154,9 @@ pub struct Told {
     pub assignments: Arc<Assignments>,
 }
 
-impl Told {
+impl ManagerUpdates {
     /// Wraps the assignments that the previous daemon stored.
-    pub fn before(node: NodeId, assignments: Assignments) -> Self {
+    pub fn restored(node: NodeId, assignments: Assignments) -> Self {
         Self { message: MessageId::default(), node, assignments: Arc::new(assignments) }
     }
 }
@@ -171,41 +172,41 @@ pub struct MessageId {
 
 /// The state and dependencies of the agent's session loop.
 pub struct Session {
-    /// This node's local ID, which it uses unless [`Managers::node`] is set.
+    /// This node's local ID, which it uses unless [`ManagerEndpoints::node`] is set.
     pub local_id: NodeId,
     /// The static part of the node's description.
     pub description: NodeDescription,
     /// The current configuration for reaching the managers.
-    pub managers: watch::Receiver<Managers>,
+    pub managers: watch::Receiver<ManagerEndpoints>,
     /// Publishes the state of the connection.
     pub status: watch::Sender<SessionStatus>,
     /// The containers whose task statuses are reported.
-    pub containers: Containers,
+    pub containers: ContainerManager,
     /// Publishes received assignments. Until the first full set arrives, it holds those stored by the previous daemon.
-    pub assigned: watch::Sender<Option<Told>>,
+    pub assigned: watch::Sender<Option<ManagerUpdates>>,
     /// The last message passed to the network controller, and the apply request that puts it into effect.
-    pub handed: watch::Receiver<(MessageId, u64)>,
-    pub networks: Arc<Networks>,
+    pub submitted: watch::Receiver<(MessageId, u64)>,
+    pub networks: Arc<NetworkController>,
     /// Opens reverse tunnels through which managers call this node.
-    pub carrier: Carrier,
+    pub tunnel: ReverseTunnel,
     /// This node's WireGuard endpoint, which is part of its description.
-    pub mesh: watch::Receiver<Option<MeshEnd>>,
+    pub mesh: watch::Receiver<Option<WireGuardEndpoint>>,
 }
 
 impl Session {
     /// Maintains a session, reconnecting as needed, until the agent shuts down.
     pub async fn run(self) {
-        let mut attempts = Attempts::default();
+        let mut attempts = Backoff::default();
         let mut changes = self.managers.clone();
         // Other nodes route no traffic to a node that reports no WireGuard endpoint, so first wait for the previous
         // daemon's endpoint to be restored.
-        self.networks.tried(NETWORK).await;
+        self.networks.wait_attempted(NETWORK_TIMEOUT).await;
         for session in 1.. {
             let managers = changes.borrow_and_update().clone();
             let ended = tokio::select! {
                 ended = self.connect_and_serve(session, &managers, &mut attempts) => ended,
-                () = other_managers(&mut changes, &managers) => {
-                    attempts = Attempts::default();
+                () = wait_for_manager_change(&mut changes, &managers) => {
+                    attempts = Backoff::default();
                     continue;
                 }
             };
@@ -215,75 +216,76 @@ impl Session {
             };
             tracing::debug!(reason, "no session with a manager; retrying");
             self.status.send_modify(|status| status.error = Some(reason));
-            if self.handed.has_changed().is_err() {
+            if self.submitted.has_changed().is_err() {
                 return; // The agent has shut down.
             }
             tokio::time::sleep(attempts.failed(managers.count())).await;
         }
     }
 
-    async fn connect_and_serve(&self, session: u64, managers: &Managers, attempts: &mut Attempts) -> Result<()> {
+    async fn connect_and_serve(&self, session: u64, managers: &ManagerEndpoints, attempts: &mut Backoff) -> Result<()> {
         let failures = attempts.failures;
-        let channel = managers.connect(failures, attempts.patience()).await?;
+        let channel = managers.connect(failures, attempts.connect_timeout()).await?;
         let mut client = DispatcherClient::new(channel)
             .max_decoding_message_size(api::client::MESSAGE_MAX)
             .max_encoding_message_size(api::client::MESSAGE_MAX);
-        let (outgoing, messages) = mpsc::channel(QUEUE);
+        let (outgoing, messages) = mpsc::channel(QUEUE_CAPACITY);
         let mut mesh = self.mesh.clone();
         let subnets = self.subnets(BTreeMap::new()).await;
         let claims = self.containers.claims().await;
-        let told = NodeDescription { subnets, claims, ..self.described(*mesh.borrow_and_update()) };
-        let description = Some(outgoing::description(told.clone()));
+        let last_sent = NodeDescription { subnets, claims, ..self.current_description(*mesh.borrow_and_update()) };
+        let description = Some(outgoing::description(last_sent.clone()));
         let node = managers.node.unwrap_or(self.local_id);
         let (protocol, highest_protocol) = (SESSION.lowest, SESSION.highest);
-        let hello = Hello { protocol, highest_protocol, node: node.to_string(), description, carries: true };
+        let hello = Hello { protocol, highest_protocol, node: node.to_string(), description, supports_tunnels: true };
         send(&outgoing, ToManager::Hello(hello)).await?;
         let mut incoming = match client.session(ReceiverStream::new(messages)).await {
             Ok(incoming) => incoming.into_inner(),
-            Err(status) => return Err(self.refused(status).await),
+            Err(status) => return Err(self.handle_rejection(status).await),
         };
-        let period = welcome(&mut incoming).await?;
+        let period = await_handshake(&mut incoming).await?;
         attempts.succeeded();
         self.status.send_modify(|status| status.error = None);
         tracing::info!(%node, "session with the manager opened");
-        let call = |call: Call| self.carrier.open(managers.clone(), failures, call);
+        let call = |call: DialRequest| self.tunnel.open(managers.clone(), failures, call);
         tokio::select! {
             done = self.receive((session, node), &mut incoming, &call) => done,
             done = self.acknowledge(session, &outgoing) => done,
             done = self.report(&outgoing) => done,
-            done = self.describe(&outgoing, &mut mesh, told) => done,
-            done = beat(&outgoing, period) => done,
+            done = self.send_descriptions(&outgoing, &mut mesh, last_sent) => done,
+            done = send_heartbeats(&outgoing, period) => done,
         }
     }
 
-    fn described(&self, mesh: Option<MeshEnd>) -> NodeDescription {
-        let (images, authority, is_alone) = {
+    fn current_description(&self, mesh: Option<WireGuardEndpoint>) -> NodeDescription {
+        let (images, authority, is_standalone) = {
             let managers = self.managers.borrow();
-            (managers.images, managers.authority.clone(), managers.identity.is_none())
+            (managers.image_addr, managers.issuer_digest.clone(), managers.identity.is_none())
         };
-        let mesh = mesh.map(|end| MeshEnd { images, ..end });
+        let mesh = mesh.map(|end| WireGuardEndpoint { images, ..end });
         // A standalone node omits these lists, because there is no other node to choose between.
-        let volumes = if is_alone { BTreeSet::new() } else { self.containers.volumes().only_here() };
-        let attached = if is_alone { Vec::new() } else { self.networks.attached() };
-        let latest = if is_alone { BTreeSet::new() } else { self.containers.images().latest(IMAGES) };
+        let volumes = if is_standalone { BTreeSet::new() } else { self.containers.volumes().node_local_names() };
+        let attached = if is_standalone { Vec::new() } else { self.networks.standalone_endpoints() };
+        let latest =
+            if is_standalone { BTreeSet::new() } else { self.containers.images().recently_tagged(MAX_REPORTED_IMAGES) };
         let images = latest.iter().map(image::Digest::short).collect();
         NodeDescription { mesh, authority, volumes, attached, images, ..self.description.clone() }
     }
 
     /// Returns the subnets that the node uses outside swarm networks, or `before` if they cannot be read.
     async fn subnets(&self, before: BTreeMap<IpSubnet, String>) -> BTreeMap<IpSubnet, String> {
-        self.networks.surroundings().await.unwrap_or_else(|error| {
+        self.networks.local_subnets().await.unwrap_or_else(|error| {
             tracing::warn!(%error, "failed to read this node's subnets");
             before
         })
     }
 
     /// Sends the node's description whenever it changes.
-    async fn describe(
+    async fn send_descriptions(
         &self,
         outgoing: &mpsc::Sender<AgentMessage>,
-        mesh: &mut watch::Receiver<Option<MeshEnd>>,
-        mut told: NodeDescription,
+        mesh: &mut watch::Receiver<Option<WireGuardEndpoint>>,
+        mut last_sent: NodeDescription,
     ) -> Result<()> {
         let mut managers = self.managers.clone();
         // Container changes can add or remove volumes.
@@ -291,17 +293,17 @@ impl Session {
         // An address claim may have been added since the hello.
         containers.mark_changed();
         let mut images = self.containers.images().changes();
-        let mut look = tokio::time::Instant::now() + SURROUNDINGS;
+        let mut next_poll = tokio::time::Instant::now() + SUBNET_POLL_INTERVAL;
         loop {
-            let mut subnets = told.subnets.clone();
+            let mut subnets = last_sent.subnets.clone();
             let changed = tokio::select! {
                 changed = mesh.changed() => changed,
                 changed = managers.changed() => changed,
                 changed = coalesced(&mut containers) => changed,
                 changed = coalesced(&mut images) => changed,
-                () = tokio::time::sleep_until(look) => {
+                () = tokio::time::sleep_until(next_poll) => {
                     subnets = self.subnets(subnets).await;
-                    look = tokio::time::Instant::now() + SURROUNDINGS;
+                    next_poll = tokio::time::Instant::now() + SUBNET_POLL_INTERVAL;
                     Ok(())
                 }
             };
@@ -310,8 +312,9 @@ impl Session {
             containers.mark_unchanged();
             images.mark_unchanged();
             let claims = self.containers.claims().await;
-            let description = NodeDescription { subnets, claims, ..self.described(*mesh.borrow_and_update()) };
-            if std::mem::replace(&mut told, description.clone()) != description {
+            let description =
+                NodeDescription { subnets, claims, ..self.current_description(*mesh.borrow_and_update()) };
+            if std::mem::replace(&mut last_sent, description.clone()) != description {
                 send(outgoing, ToManager::Description(outgoing::description(description))).await?;
             }
         }
@@ -321,7 +324,7 @@ impl Session {
         &self,
         (session, node): (u64, NodeId),
         incoming: &mut tonic::Streaming<ManagerMessage>,
-        call: &impl Fn(Call),
+        call: &impl Fn(DialRequest),
     ) -> Result<()> {
         // Diffs are relative to what this session has sent, so none can be applied before its first full set.
         let mut known: Option<Assignments> = None;
@@ -329,7 +332,7 @@ impl Session {
             let message = match incoming.message().await {
                 Ok(Some(ManagerMessage { message })) => message,
                 Ok(None) => return Ok(()),
-                Err(status) => return Err(self.refused(status).await),
+                Err(status) => return Err(self.handle_rejection(status).await),
             };
             let message = match message {
                 Some(FromManager::Assignments(message)) => message,
@@ -337,7 +340,7 @@ impl Session {
                     self.containers.lease().renew(Duration::from_nanos(heartbeat.saturating_add(duration)));
                     continue;
                 }
-                Some(FromManager::Call(called)) => {
+                Some(FromManager::DialRequest(called)) => {
                     call(called);
                     continue;
                 }
@@ -358,31 +361,31 @@ impl Session {
             next.apply(diff);
             known = Some(next.clone());
             let message = MessageId { session, sequence: message.sequence };
-            self.assigned.send_replace(Some(Told { message, node, assignments: Arc::new(next) }));
+            self.assigned.send_replace(Some(ManagerUpdates { message, node, assignments: Arc::new(next) }));
         }
     }
 
     /// Converts a session failure to an error. If the manager rejected this node because another node has its WireGuard
     /// key, generates a new key for the next attempt.
-    async fn refused(&self, status: tonic::Status) -> Error {
+    async fn handle_rejection(&self, status: tonic::Status) -> Error {
         if status.code() == tonic::Code::AlreadyExists {
             self.networks.renew_key().await;
         }
-        broken(status)
+        session_error(status)
     }
 
     /// Acknowledges assignments once the node's network has applied them. A task on another node may stop only after
     /// this node no longer routes traffic to it.
     async fn acknowledge(&self, session: u64, outgoing: &mpsc::Sender<AgentMessage>) -> Result<()> {
-        let mut handed = self.handed.clone();
-        let mut told = 0;
+        let mut handed = self.submitted.clone();
+        let mut last_sent = 0;
         loop {
-            let is_new = |(message, _): &(MessageId, u64)| message.session == session && message.sequence > told;
+            let is_new = |(message, _): &(MessageId, u64)| message.session == session && message.sequence > last_sent;
             let (MessageId { sequence, .. }, request) =
                 *handed.wait_for(is_new).await.map_err(|_| Error::Session("the agent is shutting down".into()))?;
-            self.networks.in_force(request).await?;
+            self.networks.wait_applied(request).await?;
             send(outgoing, ToManager::Acknowledge(Acknowledge { sequence })).await?;
-            told = sequence;
+            last_sent = sequence;
         }
     }
 
@@ -405,7 +408,7 @@ impl Session {
                 send(outgoing, ToManager::Statuses(batch)).await?;
             }
             changes.changed().await.map_err(|_| Error::Session("the agent is shutting down".into()))?;
-            tokio::time::sleep(COALESCE).await;
+            tokio::time::sleep(STATUS_DEBOUNCE).await;
         }
     }
 }
@@ -413,31 +416,33 @@ impl Session {
 /// Waits for a change and then for a short delay, so that closely following changes are handled together.
 async fn coalesced(changes: &mut watch::Receiver<u64>) -> std::result::Result<(), watch::error::RecvError> {
     changes.changed().await?;
-    tokio::time::sleep(DESCRIBE).await;
+    tokio::time::sleep(DESCRIPTION_DEBOUNCE).await;
     Ok(())
 }
 
 /// Resolves when the local manager socket or this node's ID changes. Changes to the address list only affect the next
 /// session.
-async fn other_managers(changes: &mut watch::Receiver<Managers>, before: &Managers) {
-    let differs = |now: &Managers| now.socket != before.socket || now.node != before.node;
+async fn wait_for_manager_change(changes: &mut watch::Receiver<ManagerEndpoints>, before: &ManagerEndpoints) {
+    let differs = |now: &ManagerEndpoints| now.socket != before.socket || now.node != before.node;
     if changes.wait_for(differs).await.is_err() {
         std::future::pending::<()>().await;
     }
 }
 
-fn view(ClusterView { managers, role, ca, keeps_contents }: ClusterView) -> Result<View> {
+fn view(ClusterView { managers, role, ca, persist_secrets: persists_secrets }: ClusterView) -> Result<ClusterInfo> {
     let role = api::types::NodeRole::try_from(role).map_err(|_| Error::Session(format!("unknown node role {role}")))?;
-    Ok(View { managers, role: role.into(), ca, keeps_contents })
+    Ok(ClusterInfo { managers, role: role.into(), ca, persists_secrets })
 }
 
-async fn welcome(incoming: &mut tonic::Streaming<ManagerMessage>) -> Result<Duration> {
-    let message = tokio::time::timeout(WELCOME, incoming.message()).await;
+async fn await_handshake(incoming: &mut tonic::Streaming<ManagerMessage>) -> Result<Duration> {
+    let message = tokio::time::timeout(HANDSHAKE_TIMEOUT, incoming.message()).await;
     let message = message.map_err(|_| Error::Session("the manager did not respond within 10 s".into()))?;
-    match message.map_err(broken)? {
-        Some(ManagerMessage { message: Some(FromManager::Welcome(Welcome { protocol, heartbeat_period, .. })) }) => {
+    match message.map_err(session_error)? {
+        Some(ManagerMessage {
+            message: Some(FromManager::SessionAccepted(SessionAccepted { protocol, heartbeat_period, .. })),
+        }) => {
             // Managers of earlier releases report their only version, regardless of what the agent supports.
-            let agreed = SESSION.agree("this agent", ("the manager", Versions::told(protocol, 0)));
+            let agreed = SESSION.negotiate("this agent", ("the manager", Versions::advertised(protocol, 0)));
             agreed.map_err(Error::Session)?;
             Ok(Duration::from_nanos(heartbeat_period).max(Duration::from_millis(10)))
         }
@@ -445,7 +450,7 @@ async fn welcome(incoming: &mut tonic::Streaming<ManagerMessage>) -> Result<Dura
     }
 }
 
-async fn beat(outgoing: &mpsc::Sender<AgentMessage>, period: Duration) -> Result<()> {
+async fn send_heartbeats(outgoing: &mpsc::Sender<AgentMessage>, period: Duration) -> Result<()> {
     let mut ticks = tokio::time::interval(period);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -460,6 +465,6 @@ async fn send(outgoing: &mpsc::Sender<AgentMessage>, message: ToManager) -> Resu
     sent.map_err(|_| Error::Session("the stream is closed".into()))
 }
 
-fn broken(status: tonic::Status) -> Error {
+fn session_error(status: tonic::Status) -> Error {
     Error::Session(status.message().to_owned())
 }

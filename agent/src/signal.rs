@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_numbers_and_nonsense() {
+    fn parses_names_and_numbers_and_rejects_invalid() {
         for (text, number) in [("SIGTERM", 15), ("kill", 9), ("9", 9), ("SIGRTMIN+3", 37), ("rtmax-1", 63)] {
             assert_eq!(parse(text).unwrap(), number, "{text}");
         }

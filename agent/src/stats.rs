@@ -49,22 +49,22 @@ pub struct HostSample {
 }
 
 /// One reader keeps at most `RLIMIT_NOFILE` divided by this number of files open.
-const SHARE: u64 = 16;
+const FD_LIMIT_DIVISOR: u64 = 16;
 /// Initial buffer size in bytes, enough for most counter files.
-const BUFFER: usize = 8 << 10;
+const BUFFER_BYTES: usize = 8 << 10;
 
 /// Reads resource counters repeatedly, keeping their files open between samples.
 #[derive(Debug, Default)]
 pub struct Reader {
     buffer: Vec<u8>,
-    open: HashMap<PathBuf, Open>,
+    open: HashMap<PathBuf, CachedFile>,
     /// The number of the current sampling round.
     round: u64,
 }
 
 /// A counter file that is kept open.
 #[derive(Debug)]
-struct Open {
+struct CachedFile {
     file: File,
     /// The round in which the file was last read.
     round: u64,
@@ -89,8 +89,8 @@ impl Reader {
         }
         let Ok(file) = File::open(path) else { return 0 };
         let length = fill(&file, &mut self.buffer).unwrap_or(0);
-        if (self.open.len() as u64) < most_open() {
-            self.open.insert(path.to_owned(), Open { file, round: self.round });
+        if (self.open.len() as u64) < max_open_files() {
+            self.open.insert(path.to_owned(), CachedFile { file, round: self.round });
         }
         length
     }
@@ -109,7 +109,7 @@ impl Reader {
     /// Samples the host's counters.
     pub fn host(&mut self) -> HostSample {
         let ticks = rustix::param::clock_ticks_per_second().max(1);
-        let memory = keyed(self.text(Path::new("/proc/meminfo")), "MemTotal:").unwrap_or(0) * 1024;
+        let memory = value_of(self.text(Path::new("/proc/meminfo")), "MemTotal:").unwrap_or(0) * 1024;
         let (busy, cpus) = host_cpu(self.text(Path::new("/proc/stat")));
         HostSample { cpu: busy.saturating_mul(1_000_000_000 / ticks), cpus, memory }
     }
@@ -137,9 +137,9 @@ impl Reader {
             (v2_block_bytes(io, "rbytes="), v2_block_bytes(io, "wbytes="))
         };
         Sample {
-            cpu: keyed(self.text(&dir.join("cpu.stat")), "usage_usec").unwrap_or(0) * 1000,
+            cpu: value_of(self.text(&dir.join("cpu.stat")), "usage_usec").unwrap_or(0) * 1000,
             memory: self.number(&dir, "memory.current").unwrap_or(0),
-            inactive_file: keyed(self.text(&dir.join("memory.stat")), "inactive_file").unwrap_or(0),
+            inactive_file: value_of(self.text(&dir.join("memory.stat")), "inactive_file").unwrap_or(0),
             memory_limit: self.number(&dir, "memory.max"),
             pids: self.number(&dir, "pids.current").unwrap_or(0),
             block_read,
@@ -158,7 +158,7 @@ impl Reader {
         Sample {
             cpu: self.number(&cpuacct, "cpuacct.usage").unwrap_or(0),
             memory: self.number(&memory, "memory.usage_in_bytes").unwrap_or(0),
-            inactive_file: keyed(self.text(&memory.join("memory.stat")), "total_inactive_file").unwrap_or(0),
+            inactive_file: value_of(self.text(&memory.join("memory.stat")), "total_inactive_file").unwrap_or(0),
             memory_limit: self.number(&memory, "memory.limit_in_bytes").filter(|limit| *limit < V1_UNLIMITED),
             pids: self.number(&pids, "pids.current").unwrap_or(0),
             block_read,
@@ -170,7 +170,7 @@ impl Reader {
 
 /// Reads an entire file from offset 0 into `buffer` and returns its length.
 fn fill(file: &File, buffer: &mut Vec<u8>) -> std::io::Result<usize> {
-    buffer.resize(buffer.len().max(BUFFER), 0);
+    buffer.resize(buffer.len().max(BUFFER_BYTES), 0);
     let mut length = 0;
     loop {
         match file.read_at(&mut buffer[length..], length as u64)? {
@@ -183,12 +183,12 @@ fn fill(file: &File, buffer: &mut Vec<u8>) -> std::io::Result<usize> {
     }
 }
 
-fn most_open() -> u64 {
-    rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(u64::MAX) / SHARE
+fn max_open_files() -> u64 {
+    rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(u64::MAX) / FD_LIMIT_DIVISOR
 }
 
 /// Returns the number that follows `key` in text made of `key value` lines.
-fn keyed(text: &str, key: &str) -> Option<u64> {
+fn value_of(text: &str, key: &str) -> Option<u64> {
     let value = text.lines().find_map(|line| line.strip_prefix(key).filter(|rest| rest.starts_with(' ')))?;
     value.split_ascii_whitespace().next()?.parse().ok()
 }
@@ -208,8 +208,8 @@ fn host_cpu(text: &str) -> (u64, u32) {
 }
 
 /// Sums the bytes received and sent on the selected interfaces in the text of `/proc/net/dev`.
-fn traffic(text: &str, is_meant: impl Fn(&str) -> bool) -> (u64, u64) {
-    let lines = text.lines().filter_map(|line| line.split_once(':')).filter(|(name, _)| is_meant(name.trim()));
+fn traffic(text: &str, is_selected: impl Fn(&str) -> bool) -> (u64, u64) {
+    let lines = text.lines().filter_map(|line| line.split_once(':')).filter(|(name, _)| is_selected(name.trim()));
     lines.fold((0, 0), |(received, sent), (_, counters)| {
         let mut counters = counters.split_ascii_whitespace().map(|number| number.parse::<u64>().unwrap_or(0));
         (received + counters.next().unwrap_or(0), sent + counters.nth(7).unwrap_or(0))
@@ -237,9 +237,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_of_the_kernel() {
-        assert_eq!(keyed("cache 1\ntotal_inactive_file 77\n", "total_inactive_file"), Some(77));
-        assert_eq!(keyed("inactive_filex 1\n", "inactive_file"), None);
+    fn parses_kernel_counter_files() {
+        assert_eq!(value_of("cache 1\ntotal_inactive_file 77\n", "total_inactive_file"), Some(77));
+        assert_eq!(value_of("inactive_filex 1\n", "inactive_file"), None);
         assert_eq!(host_cpu("cpu  1 2 3 4 5 6 7 8 9 10\ncpu0 1 1\ncpu1 1 1\nintr 5\n"), (36, 2));
         let dev = "Inter-| Receive | Transmit\n face |bytes\n    lo: 9 9 0 0 0 0 0 0 9 9\n  eth0: 100 1 0 0 0 0 0 0 50 1 0\n eth1:5 1 0 0 0 0 0 0 7 1\n";
         assert_eq!(traffic(dev, |name| name != "lo"), (105, 57));
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_open_is_read_anew_and_let_go() {
+    fn cached_files_are_reread_and_closed_when_unused() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("cpuacct.usage");
         let mut reader = Reader::default();
@@ -258,7 +258,7 @@ mod tests {
         assert_eq!(number(&mut reader), Some(1));
         std::fs::write(&path, "22\n").unwrap();
         assert_eq!(number(&mut reader), Some(22));
-        let large = "x".repeat(3 * BUFFER);
+        let large = "x".repeat(3 * BUFFER_BYTES);
         std::fs::write(&path, &large).unwrap();
         assert_eq!(reader.text(&path), large);
         std::fs::write(&path, "3").unwrap();
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn the_host_is_read() {
+    fn host_counters_are_nonzero() {
         let host = Reader::default().host();
         assert!(host.cpu > 0 && host.cpus > 0 && host.memory > 0);
     }

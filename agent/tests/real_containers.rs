@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use agent::containers::{CreateContainer, WaitCondition};
-use agent::session::{Managers, SessionStatus};
-use agent::{Agent, AgentConfig, Programs};
+use agent::session::{ManagerEndpoints, SessionStatus};
+use agent::{Agent, AgentConfig, Reexec};
 use image::Unpacker;
 use model::{ContainerSpec, HealthTest, Healthcheck, Mount, MountSource, NetworkMode, RestartCondition, VolumeSpec};
 use shim::SealedBinary;
@@ -26,7 +26,7 @@ fn main() -> ExitCode {
     match arguments.next().as_ref().and_then(|word| word.to_str()) {
         Some("shim") => return shim::main(arguments),
         Some("netd") => return net::netd::main(arguments),
-        Some("files") => return agent::files::main(arguments),
+        Some("files") => return agent::archive::main(arguments),
         Some("--list") => return ExitCode::SUCCESS,
         _ => {}
     }
@@ -46,11 +46,11 @@ fn isolate() {
     assert!(up.success(), "cannot bring up the loopback interface");
 }
 
-struct Selves {
+struct TestReexec {
     binary: SealedBinary,
 }
 
-impl Programs for Selves {
+impl Reexec for TestReexec {
     fn shim(&self, bundle: &Path) -> Command {
         self.binary.shim(bundle)
     }
@@ -60,7 +60,7 @@ impl Programs for Selves {
     }
 
     fn files(&self) -> Command {
-        let mut command = self.binary.program("files");
+        let mut command = self.binary.subcommand("files");
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command
     }
@@ -80,16 +80,16 @@ impl Programs for Selves {
 
 struct Node {
     dir: PathBuf,
-    programs: Arc<Selves>,
-    managers: tokio::sync::watch::Sender<Managers>,
+    programs: Arc<TestReexec>,
+    managers: tokio::sync::watch::Sender<ManagerEndpoints>,
 }
 
 impl Node {
     fn new() -> Self {
         let dir = std::env::temp_dir().join(format!("orca-t{}-agent", std::process::id()));
         std::fs::create_dir_all(&dir).unwrap();
-        let managers = tokio::sync::watch::channel(Managers::local(dir.join("manager.sock"))).0;
-        Self { dir, programs: Arc::new(Selves { binary: SealedBinary::of_current().unwrap() }), managers }
+        let managers = tokio::sync::watch::channel(ManagerEndpoints::local(dir.join("manager.sock"))).0;
+        Self { dir, programs: Arc::new(TestReexec { binary: SealedBinary::from_current_exe().unwrap() }), managers }
     }
 
     async fn start(&self) -> Agent {
@@ -109,7 +109,7 @@ impl Node {
                 mirrors: Vec::new(),
                 insecure: Vec::new(),
                 certificates: Vec::new(),
-                patience: std::time::Duration::from_secs(1),
+                timeout: std::time::Duration::from_secs(1),
                 proxies: Default::default(),
             },
             labels: Default::default(),
@@ -226,7 +226,7 @@ fn output(log: &Path) -> String {
     lines.filter_map(|line| Some(line.get("log")?.as_str()?.to_owned())).collect()
 }
 
-async fn until(what: &str, condition: impl Fn() -> bool) {
+async fn wait_until(what: &str, condition: impl Fn() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(20);
     while !condition() {
         assert!(Instant::now() < deadline, "timed out waiting for: {what}");
@@ -246,31 +246,31 @@ async fn all() {
         now: 1,
     };
     agent.containers().images().import(std::io::Cursor::new(image()), &options).unwrap();
-    said("a container's output and exit code are reported");
+    announce("a container's output and exit code are reported");
     runs_and_exits(&agent).await;
-    said("start failures report their cause");
-    refusals(&agent).await;
-    said("volumes are populated from the image");
+    announce("start failures report their cause");
+    create_and_start_errors(&agent).await;
+    announce("volumes are populated from the image");
     volumes(&agent).await;
-    said("containers reach each other on the default network");
+    announce("containers reach each other on the default network");
     network(&agent).await;
-    said("restart policy, stop and start reuse the same container");
-    lives(&agent).await;
-    said("a passing health check makes a container healthy");
+    announce("restart policy, stop and start reuse the same container");
+    restart_and_stop(&agent).await;
+    announce("a passing health check makes a container healthy");
     health(&agent).await;
-    said("containers survive a daemon restart");
-    let agent = next_daemon(&node, agent).await;
-    said("a container is cleaned up after its shim dies");
+    announce("containers survive a daemon restart");
+    let agent = daemon_restart(&node, agent).await;
+    announce("a container is cleaned up after its shim dies");
     dead_shim(&agent).await;
-    said("a slow manager receives the latest task statuses");
-    slow_manager::holds_nobody_up(&agent, &node.dir.join("manager.sock")).await;
+    announce("a slow manager receives the latest task statuses");
+    slow_manager::coalesces_reports(&agent, &node.dir.join("manager.sock")).await;
     agent.networks().teardown().await.unwrap();
     agent.clean_up();
     agent.shutdown().await.unwrap();
     println!("all passed");
 }
 
-fn said(what: &str) {
+fn announce(what: &str) {
     println!("{what}");
     let _ = std::io::stdout().flush();
 }
@@ -295,11 +295,11 @@ async fn runs_and_exits(agent: &Agent) {
         0
     );
     println!("create, start, wait: {:?}", begin.elapsed());
-    until("auto-remove", || containers.get(created.id).is_err()).await;
+    wait_until("auto-remove", || containers.get(created.id).is_err()).await;
     assert!(!containers.bundle(created.id).exists());
 }
 
-async fn refusals(agent: &Agent) {
+async fn create_and_start_errors(agent: &Agent) {
     let containers = agent.containers();
     let mut missing = request("true");
     missing.spec.command = Some(vec!["no-such-command".into()]);
@@ -362,21 +362,21 @@ async fn inherited_volumes(agent: &Agent) {
         request
     };
     let volumes = || containers.volumes().list();
-    for at_once in [false, true] {
+    for concurrently in [false, true] {
         let spec = VolumeSpec::default();
         let first = with("/srv/", MountSource::Volume { name: None, no_copy: false, subpath: None, spec });
         let first = containers.create(first).await.unwrap().id;
         assert_eq!(containers.get(first).unwrap().mounts[0].target, "/srv");
         assert!(containers.volumes().mountpoint(&volumes()[0].name).join("seed").exists());
-        let heir = containers.create(with("", MountSource::VolumesOf { container: first.to_string() }));
-        let heir = heir.await.unwrap().id;
-        if at_once {
-            let both = tokio::join!(containers.remove(first, false, true), containers.remove(heir, false, true));
+        let second = containers.create(with("", MountSource::VolumesOf { container: first.to_string() }));
+        let second = second.await.unwrap().id;
+        if concurrently {
+            let both = tokio::join!(containers.remove(first, false, true), containers.remove(second, false, true));
             assert!(both.0.is_ok() && both.1.is_ok());
         } else {
             containers.remove(first, false, true).await.unwrap();
             assert_eq!(volumes().len(), 1);
-            containers.remove(heir, false, true).await.unwrap();
+            containers.remove(second, false, true).await.unwrap();
         }
         assert_eq!(volumes().len(), 0);
     }
@@ -399,14 +399,14 @@ async fn network(agent: &Agent) {
     containers.remove(server.id, true, true).await.unwrap();
 }
 
-async fn lives(agent: &Agent) {
+async fn restart_and_stop(agent: &Agent) {
     let containers = agent.containers();
     let mut again = request("echo run >> /count; cat /count; exit 1");
     again.spec.restart.condition = RestartCondition::OnFailure;
     again.spec.restart.max_attempts = Some(2);
     let created = containers.create(again).await.unwrap();
     containers.start(created.id).await.unwrap();
-    until("two restarts", || {
+    wait_until("two restarts", || {
         let view = containers.get(created.id).unwrap();
         view.status.restart_count == 2 && view.status.phase == model::ContainerPhase::Exited
     })
@@ -439,12 +439,12 @@ async fn health(agent: &Agent) {
     });
     let created = containers.create(checked).await.unwrap();
     containers.start(created.id).await.unwrap();
-    until("healthy", || containers.get(created.id).unwrap().status.health == model::Health::Healthy).await;
+    wait_until("healthy", || containers.get(created.id).unwrap().status.health == model::Health::Healthy).await;
     assert_eq!(containers.get(created.id).unwrap().health_log[0].output, "probed\n");
     containers.remove(created.id, true, true).await.unwrap();
 }
 
-async fn next_daemon(node: &Node, agent: Agent) -> Agent {
+async fn daemon_restart(node: &Node, agent: Agent) -> Agent {
     let containers = agent.containers().clone();
     let mut kept = request("i=0; while test $i -lt 40; do i=$((i+1)); echo $i; sleep 0.05; done; exit 37");
     kept.name = Some("kept".into());
@@ -478,6 +478,6 @@ async fn dead_shim(agent: &Agent) {
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(parent), nix::sys::signal::Signal::SIGKILL).unwrap();
     let waited = containers.wait(created.id, WaitCondition::NotRunning).await.unwrap();
     assert_ne!(waited.exit_code, 0);
-    until("the container's process exits", || !Path::new(&format!("/proc/{pid}")).exists()).await;
+    wait_until("the container's process exits", || !Path::new(&format!("/proc/{pid}")).exists()).await;
     containers.remove(created.id, false, true).await.unwrap();
 }

@@ -9,18 +9,18 @@ use api::control::CreateConfigRequest;
 use api::control::control_client::ControlClient;
 use api::types::ConfigSpec;
 
-type Failure = Box<dyn std::error::Error + Send + Sync>;
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 // Use a single thread, to leave the CPUs to the cluster under test.
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> Result<(), Failure> {
+async fn main() -> Result<(), BoxError> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [socket, clients, seconds] = arguments.as_slice() else {
         return Err("usage: commits SOCKET CLIENTS SECONDS".into());
     };
     let (clients, seconds): (u32, u64) = (clients.parse()?, seconds.parse()?);
     let end = Instant::now() + Duration::from_secs(seconds);
-    let writers: Vec<_> = (0..clients).map(|client| tokio::spawn(write(socket.into(), client, end))).collect();
+    let writers: Vec<_> = (0..clients).map(|client| tokio::spawn(create_configs(socket.into(), client, end))).collect();
     let mut written = 0;
     for writer in writers {
         written += writer.await??;
@@ -30,7 +30,7 @@ async fn main() -> Result<(), Failure> {
 }
 
 /// Creates configs one at a time until `end`, and returns how many were created.
-async fn write(socket: PathBuf, client: u32, end: Instant) -> Result<u64, Failure> {
+async fn create_configs(socket: PathBuf, client: u32, end: Instant) -> Result<u64, BoxError> {
     let mut control = ControlClient::new(connect(&Endpoint::Unix(socket)).await?);
     let mut written = 0;
     while Instant::now() < end {

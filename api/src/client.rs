@@ -36,7 +36,7 @@ pub const FRAME_MAX: u32 = 1 << 20;
 
 /// Raises the socket's send buffer to 1 MiB, or to the unprivileged limit if that is lower (socket(7)). The default
 /// buffer is smaller than one chunk of container I/O, so a writer would block in every chunk.
-pub fn widen(stream: &UnixStream) {
+pub fn grow_socket_buffers(stream: &UnixStream) {
     let _ = rustix::net::sockopt::set_socket_send_buffer_size(stream, 1 << 20);
 }
 
@@ -65,11 +65,11 @@ impl Endpoint {
         match address.split_once("://") {
             Some(("unix", path)) if path.starts_with('/') => Ok(Self::Unix(path.into())),
             Some(("unix", _)) => error("the path must be absolute, as in unix:///run/orca/orca.sock"),
-            Some(("tcp", place)) => match tcp(place) {
+            Some(("tcp", location)) => match parse_tcp(location) {
                 Some((host, port)) => Ok(Self::Tcp { host, port }),
                 None => error("expected tcp://HOST[:PORT]"),
             },
-            Some(("ssh", place)) => match ssh(place) {
+            Some(("ssh", location)) => match ssh_args(location) {
                 Some(args) => Ok(Self::Ssh(args)),
                 None => error("expected ssh://[USER@]HOST[:PORT][/PATH/OF/SOCKET]"),
             },
@@ -83,36 +83,36 @@ impl Endpoint {
 /// Docker's default port for TLS.
 pub const TLS_PORT: u16 = 2376;
 
-fn tcp(place: &str) -> Option<(String, u16)> {
-    let place = place.trim_end_matches('/');
-    let (host, port) = match place.rsplit_once(':').filter(|(host, _)| !host.contains(':') || host.ends_with(']')) {
+fn parse_tcp(location: &str) -> Option<(String, u16)> {
+    let location = location.trim_end_matches('/');
+    let (host, port) = match location.rsplit_once(':').filter(|(host, _)| !host.contains(':') || host.ends_with(']')) {
         Some((host, port)) => (host, port.parse().ok()?),
-        None => (place, TLS_PORT),
+        None => (location, TLS_PORT),
     };
     let host = host.trim_start_matches('[').trim_end_matches(']');
-    let fine = !host.is_empty() && host.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-:".contains(&b));
-    fine.then(|| (host.to_owned(), port))
+    let valid = !host.is_empty() && host.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-:".contains(&b));
+    valid.then(|| (host.to_owned(), port))
 }
 
 /// Converts `[USER@]HOST[:PORT][/PATH]` to arguments for `ssh`. Returns `None` if a part is invalid or could be
 /// mistaken for an option.
-fn ssh(place: &str) -> Option<Vec<String>> {
-    let (authority, path) = place.find('/').map_or((place, ""), |at| place.split_at(at));
+fn ssh_args(location: &str) -> Option<Vec<String>> {
+    let (authority, path) = location.find('/').map_or((location, ""), |at| location.split_at(at));
     let (user, host) = authority.rsplit_once('@').map_or((None, authority), |(user, host)| (Some(user), host));
     let (host, port) = match host.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')) {
         Some((host, port)) => (host, Some(port.parse::<u16>().ok()?)),
         None => (host, None),
     };
     let host = host.trim_start_matches('[').trim_end_matches(']');
-    let is_word = |text: &str| {
+    let is_safe = |text: &str| {
         !text.is_empty()
             && !text.starts_with('-')
             && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-:%/".contains(&b))
     };
-    if !is_word(host)
+    if !is_safe(host)
         || host.contains('/')
-        || user.is_some_and(|user| !is_word(user))
-        || (path.len() > 1 && !is_word(path))
+        || user.is_some_and(|user| !is_safe(user))
+        || (path.len() > 1 && !is_safe(path))
     {
         return None;
     }
@@ -169,7 +169,7 @@ async fn connect_ssh(args: &[String]) -> Result<Channel, Error> {
 pub async fn connect_unix(path: &Path) -> Result<Channel, Error> {
     // Make the first connection here to get a specific error, then pass it to the channel.
     let first = UnixStream::connect(path).await.map_err(|source| connect_error(path, source))?;
-    widen(&first);
+    grow_socket_buffers(&first);
     let mut first = Some(first);
     let socket = path.to_path_buf();
     let connector = tower::service_fn(move |_: Uri| {
@@ -198,15 +198,16 @@ pub async fn connect_unix(path: &Path) -> Result<Channel, Error> {
 /// Returns [`Error::Remote`] if the HTTP/2 handshake fails.
 pub async fn connect_over(
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-    (each, all): (u32, u32),
+    (stream_window, connection_window): (u32, u32),
 ) -> Result<Channel, Error> {
     let mut only = Some(TokioIo::new(stream));
     let connector = tower::service_fn(move |_: Uri| {
         let only = only.take().ok_or_else(|| std::io::Error::other("the connection is closed"));
         std::future::ready(only)
     });
-    let target =
-        Target::from_static("http://orca.node").initial_stream_window_size(each).initial_connection_window_size(all);
+    let target = Target::from_static("http://orca.node")
+        .initial_stream_window_size(stream_window)
+        .initial_connection_window_size(connection_window);
     let connected = target.connect_with_connector(connector).await;
     connected.map_err(|source| Error::Remote { address: "the node".into(), reason: crate::error::root_cause(&source) })
 }
@@ -223,11 +224,11 @@ fn connect_error(path: &Path, source: std::io::Error) -> Error {
 
 /// The RPCs that change nothing, as `SERVICE/METHOD`. `Attach` is excluded because it can start a container and write
 /// to its stdin.
-const READING: &[&str] = &[
+const READ_ONLY_METHODS: &[&str] = &[
     "orca.control.v1.Control/GetCluster",
-    "orca.control.v1.Control/Locate",
+    "orca.control.v1.Control/LocateContainer",
     "orca.control.v1.Control/Plan",
-    "orca.control.v1.Control/ReadJournal",
+    "orca.control.v1.Control/WatchAuditLog",
     "orca.control.v1.Control/ListReleases",
     "orca.control.v1.Control/ListServices",
     "orca.control.v1.Control/ListTasks",
@@ -244,7 +245,7 @@ const READING: &[&str] = &[
     "orca.image.v1.Images/ListPulls",
     "orca.network.v1.Networks/ListNetworks",
     "orca.network.v1.Networks/InspectNetwork",
-    "orca.network.v1.Networks/Examine",
+    "orca.network.v1.Networks/Diagnose",
     "orca.node.v1.Node/GetNode",
     "orca.node.v1.Node/Preflight",
     "orca.node.v1.Node/TopContainer",
@@ -254,7 +255,7 @@ const READING: &[&str] = &[
     "orca.node.v1.Node/InspectContainer",
     "orca.node.v1.Node/WaitContainer",
     "orca.node.v1.Node/Logs",
-    "orca.node.v1.Node/ReadLogs",
+    "orca.node.v1.Node/LogsBatched",
     "orca.node.v1.Node/ListImages",
     "orca.node.v1.Node/InspectImage",
     "orca.node.v1.Node/MissingImages",
@@ -264,27 +265,27 @@ const READING: &[&str] = &[
 
 /// An interceptor that can restrict a connection to read-only RPCs and route its calls to another node.
 #[derive(Debug, Clone, Default)]
-pub struct Guard {
+pub struct CallPolicy {
     /// Reject mutating RPCs before they are sent.
     pub read_only: bool,
     /// The node that should serve the calls, if it is not the connected node.
     pub node: Option<AsciiMetadataValue>,
 }
 
-/// A channel with a [`Guard`] applied.
-pub type Guarded = InterceptedService<Channel, Guard>;
+/// A channel with a [`CallPolicy`] applied.
+pub type PolicyChannel = InterceptedService<Channel, CallPolicy>;
 
-impl Interceptor for Guard {
+impl Interceptor for CallPolicy {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         if let Some(node) = &self.node {
-            request.metadata_mut().insert(crate::carried::NODE, node.clone());
+            request.metadata_mut().insert(crate::tunnel::NODE_HEADER, node.clone());
         }
         if !self.read_only {
             return Ok(request);
         }
         let method = request.extensions().get::<GrpcMethod<'_>>();
         let method = method.map(|method| format!("{}/{}", method.service(), method.method())).unwrap_or_default();
-        if READING.contains(&method.as_str()) {
+        if READ_ONLY_METHODS.contains(&method.as_str()) {
             return Ok(request);
         }
         Err(Status::failed_precondition(format!(
@@ -294,8 +295,8 @@ impl Interceptor for Guard {
 }
 
 /// Creates a client for the managers' desired-state API.
-pub fn control_client(channel: Channel, guard: Guard) -> ControlClient<Guarded> {
-    ControlClient::new(InterceptedService::new(channel, guard)).max_decoding_message_size(MESSAGE_MAX)
+pub fn control_client(channel: Channel, policy: CallPolicy) -> ControlClient<PolicyChannel> {
+    ControlClient::new(InterceptedService::new(channel, policy)).max_decoding_message_size(MESSAGE_MAX)
 }
 
 /// Creates a client for an agent's session with the managers, which receives assignments and reports statuses.
@@ -304,28 +305,28 @@ pub fn dispatcher_client(channel: Channel) -> DispatcherClient<Channel> {
 }
 
 /// Creates a client for a node's containers, images and volumes.
-pub fn node_client(channel: Channel, guard: Guard) -> NodeClient<Guarded> {
-    NodeClient::new(InterceptedService::new(channel, guard)).max_decoding_message_size(MESSAGE_MAX)
+pub fn node_client(channel: Channel, policy: CallPolicy) -> NodeClient<PolicyChannel> {
+    NodeClient::new(InterceptedService::new(channel, policy)).max_decoding_message_size(MESSAGE_MAX)
 }
 
 /// Creates a client for inspecting and upgrading a node's daemon.
-pub fn daemon_client(channel: Channel, guard: Guard) -> DaemonClient<Guarded> {
-    DaemonClient::new(InterceptedService::new(channel, guard))
+pub fn daemon_client(channel: Channel, policy: CallPolicy) -> DaemonClient<PolicyChannel> {
+    DaemonClient::new(InterceptedService::new(channel, policy))
 }
 
 /// Creates a client for the filesystems of a node's containers.
-pub fn files_client(channel: Channel, guard: Guard) -> FilesClient<Guarded> {
-    FilesClient::new(InterceptedService::new(channel, guard)).max_decoding_message_size(MESSAGE_MAX)
+pub fn files_client(channel: Channel, policy: CallPolicy) -> FilesClient<PolicyChannel> {
+    FilesClient::new(InterceptedService::new(channel, policy)).max_decoding_message_size(MESSAGE_MAX)
 }
 
 /// Creates a client for a node's networks.
-pub fn networks_client(channel: Channel, guard: Guard) -> NetworksClient<Guarded> {
-    NetworksClient::new(InterceptedService::new(channel, guard)).max_decoding_message_size(MESSAGE_MAX)
+pub fn networks_client(channel: Channel, policy: CallPolicy) -> NetworksClient<PolicyChannel> {
+    NetworksClient::new(InterceptedService::new(channel, policy)).max_decoding_message_size(MESSAGE_MAX)
 }
 
 /// Creates a client for a node's registry, tag, archive and build operations.
-pub fn images_client(channel: Channel, guard: Guard) -> ImagesClient<Guarded> {
-    ImagesClient::new(InterceptedService::new(channel, guard)).max_decoding_message_size(MESSAGE_MAX)
+pub fn images_client(channel: Channel, policy: CallPolicy) -> ImagesClient<PolicyChannel> {
+    ImagesClient::new(InterceptedService::new(channel, policy)).max_decoding_message_size(MESSAGE_MAX)
 }
 
 #[cfg(test)]
@@ -333,23 +334,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_read_only_connection_lets_no_change_pass() {
+    fn read_only_policy_rejects_mutating_calls() {
         let request = |service, method| {
             let mut request = Request::new(());
             request.extensions_mut().insert(GrpcMethod::new(service, method));
             request
         };
-        let mut guard = Guard { read_only: true, node: None };
-        assert!(guard.call(request("orca.control.v1.Control", "Plan")).is_ok());
+        let mut policy = CallPolicy { read_only: true, node: None };
+        assert!(policy.call(request("orca.control.v1.Control", "Plan")).is_ok());
         for (service, method) in [("orca.control.v1.Control", "ApplyStack"), ("orca.node.v1.Node", "Exec"), ("", "")] {
-            assert!(guard.call(request(service, method)).is_err(), "{method}");
+            assert!(policy.call(request(service, method)).is_err(), "{method}");
         }
-        assert!(guard.call(Request::new(())).is_err(), "an unknown method is rejected");
-        assert!(Guard::default().call(request("orca.control.v1.Control", "ApplyStack")).is_ok());
+        assert!(policy.call(Request::new(())).is_err(), "an unknown method is rejected");
+        assert!(CallPolicy::default().call(request("orca.control.v1.Control", "ApplyStack")).is_ok());
     }
 
     #[test]
-    fn an_address_is_a_socket_or_refused_by_name() {
+    fn invalid_daemon_addresses_are_rejected() {
         assert_eq!(Endpoint::parse("unix:///a/b").unwrap(), Endpoint::Unix("/a/b".into()));
         let cases = [
             ("", "expected unix:///PATH"),
@@ -372,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn tcp_has_dockers_port() {
+    fn tcp_address_defaults_to_docker_port() {
         for (address, host, port) in [
             ("tcp://far", "far", 2376),
             ("tcp://10.0.0.1:99/", "10.0.0.1", 99),
@@ -384,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn ssh_gets_its_words() {
+    fn ssh_address_converts_to_ssh_arguments() {
         let words = |address: &str| match Endpoint::parse(address).unwrap() {
             Endpoint::Ssh(args) => args[3..].join(" "),
             other => panic!("{address}: {other:?}"),
@@ -396,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn a_socket_of_another_group_asks_for_rights_not_for_a_daemon() {
+    fn permission_error_does_not_suggest_starting_daemon() {
         // Root can open any socket, so simulate the error that other users get.
         let error = connect_error(Path::new("/run/orca/orca.sock"), ErrorKind::PermissionDenied.into());
         assert!(matches!(error, Error::Permission { .. }), "{error:?}");

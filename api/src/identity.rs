@@ -75,17 +75,17 @@ const ISSUER: usize = 3;
 const VALIDITY: usize = 4;
 const SUBJECT: usize = 5;
 
-fn said<'a>(certificate: &'a CertificateDer<'_>) -> Option<Vec<&'a [u8]>> {
+fn tbs_fields<'a>(certificate: &'a CertificateDer<'_>) -> Option<Vec<&'a [u8]>> {
     let (_, content, _) = der::split(certificate)?;
-    let (_, said, _) = der::split(content)?;
+    let (_, tbs, _) = der::split(content)?;
     // Reject version 1 certificates, which have no version field and no key usage extensions.
-    der::values(said).filter(|said| said.len() > SUBJECT + 2)
+    der::values(tbs).filter(|tbs| tbs.len() > SUBJECT + 2)
 }
 
 /// Returns the certificate's expiry time, or `None` if it is not encoded as RFC 5280 requires.
-pub fn ends_at(certificate: &CertificateDer<'_>) -> Option<Timestamp> {
-    let said = said(certificate)?;
-    let (_, validity, _) = der::split(said.get(VALIDITY)?)?;
+pub fn not_after(certificate: &CertificateDer<'_>) -> Option<Timestamp> {
+    let tbs = tbs_fields(certificate)?;
+    let (_, validity, _) = der::split(tbs.get(VALIDITY)?)?;
     let times = der::values(validity)?;
     let (_, end, _) = der::split(times.get(1)?)?;
     let text = std::str::from_utf8(end).ok()?.strip_suffix('Z')?;
@@ -100,7 +100,7 @@ pub fn ends_at(certificate: &CertificateDer<'_>) -> Option<Timestamp> {
     let text = format!("{century}{text}");
     let number = |from: usize, to: usize| text.get(from..to)?.parse::<i64>().ok();
     let seconds = (number(8, 10)? * 60 + number(10, 12)?) * 60 + number(12, 14)?;
-    Some(Timestamp::of_day(number(0, 4)?, number(4, 6)?, number(6, 8)?, seconds))
+    Some(Timestamp::from_date(number(0, 4)?, number(4, 6)?, number(6, 8)?, seconds))
 }
 
 /// A node's key pair.
@@ -140,11 +140,11 @@ impl NodeKey {
     ///
     /// # Errors
     /// Returns [`Error::Identity`] if signing fails.
-    pub fn request(&self) -> Result<String, Error> {
-        let key = der::value(der::SEQUENCE, &[der::P256, &der::value(der::BITS, &[&[0], &self.public])]);
+    pub fn csr(&self) -> Result<String, Error> {
+        let key = der::encode(der::SEQUENCE, &[der::P256, &der::encode(der::BIT_STRING, &[&[0], &self.public])]);
         // Version 1, an empty subject and no attributes (RFC 2986, 4.1).
-        let said = der::value(der::SEQUENCE, &[&[2, 1, 0], &[der::SEQUENCE, 0], &key, &[0xa0, 0]]);
-        Ok(pem("CERTIFICATE REQUEST", &self.signed(&said)?))
+        let tbs = der::encode(der::SEQUENCE, &[&[2, 1, 0], &[der::SEQUENCE, 0], &key, &[0xa0, 0]]);
+        Ok(pem("CERTIFICATE REQUEST", &self.sign(&tbs)?))
     }
 
     /// Cross-signs the CA certificate `other` with this key, which must belong to the CA certificate `own`. Peers that
@@ -152,48 +152,48 @@ impl NodeKey {
     ///
     /// # Errors
     /// Returns [`Error::Identity`] if either argument is not a CA certificate.
-    pub fn vouch(&self, own: &str, other: &str) -> Result<String, Error> {
+    pub fn cross_sign(&self, own: &str, other: &str) -> Result<String, Error> {
         let (own, other) = (certificate(own)?, certificate(other)?);
         let no_ca = || Error::Identity { what: "CA", reason: "not a CA certificate".into() };
-        let issuer = said(&own).ok_or_else(no_ca)?[SUBJECT];
-        let mut said = said(&other).ok_or_else(no_ca)?;
-        (said[ALGORITHM], said[ISSUER]) = (der::ECDSA_SHA256, issuer);
-        Ok(pem("CERTIFICATE", &self.signed(&der::value(der::SEQUENCE, &said))?))
+        let issuer = tbs_fields(&own).ok_or_else(no_ca)?[SUBJECT];
+        let mut tbs = tbs_fields(&other).ok_or_else(no_ca)?;
+        (tbs[ALGORITHM], tbs[ISSUER]) = (der::ECDSA_SHA256, issuer);
+        Ok(pem("CERTIFICATE", &self.sign(&der::encode(der::SEQUENCE, &tbs))?))
     }
 
     /// Signs DER data and returns it together with the signature, in the layout that certificates and CSRs share.
-    fn signed(&self, said: &[u8]) -> Result<Vec<u8>, Error> {
+    fn sign(&self, tbs: &[u8]) -> Result<Vec<u8>, Error> {
         let failed = |reason: &str| Error::Identity { what: "key", reason: reason.to_owned() };
         let key = rustls::pki_types::PrivatePkcs8KeyDer::from_pem_slice(self.pem.as_bytes());
         let key = key.map_err(|_| failed("no PEM private key found"))?;
-        let signature = pair(key.secret_pkcs8_der())?.sign(&SystemRandom::new(), said);
+        let signature = parse_key_pair(key.secret_pkcs8_der())?.sign(&SystemRandom::new(), tbs);
         let signature = signature.map_err(|_| failed("cannot get random bytes (getrandom(2) failed)"))?;
-        let bits = der::value(der::BITS, &[&[0], signature.as_ref()]);
-        Ok(der::value(der::SEQUENCE, &[said, der::ECDSA_SHA256, &bits]))
+        let bits = der::encode(der::BIT_STRING, &[&[0], signature.as_ref()]);
+        Ok(der::encode(der::SEQUENCE, &[tbs, der::ECDSA_SHA256, &bits]))
     }
 
     fn from_pkcs8(document: &[u8]) -> Result<Self, Error> {
-        let pair = pair(document)?;
+        let pair = parse_key_pair(document)?;
         let public = pair.public_key().as_ref().to_vec();
         Ok(Self { pem: pem("PRIVATE KEY", document), public })
     }
 }
 
-/// Returns whether a CSR ([`NodeKey::request`]) is signed by the private key that matches `public`.
+/// Returns whether a CSR ([`NodeKey::csr`]) is signed by the private key that matches `public`.
 pub fn is_signed_by(request: &str, public: &[u8]) -> bool {
     let parts = |request: &[u8]| {
         let (_, content, _) = der::split(request)?;
-        let &[said, _, signature] = der::values(content)?.as_slice() else { return None };
+        let &[tbs, _, signature] = der::values(content)?.as_slice() else { return None };
         let (_, bits, _) = der::split(signature)?;
-        Some((said.to_vec(), bits.get(1..)?.to_vec()))
+        Some((tbs.to_vec(), bits.get(1..)?.to_vec()))
     };
     let request = CertificateSigningRequestDer::from_pem_slice(request.as_bytes()).ok();
-    request.and_then(|request| parts(&request)).is_some_and(|(said, signature)| {
-        UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, public).verify(&said, &signature).is_ok()
+    request.and_then(|request| parts(&request)).is_some_and(|(tbs, signature)| {
+        UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, public).verify(&tbs, &signature).is_ok()
     })
 }
 
-fn pair(document: &[u8]) -> Result<EcdsaKeyPair, Error> {
+fn parse_key_pair(document: &[u8]) -> Result<EcdsaKeyPair, Error> {
     let pair = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, document, &SystemRandom::new());
     pair.map_err(|error| Error::Identity { what: "key", reason: error.to_string() })
 }
@@ -207,12 +207,12 @@ fn pem(label: &str, der: &[u8]) -> String {
 }
 
 /// Encodes a certificate as a single line of base64.
-pub fn to_text(certificate: &CertificateDer<'_>) -> String {
+pub fn to_base64(certificate: &CertificateDer<'_>) -> String {
     STANDARD.encode(certificate)
 }
 
-/// Decodes a certificate encoded by [`to_text`].
-pub fn from_text(text: &str) -> Option<CertificateDer<'static>> {
+/// Decodes a certificate encoded by [`to_base64`].
+pub fn from_base64(text: &str) -> Option<CertificateDer<'static>> {
     STANDARD.decode(text).ok().map(CertificateDer::from)
 }
 
@@ -250,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_read_back() {
+    fn keys_round_trip_through_pem() {
         let key = NodeKey::generate().unwrap();
         assert_eq!(NodeKey::from_pem(&key.pem).unwrap().public, key.public);
         assert_eq!(key.public.len(), 65);
@@ -259,9 +259,9 @@ mod tests {
     }
 
     #[test]
-    fn only_who_has_a_key_asks_for_it() {
+    fn csr_verifies_only_with_its_own_key() {
         let (own, other) = (NodeKey::generate().unwrap(), NodeKey::generate().unwrap());
-        let request = own.request().unwrap();
+        let request = own.csr().unwrap();
         assert!(is_signed_by(&request, &own.public));
         assert!(!is_signed_by(&request, &other.public) && !is_signed_by(&request, b"x"));
         for bad in ["", "x", &pem("CERTIFICATE REQUEST", b"x"), &pem("CERTIFICATE REQUEST", &[der::SEQUENCE, 0])] {

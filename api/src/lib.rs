@@ -4,26 +4,26 @@
 //! - [`convert`]: exhaustive conversions between model and wire types, so that a forgotten field does not compile
 //! - [`client`]: connections to a daemon
 //! - [`remote`], [`tls`]: connections to a remote daemon over mutual TLS
-//! - [`carried`]: reverse tunnels to nodes that accept no inbound connections
-//! - [`levels`]: feature levels, which record the log fields that each release supports
-//! - [`protocol`]: protocol version negotiation
+//! - [`tunnel`]: reverse tunnels to nodes that accept no inbound connections
+//! - [`feature_level`]: feature levels, which record the log fields that each release supports
+//! - [`version`]: protocol version negotiation
 //! - [`identity`]: node identities and certificates
 //! - [`listener`]: TCP listeners with admission control and client authentication
-//! - [`sealed`]: encryption of the records that managers and agents store on disk
+//! - [`aead`]: encryption of the records that managers and agents store on disk
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-pub mod carried;
+pub mod aead;
 pub mod client;
 pub mod convert;
 mod error;
+pub mod feature_level;
 pub mod identity;
-pub mod levels;
 pub mod listener;
-pub mod protocol;
 pub mod remote;
-pub mod sealed;
 pub mod tls;
+pub mod tunnel;
+pub mod version;
 
 pub use error::Error;
 

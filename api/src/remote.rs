@@ -19,14 +19,14 @@ use tonic::transport::{Channel, Endpoint as Target, Uri};
 use crate::Error;
 use crate::client::{CONNECTION_WINDOW, FRAME_MAX, STREAM_WINDOW};
 use crate::identity::MANAGER_NAME;
-use crate::tls::{Identity, PROTOCOL, explain};
+use crate::tls::{ALPN_H2, Identity, explain};
 
 pub use rustls::ClientConfig;
 
 /// The timeout for connecting and completing the TLS handshake.
-const PATIENCE: Duration = Duration::from_secs(30);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The connect and keepalive timeout between managers.
-const MANAGER_PATIENCE: Duration = Duration::from_secs(2);
+const MANAGER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The delay between connection attempts to successive addresses.
 const STAGGER: Duration = Duration::from_millis(250);
 /// How often a handshake is retried when the server closes the connection, as it does to shed load (ADR 48).
@@ -41,7 +41,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(30);
 /// # Errors
 /// Returns [`Error::Remote`] if no daemon is listening or either side's certificate is rejected.
 pub async fn connect(name: &str, addresses: Vec<SocketAddr>, identity: &Identity) -> Result<Channel, Error> {
-    connect_as(name, name, addresses, Arc::new(identity.client()?), PATIENCE).await
+    connect_as(name, name, addresses, Arc::new(identity.client()?), CONNECT_TIMEOUT).await
 }
 
 /// Connects to a manager at `address`. Its certificate must come from the CA that `config` trusts, but need not name
@@ -52,9 +52,9 @@ pub async fn connect(name: &str, addresses: Vec<SocketAddr>, identity: &Identity
 pub async fn connect_manager(
     address: SocketAddr,
     config: Arc<ClientConfig>,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Channel, Error> {
-    connect_as(&address.to_string(), MANAGER_NAME, vec![address], config, patience).await
+    connect_as(&address.to_string(), MANAGER_NAME, vec![address], config, timeout).await
 }
 
 /// Returns a channel to the manager at `address` that connects on first use and reconnects after failures, each time
@@ -65,7 +65,7 @@ pub fn lazy_manager(address: SocketAddr, config: watch::Receiver<Option<Arc<Clie
         async move {
             let config = config.ok_or_else(|| io::Error::other("this node has no certificate yet"))?;
             let server = ServerName::try_from(MANAGER_NAME).map_err(io::Error::other)?;
-            let stream = dial(&[address], &config, &server, MANAGER_PATIENCE).await?;
+            let stream = dial(&[address], &config, &server, MANAGER_TIMEOUT).await?;
             Ok::<_, io::Error>(TokioIo::new(stream))
         }
     });
@@ -73,29 +73,29 @@ pub fn lazy_manager(address: SocketAddr, config: watch::Receiver<Option<Arc<Clie
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_frame_size(FRAME_MAX)
-        .http2_keep_alive_interval(MANAGER_PATIENCE)
-        .keep_alive_timeout(MANAGER_PATIENCE);
+        .http2_keep_alive_interval(MANAGER_TIMEOUT)
+        .keep_alive_timeout(MANAGER_TIMEOUT);
     target.connect_with_connector_lazy(connector)
 }
 
 async fn connect_as(
-    shown: &str,
+    display_name: &str,
     name: &str,
     addresses: Vec<SocketAddr>,
     config: Arc<ClientConfig>,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Channel, Error> {
-    let failed = |reason: String| Error::Remote { address: shown.to_owned(), reason };
+    let failed = |reason: String| Error::Remote { address: display_name.to_owned(), reason };
     let server = ServerName::try_from(name.to_owned()).map_err(|_| failed("invalid hostname".into()))?;
     // Make the first connection here to get a specific error, then pass it to the channel.
-    let first = dial(&addresses, &config, &server, patience).await.map_err(|error| failed(explain(&error)))?;
+    let first = dial(&addresses, &config, &server, timeout).await.map_err(|error| failed(explain(&error)))?;
     let mut first = Some(first);
     let connector = tower::service_fn(move |_: Uri| {
         let (ready, addresses, config, server) = (first.take(), addresses.clone(), config.clone(), server.clone());
         async move {
             let stream = match ready {
                 Some(stream) => stream,
-                None => dial(&addresses, &config, &server, patience).await?,
+                None => dial(&addresses, &config, &server, timeout).await?,
             };
             Ok::<_, io::Error>(TokioIo::new(stream))
         }
@@ -104,24 +104,24 @@ async fn connect_as(
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_frame_size(FRAME_MAX)
-        .http2_keep_alive_interval(if patience < PATIENCE { patience } else { KEEP_ALIVE })
-        .keep_alive_timeout(patience)
+        .http2_keep_alive_interval(if timeout < CONNECT_TIMEOUT { timeout } else { KEEP_ALIVE })
+        .keep_alive_timeout(timeout)
         .keep_alive_while_idle(true);
     target.connect_with_connector(connector).await.map_err(|source| failed(crate::error::root_cause(&source)))
 }
 
 /// Connects to the addresses with staggered starts and returns the first connection that succeeds (Happy Eyeballs, RFC
 /// 8305). An unreachable address does not block the others.
-async fn reach(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
-    let mut tries = tokio::task::JoinSet::new();
-    for (address, turn) in addresses.iter().copied().zip(0..) {
-        tries.spawn(async move {
-            tokio::time::sleep(STAGGER * turn).await;
+async fn connect_any(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
+    let mut attempts = tokio::task::JoinSet::new();
+    for (address, index) in addresses.iter().copied().zip(0..) {
+        attempts.spawn(async move {
+            tokio::time::sleep(STAGGER * index).await;
             TcpStream::connect(address).await
         });
     }
     let mut last = io::Error::new(io::ErrorKind::NotFound, "the hostname has no addresses");
-    while let Some(tried) = tries.join_next().await {
+    while let Some(tried) = attempts.join_next().await {
         match tried.map_err(io::Error::other).and_then(|connected| connected) {
             Ok(stream) => return Ok(stream),
             Err(error) => last = error,
@@ -134,14 +134,14 @@ async fn dial(
     addresses: &[SocketAddr],
     config: &Arc<ClientConfig>,
     server: &ServerName<'static>,
-    patience: Duration,
-) -> io::Result<Begun> {
+    timeout: Duration,
+) -> io::Result<PeekedStream> {
     let dialled = retry_evicted(|| async {
-        let stream = reach(addresses).await?;
+        let stream = connect_any(addresses).await?;
         stream.set_nodelay(true)?;
         let mut stream = TlsConnector::from(config.clone()).connect(server.clone(), stream).await?;
         // A server that does not speak HTTP/2 would wait for a request while this client waits for its first byte.
-        if stream.get_ref().1.alpn_protocol() != Some(PROTOCOL) {
+        if stream.get_ref().1.alpn_protocol() != Some(ALPN_H2) {
             let reason =
                 "the server is not an Orca daemon: start one on that host with `orca daemon -H tcp://… --tlsverify`";
             return Err(io::Error::other(reason));
@@ -149,16 +149,16 @@ async fn dial(
         // In TLS 1.3, the daemon verifies the client certificate after the client has finished the handshake. The first
         // byte of the daemon's unsolicited HTTP/2 SETTINGS frame shows that it accepted the certificate.
         let first = stream.read_u8().await?;
-        Ok(Begun { first: Some(first), stream })
+        Ok(PeekedStream { first: Some(first), stream })
     });
-    let late = |_| {
+    let timed_out = |_| {
         let reason = format!(
             "no response within {} s: check that the port is correct and open in the firewall",
-            patience.as_secs()
+            timeout.as_secs()
         );
         Err(io::Error::new(io::ErrorKind::TimedOut, reason))
     };
-    tokio::time::timeout(patience, dialled).await.unwrap_or_else(late)
+    tokio::time::timeout(timeout, dialled).await.unwrap_or_else(timed_out)
 }
 
 /// Runs `attempt` again while the server closes the connection without a TLS alert. During a flood each attempt has
@@ -176,12 +176,12 @@ async fn retry_evicted<T, F: Future<Output = io::Result<T>>>(attempt: impl Fn() 
 }
 
 /// A TLS stream whose first byte was already read and is replayed on the next read.
-struct Begun {
+struct PeekedStream {
     first: Option<u8>,
     stream: TlsStream<TcpStream>,
 }
 
-impl AsyncRead for Begun {
+impl AsyncRead for PeekedStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if buffer.remaining() > 0
             && let Some(first) = self.first.take()
@@ -194,7 +194,7 @@ impl AsyncRead for Begun {
     }
 }
 
-impl AsyncWrite for Begun {
+impl AsyncWrite for PeekedStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_address_that_leads_nowhere_holds_up_nobody() {
+    async fn unreachable_address_does_not_block_others() {
         // A listener with a full accept queue does not respond, so further connections hang.
         let full = tokio::net::TcpSocket::new_v4().unwrap();
         full.bind(([127, 0, 0, 1], 0).into()).unwrap();
@@ -239,10 +239,10 @@ mod tests {
         }
         let listener = tokio::net::TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let open = listener.local_addr().unwrap();
-        let reached = tokio::time::timeout(Duration::from_secs(20), reach(&[stuck, open])).await;
+        let reached = tokio::time::timeout(Duration::from_secs(20), connect_any(&[stuck, open])).await;
         assert_eq!(reached.unwrap().unwrap().peer_addr().unwrap(), open);
         let closed = SocketAddr::from(([127, 0, 0, 1], 1));
-        assert_eq!(reach(&[closed]).await.unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
-        assert!(reach(&[]).await.is_err());
+        assert_eq!(connect_any(&[closed]).await.unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
+        assert!(connect_any(&[]).await.is_err());
     }
 }

@@ -1,7 +1,7 @@
 //! Mutual TLS between the CLI and a remote daemon. Both sides present a certificate from the same CA. Such a
 //! certificate grants root on the daemon's machine.
 
-mod of_node;
+mod node_verifier;
 
 use std::io;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ pub use rustls::pki_types::CertificateDer;
 use crate::Error;
 
 /// The ALPN identifier of HTTP/2, which gRPC uses.
-pub(crate) const PROTOCOL: &[u8] = b"h2";
+pub(crate) const ALPN_H2: &[u8] = b"h2";
 
 /// A TLS identity: the trusted CAs, a certificate chain and its private key, all in PEM.
 #[derive(Clone, PartialEq, Eq)]
@@ -42,22 +42,22 @@ impl std::fmt::Debug for Identity {
 
 /// Whether a server requires client certificates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Clients {
+pub enum ClientAuth {
     /// Clients must present a certificate issued by the CA.
-    OfTheCa,
+    Required,
     /// Clients may connect without a certificate. A certificate that is presented must be issued by the CA.
-    All,
+    Optional,
 }
 
 /// Returns the client configuration for a node that knows only the digest of the cluster's CA. It presents no
 /// certificate and is only used to connect to a manager.
-pub fn stranger(digest: [u8; 32]) -> Result<ClientConfig, Error> {
+pub fn pinned_client(digest: [u8; 32]) -> Result<ClientConfig, Error> {
     let provider = Arc::new(ring::default_provider());
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider));
-    let builder = builder.with_safe_default_protocol_versions().map_err(|e| broken("TLS")(e.to_string()))?;
-    let verifier = Arc::new(ByDigest { digest, provider });
+    let builder = builder.with_safe_default_protocol_versions().map_err(|e| identity_error("TLS")(e.to_string()))?;
+    let verifier = Arc::new(PinnedCaVerifier { digest, provider });
     let mut config = builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
-    config.alpn_protocols = vec![PROTOCOL.to_vec()];
+    config.alpn_protocols = vec![ALPN_H2.to_vec()];
     Ok(config)
 }
 
@@ -65,23 +65,23 @@ pub fn stranger(digest: [u8; 32]) -> Result<ClientConfig, Error> {
 ///
 /// # Errors
 /// Returns [`Error::Identity`] if `ca` is invalid.
-pub fn nobody(ca: &str) -> Result<ClientConfig, Error> {
+pub fn anonymous_client(ca: &str) -> Result<ClientConfig, Error> {
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
-    let builder = builder.with_safe_default_protocol_versions().map_err(|e| broken("TLS")(e.to_string()))?;
+    let builder = builder.with_safe_default_protocol_versions().map_err(|e| identity_error("TLS")(e.to_string()))?;
     let mut config = builder.with_root_certificates(roots(ca)?).with_no_client_auth();
-    config.alpn_protocols = vec![PROTOCOL.to_vec()];
+    config.alpn_protocols = vec![ALPN_H2.to_vec()];
     Ok(config)
 }
 
 /// A verifier that trusts the CA with a pinned digest. The server must include that CA in its certificate chain.
 #[derive(Debug)]
-struct ByDigest {
+struct PinnedCaVerifier {
     digest: [u8; 32],
     provider: Arc<rustls::crypto::CryptoProvider>,
 }
 
-impl ByDigest {
-    fn trusting(&self, chain: &[CertificateDer<'_>]) -> Result<Arc<WebPkiServerVerifier>, rustls::Error> {
+impl PinnedCaVerifier {
+    fn verifier_for(&self, chain: &[CertificateDer<'_>]) -> Result<Arc<WebPkiServerVerifier>, rustls::Error> {
         let ca = chain.iter().find(|certificate| crate::identity::digest_of(certificate) == self.digest);
         let ca = ca.ok_or(rustls::Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure))?;
         let mut roots = RootCertStore::empty();
@@ -91,7 +91,7 @@ impl ByDigest {
     }
 }
 
-impl ServerCertVerifier for ByDigest {
+impl ServerCertVerifier for PinnedCaVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -100,7 +100,7 @@ impl ServerCertVerifier for ByDigest {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        self.trusting(intermediates)?.verify_server_cert(end_entity, intermediates, name, ocsp, now)
+        self.verifier_for(intermediates)?.verify_server_cert(end_entity, intermediates, name, ocsp, now)
     }
 
     fn verify_tls12_signature(
@@ -128,7 +128,7 @@ impl ServerCertVerifier for ByDigest {
     }
 }
 
-fn broken(what: &'static str) -> impl FnOnce(String) -> Error {
+fn identity_error(what: &'static str) -> impl FnOnce(String) -> Error {
     move |reason| Error::Identity { what, reason }
 }
 
@@ -136,15 +136,15 @@ fn certificates(what: &'static str, text: &str) -> Result<Vec<CertificateDer<'st
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     match found {
         Ok(found) if !found.is_empty() => Ok(found),
-        Ok(_) => Err(broken(what)("no PEM certificate found".into())),
-        Err(error) => Err(broken(what)(format!("cannot parse PEM certificates: {error:?}"))),
+        Ok(_) => Err(identity_error(what)("no PEM certificate found".into())),
+        Err(error) => Err(identity_error(what)(format!("cannot parse PEM certificates: {error:?}"))),
     }
 }
 
 fn roots(ca: &str) -> Result<RootCertStore, Error> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates("CA", ca)? {
-        roots.add(certificate).map_err(|error| broken("CA")(error.to_string()))?;
+        roots.add(certificate).map_err(|error| identity_error("CA")(error.to_string()))?;
     }
     Ok(roots)
 }
@@ -154,21 +154,21 @@ impl Identity {
         roots(&self.ca)
     }
 
-    fn own(&self) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), Error> {
+    fn chain_and_key(&self) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), Error> {
         let key = PrivateKeyDer::from_pem_slice(self.key.as_bytes());
-        let key = key.map_err(|_| broken("key")("no PEM private key found".into()))?;
+        let key = key.map_err(|_| identity_error("key")("no PEM private key found".into()))?;
         Ok((certificates("certificate", &self.cert)?, key))
     }
 
     /// Returns the DNS names in this identity's certificate.
     pub fn names(&self) -> Vec<String> {
-        crate::identity::certificate(&self.cert).map_or_else(|_| Vec::new(), |own| names_of(&own))
+        crate::identity::certificate(&self.cert).map_or_else(|_| Vec::new(), |own| dns_names(&own))
     }
 
     /// Returns whether the certificate is currently valid for peers that trust the same CA, according to the local
     /// clock.
-    pub fn is_accepted(&self) -> bool {
-        self.names().first().is_some_and(|name| certifies(&self.ca, &self.cert, name).is_ok())
+    pub fn is_valid(&self) -> bool {
+        self.names().first().is_some_and(|name| verify_chain(&self.ca, &self.cert, name).is_ok())
     }
 
     /// Returns the TLS configuration for a client with this identity.
@@ -177,11 +177,12 @@ impl Identity {
     /// Returns [`Error::Identity`] if the CA, certificate or key is invalid.
     pub fn client(&self) -> Result<ClientConfig, Error> {
         let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
-        let builder = builder.with_safe_default_protocol_versions().map_err(|e| broken("TLS")(e.to_string()))?;
-        let (chain, key) = self.own()?;
+        let builder =
+            builder.with_safe_default_protocol_versions().map_err(|e| identity_error("TLS")(e.to_string()))?;
+        let (chain, key) = self.chain_and_key()?;
         let config = builder.with_root_certificates(self.roots()?).with_client_auth_cert(chain, key);
-        let mut config = config.map_err(|error| broken("certificate")(error.to_string()))?;
-        config.alpn_protocols = vec![PROTOCOL.to_vec()];
+        let mut config = config.map_err(|error| identity_error("certificate")(error.to_string()))?;
+        config.alpn_protocols = vec![ALPN_H2.to_vec()];
         Ok(config)
     }
 
@@ -189,23 +190,24 @@ impl Identity {
     ///
     /// # Errors
     /// Returns [`Error::Identity`] if the CA, certificate or key is invalid.
-    pub fn server(&self, clients: Clients) -> Result<ServerConfig, Error> {
+    pub fn server(&self, clients: ClientAuth) -> Result<ServerConfig, Error> {
         let provider = Arc::new(ring::default_provider());
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(self.roots()?), Arc::clone(&provider));
-        let verifier = if clients == Clients::All { verifier.allow_unauthenticated() } else { verifier };
-        let verifier = verifier.build().map_err(|error| broken("CA")(error.to_string()))?;
+        let verifier = if clients == ClientAuth::Optional { verifier.allow_unauthenticated() } else { verifier };
+        let verifier = verifier.build().map_err(|error| identity_error("CA")(error.to_string()))?;
         let builder = ServerConfig::builder_with_provider(provider);
-        let builder = builder.with_safe_default_protocol_versions().map_err(|e| broken("TLS")(e.to_string()))?;
-        let (chain, key) = self.own()?;
+        let builder =
+            builder.with_safe_default_protocol_versions().map_err(|e| identity_error("TLS")(e.to_string()))?;
+        let (chain, key) = self.chain_and_key()?;
         let config = builder.with_client_cert_verifier(verifier).with_single_cert(chain, key);
-        let mut config = config.map_err(|error| broken("certificate")(error.to_string()))?;
-        config.alpn_protocols = vec![PROTOCOL.to_vec()];
+        let mut config = config.map_err(|error| identity_error("certificate")(error.to_string()))?;
+        config.alpn_protocols = vec![ALPN_H2.to_vec()];
         Ok(config)
     }
 }
 
 /// Returns the DNS names in a certificate.
-pub fn names_of(certificate: &CertificateDer<'_>) -> Vec<String> {
+pub fn dns_names(certificate: &CertificateDer<'_>) -> Vec<String> {
     let certificate = webpki::EndEntityCert::try_from(certificate);
     certificate.map_or_else(|_| Vec::new(), |own| own.valid_dns_names().map(str::to_owned).collect())
 }
@@ -214,17 +216,18 @@ pub fn names_of(certificate: &CertificateDer<'_>) -> Vec<String> {
 ///
 /// # Errors
 /// Returns [`Error::Identity`] with the reason if verification fails.
-pub fn certifies(ca: &str, chain: &str, name: &str) -> Result<(), Error> {
+pub fn verify_chain(ca: &str, chain: &str, name: &str) -> Result<(), Error> {
     let chain = certificates("certificate", chain)?;
-    let (first, rest) = chain.split_first().ok_or_else(|| broken("certificate")("the chain is empty".into()))?;
+    let (first, rest) =
+        chain.split_first().ok_or_else(|| identity_error("certificate")("the chain is empty".into()))?;
     let (roots, provider, now) = (Arc::new(roots(ca)?), Arc::new(ring::default_provider()), UnixTime::now());
-    let refused = |error: rustls::Error| broken("certificate")(error.to_string());
+    let refused = |error: rustls::Error| identity_error("certificate")(error.to_string());
     let clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider)).build();
-    let clients = clients.map_err(|error| broken("CA")(error.to_string()))?;
+    let clients = clients.map_err(|error| identity_error("CA")(error.to_string()))?;
     clients.verify_client_cert(first, rest, now).map_err(refused)?;
     let servers = WebPkiServerVerifier::builder_with_provider(roots, provider).build();
-    let servers = servers.map_err(|error| broken("CA")(error.to_string()))?;
-    let name = ServerName::try_from(name).map_err(|error| broken("certificate")(error.to_string()))?;
+    let servers = servers.map_err(|error| identity_error("CA")(error.to_string()))?;
+    let name = ServerName::try_from(name).map_err(|error| identity_error("certificate")(error.to_string()))?;
     servers.verify_server_cert(first, rest, &name, &[], now).map(drop).map_err(refused)
 }
 
@@ -288,15 +291,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_pem_is_named() {
+    fn invalid_pem_error_names_the_item() {
         let identity = Identity { ca: "x".into(), cert: String::new(), key: String::new() };
         assert!(identity.client().unwrap_err().to_string().contains("private key"));
-        assert!(identity.server(Clients::OfTheCa).unwrap_err().to_string().contains("the CA"));
+        assert!(identity.server(ClientAuth::Required).unwrap_err().to_string().contains("the CA"));
         assert_eq!(format!("{identity:?}"), "Identity", "Debug must not reveal the key");
     }
 
     #[test]
-    fn alerts_and_certificates_are_explained() {
+    fn handshake_errors_have_helpful_messages() {
         let explain = |error| explain(&io::Error::other(error));
         let bad = |error| explain(rustls::Error::InvalidCertificate(error));
         assert!(bad(CertificateError::Expired).contains("has expired"));

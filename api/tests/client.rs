@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use api::dispatcher::dispatcher_server::{Dispatcher, DispatcherServer};
-use api::dispatcher::{AgentMessage, Assignments, ManagerMessage, Piece, manager_message};
+use api::dispatcher::{AgentMessage, Assignments, ManagerMessage, TunnelData, manager_message};
 use api::{Error, client, types};
 use tokio::net::UnixListener;
 use tokio::task::JoinHandle;
@@ -12,14 +12,14 @@ use tokio_stream::wrappers::UnixListenerStream;
 use tonic::{Request, Response, Status, Streaming};
 
 /// A dispatcher that sends one message with this many payload bytes, or returns an error if the count is 0.
-struct Sender(usize);
+struct FakeDispatcher(usize);
 
 #[tonic::async_trait]
-impl Dispatcher for Sender {
+impl Dispatcher for FakeDispatcher {
     type SessionStream = tokio_stream::Iter<std::vec::IntoIter<Result<ManagerMessage, Status>>>;
-    type CarryStream = tokio_stream::Empty<Result<Piece, Status>>;
+    type TunnelStream = tokio_stream::Empty<Result<TunnelData, Status>>;
 
-    async fn carry(&self, _: Request<Streaming<Piece>>) -> Result<Response<Self::CarryStream>, Status> {
+    async fn tunnel(&self, _: Request<Streaming<TunnelData>>) -> Result<Response<Self::TunnelStream>, Status> {
         Ok(Response::new(tokio_stream::empty()))
     }
 
@@ -37,7 +37,7 @@ impl Dispatcher for Sender {
 
 fn serve(path: &Path, bytes: usize) -> JoinHandle<()> {
     let listener = UnixListener::bind(path).unwrap();
-    let server = tonic::transport::Server::builder().add_service(DispatcherServer::new(Sender(bytes)));
+    let server = tonic::transport::Server::builder().add_service(DispatcherServer::new(FakeDispatcher(bytes)));
     tokio::spawn(async move { server.serve_with_incoming(UnixListenerStream::new(listener)).await.unwrap() })
 }
 
@@ -54,7 +54,7 @@ fn socket() -> (tempfile::TempDir, std::path::PathBuf) {
 }
 
 #[tokio::test]
-async fn a_message_beyond_4_mib_arrives() {
+async fn message_larger_than_4_mib_is_received() {
     let (_dir, path) = socket();
     let server = serve(&path, 9 << 20);
     let channel = client::connect(&client::Endpoint::Unix(path)).await.unwrap();
@@ -63,7 +63,7 @@ async fn a_message_beyond_4_mib_arrives() {
 }
 
 #[tokio::test]
-async fn the_servers_words_are_told() {
+async fn server_error_message_reaches_client() {
     let (_dir, path) = socket();
     let server = serve(&path, 0);
     let channel = client::connect_unix(&path).await.unwrap();
@@ -74,7 +74,7 @@ async fn the_servers_words_are_told() {
 }
 
 #[tokio::test]
-async fn a_missing_socket_is_told() {
+async fn missing_socket_is_reported() {
     let (_dir, path) = socket();
     let error = client::connect_unix(&path).await.unwrap_err();
     assert!(matches!(error, Error::NoSocket { .. }), "{error:?}");
@@ -83,7 +83,7 @@ async fn a_missing_socket_is_told() {
 }
 
 #[tokio::test]
-async fn a_socket_without_a_daemon_is_told() {
+async fn socket_without_daemon_is_reported() {
     let (_dir, path) = socket();
     drop(UnixListener::bind(&path).unwrap());
     let error = client::connect_unix(&path).await.unwrap_err();
@@ -91,14 +91,14 @@ async fn a_socket_without_a_daemon_is_told() {
 }
 
 #[tokio::test]
-async fn a_path_too_long_for_a_socket_is_told() {
+async fn overlong_socket_path_is_reported() {
     let path = Path::new("/tmp").join("x".repeat(200));
     let error = client::connect_unix(&path).await.unwrap_err();
     assert!(matches!(error, Error::Connect { .. }), "{error:?}");
 }
 
 #[tokio::test]
-async fn a_channel_finds_a_daemon_that_has_come_back() {
+async fn channel_reconnects_after_daemon_restart() {
     let (_dir, path) = socket();
     let listener = UnixListener::bind(&path).unwrap();
     let channel = client::connect_unix(&path).await.unwrap();

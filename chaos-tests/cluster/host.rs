@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use super::PATIENCE;
+use super::TIMEOUT;
 
 /// Returns the name of the switch's end of a host's veth pair.
-pub fn cable(number: usize) -> String {
+pub fn switch_port(number: usize) -> String {
     format!("port{number}")
 }
 
@@ -20,10 +20,10 @@ pub struct Namespaces {
 }
 
 impl Namespaces {
-    /// Creates namespaces with the hostname `name`. The mount namespace is copied from `others`, or from this process.
-    pub fn new(name: &str, others: Option<&Self>) -> Self {
+    /// Creates namespaces with the hostname `name`. The mount namespace is copied from `parent`, or from this process.
+    pub fn new(name: &str, parent: Option<&Self>) -> Self {
         let script = "hostname \"$0\"; mount --make-rprivate /; while :; do sleep 600 & wait; done";
-        let init = others.map_or_else(std::process::id, |others| others.init);
+        let init = parent.map_or_else(std::process::id, |parent| parent.init);
         let unshare = Command::new("nsenter")
             .args(["-t", &init.to_string(), "--mount", "--", "unshare"])
             .args(["--net", "--mount", "--pid", "--uts", "--ipc", "--fork", "--kill-child", "--mount-proc", "--"])
@@ -34,7 +34,7 @@ impl Namespaces {
             .spawn()
             .unwrap();
         let children = format!("/proc/{0}/task/{0}/children", unshare.id());
-        let begin = Instant::now();
+        let start = Instant::now();
         let init = loop {
             let text = std::fs::read_to_string(&children).unwrap_or_default();
             // All namespaces are ready once the hostname has been set.
@@ -46,7 +46,7 @@ impl Namespaces {
             {
                 break init;
             }
-            assert!(begin.elapsed() < PATIENCE, "timed out waiting for the namespaces");
+            assert!(start.elapsed() < TIMEOUT, "timed out waiting for the namespaces");
             std::thread::sleep(Duration::from_millis(5));
         };
         let namespaces = Self { unshare, init };
@@ -63,7 +63,7 @@ impl Namespaces {
     }
 
     /// Returns a command that enters only the network namespace, so that it sees this machine's PIDs.
-    fn on_its_network(&self, program: &str) -> Command {
+    fn netns_command(&self, program: &str) -> Command {
         let mut command = Command::new("nsenter");
         command.args(["-t", &self.init.to_string(), "--net", "--", program]).stdin(Stdio::null());
         command
@@ -134,16 +134,16 @@ impl Host {
 
     pub(super) fn power_on(&mut self, switch: &Namespaces) {
         let namespaces = Namespaces::new(&self.name(), Some(switch));
-        let (port, init) = (cable(self.number), namespaces.init.to_string());
+        let (port, init) = (switch_port(self.number), namespaces.init.to_string());
         let address = format!("{}/24", self.address());
         // The veth of a powered-off host disappears asynchronously, so retry.
-        let begin = Instant::now();
+        let start = Instant::now();
         loop {
-            let words = ["link", "add", &port, "type", "veth", "peer", "name", "eth0", "netns", &init];
-            if switch.on_its_network("ip").args(words).stderr(Stdio::null()).status().unwrap().success() {
+            let args = ["link", "add", &port, "type", "veth", "peer", "name", "eth0", "netns", &init];
+            if switch.netns_command("ip").args(args).stderr(Stdio::null()).status().unwrap().success() {
                 break;
             }
-            assert!(begin.elapsed() < PATIENCE, "timed out creating the host's veth pair");
+            assert!(start.elapsed() < TIMEOUT, "timed out creating the host's veth pair");
             std::thread::sleep(Duration::from_millis(20));
         }
         switch.run(&["ip", "link", "set", &port, "master", "switch", "up"]);
@@ -170,24 +170,24 @@ impl Host {
         self.dir.join("data")
     }
 
-    fn log(&self) -> PathBuf {
+    fn log_path(&self) -> PathBuf {
         self.dir.join("daemon.log")
     }
 
     /// Returns the daemon's log, across all restarts.
-    pub fn logged(&self) -> String {
-        std::fs::read_to_string(self.log()).unwrap_or_default()
+    pub fn daemon_log(&self) -> String {
+        std::fs::read_to_string(self.log_path()).unwrap_or_default()
     }
 
     /// Prints the last 40 lines of the daemon's log.
-    pub fn tell(&self) {
-        let text = self.logged();
+    pub fn print_log_tail(&self) {
+        let text = self.daemon_log();
         let lines: Vec<&str> = text.lines().collect();
         eprintln!("--- {}\n{}", self.name(), lines[lines.len().saturating_sub(40)..].join("\n"));
     }
 
     pub(super) fn start_daemon(&mut self) {
-        let log = File::options().create(true).append(true).open(self.log()).unwrap();
+        let log = File::options().create(true).append(true).open(self.log_path()).unwrap();
         let daemon = self
             .namespaces
             .as_ref()
@@ -206,10 +206,10 @@ impl Host {
             .spawn()
             .unwrap();
         self.daemon = Some(daemon);
-        let begin = Instant::now();
+        let start = Instant::now();
         while !self.orca(&["ps"]).status.success() {
-            if begin.elapsed() > PATIENCE {
-                self.tell();
+            if start.elapsed() > TIMEOUT {
+                self.print_log_tail();
                 panic!("timed out waiting for the daemon on {} to respond", self.name());
             }
             std::thread::sleep(Duration::from_millis(25));
@@ -225,12 +225,12 @@ impl Host {
     }
 
     fn signal_daemon(&mut self, signal: &str) {
-        self.send(signal);
+        self.send_signal(signal);
         let _ = self.daemon.take().unwrap().wait();
     }
 
     /// Sends `signal` to the host's daemon.
-    pub(super) fn send(&self, signal: &str) {
+    pub(super) fn send_signal(&self, signal: &str) {
         // The spawned process is nsenter, and the daemon is its child.
         let parent = self.daemon.as_ref().unwrap().id();
         let children = std::fs::read_to_string(format!("/proc/{parent}/task/{parent}/children")).unwrap();
@@ -240,7 +240,7 @@ impl Host {
     }
 
     /// Mounts a tmpfs of `size` (in mount(8) syntax) on the data directory. Its contents survive a power loss.
-    pub(super) fn give_disk(&self, switch: &Namespaces, size: &str) {
+    pub(super) fn mount_disk(&self, switch: &Namespaces, size: &str) {
         let dir = self.data_dir();
         std::fs::create_dir_all(&dir).unwrap();
         let mount = ["mount", "-t", "tmpfs", "-o", &format!("size={size}"), "disk", dir.to_str().unwrap()];
@@ -268,7 +268,7 @@ impl Host {
     }
 
     /// Runs `work` on a thread of this process that has joined the host's network namespace.
-    pub fn on_its_network<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
+    pub fn in_netns<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         let path = format!("/proc/{}/ns/net", self.namespaces.as_ref().unwrap().init);
         std::thread::scope(|scope| {
             let thread = scope.spawn(|| {
@@ -332,7 +332,7 @@ impl Host {
     pub fn ok(&self, args: &[&str]) -> String {
         let output = self.orca(args);
         if !output.status.success() {
-            self.tell();
+            self.print_log_tail();
             panic!("orca {args:?} on {}: {}", self.name(), String::from_utf8_lossy(&output.stderr));
         }
         String::from_utf8_lossy(&output.stdout).into_owned()
@@ -354,9 +354,9 @@ impl Host {
         if !output.status.success() {
             eprintln!("{}: {}", self.name(), String::from_utf8_lossy(&output.stderr));
         }
-        let begin = Instant::now();
+        let start = Instant::now();
         if let Some(mut daemon) = self.daemon.take() {
-            while matches!(daemon.try_wait(), Ok(None)) && begin.elapsed() < Duration::from_secs(15) {
+            while matches!(daemon.try_wait(), Ok(None)) && start.elapsed() < Duration::from_secs(15) {
                 std::thread::sleep(Duration::from_millis(20));
             }
         }

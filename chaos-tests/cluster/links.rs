@@ -4,9 +4,9 @@ use super::{Cluster, host};
 
 impl Cluster {
     /// Assigns IPv4 and IPv6 addresses to the switch, so that it can act as a machine outside the cluster.
-    pub fn outside(&self, four: &str, six: &str) {
-        self.switch.run(&["ip", "addr", "add", four, "dev", "switch"]);
-        self.switch.run(&["ip", "addr", "add", six, "dev", "switch", "nodad"]);
+    pub fn outside(&self, ipv4: &str, ipv6: &str) {
+        self.switch.run(&["ip", "addr", "add", ipv4, "dev", "switch"]);
+        self.switch.run(&["ip", "addr", "add", ipv6, "dev", "switch", "nodad"]);
     }
 
     /// Returns a command that runs on the machine outside the cluster.
@@ -21,12 +21,12 @@ impl Cluster {
 
     /// Takes a host's network link down.
     pub fn unplug(&self, number: usize) {
-        self.switch.run(&["ip", "link", "set", &host::cable(number), "down"]);
+        self.switch.run(&["ip", "link", "set", &host::switch_port(number), "down"]);
     }
 
     /// Brings a host's network link back up.
     pub fn plug(&self, number: usize) {
-        self.switch.run(&["ip", "link", "set", &host::cable(number), "up"]);
+        self.switch.run(&["ip", "link", "set", &host::switch_port(number), "up"]);
     }
 
     /// Drops all packets from host `from` to host `to`. The opposite direction is not affected.
@@ -34,7 +34,7 @@ impl Cluster {
         // `add` keeps an existing table and chain.
         self.nft("add table bridge faults");
         self.nft("add chain bridge faults lost { type filter hook forward priority 0; }");
-        let (from, to) = (host::cable(from), host::cable(to));
+        let (from, to) = (host::switch_port(from), host::switch_port(to));
         self.nft(&format!("add rule bridge faults lost iifname {from} oifname {to} drop"));
     }
 
@@ -54,7 +54,7 @@ impl Cluster {
 
     /// Limits a host's inbound bandwidth to `kilobits` per second. `None` removes the limit.
     pub fn slow(&self, number: usize, kilobits: Option<u32>) {
-        let port = host::cable(number);
+        let port = host::switch_port(number);
         // This fails if no limit is set, which is fine.
         let _ = self.switch.command("tc").args(["qdisc", "del", "dev", &port, "root"]).output();
         if let Some(kilobits) = kilobits {
@@ -64,7 +64,7 @@ impl Cluster {
         }
     }
 
-    fn nft(&self, words: &str) {
-        self.switch.run(&["nft", words]);
+    fn nft(&self, command: &str) {
+        self.switch.run(&["nft", command]);
     }
 }

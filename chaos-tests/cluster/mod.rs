@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 pub use host::Host;
 
 /// How long a test waits for any condition before it fails.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A set of simulated hosts connected to one virtual switch. Dropping it removes them all.
 pub struct Cluster {
@@ -57,7 +57,7 @@ impl Cluster {
         let number = self.hosts.len() + 1;
         let mut host = Host::new(&self.dir.path().join(number.to_string()), &self.program, number);
         if let Some(size) = &self.disk {
-            host.give_disk(&self.switch, size);
+            host.mount_disk(&self.switch, size);
         }
         host.args = args.iter().map(|arg| (*arg).to_owned()).collect();
         host.power_on(&self.switch);
@@ -98,12 +98,12 @@ impl Cluster {
 
     /// Suspends a host's daemon with SIGSTOP. Its containers keep running.
     pub fn suspend_daemon(&self, number: usize) {
-        self.hosts[number - 1].send("-STOP");
+        self.hosts[number - 1].send_signal("-STOP");
     }
 
     /// Resumes a suspended daemon with SIGCONT.
     pub fn resume_daemon(&self, number: usize) {
-        self.hosts[number - 1].send("-CONT");
+        self.hosts[number - 1].send_signal("-CONT");
     }
 
     /// Initializes a swarm on host 1 and joins the following hosts, first as managers and then as workers. `managers`
@@ -121,22 +121,22 @@ impl Cluster {
 
     /// Polls until `done` returns true and returns the elapsed time. Panics on timeout.
     pub fn wait_for(&self, what: &str, mut done: impl FnMut() -> bool) -> Duration {
-        let begin = Instant::now();
+        let start = Instant::now();
         while !done() {
-            if begin.elapsed() > PATIENCE {
-                self.hosts.iter().for_each(Host::tell);
-                panic!("timed out after {PATIENCE:?} waiting until {what}");
+            if start.elapsed() > TIMEOUT {
+                self.hosts.iter().for_each(Host::print_log_tail);
+                panic!("timed out after {TIMEOUT:?} waiting until {what}");
             }
             std::thread::sleep(Duration::from_millis(50));
         }
-        begin.elapsed()
+        start.elapsed()
     }
 }
 
 impl Drop for Cluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.hosts.iter().for_each(Host::tell);
+            self.hosts.iter().for_each(Host::print_log_tail);
         }
         // A powered-off host leaves state in this machine's kernel that only its daemon can remove, so boot it first.
         self.heal();

@@ -18,43 +18,43 @@ pub enum Event {
     /// A manager becomes the leader.
     Elected { term: u64 },
     /// The leader runs its planner. `overdue` means that its last proposal got no response.
-    Decide { term: u64, overdue: bool },
+    Plan { term: u64, overdue: bool },
     /// The leader checks the nodes' heartbeat deadlines.
     Deadline { term: u64 },
     /// A proposal is appended to the log.
-    Land(Box<Proposal>),
+    Commit(Box<Proposal>),
     /// The manager sends changed assignments on a session.
     Dispatch { node: usize, session: u64 },
     /// An assignment message arrives at a node.
     Assign { node: usize, session: u64, sequence: u64, full: bool, diff: Box<AssignmentsDiff> },
     /// A node's load balancers start routing to exactly `tasks`, as the assignment message `sequence` specified.
-    Balance { node: usize, session: u64, sequence: u64, tasks: BTreeSet<TaskId> },
+    UpdateBackends { node: usize, session: u64, sequence: u64, tasks: BTreeSet<TaskId> },
     /// Task statuses arrive at the manager.
     Report { node: usize, session: u64, reports: Vec<(TaskId, TaskStatus)> },
     /// An agent's heartbeat arrives at the manager.
-    Beat { node: usize, session: u64 },
+    Heartbeat { node: usize, session: u64 },
     /// A node receives a lease that allows it to run singletons until `until`.
     Lease { node: usize, session: u64, until: Duration },
     /// A shim checks whether the node lease that its container requires has expired.
-    Lapse { node: usize, container: ContainerId, generation: u64 },
+    CheckLease { node: usize, container: ContainerId, generation: u64 },
     /// An agent's node description arrives at the manager.
     Describe { node: usize, session: u64 },
     /// An agent tries to connect to the leader.
-    Connect { node: usize, life: u64 },
+    Connect { node: usize, incarnation: u64 },
     /// A daemon starts.
-    Boot { node: usize, life: u64 },
+    Boot { node: usize, incarnation: u64 },
     /// An agent reconciles its containers with its assignments.
-    Reconcile { node: usize, life: u64 },
+    Reconcile { node: usize, incarnation: u64 },
     /// An agent sends task statuses.
-    Tell { node: usize, life: u64 },
+    SendStatuses { node: usize, incarnation: u64 },
     /// An agent executes an action of a container's state machine.
-    Perform { node: usize, life: u64, container: ContainerId, action: task::Action },
+    Execute { node: usize, incarnation: u64, container: ContainerId, action: task::Action },
     /// An event is delivered to a container's state machine.
-    Happened { node: usize, life: u64, container: ContainerId, event: task::Event },
+    Container { node: usize, incarnation: u64, container: ContainerId, event: task::Event },
     /// An agent checks the deadlines of its containers.
-    Tick { node: usize, life: u64 },
+    Tick { node: usize, incarnation: u64 },
     /// A container's process exits. The shim records the exit even if the daemon is down.
-    Ended { node: usize, container: ContainerId, generation: u64, code: i32 },
+    Exited { node: usize, container: ContainerId, generation: u64, code: i32 },
 }
 
 /// The source of a proposal.
@@ -81,7 +81,7 @@ pub struct Proposal {
     /// The leader's wall-clock time when the proposal was made.
     pub now: Timestamp,
     /// The state on which the proposal was based.
-    pub decided_on: State,
+    pub base_state: State,
     /// Whether the author receives the result.
     pub answered: bool,
     pub commands: Vec<Command>,
@@ -94,55 +94,55 @@ impl Event {
             Self::User
             | Self::Fault
             | Self::Elected { .. }
-            | Self::Decide { .. }
+            | Self::Plan { .. }
             | Self::Deadline { .. }
-            | Self::Land(_)
+            | Self::Commit(_)
             | Self::Dispatch { .. }
             | Self::Report { .. }
             | Self::Describe { .. }
-            | Self::Beat { .. } => None,
+            | Self::Heartbeat { .. } => None,
             Self::Assign { node, .. }
-            | Self::Balance { node, .. }
+            | Self::UpdateBackends { node, .. }
             | Self::Lease { node, .. }
-            | Self::Lapse { node, .. }
+            | Self::CheckLease { node, .. }
             | Self::Connect { node, .. }
             | Self::Boot { node, .. }
             | Self::Reconcile { node, .. }
-            | Self::Tell { node, .. }
-            | Self::Perform { node, .. }
-            | Self::Happened { node, .. }
+            | Self::SendStatuses { node, .. }
+            | Self::Execute { node, .. }
+            | Self::Container { node, .. }
             | Self::Tick { node, .. }
-            | Self::Ended { node, .. } => Some(*node),
+            | Self::Exited { node, .. } => Some(*node),
         }
     }
 
     /// Returns a one-line description for the trace.
     pub fn label(&self) -> String {
         match self {
-            Self::Land(proposal) => {
+            Self::Commit(proposal) => {
                 let names: Vec<String> = proposal.commands.iter().map(command_label).collect();
                 format!("commit term {} {:?}: {}", proposal.term, proposal.author, names.join(", "))
             }
             Self::Assign { node, session, full, diff, .. } => {
-                let (new, gone) = (diff.upserts.tasks.len(), diff.removed_tasks.len());
-                format!("assign node {node} session {session} full {full}: {new} tasks, {gone} removed")
+                let (new, removed) = (diff.upserts.tasks.len(), diff.removed_tasks.len());
+                format!("assign node {node} session {session} full {full}: {new} tasks, {removed} removed")
             }
             Self::Report { node, session, reports } => {
                 let one = |(task, status): &(TaskId, TaskStatus)| {
-                    format!("{} {}#{}", short(task), status.state, status.revision)
+                    format!("{} {}#{}", short_id(task), status.state, status.revision)
                 };
                 format!(
                     "report node {node} session {session}: {}",
                     reports.iter().map(one).collect::<Vec<_>>().join(", ")
                 )
             }
-            Self::Perform { node, container, action, .. } => {
+            Self::Execute { node, container, action, .. } => {
                 format!("execute node {node} {} {action:?}", container.short())
             }
-            Self::Happened { node, container, event, .. } => {
+            Self::Container { node, container, event, .. } => {
                 format!("event node {node} {} {event:?}", container.short())
             }
-            Self::Ended { node, container, generation, code } => {
+            Self::Exited { node, container, generation, code } => {
                 format!("exited node {node} {} run {generation} code {code}", container.short())
             }
             other => format!("{other:?}"),
@@ -151,7 +151,7 @@ impl Event {
 }
 
 /// Returns the first six characters of an ID.
-pub fn short(id: &impl ToString) -> String {
+pub fn short_id(id: &impl ToString) -> String {
     id.to_string().chars().take(6).collect()
 }
 
@@ -162,12 +162,12 @@ fn command_label(command: &Command) -> String {
             let services: Vec<String> = apply.stack.services.iter().map(of).collect();
             format!("ApplyStack {} [{}] {:?}", apply.stack.name, services.join(", "), apply.recreate)
         }
-        Command::CreateTask { task, .. } => format!("CreateTask {} {} {}", short(&task.id), task.name, task.desired),
-        Command::SetDesired { task, desired, .. } => format!("SetDesired {} {desired}", short(task)),
-        Command::AssignTask { task, .. } => format!("AssignTask {}", short(task)),
-        Command::DeleteTask { task, .. } => format!("DeleteTask {}", short(task)),
+        Command::CreateTask { task, .. } => format!("CreateTask {} {} {}", short_id(&task.id), task.name, task.desired),
+        Command::SetDesired { task, desired, .. } => format!("SetDesired {} {desired}", short_id(task)),
+        Command::AssignTask { task, .. } => format!("AssignTask {}", short_id(task)),
+        Command::DeleteTask { task, .. } => format!("DeleteTask {}", short_id(task)),
         Command::SetIntent { tasks, action, .. } => {
-            format!("SetIntent {:?} {action:?}", tasks.iter().map(short).collect::<Vec<_>>())
+            format!("SetIntent {:?} {action:?}", tasks.iter().map(short_id).collect::<Vec<_>>())
         }
         Command::RemoveStack { stack, services } => format!("RemoveStack {stack} {services:?}"),
         Command::ReportStatuses { reports, .. } => format!("ReportStatuses {}", reports.len()),
@@ -179,7 +179,7 @@ fn command_label(command: &Command) -> String {
 #[derive(Debug, Default)]
 pub struct Queue {
     now: Duration,
-    made: u64,
+    sequence: u64,
     events: BTreeMap<(Duration, u64), Event>,
 }
 
@@ -196,8 +196,8 @@ impl Queue {
 
     /// Schedules `event` at the time `at`, or now if that time has passed.
     pub fn at(&mut self, at: Duration, event: Event) {
-        self.made += 1;
-        self.events.insert((at.max(self.now), self.made), event);
+        self.sequence += 1;
+        self.events.insert((at.max(self.now), self.sequence), event);
     }
 
     /// Pops the next event that is due by `until` and advances the clock to it. If there is none, advances the clock to

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use manager::import::{Review, review};
 use manager::state::Command;
-use model::{Meta, NodeDescription, NodeId, NodeState, Projects, Service, ServiceId, ServiceMode, ServiceSpec};
+use model::{LocalState, Meta, NodeDescription, NodeId, NodeState, Service, ServiceId, ServiceMode, ServiceSpec};
 
-use crate::Run;
+use crate::RunConfig;
 use crate::event::Author;
 use crate::mutant::Mutant;
 use crate::random::Random;
@@ -24,20 +24,20 @@ const PREFIX: &str = "imported-";
 
 /// The import counts of a run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Outcome {
+pub struct ImportStats {
     /// Imports that added a service.
     pub imported: u32,
     /// Requests that changed nothing.
-    pub refused: u32,
+    pub rejected: u32,
 }
 
 /// Returns an import of one service. The `altered` variant has the same IDs but is privileged.
-fn projects(number: u64, altered: bool) -> Projects {
+fn projects(number: u64, altered: bool) -> LocalState {
     let mode = ServiceMode::Replicated { replicas: 0 };
     let mut spec = ServiceSpec { name: format!("{PREFIX}{number}"), mode, ..ServiceSpec::default() };
     spec.container.privileged = altered;
     let service = Service::new(ServiceId::from_random(number.into()), Meta::default(), spec, false);
-    Projects { services: vec![service], ..Projects::default() }
+    LocalState { services: vec![service], ..LocalState::default() }
 }
 
 fn imported(world: &World) -> impl Iterator<Item = &Service> {
@@ -48,13 +48,13 @@ fn imported(world: &World) -> impl Iterator<Item = &Service> {
 ///
 /// # Errors
 /// Returns the last events of the trace, followed by the first violated invariant.
-pub fn run(run: Run) -> Result<Outcome, String> {
+pub fn run(run: RunConfig) -> Result<ImportStats, String> {
     let (mut world, mut random) = (World::new(run), Random::new(!run.seed));
     for node in JOINERS {
         let register = Command::RegisterNode { node, description: NodeDescription::default() };
         world.commit(Author::Nodes, vec![register, Command::SetNodeState { node, state: NodeState::Down }]);
     }
-    let (mut outcome, mut shown) = (Outcome::default(), BTreeSet::new());
+    let (mut outcome, mut shown) = (ImportStats::default(), BTreeSet::new());
     for step in 1..=STEPS {
         world.run_until(STEP * step);
         match random.below(10) {
@@ -64,7 +64,8 @@ pub fn run(run: Run) -> Result<Outcome, String> {
                 world.commit(Author::User, Vec::from_iter(id.map(|id| Command::SetImportApproval { id, approved })));
             }
             3 => {
-                let remove = |it: &Service| Command::WithdrawService { service: it.id, seen: it.meta.version };
+                let remove =
+                    |it: &Service| Command::WithdrawService { service: it.id, expected_version: it.meta.version };
                 let commands = imported(&world).map(remove).collect();
                 world.commit(Author::User, commands);
             }
@@ -75,11 +76,11 @@ pub fn run(run: Run) -> Result<Outcome, String> {
                 shown.extend(id.filter(|_| !altered));
                 let is_added = imported(&world).count() > before;
                 outcome.imported += u32::from(is_added);
-                outcome.refused += u32::from(!is_added);
+                outcome.rejected += u32::from(!is_added);
             }
         }
         if imported(&world).any(|service| service.spec.container.privileged) {
-            world.violate("an altered import was accepted without approval".into());
+            world.record_violation("an altered import was accepted without approval".into());
         }
         if let Some(violation) = world.violation() {
             return Err(format!("{}seed {}: {violation}", world.trace().text(), run.seed));
@@ -90,8 +91,8 @@ pub fn run(run: Run) -> Result<Outcome, String> {
 
 /// Sends an import request and returns its ID if it is pending. A pending import is proposed anyway, to test that
 /// `apply` rejects it too.
-fn request(world: &mut World, node: NodeId, projects: Projects) -> Option<String> {
-    match review(world.state(), node, projects.clone(), world.wall_of_leader()).ok()? {
+fn request(world: &mut World, node: NodeId, projects: LocalState) -> Option<String> {
+    match review(world.state(), node, projects.clone(), world.leader_wall_time()).ok()? {
         Review::Approved { command, .. } => {
             world.commit(Author::Nodes, vec![*command]);
             None

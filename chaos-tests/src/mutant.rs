@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use agent::task;
 use agent::worker;
-use manager::orchestrator::lost::Lost;
+use manager::orchestrator::orphaned::OrphanPlan;
 use manager::state::{Command, Entry, State};
 use model::{AssignmentsDiff, Availability, Node, NodeState, Service, ServiceId, Task, TaskId, TaskState};
 
@@ -47,31 +47,31 @@ pub enum Mutant {
     /// The agent starts tasks whose desired state is only `Ready`.
     StartsEarly,
     /// Old tasks are never shut down during an update.
-    KeepsOld,
+    KeepsOldTasks,
     /// Tasks in the `Ready` state are never allowed to run.
-    NeverLetsGo,
+    NeverStartsReadyTasks,
     /// Rolling updates never complete.
     NeverFinishes,
     /// A global service gets no task on one node.
     ForgetsNode,
     /// The scheduler assigns tasks to a drained node.
-    IgnoresFitness,
+    IgnoresAvailability,
     /// The scheduler fills the first node, ignoring resource reservations.
     Overbooks,
     /// The scheduler ignores host port conflicts.
     SharesPorts,
     /// The scheduler ignores which nodes have a task's volumes.
-    LeavesVolumes,
+    IgnoresVolumes,
     /// The agent treats a successful exit as a failure.
-    RepeatsSuccess,
+    TreatsSuccessAsFailure,
     /// The log loses its last entries when the leader changes.
     LosesEntries,
     /// A new leader removes and recreates every task.
     RestartsAll,
     /// Agents allocate addresses from other nodes' address blocks.
-    LeavesItsPart,
+    IgnoresAddressBlocks,
     /// Tasks are stopped while load balancers still route to them.
-    EndsAtOnce,
+    SkipsDrain,
     /// The leader does not wait for leases to expire.
     IgnoresLeases,
     /// Shims do not enforce leases, so only a running agent does.
@@ -79,18 +79,18 @@ pub enum Mutant {
     /// The agent reports a task as stopped before its process has exited.
     ReportsEarly,
     /// Removed services stop before the services that depend on them.
-    EndsInAnyOrder,
+    IgnoresRemovalOrder,
     /// Managers approve every import that a node requests. Only [`crate::imports`] detects this.
     ApprovesImports,
     /// Failed rolling updates are neither paused nor rolled back.
     IgnoresFailures,
     /// A rolling update stops all old tasks together with the first one.
-    RollsAtOnce,
+    IgnoresParallelism,
 }
 
 impl Mutant {
     /// The mutants that only the rollout scenarios can detect, because their expected outcome is known.
-    pub const OF_ROLLOUTS: [Self; 2] = [Self::IgnoresFailures, Self::RollsAtOnce];
+    pub const ROLLOUT_ONLY: [Self; 2] = [Self::IgnoresFailures, Self::IgnoresParallelism];
 
     /// The mutants that the random simulation must detect.
     pub const ALL: [Self; 33] = [
@@ -110,34 +110,36 @@ impl Mutant {
         Self::ReportsOnce,
         Self::NeverKills,
         Self::StartsEarly,
-        Self::KeepsOld,
-        Self::NeverLetsGo,
+        Self::KeepsOldTasks,
+        Self::NeverStartsReadyTasks,
         Self::NeverFinishes,
         Self::ForgetsNode,
-        Self::IgnoresFitness,
+        Self::IgnoresAvailability,
         Self::Overbooks,
         Self::SharesPorts,
-        Self::LeavesVolumes,
-        Self::RepeatsSuccess,
+        Self::IgnoresVolumes,
+        Self::TreatsSuccessAsFailure,
         Self::LosesEntries,
         Self::RestartsAll,
-        Self::LeavesItsPart,
-        Self::EndsAtOnce,
+        Self::IgnoresAddressBlocks,
+        Self::SkipsDrain,
         Self::IgnoresLeases,
         Self::OutlivesLease,
         Self::ReportsEarly,
-        Self::EndsInAnyOrder,
+        Self::IgnoresRemovalOrder,
     ];
 
     /// Mutates the commands of a leader's plan.
-    pub fn plan(self, state: &State, commands: &mut Vec<Command>) {
+    pub fn mutate_plan(self, state: &State, commands: &mut Vec<Command>) {
         match self {
-            Self::IgnoresFitness => misplace(state, commands),
+            Self::IgnoresAvailability => assign_to_drained_node(state, commands),
             Self::Overbooks => {
-                steer(state, commands, |service, _| service.spec.container.resources.reservations.nano_cpus > 0);
+                redirect_assignments(state, commands, |service, _| {
+                    service.spec.container.resources.reservations.nano_cpus > 0
+                });
             }
-            Self::SharesPorts => steer(state, commands, |service, _| !service.spec.ports.is_empty()),
-            Self::LeavesVolumes => steer(state, commands, |service, node| {
+            Self::SharesPorts => redirect_assignments(state, commands, |service, _| !service.spec.ports.is_empty()),
+            Self::IgnoresVolumes => redirect_assignments(state, commands, |service, node| {
                 volumes::named(&service.spec.container).any(|name| !node.description.volumes.contains(name))
             }),
             Self::KeepsTasks => {
@@ -145,17 +147,17 @@ impl Mutant {
             }
             Self::KeepsHistory => {
                 // Also drop the service removal, which would be rejected while the service's tasks exist.
-                let gone = |c: &Command| matches!(c, Command::DeleteTask { .. } | Command::RemoveService { .. });
-                commands.retain(|c| !gone(c));
+                let is_deletion = |c: &Command| matches!(c, Command::DeleteTask { .. } | Command::RemoveService { .. });
+                commands.retain(|c| !is_deletion(c));
             }
-            Self::KeepsOld => {
+            Self::KeepsOldTasks => {
                 commands.retain(|c| !matches!(c, Command::SetDesired { desired: TaskState::Shutdown, .. }))
             }
-            Self::NeverLetsGo => {
+            Self::NeverStartsReadyTasks => {
                 commands.retain(|c| !matches!(c, Command::SetDesired { desired: TaskState::Running, .. }))
             }
             Self::NeverFinishes => commands.retain(|c| !matches!(c, Command::SetUpdate { .. })),
-            Self::ForgetsNode => forget_node(commands),
+            Self::ForgetsNode => drop_global_task(commands),
             Self::LeaksNetworks => commands.retain(|c| !matches!(c, Command::RemoveNetwork { .. })),
             Self::NeverSchedules => commands.retain(|c| !matches!(c, Command::AssignTask { .. })),
             Self::SkipsDependencies => {
@@ -165,30 +167,30 @@ impl Mutant {
                     }
                 }
             }
-            Self::SurplusTask => surplus(commands),
-            Self::EndsInAnyOrder => {
+            Self::SurplusTask => add_surplus_task(commands),
+            Self::IgnoresRemovalOrder => {
                 let removed = state.services.values().filter(|service| service.removing);
-                end(removed.flat_map(|service| state.tasks_of(service.id)), TaskState::Remove, commands);
+                stop_first(removed.flat_map(|service| state.tasks_of(service.id)), TaskState::Remove, commands);
             }
             Self::IgnoresFailures => commands.retain(|command| match command {
                 Command::SetUpdate { status, .. } => !status.state.is_paused(),
                 Command::RollbackService { failed, .. } => failed.is_none(),
                 _ => true,
             }),
-            Self::RollsAtOnce => roll_at_once(state, commands),
+            Self::IgnoresParallelism => stop_all_old_tasks(state, commands),
             _ => {}
         }
     }
 
     /// Returns the commands that a mutated leader commits right after its election.
-    pub fn elected(self, state: &State) -> Vec<Command> {
+    pub fn on_elected(self, state: &State) -> Vec<Command> {
         let tasks = state.tasks.in_order().filter(|task| task.is_live());
         match self {
             Self::RestartsAll => {
                 let end = |task: &Task| Command::SetDesired {
                     task: task.id,
                     desired: TaskState::Remove,
-                    seen: task.meta.version,
+                    expected_version: task.meta.version,
                 };
                 tasks.map(end).collect()
             }
@@ -197,7 +199,7 @@ impl Mutant {
     }
 
     /// Mutates the state after `entry` was applied, by overwriting task statuses regardless of their revision.
-    pub fn entry(self, entry: &Entry, state: &mut State) {
+    pub fn mutate_state(self, entry: &Entry, state: &mut State) {
         for command in entry.commands.iter().filter(|_| self == Self::TakesStaleStatus) {
             let Command::ReportStatuses { reports, .. } = command else { continue };
             for (task, status) in reports {
@@ -209,67 +211,70 @@ impl Mutant {
     }
 
     /// Mutates the decisions about tasks on nodes that are down.
-    pub fn lost(self, lost: &mut Lost, state: &State) {
+    pub fn mutate_orphaning(self, lost: &mut OrphanPlan, state: &State) {
         if self == Self::IgnoresLeases {
             let tasks = std::mem::take(&mut lost.waiting).into_keys().filter_map(|task| state.tasks.get(&task));
-            lost.commands.extend(tasks.map(|task| Command::OrphanTask { task: task.id, seen: task.meta.version }));
+            lost.commands
+                .extend(tasks.map(|task| Command::OrphanTask { task: task.id, expected_version: task.meta.version }));
         }
     }
 
     /// Mutates an assignment update.
-    pub fn diff(self, diff: &mut AssignmentsDiff) {
+    pub fn mutate_diff(self, diff: &mut AssignmentsDiff) {
         if self == Self::SendsNoRemovals {
             diff.removed_tasks.clear();
         }
     }
 
     /// Mutates the actions that an agent's reconciler returns.
-    pub fn reconcile(self, actions: &mut Vec<worker::Action>) {
-        let removes =
-            |action: &worker::Action| matches!(action, worker::Action::SetGoal { goal: task::Goal::Remove { .. }, .. });
+    pub fn mutate_actions(self, actions: &mut Vec<worker::Action>) {
+        let removes = |action: &worker::Action| {
+            matches!(action, worker::Action::SetDesiredState { desired_state: task::DesiredState::Remove { .. }, .. })
+        };
         match self {
             Self::KeepsContainers => actions.retain(|action| !removes(action)),
             Self::IgnoresStop => {
-                actions.retain(|action| !matches!(action, worker::Action::SetIntent { intent, .. } if intent.stopped));
+                actions
+                    .retain(|action| !matches!(action, worker::Action::SetRunRequest { intent, .. } if intent.stopped));
             }
             _ => {}
         }
     }
 
     /// Mutates an event for a container's state machine. Returns `None` to drop the event.
-    pub fn event(self, event: task::Event) -> Option<task::Event> {
+    pub fn mutate_event(self, event: task::Event) -> Option<task::Event> {
         match event {
             task::Event::Exited { .. } if self == Self::MissesExits => None,
-            task::Event::Exited { generation, exit } if self == Self::RepeatsSuccess => {
+            task::Event::Exited { generation, exit } if self == Self::TreatsSuccessAsFailure => {
                 Some(task::Event::Exited { generation, exit: task::Exit { code: 1, ..exit } })
             }
             task::Event::Probed(probe) if self == Self::IgnoresHealth => {
                 Some(task::Event::Probed(agent::health::Probe { exit_code: 0, ..probe }))
             }
-            task::Event::Goal(goal) => Some(task::Event::Goal(self.goal(goal))),
+            task::Event::SetDesiredState(goal) => Some(task::Event::SetDesiredState(self.mutate_goal(goal))),
             event => Some(event),
         }
     }
 
     /// Mutates a container's desired state.
-    pub fn goal(self, goal: task::Goal) -> task::Goal {
-        if self == Self::StartsEarly && goal == task::Goal::Ready { task::Goal::Run } else { goal }
+    pub fn mutate_goal(self, goal: task::DesiredState) -> task::DesiredState {
+        if self == Self::StartsEarly && goal == task::DesiredState::Ready { task::DesiredState::Run } else { goal }
     }
 
     /// Returns whether `action` should be executed.
-    pub fn performs(self, action: &task::Action) -> bool {
+    pub fn allows_action(self, action: &task::Action) -> bool {
         !(self == Self::NeverKills && *action == task::Action::Kill)
     }
 }
 
 /// Prepends commands that set the desired state of `tasks` to `desired`.
-fn end<'a>(tasks: impl Iterator<Item = &'a Task>, desired: TaskState, commands: &mut Vec<Command>) {
+fn stop_first<'a>(tasks: impl Iterator<Item = &'a Task>, desired: TaskState, commands: &mut Vec<Command>) {
     let ending = tasks.filter(|task| task.desired < desired);
-    let ending = ending.map(|task| Command::SetDesired { task: task.id, desired, seen: task.meta.version });
+    let ending = ending.map(|task| Command::SetDesired { task: task.id, desired, expected_version: task.meta.version });
     drop(commands.splice(0..0, ending));
 }
 
-fn roll_at_once(state: &State, commands: &mut Vec<Command>) {
+fn stop_all_old_tasks(state: &State, commands: &mut Vec<Command>) {
     let rolling = commands.iter().filter_map(|command| match command {
         Command::SetDesired { task, desired: TaskState::Shutdown, .. } => Some(state.tasks.get(task)?.service),
         _ => None,
@@ -278,11 +283,11 @@ fn roll_at_once(state: &State, commands: &mut Vec<Command>) {
     let services = rolling.iter().filter_map(|id| state.services.get(id));
     let is_old = |service: &Service, task: &Task| task.spec_version != service.spec_version;
     let old = services.flat_map(|service| state.tasks_of(service.id).filter(move |task| is_old(service, task)));
-    end(old, TaskState::Shutdown, commands);
+    stop_first(old, TaskState::Shutdown, commands);
 }
 
 /// Redirects all task assignments to a drained node, if there is one.
-fn misplace(state: &State, commands: &mut [Command]) {
+fn assign_to_drained_node(state: &State, commands: &mut [Command]) {
     let drained = state.nodes.values().find(|node| node.spec.availability == Availability::Drain);
     for command in commands {
         if let (Command::AssignTask { node, .. }, Some(drained)) = (command, drained) {
@@ -292,8 +297,8 @@ fn misplace(state: &State, commands: &mut [Command]) {
 }
 
 /// Redirects each task assignment to the first active node that meets the service's constraints and satisfies
-/// `is_chosen`.
-fn steer(state: &State, commands: &mut [Command], is_chosen: impl Fn(&Service, &Node) -> bool) {
+/// `has_static_address`.
+fn redirect_assignments(state: &State, commands: &mut [Command], is_chosen: impl Fn(&Service, &Node) -> bool) {
     let new = commands.iter().filter_map(|command| match command {
         Command::CreateTask { task, .. } => Some((task.id, task.service)),
         _ => None,
@@ -306,17 +311,17 @@ fn steer(state: &State, commands: &mut [Command], is_chosen: impl Fn(&Service, &
         let Some(service) = service.filter(|service| !service.spec.mode.is_global()) else { continue };
         let takes_tasks =
             |node: &&Node| node.state == NodeState::Ready && node.spec.availability == Availability::Active;
-        let fits = |node: &&Node| service.spec.placement.unmet(node).is_none() && is_chosen(service, node);
-        if let Some(found) = state.nodes.values().filter(takes_tasks).find(fits) {
+        let matches = |node: &&Node| service.spec.placement.unmet(node).is_none() && is_chosen(service, node);
+        if let Some(found) = state.nodes.values().filter(takes_tasks).find(matches) {
             *node = found.id;
         }
     }
 }
 
 /// Drops the creation of the first node-pinned task, and also its assignment, which would otherwise be rejected.
-fn forget_node(commands: &mut Vec<Command>) {
+fn drop_global_task(commands: &mut Vec<Command>) {
     let first = commands.iter().find_map(|command| match command {
-        Command::CreateTask { task, .. } if task.bound.is_some() => Some(task.id),
+        Command::CreateTask { task, .. } if task.pinned_node.is_some() => Some(task.id),
         _ => None,
     });
     let concerns = |command: &Command| match command {
@@ -327,15 +332,15 @@ fn forget_node(commands: &mut Vec<Command>) {
     commands.retain(|command| first.is_none() || !concerns(command));
 }
 
-fn surplus(commands: &mut Vec<Command>) {
-    let made = commands.iter().find_map(|command| match command {
-        Command::CreateTask { task, seen } => Some((task.clone(), *seen)),
+fn add_surplus_task(commands: &mut Vec<Command>) {
+    let created = commands.iter().find_map(|command| match command {
+        Command::CreateTask { task, expected_version } => Some((task.clone(), *expected_version)),
         _ => None,
     });
-    if let Some((mut task, seen)) = made {
+    if let Some((mut task, expected_version)) = created {
         task.id = model::TaskId::from_random(u128::from(task.slot) << 64 | u128::from(task.spec_version));
         task.slot += 1000;
         task.node = None;
-        commands.push(Command::CreateTask { task, seen });
+        commands.push(Command::CreateTask { task, expected_version });
     }
 }

@@ -13,7 +13,7 @@ impl Random {
     }
 
     /// Returns the next 64 random bits.
-    pub fn word(&mut self) -> u64 {
+    pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut bits = self.0;
         bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -22,13 +22,13 @@ impl Random {
     }
 
     /// Returns the next 128 random bits, for IDs.
-    pub fn bits(&mut self) -> u128 {
-        u128::from(self.word()) << 64 | u128::from(self.word())
+    pub fn next_u128(&mut self) -> u128 {
+        u128::from(self.next_u64()) << 64 | u128::from(self.next_u64())
     }
 
     /// Returns a number below `limit`. A limit of 0 is treated as 1.
     pub fn below(&mut self, limit: u64) -> u64 {
-        self.word() % limit.max(1)
+        self.next_u64() % limit.max(1)
     }
 
     /// Returns true with a probability of `percent` percent.
@@ -36,14 +36,14 @@ impl Random {
         self.below(100) < percent
     }
 
-    /// Returns a duration between `least` and `most` milliseconds, with microsecond resolution.
-    pub fn millis(&mut self, least: u64, most: u64) -> Duration {
-        Duration::from_micros(least * 1000 + self.below((most.saturating_sub(least)) * 1000 + 1))
+    /// Returns a duration between `min_ms` and `max_ms` milliseconds, with microsecond resolution.
+    pub fn millis(&mut self, min_ms: u64, max_ms: u64) -> Duration {
+        Duration::from_micros(min_ms * 1000 + self.below((max_ms.saturating_sub(min_ms)) * 1000 + 1))
     }
 
     /// Returns a random element of a slice, or `None` if it is empty.
-    pub fn pick<T: Clone>(&mut self, of: &[T]) -> Option<T> {
-        let index = self.below(of.len() as u64);
-        of.get(usize::try_from(index).unwrap_or_default()).cloned()
+    pub fn pick<T: Clone>(&mut self, items: &[T]) -> Option<T> {
+        let index = self.below(items.len() as u64);
+        items.get(usize::try_from(index).unwrap_or_default()).cloned()
     }
 }

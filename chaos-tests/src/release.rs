@@ -11,12 +11,12 @@ use model::{
     UpdateState,
 };
 
-use crate::Run;
+use crate::RunConfig;
 use crate::event::Author;
-use crate::invariants::{Invariant, Moment};
-use crate::rollout::{come_to_rest, healthcheck, strays};
+use crate::invariants::{Invariant, Observation};
+use crate::rollout::{converge, healthcheck, stray_process};
 use crate::stacks::Behaviour;
-use crate::world::{Strike, World};
+use crate::world::{KillPoint, World};
 
 const STACK: &str = "shop";
 const REPLICAS: u32 = 2;
@@ -27,18 +27,18 @@ const BAD: &str = "bad";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Gate {
     /// A service that must become healthy.
-    Serves,
+    HealthyService,
     /// A job that must succeed.
     Job,
     /// A service that must exit successfully.
-    Ends,
+    CompletedService,
 }
 
 /// The change that the user makes to the stack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Course {
+pub enum Change {
     /// Deploy a new release.
-    Forth,
+    Upgrade,
     /// Deploy a new release from a saved plan, which may be applied only once.
     Planned,
     /// Deploy a new release whose migration fails.
@@ -46,7 +46,7 @@ pub enum Course {
     /// Deploy two releases in quick succession. The later one wins.
     Twice,
     /// Roll back to the previous release.
-    Back,
+    Rollback,
 }
 
 /// A stack release scenario.
@@ -54,60 +54,60 @@ pub enum Course {
 pub struct Release {
     /// The dependency that `web` waits for.
     pub gate: Gate,
-    pub course: Course,
+    pub change: Change,
 }
 
 impl Release {
     /// Returns all release scenarios.
     pub fn all() -> Vec<Self> {
-        let of = |gate, courses: &[Course]| courses.iter().map(|course| Self { gate, course: *course }).collect();
-        let ways: [Vec<Self>; 3] = [
-            of(Gate::Serves, &[Course::Forth]),
-            of(Gate::Job, &[Course::Forth, Course::Planned, Course::Fails, Course::Twice, Course::Back]),
-            of(Gate::Ends, &[Course::Forth, Course::Fails, Course::Back]),
+        let of = |gate, changes: &[Change]| changes.iter().map(|change| Self { gate, change: *change }).collect();
+        let scenarios: [Vec<Self>; 3] = [
+            of(Gate::HealthyService, &[Change::Upgrade]),
+            of(Gate::Job, &[Change::Upgrade, Change::Planned, Change::Fails, Change::Twice, Change::Rollback]),
+            of(Gate::CompletedService, &[Change::Upgrade, Change::Fails, Change::Rollback]),
         ];
-        ways.concat()
+        scenarios.concat()
     }
 
     /// Runs the scenario and returns the number of plans that the leaders committed.
     ///
     /// # Errors
     /// Returns the last events, followed by the violated invariant or the deviation from the documented outcome.
-    pub fn run(self, strike: Option<Strike>) -> Result<u64, String> {
-        let mut world = World::new(Run { seed: 1, nodes: Some(3), mutant: None });
-        world.be_calm();
+    pub fn run(self, kill_point: Option<KillPoint>) -> Result<u64, String> {
+        let mut world = World::new(RunConfig { seed: 1, nodes: Some(3), mutant: None });
+        world.disable_chaos();
         world.invariants.push(Box::new(Gated::default()));
-        let changed = self.change(&mut world, strike);
-        changed.map_err(|what| format!("{}{self:?} {strike:?}: {what}", world.trace().text()))?;
+        let changed = self.execute(&mut world, kill_point);
+        changed.map_err(|what| format!("{}{self:?} {kill_point:?}: {what}", world.trace().text()))?;
         Ok(world.steps())
     }
 
-    fn change(self, world: &mut World, strike: Option<Strike>) -> Result<(), String> {
+    fn execute(self, world: &mut World, kill_point: Option<KillPoint>) -> Result<(), String> {
         self.deploy(world, "one");
-        come_to_rest(world, |world| unlike(world, "one", None))?;
-        if self.course == Course::Back {
+        converge(world, |world| mismatch(world, "one", None))?;
+        if self.change == Change::Rollback {
             self.deploy(world, "two");
-            come_to_rest(world, |world| unlike(world, "two", Some(UpdateState::Completed)))?;
+            converge(world, |world| mismatch(world, "two", Some(UpdateState::Completed)))?;
         }
-        world.strike(strike);
-        let (release, state) = match self.course {
-            Course::Forth => (self.deploy(world, "two"), UpdateState::Completed),
-            Course::Planned => return self.apply_once(world),
-            Course::Fails => {
+        world.set_kill_point(kill_point);
+        let (release, state) = match self.change {
+            Change::Upgrade => (self.deploy(world, "two"), UpdateState::Completed),
+            Change::Planned => return self.apply_once(world),
+            Change::Fails => {
                 self.deploy(world, BAD);
                 ("one", UpdateState::Paused)
             }
-            Course::Twice => {
+            Change::Twice => {
                 self.deploy(world, "two");
                 (self.deploy(world, "three"), UpdateState::Completed)
             }
-            Course::Back => {
+            Change::Rollback => {
                 let back = Command::RollbackStack { stack: STACK.into(), release: 1, ids: IdSource::new(1) };
                 world.commit(Author::User, vec![back]);
                 ("one", UpdateState::RollbackCompleted)
             }
         };
-        come_to_rest(world, |world| unlike(world, release, Some(state)))
+        converge(world, |world| mismatch(world, release, Some(state)))
     }
 
     /// Applies a saved plan twice, as a client would if the leader died before responding. The second attempt must have
@@ -115,14 +115,14 @@ impl Release {
     fn apply_once(self, world: &mut World) -> Result<(), String> {
         let command = self.command("two", Some(world.state().version));
         world.commit(Author::User, vec![command.clone()]);
-        let is_out = |world: &World| unlike(world, "two", Some(UpdateState::Completed));
-        come_to_rest(world, is_out)?;
+        let divergence = |world: &World| mismatch(world, "two", Some(UpdateState::Completed));
+        converge(world, divergence)?;
         let services = world.state().services.clone();
         world.commit(Author::User, vec![command]);
         if world.state().services != services {
             return Err("the same plan was applied twice".into());
         }
-        come_to_rest(world, is_out)
+        converge(world, divergence)
     }
 
     fn deploy(self, world: &mut World, release: &'static str) -> &'static str {
@@ -131,7 +131,7 @@ impl Release {
         release
     }
 
-    fn command(self, release: &str, seen: Option<u64>) -> Command {
+    fn command(self, release: &str, expected_version: Option<u64>) -> Command {
         Command::ApplyStack(Box::new(ApplyStack {
             stack: self.stack(release),
             recreate: Recreate::Changed,
@@ -141,22 +141,22 @@ impl Release {
             force: Vec::new(),
             renew_volumes: false,
             keep_replicas: Vec::new(),
-            seen,
+            expected_version,
             ids: IdSource::new(1),
         }))
     }
 
     fn stack(self, release: &str) -> Stack {
         let (behaviour, condition) = match self.gate {
-            Gate::Serves => (Behaviour::Serves, DependencyCondition::ServiceHealthy),
+            Gate::HealthyService => (Behaviour::Serves, DependencyCondition::ServiceHealthy),
             _ if release == BAD => (Behaviour::Fails, DependencyCondition::ServiceCompletedSuccessfully),
             _ => (Behaviour::Finishes, DependencyCondition::ServiceCompletedSuccessfully),
         };
         let mut gate = service("gate", release, behaviour);
         match self.gate {
-            Gate::Serves => gate.container.healthcheck = Some(healthcheck()),
+            Gate::HealthyService => gate.container.healthcheck = Some(healthcheck()),
             Gate::Job => gate.mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 },
-            Gate::Ends => {}
+            Gate::CompletedService => {}
         }
         let on = Dependency { condition, restart: false, required: true };
         let web = ServiceSpec {
@@ -182,7 +182,7 @@ fn service(key: &str, release: &str, behaviour: Behaviour) -> ServiceSpec {
 
 /// Returns how the stack differs from a complete deployment of `release` with the update state `state`, or `None` if it
 /// matches.
-fn unlike(world: &World, release: &str, state: Option<UpdateState>) -> Option<String> {
+fn mismatch(world: &World, release: &str, state: Option<UpdateState>) -> Option<String> {
     let all: Vec<&Task> = world.state().tasks.values().map(Arc::as_ref).filter(|task| task.is_live()).collect();
     let Some(web) = world.state().service_of_stack(STACK, "web") else {
         return Some("the web service does not exist".into());
@@ -191,13 +191,13 @@ fn unlike(world: &World, release: &str, state: Option<UpdateState>) -> Option<St
     if now != state {
         return Some(format!("the update state of web is {now:?}, expected {state:?}"));
     }
-    let serving = all.iter().filter(|task| task.service == web.id && task.status.serves());
+    let serving = all.iter().filter(|task| task.service == web.id && task.status.is_serving());
     let mut serving: Vec<(u32, &str)> = serving.map(|task| (task.slot, task.spec.container.image.as_str())).collect();
     serving.sort_unstable();
     let image = format!("web:{release}");
-    let is_whole = serving.iter().copied().eq((1..=REPLICAS).map(|slot| (slot, image.as_str())));
-    if is_whole {
-        strays(world, &all)
+    let is_complete = serving.iter().copied().eq((1..=REPLICAS).map(|slot| (slot, image.as_str())));
+    if is_complete {
+        stray_process(world, &all)
     } else {
         Some(format!("serving tasks are {serving:?}, expected all replicas of release {release}"))
     }
@@ -209,16 +209,18 @@ fn unlike(world: &World, release: &str, state: Option<UpdateState>) -> Option<St
 struct Gated(BTreeSet<String>);
 
 impl Invariant for Gated {
-    fn check(&mut self, world: &World, moment: &Moment<'_>) -> Result<(), String> {
-        let (node, container, begins) = match *moment {
-            Moment::Begins { node, container } => (node, container, true),
-            Moment::Ends { node, container, code: 0 } | Moment::Passes { node, container } => (node, container, false),
+    fn check(&mut self, world: &World, observation: &Observation<'_>) -> Result<(), String> {
+        let (node, container, is_start) = match *observation {
+            Observation::Started { node, container } => (node, container, true),
+            Observation::Exited { node, container, code: 0 } | Observation::HealthCheckPassed { node, container } => {
+                (node, container, false)
+            }
             _ => return Ok(()),
         };
         let Some(record) = world.nodes[node].containers.get(&container) else { return Ok(()) };
         match record.spec.image.split_once(':') {
-            Some(("gate", release)) if !begins => drop(self.0.insert(release.to_owned())),
-            Some(("web", release)) if begins && !self.0.contains(release) => {
+            Some(("gate", release)) if !is_start => drop(self.0.insert(release.to_owned())),
+            Some(("web", release)) if is_start && !self.0.contains(release) => {
                 return Err(format!("{} started before its dependency was met", record.name));
             }
             _ => {}

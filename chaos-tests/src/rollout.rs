@@ -9,21 +9,21 @@ use model::{
     UpdateOrder, UpdateState,
 };
 
-use crate::Run;
+use crate::RunConfig;
 use crate::event::Author;
-use crate::invariants::{Invariant, Moment};
+use crate::invariants::{Invariant, Observation};
 use crate::mutant::Mutant;
 use crate::stacks::Behaviour;
-use crate::world::{Shim, Strike, World};
+use crate::world::{KillPoint, Shim, World};
 
 const REPLICAS: u32 = 3;
 const NAME: &str = "web";
 const OLD: &str = "image:old";
 const NEW: &str = "image:new";
 /// How long a rollout may take.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// The interval between convergence checks.
-const LOOK: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A rolling update scenario.
 #[derive(Debug, Clone, Copy)]
@@ -43,38 +43,40 @@ impl Rollout {
     pub fn all() -> Vec<Self> {
         let orders = [UpdateOrder::StopFirst, UpdateOrder::StartFirst];
         let actions = [FailureAction::Pause, FailureAction::Continue, FailureAction::Rollback];
-        let releases = [Behaviour::Serves, Behaviour::Fails, Behaviour::Sick];
-        let ways = orders.into_iter().flat_map(|order| actions.map(|action| (order, action)));
-        let ways = ways.flat_map(|(order, action)| releases.map(|release| (order, action, release)));
-        ways.map(|(order, action, release)| Self { order, action, release, mutant: None }).collect()
+        let releases = [Behaviour::Serves, Behaviour::Fails, Behaviour::Unhealthy];
+        let cases = orders.into_iter().flat_map(|order| actions.map(|action| (order, action)));
+        let cases = cases.flat_map(|(order, action)| releases.map(|release| (order, action, release)));
+        cases.map(|(order, action, release)| Self { order, action, release, mutant: None }).collect()
     }
 
     /// Runs the rolling update and returns the number of plans that the leaders committed.
     ///
     /// # Errors
     /// Returns the last events, followed by the violated invariant or the deviation from the documented outcome.
-    pub fn run(self, strike: Option<Strike>) -> Result<u64, String> {
-        let mut world = World::new(Run { seed: 1, nodes: Some(3), mutant: self.mutant });
-        world.be_calm();
-        let rolled_out = self.roll_out(&mut world, strike);
-        rolled_out.map_err(|what| format!("{}{self:?} {strike:?}: {what}", world.trace().text()))?;
+    pub fn run(self, kill_point: Option<KillPoint>) -> Result<u64, String> {
+        let mut world = World::new(RunConfig { seed: 1, nodes: Some(3), mutant: self.mutant });
+        world.disable_chaos();
+        let rolled_out = self.roll_out(&mut world, kill_point);
+        rolled_out.map_err(|what| format!("{}{self:?} {kill_point:?}: {what}", world.trace().text()))?;
         Ok(world.steps())
     }
 
-    fn roll_out(self, world: &mut World, strike: Option<Strike>) -> Result<(), String> {
+    fn roll_out(self, world: &mut World, kill_point: Option<KillPoint>) -> Result<(), String> {
         let ids = IdSource::new(1);
         world.commit(Author::User, vec![Command::CreateService { spec: Box::new(self.spec(OLD)), ids }]);
-        settle(world, |_, service, tasks| {
+        converge_service(world, |_, service, tasks| {
             let served = all_serve(tasks, service.spec_version);
             (!served).then(|| "the old release is not serving".into())
         })?;
-        world.invariants.push(Box::new(Served(self.least())));
-        world.strike(strike);
+        world.invariants.push(Box::new(MinRunning(self.min_running())));
+        world.set_kill_point(kill_point);
         let service = world.state().service_named(NAME).ok_or("the service no longer exists")?;
-        let (service, seen) = (service.id, service.meta.version);
-        let update = Command::UpdateService { service, spec: Box::new(self.spec(NEW)), seen };
+        let (service, expected_version) = (service.id, service.meta.version);
+        let update = Command::UpdateService { service, spec: Box::new(self.spec(NEW)), expected_version };
         world.commit(Author::User, vec![update]);
-        settle(world, |world, service, tasks| self.unlike(service, tasks).or_else(|| strays(world, tasks)))
+        converge_service(world, |world, service, tasks| {
+            self.mismatch(service, tasks).or_else(|| stray_process(world, tasks))
+        })
     }
 
     fn spec(self, image: &str) -> ServiceSpec {
@@ -104,7 +106,7 @@ impl Rollout {
 
     /// Returns the minimum number of containers that must be running at all times, given that one slot is updated at a
     /// time.
-    fn least(self) -> usize {
+    fn min_running(self) -> usize {
         match (self.order, self.action) {
             (_, FailureAction::Continue) if !self.succeeds() => 0,
             (UpdateOrder::StartFirst, _) => REPLICAS as usize,
@@ -113,7 +115,7 @@ impl Rollout {
     }
 
     /// Returns how the service differs from the documented outcome, or `None` if it matches.
-    fn unlike(self, service: &Service, tasks: &[&Task]) -> Option<String> {
+    fn mismatch(self, service: &Service, tasks: &[&Task]) -> Option<String> {
         let state = service.update.as_ref().map(|update| update.state);
         let (expected, image) = match self.action {
             _ if self.succeeds() => (UpdateState::Completed, NEW),
@@ -128,7 +130,7 @@ impl Rollout {
             ));
         }
         let is_of = |task: &&&Task, image: &str| task.spec.container.image == image;
-        let old = tasks.iter().filter(|task| is_of(task, OLD) && task.status.serves()).count();
+        let old = tasks.iter().filter(|task| is_of(task, OLD) && task.status.is_serving()).count();
         let new = tasks.iter().filter(|task| is_of(task, NEW)).count();
         let is_as_documented = match (expected, self.order) {
             (UpdateState::Paused, UpdateOrder::StartFirst) => (old, new) == (REPLICAS as usize, 1),
@@ -155,40 +157,44 @@ pub(crate) fn healthcheck() -> Healthcheck {
 fn all_serve(tasks: &[&Task], version: u64) -> bool {
     let mut slots: Vec<u32> = tasks.iter().map(|task| task.slot).collect();
     slots.sort_unstable();
-    slots.into_iter().eq(1..=REPLICAS) && tasks.iter().all(|task| task.spec_version == version && task.status.serves())
+    slots.into_iter().eq(1..=REPLICAS)
+        && tasks.iter().all(|task| task.spec_version == version && task.status.is_serving())
 }
 
 /// Describes a running process that belongs to none of `tasks`, if there is one.
-pub(crate) fn strays(world: &World, tasks: &[&Task]) -> Option<String> {
+pub(crate) fn stray_process(world: &World, tasks: &[&Task]) -> Option<String> {
     let running = world.nodes.iter().flat_map(|node| {
-        let shims = node.shims.iter().filter(|(_, shim)| shim.runs());
+        let shims = node.shims.iter().filter(|(_, shim)| shim.is_running());
         shims.filter_map(|(id, _)| node.containers.get(id))
     });
     let stray = running.into_iter().find(|record| tasks.iter().all(|task| task.id != record.task));
     stray.map(|record| format!("{} is still running", record.name))
 }
 
-/// Advances virtual time until `wrong` finds no problem with the service and its live tasks, and the leader has no work
-/// left.
-fn settle(world: &mut World, wrong: impl Fn(&World, &Service, &[&Task]) -> Option<String>) -> Result<(), String> {
-    come_to_rest(world, |world| {
+/// Advances virtual time until `divergence` finds no problem with the service and its live tasks, and the leader has no
+/// work left.
+fn converge_service(
+    world: &mut World,
+    divergence: impl Fn(&World, &Service, &[&Task]) -> Option<String>,
+) -> Result<(), String> {
+    converge(world, |world| {
         let Some(service) = world.state().service_named(NAME) else {
             return Some("the service no longer exists".into());
         };
         let tasks: Vec<&Task> = world.state().tasks_of(service.id).filter(|task| task.is_live()).collect();
-        wrong(world, service, &tasks)
+        divergence(world, service, &tasks)
     })
 }
 
-/// Advances virtual time until `wrong` finds no problem and the leader has no work left.
-pub(crate) fn come_to_rest(world: &mut World, wrong: impl Fn(&World) -> Option<String>) -> Result<(), String> {
-    let deadline = world.now() + PATIENCE;
+/// Advances virtual time until `divergence` finds no problem and the leader has no work left.
+pub(crate) fn converge(world: &mut World, divergence: impl Fn(&World) -> Option<String>) -> Result<(), String> {
+    let deadline = world.now() + TIMEOUT;
     loop {
-        world.run_until(world.now() + LOOK);
+        world.run_until(world.now() + CHECK_INTERVAL);
         if let Some(violation) = world.violation() {
             return Err(violation.to_owned());
         }
-        match wrong(world).or_else(|| world.unfinished()) {
+        match divergence(world).or_else(|| world.pending_command()) {
             None => return Ok(()),
             Some(what) if world.now() >= deadline => return Err(what),
             Some(_) => {}
@@ -198,12 +204,13 @@ pub(crate) fn come_to_rest(world: &mut World, wrong: impl Fn(&World) -> Option<S
 
 /// An invariant that at least this many containers of the service are running at all times.
 #[derive(Debug)]
-struct Served(usize);
+struct MinRunning(usize);
 
-impl Invariant for Served {
-    fn check(&mut self, world: &World, moment: &Moment<'_>) -> Result<(), String> {
-        let Moment::Ends { .. } = moment else { return Ok(()) };
-        let running = world.nodes.iter().flat_map(|node| node.shims.values()).filter(|shim| Shim::runs(shim)).count();
+impl Invariant for MinRunning {
+    fn check(&mut self, world: &World, observation: &Observation<'_>) -> Result<(), String> {
+        let Observation::Exited { .. } = observation else { return Ok(()) };
+        let running =
+            world.nodes.iter().flat_map(|node| node.shims.values()).filter(|shim| Shim::is_running(shim)).count();
         if running < self.0 {
             Err(format!("only {running} containers are running, expected at least {}", self.0))
         } else {

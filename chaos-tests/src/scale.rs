@@ -8,8 +8,8 @@
 
 use std::collections::BTreeMap;
 
-use manager::assignment::{Audience, Changes, Told};
-use manager::leader::plan::{Agenda, plan};
+use manager::assignment::{AffectedNodes, AssignmentTracker, Changes};
+use manager::leader::plan::{WorkQueue, plan};
 use manager::state::{Command, Entry, IdSource, State, apply, codec};
 use model::{
     ClusterId, ContainerId, ContainerPhase, ContainerStatus, Health, NetworkId, NetworkMode, NodeDescription, NodeId,
@@ -17,15 +17,15 @@ use model::{
 };
 
 /// The number of tasks per node, and also per service.
-const TOGETHER: u32 = 100;
+const TASKS_PER_GROUP: u32 = 100;
 /// The maximum number of status reports per entry, as in real managers.
-const REPORTS: usize = 4096;
+const MAX_REPORTS_PER_ENTRY: usize = 4096;
 /// The largest entry that managers accept, in bytes.
-const LARGEST_ENTRY: usize = 16 << 20;
+const MAX_ENTRY_BYTES: usize = 16 << 20;
 
 /// The size of the cluster and of its log after a scale run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Outcome {
+pub struct ScaleStats {
     pub nodes: u32,
     pub services: u32,
     /// The number of tasks, all of which are running.
@@ -37,36 +37,36 @@ pub struct Outcome {
 }
 
 /// A function that runs two independent closures, in parallel if possible.
-pub type Both = fn(&mut (dyn FnMut() + Send), &mut dyn FnMut());
+pub type Join = fn(&mut (dyn FnMut() + Send), &mut dyn FnMut());
 
 /// Simulates a cluster with one node per 100 tasks until `tasks` tasks are running.
 ///
 /// # Errors
 /// Fails if an entry is rejected or too large, or if the cluster does not converge.
-pub fn run(tasks: u32, both: Both) -> Result<Outcome, String> {
-    let (nodes, services) = (tasks.div_ceil(TOGETHER), tasks.div_ceil(TOGETHER));
+pub fn run(tasks: u32, join: Join) -> Result<ScaleStats, String> {
+    let (nodes, services) = (tasks.div_ceil(TASKS_PER_GROUP), tasks.div_ceil(TASKS_PER_GROUP));
     let mut cluster = Cluster::new(nodes)?;
     for number in 0..services {
-        let ids = IdSource::new(cluster.ids.draw());
+        let ids = IdSource::new(cluster.ids.next_id());
         cluster.commit(vec![Command::CreateService { spec: Box::new(service(number)), ids }])?;
     }
-    while cluster.turn(both)? {}
+    while cluster.step(join)? {}
     let running = cluster.state.tasks.values().filter(|task| task.status.state == TaskState::Running).count();
-    let wanted = services * TOGETHER;
-    if running != wanted as usize {
-        return Err(format!("{running} tasks are running, expected {wanted}"));
+    let expected = services * TASKS_PER_GROUP;
+    if running != expected as usize {
+        return Err(format!("{running} tasks are running, expected {expected}"));
     }
     if let Some(left) = plan(&cluster.state, cluster.now, &mut cluster.ids).plan.commands.first() {
         return Err(format!("all tasks are running, but the leader still plans {left:?}"));
     }
     let Cluster { entries, bytes, .. } = cluster;
-    Ok(Outcome { nodes, services, tasks: wanted, entries, bytes })
+    Ok(ScaleStats { nodes, services, tasks: expected, entries, bytes })
 }
 
 fn service(number: u32) -> ServiceSpec {
     let mut spec = ServiceSpec {
         name: format!("service-{number}"),
-        mode: ServiceMode::Replicated { replicas: TOGETHER },
+        mode: ServiceMode::Replicated { replicas: TASKS_PER_GROUP },
         update: Some(UpdateConfig::default()),
         network: NetworkMode::Host,
         ..ServiceSpec::default()
@@ -80,13 +80,13 @@ fn service(number: u32) -> ServiceSpec {
 /// A leader, its log, and the agents.
 struct Cluster {
     state: State,
-    agenda: Agenda,
+    agenda: WorkQueue,
     ids: IdSource,
     now: Timestamp,
     /// The assignments last sent to each node.
-    told: BTreeMap<NodeId, Told>,
+    trackers: BTreeMap<NodeId, AssignmentTracker>,
     /// The changes that have not been sent to each affected node yet.
-    concerned: BTreeMap<NodeId, Changes>,
+    pending: BTreeMap<NodeId, Changes>,
     entries: u64,
     bytes: u64,
 }
@@ -95,35 +95,35 @@ impl Cluster {
     fn new(nodes: u32) -> Result<Self, String> {
         let mut cluster = Self {
             state: State::default(),
-            agenda: Agenda::default(),
+            agenda: WorkQueue::default(),
             ids: IdSource::new(1 << 100),
             now: Timestamp(1_700_000_000_000_000_000),
-            told: BTreeMap::new(),
-            concerned: BTreeMap::new(),
+            trackers: BTreeMap::new(),
+            pending: BTreeMap::new(),
             entries: 0,
             bytes: 0,
         };
         let (id, bridge) = (ClusterId::from_random(1), NetworkId::from_random(2));
         cluster.commit(vec![Command::Bootstrap { cluster: id, bridge }])?;
         for _ in 0..nodes {
-            let node = NodeId::from_random(cluster.ids.draw());
+            let node = NodeId::from_random(cluster.ids.next_id());
             let description = NodeDescription { nano_cpus: 8_000_000_000, memory: 32 << 30, ..Default::default() };
             cluster.commit(vec![Command::RegisterNode { node, description }])?;
-            cluster.told.insert(node, Told::default());
-            cluster.concerned.insert(node, Changes::everything());
+            cluster.trackers.insert(node, AssignmentTracker::default());
+            cluster.pending.insert(node, Changes::everything());
         }
         Ok(cluster)
     }
 
     /// Encodes `commands` as a log entry and applies it.
     fn commit(&mut self, commands: Vec<Command>) -> Result<(), String> {
-        self.take(&codec::encode_entry(&Entry::new(self.now, commands)))
+        self.apply_encoded(&codec::encode_entry(&Entry::new(self.now, commands)))
     }
 
     /// Decodes and applies an encoded log entry.
-    fn take(&mut self, entry: &[u8]) -> Result<(), String> {
+    fn apply_encoded(&mut self, entry: &[u8]) -> Result<(), String> {
         self.now = Timestamp(self.now.0 + 1_000_000);
-        if entry.len() > LARGEST_ENTRY {
+        if entry.len() > MAX_ENTRY_BYTES {
             return Err(format!("log entry is too large: {} bytes", entry.len()));
         }
         self.entries += 1;
@@ -131,44 +131,44 @@ impl Cluster {
         let entry = codec::decode_entry(entry).map_err(|error| error.to_string())?;
         let before = self.state.clone();
         apply(&mut self.state, &entry).map_err(|refusal| refusal.to_string())?;
-        let audience = Audience::between(&before, &self.state);
-        let concerned: Vec<NodeId> = match audience.nodes() {
+        let affected = AffectedNodes::between(&before, &self.state);
+        let nodes_to_update: Vec<NodeId> = match affected.nodes() {
             Some(nodes) => nodes.iter().copied().collect(),
-            None => self.told.keys().copied().collect(),
+            None => self.trackers.keys().copied().collect(),
         };
-        for node in concerned {
-            self.concerned.entry(node).or_default().join(&audience, node);
+        for node in nodes_to_update {
+            self.pending.entry(node).or_default().merge(&affected, node);
         }
         Ok(())
     }
 
     /// Runs one planning round concurrently with dispatching. Returns whether there is more work.
-    fn turn(&mut self, both: Both) -> Result<bool, String> {
+    fn step(&mut self, join: Join) -> Result<bool, String> {
         let (mut agenda, mut ids) = (std::mem::take(&mut self.agenda), self.ids);
         let (state, now) = (self.state.clone(), self.now);
-        let (mut planned, mut told) = (Ok(None), Ok(()));
-        both(&mut || planned = lead(&mut agenda, &state, now, &mut ids), &mut || told = self.tell());
+        let (mut planned, mut sent) = (Ok(None), Ok(()));
+        join(&mut || planned = plan_entry(&mut agenda, &state, now, &mut ids), &mut || sent = self.dispatch());
         (self.agenda, self.ids) = (agenda, ids);
-        if let Some(entry) = told.and(planned)? {
-            self.take(&entry)?;
+        if let Some(entry) = sent.and(planned)? {
+            self.apply_encoded(&entry)?;
         }
-        Ok(self.agenda.taken() || self.state.version != state.version)
+        Ok(self.agenda.mark_committed() || self.state.version != state.version)
     }
 
     /// Sends assignment updates to the affected nodes and commits their status reports.
-    fn tell(&mut self) -> Result<(), String> {
+    fn dispatch(&mut self) -> Result<(), String> {
         let mut reports: Vec<Command> = Vec::new();
         let mut count = 0;
-        for (node, due) in std::mem::take(&mut self.concerned) {
-            let Some(told) = self.told.get_mut(&node) else { continue };
-            let diff = told.renew(&self.state, node, &due, |_| ());
+        for (node, due) in std::mem::take(&mut self.pending) {
+            let Some(sent) = self.trackers.get_mut(&node) else { continue };
+            let diff = sent.update(&self.state, node, &due, |_| ());
             let statuses: Vec<(TaskId, TaskStatus)> =
-                diff.upserts.tasks.values().filter_map(|task| Some((task.id, report(task, self.now)?))).collect();
+                diff.upserts.tasks.values().filter_map(|task| Some((task.id, next_status(task, self.now)?))).collect();
             if !statuses.is_empty() {
                 count += statuses.len();
                 reports.push(Command::ReportStatuses { node, reports: statuses });
             }
-            if count >= REPORTS {
+            if count >= MAX_REPORTS_PER_ENTRY {
                 count = 0;
                 self.commit(std::mem::take(&mut reports))?;
             }
@@ -181,17 +181,22 @@ impl Cluster {
 }
 
 /// Runs the planner once and returns the encoded entry, or `None` if the plan is empty.
-fn lead(agenda: &mut Agenda, state: &State, now: Timestamp, ids: &mut IdSource) -> Result<Option<Vec<u8>>, String> {
+fn plan_entry(
+    agenda: &mut WorkQueue,
+    state: &State,
+    now: Timestamp,
+    ids: &mut IdSource,
+) -> Result<Option<Vec<u8>>, String> {
     let outcome = agenda.plan(state, now, ids);
-    if let Some(refusal) = outcome.refused {
-        return Err(refusal.to_string());
+    if let Some(error) = outcome.refused {
+        return Err(error.to_string());
     }
     let commands = Some(outcome.plan.commands).filter(|commands| !commands.is_empty());
     Ok(commands.map(|commands| codec::encode_entry(&Entry::new(now, commands))))
 }
 
 /// Returns the next status that an agent reports for `task`, or `None` once it is running.
-fn report(task: &model::Task, at: Timestamp) -> Option<TaskStatus> {
+fn next_status(task: &model::Task, at: Timestamp) -> Option<TaskStatus> {
     let state = match task.status.state {
         TaskState::Assigned => TaskState::Preparing,
         TaskState::Preparing => TaskState::Running,

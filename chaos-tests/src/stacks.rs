@@ -18,9 +18,9 @@ pub enum Behaviour {
     /// Runs until it receives the stop signal.
     Serves,
     /// Ignores the stop signal and runs until it is killed.
-    Stubborn,
+    IgnoresStopSignal,
     /// Runs but never passes a health check.
-    Sick,
+    Unhealthy,
     /// Exits with code 0 after a while.
     Finishes,
     /// Exits with code 1 after a while.
@@ -29,17 +29,17 @@ pub enum Behaviour {
 
 const BEHAVIOURS: [(Behaviour, &str); 5] = [
     (Behaviour::Serves, "serve"),
-    (Behaviour::Stubborn, "stubborn"),
-    (Behaviour::Sick, "sick"),
+    (Behaviour::IgnoresStopSignal, "stubborn"),
+    (Behaviour::Unhealthy, "sick"),
     (Behaviour::Finishes, "finish"),
     (Behaviour::Fails, "fail"),
 ];
 
 impl Behaviour {
     /// Returns the behaviour encoded in the command of `spec`.
-    pub fn of(spec: &ContainerSpec) -> Self {
-        let word = spec.command.as_ref().and_then(|words| words.first());
-        let found = BEHAVIOURS.iter().find(|(_, name)| word.is_some_and(|word| word == name));
+    pub fn from_spec(spec: &ContainerSpec) -> Self {
+        let program = spec.command.as_ref().and_then(|args| args.first());
+        let found = BEHAVIOURS.iter().find(|(_, name)| program.is_some_and(|program| program == name));
         found.map_or(Self::Serves, |(behaviour, _)| *behaviour)
     }
 
@@ -50,9 +50,9 @@ impl Behaviour {
     }
 }
 
-/// Generates a stack of one to four services. `crowd` is the number of users, which scales down the chance of global
+/// Generates a stack of one to four services. `users` is the number of users, which scales down the chance of global
 /// services.
-pub fn stack(name: &str, crowd: u32, random: &mut Random) -> Stack {
+pub fn stack(name: &str, users: u32, random: &mut Random) -> Stack {
     let count = 1 + random.below(4);
     let mut services: Vec<ServiceSpec> = Vec::new();
     let secret = SecretSpec {
@@ -63,7 +63,7 @@ pub fn stack(name: &str, crowd: u32, random: &mut Random) -> Stack {
         template: false,
     };
     for index in 0..count {
-        let service = service((name, crowd), index, &services, &secret, random);
+        let service = service((name, users), index, &services, &secret, random);
         services.push(service);
     }
     let uses =
@@ -75,7 +75,7 @@ pub fn stack(name: &str, crowd: u32, random: &mut Random) -> Stack {
 
 /// Scales a stack for a cluster with `times` as many nodes by multiplying the size of its first service. Large and
 /// global services use host networking, because on any other network every node would receive every task.
-pub fn enlarged(mut stack: Stack, times: u32) -> Stack {
+pub fn scaled(mut stack: Stack, times: u32) -> Stack {
     let is_large = |(index, service): &(usize, &mut ServiceSpec)| {
         times > 1 && !service.singleton && (*index == 0 || service.mode.slots().is_none())
     };
@@ -99,7 +99,7 @@ fn network(stack: &str) -> String {
 }
 
 fn service(
-    (stack, crowd): (&str, u32),
+    (stack, users): (&str, u32),
     index: u64,
     before: &[ServiceSpec],
     secret: &SecretSpec,
@@ -117,12 +117,12 @@ fn service(
     if update.is_some() {
         mode = match random.below(10) {
             // Make global services rarer in large clusters, so that their total number of tasks stays the same.
-            0 | 1 if random.below(u64::from(crowd) * u64::from(crowd)) == 0 => ServiceMode::Global,
+            0 | 1 if random.below(u64::from(users) * u64::from(users)) == 0 => ServiceMode::Global,
             2 | 3 => {
                 (container.command, container.healthcheck) = (Some(vec!["finish".into()]), None);
                 let policy = RestartCondition::OnFailure;
                 container.restart = RestartPolicy { condition: policy, ..RestartPolicy::default() };
-                match random.chance(30) && (crowd == 1 || random.below(crowd.into()) == 0) {
+                match random.chance(30) && (users == 1 || random.below(users.into()) == 0) {
                     true => ServiceMode::GlobalJob,
                     false => ServiceMode::ReplicatedJob {
                         max_concurrent: 1 + u32::from(random.chance(30)),
@@ -150,13 +150,13 @@ fn service(
         depends_on,
         ..ServiceSpec::default()
     };
-    demand(&mut service, index, random);
+    add_requirements(&mut service, index, random);
     service
 }
 
 /// Adds random placement requirements to `service`: constraints, reservations, a host port, a volume and a per-node
 /// replica limit.
-fn demand(service: &mut ServiceSpec, index: u64, random: &mut Random) {
+fn add_requirements(service: &mut ServiceSpec, index: u64, random: &mut Random) {
     let is = |attribute, value: &str| Constraint { attribute, equal: true, value: value.into() };
     let (disk, zone) = (Attribute::EngineLabel("disk".into()), Attribute::NodeLabel("zone".into()));
     service.placement = Placement {
@@ -203,7 +203,7 @@ pub fn replicas(random: &mut Random) -> u32 {
 
 /// Generates a dependency on `other` with a condition that suits its behaviour.
 fn dependency(other: &ServiceSpec, random: &mut Random) -> Dependency {
-    let behaviour = Behaviour::of(&other.container);
+    let behaviour = Behaviour::from_spec(&other.container);
     let condition = match behaviour {
         Behaviour::Finishes if random.chance(80) => DependencyCondition::ServiceCompletedSuccessfully,
         _ if other.container.healthcheck.is_some() && random.chance(70) => DependencyCondition::ServiceHealthy,

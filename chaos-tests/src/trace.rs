@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 /// The number of lines retained for a failure report.
-const KEPT: usize = 150;
+const MAX_LINES: usize = 150;
 
 /// The most recent events and a hash of all events.
 #[derive(Debug, Clone)]
@@ -23,16 +23,16 @@ impl Default for Trace {
 
 impl Trace {
     /// Records an event.
-    pub fn note(&mut self, now: Duration, what: impl Into<String>) {
-        let what = what.into();
-        for byte in now.as_nanos().to_le_bytes().iter().chain(what.as_bytes()) {
+    pub fn record(&mut self, now: Duration, line: impl Into<String>) {
+        let line = line.into();
+        for byte in now.as_nanos().to_le_bytes().iter().chain(line.as_bytes()) {
             self.hash = (self.hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
         }
         self.events += 1;
-        if self.last.len() == KEPT {
+        if self.last.len() == MAX_LINES {
             self.last.pop_front();
         }
-        self.last.push_back((now, what));
+        self.last.push_back((now, line));
     }
 
     /// Returns the hash of all events so far.
@@ -47,6 +47,6 @@ impl Trace {
 
     /// Returns the most recent events, one per line.
     pub fn text(&self) -> String {
-        self.last.iter().map(|(at, what)| format!("{:>12.6} {what}\n", at.as_secs_f64())).collect()
+        self.last.iter().map(|(at, line)| format!("{:>12.6} {line}\n", at.as_secs_f64())).collect()
     }
 }

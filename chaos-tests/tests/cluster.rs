@@ -10,7 +10,7 @@ const INPUT: &str =
     "orca 2 node ls -q\nkill 2\nstart 2\ncut 5\norca 1 node inspect -f back:{{.Status.State}} host2\nfly 1\nquit\n";
 
 #[test]
-fn five_hosts_come_up_are_broken_and_leave_nothing() {
+fn prompt_starts_cluster_injects_faults_and_cleans_up() {
     assert!(
         include_str!("../Cargo.toml").contains("default-run = \"cluster\""),
         "Cargo.toml must set default-run, or cargo run would need --bin"
@@ -26,13 +26,13 @@ fn five_hosts_come_up_are_broken_and_leave_nothing() {
     let mut up = up.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     up.stdin.take().unwrap().write_all(INPUT.as_bytes()).unwrap();
     let output = up.wait_with_output().unwrap();
-    let (said, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success(), "{said}{errors}");
-    let sockets: Vec<&str> = said.lines().filter_map(|line| line.split("ORCA_HOST=unix://").nth(1)).collect();
-    assert_eq!(sockets.len(), 5, "{said}");
-    let ids = said.lines().filter(|line| line.trim_start_matches("> ").len() == 25).count();
-    assert!(ids == 5 && said.contains("back:ready"), "{said}{errors}");
-    assert!(errors.contains("unknown host command fly"), "{errors}");
+    let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success(), "{stdout}{stderr}");
+    let sockets: Vec<&str> = stdout.lines().filter_map(|line| line.split("ORCA_HOST=unix://").nth(1)).collect();
+    assert_eq!(sockets.len(), 5, "{stdout}");
+    let ids = stdout.lines().filter(|line| line.trim_start_matches("> ").len() == 25).count();
+    assert!(ids == 5 && stdout.contains("back:ready"), "{stdout}{stderr}");
+    assert!(stderr.contains("unknown host command fly"), "{stderr}");
     // The cluster's directory is removed, and none of its processes remain.
     let dir = Path::new(sockets[0]).ancestors().nth(3).unwrap();
     assert!(!dir.exists(), "{} was not removed", dir.display());

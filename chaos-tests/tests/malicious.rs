@@ -5,17 +5,21 @@ use chaos_tests::malicious::{INVARIANTS, Mutant, run};
 const SEEDS: u64 = 8;
 
 #[test]
-fn a_malicious_worker_gets_only_its_own_tasks() {
+fn malicious_worker_violates_no_invariant() {
     for seed in 0..SEEDS {
-        run(seed, None).unwrap_or_else(|breach| panic!("\n{breach}\nseed {seed}"));
+        run(seed, None).unwrap_or_else(|violation| panic!("\n{violation}\nseed {seed}"));
     }
 }
 
 #[test]
-fn each_missing_defence_breaks_its_invariant() {
+fn each_disabled_defence_violates_its_invariant() {
     for (mutant, invariant) in Mutant::ALL {
-        let breach = (0..SEEDS).find_map(|seed| run(seed, Some(*mutant)).err());
-        assert_eq!(breach.as_ref().map(|breach| breach.invariant), Some(*invariant), "{mutant:?}: {breach:?}");
+        let violation = (0..SEEDS).find_map(|seed| run(seed, Some(*mutant)).err());
+        assert_eq!(
+            violation.as_ref().map(|violation| violation.invariant),
+            Some(*invariant),
+            "{mutant:?}: {violation:?}"
+        );
     }
     for (name, _) in INVARIANTS {
         assert!(Mutant::ALL.iter().any(|(_, invariant)| invariant == name), "no mutant violates the invariant {name}");

@@ -5,37 +5,39 @@
 use chaos_tests::mutant::Mutant;
 use chaos_tests::release::Release;
 use chaos_tests::rollout::Rollout;
-use chaos_tests::world::Strike;
+use chaos_tests::world::KillPoint;
 
 /// Runs a scenario without faults and then once for every possible kill point. Returns the number of steps.
-fn interrupted(run: impl Fn(Option<Strike>) -> Result<u64, String>) -> Result<u64, String> {
+fn with_every_kill_point(run: impl Fn(Option<KillPoint>) -> Result<u64, String>) -> Result<u64, String> {
     let steps = run(None)?;
     for step in 1..=steps {
-        run(Some(Strike::Before(step)))?;
-        run(Some(Strike::After(step)))?;
+        run(Some(KillPoint::Before(step)))?;
+        run(Some(KillPoint::After(step)))?;
     }
     Ok(steps)
 }
 
 #[test]
-fn a_leader_killed_at_any_step_leaves_nothing_half_updated() {
+fn rolling_update_survives_leader_kill_at_any_step() {
     for rollout in Rollout::all() {
-        let steps = interrupted(|strike| rollout.run(strike)).unwrap_or_else(|why| panic!("\n{why}"));
+        let steps =
+            with_every_kill_point(|kill_point| rollout.run(kill_point)).unwrap_or_else(|error| panic!("\n{error}"));
         assert!(steps > 1, "{rollout:?} has only {steps} steps");
     }
 }
 
 #[test]
-fn a_leader_killed_at_any_step_of_a_release_leaves_one_release_whole() {
+fn stack_release_survives_leader_kill_at_any_step() {
     for release in Release::all() {
-        let steps = interrupted(|strike| release.run(strike)).unwrap_or_else(|why| panic!("\n{why}"));
+        let steps =
+            with_every_kill_point(|kill_point| release.run(kill_point)).unwrap_or_else(|error| panic!("\n{error}"));
         assert!(steps > 1, "{release:?} has only {steps} steps");
     }
 }
 
 #[test]
-fn broken_updates_are_noticed() {
-    for mutant in Mutant::OF_ROLLOUTS {
+fn rollout_mutants_are_detected() {
+    for mutant in Mutant::ROLLOUT_ONLY {
         let mut rollouts = Rollout::all().into_iter().map(|rollout| Rollout { mutant: Some(mutant), ..rollout });
         assert!(rollouts.any(|rollout| rollout.run(None).is_err()), "mutant was not detected: {mutant:?}");
     }
@@ -43,7 +45,12 @@ fn broken_updates_are_noticed() {
 
 /// Shows that the leader-kill tests are able to fail.
 #[test]
-fn a_log_that_loses_steps_with_its_leader_is_noticed() {
+fn log_entries_lost_on_leader_change_are_detected() {
     let broken = |rollout| Rollout { mutant: Some(Mutant::LosesEntries), ..rollout };
-    assert!(Rollout::all().into_iter().map(broken).any(|rollout| interrupted(|strike| rollout.run(strike)).is_err()));
+    assert!(
+        Rollout::all()
+            .into_iter()
+            .map(broken)
+            .any(|rollout| with_every_kill_point(|kill_point| rollout.run(kill_point)).is_err())
+    );
 }

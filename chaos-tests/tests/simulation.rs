@@ -5,17 +5,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
 use chaos_tests::mutant::Mutant;
-use chaos_tests::{Failure, Run, scale, simulate};
+use chaos_tests::{Failure, RunConfig, scale, simulate};
 
 /// The number of seeds in a normal test run. `make sim SEEDS=n` runs more.
 const SEEDS: u64 = 500;
 /// The number of seeds within which each mutant must be detected.
-const SEEDS_OF_A_MUTANT: u64 = 400;
+const SEEDS_PER_MUTANT: u64 = 400;
 /// The node counts of the large-cluster runs. Use `sim --nodes N` for more.
-const MANY: [u64; 2] = [40, 100];
+const LARGE_NODE_COUNTS: [u64; 2] = [40, 100];
 
 /// Calls `run` for every number below `count`, in parallel on all CPUs, and collects the `Some` results.
-fn each<T: Send>(count: u64, run: impl Fn(u64) -> Option<T> + Sync) -> Vec<T> {
+fn parallel_filter_map<T: Send>(count: u64, run: impl Fn(u64) -> Option<T> + Sync) -> Vec<T> {
     let next = AtomicU64::new(0);
     let work = || std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed)).take_while(|n| *n < count);
     thread::scope(|scope| {
@@ -25,7 +25,7 @@ fn each<T: Send>(count: u64, run: impl Fn(u64) -> Option<T> + Sync) -> Vec<T> {
     })
 }
 
-fn demand(failures: Vec<Failure>) {
+fn assert_no_failures(failures: Vec<Failure>) {
     let seeds: Vec<u64> = failures.iter().map(|failure| failure.run.seed).collect();
     if let Some(first) = failures.first() {
         panic!("\n{first}\nfailing seeds: {seeds:?}");
@@ -33,18 +33,20 @@ fn demand(failures: Vec<Failure>) {
 }
 
 #[test]
-fn seeds_converge() {
-    demand(each(SEEDS, |seed| simulate(Run { seed, ..Run::default() }).err()));
+fn random_runs_converge() {
+    assert_no_failures(parallel_filter_map(SEEDS, |seed| simulate(RunConfig { seed, ..RunConfig::default() }).err()));
 }
 
 #[test]
-fn dozens_of_nodes_converge() {
-    demand(each(2, |seed| simulate(Run { seed, nodes: Some(MANY[seed as usize]), mutant: None }).err()));
+fn large_clusters_converge() {
+    assert_no_failures(parallel_filter_map(2, |seed| {
+        simulate(RunConfig { seed, nodes: Some(LARGE_NODE_COUNTS[seed as usize]), mutant: None }).err()
+    }));
 }
 
 #[test]
-fn one_seed_is_one_run() {
-    let run = |seed| simulate(Run { seed, ..Run::default() }).ok();
+fn same_seed_produces_identical_run() {
+    let run = |seed| simulate(RunConfig { seed, ..RunConfig::default() }).ok();
     for seed in 1000..1005 {
         let (one, other) = (run(seed), run(seed));
         assert_eq!(one, other);
@@ -55,8 +57,8 @@ fn one_seed_is_one_run() {
 
 #[test]
 fn every_mutant_is_caught() {
-    let survives = |mutant| (0..SEEDS_OF_A_MUTANT).all(|seed| simulate(Run { seed, nodes: None, mutant }).is_ok());
-    let survivors: Vec<Mutant> = each(Mutant::ALL.len() as u64, |index| {
+    let survives = |mutant| (0..SEEDS_PER_MUTANT).all(|seed| simulate(RunConfig { seed, nodes: None, mutant }).is_ok());
+    let survivors: Vec<Mutant> = parallel_filter_map(Mutant::ALL.len() as u64, |index| {
         Mutant::ALL.get(index as usize).copied().filter(|mutant| survives(Some(*mutant)))
     });
     assert!(survivors.is_empty(), "mutants were not detected: {survivors:?}");
@@ -64,20 +66,20 @@ fn every_mutant_is_caught() {
 
 #[test]
 fn unapproved_imports_never_change_the_state() {
-    let run = |seed, mutant| chaos_tests::imports::run(Run { seed, nodes: None, mutant });
-    let outcomes = each(20, |seed| Some(run(seed, None).unwrap_or_else(|failure| panic!("{failure}"))));
-    assert!(outcomes.iter().any(|outcome| outcome.imported > 1 && outcome.refused > 1), "{outcomes:?}");
+    let run = |seed, mutant| chaos_tests::imports::run(RunConfig { seed, nodes: None, mutant });
+    let outcomes = parallel_filter_map(20, |seed| Some(run(seed, None).unwrap_or_else(|failure| panic!("{failure}"))));
+    assert!(outcomes.iter().any(|outcome| outcome.imported > 1 && outcome.rejected > 1), "{outcomes:?}");
     let failure = run(0, Some(Mutant::ApprovesImports)).unwrap_err();
     assert!(failure.contains("imported projects imported-"), "{failure}");
 }
 
 /// `make sim-scale` measures the time and memory that this takes.
 #[test]
-fn a_leader_brings_ten_thousand_tasks_to_run() {
-    let in_turn: scale::Both = |one, other| {
+fn leader_starts_ten_thousand_tasks() {
+    let sequentially: scale::Join = |one, other| {
         one();
         other();
     };
-    let outcome = scale::run(10_000, in_turn).unwrap();
+    let outcome = scale::run(10_000, sequentially).unwrap();
     assert_eq!((outcome.tasks, outcome.nodes), (10_000, 100));
 }

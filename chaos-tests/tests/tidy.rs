@@ -8,8 +8,8 @@ mod licences;
 mod manifests;
 #[path = "tidy/modules.rs"]
 mod modules;
-#[path = "tidy/rooms.rs"]
-mod rooms;
+#[path = "tidy/purity.rs"]
+mod purity;
 #[path = "tidy/source.rs"]
 mod source;
 #[path = "tidy/terminal.rs"]
@@ -17,93 +17,95 @@ mod terminal;
 
 use std::fs;
 
-use source::{code, crates, files, place, root, rust_files};
+use source::{code, crates, files, location, root, rust_files};
 
 /// The maximum number of lines in a file.
-const LINES_MAX: usize = 600;
+const MAX_LINES: usize = 600;
 /// The median file must have fewer lines than this.
-const LINES_MEDIAN: usize = 200;
+const MAX_MEDIAN_LINES: usize = 200;
 
 /// Module names that are too generic to describe their contents.
-const NAMELESS: &[&str] = &["utils", "util", "helpers", "helper", "common", "misc"];
+const GENERIC_NAMES: &[&str] = &["utils", "util", "helpers", "helper", "common", "misc"];
 
 /// Markers of unfinished work.
 const UNFINISHED: &[&str] = &["todo!(", "unimplemented!(", "dbg!(", "#[ignore"];
 
-fn demand(violations: &[String]) {
+fn assert_no_violations(violations: &[String]) {
     assert!(violations.is_empty(), "\n{}\n{} violations", violations.join("\n"), violations.len());
 }
 
 #[test]
-fn files_are_short() {
+fn files_stay_within_line_limits() {
     let lines = |path: &std::path::PathBuf| fs::read_to_string(path).unwrap().lines().count();
     let paths = rust_files();
     let mut lengths: Vec<usize> = paths.iter().map(lines).collect();
-    let long = paths.iter().zip(&lengths).filter(|(_, length)| **length > LINES_MAX);
-    demand(
+    let long = paths.iter().zip(&lengths).filter(|(_, length)| **length > MAX_LINES);
+    assert_no_violations(
         &long
-            .map(|(path, length)| format!("{}: more than {LINES_MAX} lines", place(path, *length)))
+            .map(|(path, length)| format!("{}: more than {MAX_LINES} lines", location(path, *length)))
             .collect::<Vec<_>>(),
     );
     lengths.sort_unstable();
     let median = lengths[lengths.len() / 2];
-    assert!(median < LINES_MEDIAN, "the median file has {median} lines, which exceeds the limit");
+    assert!(median < MAX_MEDIAN_LINES, "the median file has {median} lines, which exceeds the limit");
 }
 
 #[test]
-fn modules_have_names_that_mean_something() {
-    let nameless = |path: &std::path::PathBuf| {
+fn modules_have_no_generic_names() {
+    let is_generic = |path: &std::path::PathBuf| {
         let inside = path.strip_prefix(root()).unwrap().with_extension("");
-        inside.iter().any(|part| NAMELESS.contains(&part.to_string_lossy().as_ref()))
+        inside.iter().any(|part| GENERIC_NAMES.contains(&part.to_string_lossy().as_ref()))
     };
-    let found = rust_files().into_iter().filter(nameless);
-    demand(&found.map(|path| format!("{}: the module name is too generic", place(&path, 1))).collect::<Vec<_>>());
+    let found = rust_files().into_iter().filter(is_generic);
+    assert_no_violations(
+        &found.map(|path| format!("{}: the module name is too generic", location(&path, 1))).collect::<Vec<_>>(),
+    );
 }
 
 #[test]
-fn pure_rooms_touch_nothing() {
-    demand(&rooms::violations());
+fn pure_modules_do_no_io() {
+    assert_no_violations(&purity::violations());
 }
 
 #[test]
-fn dependencies_go_one_way() {
-    demand(&manifests::violations());
+fn crate_dependencies_follow_allowed_layering() {
+    assert_no_violations(&manifests::violations());
 }
 
 #[test]
-fn the_cli_prints_only_escaped_text() {
-    demand(&terminal::violations());
+fn cli_prints_only_escaped_text() {
+    assert_no_violations(&terminal::violations());
 }
 
 #[test]
-fn licences_are_allowed() {
-    demand(&licences::violations());
+fn dependency_licences_are_allowed() {
+    assert_no_violations(&licences::violations());
 }
 
 #[test]
 fn every_file_is_compiled() {
-    demand(&modules::violations());
+    assert_no_violations(&modules::violations());
 }
 
 #[test]
-fn nothing_is_left_unfinished() {
+fn no_todo_dbg_or_ignored_tests() {
     let mut found = Vec::new();
     for path in rust_files() {
         for (index, line) in code(&path).lines().enumerate() {
             let words = UNFINISHED.iter().filter(|word| line.contains(**word));
-            found.extend(words.map(|word| format!("{}: {word}", place(&path, index + 1))));
+            found.extend(words.map(|word| format!("{}: {word}", location(&path, index + 1))));
         }
     }
-    demand(&found);
+    assert_no_violations(&found);
 }
 
 #[test]
-fn every_crate_says_what_it_is() {
+fn every_crate_has_crate_level_docs() {
     let roots = crates().into_iter().flat_map(|krate| [krate.join("src/lib.rs"), krate.join("src/main.rs")]);
-    let silent = roots.filter(|path| path.is_file() && !fs::read_to_string(path).unwrap().starts_with("//!"));
-    demand(
-        &silent
-            .map(|path| format!("{}: a crate root must start with a //! comment", place(&path, 1)))
+    let undocumented = roots.filter(|path| path.is_file() && !fs::read_to_string(path).unwrap().starts_with("//!"));
+    assert_no_violations(
+        &undocumented
+            .map(|path| format!("{}: a crate root must start with a //! comment", location(&path, 1)))
             .collect::<Vec<_>>(),
     );
 }
@@ -121,10 +123,10 @@ fn libraries_without_unsafe_code_forbid_it() {
             && !modules.any(|path| uses_unsafe(&path))
             && !code(&library).contains("#![forbid(unsafe_code)]")
         {
-            found.push(format!("{}: add #![forbid(unsafe_code)]", place(&library, 1)));
+            found.push(format!("{}: add #![forbid(unsafe_code)]", location(&library, 1)));
         }
     }
-    demand(&found);
+    assert_no_violations(&found);
 }
 
 /// The security documents cite a test as `` `path.rs`: `function` ``.
@@ -143,13 +145,13 @@ fn tests_cited_by_the_security_documents_exist() {
             }
         }
     }
-    demand(&found);
+    assert_no_violations(&found);
 }
 
 #[test]
-fn links_of_the_documents_lead_somewhere() {
+fn documentation_links_are_not_broken() {
     let top = fs::read_dir(root()).unwrap().map(|entry| entry.unwrap().path());
-    let top = top.filter(|path| path.extension().is_some_and(|ending| ending == "md"));
+    let top = top.filter(|path| path.extension().is_some_and(|extension| extension == "md"));
     let mut found = Vec::new();
     for path in top.chain(files(&root().join("docs"), ".md")) {
         let text = fs::read_to_string(&path).unwrap();
@@ -158,16 +160,16 @@ fn links_of_the_documents_lead_somewhere() {
             let local = targets
                 .filter(|target| !target.is_empty() && !target.contains("://") && !target.starts_with("mailto:"));
             for target in local.filter(|target| !path.parent().unwrap().join(target).exists()) {
-                found.push(format!("{}: {target} does not exist", place(&path, index + 1)));
+                found.push(format!("{}: {target} does not exist", location(&path, index + 1)));
             }
         }
     }
-    demand(&found);
+    assert_no_violations(&found);
 }
 
 /// Looks for leftover merge conflict markers in every tracked file.
 #[test]
-fn no_file_has_marks_of_a_merge() {
+fn no_file_has_merge_conflict_markers() {
     let listed = std::process::Command::new("git").args(["ls-files", "-z"]).current_dir(root()).output().unwrap();
     assert!(listed.status.success(), "{}", String::from_utf8_lossy(&listed.stderr));
     let listed = String::from_utf8(listed.stdout).unwrap();
@@ -180,19 +182,19 @@ fn no_file_has_marks_of_a_merge() {
     for path in listed.split_terminator('\0').map(|path| root().join(path)).filter(|path| path.is_file()) {
         let text = fs::read(&path).unwrap();
         let lines = text.split(|byte| *byte == b'\n').enumerate();
-        found.extend(lines.filter(|(_, line)| is_mark(line)).map(|(index, _)| place(&path, index + 1)));
+        found.extend(lines.filter(|(_, line)| is_mark(line)).map(|(index, _)| location(&path, index + 1)));
     }
-    demand(&found);
+    assert_no_violations(&found);
 }
 
 /// The README's two commands are the first that a newcomer runs, so the recipes that make would execute must be valid
 /// shell.
 #[test]
-fn the_makefile_says_what_a_shell_can_read() {
+fn makefile_recipes_are_valid_shell() {
     let targets = ["-n", "build", "demo", "test", "bench"];
-    let shown = std::process::Command::new("make").args(targets).current_dir(root()).output().unwrap();
-    assert!(shown.status.success(), "{}", String::from_utf8_lossy(&shown.stderr));
+    let dry_run = std::process::Command::new("make").args(targets).current_dir(root()).output().unwrap();
+    assert!(dry_run.status.success(), "{}", String::from_utf8_lossy(&dry_run.stderr));
     let mut shell = std::process::Command::new("bash").arg("-n").stdin(std::process::Stdio::piped()).spawn().unwrap();
-    std::io::Write::write_all(&mut shell.stdin.take().unwrap(), &shown.stdout).unwrap();
-    assert!(shell.wait().unwrap().success(), "{}", String::from_utf8_lossy(&shown.stdout));
+    std::io::Write::write_all(&mut shell.stdin.take().unwrap(), &dry_run.stdout).unwrap();
+    assert!(shell.wait().unwrap().success(), "{}", String::from_utf8_lossy(&dry_run.stdout));
 }

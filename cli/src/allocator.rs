@@ -11,18 +11,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use mimalloc::{Arena, MiMalloc, ReserveOptions};
 
 /// The address space reserved for the daemon's initial heap, in bytes. It is several times what an idle daemon uses.
-const FIRST: usize = 128 << 20;
+const INITIAL_ARENA_BYTES: usize = 128 << 20;
 
 /// Whether this process is the daemon. Set before the first allocation and never changed.
 static IS_DAEMON: AtomicBool = AtomicBool::new(false);
 
 #[global_allocator]
-static ALLOCATOR: ByProcess = ByProcess;
+static ALLOCATOR: PerProcessAllocator = PerProcessAllocator;
 
 /// Selects the allocator before `main`, because the standard library already allocates before `main` starts.
 #[used]
 #[unsafe(link_section = ".init_array")]
-static CHOOSE: unsafe extern "C" fn(c_int, *const *const c_char) = choose;
+static SELECT_ALLOCATOR: unsafe extern "C" fn(c_int, *const *const c_char) = select_allocator;
 
 unsafe extern "C" {
     /// Initializes mimalloc. mimalloc calls this at the start of every process unless it is built with
@@ -34,12 +34,12 @@ unsafe extern "C" {
 ///
 /// # Safety
 /// Only glibc may call this. It passes the arguments of `main` to the functions in `.init_array`.
-unsafe extern "C" fn choose(count: c_int, words: *const *const c_char) {
+unsafe extern "C" fn select_allocator(argc: c_int, argv: *const *const c_char) {
     // SAFETY: `argv` has `argc` entries, and each is a C string.
-    if cfg!(target_env = "gnu") && count > 1 && unsafe { CStr::from_ptr(*words.add(1)) } == c"daemon" {
+    if cfg!(target_env = "gnu") && argc > 1 && unsafe { CStr::from_ptr(*argv.add(1)) } == c"daemon" {
         // SAFETY: this function is meant to run at process start, while there is only one thread.
         unsafe { _mi_auto_process_init() };
-        begin_with_small_pages();
+        reserve_small_page_arena();
         IS_DAEMON.store(true, Ordering::Relaxed);
     }
 }
@@ -48,8 +48,9 @@ unsafe extern "C" fn choose(count: c_int, words: *const *const c_char) {
 ///
 /// If the kernel enables huge pages by default, as Debian's does, an idle daemon would use 38 MiB instead of 9 MiB. A
 /// failure here only costs that memory.
-fn begin_with_small_pages() {
-    let Some(arena) = Arena::reserve_from_os(FIRST, ReserveOptions { commit: true, ..ReserveOptions::default() })
+fn reserve_small_page_arena() {
+    let Some(arena) =
+        Arena::reserve_from_os(INITIAL_ARENA_BYTES, ReserveOptions { commit: true, ..ReserveOptions::default() })
     else {
         return;
     };
@@ -57,7 +58,7 @@ fn begin_with_small_pages() {
     unsafe { libc::madvise(arena.area().as_ptr().cast(), arena.area().len(), libc::MADV_NOHUGEPAGE) };
 }
 
-struct ByProcess;
+struct PerProcessAllocator;
 
 macro_rules! chosen {
     ($method:ident($($argument:expr),*)) => {
@@ -66,7 +67,7 @@ macro_rules! chosen {
 }
 
 // SAFETY: every call in a process is forwarded unchanged to the same allocator.
-unsafe impl GlobalAlloc for ByProcess {
+unsafe impl GlobalAlloc for PerProcessAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: both allocators require only what the caller guarantees.
         unsafe { chosen!(alloc(layout)) }

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use agent::bypass::Offer;
-use api::client::{Endpoint, Guard, Guarded};
+use agent::exec_fastpath::ClientPipes;
+use api::client::{CallPolicy, Endpoint, PolicyChannel};
 use api::control::control_client::ControlClient;
 use api::daemon::daemon_client::DaemonClient;
 use api::files::files_client::FilesClient;
@@ -15,7 +15,7 @@ use api::swarm::swarm_client::SwarmClient;
 use api::tls::Identity;
 use tonic::transport::Channel;
 
-use crate::daemon::background;
+use crate::daemon::autostart;
 use crate::docker_config::DockerConfig;
 use crate::error::{Error, Result};
 
@@ -24,7 +24,7 @@ pub const DEFAULT_HOST: &str = "unix:///run/orca/orca.sock";
 
 /// The daemon to connect to, and the connection options.
 #[derive(Debug, Clone)]
-pub struct Host {
+pub struct DaemonTarget {
     /// The address: `unix://PATH`, `ssh://[USER@]HOST[:PORT]` or `tcp://HOST[:PORT]`.
     pub address: String,
     /// Whether the user specified the daemon. If so, Orca does not start one automatically.
@@ -50,7 +50,7 @@ pub fn read_pem(path: &Path) -> Result<String> {
 }
 
 /// Opens a gRPC channel to the daemon's address.
-async fn channel(host: &Host) -> Result<Channel> {
+async fn channel(host: &DaemonTarget) -> Result<Channel> {
     let endpoint = Endpoint::parse(&host.address)?;
     let Endpoint::Tcp { host: name, port } = &endpoint else {
         return Ok(api::client::connect(&endpoint).await?);
@@ -71,57 +71,57 @@ async fn channel(host: &Host) -> Result<Channel> {
 #[derive(Debug, Clone)]
 pub struct Client {
     /// The API for containers, images and volumes.
-    pub node: NodeClient<Guarded>,
+    pub node: NodeClient<PolicyChannel>,
     /// The API for files in containers.
-    pub files: FilesClient<Guarded>,
+    pub files: FilesClient<PolicyChannel>,
     /// The API for the node's networks.
-    pub networks: NetworksClient<Guarded>,
+    pub networks: NetworksClient<PolicyChannel>,
     /// The API for the cluster's desired state.
-    pub control: ControlClient<Guarded>,
+    pub control: ControlClient<PolicyChannel>,
     /// The API for registries, image tags and image archives.
-    pub images: ImagesClient<Guarded>,
+    pub images: ImagesClient<PolicyChannel>,
     /// The API for the node's cluster membership.
     pub swarm: SwarmClient<Channel>,
     /// The API for the daemon process.
-    pub daemon: DaemonClient<Guarded>,
+    pub daemon: DaemonClient<PolicyChannel>,
     channel: Channel,
     address: String,
     read_only: bool,
-    node_meant: Option<String>,
+    target_node: Option<String>,
 }
 
 impl Client {
     /// Connects to a running daemon.
-    pub async fn connect(host: &Host) -> Result<Self> {
+    pub async fn connect(host: &DaemonTarget) -> Result<Self> {
         let channel = channel(host).await?;
-        let guard = Guard { read_only: host.dry_run, node: None };
+        let policy = CallPolicy { read_only: host.dry_run, node: None };
         Ok(Self {
-            node: api::client::node_client(channel.clone(), guard.clone()),
-            files: api::client::files_client(channel.clone(), guard.clone()),
-            networks: api::client::networks_client(channel.clone(), guard.clone()),
-            control: api::client::control_client(channel.clone(), guard.clone()),
-            images: api::client::images_client(channel.clone(), guard.clone()),
+            node: api::client::node_client(channel.clone(), policy.clone()),
+            files: api::client::files_client(channel.clone(), policy.clone()),
+            networks: api::client::networks_client(channel.clone(), policy.clone()),
+            control: api::client::control_client(channel.clone(), policy.clone()),
+            images: api::client::images_client(channel.clone(), policy.clone()),
             // Dry runs never use this API, so it needs no read-only check.
             swarm: SwarmClient::new(channel.clone()),
-            daemon: api::client::daemon_client(channel.clone(), guard),
+            daemon: api::client::daemon_client(channel.clone(), policy),
             channel,
             address: host.address.clone(),
             read_only: host.dry_run,
-            node_meant: None,
+            target_node: None,
         })
     }
 
     /// Returns a client on the same connection whose node-level requests are forwarded to another cluster node.
-    pub fn at(&self, node: &str) -> Result<Self> {
+    pub fn for_node(&self, node: &str) -> Result<Self> {
         let id = node.parse().map_err(|_| Error::NotFound { kind: "node", name: node.to_owned() })?;
-        let guard = Guard { read_only: self.read_only, node: Some(id) };
+        let policy = CallPolicy { read_only: self.read_only, node: Some(id) };
         Ok(Self {
-            node: api::client::node_client(self.channel.clone(), guard.clone()),
-            files: api::client::files_client(self.channel.clone(), guard.clone()),
-            daemon: api::client::daemon_client(self.channel.clone(), guard.clone()),
-            images: api::client::images_client(self.channel.clone(), guard.clone()),
-            networks: api::client::networks_client(self.channel.clone(), guard),
-            node_meant: Some(node.to_owned()),
+            node: api::client::node_client(self.channel.clone(), policy.clone()),
+            files: api::client::files_client(self.channel.clone(), policy.clone()),
+            daemon: api::client::daemon_client(self.channel.clone(), policy.clone()),
+            images: api::client::images_client(self.channel.clone(), policy.clone()),
+            networks: api::client::networks_client(self.channel.clone(), policy),
+            target_node: Some(node.to_owned()),
             ..self.clone()
         })
     }
@@ -132,26 +132,26 @@ impl Client {
     }
 
     /// Fetches pipes for direct exec I/O, if the target node is on this machine.
-    pub async fn pipes(&self) -> Option<Offer> {
+    pub async fn exec_pipes(&self) -> Option<ClientPipes> {
         match Endpoint::parse(&self.address).ok()? {
-            Endpoint::Unix(socket) if self.node_meant.is_none() => Offer::fetch(&socket).await,
+            Endpoint::Unix(socket) if self.target_node.is_none() => ClientPipes::fetch(&socket).await,
             _ => None,
         }
     }
 
     /// Returns the node that requests are forwarded to, if any.
-    pub fn node_meant(&self) -> Option<&str> {
-        self.node_meant.as_deref()
+    pub fn target_node(&self) -> Option<&str> {
+        self.target_node.as_deref()
     }
 
     /// Connects to the daemon. If none is running at the default address, starts one in the background first, except in
     /// a dry run.
-    pub async fn connect_or_start(host: &Host) -> Result<Self> {
+    pub async fn connect_or_start(host: &DaemonTarget) -> Result<Self> {
         match Self::connect(host).await {
             Err(Error::Connect(api::Error::NoSocket { .. } | api::Error::Refused { .. }))
                 if !host.explicit && !host.dry_run =>
             {
-                background::start().await?;
+                autostart::start().await?;
                 Self::connect(host).await
             }
             result => result,
@@ -160,15 +160,15 @@ impl Client {
 }
 
 /// Proxies standard input and output to the daemon's socket until both sides have closed.
-pub async fn dial_stdio(host: &Host) -> Result<()> {
+pub async fn dial_stdio(host: &DaemonTarget) -> Result<()> {
     let Endpoint::Unix(path) = Endpoint::parse(&host.address)? else {
         let instead = "this command is meant to be run through ssh on the daemon's host, with a unix:// address".into();
         return Err(Error::Unsupported { what: format!("dial-stdio to {}", host.address), instead });
     };
     let socket = tokio::net::UnixStream::connect(&path).await;
     let mut socket = socket.map_err(|source| api::Error::Connect { path, source })?;
-    let mut own = tokio::io::join(tokio::io::stdin(), tokio::io::stdout());
-    let copied = tokio::io::copy_bidirectional(&mut own, &mut socket).await;
+    let mut stdio = tokio::io::join(tokio::io::stdin(), tokio::io::stdout());
+    let copied = tokio::io::copy_bidirectional(&mut stdio, &mut socket).await;
     copied
         .map(drop)
         .map_err(|source| Error::Terminal { action: "proxy standard input and output to the daemon", source })

@@ -22,46 +22,46 @@ pub fn parse(text: &str, now: Timestamp) -> Result<Timestamp, String> {
     if let Ok(before) = crate::container::flags::duration(text) {
         return Ok(Timestamp(now.0.saturating_sub(i64::try_from(before.as_nanos()).unwrap_or(i64::MAX))));
     }
-    if let Some(at) = unix(text).or_else(|| rfc3339(text)) {
+    if let Some(at) = parse_unix(text).or_else(|| parse_rfc3339(text)) {
         return Ok(at);
     }
     Err(format!("invalid time {text:?}: expected a duration (10m), a timestamp (2026-01-02T15:04:05Z) or Unix seconds"))
 }
 
-fn unix(text: &str) -> Option<Timestamp> {
+fn parse_unix(text: &str) -> Option<Timestamp> {
     let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
     let seconds: i64 = seconds.parse().ok()?;
-    Some(Timestamp(seconds.checked_mul(1_000_000_000)?.checked_add(nanos(fraction)?)?))
+    Some(Timestamp(seconds.checked_mul(1_000_000_000)?.checked_add(parse_nanos(fraction)?)?))
 }
 
-fn nanos(fraction: &str) -> Option<i64> {
+fn parse_nanos(fraction: &str) -> Option<i64> {
     if fraction.len() > 9 || !fraction.bytes().all(|b| b.is_ascii_digit()) {
         return None;
     }
     format!("{fraction:0<9}").parse().ok()
 }
 
-fn rfc3339(text: &str) -> Option<Timestamp> {
+fn parse_rfc3339(text: &str) -> Option<Timestamp> {
     let (date, time) = text.split_once(['T', ' ']).unwrap_or((text, "00:00:00Z"));
-    let [year, month, day] = numbers(date, '-')?;
-    let (time, offset) = zone(time)?;
+    let [year, month, day] = parse_numbers(date, '-')?;
+    let (time, offset) = split_zone(time)?;
     let (time, fraction) = time.split_once('.').unwrap_or((time, ""));
     // Seconds and minutes are optional.
     let [hour, minute, second] = match time.matches(':').count() {
-        0 => numbers(time, ':').map(|[hour]| [hour, 0, 0])?,
-        1 => numbers(time, ':').map(|[hour, minute]| [hour, minute, 0])?,
-        _ => numbers(time, ':')?,
+        0 => parse_numbers(time, ':').map(|[hour]| [hour, 0, 0])?,
+        1 => parse_numbers(time, ':').map(|[hour, minute]| [hour, minute, 0])?,
+        _ => parse_numbers(time, ':')?,
     };
     let ranges = (1..=12).contains(&month) && (1..=31).contains(&day) && (1970..=2262).contains(&year);
     if !ranges || hour > 23 || minute > 59 || second > 60 {
         return None;
     }
     let seconds = days_from_civil(year, month, day) * 86_400 + hour * 3600 + minute * 60 + second - offset;
-    Some(Timestamp(seconds.checked_mul(1_000_000_000)?.checked_add(nanos(fraction)?)?))
+    Some(Timestamp(seconds.checked_mul(1_000_000_000)?.checked_add(parse_nanos(fraction)?)?))
 }
 
 /// Splits a time of day into the local time and the zone's offset in seconds east of UTC.
-fn zone(time: &str) -> Option<(&str, i64)> {
+fn split_zone(time: &str) -> Option<(&str, i64)> {
     if let Some(time) = time.strip_suffix(['Z', 'z']) {
         return Some((time, 0));
     }
@@ -69,13 +69,13 @@ fn zone(time: &str) -> Option<(&str, i64)> {
         None => Some((time, 0)),
         Some(at) => {
             let sign = if time.as_bytes()[at] == b'+' { 1 } else { -1 };
-            let [hours, minutes] = numbers(&time[at + 1..], ':')?;
+            let [hours, minutes] = parse_numbers(&time[at + 1..], ':')?;
             Some((&time[..at], sign * (hours * 3600 + minutes * 60)))
         }
     }
 }
 
-fn numbers<const N: usize>(text: &str, separator: char) -> Option<[i64; N]> {
+fn parse_numbers<const N: usize>(text: &str, separator: char) -> Option<[i64; N]> {
     let parts: Option<Vec<i64>> = text
         .split(separator)
         .map(|part| if part.len() <= 4 && part.bytes().all(|b| b.is_ascii_digit()) { part.parse().ok() } else { None })
@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_of_users() {
+    fn parses_durations_unix_seconds_and_rfc3339() {
         let now = Timestamp(1_000_000_000_000);
         assert_eq!(parse("10s", now), Ok(Timestamp(990_000_000_000)));
         assert_eq!(parse("5", now), Ok(Timestamp(5_000_000_000)));

@@ -4,14 +4,14 @@ use std::process::ExitCode;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use crate::client::Host;
-use crate::context::{self, Choice};
+use crate::client::DaemonTarget;
+use crate::context::{self, ConnectionOptions};
 use crate::error::{Error, Result};
-use crate::management::{self, ContainerVerb, ImageVerb, SystemVerb, VolumeVerb};
-use crate::verbosity::LogArgs;
+use crate::groups::{self, ContainerCommand, ImageCommand, SystemCommand, VolumeCommand};
+use crate::logging::LogArgs;
 use crate::{
-    build, compose, container, contents, daemon, docker_config, firewall, image, info, inspect, manifest, manual,
-    network, node, plan, registry, service, stack, surface, swarm, why,
+    build, compose, container, daemon, docker_config, firewall, image, info, inspect, manifest, manual, network, node,
+    plan, registry, secret, service, stack, surface, swarm, why,
 };
 
 /// A Docker-compatible container orchestrator in one binary, from a laptop to a cluster.
@@ -39,7 +39,7 @@ struct Cli {
     #[command(flatten)]
     log: LogArgs,
     #[command(flatten)]
-    tls: context::TlsChoice,
+    tls: context::TlsOptions,
     /// Print version information and quit
     #[arg(short, long, action = clap::ArgAction::Version)]
     version: Option<bool>,
@@ -80,23 +80,23 @@ enum Command {
     /// Kill one or more running containers
     Kill(container::lifecycle::KillArgs),
     /// Pause all processes within one or more containers
-    Pause(container::lifecycle::Names),
+    Pause(container::lifecycle::ContainerNames),
     /// Unpause all processes within one or more containers
-    Unpause(container::lifecycle::Names),
+    Unpause(container::lifecycle::ContainerNames),
     /// Update configuration of one or more containers
     Update(container::update::UpdateArgs),
     /// Rename a container
-    Rename(container::verbs::RenameArgs),
+    Rename(container::misc::RenameArgs),
     /// List port mappings or a specific mapping for the container
-    Port(container::verbs::PortArgs),
+    Port(container::misc::PortArgs),
     /// Display a live stream of container resource usage statistics
     Stats(container::stats::StatsArgs),
     /// Display the running processes of a container
-    Top(container::verbs::TopArgs),
+    Top(container::misc::TopArgs),
     /// Remove one or more containers
     Rm(container::remove::RemoveArgs),
     /// Block until one or more containers stop, then print their exit codes
-    Wait(container::lifecycle::Names),
+    Wait(container::lifecycle::ContainerNames),
     /// Return low-level information on Orca objects
     Inspect(inspect::InspectArgs),
     /// Copy files/folders between a container and the local filesystem
@@ -109,15 +109,15 @@ enum Command {
     Commit(container::commit::CommitArgs),
     /// Manage containers
     #[command(subcommand)]
-    Container(ContainerVerb),
+    Container(ContainerCommand),
     /// Build an image from a Dockerfile
     Build(Box<build::BuildArgs>),
     /// Manage builds
     #[command(subcommand)]
-    Builder(build::BuilderVerb),
+    Builder(build::BuilderCommand),
     /// Build images and manage the build cache
     #[command(subcommand)]
-    Buildx(build::BuildxVerb),
+    Buildx(build::BuildxCommand),
     /// List images
     Images(image::ListArgs),
     /// Import the contents from a tarball to create a filesystem image
@@ -144,33 +144,33 @@ enum Command {
     Rmi(image::RemoveArgs),
     /// Manage images
     #[command(subcommand)]
-    Image(ImageVerb),
+    Image(ImageCommand),
     /// Manage image manifests and manifest lists
     #[command(subcommand)]
-    Manifest(manifest::ManifestVerb),
+    Manifest(manifest::ManifestCommand),
     /// Run a self-hosted image registry
     #[command(subcommand)]
-    Registry(registry::RegistryVerb),
+    Registry(registry::RegistryCommand),
     /// Manage volumes
     #[command(subcommand)]
-    Volume(VolumeVerb),
+    Volume(VolumeCommand),
     /// Get real-time events from the node
     Events(container::events::EventsArgs),
     /// Manage networks
     #[command(subcommand, alias = "net")]
-    Network(network::Verb),
+    Network(network::Command),
     /// Manage access to published ports
     #[command(subcommand)]
-    Firewall(firewall::Verb),
+    Firewall(firewall::FirewallCommand),
     /// Manage cluster nodes
     #[command(subcommand)]
-    Node(node::Verb),
+    Node(node::Command),
     /// Manage cluster secrets
     #[command(subcommand)]
-    Secret(contents::SecretVerb),
+    Secret(secret::SecretCommand),
     /// Manage cluster configs
     #[command(subcommand)]
-    Config(contents::ConfigVerb),
+    Config(secret::ConfigCommand),
     /// Show the changes that a Compose file would make; exit with code 2 if there are any
     Plan(Box<plan::PlanArgs>),
     /// Apply a saved plan, unless the changes it would make are now different
@@ -179,21 +179,21 @@ enum Command {
     Why(why::Args),
     /// Manage cluster services
     #[command(subcommand)]
-    Service(service::Verb),
+    Service(service::Command),
     /// Manage stacks (Compose files deployed to the cluster)
     #[command(subcommand)]
-    Stack(stack::Verb),
+    Stack(stack::Command),
     /// Manage the cluster
     #[command(subcommand)]
-    Swarm(swarm::Verb),
+    Swarm(swarm::Command),
     /// Manage this node
     #[command(subcommand)]
-    System(SystemVerb),
+    System(SystemCommand),
     /// Run the daemon, or install it as a service
     Daemon(Box<daemon::DaemonArgs>),
     /// Manage contexts (named daemon connections)
     #[command(subcommand)]
-    Context(context::ContextVerb),
+    Context(context::ContextCommand),
     /// Display system-wide information
     Info(info::InfoArgs),
     /// Show the client and daemon versions
@@ -228,24 +228,24 @@ struct Down {
 
 /// Returns the command tree used for parsing, including the Docker compatibility flags.
 pub fn command() -> clap::Command {
-    surface::with_idle_flags(surface::with_dockers_manners(plain()))
+    surface::with_noop_flags(surface::with_docker_flag_syntax(help_command()))
 }
 
 /// Returns the command tree without the Docker compatibility additions, for help and documentation.
-pub fn plain() -> clap::Command {
+pub fn help_command() -> clap::Command {
     Cli::command()
 }
 
 /// Parses the command line. On failure, prints the error and returns the exit code.
-fn read() -> Result<Cli, u8> {
+fn parse_args() -> Result<Cli, u8> {
     let args: Vec<std::ffi::OsString> = std::env::args_os().skip(1).collect();
-    let matches = surface::read(command(), &args).map_err(|complaint| {
-        complaint.print(plain());
-        complaint.code
+    let matches = surface::parse_args(command(), &args).map_err(|usage_error| {
+        usage_error.print(help_command());
+        usage_error.code
     })?;
-    if let Some(what) = daemon::vain_flag(&matches) {
+    if let Some(what) = daemon::unused_startup_flag(&matches) {
         let instead = "an upgraded daemon keeps its current flags; to select the daemon, put -H before `daemon`".into();
-        crate::output::manner::complain(
+        crate::output::options::print_error(
             &Error::Unsupported { what: format!("{what} with `daemon upgrade`"), instead },
             surface::BAD_FLAG,
         );
@@ -259,53 +259,53 @@ fn read() -> Result<Cli, u8> {
 
 /// Parses the command line, runs the command and reports any error.
 pub fn main() -> ExitCode {
-    let cli = match read() {
+    let cli = match parse_args() {
         Ok(cli) => cli,
         Err(code) => return ExitCode::from(code),
     };
     let Cli { host, context, config, log, tls, command, version: _ } = cli;
     if let Some(directory) = &config {
-        docker_config::choose(directory.clone());
+        docker_config::set_directory(directory.clone());
     }
-    let choice = Choice { host, context, config, tls, ..Choice::default() }.with_environment();
+    let choice = ConnectionOptions { host, context, config, tls, ..ConnectionOptions::default() }.with_environment();
     // These commands do not connect to a daemon.
     let command = match command {
-        Command::Daemon(args) if args.asks() => Command::Daemon(args),
-        Command::Daemon(_) if choice.host.is_some() || choice.tls.by_flag() => {
+        Command::Daemon(args) if args.is_client_command() => Command::Daemon(args),
+        Command::Daemon(_) if choice.host.is_some() || choice.tls.has_flags() => {
             let instead = "put these flags after `daemon`; before it, they select the daemon to connect to".into();
-            return end(
+            return report_and_exit_code(
                 Err(Error::Unsupported { what: "passing an address or certificates before `daemon`".into(), instead }),
                 1,
             );
         }
         Command::Daemon(_) if log.is_given() => {
             let instead = "use --log LEVEL after `daemon`; before it, these flags apply only to client commands".into();
-            return end(
+            return report_and_exit_code(
                 Err(Error::Unsupported { what: "passing --debug or --log-level before `daemon`".into(), instead }),
                 1,
             );
         }
-        Command::Daemon(args) => return end(daemon::run(*args), 1),
-        Command::Completion(args) => return end(manual::completion(&args), 1),
-        Command::Man { directory } => return end(manual::pages(&directory), 1),
+        Command::Daemon(args) => return report_and_exit_code(daemon::run(*args), 1),
+        Command::Completion(args) => return report_and_exit_code(manual::completion(&args), 1),
+        Command::Man { directory } => return report_and_exit_code(manual::write_man_pages(&directory), 1),
         command => command,
     };
-    log.begin();
-    let waits = match &command {
-        Command::Service(verb) => verb.wait_flags(),
-        Command::Stack(verb) => verb.wait_flags(),
+    log.init();
+    let wait_flags = match &command {
+        Command::Service(subcommand) => subcommand.wait_flags(),
+        Command::Stack(subcommand) => subcommand.wait_flags(),
         Command::Apply(args) => Some(&args.wait),
         _ => None,
     };
-    if let Some(flags) = waits {
-        flags.choose();
+    if let Some(flags) = wait_flags {
+        flags.init_output();
     }
     let default_code = match command {
-        Command::Run(_) | Command::Create(_) | Command::Container(ContainerVerb::Run(_) | ContainerVerb::Create(_)) => {
-            surface::BAD_FLAG
-        }
+        Command::Run(_)
+        | Command::Create(_)
+        | Command::Container(ContainerCommand::Run(_) | ContainerCommand::Create(_)) => surface::BAD_FLAG,
         // These commands use the other exit codes to report the outcome of the services, including a job's exit code.
-        _ if waits.is_some() => surface::BAD_FLAG,
+        _ if wait_flags.is_some() => surface::BAD_FLAG,
         _ => 1,
     };
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
@@ -317,7 +317,7 @@ pub fn main() -> ExitCode {
     };
     let result = runtime.block_on(async {
         match command {
-            Command::Context(verb) => context::run(&choice, verb).await,
+            Command::Context(subcommand) => context::run(&choice, subcommand).await,
             command => {
                 let host = context::resolve(&choice)?;
                 tracing::debug!(address = host.address, context = host.context, "selected daemon");
@@ -327,23 +327,23 @@ pub fn main() -> ExitCode {
     });
     // A thread may still be blocked reading standard input. Do not wait for it.
     runtime.shutdown_background();
-    end(result, default_code)
+    report_and_exit_code(result, default_code)
 }
 
-fn end(result: Result<()>, default_code: u8) -> ExitCode {
+fn report_and_exit_code(result: Result<()>, default_code: u8) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             let code = error.exit_code(default_code);
             if !matches!(error, Error::Exit(_)) {
-                crate::output::manner::complain(&error, code);
+                crate::output::options::print_error(&error, code);
             }
             ExitCode::from(code)
         }
     }
 }
 
-async fn run(host: &Host, command: Command) -> Result<()> {
+async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
     match command {
         Command::Up(args) => compose::up(host, &args.project, args.up).await,
         Command::Down(args) => compose::down(host, &args.project, args.down.apply()).await,
@@ -358,13 +358,13 @@ async fn run(host: &Host, command: Command) -> Result<()> {
         Command::Stop(args) => container::lifecycle::stop(host, args).await,
         Command::Restart(args) => container::lifecycle::restart(host, args).await,
         Command::Kill(args) => container::lifecycle::kill(host, args).await,
-        Command::Pause(args) => container::verbs::pause(host, args).await,
-        Command::Unpause(args) => container::verbs::unpause(host, args).await,
+        Command::Pause(args) => container::misc::pause(host, args).await,
+        Command::Unpause(args) => container::misc::unpause(host, args).await,
         Command::Update(args) => container::update::update(host, args).await,
-        Command::Rename(args) => container::verbs::rename(host, args).await,
-        Command::Port(args) => container::verbs::port(host, args).await,
+        Command::Rename(args) => container::misc::rename(host, args).await,
+        Command::Port(args) => container::misc::port(host, args).await,
         Command::Stats(args) => container::stats::stats(host, args).await,
-        Command::Top(args) => container::verbs::top(host, args).await,
+        Command::Top(args) => container::misc::top(host, args).await,
         Command::Rm(args) => container::remove::remove(host, args).await,
         Command::Wait(args) => container::lifecycle::wait(host, args).await,
         Command::Inspect(args) => inspect::inspect(host, args).await,
@@ -372,10 +372,10 @@ async fn run(host: &Host, command: Command) -> Result<()> {
         Command::Diff(args) => container::diff::diff(host, args).await,
         Command::Export(args) => container::export::export(host, args).await,
         Command::Commit(args) => container::commit::commit(host, args).await,
-        Command::Container(verb) => management::run_container(host, verb).await,
+        Command::Container(subcommand) => groups::run_container(host, subcommand).await,
         Command::Build(args) => build::build(host, *args).await,
-        Command::Builder(verb) => build::builder(host, verb).await,
-        Command::Buildx(verb) => build::buildx(host, verb).await,
+        Command::Builder(subcommand) => build::builder(host, subcommand).await,
+        Command::Buildx(subcommand) => build::buildx(host, subcommand).await,
         Command::Images(args) => image::list(host, args).await,
         Command::Import(args) => image::import(host, args).await,
         Command::Load(args) => image::load(host, args).await,
@@ -388,24 +388,24 @@ async fn run(host: &Host, command: Command) -> Result<()> {
         Command::Search(args) => registry::search(args).await,
         Command::History(args) => image::history(host, args).await,
         Command::Rmi(args) => image::remove(host, args).await,
-        Command::Image(verb) => management::run_image(host, verb).await,
-        Command::Network(verb) => network::run(host, verb).await,
-        Command::Firewall(verb) => firewall::run(host, verb).await,
-        Command::Node(verb) => node::run(host, verb).await,
-        Command::Secret(verb) => contents::run_secret(host, verb).await,
-        Command::Config(verb) => contents::run_config(host, verb).await,
+        Command::Image(subcommand) => groups::run_image(host, subcommand).await,
+        Command::Network(subcommand) => network::run(host, subcommand).await,
+        Command::Firewall(subcommand) => firewall::run(host, subcommand).await,
+        Command::Node(subcommand) => node::run(host, subcommand).await,
+        Command::Secret(subcommand) => secret::run_secret(host, subcommand).await,
+        Command::Config(subcommand) => secret::run_config(host, subcommand).await,
         Command::Plan(args) => plan::plan(host, *args).await,
         Command::Apply(args) => plan::apply(host, args).await,
         Command::Why(args) => why::why(host, args).await,
-        Command::Service(verb) => service::run(host, verb).await,
-        Command::Stack(verb) => stack::run(host, verb).await,
-        Command::Swarm(verb) => swarm::run(host, verb).await,
-        Command::Manifest(verb) => manifest::run(host, verb).await,
-        Command::Registry(verb) => registry::run_registry(verb).await,
-        Command::Volume(verb) => management::run_volume(host, verb).await,
+        Command::Service(subcommand) => service::run(host, subcommand).await,
+        Command::Stack(subcommand) => stack::run(host, subcommand).await,
+        Command::Swarm(subcommand) => swarm::run(host, subcommand).await,
+        Command::Manifest(subcommand) => manifest::run(host, subcommand).await,
+        Command::Registry(subcommand) => registry::run_registry(subcommand).await,
+        Command::Volume(subcommand) => groups::run_volume(host, subcommand).await,
         Command::Events(args) => container::events::events(host, args).await,
-        Command::System(verb) => management::run_system(host, verb).await,
-        Command::Daemon(args) => daemon::ask(host, *args).await,
+        Command::System(subcommand) => groups::run_system(host, subcommand).await,
+        Command::Daemon(args) => daemon::run_client_command(host, *args).await,
         Command::Context(_) | Command::Completion(_) | Command::Man { .. } => Ok(()),
         Command::Info(args) => info::info(host, args).await,
         Command::Version(args) => info::version(host, args).await,
@@ -417,12 +417,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_line_is_consistent() {
+    fn clap_definition_is_valid() {
         command().debug_assert();
     }
 
     #[test]
-    fn arguments_after_the_image_are_the_commands() {
+    fn run_accepts_command_flags_after_image() {
         let cli = Cli::try_parse_from(["orca", "run", "--rm", "-it", "-p", "80:80", "busybox", "ls", "-l", "--color"]);
         let Command::Run(args) = cli.unwrap().command else { panic!("expected the run command") };
         drop(args);

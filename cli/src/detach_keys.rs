@@ -8,7 +8,7 @@ pub const DEFAULT: &str = "ctrl-p,ctrl-q";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DetachKeys {
     keys: Vec<u8>,
-    held: Vec<u8>,
+    pending: Vec<u8>,
 }
 
 impl DetachKeys {
@@ -19,7 +19,7 @@ impl DetachKeys {
             "" => Ok(Vec::new()),
             text => text.split(',').map(key).collect(),
         };
-        Ok(Self { keys: keys?, held: Vec::new() })
+        Ok(Self { keys: keys?, pending: Vec::new() })
     }
 
     /// Scans `typed` for the detach sequence. Returns the bytes to forward to the container, and whether the sequence
@@ -30,13 +30,13 @@ impl DetachKeys {
         }
         let mut passed = Vec::with_capacity(typed.len());
         for &byte in typed {
-            self.held.push(byte);
+            self.pending.push(byte);
             // Keep buffering the longest suffix of the input that is a prefix of the sequence.
-            let begins = |from: &usize| self.keys.starts_with(&self.held[*from..]);
-            let from = (0..self.held.len()).find(begins).unwrap_or(self.held.len());
-            passed.extend(self.held.drain(..from));
-            if self.held == self.keys {
-                self.held.clear();
+            let is_prefix = |from: &usize| self.keys.starts_with(&self.pending[*from..]);
+            let from = (0..self.pending.len()).find(is_prefix).unwrap_or(self.pending.len());
+            passed.extend(self.pending.drain(..from));
+            if self.pending == self.keys {
+                self.pending.clear();
                 return (passed, true);
             }
         }
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_keys() {
+    fn parses_key_names() {
         assert_eq!(keys(DEFAULT).keys, [0x10, 0x11]);
         assert_eq!(keys("ctrl-@,a,ctrl-[,ctrl-_").keys, [0, b'a', 27, 31]);
         assert!(keys("").keys.is_empty());
@@ -77,14 +77,14 @@ mod tests {
     }
 
     #[test]
-    fn the_keys_are_found_over_several_reads() {
+    fn sequence_is_detected_across_reads() {
         let mut found = keys(DEFAULT);
         assert_eq!(found.feed(b"ab\x10"), (b"ab".to_vec(), false));
         assert_eq!(found.feed(b"\x11rest"), (Vec::new(), true));
     }
 
     #[test]
-    fn what_turns_out_to_be_something_else_is_passed_whole() {
+    fn partial_match_is_forwarded_unchanged() {
         let mut found = keys(DEFAULT);
         assert_eq!(found.feed(b"\x10"), (Vec::new(), false));
         assert_eq!(found.feed(b"x"), (b"\x10x".to_vec(), false));
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_lost_or_made_up() {
+    fn overlapping_prefixes_lose_no_input() {
         let mut found = keys("a,b,a,c");
         let typed = b"abababacab";
         let (passed, done) = found.feed(typed);

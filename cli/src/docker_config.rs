@@ -16,7 +16,7 @@ use crate::output::format::{self, Format};
 const FILE_MAX: u64 = 4 << 20;
 
 /// The directory given with `--config`.
-static GIVEN: OnceLock<PathBuf> = OnceLock::new();
+static CONFIG_DIR: OnceLock<PathBuf> = OnceLock::new();
 
 /// The settings that this module reads from `config.json`. Other keys are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
@@ -62,18 +62,18 @@ struct Proxies {
 }
 
 /// Sets the directory that contains `config.json`, from `--config`.
-pub fn choose(directory: PathBuf) {
+pub fn set_directory(directory: PathBuf) {
     // A second call passes the same directory, so ignoring it is harmless.
-    let _ = GIVEN.set(directory);
+    let _ = CONFIG_DIR.set(directory);
 }
 
 /// Returns Docker's configuration directory: `--config`, `$DOCKER_CONFIG` or `~/.docker`, in that order of precedence.
 pub fn directory() -> Option<PathBuf> {
     let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    place(GIVEN.get().cloned(), variable)
+    resolve_directory(CONFIG_DIR.get().cloned(), variable)
 }
 
-fn place(given: Option<PathBuf>, variable: impl Fn(&str) -> Option<PathBuf>) -> Option<PathBuf> {
+fn resolve_directory(given: Option<PathBuf>, variable: impl Fn(&str) -> Option<PathBuf>) -> Option<PathBuf> {
     given.or_else(|| variable("DOCKER_CONFIG")).or_else(|| Some(variable("HOME")?.join(".docker")))
 }
 
@@ -82,12 +82,12 @@ fn place(given: Option<PathBuf>, variable: impl Fn(&str) -> Option<PathBuf>) -> 
 pub fn listing_format(
     given: Option<Format>,
     quiet: bool,
-    own: impl FnOnce(&DockerConfig) -> &Option<String>,
+    configured: impl FnOnce(&DockerConfig) -> &Option<String>,
 ) -> Result<Format> {
     match given {
         Some(format) => Ok(format),
         None if quiet => Ok(Format::Table),
-        None => format::configured(own(DockerConfig::read()).clone()),
+        None => format::from_config(configured(DockerConfig::read()).clone()),
     }
 }
 
@@ -98,7 +98,7 @@ pub fn listing_format(
 /// protect. Returns [`Error::Flag`] if the file has a filter that this command does not support, such as `until` for
 /// volumes.
 pub fn prune_filters(given: &[String], by_age: bool) -> Result<Vec<String>> {
-    let more = DockerConfig::load()?.further_filters(given);
+    let more = DockerConfig::load()?.extra_prune_filters(given);
     for filter in &more {
         let reason = match filter.split_once('=') {
             Some(("label" | "label!", _)) => continue,
@@ -143,28 +143,30 @@ impl DockerConfig {
     }
 
     /// Returns the file's prune filters, except those that `given` duplicates, contradicts or overrides.
-    fn further_filters(&self, given: &[String]) -> Vec<String> {
-        let is_over = |filter: &String| match filter.split_once('=') {
+    fn extra_prune_filters(&self, given: &[String]) -> Vec<String> {
+        let is_overridden = |filter: &String| match filter.split_once('=') {
             Some(("label", label)) => given.contains(&format!("label!={label}")),
             Some(("label!", label)) => given.contains(&format!("label={label}")),
             Some(("until", _)) => given.iter().any(|other| other.starts_with("until=")),
             _ => false,
         };
-        let own = self.prune_filters.iter().flatten();
-        own.filter(|filter| !given.contains(filter) && !is_over(filter)).cloned().collect()
+        let configured = self.prune_filters.iter().flatten();
+        configured.filter(|filter| !given.contains(filter) && !is_overridden(filter)).cloned().collect()
     }
 
     /// Returns the proxy environment variables for containers. Each is set in both upper and lower case, because
     /// programs differ in which they read.
     pub fn proxies(&self, address: &str) -> Vec<(String, String)> {
         let all = self.proxies.as_ref();
-        let Some(own) = all.and_then(|all| all.get(address).or_else(|| all.get("default"))) else { return Vec::new() };
+        let Some(configured) = all.and_then(|all| all.get(address).or_else(|| all.get("default"))) else {
+            return Vec::new();
+        };
         let named = [
-            ("HTTP_PROXY", &own.http_proxy),
-            ("HTTPS_PROXY", &own.https_proxy),
-            ("NO_PROXY", &own.no_proxy),
-            ("FTP_PROXY", &own.ftp_proxy),
-            ("ALL_PROXY", &own.all_proxy),
+            ("HTTP_PROXY", &configured.http_proxy),
+            ("HTTPS_PROXY", &configured.https_proxy),
+            ("NO_PROXY", &configured.no_proxy),
+            ("FTP_PROXY", &configured.ftp_proxy),
+            ("ALL_PROXY", &configured.all_proxy),
         ];
         let set = named.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
         let set = set.filter(|(_, value)| !value.is_empty());
@@ -177,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn formats_are_read_and_the_rest_is_left() {
+    fn reads_formats_and_ignores_other_keys() {
         let text = br#"{ "psFormat": "table {{.ID}}", "auths": { "x": {} }, "detachKeys": "ctrl-e,e" }"#;
         let config = DockerConfig::parse(text).unwrap();
         assert_eq!(config.ps_format.as_deref(), Some("table {{.ID}}"));
@@ -187,21 +189,21 @@ mod tests {
     }
 
     #[test]
-    fn the_command_line_says_first_where_it_is() {
+    fn config_flag_takes_precedence_for_directory() {
         let set = |name: &str| Some(PathBuf::from(if name == "HOME" { "/home/ann" } else { "/variable" }));
         let home = |name: &str| set(name).filter(|_| name == "HOME");
-        assert_eq!(place(Some("/given".into()), set), Some("/given".into()));
-        assert_eq!(place(None, set), Some("/variable".into()));
-        assert_eq!(place(None, home), Some("/home/ann/.docker".into()));
-        assert_eq!(place(None, |_| None), None);
+        assert_eq!(resolve_directory(Some("/given".into()), set), Some("/given".into()));
+        assert_eq!(resolve_directory(None, set), Some("/variable".into()));
+        assert_eq!(resolve_directory(None, home), Some("/home/ann/.docker".into()));
+        assert_eq!(resolve_directory(None, |_| None), None);
     }
 
     #[test]
-    fn the_filters_of_a_prune_go_before_the_files() {
+    fn prune_flags_override_configured_filters() {
         let text = br#"{ "pruneFilters": ["until=24h", "label!=keep", "label=old"] }"#;
         let config = DockerConfig::parse(text).unwrap();
         let further = |given: &[&str]| {
-            config.further_filters(&given.iter().map(|filter| (*filter).to_owned()).collect::<Vec<_>>()).join(" ")
+            config.extra_prune_filters(&given.iter().map(|filter| (*filter).to_owned()).collect::<Vec<_>>()).join(" ")
         };
         assert_eq!(further(&[]), "until=24h label!=keep label=old");
         assert_eq!(further(&["until=1h", "label=keep", "label=old"]), "");
@@ -209,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn proxies_are_the_daemons_own_or_everybodys() {
+    fn per_daemon_proxies_override_default() {
         let text = br#"{ "proxies": {
             "default": { "httpProxy": "http://proxy:1", "noProxy": "10.0.0.0/8", "ftpProxy": "" },
             "ssh://far": { "allProxy": "socks5://far:2" }

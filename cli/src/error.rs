@@ -72,7 +72,7 @@ pub enum Error {
     NotConverged(String),
     /// Services failed to converge, or did not converge while the command was waiting.
     #[error("{reason}")]
-    Unfinished {
+    WaitFailed {
         /// A description of the outcome.
         reason: String,
         /// The exit code for this outcome.
@@ -99,7 +99,7 @@ pub enum Error {
     },
     /// Some operations in a batch failed. The message lists the failures.
     #[error("{0}")]
-    Several(String),
+    Multiple(String),
     /// A registry request or a credential lookup failed.
     #[error("{0}")]
     Registry(String),
@@ -129,7 +129,7 @@ impl From<tonic::Status> for Error {
             _ => status.message().to_owned(),
         };
         // Name the node if the error came from a node other than the one that the client is connected to.
-        let message = match status.metadata().get(api::carried::NODE).and_then(|node| node.to_str().ok()) {
+        let message = match status.metadata().get(api::tunnel::NODE_HEADER).and_then(|node| node.to_str().ok()) {
             Some(node) => format!("node {node}: {message}"),
             None => message,
         };
@@ -152,7 +152,7 @@ impl Error {
     /// container, and 1 otherwise.
     pub fn exit_code(&self, default: u8) -> u8 {
         match self {
-            Self::Exit(code) | Self::Template { code, .. } | Self::Unfinished { code, .. } => *code,
+            Self::Exit(code) | Self::Template { code, .. } | Self::WaitFailed { code, .. } => *code,
             Self::Daemon { code: Some(code), .. } => *code,
             _ => default,
         }

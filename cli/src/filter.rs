@@ -12,7 +12,7 @@ const PATTERN_MAX: usize = 1 << 20;
 /// A set of `--filter` conditions. Values of the same key are combined with OR, and different keys with AND.
 #[derive(Debug, Default)]
 pub struct Filters {
-    given: BTreeMap<String, Vec<(String, Regex)>>,
+    by_key: BTreeMap<String, Vec<(String, Regex)>>,
 }
 
 impl Filters {
@@ -20,13 +20,13 @@ impl Filters {
     pub fn parse(pairs: &[String], keys: &[&str]) -> Result<Self> {
         let mut filters = Self::default();
         for pair in pairs {
-            let refuse = |reason: String| Error::Flag { flag: "--filter", value: pair.clone(), reason };
-            let (key, value) = pair.split_once('=').ok_or_else(|| refuse("expected KEY=VALUE".into()))?;
+            let invalid = |reason: String| Error::Flag { flag: "--filter", value: pair.clone(), reason };
+            let (key, value) = pair.split_once('=').ok_or_else(|| invalid("expected KEY=VALUE".into()))?;
             let key = key.trim().to_ascii_lowercase();
             if !keys.contains(&key.as_str()) {
-                return Err(refuse(format!("invalid filter '{key}': expected one of {}", keys.join(", "))));
+                return Err(invalid(format!("invalid filter '{key}': expected one of {}", keys.join(", "))));
             }
-            filters.add(&key, value.trim()).map_err(refuse)?;
+            filters.add(&key, value.trim()).map_err(invalid)?;
         }
         Ok(filters)
     }
@@ -36,46 +36,46 @@ impl Filters {
         let pattern = |text: &str| regex::RegexBuilder::new(text).size_limit(PATTERN_MAX).build();
         // Match an invalid regular expression literally.
         let regex = pattern(value).or_else(|_| pattern(&regex::escape(value))).map_err(|error| error.to_string())?;
-        self.given.entry(key.to_owned()).or_default().push((value.to_owned(), regex));
+        self.by_key.entry(key.to_owned()).or_default().push((value.to_owned(), regex));
         Ok(())
     }
 
     /// Returns whether there are no conditions.
     pub fn is_empty(&self) -> bool {
-        self.given.is_empty()
+        self.by_key.is_empty()
     }
 
     /// Returns whether there is a condition for `key`.
     pub fn has(&self, key: &str) -> bool {
-        self.given.contains_key(key)
+        self.by_key.contains_key(key)
     }
 
     /// Returns the values given for `key`.
     pub fn values(&self, key: &str) -> impl Iterator<Item = &str> {
-        self.given.get(key).into_iter().flatten().map(|(value, _)| value.as_str())
+        self.by_key.get(key).into_iter().flatten().map(|(value, _)| value.as_str())
     }
 
     /// Returns whether any value of `key` satisfies `predicate`, or `true` if the key was not given.
-    pub fn any(&self, key: &str, mut fits: impl FnMut(&str) -> bool) -> bool {
-        !self.has(key) || self.values(key).any(&mut fits)
+    pub fn any(&self, key: &str, mut predicate: impl FnMut(&str) -> bool) -> bool {
+        !self.has(key) || self.values(key).any(&mut predicate)
     }
 
     /// Returns whether `text` equals or matches any pattern given for `key`, or `true` if the key was not given.
     pub fn matches(&self, key: &str, text: &str) -> bool {
-        let patterns = self.given.get(key).into_iter().flatten();
+        let patterns = self.by_key.get(key).into_iter().flatten();
         !self.has(key) || patterns.into_iter().any(|(value, regex)| value == text || regex.is_match(text))
     }
 
     /// Returns whether `labels` satisfies every `label=KEY` and `label=KEY=VALUE` condition.
-    pub fn fits_labels(&self, labels: &BTreeMap<String, String>) -> bool {
-        self.values("label").all(|wanted| match wanted.split_once('=') {
+    pub fn matches_labels(&self, labels: &BTreeMap<String, String>) -> bool {
+        self.values("label").all(|condition| match condition.split_once('=') {
             Some((key, value)) => labels.get(key).is_some_and(|found| found == value),
-            None => labels.contains_key(wanted),
+            None => labels.contains_key(condition),
         })
     }
 
     /// Parses the last value of `key` as a boolean. Returns `None` if the key was not given.
-    pub fn switch(&self, key: &'static str) -> Result<Option<bool>> {
+    pub fn bool_value(&self, key: &'static str) -> Result<Option<bool>> {
         let read = |value: &str| match value {
             "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
             "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
@@ -89,13 +89,13 @@ impl Filters {
     }
 
     /// Validates that every value of `key` is in `allowed`.
-    pub fn only(&self, key: &str, known: &[&str]) -> Result<()> {
-        match self.values(key).find(|value| !known.contains(value)) {
+    pub fn check_values(&self, key: &str, allowed: &[&str]) -> Result<()> {
+        match self.values(key).find(|value| !allowed.contains(value)) {
             None => Ok(()),
             Some(value) => Err(Error::Flag {
                 flag: "--filter",
                 value: format!("{key}={value}"),
-                reason: format!("invalid filter '{key}={value}': expected one of {}", known.join(", ")),
+                reason: format!("invalid filter '{key}={value}': expected one of {}", allowed.join(", ")),
             }),
         }
     }
@@ -133,27 +133,27 @@ mod tests {
     }
 
     #[test]
-    fn values_are_alternatives_and_keys_are_not() {
+    fn any_name_matches_but_all_labels_must_match() {
         let filters = filters(&["name=^web", "name=db$", "label=a", "label=b=2"]);
         assert!(filters.matches("name", "web-1") && filters.matches("name", "my-db") && !filters.matches("name", "x"));
         assert!(filters.matches("id", "anything"), "an unfiltered key always matches");
         let labels = |pairs: &[(&str, &str)]| pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
-        assert!(filters.fits_labels(&labels(&[("a", ""), ("b", "2")])));
-        assert!(!filters.fits_labels(&labels(&[("a", ""), ("b", "3")])));
+        assert!(filters.matches_labels(&labels(&[("a", ""), ("b", "2")])));
+        assert!(!filters.matches_labels(&labels(&[("a", ""), ("b", "3")])));
     }
 
     #[test]
-    fn what_cannot_be_a_condition_is_refused() {
+    fn invalid_filters_are_rejected() {
         for bad in ["name", "colour=red"] {
             assert!(Filters::parse(&[bad.to_owned()], &["name"]).is_err(), "{bad}");
         }
-        assert!(filters(&["dangling=perhaps"]).switch("dangling").is_err());
-        assert_eq!(filters(&["dangling=1"]).switch("dangling").unwrap(), Some(true));
+        assert!(filters(&["dangling=perhaps"]).bool_value("dangling").is_err());
+        assert_eq!(filters(&["dangling=1"]).bool_value("dangling").unwrap(), Some(true));
         assert!(filters(&["name=["]).matches("name", "a[b"), "an invalid regex is matched literally");
     }
 
     #[test]
-    fn globs_stop_at_slashes() {
+    fn glob_wildcards_do_not_match_slashes() {
         assert!(glob("busy*", "busybox") && glob("b?sybox:[0-9]*", "busybox:1.36") && glob("*/*", "a/b"));
         assert!(!glob("*", "a/b") && !glob("busy", "busybox") && !glob("[", "["));
     }

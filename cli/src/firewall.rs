@@ -3,33 +3,33 @@
 use api::control::{GetClusterRequest, SetFirewallRuleRequest};
 use api::swarm::GetSwarmRequest;
 use clap::Subcommand;
-use model::{Access, Clients, Firewall, FirewallRule, IpSubnet, Node, NodeId, Protocol};
+use model::{Firewall, FirewallAction, FirewallMatch, FirewallRule, IpSubnet, Node, NodeId, Protocol};
 use serde_json::json;
 use template::Value;
 
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::node;
 use crate::output::format::{self, Format, Listing};
 
 /// Manage firewall rules for published ports
 #[derive(Debug, Subcommand)]
-pub enum Verb {
+pub enum FirewallCommand {
     /// Allow clients to reach published ports; with --port, all other clients are then denied on that port
-    Allow(Rule),
+    Allow(RuleArgs),
     /// Deny clients access to published ports
-    Deny(Rule),
+    Deny(RuleArgs),
     /// List firewall rules in order of precedence
     #[command(alias = "list")]
     Ls(ListArgs),
     /// Remove the rule for the given clients
     #[command(alias = "remove")]
-    Rm(Rule),
+    Rm(RuleArgs),
 }
 
 /// The clients and ports that a rule applies to
 #[derive(Debug, clap::Args)]
-pub struct Rule {
+pub struct RuleArgs {
     /// Apply only to this published port: PORT[/PROTOCOL]
     #[arg(short, long, value_parser = port)]
     port: Option<(Protocol, u16)>,
@@ -54,13 +54,13 @@ pub struct ListArgs {
 struct Source(Option<IpSubnet>);
 
 fn source(text: &str) -> Result<Source, String> {
-    let whole = |address: std::net::IpAddr| IpSubnet::new(address, if address.is_ipv4() { 32 } else { 128 });
+    let single_host = |address: std::net::IpAddr| IpSubnet::new(address, if address.is_ipv4() { 32 } else { 128 });
     match text {
         "any" => Ok(Source(None)),
         _ => text
             .parse()
             .ok()
-            .or_else(|| text.parse().ok().and_then(whole))
+            .or_else(|| text.parse().ok().and_then(single_host))
             .map(|source| Source(Some(source)))
             .ok_or_else(|| "expected an address, a subnet such as 203.0.113.0/24, or any".into()),
     }
@@ -75,17 +75,17 @@ fn port(text: &str) -> Result<(Protocol, u16), String> {
 }
 
 /// Runs an `orca firewall` subcommand.
-pub async fn run(host: &Host, verb: Verb) -> Result<()> {
-    match verb {
-        Verb::Allow(rule) => set(host, rule, Some(Access::Allow)).await,
-        Verb::Deny(rule) => set(host, rule, Some(Access::Deny)).await,
-        Verb::Rm(rule) => set(host, rule, None).await,
-        Verb::Ls(args) => list(host, args).await,
+pub async fn run(host: &DaemonTarget, command: FirewallCommand) -> Result<()> {
+    match command {
+        FirewallCommand::Allow(rule) => set(host, rule, Some(FirewallAction::Allow)).await,
+        FirewallCommand::Deny(rule) => set(host, rule, Some(FirewallAction::Deny)).await,
+        FirewallCommand::Rm(rule) => set(host, rule, None).await,
+        FirewallCommand::Ls(args) => list(host, args).await,
     }
 }
 
-async fn set(host: &Host, rule: Rule, access: Option<Access>) -> Result<()> {
-    let Rule { port, node, source: Source(source) } = rule;
+async fn set(host: &DaemonTarget, rule: RuleArgs, access: Option<FirewallAction>) -> Result<()> {
+    let RuleArgs { port, node, source: Source(source) } = rule;
     // Start the daemon if needed, because a rule may be added before the first container is created.
     let mut client = Client::connect_or_start(host).await?;
     let node = match node {
@@ -95,7 +95,8 @@ async fn set(host: &Host, rule: Rule, access: Option<Access>) -> Result<()> {
         }
         None => None,
     };
-    let rule = FirewallRule { clients: Clients { source, port, node }, access: access.unwrap_or(Access::Deny) };
+    let rule =
+        FirewallRule { clients: FirewallMatch { source, port, node }, access: access.unwrap_or(FirewallAction::Deny) };
     let request = SetFirewallRuleRequest { rule: Some(rule.into()), remove: access.is_none() };
     let reply = client.control.set_firewall_rule(request).await?.into_inner();
     if access.is_none() && !reply.changed {
@@ -117,17 +118,17 @@ const LISTING: Listing<'_> = Listing {
     headers: &[],
 };
 
-async fn list(host: &Host, args: ListArgs) -> Result<()> {
+async fn list(host: &DaemonTarget, args: ListArgs) -> Result<()> {
     let mut client = Client::connect_or_start(host).await?;
     let (nodes, firewall) = nodes(&mut client).await?;
     let row = |rule: &FirewallRule| {
-        let Clients { source, port, node } = rule.clients;
+        let FirewallMatch { source, port, node } = rule.clients;
         let name = |id: NodeId| {
             let known = nodes.iter().find(|node| node.id == id).map(|node| node.description.hostname.clone());
             known.filter(|name| !name.is_empty()).unwrap_or_else(|| id.to_string())
         };
         let object = json!({
-            "Access": if rule.access == Access::Allow { "allow" } else { "deny" },
+            "Access": if rule.access == FirewallAction::Allow { "allow" } else { "deny" },
             "Source": source.map_or("any".to_owned(), |source| source.to_string()),
             "Port": port.map_or("any".to_owned(), |(protocol, port)| format!("{port}/{protocol}")),
             "Node": node.map_or("any".to_owned(), name),
@@ -142,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_are_named_as_people_write_them() {
+    fn parses_sources_and_ports() {
         let read = |text: &str| source(text).map(|Source(source)| source.map(|source| source.to_string()));
         assert_eq!(read("any"), Ok(None));
         assert_eq!(read("203.0.113.7"), Ok(Some("203.0.113.7/32".into())));

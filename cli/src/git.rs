@@ -10,11 +10,11 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::error::{Error, Result};
-use crate::keeper::{GROUP, Keeper};
 use crate::output::table::printable;
+use crate::watchdog::{KILL_GROUP, Watchdog};
 
 /// The timeout for one git command.
-const PATIENCE: Duration = Duration::from_secs(300);
+const GIT_TIMEOUT: Duration = Duration::from_secs(300);
 /// The maximum number of bytes of git's output that are captured.
 const OUTPUT_MAX: u64 = 64 << 10;
 
@@ -41,36 +41,37 @@ pub struct GitRef {
     /// The branch, tag or commit. Defaults to `HEAD`.
     reference: String,
     /// A directory or file within the repository.
-    inside: PathBuf,
+    subpath: PathBuf,
     access: Access,
 }
 
 impl GitRef {
     /// Parses a Git URL. Returns `None` if `text` is not a Git URL, and `Some(Err(_))` if it is an invalid one.
     pub fn parse(text: &str) -> Option<Result<Self>> {
-        let (place, fragment) = text.split_once('#').unwrap_or((text, ""));
-        let (place, query) = place.split_once('?').unwrap_or((place, ""));
-        let (remote, scheme) = if let Some(rest) = place.strip_prefix("github.com/") {
+        let (url, fragment) = text.split_once('#').unwrap_or((text, ""));
+        let (url, query) = url.split_once('?').unwrap_or((url, ""));
+        let (remote, scheme) = if let Some(rest) = url.strip_prefix("github.com/") {
             (format!("https://github.com/{rest}"), "https")
-        } else if place.starts_with("git@") && place.contains(':') {
-            (place.to_owned(), "ssh")
+        } else if url.starts_with("git@") && url.contains(':') {
+            (url.to_owned(), "ssh")
         } else {
             let scheme = ["https", "http", "ssh", "git"]
                 .into_iter()
-                .find(|scheme| place.strip_prefix(scheme).is_some_and(|rest| rest.starts_with("://")))?;
+                .find(|scheme| url.strip_prefix(scheme).is_some_and(|rest| rest.starts_with("://")))?;
             // An HTTP URL is a repository only if it ends in `.git`.
-            if scheme.starts_with("http") && !place.ends_with(".git") {
+            if scheme.starts_with("http") && !url.ends_with(".git") {
                 return None;
             }
-            (place.to_owned(), scheme)
+            (url.to_owned(), scheme)
         };
-        Some(Self::place(remote, scheme, fragment, query))
+        Some(Self::from_parts(remote, scheme, fragment, query))
     }
 
-    fn place(remote: String, scheme: &'static str, fragment: &str, query: &str) -> Result<Self> {
-        let shown = without_password(&remote);
-        let refused =
-            |what: &str, value: &str| Error::Files(format!("{shown}: {what} {:?} cannot be fetched", printable(value)));
+    fn from_parts(remote: String, scheme: &'static str, fragment: &str, query: &str) -> Result<Self> {
+        let redacted = without_password(&remote);
+        let invalid = |what: &str, value: &str| {
+            Error::Files(format!("{redacted}: {what} {:?} cannot be fetched", printable(value)))
+        };
         let (mut reference, mut directory) = match fragment.split_once(':') {
             Some((reference, directory)) => (reference.to_owned(), directory.to_owned()),
             None => (fragment.to_owned(), String::new()),
@@ -83,7 +84,7 @@ impl GitRef {
                 "branch" => reference = format!("refs/heads/{value}"),
                 "tag" => reference = format!("refs/tags/{value}"),
                 "subdir" => directory = value.to_owned(),
-                _ => return Err(refused("the option", key)),
+                _ => return Err(invalid("the option", key)),
             }
         }
         if reference.is_empty() {
@@ -91,13 +92,13 @@ impl GitRef {
         }
         let plain = |c: char| !c.is_control() && !" ~^:?*[\\".contains(c);
         if reference.starts_with('-') || reference.len() > 255 || !reference.chars().all(plain) {
-            return Err(refused("the ref", &reference));
+            return Err(invalid("the ref", &reference));
         }
-        let inside = PathBuf::from(&directory);
-        if !inside.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir)) {
-            return Err(refused("the directory", &directory));
+        let subpath = PathBuf::from(&directory);
+        if !subpath.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir)) {
+            return Err(invalid("the directory", &directory));
         }
-        Ok(Self { remote, scheme, reference, inside, access: Access::USER })
+        Ok(Self { remote, scheme, reference, subpath, access: Access::USER })
     }
 
     /// Limits the credentials that are used for this repository and its submodules.
@@ -107,32 +108,32 @@ impl GitRef {
     pub fn with_access(self, access: Access) -> Result<Self> {
         if self.scheme == "ssh" && !access.ssh {
             return Err(
-                self.failed("a Dockerfile may use your SSH keys only if the build has --ssh: add --ssh default")
+                self.fetch_error("a Dockerfile may use your SSH keys only if the build has --ssh: add --ssh default")
             );
         }
         Ok(Self { access, ..self })
     }
 
     /// Returns the repository's base name, which is the default project name.
-    pub fn base(&self) -> &str {
+    pub fn base_name(&self) -> &str {
         let end = self.remote.trim_end_matches('/').rsplit(['/', ':']).next().unwrap_or_default();
         let name = end.strip_suffix(".git").unwrap_or(end);
         if name.is_empty() || name.starts_with('.') { "repository" } else { name }
     }
 
     /// Returns the selected directory or file within the repository. Empty means the whole repository.
-    pub fn inside(&self) -> &Path {
-        &self.inside
+    pub fn subpath(&self) -> &Path {
+        &self.subpath
     }
 
     /// Returns the remote URL with the password redacted, for use in messages.
-    pub fn shown(&self) -> String {
+    pub fn redacted_url(&self) -> String {
         without_password(&self.remote)
     }
 
     /// Creates an error that reports a failure to fetch this repository.
-    pub fn failed(&self, reason: impl std::fmt::Display) -> Error {
-        Error::Files(format!("cannot fetch {}: {reason}", self.shown()))
+    pub fn fetch_error(&self, reason: impl std::fmt::Display) -> Error {
+        Error::Files(format!("cannot fetch {}: {reason}", self.redacted_url()))
     }
 
     /// Resolves the reference to the commit that it currently points to.
@@ -141,17 +142,20 @@ impl GitRef {
             return Ok(self.reference.clone());
         }
         if matches!(self.scheme, "http" | "git") {
-            eprintln!("WARNING: {} is fetched without encryption and could be modified in transit", self.shown());
+            eprintln!(
+                "WARNING: {} is fetched without encryption and could be modified in transit",
+                self.redacted_url()
+            );
         }
         // The `^{}` suffix also lists the commit that an annotated tag points to.
         let peeled = format!("{}^{{}}", self.reference);
         let args = ["ls-remote", "--exit-code", "--", &self.remote, &self.reference, &peeled];
-        let ran = self.git(Path::new("/"), &args)?;
-        let missing = || self.failed(format!("no such ref {:?}", self.reference));
-        match ran.code {
-            Some(0) => meant(&ran.output, &self.reference).ok_or_else(missing),
+        let result = self.git(Path::new("/"), &args)?;
+        let missing = || self.fetch_error(format!("no such ref {:?}", self.reference));
+        match result.code {
+            Some(0) => find_commit(&result.output, &self.reference).ok_or_else(missing),
             Some(2) => Err(missing()),
-            _ => Err(self.failed(ran.error)),
+            _ => Err(self.fetch_error(result.error)),
         }
     }
 
@@ -169,9 +173,9 @@ impl GitRef {
             &["checkout", "--quiet", "--detach", commit],
         ];
         for step in steps {
-            let ran = self.git(directory, step)?;
-            if ran.code != Some(0) {
-                return Err(self.failed(ran.error));
+            let result = self.git(directory, step)?;
+            if result.code != Some(0) {
+                return Err(self.fetch_error(result.error));
             }
         }
         Ok(())
@@ -183,7 +187,7 @@ impl GitRef {
             return Ok(());
         }
         // Submodules may be on other servers, but must not refer to local paths.
-        let ran = self.git(
+        let result = self.git(
             directory,
             &[
                 "-c",
@@ -198,18 +202,18 @@ impl GitRef {
                 "--depth=1",
             ],
         )?;
-        if ran.code == Some(0) { Ok(()) } else { Err(self.failed(ran.error)) }
+        if result.code == Some(0) { Ok(()) } else { Err(self.fetch_error(result.error)) }
     }
 
     /// Verifies that `path` stays inside the checkout after symlinks are resolved.
-    pub fn within(&self, checkout: &Path, path: &Path) -> Result<()> {
+    pub fn check_contained(&self, checkout: &Path, path: &Path) -> Result<()> {
         match (path.canonicalize(), checkout.canonicalize()) {
             (Ok(real), Ok(root)) if real.starts_with(&root) => Ok(()),
-            _ => Err(self.failed(format!("{} is outside the repository", path.display()))),
+            _ => Err(self.fetch_error(format!("{} is outside the repository", path.display()))),
         }
     }
 
-    fn git(&self, directory: &Path, args: &[&str]) -> Result<Ran> {
+    fn git(&self, directory: &Path, args: &[&str]) -> Result<GitOutput> {
         let mut command = Command::new("git");
         // Allow only the URL's protocol, and do not run hooks from the repository or a template.
         command.args(["-c", "protocol.allow=never", "-c", &format!("protocol.{}.allow=always", self.scheme)]);
@@ -237,48 +241,48 @@ impl GitRef {
             command.env("GIT_SSH_COMMAND", "ssh -o ControlMaster=no -o BatchMode=yes");
         }
         // Git's helpers join the watchdog's process group, which is terminated if this process exits.
-        let keeper =
-            Keeper::new(GROUP, "").map_err(|source| Error::File { action: "run", path: "sh".into(), source })?;
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(keeper.group());
+        let watchdog =
+            Watchdog::new(KILL_GROUP, "").map_err(|source| Error::File { action: "run", path: "sh".into(), source })?;
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(watchdog.group());
         let child = command.spawn().map_err(|source| match source.kind() {
             std::io::ErrorKind::NotFound => Error::Unsupported {
-                what: format!("fetching the repository {}", self.shown()),
+                what: format!("fetching the repository {}", self.redacted_url()),
                 instead: "git is not installed: install it, or clone the repository yourself".into(),
             },
             _ => Error::File { action: "run", path: "git".into(), source },
         })?;
-        let ran = self.wait(child, &keeper);
-        keeper.dismiss();
-        ran
+        let result = self.wait(child, &watchdog);
+        watchdog.disarm();
+        result
     }
 
-    fn wait(&self, mut child: Child, keeper: &Keeper) -> Result<Ran> {
-        let keep = |stream: Option<Box<dyn Read + Send>>| {
+    fn wait(&self, mut child: Child, watchdog: &Watchdog) -> Result<GitOutput> {
+        let capture = |stream: Option<Box<dyn Read + Send>>| {
             std::thread::spawn(move || {
-                let (mut kept, Some(mut stream)) = (Vec::new(), stream) else { return Vec::new() };
-                let _ = (&mut stream).take(OUTPUT_MAX).read_to_end(&mut kept);
+                let (mut captured, Some(mut stream)) = (Vec::new(), stream) else { return Vec::new() };
+                let _ = (&mut stream).take(OUTPUT_MAX).read_to_end(&mut captured);
                 let _ = std::io::copy(&mut stream, &mut std::io::sink());
-                kept
+                captured
             })
         };
-        let output = keep(child.stdout.take().map(|stream| Box::new(stream) as Box<dyn Read + Send>));
-        let error = keep(child.stderr.take().map(|stream| Box::new(stream) as Box<dyn Read + Send>));
-        let deadline = Instant::now() + PATIENCE;
+        let output = capture(child.stdout.take().map(|stream| Box::new(stream) as Box<dyn Read + Send>));
+        let error = capture(child.stderr.take().map(|stream| Box::new(stream) as Box<dyn Read + Send>));
+        let deadline = Instant::now() + GIT_TIMEOUT;
         let failed = |source| Error::File { action: "wait for", path: "git".into(), source };
         let status = loop {
             match child.try_wait().map_err(failed)? {
                 Some(status) => break status,
                 None if Instant::now() > deadline => {
-                    let group = rustix::process::Pid::from_child(&keeper.0);
+                    let group = rustix::process::Pid::from_child(&watchdog.0);
                     let _ = rustix::process::kill_process_group(group, rustix::process::Signal::KILL);
                     let _ = child.wait();
-                    return Err(self.failed(format!("git did not finish within {} s", PATIENCE.as_secs())));
+                    return Err(self.fetch_error(format!("git did not finish within {} s", GIT_TIMEOUT.as_secs())));
                 }
                 None => std::thread::sleep(Duration::from_millis(10)),
             }
         };
-        let text = |kept: std::thread::JoinHandle<Vec<u8>>| {
-            String::from_utf8_lossy(&kept.join().unwrap_or_default()).into_owned()
+        let text = |captured: std::thread::JoinHandle<Vec<u8>>| {
+            String::from_utf8_lossy(&captured.join().unwrap_or_default()).into_owned()
         };
         let error = text(error);
         let lines = error.lines().map(printable).filter(|line| !line.trim().is_empty());
@@ -288,7 +292,7 @@ impl GitRef {
                 "; a Dockerfile may use your git credentials only if the build has --secret id=GIT_AUTH_TOKEN",
             );
         }
-        Ok(Ran { code: status.code(), output: text(output), error })
+        Ok(GitOutput { code: status.code(), output: text(output), error })
     }
 }
 
@@ -303,7 +307,7 @@ fn withhold_http_credentials(command: &mut Command) {
 }
 
 /// The exit code and output of a finished git command.
-struct Ran {
+struct GitOutput {
     code: Option<i32>,
     output: String,
     error: String,
@@ -311,7 +315,7 @@ struct Ran {
 
 /// Finds the commit for `name` in the output of `git ls-remote`, which also lists longer refs with the same suffix. As
 /// in git, tags take precedence over branches.
-fn meant(lines: &str, name: &str) -> Option<String> {
+fn find_commit(lines: &str, name: &str) -> Option<String> {
     let refs: Vec<(&str, &str)> = lines.lines().filter_map(|line| line.split_once('\t')).collect();
     let names = [format!("{name}^{{}}"), name.to_owned()];
     let wanted = ["", "refs/", "refs/tags/", "refs/heads/"].into_iter();
@@ -334,10 +338,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn references() {
+    fn parses_git_urls() {
         let parsed = |text: &str| {
             let found = GitRef::parse(text)?.ok()?;
-            Some(format!("{} {} {} {}", found.remote, found.reference, found.inside.display(), found.base()))
+            Some(format!("{} {} {} {}", found.remote, found.reference, found.subpath.display(), found.base_name()))
         };
         for (text, expected) in [
             ("https://host/o/app.git", "https://host/o/app.git HEAD  app"),
@@ -360,18 +364,21 @@ mod tests {
     }
 
     #[test]
-    fn names_mean_what_git_takes_them_for() {
+    fn ref_names_resolve_as_in_git() {
         let (branch, longer, tag, peeled) = ("a".repeat(40), "b".repeat(40), "c".repeat(40), "d".repeat(40));
         let lines = format!(
             "{longer}\trefs/heads/x/main\n{branch}\trefs/heads/main\n{tag}\trefs/tags/v1\n{peeled}\trefs/tags/v1^{{}}\n"
         );
-        assert_eq!((meant(&lines, "main"), meant(&lines, "heads/main")), (Some(branch.clone()), Some(branch)));
-        assert_eq!((meant(&lines, "x/main"), meant(&lines, "v1")), (Some(longer), Some(peeled)));
-        assert_eq!((meant(&lines, "in"), meant("x\tHEAD\n", "HEAD")), (None, None));
+        assert_eq!(
+            (find_commit(&lines, "main"), find_commit(&lines, "heads/main")),
+            (Some(branch.clone()), Some(branch))
+        );
+        assert_eq!((find_commit(&lines, "x/main"), find_commit(&lines, "v1")), (Some(longer), Some(peeled)));
+        assert_eq!((find_commit(&lines, "in"), find_commit("x\tHEAD\n", "HEAD")), (None, None));
     }
 
     #[test]
-    fn passwords_are_not_shown() {
+    fn passwords_are_redacted() {
         assert_eq!(without_password("https://u:secret@h/x.git"), "https://u:***@h/x.git");
         assert_eq!(without_password("ssh://git@h/x"), "ssh://git@h/x");
     }

@@ -5,10 +5,10 @@ use api::types::NodeRole;
 use clap::Args;
 use serde_json::Value as Json;
 
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::format;
-use crate::{container, contents, image, network, node, service, volume};
+use crate::{container, image, network, node, secret, service, volume};
 
 /// Arguments of `orca inspect`.
 #[derive(Debug, Args)]
@@ -28,55 +28,55 @@ pub struct InspectArgs {
 }
 
 /// The object types that every node has, in search order.
-const OF_NODES: [&str; 4] = ["container", "image", "network", "volume"];
+const LOCAL_KINDS: [&str; 4] = ["container", "image", "network", "volume"];
 
 /// The object types that managers store. They are searched after the local types.
-const OF_MANAGERS: [&str; 5] = ["service", "task", NODE, "secret", "config"];
+const CLUSTER_KINDS: [&str; 5] = ["service", "task", NODE, "secret", "config"];
 
 /// The only cluster object type that a standalone node does not have.
 const NODE: &str = "node";
 
 /// Prints a JSON array with one object per name. Reports unknown names on stderr.
-pub async fn inspect(host: &Host, args: InspectArgs) -> Result<()> {
-    let kind = args.kind.as_deref().filter(|kind| !kind.is_empty()).map(known).transpose()?;
+pub async fn inspect(host: &DaemonTarget, args: InspectArgs) -> Result<()> {
+    let kind = args.kind.as_deref().filter(|kind| !kind.is_empty()).map(parse_kind).transpose()?;
     let mut client = Client::connect(host).await?;
-    each(args.format.as_deref(), &args.names, async |name| match kind {
+    print_all(args.format.as_deref(), &args.names, async |name| match kind {
         Some(kind) => find(&mut client, kind, name, &args).await,
         None => search(&mut client, name, &args).await,
     })
     .await
 }
 
-fn known(word: &str) -> Result<&'static str> {
-    let mut kinds = OF_NODES.into_iter().chain(OF_MANAGERS);
-    kinds.find(|kind| *kind == word).ok_or_else(|| {
-        let plugins = if word == "plugin" { "Orca does not support plugins; " } else { "" };
-        let reason = format!("{plugins}expected one of {}, {}", OF_NODES.join(", "), OF_MANAGERS.join(", "));
-        Error::Flag { flag: "--type", value: word.to_owned(), reason }
+fn parse_kind(name: &str) -> Result<&'static str> {
+    let mut kinds = LOCAL_KINDS.into_iter().chain(CLUSTER_KINDS);
+    kinds.find(|kind| *kind == name).ok_or_else(|| {
+        let plugins = if name == "plugin" { "Orca does not support plugins; " } else { "" };
+        let reason = format!("{plugins}expected one of {}, {}", LOCAL_KINDS.join(", "), CLUSTER_KINDS.join(", "));
+        Error::Flag { flag: "--type", value: name.to_owned(), reason }
     })
 }
 
 /// Returns the cluster object types that can be queried on this node. A worker has none.
-async fn of_managers(client: &mut Client) -> Result<Vec<&'static str>> {
+async fn available_cluster_kinds(client: &mut Client) -> Result<Vec<&'static str>> {
     let swarm = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner();
-    let is_lone = swarm.cluster.is_empty();
+    let is_standalone = swarm.cluster.is_empty();
     let is_manager = swarm.role == i32::from(NodeRole::Manager) && !swarm.locked;
-    Ok(OF_MANAGERS.into_iter().filter(|kind| if is_lone { *kind != NODE } else { is_manager }).collect())
+    Ok(CLUSTER_KINDS.into_iter().filter(|kind| if is_standalone { *kind != NODE } else { is_manager }).collect())
 }
 
 /// Returns the first object of any type that has this name.
 async fn search(client: &mut Client, name: &str, args: &InspectArgs) -> Result<Json> {
     let mut missing = Error::NotFound { kind: "object", name: name.to_owned() };
-    for kind in OF_NODES {
+    for kind in LOCAL_KINDS {
         match find(client, kind, name, args).await {
             Err(Error::NotFound { .. }) => {}
-            Ok(container) if kind == "container" && is_of_task(&container, name) => {}
+            Ok(container) if kind == "container" && matched_by_task_id(&container, name) => {}
             // The container's node may be down while the managers still know its task.
             Err(error) if kind == "container" => missing = error,
             found => return found,
         }
     }
-    for kind in of_managers(client).await? {
+    for kind in available_cluster_kinds(client).await? {
         match find(client, kind, name, args).await {
             Err(Error::NotFound { .. }) => {}
             found => return found,
@@ -86,7 +86,7 @@ async fn search(client: &mut Client, name: &str, args: &InspectArgs) -> Result<J
 }
 
 /// Returns whether a container was found by the ID of its task. In that case, the name refers to the task.
-fn is_of_task(container: &Json, name: &str) -> bool {
+fn matched_by_task_id(container: &Json, name: &str) -> bool {
     let text = |key: &str| container[key].as_str().unwrap_or_default();
     let is_named = text("Name").trim_start_matches('/') == name.trim_start_matches('/');
     // SERVICE.SLOT is also a name of the container.
@@ -102,8 +102,8 @@ async fn find(client: &mut Client, kind: &'static str, name: &str, args: &Inspec
         "service" => service::inspect::find(client, name).await,
         "task" => service::task::find(client, name).await,
         NODE => node::inspect::find(client, name, args.format.as_deref()).await,
-        "secret" => contents::inspect::find(client, contents::Kind::Secret, name).await,
-        _ => contents::inspect::find(client, contents::Kind::Config, name).await,
+        "secret" => secret::inspect::find(client, secret::Kind::Secret, name).await,
+        _ => secret::inspect::find(client, secret::Kind::Config, name).await,
     };
     if args.size && kind != "container" && found.is_ok() {
         eprintln!("WARNING: --size ignored for {kind}");
@@ -115,11 +115,11 @@ async fn find(client: &mut Client, kind: &'static str, name: &str, args: &Inspec
 }
 
 /// Prints the objects that `find` returns for `names`, and reports each failed lookup on stderr.
-pub async fn each<F>(format: Option<&str>, names: &[String], mut find: F) -> Result<()>
+pub async fn print_all<F>(format: Option<&str>, names: &[String], mut find: F) -> Result<()>
 where
     F: AsyncFnMut(&str) -> Result<Json>,
 {
-    format::check(format)?;
+    format::validate_template(format)?;
     let mut found = Vec::new();
     let mut failures = 0;
     for name in names {
@@ -142,18 +142,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tasks_id_means_the_task() {
+    fn task_id_resolves_to_task_not_container() {
         let container = json!({ "Id": "0a1b2c", "Name": "/web.1" });
         for name in ["0a1", "web.1", "/web.1", "shop_web.1.x5k"] {
-            assert!(!is_of_task(&container, name), "{name}");
+            assert!(!matched_by_task_id(&container, name), "{name}");
         }
-        assert!(is_of_task(&container, "x5k"));
+        assert!(matched_by_task_id(&container, "x5k"));
     }
 
     #[test]
-    fn every_kind_is_known_but_plugins() {
-        assert_eq!(known("secret").unwrap(), "secret");
-        let error = known("plugin").unwrap_err().to_string();
+    fn plugin_type_is_rejected_with_hint() {
+        assert_eq!(parse_kind("secret").unwrap(), "secret");
+        let error = parse_kind("plugin").unwrap_err().to_string();
         assert!(
             error.contains("Orca does not support plugins") && error.contains("volume, service, task, node"),
             "{error}"

@@ -18,7 +18,6 @@ macro_rules! eprintln {
     }};
 }
 
-mod absence;
 mod allocator;
 mod build;
 mod client;
@@ -26,23 +25,22 @@ mod clock;
 mod commands;
 mod compose;
 mod container;
-mod contents;
 mod context;
 mod daemon;
 mod demo;
 mod detach_keys;
 mod docker_config;
-mod elsewhere;
 mod error;
 mod filter;
 mod firewall;
 mod git;
+mod groups;
 mod image;
 mod info;
 mod inspect;
-mod keeper;
+mod locate;
+mod log_driver;
 mod logging;
-mod management;
 mod manifest;
 mod manual;
 mod network;
@@ -50,15 +48,17 @@ mod node;
 mod output;
 mod plan;
 mod registry;
+mod retry;
+mod secret;
 mod service;
 mod stack;
-mod stream;
+mod stdio;
 mod surface;
 mod swarm;
 mod system;
 mod terminal;
-mod verbosity;
 mod volume;
+mod watchdog;
 mod why;
 
 use std::process::ExitCode;
@@ -82,13 +82,13 @@ fn main() -> ExitCode {
             // netd logs to a file in the run directory. Silence boringtun, which would log every retry to an
             // unresponsive peer without naming the peer.
             let filter = Targets::new().with_default(LevelFilter::WARN).with_target("boringtun", LevelFilter::OFF);
-            verbosity::begin(filter, false);
+            logging::init(filter, false);
             net::netd::main(args)
         }
         Some("unpack") => ::image::unpack_main(args),
-        Some("files") => agent::files::main(args),
-        Some("changeover") => daemon::upgrade::changeover::main(args),
-        Some("formats") => daemon::upgrade::formats::main(),
+        Some("files") => agent::archive::main(args),
+        Some("changeover") => daemon::upgrade::trampoline::main(args),
+        Some("formats") => daemon::upgrade::compat::main(),
         Some("demo") => demo::main(args),
         Some("__complete") => surface::complete::main(args),
         _ => commands::main(),

@@ -32,7 +32,7 @@ pub fn size() -> Option<api::node::TerminalSize> {
 }
 
 /// Fails if standard input is not a terminal, which attaching to a container's TTY requires.
-pub fn check_input() -> Result<()> {
+pub fn require_tty() -> Result<()> {
     if stdin_is_terminal() {
         return Ok(());
     }
@@ -65,9 +65,9 @@ fn confirmation_failed(source: std::io::Error) -> Error {
 }
 
 fn read_confirmation() -> Result<bool> {
-    let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer).map_err(confirmation_failed)?;
-    Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
+    let mut input = String::new();
+    std::io::stdin().read_line(&mut input).map_err(confirmation_failed)?;
+    Ok(matches!(input.trim(), "y" | "Y" | "yes"))
 }
 
 /// Prompts for confirmation of a prune, and fails if the user declines. `kind` names the command, such as `container`
@@ -89,7 +89,7 @@ pub fn confirm_pruning(kind: &str, what: &str, filters: &[String]) -> Result<()>
 /// A guard that keeps the terminal in raw mode. Dropping it restores the previous settings.
 #[derive(Debug)]
 pub struct RawMode {
-    before: Termios,
+    original: Termios,
 }
 
 impl RawMode {
@@ -98,24 +98,24 @@ impl RawMode {
         let error =
             |error: rustix::io::Errno| Error::Terminal { action: "set the terminal's mode", source: error.into() };
         let stdin = std::io::stdin();
-        let before = termios::tcgetattr(stdin.as_fd()).map_err(error)?;
-        let mut raw = before.clone();
+        let original = termios::tcgetattr(stdin.as_fd()).map_err(error)?;
+        let mut raw = original.clone();
         raw.make_raw();
         set(stdin.as_fd(), &raw).map_err(error)?;
-        Ok(Self { before })
+        Ok(Self { original })
     }
 }
 
 impl Drop for RawMode {
     fn drop(&mut self) {
-        let _ = set(std::io::stdin().as_fd(), &self.before);
+        let _ = set(std::io::stdin().as_fd(), &self.original);
     }
 }
 
 /// A guard that keeps terminal echo disabled. Dropping it restores the previous settings.
 #[derive(Debug)]
 pub struct HiddenInput {
-    before: Termios,
+    original: Termios,
 }
 
 impl HiddenInput {
@@ -124,17 +124,17 @@ impl HiddenInput {
         let error =
             |error: rustix::io::Errno| Error::Terminal { action: "disable terminal echo", source: error.into() };
         let stdin = std::io::stdin();
-        let before = termios::tcgetattr(stdin.as_fd()).map_err(error)?;
-        let mut hidden = before.clone();
+        let original = termios::tcgetattr(stdin.as_fd()).map_err(error)?;
+        let mut hidden = original.clone();
         hidden.local_modes.remove(termios::LocalModes::ECHO);
         set(stdin.as_fd(), &hidden).map_err(error)?;
-        Ok(Self { before })
+        Ok(Self { original })
     }
 }
 
 impl Drop for HiddenInput {
     fn drop(&mut self) {
-        let _ = set(std::io::stdin().as_fd(), &self.before);
+        let _ = set(std::io::stdin().as_fd(), &self.original);
     }
 }
 

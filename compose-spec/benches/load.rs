@@ -12,21 +12,21 @@ use compose_spec::{FileError, Files, LoadOptions, load};
 const SERVICES: usize = 1_000;
 const ROUNDS: usize = 15;
 /// Target load time in milliseconds.
-const TARGET: u64 = 100;
+const TARGET_MS: u64 = 100;
 
-struct One(String);
+struct SingleFile(String);
 
-impl Files for One {
+impl Files for SingleFile {
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, FileError> {
         Ok((path == Path::new("/shop/compose.yaml")).then(|| self.0.clone().into_bytes()))
     }
 }
 
 /// Generates a Compose file whose services use anchors, merge keys, `extends` and variables with defaults.
-fn text() -> String {
+fn compose_file() -> String {
     let mut text = String::from(
         "x-common: &common\n  restart: unless-stopped\n  logging: {driver: json-file, options: {max-size: 10m}}\n\
-         services:\n  base:\n    image: ${REGISTRY:-docker.io}/base:${TAG:-latest}\n    environment: {LEVEL: '${LEVEL:-info}', A: 1}\n",
+         services:\n  base:\n    image: ${REGISTRY:-docker.io}/base:${DEFAULT_TAG:-latest}\n    environment: {LEVEL: '${LEVEL:-info}', A: 1}\n",
     );
     for at in 0..SERVICES {
         text.push_str(&format!(
@@ -41,24 +41,24 @@ fn text() -> String {
     text
 }
 
-fn best(mut run: impl FnMut()) -> Duration {
+fn best_time(mut run: impl FnMut()) -> Duration {
     let mut time = || {
-        let begin = Instant::now();
+        let start = Instant::now();
         run();
-        begin.elapsed()
+        start.elapsed()
     };
     (0..ROUNDS).map(|_| time()).min().unwrap()
 }
 
 fn main() {
-    let files = One(text());
+    let files = SingleFile(compose_file());
     let env = BTreeMap::from([("TAG".to_owned(), "1.0".to_owned())]);
     let options = LoadOptions { working_dir: "/shop".into(), env, ..LoadOptions::default() };
-    let load = best(|| {
+    let load = best_time(|| {
         let project = load(&options, &files).unwrap().project;
         assert_eq!(project.services.len(), SERVICES + 1);
     });
-    let parse = best(|| {
+    let parse = best_time(|| {
         let mut parser = saphyr_parser::Parser::new_from_str(&files.0);
         let mut events = 0;
         while let Some(event) = parser.next_event() {
@@ -70,7 +70,7 @@ fn main() {
     let ms = |time: Duration| (time.as_secs_f64() * 1e5).round() / 1e2;
     let line = serde_json::json!({
         "services": SERVICES, "bytes": files.0.len(), "load_ms": ms(load), "yaml_parse_ms": ms(parse),
-        "ratio": (load.as_secs_f64() / parse.as_secs_f64() * 100.0).round() / 100.0, "target_ms": TARGET,
+        "ratio": (load.as_secs_f64() / parse.as_secs_f64() * 100.0).round() / 100.0, "target_ms": TARGET_MS,
     });
     println!("{line}");
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use crate::dotenv::{self, Variables};
 use crate::env::Env;
 use crate::error::{Error, Errors, Warning};
-use crate::files::{Files, join, text};
+use crate::files::{Files, join, path_string};
 use crate::load::LoadOptions;
 use crate::node::Span;
 
@@ -16,7 +16,7 @@ const OVERRIDE_NAMES: [&str; 4] =
     ["compose.override.yml", "compose.override.yaml", "docker-compose.override.yml", "docker-compose.override.yaml"];
 
 /// The discovered inputs of a load.
-pub struct Plan {
+pub struct LoadPlan {
     /// Absolute paths of the Compose files. `-` is standard input.
     pub files: Vec<PathBuf>,
     pub directory: PathBuf,
@@ -30,15 +30,16 @@ pub struct Plan {
 ///
 /// # Errors
 /// Returns [`Error::NoFile`], [`Error::Read`] or [`Error::EnvFile`].
-pub fn plan(options: &LoadOptions, files: &dyn Files) -> Result<Plan, Errors> {
+pub fn plan(options: &LoadOptions, files: &dyn Files) -> Result<LoadPlan, Errors> {
     let (mut env, mut warnings) = (Env::new(options.env.clone()), Vec::new());
-    let given = options.project_directory.as_ref().map(|path| join(&options.working_dir, &text(path)));
+    let given = options.project_directory.as_ref().map(|path| join(&options.working_dir, &path_string(path)));
     let first = given
         .clone()
         .or_else(|| directory_of(&options.files, &options.working_dir))
         .unwrap_or_else(|| options.working_dir.clone());
     let explicit = explicit_env_files(options, &env);
-    let use_default = explicit.is_empty() && !env.setting("COMPOSE_DISABLE_ENV_FILE").is_some_and(|flag| truthy(flag));
+    let use_default =
+        explicit.is_empty() && !env.setting("COMPOSE_DISABLE_ENV_FILE").is_some_and(|flag| is_truthy(flag));
     if use_default {
         default_env_file(&first, &mut env, files, &mut warnings)?;
     } else {
@@ -56,11 +57,11 @@ pub fn plan(options: &LoadOptions, files: &dyn Files) -> Result<Plan, Errors> {
     if use_default && directory != first {
         default_env_file(&directory, &mut env, files, &mut warnings)?;
     }
-    Ok(Plan { files: paths, directory, env, warnings })
+    Ok(LoadPlan { files: paths, directory, env, warnings })
 }
 
 fn absolute(base: &Path, path: &Path) -> PathBuf {
-    if path == Path::new("-") { path.to_path_buf() } else { join(base, &text(path)) }
+    if path == Path::new("-") { path.to_path_buf() } else { join(base, &path_string(path)) }
 }
 
 fn directory_of(files: &[PathBuf], base: &Path) -> Option<PathBuf> {
@@ -69,7 +70,7 @@ fn directory_of(files: &[PathBuf], base: &Path) -> Option<PathBuf> {
 }
 
 /// Returns whether a variable's value means true, as in Go's `strconv.ParseBool`.
-pub fn truthy(text: &str) -> bool {
+pub fn is_truthy(text: &str) -> bool {
     matches!(text, "1" | "t" | "T" | "true" | "TRUE" | "True")
 }
 
@@ -95,12 +96,12 @@ fn read_env_files(
         let problem = |reason: String| Error::Read {
             at: Span::default().into(),
             what: "couldn't find env file:",
-            file: text(&path),
+            file: path_string(&path),
             reason,
         };
         let bytes =
             files.read(&path).map_err(|error| problem(error.reason))?.ok_or_else(|| problem("not found".into()))?;
-        dotenv::parse(&bytes, &text(&path), &|name| env.get(name).cloned(), &mut variables, warnings)?;
+        dotenv::parse(&bytes, &path_string(&path), &|name| env.get(name).cloned(), &mut variables, warnings)?;
     }
     env.add_defaults(variables);
     Ok(())
@@ -121,14 +122,14 @@ fn default_env_file(
             return Err(Error::Read {
                 at: Span::default().into(),
                 what: "env file",
-                file: text(&path),
+                file: path_string(&path),
                 reason: error.reason,
             }
             .into());
         }
     };
     let mut variables = Variables::new();
-    dotenv::parse(&bytes, &text(&path), &|name| env.get(name).cloned(), &mut variables, warnings)?;
+    dotenv::parse(&bytes, &path_string(&path), &|name| env.get(name).cloned(), &mut variables, warnings)?;
     env.add_defaults(variables);
     Ok(())
 }
@@ -143,28 +144,28 @@ fn from_environment(env: &Env, base: &Path) -> Vec<PathBuf> {
 /// directory, if any.
 fn discover(from: &Path, files: &dyn Files, warnings: &mut Vec<Warning>) -> Result<Vec<PathBuf>, Error> {
     for directory in from.ancestors() {
-        let Some(main) = preferred(directory, FILE_NAMES, "config", files, warnings) else { continue };
+        let Some(main) = first_existing(directory, FILE_NAMES, "config", files, warnings) else { continue };
         let mut found = vec![main];
-        found.extend(preferred(directory, OVERRIDE_NAMES, "override", files, warnings));
+        found.extend(first_existing(directory, OVERRIDE_NAMES, "override", files, warnings));
         return Ok(found);
     }
-    Err(Error::NoFile { directory: text(from) })
+    Err(Error::NoFile { directory: path_string(from) })
 }
 
 /// Returns the first of `names` that exists in `directory`. Adds a warning if more than one exists.
-fn preferred(
+fn first_existing(
     directory: &Path,
     names: [&str; 4],
     kind: &str,
     files: &dyn Files,
     warnings: &mut Vec<Warning>,
 ) -> Option<PathBuf> {
-    let there = |path: &PathBuf| matches!(files.read(path), Ok(Some(_)));
-    let mut found = names.iter().map(|name| directory.join(name)).filter(there);
+    let exists = |path: &PathBuf| matches!(files.read(path), Ok(Some(_)));
+    let mut found = names.iter().map(|name| directory.join(name)).filter(exists);
     let first = found.next()?;
-    let others: Vec<String> = found.map(|path| text(&path)).collect();
+    let others: Vec<String> = found.map(|path| path_string(&path)).collect();
     if !others.is_empty() {
-        let (first, others) = (text(&first), others.join(", "));
+        let (first, others) = (path_string(&first), others.join(", "));
         let message = format!("Found multiple {kind} files with supported names: {first}, {others}; using {first}");
         warnings.push(Warning::new(Span::default(), message));
     }

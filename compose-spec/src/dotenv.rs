@@ -30,7 +30,7 @@ pub fn parse(
     let mut parser = Parser { rest: text, line: 1, lookup, into, unset: None };
     loop {
         let statement = parser.statement();
-        if let Some(Unset { line, key, name }) = parser.unset.take() {
+        if let Some(UnsetVariable { line, key, name }) = parser.unset.take() {
             let message = format!(
                 "{file}: line {line}: The {name:?} variable is not set. Defaulting to a blank string. \
                  To write a literal $ in {key}, double it, or put the value into single quotes."
@@ -64,18 +64,18 @@ struct Parser<'a> {
     lookup: &'a Lookup<'a>,
     into: &'a mut Variables,
     /// The first unset variable in the most recently parsed statement.
-    unset: Option<Unset>,
+    unset: Option<UnsetVariable>,
 }
 
 /// A reference to the unset variable `name` in the value of `key`.
-struct Unset {
+struct UnsetVariable {
     line: usize,
     key: String,
     name: String,
 }
 
 /// Returns whether `c` is whitespace that does not end a line.
-fn blank(c: char) -> bool {
+fn is_blank(c: char) -> bool {
     matches!(c, '\t' | '\u{b}' | '\u{c}' | '\r' | ' ' | '\u{85}' | '\u{a0}')
 }
 
@@ -98,7 +98,7 @@ impl Parser<'_> {
         let line = self.line;
         let mut unset = Vec::new();
         let value = self.value(&mut unset)?;
-        self.unset = unset.into_iter().next().map(|name| Unset { line, key: key.clone(), name });
+        self.unset = unset.into_iter().next().map(|name| UnsetVariable { line, key: key.clone(), name });
         self.into.insert(key, value);
         Ok(true)
     }
@@ -118,18 +118,18 @@ impl Parser<'_> {
     /// Parses a key. Returns it with a flag that is true if no value follows, or `None` if no key remains.
     fn key(&mut self) -> Result<Option<(String, bool)>, String> {
         if let Some(rest) = self.rest.strip_prefix("export").filter(|rest| rest.starts_with(char::is_whitespace)) {
-            self.rest = rest.trim_start_matches(blank);
+            self.rest = rest.trim_start_matches(is_blank);
         }
         for (at, c) in self.rest.char_indices() {
             match c {
                 '=' | ':' | '\n' => {
                     let key = self.rest[..at].trim_end().to_owned();
-                    self.rest = self.rest[at + 1..].trim_start_matches(blank);
+                    self.rest = self.rest[at + 1..].trim_start_matches(is_blank);
                     self.line += usize::from(c == '\n' && !key.contains(' '));
                     return Ok(Some((key, c == '\n')));
                 }
                 '_' | '.' | '-' | '[' | ']' => {}
-                _ if c.is_alphanumeric() || blank(c) => {}
+                _ if c.is_alphanumeric() || is_blank(c) => {}
                 _ => {
                     let line = self.rest.lines().next().unwrap_or_default();
                     return Err(format!("unexpected character {:?} in variable name {line:?}", c.to_string()));
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn the_syntax() {
+    fn parses_dotenv_syntax() {
         for (text, expected) in [
             ("A=b", "b"),
             ("A: b", "b"),
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_name_the_line() {
+    fn errors_include_line_number() {
         for (text, line) in
             [("A=1\nB C=2\n", "line 2"), ("A=1\n\n!=2", "line 3"), ("A='x", "line 1"), ("A=${", "line 1")]
         {
@@ -279,11 +279,11 @@ mod tests {
     }
 
     #[test]
-    fn what_a_dollar_takes_out_of_a_value_is_told() {
+    fn unset_variable_in_value_produces_warning() {
         let text = "A=1\nPASSWORD=pa$word\nB='pa$word'\nC=pa$$word $A $OUTER ${D:-d}\nE=\"\n$x $y\"\n";
-        let mut told = Vec::new();
-        parse(text.as_bytes(), ".env", &env, &mut Variables::new(), &mut told).unwrap();
-        let [password, other] = told.as_slice() else { panic!("{told:?}") };
+        let mut warnings = Vec::new();
+        parse(text.as_bytes(), ".env", &env, &mut Variables::new(), &mut warnings).unwrap();
+        let [password, other] = warnings.as_slice() else { panic!("{warnings:?}") };
         assert!(password.message.starts_with(".env: line 2: The \"word\" variable is not set"), "{password}");
         assert!(password.message.contains("a literal $ in PASSWORD"), "{password}");
         assert!(other.message.starts_with(".env: line 5: The \"x\" variable"), "{other}");
@@ -291,7 +291,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn never_panics(text in r#"[A-C=: \n"'$\\{}#0é\u{a0}]{0,40}"#) {
+        fn arbitrary_input_never_panics(text in r#"[A-C=: \n"'$\\{}#0é\u{a0}]{0,40}"#) {
             let _ = read(&text);
         }
     }

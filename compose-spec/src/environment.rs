@@ -9,7 +9,7 @@ use crate::files::{Files, join};
 use crate::node::{Map, Node, Value};
 
 /// Options for reading a service's env files and label files.
-pub struct Reading<'a> {
+pub struct ResolveOptions<'a> {
     /// Base directory for paths that are still relative.
     pub directory: &'a Path,
     /// Whether to read env files.
@@ -24,40 +24,40 @@ pub struct Reading<'a> {
 pub fn resolve(
     service: &mut Map,
     env: &Env,
-    reading: &Reading,
+    options: &ResolveOptions,
     files: &dyn Files,
     warnings: &mut Vec<Warning>,
 ) -> Result<(), Error> {
-    if reading.env_files {
-        let own = service.get_mut("environment").and_then(Node::as_map_mut).into_iter().flatten();
-        for (name, node) in own.filter(|(_, node)| node.is_null()) {
+    if options.env_files {
+        let environment = service.get_mut("environment").and_then(Node::as_map_mut).into_iter().flatten();
+        for (name, node) in environment.filter(|(_, node)| node.is_null()) {
             if let Some(value) = env.get(name) {
                 node.value = Value::String(value.clone());
             }
         }
     }
     let mut variables = Variables::new();
-    if let Some(list) = service.get("env_file").and_then(Node::as_list).filter(|_| reading.env_files) {
-        let own = service.get("environment").and_then(Node::as_map);
+    if let Some(list) = service.get("env_file").and_then(Node::as_list).filter(|_| options.env_files) {
+        let environment = service.get("environment").and_then(Node::as_map);
         let lookup = |name: &str| {
-            env.get(name)
-                .cloned()
-                .or_else(|| own.and_then(|own| own.get(name)).and_then(Node::as_str).map(str::to_owned))
+            env.get(name).cloned().or_else(|| {
+                environment.and_then(|environment| environment.get(name)).and_then(Node::as_str).map(str::to_owned)
+            })
         };
         for file in list {
-            env_file(file, reading, &lookup, files, &mut variables, warnings)?;
+            env_file(file, options, &lookup, files, &mut variables, warnings)?;
         }
     }
     let mut labels = Variables::new();
     for file in service.get("label_file").and_then(Node::as_list).unwrap_or_default() {
         let path = file.as_str().unwrap_or_default();
-        let bytes = read(file, reading, path, "label file", files)?.ok_or_else(|| missing(file, path, "label file"))?;
+        let bytes = read(file, options, path, "label file", files)?.ok_or_else(|| missing(file, path, "label file"))?;
         let earlier = labels.clone();
         dotenv::parse(&bytes, path, &|name| earlier.get(name).cloned(), &mut labels, warnings)?;
     }
-    fold(service, "environment", variables);
-    fold(service, "labels", labels);
-    if reading.env_files {
+    add_missing(service, "environment", variables);
+    add_missing(service, "labels", labels);
+    if options.env_files {
         service.shift_remove("env_file");
     }
     Ok(())
@@ -65,7 +65,7 @@ pub fn resolve(
 
 fn env_file(
     file: &Node,
-    reading: &Reading,
+    options: &ResolveOptions,
     lookup: &dyn Fn(&str) -> Option<String>,
     files: &dyn Files,
     into: &mut Variables,
@@ -73,7 +73,7 @@ fn env_file(
 ) -> Result<(), Error> {
     let path = file.get("path").and_then(Node::as_str).unwrap_or_default();
     let required = file.get("required").and_then(Node::as_bool).unwrap_or(true);
-    let Some(bytes) = read(file, reading, path, "env file", files)? else {
+    let Some(bytes) = read(file, options, path, "env file", files)? else {
         return if required { Err(missing(file, path, "env file")) } else { Ok(()) };
     };
     match file.get("format").and_then(Node::as_str) {
@@ -90,12 +90,12 @@ fn env_file(
 
 fn read(
     node: &Node,
-    reading: &Reading,
+    options: &ResolveOptions,
     path: &str,
     what: &'static str,
     files: &dyn Files,
 ) -> Result<Option<Vec<u8>>, Error> {
-    files.read(&join(reading.directory, path)).map_err(|error| Error::Read {
+    files.read(&join(options.directory, path)).map_err(|error| Error::Read {
         at: node.span.into(),
         what,
         file: path.to_owned(),
@@ -108,11 +108,11 @@ fn missing(node: &Node, path: &str, what: &'static str) -> Error {
 }
 
 /// Adds `variables` to the service's mapping `key`, without overwriting existing entries.
-fn fold(service: &mut Map, key: &str, variables: Variables) {
+fn add_missing(service: &mut Map, key: &str, variables: Variables) {
     if variables.is_empty() {
         return;
     }
-    let span = service.first().map(|(_, node)| node.key).unwrap_or_default();
+    let span = service.first().map(|(_, node)| node.key_span).unwrap_or_default();
     let target = service.entry(key.to_owned()).or_insert_with(|| Node::map(span));
     if let Some(map) = target.as_map_mut() {
         for (name, value) in variables {

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::node::{Sources, Span};
+use crate::node::{SourceFiles, Span};
 use crate::suggest;
 
 /// A [`Span`] and, once resolved, the name of its file.
@@ -147,16 +147,16 @@ impl Error {
     }
 
     /// Replaces the hint of an [`Error::Type`]. Other errors are returned unchanged.
-    pub(crate) fn with_hint(mut self, more: impl Into<String>) -> Self {
+    pub(crate) fn with_hint(mut self, new_hint: impl Into<String>) -> Self {
         if let Error::Type { hint, .. } = &mut self {
-            *hint = more.into();
+            *hint = new_hint.into();
         }
         self
     }
 
-    pub(crate) fn mistyped(node: &crate::node::Node, path: impl fmt::Display, expected: impl Into<String>) -> Self {
+    pub(crate) fn wrong_type(node: &crate::node::Node, path: impl fmt::Display, expected: impl Into<String>) -> Self {
         let (at, path, expected, found) = (node.span.into(), path.to_string(), expected.into(), node.kind());
-        let hint = suggest::right_type(&expected, node);
+        let hint = suggest::type_hint(&expected, node);
         Error::Type { at, path, expected, found, hint }
     }
 }
@@ -167,7 +167,7 @@ pub struct Errors(pub Vec<Error>);
 
 impl Errors {
     /// Resolves the file name of each error's position.
-    pub(crate) fn locate(mut self, sources: &Sources) -> Self {
+    pub(crate) fn with_file_names(mut self, sources: &SourceFiles) -> Self {
         for at in self.0.iter_mut().filter_map(Error::position_mut) {
             at.file = sources.name(at.span.source);
         }
@@ -214,7 +214,7 @@ impl Warning {
         Self { at: at.into(), message: message.into() }
     }
 
-    pub(crate) fn locate(mut self, sources: &Sources) -> Self {
+    pub(crate) fn with_file_name(mut self, sources: &SourceFiles) -> Self {
         self.at.file = sources.name(self.at.span.source);
         self
     }

@@ -4,12 +4,12 @@ use std::collections::HashMap;
 use std::path::{Path as FilePath, PathBuf};
 
 use crate::error::{Error, Errors};
-use crate::files::{join, text};
+use crate::files::{join, path_string};
+use crate::key_path::KeyPath;
 use crate::merge;
 use crate::merge::reset::Resets;
 use crate::node::{Map, Node};
-use crate::path::Path;
-use crate::pipeline::{Loader, Scope};
+use crate::pipeline::{DocumentScope, Loader};
 
 /// Maximum length of an `extends` chain.
 const CHAIN_LIMIT: usize = 100;
@@ -21,9 +21,9 @@ struct BaseFile {
 }
 
 /// State for resolving `extends` in one document.
-struct Pass<'l, 'f, 's> {
+struct ExtendsResolver<'l, 'f, 's> {
     loader: &'l mut Loader<'f>,
-    scope: &'s Scope<'s>,
+    scope: &'s DocumentScope<'s>,
     bases: HashMap<PathBuf, BaseFile>,
     /// The services currently being resolved, outermost first.
     chain: Vec<(PathBuf, String)>,
@@ -33,20 +33,26 @@ struct Pass<'l, 'f, 's> {
 ///
 /// # Errors
 /// Fails on a cycle ([`Error::ExtendsCycle`]), a missing base service, or an invalid base file.
-pub fn apply(loader: &mut Loader, document: &mut Node, scope: &Scope, resets: &Resets) -> Result<(), Errors> {
+pub fn apply(loader: &mut Loader, document: &mut Node, scope: &DocumentScope, resets: &Resets) -> Result<(), Errors> {
     let Some(services) = document.get_mut("services").and_then(Node::as_map_mut) else { return Ok(()) };
     let names: Vec<String> =
         services.iter().filter(|(_, node)| node.get("extends").is_some()).map(|(name, _)| name.clone()).collect();
-    let mut pass = Pass { loader, scope, bases: HashMap::new(), chain: Vec::new() };
+    let mut resolver = ExtendsResolver { loader, scope, bases: HashMap::new(), chain: Vec::new() };
     for name in names {
-        pass.service(&name, services, scope.file, resets)?;
+        resolver.resolve_service(&name, services, scope.file, resets)?;
     }
     Ok(())
 }
 
-impl Pass<'_, '_, '_> {
+impl ExtendsResolver<'_, '_, '_> {
     /// Merges `services[name]` over its base service, recursively, and removes its `extends` key.
-    fn service(&mut self, name: &str, services: &mut Map, file: &FilePath, resets: &Resets) -> Result<(), Errors> {
+    fn resolve_service(
+        &mut self,
+        name: &str,
+        services: &mut Map,
+        file: &FilePath,
+        resets: &Resets,
+    ) -> Result<(), Errors> {
         let Some(extends) = services.get(name).and_then(|service| service.get("extends")).cloned() else {
             return Ok(());
         };
@@ -59,14 +65,16 @@ impl Pass<'_, '_, '_> {
         };
         self.enter(name, file, &extends)?;
         let base = match extends.get("file").and_then(Node::as_str) {
-            Some(other) => self.base_of_file(name, &base_name, other, &extends)?,
+            Some(other) => self.resolve_base_in_file(name, &base_name, other, &extends)?,
             None => {
                 if !services.contains_key(&base_name) {
-                    let reason =
-                        format!("cannot extend service {name:?} in {}: service {base_name:?} not found", text(file));
+                    let reason = format!(
+                        "cannot extend service {name:?} in {}: service {base_name:?} not found",
+                        path_string(file)
+                    );
                     return Err(Error::invalid(extends.span, path, reason).into());
                 }
-                self.service(&base_name, services, file, resets)?;
+                self.resolve_service(&base_name, services, file, resets)?;
                 services.get(&base_name).cloned()
             }
         };
@@ -75,7 +83,7 @@ impl Pass<'_, '_, '_> {
         if let Some(mut base) = base.filter(|base| !base.is_null()) {
             resets.apply_to_entry("services", name, &mut base);
             let own = std::mem::replace(slot, Node::map(extends.span));
-            let root = Path::ROOT.key("services");
+            let root = KeyPath::ROOT.key("services");
             *slot = merge::merge(base, own, &root.key(name))?;
         }
         if let Some(map) = slot.as_map_mut() {
@@ -97,14 +105,20 @@ impl Pass<'_, '_, '_> {
         }
         self.chain.push(here);
         if cycle {
-            let chain = self.chain.iter().map(|(file, name)| format!("{name} in {}", text(file))).collect();
+            let chain = self.chain.iter().map(|(file, name)| format!("{name} in {}", path_string(file))).collect();
             return Err(Error::ExtendsCycle { at: extends.span.into(), chain });
         }
         Ok(())
     }
 
-    fn base_of_file(&mut self, name: &str, base: &str, other: &str, extends: &Node) -> Result<Option<Node>, Errors> {
-        let path = match self.loader.files.local(other) {
+    fn resolve_base_in_file(
+        &mut self,
+        name: &str,
+        base: &str,
+        other: &str,
+        extends: &Node,
+    ) -> Result<Option<Node>, Errors> {
+        let path = match self.loader.files.fetch_remote(other) {
             None => join(self.scope.directory, other),
             Some(Ok(path)) => path,
             Some(Err(error)) => {
@@ -121,12 +135,12 @@ impl Pass<'_, '_, '_> {
         if !file.services.contains_key(base) {
             let reason = format!(
                 "cannot extend service {name:?} in {}: service {base:?} not found in {other}",
-                text(self.scope.file)
+                path_string(self.scope.file)
             );
             return Err(Error::invalid(extends.span, format!("services.{name}.extends"), reason).into());
         }
         let resets = file.resets.clone();
-        self.service(base, &mut file.services, &path, &resets)?;
+        self.resolve_service(base, &mut file.services, &path, &resets)?;
         let found = file.services.get(base).cloned();
         self.bases.insert(path, file);
         Ok(found)
@@ -134,13 +148,13 @@ impl Pass<'_, '_, '_> {
 
     fn load(&mut self, path: &FilePath, extends: &Node) -> Result<BaseFile, Errors> {
         let directory = path.parent().unwrap_or(FilePath::new("/"));
-        let (mut model, resets) = self.loader.base_file(path, self.scope.env, extends.span)?;
+        let (mut model, resets) = self.loader.load_base_file(path, self.scope.env, extends.span)?;
         self.loader.resolve_paths(&mut model, directory, self.scope.env);
         let services = model.as_map_mut().and_then(|map| map.shift_remove("services"));
         match services.map(|node| node.value) {
             Some(crate::node::Value::Map(services)) => Ok(BaseFile { services, resets }),
             _ => {
-                let reason = format!("{} has no services section", text(path));
+                let reason = format!("{} has no services section", path_string(path));
                 Err(Error::invalid(extends.span, "extends.file", reason).into())
             }
         }

@@ -26,13 +26,13 @@ pub trait Files {
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, FileError>;
 
     /// Resolves the symbolic links in `path`. Returns `None` if it contains none.
-    fn resolved(&self, _path: &Path) -> Option<PathBuf> {
+    fn resolve_symlinks(&self, _path: &Path) -> Option<PathBuf> {
         None
     }
 
     /// Fetches a remote `include` or `extends` reference, such as `oci://…`, and returns the path of the local copy.
     /// Returns `None` if the reference is not remote.
-    fn local(&self, _remote: &str) -> Option<Result<PathBuf, FileError>> {
+    fn fetch_remote(&self, _remote: &str) -> Option<Result<PathBuf, FileError>> {
         None
     }
 
@@ -47,24 +47,24 @@ pub trait Files {
 }
 
 /// A [`Files`] wrapper that records which files are read.
-pub struct Recorded<'a> {
+pub struct RecordingFiles<'a> {
     pub files: &'a dyn Files,
     pub read: RefCell<BTreeSet<PathBuf>>,
 }
 
-impl Files for Recorded<'_> {
+impl Files for RecordingFiles<'_> {
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, FileError> {
         Ok(self.files.read(path)?.inspect(|_| {
             self.read.borrow_mut().insert(path.to_owned());
         }))
     }
 
-    fn resolved(&self, path: &Path) -> Option<PathBuf> {
-        self.files.resolved(path)
+    fn resolve_symlinks(&self, path: &Path) -> Option<PathBuf> {
+        self.files.resolve_symlinks(path)
     }
 
-    fn local(&self, remote: &str) -> Option<Result<PathBuf, FileError>> {
-        self.files.local(remote)
+    fn fetch_remote(&self, remote: &str) -> Option<Result<PathBuf, FileError>> {
+        self.files.fetch_remote(remote)
     }
 
     fn check_reference(&self, from: &Path, path: &str, variables: &BTreeSet<String>) -> Result<(), String> {
@@ -109,7 +109,7 @@ pub fn relative(base: &Path, path: &Path) -> PathBuf {
 }
 
 /// Converts a path to a string. Invalid UTF-8 is replaced, because it cannot come from a Compose file.
-pub fn text(path: &Path) -> String {
+pub fn path_string(path: &Path) -> String {
     path.to_string_lossy().into_owned()
 }
 
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn relative_paths() {
+    fn computes_relative_paths() {
         for (base, path, expected) in
             [("/a", "/a/b", "b"), ("/a/b", "/a/c", "../c"), ("/a", "/a", "."), ("/", "/x", "x")]
         {
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn cleans_lexically() {
+    fn cleans_paths_lexically() {
         for (given, expected) in
             [("/a/./b/../c", "/a/c"), ("/..", "/"), ("a/..", "."), ("../x", "../x"), ("/a//b/", "/a/b")]
         {

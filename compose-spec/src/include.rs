@@ -6,12 +6,12 @@ use std::path::{Path as FilePath, PathBuf};
 use crate::dotenv::{self, Variables};
 use crate::env::Env;
 use crate::error::{Error, Errors};
-use crate::files::{join, text};
+use crate::files::{join, path_string};
+use crate::key_path::KeyPath;
 use crate::merge;
 use crate::merge::reset::Resets;
 use crate::node::{Map, Node, Value};
-use crate::path::Path;
-use crate::pipeline::{Loader, Scope};
+use crate::pipeline::{DocumentScope, Loader};
 use crate::publish::is_remote;
 
 /// Maximum nesting depth of includes.
@@ -21,39 +21,40 @@ const NESTING_LIMIT: usize = 50;
 ///
 /// # Errors
 /// Fails on a cycle ([`Error::IncludeCycle`]), or if an included file is missing or invalid.
-pub fn apply(loader: &mut Loader, document: &mut Node, scope: &Scope, resets: &Resets) -> Result<(), Errors> {
+pub fn apply(loader: &mut Loader, document: &mut Node, scope: &DocumentScope, resets: &Resets) -> Result<(), Errors> {
     let Some(include) = document.as_map_mut().and_then(|map| map.shift_remove("include")) else { return Ok(()) };
     if include.is_null() {
         return Ok(());
     }
     let Value::List(entries) = &include.value else {
-        return Err(Error::mistyped(&include, "include", "a list").into());
+        return Err(Error::wrong_type(&include, "include", "a list").into());
     };
     for (index, entry) in entries.iter().enumerate() {
-        let included = one(loader, entry, &format!("include[{index}]"), scope)?;
+        let included = load_entry(loader, entry, &format!("include[{index}]"), scope)?;
         import(included, document, resets)?;
     }
     Ok(())
 }
 
-fn one(loader: &mut Loader, entry: &Node, place: &str, scope: &Scope) -> Result<Node, Errors> {
+fn load_entry(loader: &mut Loader, entry: &Node, key_path: &str, scope: &DocumentScope) -> Result<Node, Errors> {
     let paths = match entry.as_str() {
         Some(_) => strings(Some(entry)),
         None => strings(entry.get("path")),
     };
-    let files: Result<Vec<PathBuf>, Error> = paths.iter().map(|path| file(loader, entry, path, place, scope)).collect();
+    let files: Result<Vec<PathBuf>, Error> =
+        paths.iter().map(|path| local_path(loader, entry, path, key_path, scope)).collect();
     let files = files?;
     let Some(main) = files.first() else {
-        return Err(Error::invalid(entry.span, place, "path is required").into());
+        return Err(Error::invalid(entry.span, key_path, "path is required").into());
     };
     if scope.including.contains(main) || scope.file == main {
-        let chain = scope.including.iter().chain([main]).map(|file| text(file)).collect();
+        let chain = scope.including.iter().chain([main]).map(|file| path_string(file)).collect();
         return Err(Error::IncludeCycle { at: entry.span.into(), chain }.into());
     }
     if scope.including.len() >= NESTING_LIMIT {
         return Err(Error::invalid(
             entry.span,
-            place,
+            key_path,
             format!("includes are nested more than {NESTING_LIMIT} levels deep"),
         )
         .into());
@@ -65,15 +66,21 @@ fn one(loader: &mut Loader, entry: &Node, place: &str, scope: &Scope) -> Result<
     let env = environment(loader, entry, &directory, scope)?;
     let mut including = scope.including.to_vec();
     including.push(scope.file.to_path_buf());
-    loader.model(&files, &directory, &env, &including, entry.span)
+    loader.load_model(&files, &directory, &env, &including, entry.span)
 }
 
 /// Returns the local path of an included file, fetching the file first if it is remote.
-fn file(loader: &Loader, entry: &Node, path: &str, place: &str, scope: &Scope) -> Result<PathBuf, Error> {
+fn local_path(
+    loader: &Loader,
+    entry: &Node,
+    path: &str,
+    key_path: &str,
+    scope: &DocumentScope,
+) -> Result<PathBuf, Error> {
     if !is_remote(path) {
         return Ok(join(scope.directory, path));
     }
-    match loader.files.local(path) {
+    match loader.files.fetch_remote(path) {
         Some(Ok(file)) => Ok(file),
         Some(Err(error)) => {
             let (file, reason) = (path.to_owned(), error.reason);
@@ -81,7 +88,7 @@ fn file(loader: &Loader, entry: &Node, path: &str, place: &str, scope: &Scope) -
         }
         None => Err(Error::Unsupported {
             at: entry.span.into(),
-            path: format!("{place}: {path}"),
+            path: format!("{key_path}: {path}"),
             hint: Some("only local files can be included"),
         }),
     }
@@ -89,7 +96,7 @@ fn file(loader: &Loader, entry: &Node, path: &str, place: &str, scope: &Scope) -
 
 /// Builds the environment of an included project from the entry's env files, or else from the `.env` in its directory.
 /// Variables of the including project take precedence.
-fn environment(loader: &mut Loader, entry: &Node, directory: &FilePath, scope: &Scope) -> Result<Env, Errors> {
+fn environment(loader: &mut Loader, entry: &Node, directory: &FilePath, scope: &DocumentScope) -> Result<Env, Errors> {
     let named = strings(entry.get("env_file"));
     let explicit = !named.is_empty();
     let files = if explicit {
@@ -103,19 +110,19 @@ fn environment(loader: &mut Loader, entry: &Node, directory: &FilePath, scope: &
             Ok(Some(bytes)) => bytes,
             Ok(None) if !explicit => continue,
             Err(error) if !explicit && error.is_directory => continue,
-            Ok(None) => return Err(unreadable(entry, &file, "not found")),
-            Err(error) => return Err(unreadable(entry, &file, &error.reason)),
+            Ok(None) => return Err(env_file_error(entry, &file, "not found")),
+            Err(error) => return Err(env_file_error(entry, &file, &error.reason)),
         };
         let lookup = |name: &str| scope.env.get(name).cloned();
-        dotenv::parse(&bytes, &text(&file), &lookup, &mut variables, &mut loader.warnings)?;
+        dotenv::parse(&bytes, &path_string(&file), &lookup, &mut variables, &mut loader.warnings)?;
     }
     let mut env = scope.env.clone();
     env.add_defaults(variables);
     Ok(env)
 }
 
-fn unreadable(entry: &Node, file: &FilePath, reason: &str) -> Errors {
-    Error::Read { at: entry.span.into(), what: "env file", file: text(file), reason: reason.to_owned() }.into()
+fn env_file_error(entry: &Node, file: &FilePath, reason: &str) -> Errors {
+    Error::Read { at: entry.span.into(), what: "env file", file: path_string(file), reason: reason.to_owned() }.into()
 }
 
 fn strings(node: Option<&Node>) -> Vec<String> {
@@ -136,15 +143,15 @@ fn import(included: Node, document: &mut Node, resets: &Resets) -> Result<(), Er
         if target.is_null() {
             target.value = Value::Map(Map::new());
         }
-        let root = Path::ROOT.key(section);
+        let root = KeyPath::ROOT.key(section);
         let Some(into) = target.as_map_mut() else {
-            return Err(Error::mistyped(target, section, "a mapping"));
+            return Err(Error::wrong_type(target, section, "a mapping"));
         };
         for (name, mut resource) in from {
-            if let Some(own) = into.get_mut(&name) {
+            if let Some(existing) = into.get_mut(&name) {
                 resets.apply_to_entry(section, &name, &mut resource);
-                let own_value = std::mem::replace(own, Node::new(Value::Null, resource.span));
-                *own = merge::merge(resource, own_value, &root.key(&name))?;
+                let existing_value = std::mem::replace(existing, Node::new(Value::Null, resource.span));
+                *existing = merge::merge(resource, existing_value, &root.key(&name))?;
             } else {
                 into.insert(name, resource);
             }

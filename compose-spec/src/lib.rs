@@ -14,7 +14,7 @@
 //! | [`paths`], [`normalize`] | resolve paths and add defaults, names and implied dependencies |
 //! | [`typed`] | converts each attribute to a single representation |
 //! | [`profiles`], [`validate`], [`environment`] | select services, check consistency and read their env files |
-//! | [`project`], [`template`], [`config`] | hold the loaded project and its uninterpolated form, and print them |
+//! | [`project`], [`uninterpolated`], [`config`] | hold the loaded project and its uninterpolated form, and print them |
 //! | [`publish`] | lists and rewrites the file references of a Compose file for publishing |
 //! | [`privileges`](mod@privileges) | lists the host access that a project requests, to confirm remote files |
 //! | [`watch`] | parses `develop.watch` |
@@ -31,15 +31,15 @@ mod environment;
 mod error;
 mod extends;
 mod files;
+mod glob;
 mod include;
 mod interpolate;
+mod key_path;
 mod load;
 mod merge;
 pub mod node;
 mod normalize;
-mod path;
 mod paths;
-mod pattern;
 mod pipeline;
 mod privileges;
 mod profiles;
@@ -49,27 +49,28 @@ mod references;
 mod schema;
 mod service;
 mod suggest;
-mod template;
 mod translate;
 mod typed;
+mod uninterpolated;
 mod validate;
 pub mod watch;
 mod yaml;
 
 pub use typed::shell_words;
 
-pub use config::yaml::text as yaml;
+pub use config::yaml::to_string as yaml;
 pub use error::{Error, Errors, Position, Warning};
 pub use files::{FileError, Files};
 pub use interpolate::variables::Variable;
-pub use load::{LoadOptions, Loaded, environment_of, load, load_model};
+pub use load::{LoadOptions, LoadResult, load, load_environment, load_uninterpolated};
 pub use privileges::{Privilege, privileges};
 pub use project::{Project, Services};
 pub use schema::attributes;
 pub use service::Service;
-pub use template::Model;
 pub use translate::{
-    AiModel, Build, ELSEWHERE, Outcome, Provider, Row, TranslateOptions, Unused, Variables, all_dependents, build,
-    dependents, model_variables, models, only_for_stacks, providers, report, translate, unused,
+    AiModel, BuildConfig, NON_CONTAINER_ATTRIBUTES, Provider, ReportRow, ServiceVariables, Support, TranslateOptions,
+    UnusedResources, all_dependents, build, dependents, model_variables, models, providers, report, stack_only_warning,
+    translate, unused_resources,
 };
+pub use uninterpolated::UninterpolatedModel;
 pub use validate::dependency_order;

@@ -3,19 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use crate::discover::{self, Plan, normalized_name, truthy};
+use crate::discover::{self, LoadPlan, is_truthy, normalized_name};
 use crate::env::Env;
 use crate::environment;
 use crate::error::{Error, Errors, Warning};
-use crate::files::{Files, Recorded, text};
+use crate::files::{Files, RecordingFiles, path_string};
 use crate::interpolate;
 use crate::node::{Node, Span, Value};
 use crate::normalize;
 use crate::pipeline::Loader;
 use crate::profiles;
 use crate::project::Project;
-use crate::template::Model;
 use crate::typed;
+use crate::uninterpolated::UninterpolatedModel;
 use crate::validate;
 
 /// Options for loading a project. All process state, such as the environment and working directory, is passed in here.
@@ -58,7 +58,7 @@ pub struct LoadOptions {
 
 /// A loaded project, with its warnings and the variables and files that it used.
 #[derive(Debug, Clone)]
-pub struct Loaded {
+pub struct LoadResult {
     pub project: Project,
     /// Warnings in the order they were found.
     pub warnings: Vec<Warning>,
@@ -72,7 +72,7 @@ pub struct Loaded {
 ///
 /// # Errors
 /// Fails if there is no Compose file or an env file cannot be read.
-pub fn environment_of(options: &LoadOptions, files: &dyn Files) -> Result<BTreeMap<String, String>, Errors> {
+pub fn load_environment(options: &LoadOptions, files: &dyn Files) -> Result<BTreeMap<String, String>, Errors> {
     Ok(discover::plan(options, files)?.env.to_map())
 }
 
@@ -80,21 +80,21 @@ pub fn environment_of(options: &LoadOptions, files: &dyn Files) -> Result<BTreeM
 ///
 /// # Errors
 /// Returns all errors from the first stage that fails, each with its file, line, column and key path.
-pub fn load(options: &LoadOptions, files: &dyn Files) -> Result<Loaded, Errors> {
+pub fn load(options: &LoadOptions, files: &dyn Files) -> Result<LoadResult, Errors> {
     let plan = discover::plan(options, files)?;
     let (env, main_files) = (plan.env.clone(), plan.files.clone());
-    let recorded = Recorded { files, read: Default::default() };
+    let recorded = RecordingFiles { files, read: Default::default() };
     let mut loader = Loader::new(&recorded, options.stdin.as_deref());
     loader.relative_to = options.no_path_resolution.then(|| plan.directory.clone());
     loader.warnings.extend_from_slice(&plan.warnings);
     let project = assemble(options, plan, &mut loader);
     let Loader { sources, warnings, .. } = loader;
-    let mut project = project.map_err(|errors| errors.locate(&sources))?;
+    let mut project = project.map_err(|errors| errors.with_file_names(&sources))?;
     project.sources = sources;
-    let warnings = warnings.into_iter().map(|warning| warning.locate(&project.sources)).collect();
+    let warnings = warnings.into_iter().map(|warning| warning.with_file_name(&project.sources)).collect();
     let mut files_read = recorded.read.take();
     files_read.retain(|file| !main_files.contains(file));
-    Ok(Loaded { project, warnings, variables: env.used(), files_read })
+    Ok(LoadResult { project, warnings, variables: env.used(), files_read })
 }
 
 /// Loads the model without interpolation, for `config --no-interpolate` and for listing its variables. Ignores profiles
@@ -102,7 +102,7 @@ pub fn load(options: &LoadOptions, files: &dyn Files) -> Result<Loaded, Errors> 
 ///
 /// # Errors
 /// Same as [`load`].
-pub fn load_model(options: &LoadOptions, files: &dyn Files) -> Result<Model, Errors> {
+pub fn load_uninterpolated(options: &LoadOptions, files: &dyn Files) -> Result<UninterpolatedModel, Errors> {
     let plan = discover::plan(options, files)?;
     let mut loader = Loader::new(files, options.stdin.as_deref());
     loader.relative_to = options.no_path_resolution.then(|| plan.directory.clone());
@@ -110,20 +110,23 @@ pub fn load_model(options: &LoadOptions, files: &dyn Files) -> Result<Model, Err
     loader.warnings.extend_from_slice(&plan.warnings);
     let model = assemble_model(options, plan, &mut loader);
     let Loader { sources, warnings, .. } = loader;
-    let Assembled { mut model, name, .. } = model.map_err(|errors| errors.locate(&sources))?;
+    let MergedModel { mut model, name, .. } = model.map_err(|errors| errors.with_file_names(&sources))?;
     if !options.no_normalize {
-        normalize::presence(&mut model, &name);
+        normalize::default_absent_keys(&mut model, &name);
         // Pass an empty environment, so that variables without a value remain unset.
         normalize::normalize(&mut model, &Env::default());
         if let Some(map) = model.as_map_mut() {
             map.insert("name".into(), Node::string(name, Span::default()));
         }
     }
-    Ok(Model { model, warnings: warnings.into_iter().map(|warning| warning.locate(&sources)).collect() })
+    Ok(UninterpolatedModel {
+        model,
+        warnings: warnings.into_iter().map(|warning| warning.with_file_name(&sources)).collect(),
+    })
 }
 
 /// The canonical model merged from a set of files, and the inputs that it was loaded with.
-struct Assembled {
+struct MergedModel {
     model: Node,
     name: String,
     files: Vec<PathBuf>,
@@ -131,53 +134,53 @@ struct Assembled {
     env: Env,
 }
 
-fn assemble_model(options: &LoadOptions, plan: Plan, loader: &mut Loader) -> Result<Assembled, Errors> {
-    let Plan { files, directory, mut env, .. } = plan;
+fn assemble_model(options: &LoadOptions, plan: LoadPlan, loader: &mut Loader) -> Result<MergedModel, Errors> {
+    let LoadPlan { files, directory, mut env, .. } = plan;
     let name = project_name(options, &files, &directory, &env, loader)?;
     env.set("COMPOSE_PROJECT_NAME".into(), name.clone());
-    let model = loader.model(&files, &directory, &env, &[], Span::default())?;
+    let model = loader.load_model(&files, &directory, &env, &[], Span::default())?;
     if model.as_map().is_none_or(|map| map.is_empty()) {
-        return Err(Error::Empty { file: files.first().map(|file| text(file)).unwrap_or_default() }.into());
+        return Err(Error::Empty { file: files.first().map(|file| path_string(file)).unwrap_or_default() }.into());
     }
     if name.is_empty() {
         return Err(Error::NoProjectName.into());
     }
-    Ok(Assembled { model, name, files, directory, env })
+    Ok(MergedModel { model, name, files, directory, env })
 }
 
-fn assemble(options: &LoadOptions, plan: Plan, loader: &mut Loader) -> Result<Project, Errors> {
-    let Assembled { mut model, name, files, directory, env } = assemble_model(options, plan, loader)?;
+fn assemble(options: &LoadOptions, plan: LoadPlan, loader: &mut Loader) -> Result<Project, Errors> {
+    let MergedModel { mut model, name, files, directory, env } = assemble_model(options, plan, loader)?;
     if !options.no_normalize {
-        normalize::presence(&mut model, &name);
+        normalize::default_absent_keys(&mut model, &name);
     }
     typed::coerce(&mut model, &typed::PROJECT)?;
     if !options.no_normalize {
         normalize::normalize(&mut model, &env);
     }
     let mut project = Project::from_model(model, name, directory, env.to_map(), Default::default());
-    if options.compatibility || project.environment.get("COMPOSE_COMPATIBILITY").is_some_and(|flag| truthy(flag)) {
+    if options.compatibility || project.environment.get("COMPOSE_COMPATIBILITY").is_some_and(|flag| is_truthy(flag)) {
         project.separator = '_';
     }
-    project.contents = std::mem::take(&mut loader.contents);
+    project.env_contents = std::mem::take(&mut loader.env_contents);
     project.named_by_directory = loader.named_by_directory;
-    project.files = files.iter().map(|file| text(file)).collect();
+    project.files = files.iter().map(|file| path_string(file)).collect();
     let profiles = active_profiles(options, &env);
     profiles::activate(&mut project, &profiles);
     if !options.no_consistency {
-        validate::consistency(&project, &options.services)?;
-        normalize::replicas(project.services.values_mut());
+        validate::check_consistency(&project, &options.services)?;
+        normalize::copy_scale_to_replicas(project.services.values_mut());
     }
     profiles::select(&mut project, &options.services, !options.no_deps)?;
     if !options.keep_unused {
         profiles::prune(&mut project);
     }
-    let mut problems = Vec::new();
+    let mut errors = Vec::new();
     for service in project.services.values_mut().filter_map(Node::as_map_mut) {
-        let read = environment::Reading { directory: &project.directory, env_files: !options.no_env_resolution };
+        let read = environment::ResolveOptions { directory: &project.directory, env_files: !options.no_env_resolution };
         let warnings = &mut loader.warnings;
-        problems.extend(environment::resolve(service, &env, &read, loader.files, warnings).err());
+        errors.extend(environment::resolve(service, &env, &read, loader.files, warnings).err());
     }
-    Errors(problems).into_result()?;
+    Errors(errors).into_result()?;
     Ok(project)
 }
 

@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use indexmap::IndexMap;
 
-/// Index of a file in [`Sources`].
+/// Index of a file in [`SourceFiles`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, PartialOrd, Ord, Hash)]
 pub struct SourceId(u32);
 
 /// The names of the files opened during a load, in order.
 #[derive(Debug, Clone, Default)]
-pub struct Sources(Vec<Arc<str>>);
+pub struct SourceFiles(Vec<Arc<str>>);
 
-impl Sources {
+impl SourceFiles {
     /// Registers a file and returns its index.
     pub fn add(&mut self, name: &str) -> SourceId {
         self.0.push(Arc::from(name));
@@ -81,7 +81,7 @@ pub struct Node {
     /// Start position of the value.
     pub span: Span,
     /// Start position of the value's key. Equal to `span` for sequence items.
-    pub key: Span,
+    pub key_span: Span,
     /// The `!reset` or `!override` tag, if present.
     pub directive: Option<Directive>,
 }
@@ -96,7 +96,7 @@ impl PartialEq for Node {
 impl Node {
     /// Creates a node whose key and value both have the position `span`.
     pub fn new(value: Value, span: Span) -> Self {
-        Self { value, span, key: span, directive: None }
+        Self { value, span, key_span: span, directive: None }
     }
 
     pub fn string(text: impl Into<String>, span: Span) -> Self {
@@ -185,7 +185,7 @@ impl Node {
     }
 
     /// Returns the nested entry at the path `keys`.
-    pub fn at(&self, keys: &[&str]) -> Option<&Node> {
+    pub fn get_path(&self, keys: &[&str]) -> Option<&Node> {
         keys.iter().try_fold(self, |node, key| node.get(key))
     }
 
@@ -209,7 +209,7 @@ impl Node {
 
     /// Converts this subtree to JSON with sorted keys.
     pub fn to_json(&self) -> serde_json::Value {
-        crate::config::json::value(self)
+        crate::config::json::to_value(self)
     }
 
     /// Describes the node's type for error messages, for example `a string`.
@@ -232,7 +232,7 @@ impl Node {
         match &self.value {
             Value::Bool(value) => Some(value.to_string()),
             Value::Int(value) => Some(value.to_string()),
-            Value::Float(value) => Some(float_text(*value)),
+            Value::Float(value) => Some(format_float(*value)),
             Value::Time(time) => Some(time.text.clone()),
             Value::String(text) => Some(text.clone()),
             Value::Null | Value::List(_) | Value::Map(_) => None,
@@ -242,7 +242,7 @@ impl Node {
 
 /// Formats a float like Go's `%v`: as few digits as possible, with an exponent for magnitudes below 1e-4 or from 1e6
 /// upward.
-pub fn float_text(value: f64) -> String {
+pub fn format_float(value: f64) -> String {
     if value.is_nan() {
         return "NaN".into();
     }

@@ -5,27 +5,27 @@ use crate::env::Env;
 use crate::node::{Map, Node, Span, Value};
 
 /// Adds default values to the model of one set of files. Runs before paths are resolved.
-pub fn defaults(model: &mut Node) {
+pub fn apply_defaults(model: &mut Node) {
     for service in section(model, "services") {
         let Some(service) = service.as_map_mut() else { continue };
         if let Some(build) = service.get_mut("build") {
-            set(build, "context", Value::String(".".into()));
+            set_default(build, "context", Value::String(".".into()));
         }
         for secret in list(service, "secrets") {
             let source = secret.get("source").and_then(Node::as_str).unwrap_or_default().to_owned();
-            set(secret, "target", Value::String(format!("/run/secrets/{source}")));
+            set_default(secret, "target", Value::String(format!("/run/secrets/{source}")));
         }
         for port in list(service, "ports") {
-            set(port, "protocol", Value::String("tcp".into()));
-            set(port, "mode", Value::String("ingress".into()));
+            set_default(port, "protocol", Value::String("tcp".into()));
+            set_default(port, "mode", Value::String("ingress".into()));
         }
         for mount in list(service, "volumes") {
             if let Some(bind) = mount.get_mut("bind") {
-                set(bind, "create_host_path", Value::Bool(true));
+                set_default(bind, "create_host_path", Value::Bool(true));
             }
         }
         for gpu in list(service, "gpus") {
-            device_count(gpu);
+            default_device_count(gpu);
         }
         let reservations = service
             .get_mut("deploy")
@@ -34,19 +34,19 @@ pub fn defaults(model: &mut Node) {
         for device in
             reservations.and_then(|node| node.get_mut("devices")).and_then(Node::as_list_mut).into_iter().flatten()
         {
-            device_count(device);
+            default_device_count(device);
         }
     }
 }
 
-fn device_count(request: &mut Node) {
+fn default_device_count(request: &mut Node) {
     if request.get("count").is_none() && request.get("device_ids").is_none() {
-        set(request, "count", Value::String("all".into()));
+        set_default(request, "count", Value::String("all".into()));
     }
 }
 
 /// Sets `key` unless it is already present.
-fn set(node: &mut Node, key: &str, value: Value) {
+fn set_default(node: &mut Node, key: &str, value: Value) {
     let span = node.span;
     if let Some(map) = node.as_map_mut() {
         map.entry(key.to_owned()).or_insert_with(|| Node::new(value, span));
@@ -63,23 +63,23 @@ fn list<'a>(map: &'a mut Map, key: &str) -> impl Iterator<Item = &'a mut Node> {
 
 /// Adds the defaults that apply only if a key is absent. Must run before empty values are dropped, because `dockerfile:
 /// ""`, `network_mode: ""` and `name: ""` suppress the default Dockerfile, network and name.
-pub fn presence(model: &mut Node, project: &str) {
-    networks(model);
-    names(model, project);
+pub fn default_absent_keys(model: &mut Node, project: &str) {
+    add_default_network(model);
+    set_default_names(model, project);
     for build in section(model, "services").filter_map(|service| service.get_mut("build")) {
         if build.get("dockerfile_inline").is_none() {
-            set(build, "dockerfile", Value::String("Dockerfile".into()));
+            set_default(build, "dockerfile", Value::String("Dockerfile".into()));
         }
     }
 }
 
 /// Copies `scale` to `deploy.replicas`, as compose-go does once validation has shown that they do not conflict.
-pub fn replicas<'a>(services: impl Iterator<Item = &'a mut Node>) {
+pub fn copy_scale_to_replicas<'a>(services: impl Iterator<Item = &'a mut Node>) {
     for service in services {
         if let Some(scale) = service.get("scale").cloned()
             && let Some(deploy) = service.get_mut("deploy")
         {
-            set(deploy, "replicas", scale.value);
+            set_default(deploy, "replicas", scale.value);
         }
     }
 }
@@ -93,7 +93,7 @@ pub fn normalize(model: &mut Node, env: &Env) {
     }
 }
 
-fn networks(model: &mut Node) {
+fn add_default_network(model: &mut Node) {
     let mut uses_default = false;
     let mut at = Span::default();
     for service in section(model, "services") {
@@ -116,7 +116,7 @@ fn networks(model: &mut Node) {
     }
     if uses_default && let Some(top) = model.as_map_mut() {
         let networks = top.entry("networks".into()).or_insert_with(|| Node::map(at));
-        set(networks, "default", Value::Null);
+        set_default(networks, "default", Value::Null);
     }
 }
 
@@ -129,7 +129,7 @@ fn service(service: &mut Map, env: &Env) {
     if let Some(build) = service.get_mut("build")
         && let Some(args) = build.get_mut("args")
     {
-        from_environment(args, env);
+        fill_from_environment(args, env);
         match &mut args.value {
             Value::Map(args) => args.retain(|_, value| !value.is_null()),
             Value::List(args) => args.retain(|arg| arg.as_str().is_some_and(|arg| arg.contains('='))),
@@ -142,34 +142,34 @@ fn service(service: &mut Map, env: &Env) {
         }
     }
     if let Some(environment) = service.get_mut("environment") {
-        from_environment(environment, env);
+        fill_from_environment(environment, env);
     }
     for mount in list(service, "volumes") {
         if let Some(Node { value: Value::String(target), .. }) = mount.get_mut("target") {
             *target = if target.is_empty() { ".".into() } else { volume::clean(target) };
         }
     }
-    implied_dependencies(service);
+    add_implied_dependencies(service);
     let image = service.get("image").cloned();
     for hook in list(service, "pre_start") {
         if let Some(image) = &image {
-            set(hook, "image", image.value.clone());
+            set_default(hook, "image", image.value.clone());
         }
     }
 }
 
 /// Fills in the values of variables written in list form, such as `environment: [NAME]`. As in compose-go, variables in
 /// mapping form are filled in later, from the top-level project's environment.
-pub fn listed_variables(model: &mut Node, env: &Env) {
+pub fn resolve_listed_variables(model: &mut Node, env: &Env) {
     for service in section(model, "services") {
         if let Some(environment) = service.get_mut("environment").filter(|node| node.as_list().is_some()) {
-            from_environment(environment, env);
+            fill_from_environment(environment, env);
         }
     }
 }
 
 /// Fills in variables that have no value from `env`. Also accepts the list form, which an untyped model may contain.
-fn from_environment(variables: &mut Node, env: &Env) {
+fn fill_from_environment(variables: &mut Node, env: &Env) {
     for (name, node) in variables.as_map_mut().into_iter().flatten().filter(|(_, node)| node.is_null()) {
         if let Some(value) = env.get(name) {
             node.value = Value::String(value.clone());
@@ -186,7 +186,7 @@ fn from_environment(variables: &mut Node, env: &Env) {
 }
 
 /// Adds the `depends_on` entries implied by `links`, shared namespaces and `volumes_from`.
-fn implied_dependencies(service: &mut Map) {
+fn add_implied_dependencies(service: &mut Map) {
     let mut implied: Vec<(String, bool, Span)> = Vec::new();
     for link in list(service, "links") {
         let text = link.as_str().unwrap_or_default();
@@ -216,7 +216,7 @@ fn implied_dependencies(service: &mut Map) {
             [("condition", Value::String("service_started".into())), ("required", Value::Bool(true))],
         );
         if restart {
-            set(&mut dependency, "restart", Value::Bool(true));
+            set_default(&mut dependency, "restart", Value::Bool(true));
         }
         if let Some(map) = dependencies.as_map_mut() {
             map.entry(name).or_insert(dependency);
@@ -225,7 +225,7 @@ fn implied_dependencies(service: &mut Map) {
 }
 
 /// Names each unnamed resource `<project>_<key>`, or just `<key>` if it is external.
-fn names(model: &mut Node, project: &str) {
+fn set_default_names(model: &mut Node, project: &str) {
     for key in ["networks", "volumes", "configs", "secrets"] {
         let Some(resources) = model.get_mut(key).and_then(Node::as_map_mut) else { continue };
         for (name, resource) in resources {
@@ -235,7 +235,7 @@ fn names(model: &mut Node, project: &str) {
             let external = resource.get("external").and_then(Node::scalar_text);
             let external = external.is_some_and(|word| matches!(&*word, "true" | "True" | "TRUE" | "t" | "T" | "1"));
             let full = if external { name.clone() } else { format!("{project}_{name}") };
-            set(resource, "name", Value::String(full));
+            set_default(resource, "name", Value::String(full));
         }
     }
 }

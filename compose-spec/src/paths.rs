@@ -3,13 +3,13 @@
 
 use std::path::Path as FilePath;
 
-use crate::files::{Files, join, text};
+use crate::files::{Files, join, path_string};
 use crate::node::{Map, Node, Value};
 use crate::publish::is_remote;
 
 /// The context for resolving relative paths.
 #[derive(Clone, Copy)]
-pub struct Base<'a> {
+pub struct PathResolver<'a> {
     /// The directory that relative paths are resolved against.
     pub directory: &'a FilePath,
     /// The home directory that `~` expands to, if known.
@@ -18,58 +18,58 @@ pub struct Base<'a> {
     pub files: &'a dyn Files,
 }
 
-impl Base<'_> {
+impl PathResolver<'_> {
     /// Returns the absolute form of `path`. An empty path resolves to the base directory.
     pub fn absolute(&self, path: &str) -> String {
         let expanded = match (path.strip_prefix('~'), self.home) {
-            (Some(rest), Some(home)) => text(&join(FilePath::new(home), rest.trim_start_matches('/'))),
+            (Some(rest), Some(home)) => path_string(&join(FilePath::new(home), rest.trim_start_matches('/'))),
             _ => path.to_owned(),
         };
-        if expanded.starts_with('/') || windows_absolute(&expanded) {
+        if expanded.starts_with('/') || is_windows_absolute(&expanded) {
             return expanded;
         }
-        text(&join(self.directory, &expanded))
+        path_string(&join(self.directory, &expanded))
     }
 
-    fn node(&self, node: Option<&mut Node>) {
+    fn resolve_node(&self, node: Option<&mut Node>) {
         if let Some(Node { value: Value::String(path), .. }) = node {
             *path = self.absolute(path);
         }
     }
 
     /// Resolves the node's path, but leaves an empty path unchanged.
-    fn unless_empty(&self, node: Option<&mut Node>) {
-        self.node(node.filter(|node| node.as_str() != Some("")));
+    fn resolve_non_empty(&self, node: Option<&mut Node>) {
+        self.resolve_node(node.filter(|node| node.as_str() != Some("")));
     }
 
     /// Resolves a build context, unless it is a URL or refers to a service or an image.
-    fn context(&self, node: Option<&mut Node>) {
+    fn resolve_context(&self, node: Option<&mut Node>) {
         let Some(node) = node else { return };
         let remote = ["https://", "http://", "git://", "ssh://", "github.com/", "git@", "service:"];
-        let elsewhere = node
+        let is_external = node
             .as_str()
             .is_some_and(|path| path.contains("://") || remote.iter().any(|prefix| path.starts_with(prefix)));
-        if !elsewhere {
-            self.unless_empty(Some(node));
+        if !is_external {
+            self.resolve_non_empty(Some(node));
         }
     }
 }
 
-fn windows_absolute(path: &str) -> bool {
+fn is_windows_absolute(path: &str) -> bool {
     let mut chars = path.chars();
     let drive = chars.next().is_some_and(char::is_alphabetic) && chars.next() == Some(':');
     (drive && matches!(chars.next(), Some('\\' | '/'))) || path.starts_with("\\\\")
 }
 
 /// Resolves every path of a canonical model.
-pub fn resolve(model: &mut Node, base: Base) {
+pub fn resolve(model: &mut Node, resolver: PathResolver) {
     let Some(top) = model.as_map_mut() else { return };
     for service in entries(top, "services") {
-        self::service(service, base);
+        self::service(service, resolver);
     }
     for section in ["configs", "secrets"] {
         for resource in entries(top, section) {
-            base.node(resource.get_mut("file"));
+            resolver.resolve_node(resource.get_mut("file"));
         }
     }
     for volume in entries(top, "volumes") {
@@ -77,7 +77,7 @@ pub fn resolve(model: &mut Node, base: Base) {
         if let Some(options) = volume.get_mut("driver_opts").filter(|_| local)
             && options.get("o").and_then(Node::as_str) == Some("bind")
         {
-            base.node(options.get_mut("device"));
+            resolver.resolve_node(options.get_mut("device"));
         }
     }
 }
@@ -90,42 +90,42 @@ fn items<'a>(service: &'a mut Map, key: &str) -> impl Iterator<Item = &'a mut No
     service.get_mut(key).and_then(Node::as_list_mut).into_iter().flatten()
 }
 
-fn service(service: &mut Node, base: Base) {
+fn service(service: &mut Node, resolver: PathResolver) {
     let Some(service) = service.as_map_mut() else { return };
     if let Some(build) = service.get_mut("build") {
-        base.context(build.get_mut("context"));
+        resolver.resolve_context(build.get_mut("context"));
         for context in
             build.get_mut("additional_contexts").and_then(Node::as_map_mut).into_iter().flat_map(Map::values_mut)
         {
-            base.context(Some(context));
+            resolver.resolve_context(Some(context));
         }
         for key in build.get_mut("ssh").and_then(Node::as_map_mut).into_iter().flat_map(Map::values_mut) {
-            base.node(Some(key));
+            resolver.resolve_node(Some(key));
         }
     }
     for item in items(service, "env_file") {
-        base.unless_empty(item.get_mut("path"));
+        resolver.resolve_non_empty(item.get_mut("path"));
     }
     for item in items(service, "label_file") {
-        base.unless_empty(Some(item));
+        resolver.resolve_non_empty(Some(item));
     }
     if let Some(extends) = service.get_mut("extends") {
-        base.unless_empty(extends.get_mut("file").filter(|file| !file.as_str().is_some_and(is_remote)));
+        resolver.resolve_non_empty(extends.get_mut("file").filter(|file| !file.as_str().is_some_and(is_remote)));
     }
     if let Some(develop) = service.get_mut("develop") {
         for watch in develop.get_mut("watch").and_then(Node::as_list_mut).into_iter().flatten() {
-            base.unless_empty(watch.get_mut("path"));
+            resolver.resolve_non_empty(watch.get_mut("path"));
             // File change events report real paths, so resolve symbolic links.
             if let Some(Node { value: Value::String(path), .. }) = watch.get_mut("path")
-                && let Some(real) = base.files.resolved(FilePath::new(path))
+                && let Some(real) = resolver.files.resolve_symlinks(FilePath::new(path))
             {
-                *path = text(&real);
+                *path = path_string(&real);
             }
         }
     }
     for volume in items(service, "volumes") {
         if volume.get("type").and_then(Node::as_str) == Some("bind") {
-            base.node(volume.get_mut("source"));
+            resolver.resolve_node(volume.get_mut("source"));
         }
     }
 }

@@ -7,15 +7,15 @@ use crate::canonical;
 use crate::env::Env;
 use crate::error::{Error, Errors, Warning};
 use crate::extends;
-use crate::files::{Files, relative, text};
+use crate::files::{Files, path_string, relative};
 use crate::include;
 use crate::interpolate;
+use crate::key_path::KeyPath;
 use crate::merge::reset::Resets;
 use crate::merge::{self, unicity};
-use crate::node::{Node, Sources, Span};
+use crate::node::{Node, SourceFiles, Span};
 use crate::normalize;
-use crate::path::Path;
-use crate::paths::{self, Base};
+use crate::paths::{self, PathResolver};
 use crate::references;
 use crate::schema;
 use crate::validate;
@@ -25,7 +25,7 @@ use crate::yaml;
 const FILE_LIMIT: usize = 1_000;
 
 /// The context in which a document is loaded.
-pub struct Scope<'a> {
+pub struct DocumentScope<'a> {
     /// Base directory for relative `extends` and `include` paths.
     pub directory: &'a FilePath,
     /// The file that contains the document.
@@ -40,14 +40,14 @@ pub struct Scope<'a> {
 pub struct Loader<'f> {
     pub files: &'f dyn Files,
     pub stdin: Option<&'f [u8]>,
-    pub sources: Sources,
+    pub sources: SourceFiles,
     pub warnings: Vec<Warning>,
     /// If set, paths are made relative to this directory instead of absolute.
     pub relative_to: Option<PathBuf>,
     /// Whether to leave `${NAME}` unsubstituted. Short syntax that then fails to parse is also left unchanged.
     pub uninterpolated: bool,
     /// Values of the secrets and configs that use `environment:`, keyed by `SECTION.KEY` and variable name.
-    pub contents: BTreeMap<(String, String), String>,
+    pub env_contents: BTreeMap<(String, String), String>,
     /// Whether the project name was derived from the directory name.
     pub named_by_directory: bool,
     opened: usize,
@@ -60,11 +60,11 @@ impl<'f> Loader<'f> {
         Self {
             files,
             stdin,
-            sources: Sources::default(),
+            sources: SourceFiles::default(),
             warnings: Vec::new(),
             relative_to: None,
             uninterpolated: false,
-            contents: BTreeMap::new(),
+            env_contents: BTreeMap::new(),
             named_by_directory: false,
             opened: 0,
             peeked: HashMap::new(),
@@ -83,7 +83,7 @@ impl<'f> Loader<'f> {
         if let Some(documents) = self.peeked.remove(file) {
             return Ok(documents);
         }
-        let name = text(file);
+        let name = path_string(file);
         let unreadable =
             |reason: &str| Error::Read { at: from.into(), what: "open", file: name.clone(), reason: reason.to_owned() };
         self.opened += 1;
@@ -104,7 +104,7 @@ impl<'f> Loader<'f> {
     }
 
     /// Loads a set of files as one model, with defaults applied and paths resolved.
-    pub fn model(
+    pub fn load_model(
         &mut self,
         files: &[PathBuf],
         directory: &FilePath,
@@ -115,33 +115,33 @@ impl<'f> Loader<'f> {
         let mut model = Node::map(Span::default());
         for file in files {
             let documents = self.documents(file, from)?;
-            let scope = Scope { directory, file, env, including };
+            let scope = DocumentScope { directory, file, env, including };
             for document in documents {
-                model = self.document(model, document, &scope)?;
+                model = self.merge_document(model, document, &scope)?;
             }
         }
-        normalize::defaults(&mut model);
-        validate::structure(&model)?;
+        normalize::apply_defaults(&mut model);
+        validate::check_structure(&model)?;
         if self.relative_to.is_none() || !including.is_empty() {
             self.resolve_paths(&mut model, directory, env);
         }
         if !self.uninterpolated {
-            normalize::listed_variables(&mut model, env);
-            self.keep_contents(&model, env);
+            normalize::resolve_listed_variables(&mut model, env);
+            self.record_env_contents(&model, env);
         }
         Ok(model)
     }
 
     /// Records the values of secrets and configs that use `environment:`. They must be resolved now, because an
     /// included file has a separate environment.
-    fn keep_contents(&mut self, model: &Node, env: &Env) {
+    fn record_env_contents(&mut self, model: &Node, env: &Env) {
         for section in ["secrets", "configs"] {
             for (key, object) in model.get(section).and_then(Node::as_map).into_iter().flatten() {
                 let variable = object.get("environment").and_then(Node::as_str);
                 // The variable name is part of the key, because an including file may override it.
                 if let Some((variable, value)) = variable.and_then(|variable| Some((variable, env.get(variable)?))) {
-                    let of = (format!("{section}.{key}"), variable.to_owned());
-                    self.contents.entry(of).or_insert_with(|| value.clone());
+                    let content_key = (format!("{section}.{key}"), variable.to_owned());
+                    self.env_contents.entry(content_key).or_insert_with(|| value.clone());
                 }
             }
         }
@@ -152,38 +152,41 @@ impl<'f> Loader<'f> {
     pub fn resolve_paths(&self, model: &mut Node, directory: &FilePath, env: &Env) {
         let relative = self.relative_to.as_ref().map(|root| relative(root, directory));
         let directory = relative.as_deref().unwrap_or(directory);
-        paths::resolve(model, Base { directory, home: env.setting("HOME").map(String::as_str), files: self.files });
+        paths::resolve(
+            model,
+            PathResolver { directory, home: env.setting("HOME").map(String::as_str), files: self.files },
+        );
     }
 
     /// Merges a document over the model built so far.
-    fn document(&mut self, mut model: Node, mut document: Node, scope: &Scope) -> Result<Node, Errors> {
-        let resets = self.interpolated(&mut document, scope.file, scope.env)?;
+    fn merge_document(&mut self, mut model: Node, mut document: Node, scope: &DocumentScope) -> Result<Node, Errors> {
+        let resets = self.prepare_document(&mut document, scope.file, scope.env)?;
         include::apply(self, &mut document, scope, &resets)?;
         resets.apply(&mut model);
         extends::apply(self, &mut document, scope, &resets)?;
-        let mut model = merge::merge(model, document, &Path::ROOT)?;
-        unicity::enforce(&mut model, &Path::ROOT)?;
+        let mut model = merge::merge(model, document, &KeyPath::ROOT)?;
+        unicity::enforce(&mut model, &KeyPath::ROOT)?;
         schema::check(&model)?;
         if let Some(version) = model.as_map_mut().and_then(|map| map.shift_remove("version")) {
             let message = "the attribute `version` is obsolete, it will be ignored, please remove it to avoid potential confusion";
-            self.warnings.push(Warning::new(version.key, message));
+            self.warnings.push(Warning::new(version.key_span, message));
         }
-        canonical::canonical(&mut model, &mut self.warnings, self.uninterpolated)?;
-        unicity::enforce(&mut model, &Path::ROOT)?;
+        canonical::canonicalize(&mut model, &mut self.warnings, self.uninterpolated)?;
+        unicity::enforce(&mut model, &KeyPath::ROOT)?;
         Ok(model)
     }
 
     /// Loads a file referenced by `extends.file`. Does not follow the file's `include` or `extends`. The schema is
     /// checked later, after merging.
-    pub fn base_file(&mut self, file: &FilePath, env: &Env, from: Span) -> Result<(Node, Resets), Errors> {
+    pub fn load_base_file(&mut self, file: &FilePath, env: &Env, from: Span) -> Result<(Node, Resets), Errors> {
         let mut model = Node::map(from);
         let mut last = Resets::default();
         for mut document in self.documents(file, from)? {
-            let resets = self.interpolated(&mut document, file, env)?;
+            let resets = self.prepare_document(&mut document, file, env)?;
             resets.apply(&mut model);
-            model = merge::merge(model, document, &Path::ROOT)?;
-            unicity::enforce(&mut model, &Path::ROOT)?;
-            canonical::canonical(&mut model, &mut self.warnings, self.uninterpolated)?;
+            model = merge::merge(model, document, &KeyPath::ROOT)?;
+            unicity::enforce(&mut model, &KeyPath::ROOT)?;
+            canonical::canonicalize(&mut model, &mut self.warnings, self.uninterpolated)?;
             last = resets;
         }
         Ok((model, last))
@@ -191,7 +194,7 @@ impl<'f> Loader<'f> {
 
     /// Checks that the document and its services are mappings, interpolates it, and extracts its `!reset` and
     /// `!override` paths.
-    fn interpolated(&mut self, document: &mut Node, file: &FilePath, env: &Env) -> Result<Resets, Errors> {
+    fn prepare_document(&mut self, document: &mut Node, file: &FilePath, env: &Env) -> Result<Resets, Errors> {
         if document.as_map().is_none() {
             return Err(Error::Yaml {
                 at: document.span.into(),
@@ -205,11 +208,11 @@ impl<'f> Loader<'f> {
             interpolate::interpolate(document, &|name| env.get(name).cloned(), &mut self.warnings)?;
         }
         if let Some(services) = document.get("services").filter(|node| !node.is_null()) {
-            let map = services.as_map().ok_or_else(|| Error::mistyped(services, "services", "a mapping"))?;
+            let map = services.as_map().ok_or_else(|| Error::wrong_type(services, "services", "a mapping"))?;
             if let Some((name, service)) =
                 map.iter().find(|(_, service)| !service.is_null() && service.as_map().is_none())
             {
-                let mut error = Error::mistyped(service, format!("services.{name}"), "a mapping");
+                let mut error = Error::wrong_type(service, format!("services.{name}"), "a mapping");
                 if schema::is_service_key(name) {
                     error = error.with_hint(format!(": {name} is a service attribute, so indent it under a service"));
                 }

@@ -13,24 +13,26 @@ pub struct Privilege {
     /// The service or resource that requests the access, such as `service web` or `secret key`.
     pub owner: String,
     /// The attribute and its value. Contains unescaped text from the Compose file.
-    pub what: String,
+    pub description: String,
     /// The local file or directory, if the privilege is only to read it. Reading a file that was fetched with the
     /// project is harmless.
-    pub reads: Option<PathBuf>,
+    pub read_path: Option<PathBuf>,
 }
 
 /// Lists the privileges of all services and resources. Includes disabled services, because builds can depend on them.
 pub fn privileges(project: &Project) -> Vec<Privilege> {
-    let mut list = List { directory: &project.directory, owner: String::new(), found: Vec::new() };
+    let mut collector = PrivilegeCollector { directory: &project.directory, owner: String::new(), found: Vec::new() };
     for service in project.all_services() {
-        list.owner = format!("service {}", service.name);
-        list.isolation(service);
-        list.mounts(service);
-        list.programs(service);
+        collector.owner = format!("service {}", service.name);
+        collector.isolation(service);
+        collector.mounts(service);
+        collector.commands(service);
         if let Some(build) = service.node.get("build") {
-            list.build(build);
+            collector.build(build);
             // The built image replaces any local image of that name, which the user may later run with any privileges.
-            text(service.node, "image").into_iter().for_each(|image| list.add(format!("builds and tags: {image}")));
+            text(service.node, "image")
+                .into_iter()
+                .for_each(|image| collector.add(format!("builds and tags: {image}")));
         }
     }
     let sections: [(&str, &Map); 4] = [
@@ -41,11 +43,11 @@ pub fn privileges(project: &Project) -> Vec<Privilege> {
     ];
     for (kind, resources) in sections {
         for (key, resource) in resources {
-            list.owner = format!("{kind} {key}");
-            list.resource(resource, &format!("{}_{key}", project.name));
+            collector.owner = format!("{kind} {key}");
+            collector.resource(resource, &format!("{}_{key}", project.name));
         }
     }
-    list.found
+    collector.found
 }
 
 fn text<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
@@ -61,28 +63,28 @@ fn entries<'a>(node: &'a Node, key: &str) -> impl Iterator<Item = (&'a String, &
 }
 
 /// Returns whether a flag has any value other than null or false, so that unexpected forms are also reported.
-fn is_on(node: &Node, key: &str) -> bool {
+fn is_enabled(node: &Node, key: &str) -> bool {
     node.get(key).is_some_and(|value| !value.is_null() && value.as_bool() != Some(false))
 }
 
-struct List<'a> {
+struct PrivilegeCollector<'a> {
     directory: &'a Path,
     owner: String,
     found: Vec<Privilege>,
 }
 
-impl List<'_> {
-    fn add(&mut self, what: impl Into<String>) {
-        self.found.push(Privilege { owner: self.owner.clone(), what: what.into(), reads: None });
+impl PrivilegeCollector<'_> {
+    fn add(&mut self, description: impl Into<String>) {
+        self.found.push(Privilege { owner: self.owner.clone(), description: description.into(), read_path: None });
     }
 
-    fn read(&mut self, what: &str, path: impl AsRef<Path>) {
-        let reads = Some(self.directory.join(path));
-        self.found.push(Privilege { owner: self.owner.clone(), what: what.to_owned(), reads });
+    fn read(&mut self, description: &str, path: impl AsRef<Path>) {
+        let read_path = Some(self.directory.join(path));
+        self.found.push(Privilege { owner: self.owner.clone(), description: description.to_owned(), read_path });
     }
 
     fn isolation(&mut self, service: Service) {
-        for key in ["privileged", "use_api_socket", "gpus"].into_iter().filter(|key| is_on(service.node, key)) {
+        for key in ["privileged", "use_api_socket", "gpus"].into_iter().filter(|key| is_enabled(service.node, key)) {
             self.add(key);
         }
         for key in ["network_mode", "pid", "ipc", "uts", "userns_mode", "cgroup"] {
@@ -129,17 +131,17 @@ impl List<'_> {
         }
     }
 
-    fn programs(&mut self, service: Service) {
+    fn commands(&mut self, service: Service) {
         if let Some(provider) = service.node.get("provider") {
             self.add(format!("provider: runs {} on this machine", text(provider, "type").unwrap_or_default()));
         }
-        if is_on(service.node, "models") {
+        if is_enabled(service.node, "models") {
             self.add("models: runs the model runner on this machine");
         }
         let hooks = ["pre_start", "post_start", "pre_stop"].into_iter();
         let hooks = hooks.flat_map(|key| service.list(&[key]).iter().map(move |hook| (key, hook)));
         let watched = service.list(&["develop", "watch"]).iter().filter_map(|rule| Some(("watch", rule.get("exec")?)));
-        for (key, _) in hooks.chain(watched).filter(|(_, hook)| is_on(hook, "privileged")) {
+        for (key, _) in hooks.chain(watched).filter(|(_, hook)| is_enabled(hook, "privileged")) {
             self.add(format!("privileged {key} command"));
         }
     }
@@ -161,7 +163,7 @@ impl List<'_> {
                 self.read("Dockerfile", Path::new(context).join(dockerfile));
             }
         }
-        if is_on(build, "privileged") {
+        if is_enabled(build, "privileged") {
             self.add("build.privileged");
         }
         if text(build, "network") == Some("host") {
@@ -177,7 +179,7 @@ impl List<'_> {
 
     fn resource(&mut self, resource: &Node, default_name: &str) {
         let name = text(resource, "name").unwrap_or(default_name);
-        if is_on(resource, "external") || name != default_name {
+        if is_enabled(resource, "external") || name != default_name {
             self.add(format!("uses {name}, which may exist outside the project"));
         }
         if let Some(driver) = text(resource, "driver").filter(|driver| !["local", "bridge", "overlay"].contains(driver))

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use crate::error::Error;
-use crate::pattern;
+use crate::glob;
 use crate::project::{Project, Services};
 use crate::service::Service;
 
@@ -12,8 +12,8 @@ pub fn activate(project: &mut Project, profiles: &[String]) {
     let all: Services = project.services.drain(..).chain(std::mem::take(&mut project.disabled)).collect();
     for (name, node) in all {
         let enabled = Service { name: &name, node: &node }.is_enabled(profiles);
-        let home = if enabled { &mut project.services } else { &mut project.disabled };
-        home.insert(name, node);
+        let target = if enabled { &mut project.services } else { &mut project.disabled };
+        target.insert(name, node);
     }
     project.profiles = profiles.to_vec();
 }
@@ -33,7 +33,7 @@ pub fn select(project: &mut Project, names: &[String], with_dependencies: bool) 
         profiles.extend(Service { name, node }.texts("profiles").map(str::to_owned));
     }
     activate(project, &profiles);
-    let mut kept: HashSet<String> = HashSet::new();
+    let mut selected: HashSet<String> = HashSet::new();
     let mut pending: Vec<(String, bool)> = names.iter().map(|name| (name.clone(), true)).collect();
     while let Some((name, required)) = pending.pop() {
         let Some(service) = project.service(&name) else {
@@ -42,14 +42,14 @@ pub fn select(project: &mut Project, names: &[String], with_dependencies: bool) 
             }
             continue;
         };
-        if kept.insert(name.clone()) && with_dependencies {
+        if selected.insert(name.clone()) && with_dependencies {
             pending.extend(service.dependencies().map(|(name, dependency)| (name.to_owned(), dependency.required)));
         }
     }
     for (name, mut node) in std::mem::take(&mut project.services) {
-        if kept.contains(&name) {
+        if selected.contains(&name) {
             if let Some(dependencies) = node.get_mut("depends_on").and_then(|node| node.as_map_mut()) {
-                dependencies.retain(|name, _| kept.contains(name));
+                dependencies.retain(|name, _| selected.contains(name));
             }
             project.services.insert(name, node);
         } else {
@@ -65,7 +65,7 @@ pub fn expand(project: &Project, names: &[String]) -> Vec<String> {
     let mut found: Vec<String> = Vec::new();
     for name in names {
         let known = project.services.contains_key(name) || project.disabled.contains_key(name);
-        let matching = project.service_names().into_iter().filter(|service| !known && pattern::matches(name, service));
+        let matching = project.service_names().into_iter().filter(|service| !known && glob::matches(name, service));
         let before = found.len();
         found.extend(matching.map(str::to_owned));
         if found.len() == before {

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use indexmap::IndexMap;
 
 use crate::config;
-use crate::node::{Map, Node, Sources, Span, Value};
+use crate::node::{Map, Node, SourceFiles, Span, Value};
 use crate::service::Service;
 use crate::typed;
 
@@ -48,8 +48,8 @@ pub struct Project {
     /// Separator in generated names: `-`, or `_` for compatibility with Compose V1.
     pub separator: char,
     /// Values of the secrets and configs that use `environment:`, keyed by `SECTION.KEY` and variable name.
-    pub(crate) contents: BTreeMap<(String, String), String>,
-    pub(crate) sources: Sources,
+    pub(crate) env_contents: BTreeMap<(String, String), String>,
+    pub(crate) sources: SourceFiles,
 }
 
 /// Omits the environment, which may contain secrets.
@@ -70,7 +70,7 @@ impl Project {
         name: String,
         directory: PathBuf,
         environment: BTreeMap<String, String>,
-        sources: Sources,
+        sources: SourceFiles,
     ) -> Self {
         let mut top = match model.value {
             Value::Map(map) => map,
@@ -99,7 +99,7 @@ impl Project {
             models,
             extensions: top,
             separator: '-',
-            contents: BTreeMap::new(),
+            env_contents: BTreeMap::new(),
             sources,
         }
     }
@@ -161,11 +161,11 @@ impl Project {
 
     /// Returns the service's `image`, or the generated name `<project>-<service>`.
     pub fn image_name(&self, service: Service) -> String {
-        service.image().map_or_else(|| self.made_name(&[service.name]), str::to_owned)
+        service.image().map_or_else(|| self.scoped_name(&[service.name]), str::to_owned)
     }
 
     /// Joins the project name and `parts` with the project's separator.
-    pub fn made_name(&self, parts: &[&str]) -> String {
+    pub fn scoped_name(&self, parts: &[&str]) -> String {
         parts.iter().fold(self.name.clone(), |name, part| format!("{name}{}{part}", self.separator))
     }
 
@@ -177,17 +177,17 @@ impl Project {
     /// Returns the canonical form as JSON, with `$` escaped as `$$`.
     pub fn config_json(&self) -> serde_json::Value {
         let mut value =
-            config::json::ordered(&typed::without_extensions(&self.tree(), &typed::PROJECT), &typed::PROJECT);
-        config::json::docker_form(&mut value);
+            config::json::to_ordered_value(&typed::without_extensions(&self.tree(), &typed::PROJECT), &typed::PROJECT);
+        config::json::apply_docker_quirks(&mut value);
         value.as_object_mut().into_iter().for_each(serde_json::Map::sort_keys);
-        config::json::escape(&mut value);
+        config::json::escape_dollars(&mut value);
         value
     }
 
     /// Returns the canonical form as YAML, with `$` escaped as `$$`.
     pub fn config_yaml(&self) -> String {
-        let mut value = config::json::ordered(&self.tree(), &typed::PROJECT);
-        config::json::escape(&mut value);
+        let mut value = config::json::to_ordered_value(&self.tree(), &typed::PROJECT);
+        config::json::escape_dollars(&mut value);
         for service in value
             .get_mut("services")
             .and_then(|services| services.as_object_mut())
@@ -198,19 +198,19 @@ impl Project {
                 map.retain(|key, value| !(matches!(key.as_str(), "command" | "entrypoint") && value.is_null()));
             }
         }
-        config::yaml::text(&value)
+        config::yaml::to_string(&value)
     }
 
     /// Returns the service's config hash as Docker Compose computes it: the hex SHA-256 of its JSON. Excludes `build`,
-    /// `pull_policy`, the replica count, dependencies and profiles.
+    /// `is_pull_policy`, the replica count, dependencies and profiles.
     pub fn config_hash(&self, name: &str) -> Option<String> {
-        self.services.get(name).map(|node| config::hash::of_service(node, &[]))
+        self.services.get(name).map(|node| config::hash::service_hash(node, &[]))
     }
 
     /// Returns the config hash that Compose uses in container labels. Also excludes `env_file` and `label_file`, whose
     /// contents are already merged into other attributes.
     pub(crate) fn label_hash(&self, name: &str) -> Option<String> {
-        self.services.get(name).map(|node| config::hash::of_service(node, &["env_file", "label_file"]))
+        self.services.get(name).map(|node| config::hash::service_hash(node, &["env_file", "label_file"]))
     }
 
     /// Reassembles the project into a single tree.

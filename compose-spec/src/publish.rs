@@ -4,27 +4,27 @@
 use std::collections::BTreeMap;
 
 use crate::error::{Error, Errors};
-use crate::node::{Map, Node, Sources, Span};
+use crate::node::{Map, Node, SourceFiles, Span};
 use crate::yaml;
 
 /// The local files that a Compose file references, and the parts of it that may be sensitive.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Contents {
+pub struct FileSummary {
     /// Local files referenced by `include`.
     pub includes: Vec<String>,
     /// Files referenced by `env_file`.
-    pub env_files: Vec<Named>,
+    pub env_files: Vec<FileReference>,
     /// Local files referenced by `extends`.
-    pub extends: Vec<Named>,
+    pub extends: Vec<FileReference>,
     /// Services that set environment variables to literal values.
-    pub with_variables: Vec<String>,
+    pub services_with_env: Vec<String>,
     /// Configs with inline `content`.
-    pub with_content: Vec<String>,
+    pub inline_configs: Vec<String>,
 }
 
 /// A service's reference to a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Named {
+pub struct FileReference {
     /// Name of the service that contains the reference.
     pub service: String,
     /// The path as written in the Compose file.
@@ -42,18 +42,18 @@ pub fn is_remote(path: &str) -> bool {
 ///
 /// # Errors
 /// Fails if the text is not valid YAML.
-pub fn contents(name: &str, text: &[u8]) -> Result<Contents, Errors> {
-    let mut sources = Sources::default();
+pub fn summarize(name: &str, text: &[u8]) -> Result<FileSummary, Errors> {
+    let mut sources = SourceFiles::default();
     let source = sources.add(name);
-    let documents = yaml::parse(text, source).map_err(|error| Errors::from(error).locate(&sources))?;
-    let mut contents = Contents::default();
+    let documents = yaml::parse(text, source).map_err(|error| Errors::from(error).with_file_names(&sources))?;
+    let mut contents = FileSummary::default();
     for document in &documents {
         contents.document(document);
     }
     Ok(contents)
 }
 
-impl Contents {
+impl FileSummary {
     fn document(&mut self, document: &Node) {
         for entry in document.get("include").and_then(Node::as_list).unwrap_or_default() {
             let paths = match entry.as_str() {
@@ -64,19 +64,19 @@ impl Contents {
         }
         for (name, service) in entries(document, "services") {
             for (path, at) in service.get("env_file").map(env_files).unwrap_or_default() {
-                self.env_files.push(Named { service: name.clone(), path, at });
+                self.env_files.push(FileReference { service: name.clone(), path, at });
             }
-            if let Some(file) = service.at(&["extends", "file"])
+            if let Some(file) = service.get_path(&["extends", "file"])
                 && let Some(path) = file.as_str().filter(|path| !is_remote(path))
             {
-                self.extends.push(Named { service: name.clone(), path: path.to_owned(), at: file.span });
+                self.extends.push(FileReference { service: name.clone(), path: path.to_owned(), at: file.span });
             }
-            if service.get("environment").is_some_and(has_values) {
-                self.with_variables.push(name.clone());
+            if service.get("environment").is_some_and(has_literal_values) {
+                self.services_with_env.push(name.clone());
             }
         }
         let contents = entries(document, "configs").filter(|(_, config)| config.get("content").is_some());
-        self.with_content.extend(contents.map(|(name, _)| name.clone()));
+        self.inline_configs.extend(contents.map(|(name, _)| name.clone()));
     }
 }
 
@@ -85,7 +85,7 @@ fn entries<'n>(document: &'n Node, section: &str) -> impl Iterator<Item = (&'n S
 }
 
 /// Returns whether any variable has a literal value, rather than one supplied by the user who runs the project.
-fn has_values(environment: &Node) -> bool {
+fn has_literal_values(environment: &Node) -> bool {
     let is_fixed = |value: &str| !value.is_empty() && !value.starts_with('$');
     match (environment.as_map(), environment.as_list()) {
         (Some(map), _) => map.values().filter_map(Node::scalar_text).any(|value| is_fixed(&value)),
@@ -114,18 +114,18 @@ fn env_files(node: &Node) -> Vec<(String, Span)> {
 ///
 /// # Errors
 /// Returns [`Error::Unsupported`] if a path cannot be replaced because it spans several lines or uses escapes.
-pub fn renamed(name: &str, text: &str, names: &[(&Named, String)]) -> Result<String, Errors> {
+pub fn rewrite_references(name: &str, text: &str, names: &[(&FileReference, String)]) -> Result<String, Errors> {
     let mut edits: BTreeMap<usize, (usize, &str)> = BTreeMap::new();
-    for (named, new) in names {
-        let Some((offset, length)) = written(text, named) else {
-            let mut sources = Sources::default();
+    for (reference, new) in names {
+        let Some((offset, length)) = find_reference(text, reference) else {
+            let mut sources = SourceFiles::default();
             let source = sources.add(name);
             let error = Error::Unsupported {
-                at: Span { source, ..named.at }.into(),
-                path: format!("services.{}: publishing {:?}", named.service, named.path),
+                at: Span { source, ..reference.at }.into(),
+                path: format!("services.{}: publishing {:?}", reference.service, reference.path),
                 hint: Some("write the path on one line and without escapes"),
             };
-            return Err(Errors::from(error).locate(&sources));
+            return Err(Errors::from(error).with_file_names(&sources));
         };
         edits.insert(offset, (length, new));
     }
@@ -137,13 +137,13 @@ pub fn renamed(name: &str, text: &str, names: &[(&Named, String)]) -> Result<Str
 }
 
 /// Returns the byte offset and length of a referenced path in `text`.
-fn written(text: &str, named: &Named) -> Option<(usize, usize)> {
-    let line = (named.at.line as usize).checked_sub(1)?;
+fn find_reference(text: &str, reference: &FileReference) -> Option<(usize, usize)> {
+    let line = (reference.at.line as usize).checked_sub(1)?;
     let start: usize = text.split_inclusive('\n').take(line).map(str::len).sum();
     // A byte order mark on the first line does not count as a column.
-    let mark = if line == 0 && text.starts_with('\u{feff}') { 3 } else { 0 };
-    let rest = text.get(start + mark..)?;
-    let column = rest.char_indices().nth((named.at.column as usize).checked_sub(1)?)?.0;
+    let bom = if line == 0 && text.starts_with('\u{feff}') { 3 } else { 0 };
+    let rest = text.get(start + bom..)?;
+    let column = rest.char_indices().nth((reference.at.column as usize).checked_sub(1)?)?.0;
     let mut column = column;
     // Skip any anchors and tags before the value.
     while rest[column..].starts_with(['&', '!']) {
@@ -152,7 +152,7 @@ fn written(text: &str, named: &Named) -> Option<(usize, usize)> {
     }
     let rest = &rest[column..];
     let quote = usize::from(rest.starts_with(['"', '\'']));
-    rest[quote..].starts_with(&named.path).then_some((start + mark + column + quote, named.path.len()))
+    rest[quote..].starts_with(&reference.path).then_some((start + bom + column + quote, reference.path.len()))
 }
 
 #[cfg(test)]
@@ -176,33 +176,33 @@ configs: {c: {content: x}, d: {file: x}}
 ";
 
     #[test]
-    fn what_a_file_names_is_found_and_renamed() {
-        let found = contents("compose.yml", TEXT.as_bytes()).unwrap();
+    fn finds_and_rewrites_file_references() {
+        let found = summarize("compose.yml", TEXT.as_bytes()).unwrap();
         assert_eq!(found.includes, ["other.yml"]);
-        let paths: Vec<&str> = found.env_files.iter().map(|named| named.path.as_str()).collect();
+        let paths: Vec<&str> = found.env_files.iter().map(|reference| reference.path.as_str()).collect();
         assert_eq!(paths, ["./one.env", "./one.env", "two.env"]);
         assert_eq!(
-            (found.with_variables.as_slice(), found.with_content.as_slice()),
+            (found.services_with_env.as_slice(), found.inline_configs.as_slice()),
             (&["b".into()][..], &["c".into()][..])
         );
         assert_eq!(found.extends.len(), 1);
-        let names: Vec<(&Named, String)> = found
+        let names: Vec<(&FileReference, String)> = found
             .env_files
             .iter()
             .chain(&found.extends)
-            .map(|named| (named, format!("new-{}", named.path.len())))
+            .map(|reference| (reference, format!("new-{}", reference.path.len())))
             .collect();
-        let text = renamed("compose.yml", TEXT, &names).unwrap();
+        let text = rewrite_references("compose.yml", TEXT, &names).unwrap();
         assert!(text.contains("[new-9, {path: 'new-7', required: false}]") && text.contains("file: new-10}"), "{text}");
         assert!(text.contains("file: oci://host/y}"), "{text}");
-        assert_eq!(contents("compose.yml", text.as_bytes()).unwrap().env_files[2].path, "new-7");
+        assert_eq!(summarize("compose.yml", text.as_bytes()).unwrap().env_files[2].path, "new-7");
     }
 
     #[test]
-    fn a_name_in_escapes_is_refused_with_its_place() {
+    fn escaped_path_is_rejected_with_position() {
         let text = "services: {a: {env_file: \"\\x61.env\"}}";
-        let found = contents("c.yml", text.as_bytes()).unwrap();
-        let error = renamed("c.yml", text, &[(&found.env_files[0], "b".into())]).unwrap_err().to_string();
+        let found = summarize("c.yml", text.as_bytes()).unwrap();
+        let error = rewrite_references("c.yml", text, &[(&found.env_files[0], "b".into())]).unwrap_err().to_string();
         assert!(error.contains("c.yml:1:26") && error.contains("without escapes"), "{error}");
     }
 }

@@ -17,7 +17,7 @@ pub fn check(document: &Node, file: &Path, env: &Env, files: &dyn Files) -> Resu
     let included = included.map(|entry| entry.get("path").unwrap_or(entry));
     let included = included.flat_map(|path| path.as_list().unwrap_or(std::slice::from_ref(path)));
     let services = document.get("services").and_then(Node::as_map).into_iter().flat_map(Map::values);
-    let extended = services.filter_map(|service| service.at(&["extends", "file"]));
+    let extended = services.filter_map(|service| service.get_path(&["extends", "file"]));
     for (key, node) in included.map(|node| ("include", node)).chain(extended.map(|node| ("extends.file", node))) {
         let variables = RefCell::new(BTreeSet::new());
         let lookup = |name: &str| {

@@ -21,12 +21,12 @@ impl<'a> Service<'a> {
 
     /// Returns the source position of an attribute, or of the service if the attribute is not set.
     pub fn span(&self, key: &str) -> Span {
-        self.node.get(key).map_or(self.node.key, |node| node.key)
+        self.node.get(key).map_or(self.node.key_span, |node| node.key_span)
     }
 
     /// Returns the items of the list attribute at the path `keys`.
     pub fn list(&self, keys: &[&str]) -> &'a [Node] {
-        self.node.at(keys).and_then(Node::as_list).unwrap_or_default()
+        self.node.get_path(keys).and_then(Node::as_list).unwrap_or_default()
     }
 
     /// Returns the strings in a list attribute.
@@ -55,7 +55,7 @@ impl<'a> Service<'a> {
 
     /// Returns the replica count: `scale` if set, otherwise `deploy.replicas`, otherwise 1.
     pub fn replicas(&self) -> i64 {
-        let declared = self.node.get("scale").or_else(|| self.node.at(&["deploy", "replicas"]));
+        let declared = self.node.get("scale").or_else(|| self.node.get_path(&["deploy", "replicas"]));
         declared.and_then(Node::as_int).unwrap_or(1)
     }
 
@@ -82,10 +82,10 @@ impl<'a> Service<'a> {
 
     /// Returns whether the service is enabled when `profiles` are active. A service without profiles is always enabled.
     pub fn is_enabled(&self, profiles: &[String]) -> bool {
-        let mut own = self.texts("profiles").peekable();
-        own.peek().is_none()
+        let mut declared = self.texts("profiles").peekable();
+        declared.peek().is_none()
             || profiles.iter().any(|profile| profile == "*")
-            || own.any(|name| profiles.iter().any(|profile| profile == name))
+            || declared.any(|name| profiles.iter().any(|profile| profile == name))
     }
 }
 

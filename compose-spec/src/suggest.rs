@@ -25,7 +25,7 @@ pub fn did_you_mean(likely: Option<&str>) -> String {
 }
 
 /// Returns a hint for fixing a value of the wrong type. `expected` describes the allowed types.
-pub fn right_type(expected: &str, node: &Node) -> String {
+pub fn type_hint(expected: &str, node: &Node) -> String {
     let wants = |what: &str| expected.split([',', ' ']).any(|word| word == what);
     match &node.value {
         Value::Int(_) | Value::Float(_) | Value::Bool(_) | Value::Time(_) if wants("string") => ": quote it".into(),
@@ -63,7 +63,7 @@ mod tests {
     use super::closest;
 
     #[test]
-    fn what_was_meant() {
+    fn suggests_closest_candidate() {
         let words = ["image", "memory", "pids", "service_healthy", "service_started", "ipv4_address"];
         for (word, expected) in [
             ("imgae", Some("image")),

@@ -95,7 +95,7 @@ impl Project {
                 }
             }
         }
-        errors.locate(&self.sources).into_result().map(|()| triggers)
+        errors.with_file_names(&self.sources).into_result().map(|()| triggers)
     }
 }
 

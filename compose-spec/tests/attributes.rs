@@ -2,21 +2,21 @@
 //!
 //! Each line of `attributes.tsv` has a key, a sample value that includes its nested keys, and an optional note for the
 //! page. A key is *supported* if removing it from the sample changes the stack, and *rejected* if translation reports
-//! it as unsupported. Any other key would be silently ignored, which fails the test unless [`INERT`] explains why the
-//! key has no effect. `ORCA_BLESS=1 cargo test -p compose-spec` regenerates the tables in the page.
+//! it as unsupported. Any other key would be silently ignored, which fails the test unless [`NO_EFFECT`] explains why
+//! the key has no effect. `ORCA_BLESS=1 cargo test -p compose-spec` regenerates the tables in the page.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 
 use compose_spec::{
-    ELSEWHERE, Error, FileError, Files, LoadOptions, Outcome, TranslateOptions, attributes, load, model_variables,
-    models, report, translate,
+    Error, FileError, Files, LoadOptions, NON_CONTAINER_ATTRIBUTES, Support, TranslateOptions, attributes, load,
+    model_variables, models, report, translate,
 };
 use serde_json::{Value, json};
 
 /// Keys whose sample value has no effect by design, each with the reason.
-const INERT: [(&str, &str); 7] = [
+const NO_EFFECT: [(&str, &str); 7] = [
     ("models.*.name", "the name is only descriptive"),
     ("services.*.gpus.capabilities", "gpu is always implied"),
     (
@@ -29,9 +29,9 @@ const INERT: [(&str, &str); 7] = [
     ("volumes.*.driver", "local is the only volume driver"),
 ];
 
-struct Memory(HashMap<PathBuf, Vec<u8>>);
+struct MemoryFiles(HashMap<PathBuf, Vec<u8>>);
 
-impl Files for Memory {
+impl Files for MemoryFiles {
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, FileError> {
         Ok(self.0.get(path).cloned())
     }
@@ -75,9 +75,9 @@ fn project(section: &str, key: Option<&str>, sample: Option<&Value>) -> Value {
 
 /// Loads and translates a project. Returns a dump of the stack, or the rejected paths with their reasons. Returns
 /// `Err(None)` if the project is invalid.
-fn outcome(project: &Value) -> Result<String, Option<Vec<(String, String)>>> {
+fn translate_project(project: &Value) -> Result<String, Option<Vec<(String, String)>>> {
     let file = |name: &str, text: &str| (Path::new("/p").join(name), text.as_bytes().to_vec());
-    let files = Memory(HashMap::from([
+    let files = MemoryFiles(HashMap::from([
         file("compose.yaml", &project.to_string()),
         file("base.yaml", "services: {base: {image: x, tty: true}}"),
         file("x.env", "A=$HOME\n"),
@@ -86,21 +86,21 @@ fn outcome(project: &Value) -> Result<String, Option<Vec<(String, String)>>> {
     ]));
     let env = BTreeMap::from([("VARIABLE".to_owned(), "v".to_owned())]);
     let options = LoadOptions { working_dir: "/p".into(), env, ..LoadOptions::default() };
-    let told = |errors: compose_spec::Errors| println!("{errors}");
-    let loaded = load(&options, &files).map_err(told).ok().ok_or(None)?.project;
+    let reported = |errors: compose_spec::Errors| println!("{errors}");
+    let loaded = load(&options, &files).map_err(reported).ok().ok_or(None)?.project;
     let variables = model_variables(&loaded, "http://models");
-    let options = TranslateOptions { variables, models: true, ..TranslateOptions::default() };
+    let options = TranslateOptions { variables, has_model_runner: true, ..TranslateOptions::default() };
     match translate(&loaded, &options, &files) {
         Ok(stack) => {
             let models = models(&loaded);
             let secrets: Vec<_> = stack.secrets.iter().map(|secret| secret.data.reveal().to_vec()).collect();
             let service = loaded.service("a");
-            let elsewhere: Vec<_> = report(&loaded, &options, &files)
+            let indirect: Vec<_> = report(&loaded, &options, &files)
                 .into_iter()
-                .filter(|row| matches!(row.outcome, Outcome::Elsewhere(_)) && row.path.starts_with("services.a."))
+                .filter(|row| matches!(row.support, Support::Indirect(_)) && row.path.starts_with("services.a."))
                 .map(|row| {
                     let path: Vec<&str> = row.path.split('.').skip(2).collect();
-                    service.and_then(|a| a.node.at(&path)).map(|node| node.value.clone())
+                    service.and_then(|a| a.node.get_path(&path)).map(|node| node.value.clone())
                 })
                 .collect();
             let policy = service.map(|a| format!("{:?} {:?}", a.text("pull_policy"), a.text("pull_refresh_after")));
@@ -109,18 +109,18 @@ fn outcome(project: &Value) -> Result<String, Option<Vec<(String, String)>>> {
             for service in &mut stack.services {
                 service.container.labels.remove("com.docker.compose.config-hash");
             }
-            Ok(format!("{stack:?} {secrets:?} {elsewhere:?} {policy:?} {models:?}"))
+            Ok(format!("{stack:?} {secrets:?} {indirect:?} {policy:?} {models:?}"))
         }
         Err(errors) => {
-            let refused = errors.0.iter().map(refusal).collect();
-            told(errors);
-            Err(refused)
+            let rejected = errors.0.iter().map(unsupported_path).collect();
+            reported(errors);
+            Err(rejected)
         }
     }
 }
 
 /// Returns the path and hint of an unsupported attribute, or `None` for any other error.
-fn refusal(error: &Error) -> Option<(String, String)> {
+fn unsupported_path(error: &Error) -> Option<(String, String)> {
     match error {
         Error::Unsupported { path, hint, .. } => Some((path.clone(), hint.unwrap_or_default().to_owned())),
         _ => None,
@@ -128,7 +128,7 @@ fn refusal(error: &Error) -> Option<(String, String)> {
 }
 
 /// Converts a concrete path such as `services.a.ports[0].target` to its schema path, `services.*.ports.target`.
-fn general(path: &str, known: &[String]) -> String {
+fn schema_path(path: &str, known: &[String]) -> String {
     let plain: String = path
         .split('[')
         .enumerate()
@@ -138,10 +138,10 @@ fn general(path: &str, known: &[String]) -> String {
     for part in plain.split('.') {
         let key = if at.is_empty() { part.to_owned() } else { format!("{at}.{part}") };
         let star = format!("{at}.*");
-        let fits = |path: &str| known.iter().any(|k| k == path || k.starts_with(&format!("{path}.")));
-        at = if fits(&key) {
+        let is_known = |path: &str| known.iter().any(|k| k == path || k.starts_with(&format!("{path}.")));
+        at = if is_known(&key) {
             key
-        } else if fits(&star) {
+        } else if is_known(&star) {
             star
         } else {
             return at;
@@ -180,43 +180,43 @@ fn has(value: &Value, path: &[&str]) -> bool {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-enum Verdict {
-    Carried,
-    Inert(&'static str),
-    Refused(String),
+enum KeyStatus {
+    Supported,
+    NoEffect(&'static str),
+    Rejected(String),
 }
 
 /// Classifies every key in one sample as supported, rejected or without effect.
-fn judge(
+fn classify_keys(
     target: &str,
     sample: &Value,
     known: &[String],
-    verdicts: &mut BTreeMap<String, Verdict>,
+    statuses: &mut BTreeMap<String, KeyStatus>,
     ignored: &mut Vec<String>,
 ) {
     let (section, rest) = target.split_once('.').unwrap();
     let key = rest.strip_prefix("*.");
     let steps = target.split('.').count();
-    let mut kept = Some(sample.clone());
+    let mut remaining = Some(sample.clone());
     let mut stack = None;
     for _ in 0..20 {
-        match outcome(&project(section, key, kept.as_ref())) {
+        match translate_project(&project(section, key, remaining.as_ref())) {
             Ok(found) => {
                 stack = Some(found);
                 break;
             }
-            Err(None) => panic!("{target}: invalid sample {}", kept.unwrap_or_default()),
-            Err(Some(refused)) => {
+            Err(None) => panic!("{target}: invalid sample {}", remaining.unwrap_or_default()),
+            Err(Some(rejected)) => {
                 let mut whole = false;
-                for (path, reason) in refused {
-                    let path = general(&path, known);
+                for (path, reason) in rejected {
+                    let path = schema_path(&path, known);
                     let below = |key: &String| *key == path || key.starts_with(&format!("{path}."));
                     for key in known.iter().filter(|key| below(key)) {
-                        verdicts.insert(key.clone(), Verdict::Refused(reason.clone()));
+                        statuses.insert(key.clone(), KeyStatus::Rejected(reason.clone()));
                     }
                     whole |= path == target;
-                    if let Some(kept) = kept.as_mut().filter(|_| path.starts_with(&format!("{target}."))) {
-                        remove(kept, &path.split('.').skip(steps).collect::<Vec<_>>());
+                    if let Some(remaining) = remaining.as_mut().filter(|_| path.starts_with(&format!("{target}."))) {
+                        remove(remaining, &path.split('.').skip(steps).collect::<Vec<_>>());
                     }
                 }
                 if whole {
@@ -226,38 +226,38 @@ fn judge(
         }
     }
     let stack = stack.unwrap_or_else(|| panic!("{target} never translates"));
-    let Some(kept) = kept else { return };
+    let Some(remaining) = remaining else { return };
     for path in known.iter().filter(|path| *path == target || path.starts_with(&format!("{target}."))) {
         let below: Vec<&str> = path.split('.').skip(steps).collect();
-        if !has(&kept, &below) || matches!(verdicts.get(path), Some(Verdict::Carried)) {
+        if !has(&remaining, &below) || matches!(statuses.get(path), Some(KeyStatus::Supported)) {
             continue;
         }
-        let mut without = kept.clone();
+        let mut without = remaining.clone();
         remove(&mut without, &below);
         let without = if below.is_empty() { None } else { Some(&without) };
-        let differs = match outcome(&project(section, key, without)) {
+        let differs = match translate_project(&project(section, key, without)) {
             Ok(other) => other != stack,
             Err(_) => true,
         };
-        let inert = INERT.iter().find(|(name, _)| name == path).map(|(_, why)| Verdict::Inert(why));
+        let inert = NO_EFFECT.iter().find(|(name, _)| name == path).map(|(_, why)| KeyStatus::NoEffect(why));
         match (differs, inert) {
-            (true, _) => verdicts.insert(path.clone(), Verdict::Carried),
-            (false, Some(inert)) => verdicts.insert(path.clone(), inert),
+            (true, _) => statuses.insert(path.clone(), KeyStatus::Supported),
+            (false, Some(inert)) => statuses.insert(path.clone(), inert),
             (false, None) => {
-                ignored.push(format!("{path} in {kept}"));
+                ignored.push(format!("{path} in {remaining}"));
                 None
             }
         };
     }
 }
 
-fn known() -> Vec<String> {
+fn schema_keys() -> Vec<String> {
     let sections = ["services.*.", "networks.*.", "volumes.*.", "secrets.*.", "configs.*.", "models.*."];
     attributes().into_iter().filter(|path| sections.iter().any(|section| path.starts_with(section))).collect()
 }
 
 /// Renders the tables for the page, with one row per service or resource key, including its nested keys.
-fn tables(known: &[String], verdicts: &BTreeMap<String, Verdict>, notes: &BTreeMap<String, String>) -> String {
+fn render_tables(known: &[String], statuses: &BTreeMap<String, KeyStatus>, notes: &BTreeMap<String, String>) -> String {
     let mut out = String::new();
     for (section, title) in [
         ("services", "Services"),
@@ -272,32 +272,32 @@ fn tables(known: &[String], verdicts: &BTreeMap<String, Verdict>, notes: &BTreeM
         for path in own {
             let prefix = format!("{path}.");
             let below: Vec<&String> = known.iter().filter(|other| other.starts_with(&prefix)).collect();
-            let elsewhere = ELSEWHERE.iter().find(|(key, _)| *path == format!("services.*.{key}"));
-            let mut words = match &verdicts[path] {
-                Verdict::Carried if elsewhere.is_some() => format!("supported: {}", elsewhere.unwrap().1),
-                Verdict::Carried => "supported".to_owned(),
-                Verdict::Inert(why) => format!("no effect: {why}"),
-                Verdict::Refused(hint) if hint.is_empty() => "rejected".into(),
-                Verdict::Refused(hint) => format!("rejected: {hint}"),
+            let indirect = NON_CONTAINER_ATTRIBUTES.iter().find(|(key, _)| *path == format!("services.*.{key}"));
+            let mut cell = match &statuses[path] {
+                KeyStatus::Supported if indirect.is_some() => format!("supported: {}", indirect.unwrap().1),
+                KeyStatus::Supported => "supported".to_owned(),
+                KeyStatus::NoEffect(why) => format!("no effect: {why}"),
+                KeyStatus::Rejected(hint) if hint.is_empty() => "rejected".into(),
+                KeyStatus::Rejected(hint) => format!("rejected: {hint}"),
             };
             if let Some(note) = notes.get(path) {
-                words.push_str(&format!(" — {note}"));
+                cell.push_str(&format!(" — {note}"));
             }
-            let same = |a: &str, b: &str| verdicts.get(a) == verdicts.get(b);
-            let told = |other: &str| other.rsplit_once('.').is_some_and(|(parent, _)| same(parent, other));
-            let odd = below.iter().filter(|other| !same(other, path) && !told(other));
+            let same = |a: &str, b: &str| statuses.get(a) == statuses.get(b);
+            let reported = |other: &str| other.rsplit_once('.').is_some_and(|(parent, _)| same(parent, other));
+            let odd = below.iter().filter(|other| !same(other, path) && !reported(other));
             for other in odd {
                 let name = &other[prefix.len()..];
-                match &verdicts[*other] {
-                    Verdict::Carried => words.push_str(&format!("; `{name}` supported")),
-                    Verdict::Inert(why) => words.push_str(&format!("; `{name}` has no effect: {why}")),
-                    Verdict::Refused(hint) if hint.is_empty() => words.push_str(&format!("; `{name}` rejected")),
-                    Verdict::Refused(hint) => words.push_str(&format!("; `{name}` rejected: {hint}")),
+                match &statuses[*other] {
+                    KeyStatus::Supported => cell.push_str(&format!("; `{name}` supported")),
+                    KeyStatus::NoEffect(why) => cell.push_str(&format!("; `{name}` has no effect: {why}")),
+                    KeyStatus::Rejected(hint) if hint.is_empty() => cell.push_str(&format!("; `{name}` rejected")),
+                    KeyStatus::Rejected(hint) => cell.push_str(&format!("; `{name}` rejected: {hint}")),
                 }
             }
             let names: Vec<String> = below.iter().map(|other| format!("`{}`", &other[prefix.len()..])).collect();
             let with = if names.is_empty() { String::new() } else { format!(" with {}", names.join(" ")) };
-            out.push_str(&format!("| `{}`{with} | {words} |\n", &path[section.len() + 3..]));
+            out.push_str(&format!("| `{}`{with} | {cell} |\n", &path[section.len() + 3..]));
         }
         if let Some(note) = notes.get(&format!("{section}.*")) {
             out.push_str(&format!("\n{note}.\n"));
@@ -311,27 +311,27 @@ const BEGIN: &str = "<!-- keys: written by ORCA_BLESS=1 cargo test -p compose-sp
 const END: &str = "<!-- end of keys -->\n";
 
 #[test]
-fn every_key_is_carried_or_refused_as_the_page_says() {
-    let known = known();
-    let (mut verdicts, mut notes, mut ignored) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+fn every_key_is_supported_or_rejected_as_documented() {
+    let known = schema_keys();
+    let (mut statuses, mut notes, mut ignored) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
     for line in include_str!("attributes.tsv").lines() {
         let mut columns = line.split('\t');
         let (target, sample) = (columns.next().unwrap(), columns.next().unwrap());
         let sample = serde_json::from_str(sample).unwrap_or_else(|error| panic!("{line}: {error}"));
-        judge(target, &sample, &known, &mut verdicts, &mut ignored);
+        classify_keys(target, &sample, &known, &mut statuses, &mut ignored);
         if let Some(note) = columns.next() {
             notes.insert(target.to_owned(), note.to_owned());
         }
     }
-    ignored.retain(|line| !verdicts.contains_key(line.split(' ').next().unwrap()));
+    ignored.retain(|line| !statuses.contains_key(line.split(' ').next().unwrap()));
     assert!(ignored.is_empty(), "keys are accepted but silently ignored:\n{}", ignored.join("\n"));
-    let missing: Vec<&String> = known.iter().filter(|path| !verdicts.contains_key(*path)).collect();
+    let missing: Vec<&String> = known.iter().filter(|path| !statuses.contains_key(*path)).collect();
     assert!(missing.is_empty(), "no sample covers {missing:?}");
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/COMPOSE.md");
     let text = std::fs::read_to_string(&page).unwrap();
     let (before, rest) = text.split_once(BEGIN).unwrap();
     let (written, after) = rest.split_once(END).unwrap();
-    let tables = tables(&known, &verdicts, &notes);
+    let tables = render_tables(&known, &statuses, &notes);
     if std::env::var_os("ORCA_BLESS").is_some() {
         std::fs::write(&page, format!("{before}{BEGIN}{tables}{END}{after}")).unwrap();
         return;

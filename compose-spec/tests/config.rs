@@ -4,18 +4,18 @@
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
-use compose_spec::{FileError, Files, LoadOptions, Outcome, TranslateOptions, load, load_model, report};
+use compose_spec::{FileError, Files, LoadOptions, Support, TranslateOptions, load, load_uninterpolated, report};
 
-struct Memory(HashMap<PathBuf, Vec<u8>>);
+struct MemoryFiles(HashMap<PathBuf, Vec<u8>>);
 
-impl Files for Memory {
+impl Files for MemoryFiles {
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, FileError> {
         Ok(self.0.get(path).cloned())
     }
 }
 
-fn files(files: &[(&str, &str)]) -> Memory {
-    Memory(files.iter().map(|(name, text)| (Path::new("/shop").join(name), text.as_bytes().to_vec())).collect())
+fn files(files: &[(&str, &str)]) -> MemoryFiles {
+    MemoryFiles(files.iter().map(|(name, text)| (Path::new("/shop").join(name), text.as_bytes().to_vec())).collect())
 }
 
 fn options(change: impl FnOnce(&mut LoadOptions)) -> LoadOptions {
@@ -37,7 +37,7 @@ services:
     extends: {file: base/db.yaml, service: db}
 ";
 
-fn app() -> Memory {
+fn app() -> MemoryFiles {
     files(&[
         ("compose.yaml", APP),
         ("base/db.yaml", "services: {db: {image: postgres, volumes: ['./init:/init']}}"),
@@ -47,7 +47,7 @@ fn app() -> Memory {
 }
 
 #[test]
-fn keys_in_docker_composes_order_and_quotes_as_there() {
+fn key_order_and_quoting_match_docker_compose() {
     let project = load(&options(|_| {}), &app()).unwrap().project;
     assert_eq!(
         project.config_yaml(),
@@ -96,7 +96,7 @@ networks:
 }
 
 #[test]
-fn stages_can_be_left_out() {
+fn load_stages_can_be_skipped() {
     let text = |change: &dyn Fn(&mut LoadOptions)| load(&options(change), &app()).unwrap().project.config_yaml();
     let bare = text(&|options| options.no_normalize = true);
     assert!(!bare.contains("default") && !bare.contains("dockerfile"), "{bare}");
@@ -109,8 +109,8 @@ fn stages_can_be_left_out() {
 }
 
 #[test]
-fn before_interpolation() {
-    let model = load_model(&options(|_| {}), &app()).unwrap();
+fn uninterpolated_model_keeps_variable_references() {
+    let model = load_uninterpolated(&options(|_| {}), &app()).unwrap();
     let text = model.config_yaml();
     for expected in ["image: ${IMAGE:-nginx}:${TAG?say which}", "published: \"8080\"", "name: shop_default"] {
         assert!(text.contains(expected), "{text}");
@@ -123,11 +123,11 @@ fn before_interpolation() {
         "compose.yaml",
         "services: {a: {image: x, ports: ['${P}:80'], volumes: ['${V}'], devices: ['${D}']}}",
     )]);
-    assert!(load_model(&options(|_| {}), &odd).unwrap().config_yaml().contains("- ${P}:80"));
+    assert!(load_uninterpolated(&options(|_| {}), &odd).unwrap().config_yaml().contains("- ${P}:80"));
 }
 
 #[test]
-fn an_included_project_has_variables_of_its_own() {
+fn included_project_has_separate_environment() {
     let files = files(&[
         ("compose.yaml", "include: [sub/compose.yaml]\nservices: {a: {image: x, environment: [OWN]}}"),
         (
@@ -137,7 +137,8 @@ fn an_included_project_has_variables_of_its_own() {
         ("sub/.env", "OWN=inner\n"),
     ]);
     let project = load(&options(|_| {}), &files).unwrap().project;
-    let value = |service: &str| project.service(service).unwrap().node.at(&["environment", "OWN"]).unwrap().clone();
+    let value =
+        |service: &str| project.service(service).unwrap().node.get_path(&["environment", "OWN"]).unwrap().clone();
     assert!(value("a").is_null());
     assert_eq!(value("b").as_str(), Some("inner"));
     let stack = compose_spec::translate(&project, &TranslateOptions::default(), &files).unwrap();
@@ -146,17 +147,17 @@ fn an_included_project_has_variables_of_its_own() {
 }
 
 #[test]
-fn the_report_names_every_attribute() {
+fn report_lists_supported_and_rejected_attributes() {
     let text = "services: {a: {image: x, tty: true, profiles: [], credential_spec: {file: x}, networks: {n: {link_local_ips: [1.2.3.4]}}, scale: 2}}\n\
                 networks: {n: {driver: weave}}\n";
     let files = files(&[("compose.yaml", text)]);
     let project = load(&options(|_| {}), &files).unwrap().project;
     let rows = report(&project, &TranslateOptions::default(), &files);
-    let outcome = |path: &str| rows.iter().find(|row| row.path == path).map(|row| &row.outcome);
-    assert_eq!(outcome("services.a.tty"), Some(&Outcome::Carried));
-    assert!(matches!(outcome("services.a.scale"), Some(Outcome::Elsewhere(_))));
+    let outcome = |path: &str| rows.iter().find(|row| row.path == path).map(|row| &row.support);
+    assert_eq!(outcome("services.a.tty"), Some(&Support::Supported));
+    assert!(matches!(outcome("services.a.scale"), Some(Support::Indirect(_))));
     for refused in ["services.a.credential_spec", "services.a.networks.n.link_local_ips", "networks.n.driver"] {
-        assert!(matches!(outcome(refused), Some(Outcome::Refused(_))), "{refused}: {rows:?}");
+        assert!(matches!(outcome(refused), Some(Support::Rejected(_))), "{refused}: {rows:?}");
     }
 }
 
@@ -166,7 +167,7 @@ fn config(text: &[(&str, &str)], change: impl FnOnce(&mut LoadOptions)) -> Strin
 }
 
 #[test]
-fn details_that_follow_the_reference() {
+fn normalization_edge_cases_match_compose_go() {
     let one = |text: &str| config(&[("compose.yaml", text)], |_| {});
     let ports = one("services: {a: {image: x, ports: [{target: 80, published: 8080}, '8080:80', '8080:80']}}");
     assert_eq!(
@@ -181,7 +182,7 @@ fn details_that_follow_the_reference() {
 }
 
 #[test]
-fn variables_without_a_value_get_it_with_the_env_files() {
+fn valueless_variables_are_filled_during_env_resolution() {
     let text = [("compose.yaml", "services: {a: {image: x, environment: {FOO: , BAR: }}}")];
     let with = |change: &dyn Fn(&mut LoadOptions)| {
         config(&text, |options| {
@@ -198,7 +199,7 @@ fn variables_without_a_value_get_it_with_the_env_files() {
 }
 
 #[test]
-fn services_are_chosen_by_patterns_too() {
+fn services_can_be_selected_by_glob() {
     let text = [("compose.yaml", "services: {web1: {image: x}, web2: {image: x, profiles: [p]}, db: {image: x}}")];
     let chosen = |names: &[&str]| {
         let change = |options: &mut LoadOptions| options.services = names.iter().map(|name| (*name).into()).collect();
@@ -210,13 +211,13 @@ fn services_are_chosen_by_patterns_too() {
 }
 
 #[test]
-fn it_is_told_which_of_several_files_is_used() {
+fn warns_when_multiple_compose_files_exist() {
     let text = "services: {a: {image: x}}";
     let both = files(&[("compose.yaml", text), ("docker-compose.yml", text), ("compose.override.yml", "{}")]);
     let warnings = load(&options(|_| {}), &both).unwrap().warnings;
-    let told: Vec<String> = warnings.iter().map(ToString::to_string).collect();
+    let messages: Vec<String> = warnings.iter().map(ToString::to_string).collect();
     assert_eq!(
-        told,
+        messages,
         [
             "Found multiple config files with supported names: /shop/compose.yaml, /shop/docker-compose.yml; using /shop/compose.yaml"
         ]
@@ -224,8 +225,8 @@ fn it_is_told_which_of_several_files_is_used() {
 }
 
 #[test]
-fn errors_say_where_and_what_to_do() {
-    let told = |text: &str| load(&options(|_| {}), &files(&[("compose.yaml", text)])).unwrap_err().to_string();
+fn errors_include_position_and_hint() {
+    let messages = |text: &str| load(&options(|_| {}), &files(&[("compose.yaml", text)])).unwrap_err().to_string();
     for (text, expected) in [
         (
             "services:\n  web:\n  image: nginx",
@@ -273,10 +274,10 @@ fn errors_say_where_and_what_to_do() {
             "3:30: dependency cycle detected: a -> b -> a",
         ),
     ] {
-        let found = told(text);
+        let found = messages(text);
         assert!(found.contains(expected) && found.contains("/shop/compose.yaml:"), "{text}:\n{found}");
         assert_eq!(found.lines().count(), 1, "{found}");
     }
-    let both = told("services: {a: {image: x, network_mode: 'service:b'}}");
+    let both = messages("services: {a: {image: x, network_mode: 'service:b'}}");
     assert_eq!(both.lines().count(), 1, "the error must be reported once: {both}");
 }

@@ -2,7 +2,7 @@
 //! and files that must be rejected.
 //!
 //! Each `tests/cases/ID/` contains `case.json` (arguments, environment and expected result), `proj/` (the input) and
-//! `expected.json`. All cases must pass except those in [`WRONG`]. To run an additional directory of cases:
+//! `expected.json`. All cases must pass except those in [`KNOWN_BAD_CASES`]. To run an additional directory of cases:
 //! `COMPOSE_CASES=DIR cargo test -p compose-spec --test conformance`.
 #![allow(clippy::unwrap_used)]
 
@@ -16,9 +16,9 @@ const ROOT: &str = "/conformance/proj";
 
 /// The files of a case, mounted in memory at [`ROOT`].
 #[derive(Default)]
-struct Memory(HashMap<PathBuf, Vec<u8>>);
+struct MemoryFiles(HashMap<PathBuf, Vec<u8>>);
 
-impl Files for Memory {
+impl Files for MemoryFiles {
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, FileError> {
         if let Some(bytes) = self.0.get(path) {
             return Ok(Some(bytes.clone()));
@@ -30,7 +30,7 @@ impl Files for Memory {
     }
 }
 
-impl Memory {
+impl MemoryFiles {
     fn add(&mut self, directory: &Path, base: &Path) {
         for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
             let path = entry.path();
@@ -105,11 +105,11 @@ fn canonical(mut value: Value) -> Value {
     value
 }
 
-fn difference(path: &str, expected: &Value, got: &Value, out: &mut Vec<String>) {
+fn diff(path: &str, expected: &Value, got: &Value, out: &mut Vec<String>) {
     match (expected, got) {
         (Value::Object(a), Value::Object(b)) => {
             for key in a.keys().chain(b.keys().filter(|key| !a.contains_key(*key))) {
-                difference(
+                diff(
                     &format!("{path}.{key}"),
                     a.get(key).unwrap_or(&Value::Null),
                     b.get(key).unwrap_or(&Value::Null),
@@ -119,7 +119,7 @@ fn difference(path: &str, expected: &Value, got: &Value, out: &mut Vec<String>) 
         }
         (Value::Array(a), Value::Array(b)) if a.len() == b.len() => {
             for (index, (a, b)) in a.iter().zip(b).enumerate() {
-                difference(&format!("{path}[{index}]"), a, b, out);
+                diff(&format!("{path}[{index}]"), a, b, out);
             }
         }
         _ if expected == got => {}
@@ -133,7 +133,7 @@ fn run(directory: &Path) -> Option<Result<(), String>> {
     if case["kind"] != "compose" {
         return None;
     }
-    let mut files = Memory::default();
+    let mut files = MemoryFiles::default();
     files.add(&directory.join("proj"), &directory.join("proj"));
     let accepted = case["expect"] == "ok";
     let loaded = load(&options(&case), &files);
@@ -146,7 +146,7 @@ fn run(directory: &Path) -> Option<Result<(), String>> {
             let expected = expected.replace("@CASE_DIR@", ROOT).replace("@PARENT@", "/conformance");
             let expected: Value = serde_json::from_str(&expected).unwrap_or_default();
             let mut found = Vec::new();
-            difference("", &canonical(expected), &canonical(loaded.project.config_json()), &mut found);
+            diff("", &canonical(expected), &canonical(loaded.project.config_json()), &mut found);
             if found.is_empty() { Ok(()) } else { Err(found.join("; ")) }
         }
     })
@@ -172,7 +172,7 @@ fn run_all(directory: &Path) -> (usize, Vec<String>) {
 }
 
 /// Cases whose expected result contradicts the specification, each with the reason.
-const WRONG: [(&str, &str); 2] = [
+const KNOWN_BAD_CASES: [(&str, &str); 2] = [
     (
         "compose-e2e-pkg-e2e-testdata-TestRawEnvFile-compose-c93bd1",
         "env_file has `format: raw` (05-services.md, env_file)",
@@ -184,12 +184,12 @@ const WRONG: [(&str, &str); 2] = [
 ];
 
 #[test]
-fn every_case_passes() {
-    let own = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cases");
+fn all_conformance_cases_pass() {
+    let bundled = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cases");
     let given = std::env::var_os("COMPOSE_CASES").map(PathBuf::from);
-    for directory in [own].into_iter().chain(given) {
+    for directory in [bundled].into_iter().chain(given) {
         let (total, mut failures) = run_all(&directory);
-        failures.retain(|failure| !WRONG.iter().any(|(name, _)| failure.starts_with(name)));
+        failures.retain(|failure| !KNOWN_BAD_CASES.iter().any(|(name, _)| failure.starts_with(name)));
         println!("{} of {total} cases in {} pass", total - failures.len(), directory.display());
         assert!(total > 0, "no cases found in {}", directory.display());
         assert!(failures.is_empty(), "{} of {total} fail:\n{}", failures.len(), failures.join("\n"));

@@ -9,43 +9,43 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use compose_spec::{FileError, Files, LoadOptions, load};
 
 /// An allocator that tracks the current and peak number of allocated bytes.
-struct Counting;
+struct CountingAllocator;
 
-static HELD: AtomicUsize = AtomicUsize::new(0);
+static ALLOCATED: AtomicUsize = AtomicUsize::new(0);
 static PEAK: AtomicUsize = AtomicUsize::new(0);
 
 // SAFETY: every call is forwarded unchanged to the system allocator, and counting does not allocate.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        let held = HELD.fetch_add(layout.size(), Relaxed) + layout.size();
-        PEAK.fetch_max(held, Relaxed);
+        let allocated = ALLOCATED.fetch_add(layout.size(), Relaxed) + layout.size();
+        PEAK.fetch_max(allocated, Relaxed);
         // SAFETY: the caller upholds the contract of `alloc`.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        HELD.fetch_sub(layout.size(), Relaxed);
+        ALLOCATED.fetch_sub(layout.size(), Relaxed);
         // SAFETY: the caller upholds the contract of `dealloc`.
         unsafe { System.dealloc(pointer, layout) }
     }
 }
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-struct One(Vec<u8>);
+struct SingleFile(Vec<u8>);
 
-impl Files for One {
+impl Files for SingleFile {
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, FileError> {
         Ok((path == Path::new("/shop/compose.yaml")).then(|| self.0.clone()))
     }
 }
 
 /// Generates a Compose file with equally sized services that use anchors, merge keys, `extends` and variables.
-fn text(services: usize) -> Vec<u8> {
+fn compose_file(services: usize) -> Vec<u8> {
     let mut text = String::from(
         "x-common: &common\n  restart: always\n  logging: {driver: local, options: {max-size: 10m}}\n\
-         services:\n  base: {image: 'base:${TAG:-latest}', environment: {LEVEL: '${LEVEL:-info}'}}\n",
+         services:\n  base: {image: 'base:${DEFAULT_TAG:-latest}', environment: {LEVEL: '${LEVEL:-info}'}}\n",
     );
     for at in 0..services {
         text.push_str(&format!(
@@ -61,9 +61,9 @@ fn text(services: usize) -> Vec<u8> {
 
 /// Returns the peak number of bytes allocated while loading and printing a project, above the baseline.
 fn peak(services: usize) -> usize {
-    let files = One(text(services));
+    let files = SingleFile(compose_file(services));
     let options = LoadOptions { working_dir: "/shop".into(), ..LoadOptions::default() };
-    let before = HELD.load(Relaxed);
+    let before = ALLOCATED.load(Relaxed);
     PEAK.store(before, Relaxed);
     let loaded = load(&options, &files).unwrap();
     let text = loaded.project.config_yaml();
@@ -72,7 +72,7 @@ fn peak(services: usize) -> usize {
 }
 
 #[test]
-fn memory_is_linear_in_the_text() {
+fn memory_use_is_linear_in_input_size() {
     // Warm up, so that one-time allocations are not measured.
     peak(10);
     let (small, large) = (peak(200), peak(2000));

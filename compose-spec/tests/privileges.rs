@@ -5,20 +5,20 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use compose_spec::{Errors, FileError, Files, LoadOptions, Loaded};
+use compose_spec::{Errors, FileError, Files, LoadOptions, LoadResult};
 
 /// In-memory files. Rejects references that contain a variable, and records what is fetched.
-struct Memory<'a> {
+struct MemoryFiles<'a> {
     files: &'a [(&'a str, &'a str)],
     fetched: RefCell<Vec<String>>,
 }
 
-impl Files for Memory<'_> {
+impl Files for MemoryFiles<'_> {
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, FileError> {
         Ok(self.files.iter().find(|(name, _)| Path::new(name) == path).map(|(_, text)| text.as_bytes().to_vec()))
     }
 
-    fn local(&self, remote: &str) -> Option<Result<PathBuf, FileError>> {
+    fn fetch_remote(&self, remote: &str) -> Option<Result<PathBuf, FileError>> {
         remote.starts_with("oci://").then(|| {
             self.fetched.borrow_mut().push(remote.to_owned());
             Ok("/cache/compose.yaml".into())
@@ -30,16 +30,16 @@ impl Files for Memory<'_> {
     }
 }
 
-fn load(files: &[(&str, &str)]) -> (Result<Loaded, Errors>, Vec<String>) {
+fn load(files: &[(&str, &str)]) -> (Result<LoadResult, Errors>, Vec<String>) {
     let env = [("TOKEN", "canary"), ("UNUSED", "x"), ("HOME", "/home/ann")];
     let env = env.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
     let options = LoadOptions { env, working_dir: "/app".into(), ..LoadOptions::default() };
-    let files = Memory { files, fetched: RefCell::default() };
+    let files = MemoryFiles { files, fetched: RefCell::default() };
     (compose_spec::load(&options, &files), files.fetched.take())
 }
 
 #[test]
-fn every_way_to_read_a_variable_or_file_is_recorded() {
+fn all_variable_and_file_reads_are_recorded() {
     let main = "
 name: app${IN_NAME:-}
 include: [part/compose.yaml]
@@ -74,7 +74,7 @@ secrets: {key: {environment: IN_SECRET}}
 }
 
 #[test]
-fn a_refused_reference_is_never_fetched() {
+fn rejected_reference_is_never_fetched() {
     let remote = ("/cache/compose.yaml", "services: {base: {image: x}}");
     for text in [
         "include: ['oci://host/${TOKEN}']",
@@ -86,7 +86,7 @@ fn a_refused_reference_is_never_fetched() {
         assert!(loaded.unwrap_err().to_string().contains("would send TOKEN"), "{text}");
         assert_eq!(fetched, Vec::<String>::new(), "{text}");
     }
-    let (loaded, fetched) = load(&[("/app/compose.yaml", "include: ['oci://host/${TAG:-app}']"), remote]);
+    let (loaded, fetched) = load(&[("/app/compose.yaml", "include: ['oci://host/${DEFAULT_TAG:-app}']"), remote]);
     assert!(loaded.is_ok());
     assert_eq!(fetched, ["oci://host/app"]);
 }
@@ -94,8 +94,8 @@ fn a_refused_reference_is_never_fetched() {
 fn privileges(text: &str) -> Vec<String> {
     let project = load(&[("/app/compose.yaml", text)]).0.unwrap().project;
     let line = |it: compose_spec::Privilege| {
-        let path = it.reads.map(|path| format!(" < {}", path.display())).unwrap_or_default();
-        format!("{}: {}{path}", it.owner, it.what)
+        let path = it.read_path.map(|path| format!(" < {}", path.display())).unwrap_or_default();
+        format!("{}: {}{path}", it.owner, it.description)
     };
     compose_spec::privileges(&project).into_iter().map(line).collect()
 }

@@ -12,19 +12,19 @@ use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 use serde_json::{Map, Value, json};
 
-struct Memory(HashMap<PathBuf, Vec<u8>>);
+struct MemoryFiles(HashMap<PathBuf, Vec<u8>>);
 
-impl Files for Memory {
+impl Files for MemoryFiles {
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, FileError> {
         Ok(self.0.get(path).cloned())
     }
 }
 
-fn files(texts: &[(&str, &str)]) -> Memory {
-    Memory(texts.iter().map(|(name, text)| (Path::new("/shop").join(name), text.as_bytes().to_vec())).collect())
+fn files(texts: &[(&str, &str)]) -> MemoryFiles {
+    MemoryFiles(texts.iter().map(|(name, text)| (Path::new("/shop").join(name), text.as_bytes().to_vec())).collect())
 }
 
-fn project(files: &Memory) -> Result<Project, String> {
+fn project(files: &MemoryFiles) -> Result<Project, String> {
     let options = LoadOptions { working_dir: "/shop".into(), keep_unused: true, ..LoadOptions::default() };
     load(&options, files).map(|loaded| loaded.project).map_err(|errors| errors.to_string())
 }
@@ -74,7 +74,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(2000) })]
 
     #[test]
-    fn what_is_printed_loads_as_the_same_project(document in projects()) {
+    fn printed_config_loads_as_same_project(document in projects()) {
         let first = project(&files(&[("compose.yaml", &document.to_string())]));
         // Some samples are mutually exclusive.
         let Ok(first) = first else { return Ok(()) };
@@ -89,7 +89,7 @@ proptest! {
     }
 
     #[test]
-    fn an_override_that_says_nothing_changes_nothing(document in projects()) {
+    fn empty_override_changes_nothing(document in projects()) {
         let text = document.to_string();
         let alone = project(&files(&[("compose.yaml", &text)])).map(|project| project.config_json());
         for nothing in ["{}", "services: {}", "services: {web: {}}", "x-nothing: 1"] {
@@ -110,7 +110,7 @@ proptest! {
 /// Mutates the text of projects at random and checks that loading neither panics nor hangs. `FUZZ_SECONDS` sets the
 /// duration.
 #[test]
-fn mutated_projects_end_in_a_project_or_in_errors() {
+fn mutated_projects_never_panic_or_hang() {
     let seconds = std::env::var("FUZZ_SECONDS").ok().and_then(|text| text.parse().ok()).unwrap_or(5);
     let mut runner = TestRunner::new(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() });
     const WORDS: &[&str] = &[
@@ -149,11 +149,11 @@ fn mutated_projects_end_in_a_project_or_in_errors() {
         }
         let text: String = text.into_iter().collect();
         let memory = files(&[("compose.yaml", &text)]);
-        let begin = Instant::now();
+        let start = Instant::now();
         if let Ok(project) = project(&memory) {
             let _ = translate(&project, &TranslateOptions::default(), &memory);
         }
-        assert!(begin.elapsed() < Duration::from_secs(10), "{:?} for\n{text}", begin.elapsed());
+        assert!(start.elapsed() < Duration::from_secs(10), "{:?} for\n{text}", start.elapsed());
         count += 1;
     }
     println!("{count} mutated projects in {seconds} s");

@@ -7,18 +7,18 @@ use std::path::{Path, PathBuf};
 
 use compose_spec::{Error, FileError, Files, LoadOptions, Project, TranslateOptions, load, translate};
 
-struct Memory(HashMap<PathBuf, Vec<u8>>);
+struct MemoryFiles(HashMap<PathBuf, Vec<u8>>);
 
-impl Files for Memory {
+impl Files for MemoryFiles {
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, FileError> {
         Ok(self.0.get(path).cloned())
     }
 }
 
 /// Builds a directory with `text` as its only Compose file, plus the files that the samples reference.
-fn directory(text: &str) -> Memory {
+fn directory(text: &str) -> MemoryFiles {
     let file = |name: &str, text: &str| (Path::new("/srv/app").join(name), text.as_bytes().to_vec());
-    Memory(HashMap::from([
+    MemoryFiles(HashMap::from([
         file("compose.yaml", text),
         file("dkim.key", "key"),
         file("db.secret", "secret"),
@@ -26,7 +26,7 @@ fn directory(text: &str) -> Memory {
     ]))
 }
 
-fn loaded(name: &str, files: &Memory) -> Project {
+fn loaded(name: &str, files: &MemoryFiles) -> Project {
     let variables = [("DB_PASSWORD", "pass"), ("GRAFANA_PASSWORD", "graf"), ("HOME", "/root")];
     let env = variables.map(|(key, value)| (key.to_owned(), value.to_owned()));
     let options = LoadOptions {
@@ -39,12 +39,12 @@ fn loaded(name: &str, files: &Memory) -> Project {
 }
 
 #[test]
-fn files_as_people_write_them() {
-    let place = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/real");
+fn realistic_files_load_and_match_golden_output() {
+    let samples_dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/real");
     let (mut seen, mut wrong) = (0, Vec::new());
-    for entry in std::fs::read_dir(&place).unwrap().flatten() {
+    for entry in std::fs::read_dir(&samples_dir).unwrap().flatten() {
         let path = entry.path();
-        if path.extension().is_none_or(|ending| ending != "yaml") {
+        if path.extension().is_none_or(|extension| extension != "yaml") {
             continue;
         }
         seen += 1;
@@ -56,10 +56,10 @@ fn files_as_people_write_them() {
             canonical,
             "{name}: the canonical form changes when it is loaded again"
         );
-        let kept = path.with_extension("canonical");
+        let golden = path.with_extension("canonical");
         if std::env::var_os("ORCA_BLESS").is_some() {
-            std::fs::write(&kept, &canonical).unwrap();
-        } else if std::fs::read_to_string(&kept).unwrap_or_default() != canonical {
+            std::fs::write(&golden, &canonical).unwrap();
+        } else if std::fs::read_to_string(&golden).unwrap_or_default() != canonical {
             wrong.push(name.clone());
         }
         let errors = translate(&project, &TranslateOptions::default(), &directory("")).err();

@@ -6,22 +6,22 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use compose_spec::{Errors, FileError, Files, LoadOptions, Loaded, TranslateOptions, load, translate};
+use compose_spec::{Errors, FileError, Files, LoadOptions, LoadResult, TranslateOptions, load, translate};
 use proptest::prelude::*;
 
-struct Memory(HashMap<PathBuf, Vec<u8>>);
+struct MemoryFiles(HashMap<PathBuf, Vec<u8>>);
 
-impl Files for Memory {
+impl Files for MemoryFiles {
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, FileError> {
         Ok(self.0.get(path).cloned())
     }
 }
 
-fn project(files: &[(&str, &[u8])]) -> Memory {
-    Memory(files.iter().map(|(name, bytes)| (Path::new("/shop").join(name), bytes.to_vec())).collect())
+fn project(files: &[(&str, &[u8])]) -> MemoryFiles {
+    MemoryFiles(files.iter().map(|(name, bytes)| (Path::new("/shop").join(name), bytes.to_vec())).collect())
 }
 
-fn read(files: &Memory) -> Result<Loaded, Errors> {
+fn read(files: &MemoryFiles) -> Result<LoadResult, Errors> {
     load(&LoadOptions { working_dir: "/shop".into(), keep_unused: true, ..LoadOptions::default() }, files)
 }
 
@@ -53,7 +53,7 @@ secrets: {key: {file: ./key.txt}}
 "#;
 
 #[test]
-fn the_printed_form_loads_as_the_same_project() {
+fn printed_config_round_trips() {
     let first = read(&project(&[("compose.yaml", APP.as_bytes())])).unwrap().project;
     for text in [first.config_yaml(), first.config_json().to_string()] {
         let again = read(&project(&[("compose.yaml", text.as_bytes())])).map(|loaded| loaded.project);
@@ -64,7 +64,7 @@ fn the_printed_form_loads_as_the_same_project() {
 }
 
 #[test]
-fn override_files_resets_and_profiles() {
+fn override_file_applies_resets_and_profiles() {
     let over = b"services:\n  web: {ports: !override ['9:9'], environment: {A: 2}, logging: !reset null, profiles: [p]}\n  db: {image: other}\n";
     let loaded = read(&project(&[("compose.yaml", APP.as_bytes()), ("compose.override.yml", over)])).unwrap();
     let db = loaded.project.service("db").unwrap();
@@ -73,11 +73,11 @@ fn override_files_resets_and_profiles() {
     let web = &loaded.project.disabled["web"];
     assert!(web.get("logging").is_none());
     assert_eq!(web.get("ports").unwrap().as_list().unwrap().len(), 1);
-    assert_eq!(web.at(&["environment", "A"]).unwrap().as_str(), Some("2"));
+    assert_eq!(web.get_path(&["environment", "A"]).unwrap().as_str(), Some("2"));
 }
 
 #[test]
-fn errors_name_file_line_and_what_is_wrong() {
+fn errors_include_file_line_and_cause() {
     for (files, expected) in [
         (
             &[("compose.yaml", "services: {a: {image: x, extends: {file: b.yaml, service: b}}}")][..],
@@ -115,7 +115,7 @@ fn errors_name_file_line_and_what_is_wrong() {
 }
 
 #[test]
-fn dot_env_names_and_includes() {
+fn resolves_env_files_across_includes() {
     let files = project(&[
         ("compose.yaml", b"include: [{path: sub/compose.yaml}]\nservices: {a: {image: \"${IMAGE}\", environment: [IMAGE, NONE], env_file: a.env}}\n"),
         ("sub/compose.yaml", b"services: {b: {image: \"${SUB}-${IMAGE}\", volumes: ['./x:/x']}}\n"),
@@ -127,14 +127,14 @@ fn dot_env_names_and_includes() {
     assert_eq!(project.name, "shop");
     let (a, b) = (project.service("a").unwrap(), project.service("b").unwrap());
     assert_eq!((a.image(), b.image()), (Some("outer"), Some("inner-outer")));
-    assert_eq!(a.node.at(&["environment", "FROM_FILE"]).unwrap().as_str(), Some("outer!"));
-    assert_eq!(a.node.at(&["environment", "IMAGE"]).unwrap().as_str(), Some("outer"));
-    assert!(a.node.at(&["environment", "NONE"]).unwrap().is_null());
+    assert_eq!(a.node.get_path(&["environment", "FROM_FILE"]).unwrap().as_str(), Some("outer!"));
+    assert_eq!(a.node.get_path(&["environment", "IMAGE"]).unwrap().as_str(), Some("outer"));
+    assert!(a.node.get_path(&["environment", "NONE"]).unwrap().is_null());
     assert_eq!(b.list(&["volumes"])[0].get("source").unwrap().as_str(), Some("/shop/sub/x"));
 }
 
 #[test]
-fn long_chains_end_in_errors() {
+fn long_chains_do_not_overflow_the_stack() {
     let mut text = String::from("services:\n");
     (0..20_000).for_each(|at| text.push_str(&format!("  s{at}: {{extends: s{}}}\n", at + 1)));
     let message = read(&project(&[("compose.yaml", text.as_bytes())])).unwrap_err().to_string();
@@ -145,10 +145,10 @@ fn long_chains_end_in_errors() {
         names.iter().zip(&texts).map(|(name, text)| (&**name, text.as_bytes())).collect();
     files.push(("compose.yaml", b"include: [f0.yaml]"));
     assert!(read(&project(&files)).unwrap_err().to_string().contains("includes are nested more than"));
-    let mut waiting = String::from("services:\n");
-    (0..5_000).for_each(|at| waiting.push_str(&format!("  s{at}: {{image: x, depends_on: [s{}]}}\n", at + 1)));
-    waiting.push_str("  s5000: {image: x}\n");
-    assert!(read(&project(&[("compose.yaml", waiting.as_bytes())])).is_ok());
+    let mut dependencies = String::from("services:\n");
+    (0..5_000).for_each(|at| dependencies.push_str(&format!("  s{at}: {{image: x, depends_on: [s{}]}}\n", at + 1)));
+    dependencies.push_str("  s5000: {image: x}\n");
+    assert!(read(&project(&[("compose.yaml", dependencies.as_bytes())])).is_ok());
 }
 
 #[test]
@@ -168,10 +168,10 @@ fn a_thousand_services_load_in_linear_time() {
     let time = |count: usize| {
         let files = project(&[("compose.yaml", app(count).as_bytes())]);
         let run = || {
-            let begin = Instant::now();
+            let start = Instant::now();
             let project = read(&files).unwrap().project;
             assert_eq!(translate(&project, &TranslateOptions::default(), &files).unwrap().services.len(), count + 1);
-            begin.elapsed()
+            start.elapsed()
         };
         (0..3).map(|_| run()).min().unwrap()
     };
@@ -221,7 +221,7 @@ proptest! {
 }
 
 #[test]
-fn files_directories_and_names_are_found_as_docker_does() {
+fn discovers_files_directory_and_name_like_docker() {
     let app = b"services: {a: {image: x}}".as_slice();
     let files = project(&[
         ("compose.yml", app),

@@ -4,9 +4,9 @@
 use std::fs;
 use std::path::Path;
 
+use image::fs_archive::{ExtractOptions, IdMap, OnConflict, Owner, ResolveMode, Root, extract};
 use image::manifest::Platform;
 use image::store::ImportOptions;
-use image::tree::{Conflicts, ExtractOptions, IdMap, Owner, Root, Within, extract};
 use image::{Limits, Store, Unpacker};
 
 const BLOCK: usize = 512;
@@ -28,10 +28,10 @@ pub fn run(data: &[u8]) {
     check(loaded.and_then(|images| images.iter().try_for_each(|image| unpack(&image.id).map(drop))));
 
     let options = ExtractOptions {
-        owner: Owner::Kept(IdMap::default()),
-        conflicts: Conflicts::Refused,
+        owner: Owner::Preserve(IdMap::default()),
+        on_conflict: OnConflict::Fail,
         keep_directories: false,
-        within: Within::Root,
+        resolve_mode: ResolveMode::InRoot,
         rename: None,
     };
     check(extract(archive.as_slice(), &Root::open(&destination).unwrap(), b"", options));

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use hickory_proto::op::{Message, MessageType};
 use model::{ContainerId, NetworkId, Protocol};
 use net::dns::{Reply, Transport, reply};
-use net::resolve::{Asker, Tables, Zone};
+use net::resolve::{DnsClient, Tables, Zone};
 
 const CONTAINER: ContainerId = ContainerId::from_random([1; 32]);
 /// The largest UDP response that the server sends, in bytes.
@@ -24,8 +24,8 @@ static TABLES: LazyLock<Tables> = LazyLock::new(|| {
     zone.add("web", "fd00::1".parse().unwrap());
     zone.add_port("web", "http", Protocol::Tcp, 80);
     let links = [("alias".to_owned(), "web".to_owned())].into();
-    let asker = Asker { netns: "/".into(), networks: vec![network], forward: true, servers: Vec::new(), links };
-    Tables { zones: [(network, zone)].into(), askers: [(CONTAINER, asker)].into() }
+    let client = DnsClient { netns: "/".into(), networks: vec![network], forward: true, servers: Vec::new(), links };
+    Tables { zones: [(network, zone)].into(), askers: [(CONTAINER, client)].into() }
 });
 
 /// Handles `data` as a DNS query over UDP and TCP, and checks each response with an independent parser.

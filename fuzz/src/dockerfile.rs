@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use image::dockerfile::{
-    Checks, Dockerfile, Expander, Graph, Ignore, Kind, Mount, Options, Subject, apply, check, excerpt,
+    Dockerfile, Expander, Graph, IgnoreRules, Kind, LintConfig, LintInput, Mount, Options, apply, excerpt, lint,
 };
 use image::manifest::{Platform, RunConfig};
 
 /// Parses, plans and lints `data` as a Dockerfile, and applies its instructions to an image configuration.
 pub fn run(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
-    if let Ok(ignore) = Ignore::parse(&text) {
+    if let Ok(ignore) = IgnoreRules::parse(&text) {
         let _ = (ignore.ignores(b"src/a/README.md"), ignore.prunes(b"src"));
     }
     let file = match Dockerfile::parse(&text) {
@@ -26,8 +26,13 @@ pub fn run(data: &[u8]) {
     };
     if let Ok(graph) = Graph::plan(&file, &options) {
         let bases = (0..file.stages.len()).map(|stage| (stage, RunConfig::default())).collect();
-        let _ =
-            check(Subject { file: &file, options: &options, graph: &graph, checks: &Checks::default(), bases: &bases });
+        let _ = lint(LintInput {
+            file: &file,
+            options: &options,
+            graph: &graph,
+            checks: &LintConfig::default(),
+            bases: &bases,
+        });
     }
     let mut config = RunConfig::default();
     for instruction in file.stages.iter().flat_map(|stage| &stage.instructions) {

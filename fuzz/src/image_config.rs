@@ -9,7 +9,7 @@ pub fn run(data: &[u8]) {
     if let Ok(config) = ImageConfig::parse("config", data) {
         let written = serde_json::to_vec(&config).unwrap();
         assert_eq!(ImageConfig::parse("config", &written).unwrap(), config);
-        let _ = Platform::host().runs(&config.platform().normal());
+        let _ = Platform::host().can_run(&config.platform().normalize());
         let _ = config.created.as_deref().map(image::parse_utc);
         let _ = image::chain_ids(&config.rootfs.diff_ids);
         for trigger in &config.config.on_build {

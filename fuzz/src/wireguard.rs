@@ -5,10 +5,10 @@ use std::net::Ipv6Addr;
 
 use boringtun::noise::Tunn;
 use boringtun::x25519::{PublicKey, StaticSecret};
-use net::mesh::packet::sign::Sign;
-use net::mesh::packet::split::split;
-use net::mesh::packet::{Coalescer, HEADER, LONGEST, SLACK, addresses, frame, vxlan};
-use net::peers::Zone;
+use net::mesh::packet::gso::split;
+use net::mesh::packet::probe::Probe;
+use net::mesh::packet::{Coalescer, MAX_PACKET_LEN, PADDING, VNET_HEADER_LEN, addresses, ethernet, vxlan};
+use net::peers::ConntrackZone;
 
 const MTU: usize = 1420;
 const PEER: Ipv6Addr = Ipv6Addr::new(0xfd6f, 0, 0, 0, 0, 0, 0, 1);
@@ -24,7 +24,7 @@ pub fn run(data: &[u8]) {
         packets.push(packet);
         rest = after;
     }
-    packets.iter().for_each(|packet| from_stranger(packet));
+    packets.iter().for_each(|packet| from_unauthenticated(packet));
     from_peer(&packets);
     for packet in packets {
         // The receiving node coalesces the segments that the sender produced. This also provides packets with valid
@@ -34,12 +34,12 @@ pub fn run(data: &[u8]) {
     }
 }
 
-fn from_stranger(datagram: &[u8]) {
+fn from_unauthenticated(datagram: &[u8]) {
     // Creating a tunnel is slow, and the parser rejects most inputs.
     if Tunn::parse_incoming_packet(datagram).is_ok() {
         let peer = PublicKey::from([9; 32]);
         let mut tunnel = Tunn::new(StaticSecret::from([1; 32]), peer, None, None, 0, None);
-        let _ = tunnel.decapsulate(Some(PEER.into()), datagram, &mut vec![0; LONGEST]);
+        let _ = tunnel.decapsulate(Some(PEER.into()), datagram, &mut vec![0; MAX_PACKET_LEN]);
     }
 }
 
@@ -50,12 +50,12 @@ fn from_peer(packets: &[&[u8]]) {
     let mut start = 0;
     for packet in packets {
         let _ = addresses(packet);
-        match vxlan::between(packet, PEER, LOCAL) {
-            Some(datagram) => match vxlan::client(&packet[datagram.clone()]) {
+        match vxlan::udp_payload(packet, PEER, LOCAL) {
+            Some(datagram) => match vxlan::inner_packet(&packet[datagram.clone()]) {
                 Some(inner) => {
                     coalescer.push(&buffer, start + datagram.start + inner.start..start + datagram.start + inner.end)
                 }
-                None => drop(Sign::read(&packet[datagram])),
+                None => drop(Probe::decode(&packet[datagram])),
             },
             None => coalescer.push(&buffer, start..start + packet.len()),
         }
@@ -63,21 +63,21 @@ fn from_peer(packets: &[&[u8]]) {
     }
     coalescer.finish(&buffer, |head, parts| {
         let length = head.len() + parts.iter().map(|part| buffer[part.clone()].len()).sum::<usize>();
-        assert!(length <= HEADER + LONGEST, "a coalesced packet of {length} bytes");
-        let _ = frame::dress(&head[..HEADER], 0x45, Zone::NONE);
+        assert!(length <= VNET_HEADER_LEN + MAX_PACKET_LEN, "a coalesced packet of {length} bytes");
+        let _ = ethernet::add_ethernet(&head[..VNET_HEADER_LEN], 0x45, ConntrackZone::NONE);
     });
 }
 
 /// Segments a packet that starts with a `virtio_net_hdr`, and returns the first 64 segments.
 fn from_device(packet: &[u8]) -> Vec<Vec<u8>> {
-    let _ = frame::strip(&mut packet.to_vec(), packet.len());
-    let mut buffer = [packet, &[0; SLACK]].concat();
+    let _ = ethernet::strip_ethernet(&mut packet.to_vec(), packet.len());
+    let mut buffer = [packet, &[0; PADDING]].concat();
     let mut segments = Vec::new();
     let _ = split(&mut buffer, packet.len(), 0, |segment| {
         if segments.len() < 64 {
             segments.push(segment.to_vec());
         }
     });
-    let _ = split(&mut [packet, &[0; SLACK]].concat(), packet.len(), MTU, |_| {});
+    let _ = split(&mut [packet, &[0; PADDING]].concat(), packet.len(), MTU, |_| {});
     segments
 }

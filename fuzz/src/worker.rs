@@ -6,12 +6,12 @@ use std::time::Duration;
 use api::dispatcher::agent_message::Message as Body;
 use api::dispatcher::{AgentMessage, TaskReport};
 use manager::assignment::assignments;
-use manager::leader::plan::Agenda;
+use manager::leader::plan::WorkQueue;
 use manager::state::{ApplyStack, Command, Entry, IdSource, Recreate, State, apply, codec, invariants};
 use manager::worker_input::{Sender, validate_description, validate_status};
 use model::{
-    AttachmentSpec, Availability, ClusterId, ClusterIdentity, NetworkId, NetworkMode, NetworkSpec, NodeDescription,
-    NodeId, NodeRole, RestartCondition, ServiceMode, ServiceSpec, Stack, StackMember, Timestamp,
+    AttachmentSpec, Availability, ClusterId, NetworkId, NetworkMode, NetworkSpec, NodeDescription, NodeId, NodeRole,
+    RestartCondition, RootCa, ServiceMode, ServiceSpec, Stack, StackMember, Timestamp,
 };
 use prost::Message;
 
@@ -52,7 +52,7 @@ pub fn run(mut data: &[u8]) {
 #[derive(Clone)]
 struct Leader {
     state: State,
-    agenda: Agenda,
+    work_queue: WorkQueue,
     ids: IdSource,
     now: Timestamp,
 }
@@ -60,11 +60,11 @@ struct Leader {
 impl Leader {
     fn with_two_workers() -> Self {
         let now = Timestamp(1_700_000_000_000_000_000);
-        let mut leader = Self { state: State::default(), agenda: Agenda::default(), ids: IdSource::new(1), now };
+        let mut leader = Self { state: State::default(), work_queue: WorkQueue::default(), ids: IdSource::new(1), now };
         let bootstrap = Command::Bootstrap { cluster: ClusterId::from_random(1), bridge: NetworkId::from_random(2) };
         assert!(leader.commit(vec![bootstrap, Command::SetLevel { level: manager::LEVEL }]));
         let (ca, signer, ca_key, worker_secret, manager_secret, unlock_key) = Default::default();
-        let identity = ClusterIdentity { ca, ca_key, signer, worker_secret, manager_secret, unlock_key, next: None };
+        let identity = RootCa { ca, ca_key, signer, worker_secret, manager_secret, unlock_key, next: None };
         Arc::make_mut(leader.state.cluster.as_mut().unwrap()).identity = Some(identity);
         for (number, node) in [(1, WORKER.node), (2, OTHER_NODE)] {
             let (address, availability) = (format!("192.0.2.{number}"), Availability::Active);
@@ -96,7 +96,9 @@ impl Leader {
         let validate = |report: TaskReport| {
             let (task, mut status) = (tasks.get(report.task.len())?, report.status?);
             let attachments = status.container.iter_mut().flat_map(|container| &mut container.attachments);
-            attachments.filter(|on| on.network.is_empty()).for_each(|on| on.network = self.network());
+            attachments
+                .filter(|attachment| attachment.network.is_empty())
+                .for_each(|attachment| attachment.network = self.network());
             let status = validate_status(&self.state, WORKER, task.id, status.try_into().ok()?)?;
             assert_eq!(task.node, Some(WORKER.node));
             assert!(!status.message.contains('\u{1b}') && !status.error.iter().any(|error| error.contains('\u{1b}')));
@@ -115,12 +117,12 @@ impl Leader {
     /// Runs the orchestrators, the allocator and the scheduler until they have nothing left to do.
     fn reconcile(&mut self) {
         for _ in 0..50 {
-            self.agenda.tell_time(self.now, Duration::from_nanos(self.now.0.unsigned_abs()));
-            let outcome = self.agenda.plan(&self.state, self.now, &mut self.ids);
+            self.work_queue.set_clock(self.now, Duration::from_nanos(self.now.0.unsigned_abs()));
+            let outcome = self.work_queue.plan(&self.state, self.now, &mut self.ids);
             assert_eq!(outcome.refused, None);
             let is_idle = outcome.plan.commands.is_empty();
             assert!(is_idle || self.commit(outcome.plan.commands));
-            if !self.agenda.taken() && is_idle {
+            if !self.work_queue.mark_committed() && is_idle {
                 return;
             }
         }
@@ -168,7 +170,7 @@ fn deploy() -> Command {
         force: Vec::new(),
         renew_volumes: false,
         keep_replicas: Vec::new(),
-        seen: None,
+        expected_version: None,
         ids: IdSource::new(2),
     }))
 }

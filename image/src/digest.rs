@@ -14,7 +14,7 @@ pub struct Digest([u8; 32]);
 
 impl Digest {
     /// Computes the digest of `bytes`.
-    pub fn of(bytes: &[u8]) -> Digest {
+    pub fn sha256(bytes: &[u8]) -> Digest {
         let mut hasher = Hasher::new();
         hasher.update(bytes);
         hasher.finish()
@@ -104,7 +104,7 @@ pub fn chain_ids(diff_ids: &[Digest]) -> Vec<Digest> {
     for diff in diff_ids {
         let id = match chain.last() {
             None => *diff,
-            Some(parent) => Digest::of(format!("{parent} {diff}").as_bytes()),
+            Some(parent) => Digest::sha256(format!("{parent} {diff}").as_bytes()),
         };
         chain.push(id);
     }
@@ -165,11 +165,11 @@ impl<R: Read> Read for HashingReader<R> {
 }
 
 /// Buffer size, in bytes, for streams that are only hashed or copied.
-pub(crate) const PIECE: usize = 256 << 10;
+pub(crate) const CHUNK_SIZE: usize = 256 << 10;
 
 /// Reads `source` to the end and discards the data, so that wrapping readers such as hashers see all of it.
 pub(crate) fn drain(mut source: impl Read) -> io::Result<()> {
-    let mut buffer = vec![0; PIECE];
+    let mut buffer = vec![0; CHUNK_SIZE];
     loop {
         match source.read(&mut buffer) {
             Ok(0) => return Ok(()),
@@ -185,13 +185,13 @@ mod tests {
 
     #[test]
     fn text_form_round_trips() {
-        let digest = Digest::of(b"");
+        let digest = Digest::sha256(b"");
         assert_eq!(digest.to_string(), "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855");
         assert_eq!(digest.to_string().parse::<Digest>().unwrap(), digest);
     }
 
     #[test]
-    fn other_algorithms_and_shapes_are_refused() {
+    fn malformed_and_non_sha256_digests_are_rejected() {
         for text in [
             "",
             "sha256:",
@@ -205,11 +205,11 @@ mod tests {
     }
 
     #[test]
-    fn the_chain_of_one_layer_is_its_diff_id() {
-        let (a, b) = (Digest::of(b"a"), Digest::of(b"b"));
+    fn chain_ids_follow_oci_definition() {
+        let (a, b) = (Digest::sha256(b"a"), Digest::sha256(b"b"));
         let chain = chain_ids(&[a, b]);
         assert_eq!(chain[0], a);
-        assert_eq!(chain[1], Digest::of(format!("{a} {b}").as_bytes()));
+        assert_eq!(chain[1], Digest::sha256(format!("{a} {b}").as_bytes()));
         assert!(chain_ids(&[]).is_empty());
     }
 }

@@ -25,7 +25,7 @@ pub enum Error {
     #[error("image id prefix {prefix:?} is ambiguous: it matches {}", .matches.join(", "))]
     AmbiguousId { prefix: String, matches: Vec<String> },
     #[error("conflict: unable to delete {id} (must be forced) - image is referenced in multiple repositories: {}", .names.join(", "))]
-    ManyNames { id: String, names: Vec<String> },
+    MultipleNames { id: String, names: Vec<String> },
     #[error(
         "conflict: unable to remove repository reference {reference:?} (must force) - container {container} is using its referenced image {id}"
     )]
@@ -79,9 +79,9 @@ pub enum Error {
     Unpack { layer: Digest, reason: String },
 
     #[error(
-        "cannot write {path}: the disk is full (the last {kept} MiB are reserved for running containers); run 'orca system prune' to remove unused data"
+        "cannot write {path}: the disk is full (the last {reserved_mib} MiB are reserved for running containers); run 'orca system prune' to remove unused data"
     )]
-    DiskFull { path: PathBuf, kept: u64 },
+    DiskFull { path: PathBuf, reserved_mib: u64 },
     #[error("cannot {action} {what}: {source}")]
     Io { action: &'static str, what: String, source: io::Error },
 }
@@ -91,7 +91,7 @@ impl Error {
     /// readers, returns that error unchanged.
     pub(crate) fn io(action: &'static str, what: impl ToString, source: impl Into<io::Error>) -> Error {
         match source.into().downcast::<Error>() {
-            Ok(own) => own,
+            Ok(inner) => inner,
             Err(source) => Error::Io { action, what: what.to_string(), source },
         }
     }
@@ -122,7 +122,7 @@ impl Error {
     }
 
     /// Returns whether the error was caused by a full disk.
-    pub(crate) fn is_full(&self) -> bool {
+    pub(crate) fn is_disk_full(&self) -> bool {
         match self {
             Error::DiskFull { .. } => true,
             Error::Io { source, .. } => source.kind() == io::ErrorKind::StorageFull,

@@ -15,7 +15,7 @@
 //! | `archive` | I/O | reads untrusted tar, gzip and zstd streams within limits |
 //! | [`snapshot`] | I/O | unpacks layers into overlayfs lower directories |
 //! | [`rootfs`] | I/O | merged view of layers: read a file, copy a tree |
-//! | [`tree`] | I/O | archives and extracts trees that may change concurrently; diffs them against layers |
+//! | [`fs_archive`] | I/O | archives and extracts trees that may change concurrently; diffs them against layers |
 //! | [`store`] | I/O | combines the above: import, load, inspect, remove, prepare, garbage-collect |
 //! | [`layout`] | I/O | OCI layouts in directories and archives |
 //! | [`registry`] | I/O | pull and push; some submodules are pure |
@@ -42,20 +42,20 @@ pub mod content;
 mod digest;
 pub mod dockerfile;
 mod error;
+pub mod fs_archive;
+#[cfg(test)]
+mod fuzz_tests;
 pub mod gc;
 pub mod layout;
-mod links;
 pub mod manifest;
 pub mod permissions;
 pub mod reference;
 pub mod registry;
 mod rfc3339;
-#[cfg(test)]
-mod robustness;
 pub mod rootfs;
 pub mod snapshot;
 pub mod store;
-pub mod tree;
+mod symlink;
 
 pub use archive::Limits;
 pub use digest::{Digest, chain_ids};

@@ -80,7 +80,7 @@ mod tests {
     fn registry_directory_is_private() {
         let dir = tempfile::tempdir().unwrap();
         fs::set_permissions(dir.path(), Permissions::from_mode(0o755)).unwrap();
-        crate::registry::serve::hosted::Registry::open(dir.path()).unwrap();
+        crate::registry::server::hosted::Registry::open(dir.path()).unwrap();
         assert_eq!(mode(dir.path()), 0o700);
     }
 }

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn known_instants() {
+    fn formats_known_timestamps() {
         assert_eq!(format_utc(0, 0), "1970-01-01T00:00:00Z");
         assert_eq!(format_utc(951_782_400, 0), "2000-02-29T00:00:00Z");
         assert_eq!(format_utc(1_700_000_000, 5), "2023-11-14T22:13:20.000000005Z");
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_read_back() {
+    fn timestamps_round_trip_and_invalid_ones_are_rejected() {
         for seconds in [0, -1, 951_782_400, 1_700_000_000, 4_102_444_799] {
             assert_eq!(parse_utc(&format_utc(seconds, 0)), Some(seconds));
             assert_eq!(parse_utc(&format_utc(seconds, 7)), Some(seconds));

@@ -84,7 +84,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
 
     #[test]
-    fn documents(mutations in mutations()) {
+    fn mutated_documents_are_rejected_or_round_trip(mutations in mutations()) {
         if let Ok(manifest) = Manifest::parse("m", &mutated(MANIFEST, &mutations)) {
             prop_assert!(manifest.layers.len() <= image::manifest::LAYER_LIMIT);
             // A document that parses must round-trip through serialization.
@@ -93,7 +93,7 @@ proptest! {
         }
         if let Ok(index) = Index::parse("i", &mutated(INDEX, &mutations)) {
             for descriptor in &index.manifests {
-                let _ = descriptor.platform.as_ref().map(|platform| Platform::host().runs(platform));
+                let _ = descriptor.platform.as_ref().map(|platform| Platform::host().can_run(platform));
             }
         }
         if let Ok(config) = ImageConfig::parse("c", &mutated(CONFIG, &mutations)) {
@@ -103,7 +103,7 @@ proptest! {
     }
 
     #[test]
-    fn names(mutations in mutations(), text in "[a-z0-9.:/@_\\[\\]A-Z-]{0,40}") {
+    fn mutated_references_are_rejected_or_round_trip(mutations in mutations(), text in "[a-z0-9.:/@_\\[\\]A-Z-]{0,40}") {
         let seed = "r.example:5000/a-b/c__d:tag@sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
         let bytes = mutated(seed, &mutations);
         for candidate in [String::from_utf8_lossy(&bytes).into_owned(), text] {
@@ -120,7 +120,7 @@ proptest! {
 }
 
 #[test]
-fn what_nests_too_deep_is_refused() {
+fn deeply_nested_json_is_rejected() {
     for deep in ["[".repeat(100_000), "{\"a\":".repeat(100_000), format!("{{\"config\":{}", "[".repeat(100_000))] {
         assert!(Manifest::parse("m", deep.as_bytes()).is_err());
         assert!(ImageConfig::parse("c", deep.as_bytes()).is_err());

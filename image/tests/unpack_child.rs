@@ -14,13 +14,13 @@ use image::{Error, Limits, Store, Unpacker, unpack_main};
 fn main() -> ExitCode {
     let mut args = std::env::args_os().skip(1);
     match args.next() {
-        Some(verb) if verb == "unpack" => unpack_main(args),
+        Some(subcommand) if subcommand == "unpack" => unpack_main(args),
         _ => {
-            a_child_unpacks_a_layer();
-            a_childs_refusal_comes_back_and_leaves_nothing();
-            a_child_that_dies_is_an_error();
-            no_number_of_long_names_takes_its_memory();
-            orders_that_make_no_sense_are_refused();
+            child_unpacks_layer();
+            child_error_is_reported_and_leaves_no_files();
+            child_exit_without_report_is_an_error();
+            many_long_names_do_not_exhaust_child_memory();
+            invalid_requests_are_rejected();
             ExitCode::SUCCESS
         }
     }
@@ -35,7 +35,7 @@ fn tar(content: &[u8]) -> Vec<u8> {
     builder.into_inner().expect("finish")
 }
 
-fn own_program() -> Unpacker {
+fn child_unpacker() -> Unpacker {
     Unpacker::Child(std::env::current_exe().expect("own path"))
 }
 
@@ -50,25 +50,25 @@ fn is_empty(dir: &Path) -> bool {
     std::fs::read_dir(dir).expect("read").next().is_none()
 }
 
-fn a_child_unpacks_a_layer() {
+fn child_unpacks_layer() {
     let dir = tempfile::tempdir().expect("directory");
     let store = imported(dir.path());
     let image = store.get("app").expect("image");
-    let lower = store.prepare(&image, &own_program()).expect("prepare");
+    let lower = store.prepare(&image, &child_unpacker()).expect("prepare");
     assert_eq!(std::fs::read(lower[0].join("hello")).expect("read"), b"world");
 }
 
-fn a_childs_refusal_comes_back_and_leaves_nothing() {
+fn child_error_is_reported_and_leaves_no_files() {
     let dir = tempfile::tempdir().expect("directory");
     drop(imported(dir.path()));
     let store = Store::open_with(dir.path(), Limits { entries: 0, bytes: 1 << 20 }).expect("open");
     let image = store.get("app").expect("image");
-    let error = store.prepare(&image, &own_program()).expect_err("the limit");
+    let error = store.prepare(&image, &child_unpacker()).expect_err("the limit");
     assert!(error.is_invalid() && error.to_string().contains("limit of 0 entries"), "{error}");
     assert!(is_empty(&dir.path().join("image/staging")) && is_empty(&dir.path().join("image/snapshots")));
 }
 
-fn a_child_that_dies_is_an_error() {
+fn child_exit_without_report_is_an_error() {
     let dir = tempfile::tempdir().expect("directory");
     let store = imported(dir.path());
     let image = store.get("app").expect("image");
@@ -79,7 +79,7 @@ fn a_child_that_dies_is_an_error() {
 
 /// Each path passes repeatedly through two symlinks to the root, in a different order. This yields many distinct long
 /// names with little disk I/O.
-fn no_number_of_long_names_takes_its_memory() {
+fn many_long_names_do_not_exhaust_child_memory() {
     let dir = tempfile::tempdir().expect("directory");
     let links = ["0", "1"].map(|end| "n".repeat(98) + end);
     let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::fast()));
@@ -106,7 +106,7 @@ fn no_number_of_long_names_takes_its_memory() {
     store.prepare(&store.get("app").expect("image"), &Unpacker::Child(program)).expect("prepare");
 }
 
-fn orders_that_make_no_sense_are_refused() {
+fn invalid_requests_are_rejected() {
     for args in [&[][..], &["{}"], &["not json"], &["{}", "{}"]] {
         let output =
             Command::new(std::env::current_exe().expect("own path")).arg("unpack").args(args).output().expect("run");

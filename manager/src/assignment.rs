@@ -1,98 +1,98 @@
 //! Computes each node's assignments from the cluster state, and decides when a node may be asked to stop a task. Pure.
 
-mod audience;
-mod balancers;
-mod told;
+mod affected_nodes;
+mod drain_barrier;
+mod tracker;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use model::{
-    AddressClaim, Assignments, Attached, AttachmentSpec, Backend, ConfigId, ContainerPhase, ContainerStatus,
-    EndpointMode, EndpointNetwork, IpSubnet, MeshEnd, Network, NetworkAssignment, Node, NodeId, NodeState, PortSpec,
-    PublishMode, SecretData, SecretId, Service, ServiceEndpoint, ServiceId, Task, TaskId, TaskState,
+    AddressClaim, Assignments, AttachmentSpec, Backend, ConfigId, ContainerPhase, ContainerStatus, EndpointMode,
+    EndpointNetwork, IpSubnet, Network, NetworkAssignment, Node, NodeId, NodeState, PortSpec, PublishMode, SecretData,
+    SecretId, Service, ServiceEndpoint, ServiceId, StandaloneEndpoint, Task, TaskId, TaskState, WireGuardEndpoint,
 };
 
-use crate::state::{BRIDGE, State, answers_everywhere};
-pub use audience::{Audience, Changes};
-pub use balancers::{Balancers, Event};
-pub use told::Told;
+use crate::state::{BRIDGE, State, uses_routing_mesh};
+pub use affected_nodes::{AffectedNodes, Changes};
+pub use drain_barrier::{DrainBarrier, Event};
+pub use tracker::AssignmentTracker;
 
 /// Size limit in bytes for other nodes' standalone containers in one node's assignments. Every session holds a copy.
 /// The limit is split equally among the other nodes.
-const NEIGHBOURS_MAX: usize = 2 << 20;
+const PEER_CONTAINERS_MAX_BYTES: usize = 2 << 20;
 
-/// Computes the complete assignments of `node`: the tasks to run and the objects that they need. [`Told`] computes the
-/// same incrementally.
+/// Computes the complete assignments of `node`: the tasks to run and the objects that they need. [`AssignmentTracker`]
+/// computes the same incrementally.
 pub fn assignments(state: &State, node: NodeId) -> Assignments {
     let networks = || state.networks.values().filter(move |network| network.leases.contains_key(&node));
     let reachable = networks().flat_map(|network| state.services_on(&network.spec.name));
-    let tasks = state.tasks_on(node).filter(|task| is_at(task, node));
+    let tasks = state.tasks_on(node).filter(|task| is_assigned_to(task, node));
     let tasks: BTreeMap<TaskId, Arc<Task>> = tasks.map(|task| (task.id, task.clone())).collect();
     let own: BTreeSet<ServiceId> = tasks.values().map(|task| task.service).collect();
     let known = state.publishing_services().chain(reachable).map(|service| service.id).chain(own.iter().copied());
-    let (secrets, configs) = contents(state, &tasks);
-    let (peers, neighbours) = others(state, node);
+    let (secrets, configs) = secrets_and_configs(state, &tasks);
+    let (peers, peer_endpoints) = peers_and_containers(state, node);
     Assignments {
         tasks,
         secrets,
         configs,
         peers,
-        neighbours,
+        peer_endpoints,
         data_path_port: data_path_port(state),
-        firewall: state.cluster.as_ref().map(|cluster| cluster.firewall.of_node(node)).unwrap_or_default(),
-        ..part(state, node, networks(), &known.collect(), |service| own.contains(service))
+        firewall: state.cluster.as_ref().map(|cluster| cluster.firewall.for_node(node)).unwrap_or_default(),
+        ..partial_assignments(state, node, networks(), &known.collect(), |service| own.contains(service))
     }
 }
 
 /// Returns whether `task` is assigned to `node`. An orphaned task is not, so a node that comes back removes its
 /// container.
-fn is_at(task: &Task, node: NodeId) -> bool {
+fn is_assigned_to(task: &Task, node: NodeId) -> bool {
     task.node == Some(node) && task.status.state != TaskState::Orphaned
 }
 
-/// Computes the node's assignments for only these networks and services. `is_own` returns whether a service has tasks
-/// on the node.
-fn part<'a>(
+/// Computes the node's assignments for only these networks and services. `is_local_address` returns whether a service
+/// has tasks on the node.
+fn partial_assignments<'a>(
     state: &'a State,
     node: NodeId,
     networks: impl Iterator<Item = &'a Network>,
     services: &BTreeSet<ServiceId>,
     is_own: impl Fn(&ServiceId) -> bool,
 ) -> Assignments {
-    let network = |network: &Network| Some((network.id, network_at(state, network, node)?));
-    let endpoint = |id: &ServiceId| Some((*id, endpoint_at(state, state.services.get(id)?, node, is_own(id))?));
+    let network = |network: &Network| Some((network.id, network_assignment(state, network, node)?));
+    let endpoint = |id: &ServiceId| Some((*id, endpoint_for_node(state, state.services.get(id)?, node, is_own(id))?));
     let (networks, endpoints) =
         (networks.filter_map(network).collect(), services.iter().filter_map(endpoint).collect());
     Assignments { networks, endpoints, ..Assignments::default() }
 }
 
 /// Returns the IDs of the secrets and configs that `tasks` use. The data behind an ID never changes.
-fn needs(tasks: &BTreeMap<TaskId, Arc<Task>>) -> (BTreeSet<SecretId>, BTreeSet<ConfigId>) {
+fn secret_and_config_ids(tasks: &BTreeMap<TaskId, Arc<Task>>) -> (BTreeSet<SecretId>, BTreeSet<ConfigId>) {
     let containers = || tasks.values().map(|task| &task.spec.container);
     let secrets = containers().flat_map(|container| &container.secrets).filter_map(|file| file.id);
     let configs = containers().flat_map(|container| &container.configs).filter_map(|file| file.id);
     (secrets.collect(), configs.collect())
 }
 
-fn contents(
+fn secrets_and_configs(
     state: &State,
     tasks: &BTreeMap<TaskId, Arc<Task>>,
 ) -> (BTreeMap<SecretId, SecretData>, BTreeMap<ConfigId, Vec<u8>>) {
-    let (secrets, configs) = needs(tasks);
+    let (secrets, configs) = secret_and_config_ids(tasks);
     let secrets = secrets.into_iter().filter_map(|id| Some((id, state.secret(id)?.spec.data.clone())));
     let configs = configs.into_iter().filter_map(|id| Some((id, state.config(id)?.spec.data.clone())));
     (secrets.collect(), configs.collect())
 }
 
 /// Returns the node's assignment for `network`, or `None` if the node has no lease in it.
-fn network_at(state: &State, network: &Network, node: NodeId) -> Option<NetworkAssignment> {
+fn network_assignment(state: &State, network: &Network, node: NodeId) -> Option<NetworkAssignment> {
     let blocks = network.leases.get(&node)?;
     // Other nodes' address reservations matter only inside this node's blocks. Granted reservations outside them are
     // already sent as static addresses and remote ranges.
     let concerns_node = |claim: &&AddressClaim| {
-        claim.node == node || claim.stands() && blocks.iter().any(|block| block.contains(claim.address))
+        claim.node == node || claim.is_active() && blocks.iter().any(|block| block.contains(claim.address))
     };
     Some(NetworkAssignment {
         id: network.id,
@@ -101,25 +101,25 @@ fn network_at(state: &State, network: &Network, node: NodeId) -> Option<NetworkA
         blocks: blocks.clone(),
         internal: network.spec.internal,
         attachable: network.spec.attachable,
-        fixed: fixed(state, network),
+        fixed: static_addresses(state, network),
         driver: network.spec.driver.clone(),
         options: network.spec.options.clone(),
         gateways: network.spec.ipam.gateways.clone(),
         reserved: network.spec.ipam.reserved().collect(),
-        foreign: foreign(state, network, node),
+        foreign: remote_ranges(state, network, node),
         claims: network.claims.iter().filter(concerns_node).cloned().collect(),
     })
 }
 
-/// Returns the service's endpoint if `node` needs it. `is_own` is true if the service has tasks on the node.
-fn endpoint_at(state: &State, service: &Service, node: NodeId, is_own: bool) -> Option<ServiceEndpoint> {
+/// Returns the service's endpoint if `node` needs it. `is_local_address` is true if the service has tasks on the node.
+fn endpoint_for_node(state: &State, service: &Service, node: NodeId, is_own: bool) -> Option<ServiceEndpoint> {
     let serves = |on: &AttachmentSpec| state.network_of(on).is_some_and(|network| network.leases.contains_key(&node));
-    let publishes = is_own && !service.endpoint.ports.is_empty() || answers_everywhere(service);
+    let publishes = is_own && !service.endpoint.ports.is_empty() || uses_routing_mesh(service);
     if publishes || service.spec.network.attachments().iter().any(serves) {
         return Some(endpoint(state, service));
     }
     // Tasks need the service's name and labels for templating, even if no traffic is routed to the service.
-    is_own.then(|| named(service))
+    is_own.then(|| metadata_only_endpoint(service))
 }
 
 /// Returns the port that nodes listen on for mesh traffic, or `None` before `swarm init`.
@@ -129,27 +129,30 @@ fn data_path_port(state: &State) -> Option<u16> {
 }
 
 /// Returns the other nodes' WireGuard endpoints, and their standalone containers on this node's networks.
-fn others(state: &State, node: NodeId) -> (BTreeMap<NodeId, MeshEnd>, BTreeMap<NodeId, Vec<Attached>>) {
+fn peers_and_containers(
+    state: &State,
+    node: NodeId,
+) -> (BTreeMap<NodeId, WireGuardEndpoint>, BTreeMap<NodeId, Vec<StandaloneEndpoint>>) {
     match data_path_port(state) {
-        Some(_) => (peers(state, node), neighbours(state, node)),
+        Some(_) => (peers(state, node), peer_containers(state, node)),
         None => Default::default(),
     }
 }
 
 /// Returns other nodes' standalone containers on this node's networks. Skips nodes that are down, because their
 /// containers' state is unknown. A node can only register names for addresses that it owns.
-fn neighbours(state: &State, node: NodeId) -> BTreeMap<NodeId, Vec<Attached>> {
+fn peer_containers(state: &State, node: NodeId) -> BTreeMap<NodeId, Vec<StandaloneEndpoint>> {
     let others = state.nodes.values().filter(|other| other.id != node && other.state != NodeState::Down);
-    let is_its_own = |other: &Node, attached: &Attached| {
+    let is_valid = |other: &Node, attached: &StandaloneEndpoint| {
         let network = state.networks.get(&attached.network).filter(|network| network.leases.contains_key(&node));
-        let network = network.filter(|network| network.spec.attachable && !network.spec.is_link());
-        network.is_some_and(|network| attached.addresses.iter().all(|at| is_of(network, *at, other.id)))
+        let network = network.filter(|network| network.spec.attachable && !network.spec.is_shared_link());
+        network.is_some_and(|network| attached.addresses.iter().all(|at| is_address_owned_by(network, *at, other.id)))
     };
     let others: Vec<&Node> = others.filter(|other| !other.description.attached.is_empty()).collect();
-    let share = NEIGHBOURS_MAX / others.len().max(1);
-    let attached = |other: &Node| -> Vec<Attached> {
+    let share = PEER_CONTAINERS_MAX_BYTES / others.len().max(1);
+    let attached = |other: &Node| -> Vec<StandaloneEndpoint> {
         let mut used = 0;
-        let fits = |attached: &&Attached| {
+        let fits = |attached: &&StandaloneEndpoint| {
             used += attached_size(attached);
             used <= share
         };
@@ -157,7 +160,7 @@ fn neighbours(state: &State, node: NodeId) -> BTreeMap<NodeId, Vec<Attached>> {
             .description
             .attached
             .iter()
-            .filter(|attached| is_its_own(other, attached))
+            .filter(|attached| is_valid(other, attached))
             .take_while(fits)
             .cloned()
             .collect()
@@ -166,7 +169,7 @@ fn neighbours(state: &State, node: NodeId) -> BTreeMap<NodeId, Vec<Attached>> {
 }
 
 /// Estimates the memory of a standalone container's entry, in bytes.
-pub(crate) fn attached_size(attached: &Attached) -> usize {
+pub(crate) fn attached_size(attached: &StandaloneEndpoint) -> usize {
     64 + attached.names.iter().map(|name| name.len() + 8).sum::<usize>()
 }
 
@@ -176,7 +179,7 @@ fn granted(network: &Network) -> impl Iterator<Item = &AddressClaim> {
 
 /// Returns whether `node` owns `address`: the address was granted to the node, or lies in its blocks and was not
 /// granted to another node.
-pub(crate) fn is_of(network: &Network, address: IpAddr, node: NodeId) -> bool {
+pub(crate) fn is_address_owned_by(network: &Network, address: IpAddr, node: NodeId) -> bool {
     match granted(network).find(|claim| claim.address == address) {
         Some(claim) => claim.node == node,
         None => network.leases.get(&node).is_some_and(|parts| parts.iter().any(|part| part.contains(address))),
@@ -184,33 +187,33 @@ pub(crate) fn is_of(network: &Network, address: IpAddr, node: NodeId) -> bool {
 }
 
 /// Returns the WireGuard endpoints of all other nodes that have not left the cluster.
-fn peers(state: &State, node: NodeId) -> BTreeMap<NodeId, MeshEnd> {
+fn peers(state: &State, node: NodeId) -> BTreeMap<NodeId, WireGuardEndpoint> {
     let others = state.nodes.values().filter(|other| other.id != node && !other.key.is_empty());
     others.filter_map(|other| Some((other.id, other.description.mesh?))).collect()
 }
 
 /// Returns whether the network is confined to each node: every node has a separate bridge or link, so Orca does not
 /// connect containers across nodes.
-fn is_apart(network: &Network) -> bool {
-    network.spec.name == BRIDGE || network.spec.is_link()
+fn is_per_node(network: &Network) -> bool {
+    network.spec.name == BRIDGE || network.spec.is_shared_link()
 }
 
 /// Returns the address ranges of `network` that belong to each other node: its leased blocks and the static addresses
 /// of its containers, which can be anywhere in the subnet.
-fn foreign(state: &State, network: &Network, node: NodeId) -> BTreeMap<NodeId, Vec<IpSubnet>> {
-    if is_apart(network) {
+fn remote_ranges(state: &State, network: &Network, node: NodeId) -> BTreeMap<NodeId, Vec<IpSubnet>> {
+    if is_per_node(network) {
         return BTreeMap::new();
     }
     let others = network.leases.iter().filter(|(other, _)| **other != node);
     let mut foreign: BTreeMap<NodeId, Vec<IpSubnet>> = others.map(|(other, blocks)| (*other, blocks.clone())).collect();
-    for task in state.addressed_tasks() {
+    for task in state.static_ip_tasks() {
         let Some(at) = task.node.filter(|at| *at != node) else { continue };
         let on = task.spec.network.attachments().iter().filter(|on| on.network == network.spec.name && !on.local);
         let is_inside = |address: &IpAddr| network.subnets.iter().any(|subnet| subnet.contains(*address));
         for address in on.flat_map(|on| on.ipv4_address.into_iter().chain(on.ipv6_address)).filter(is_inside) {
-            let whole = IpSubnet::new(address, if address.is_ipv4() { 32 } else { 128 });
+            let host_range = IpSubnet::new(address, if address.is_ipv4() { 32 } else { 128 });
             let blocks = foreign.entry(at).or_default();
-            blocks.extend(whole.filter(|whole| !blocks.contains(whole)));
+            blocks.extend(host_range.filter(|host_range| !blocks.contains(host_range)));
         }
     }
     for &AddressClaim { node: at, address, .. } in granted(network).filter(|claim| claim.node != node) {
@@ -221,7 +224,7 @@ fn foreign(state: &State, network: &Network, node: NodeId) -> BTreeMap<NodeId, V
 
 /// Returns the static addresses on a network: those in service specs, and those granted to nodes. Granted addresses are
 /// included so that older agents avoid them too.
-fn fixed(state: &State, network: &Network) -> Vec<IpAddr> {
+fn static_addresses(state: &State, network: &Network) -> Vec<IpAddr> {
     let name = &network.spec.name;
     let attachments = state.services_on(name).flat_map(|service| service.spec.network.attachments());
     let on = attachments.filter(|attachment| attachment.network == *name && !attachment.local);
@@ -230,7 +233,7 @@ fn fixed(state: &State, network: &Network) -> Vec<IpAddr> {
 }
 
 /// Returns an endpoint with only the service's metadata: no networks, ports or backends.
-fn named(service: &Service) -> ServiceEndpoint {
+fn metadata_only_endpoint(service: &Service) -> ServiceEndpoint {
     ServiceEndpoint {
         service: service.id,
         name: service.spec.name.clone(),
@@ -247,7 +250,7 @@ fn named(service: &Service) -> ServiceEndpoint {
 }
 
 /// Returns the addresses of an orphaned task while its node is down. That node can no longer reset client connections.
-fn lost<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Item = IpAddr> + use<'a> {
+fn orphaned_addresses<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Item = IpAddr> + use<'a> {
     let at = task.node.filter(|_| task.status.state == TaskState::Orphaned).and_then(|node| state.nodes.get(&node));
     let is_lost = at.is_some_and(|node| node.state == NodeState::Down);
     let ran = |container: &&ContainerStatus| {
@@ -262,31 +265,31 @@ fn lost<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Item = IpAddr> + 
 fn endpoint(state: &State, service: &Service) -> ServiceEndpoint {
     let networks = service.spec.network.attachments().iter().filter_map(|attachment| {
         let found = state.network_of(attachment)?;
-        let (network, internal, elsewhere) = (found.id, found.spec.internal, found.spec.is_elsewhere());
+        let (network, internal, elsewhere) = (found.id, found.spec.internal, found.spec.bypasses_host());
         let vips = service.endpoint.vips.iter().filter(|vip| vip.network == network).map(|vip| vip.address);
         let vips = if service.spec.endpoint_mode == EndpointMode::Vip { vips.collect() } else { Vec::new() };
         Some(EndpointNetwork { network, vips, aliases: attachment.aliases.clone(), internal, elsewhere })
     });
     let mut version = service.meta.version;
     let backend = |task: &Task| {
-        let backend = Backend::of(task)?;
+        let backend = Backend::from_task(task)?;
         version = version.max(task.meta.version);
         Some(backend)
     };
     let backends = state.tasks_of(service.id).filter_map(backend).collect();
     ServiceEndpoint {
         networks: networks.collect(),
-        ports: service.endpoint.ports.iter().map(|port| published(service, port)).collect(),
+        ports: service.endpoint.ports.iter().map(|port| effective_port(service, port)).collect(),
         backends,
-        lost: state.tasks_of(service.id).flat_map(|task| lost(state, task)).collect(),
+        lost: state.tasks_of(service.id).flat_map(|task| orphaned_addresses(state, task)).collect(),
         version,
-        ..named(service)
+        ..metadata_only_endpoint(service)
     }
 }
 
 /// Returns the port as it is sent to nodes. A service pinned to one node, such as a Compose service, publishes in host
 /// mode.
-fn published(service: &Service, port: &PortSpec) -> PortSpec {
+fn effective_port(service: &Service, port: &PortSpec) -> PortSpec {
     let mode = if service.spec.placement.node.is_some() { PublishMode::Host } else { port.mode };
     PortSpec { mode, ..port.clone() }
 }

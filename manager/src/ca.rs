@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use api::identity::{NodeKey, certificate, names, peer};
-use model::{ClusterId, ClusterIdentity, NextAuthority, NodeId, NodeRole, SECRET_LEN, SecretData, Timestamp};
+use model::{ClusterId, NodeId, NodeRole, RootCa, RootRotation, SECRET_LEN, SecretData, Timestamp};
 use rcgen::string::PrintableString;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue, ExtendedKeyUsagePurpose, IsCa, Issuer,
@@ -23,8 +23,8 @@ pub const EXPIRY_MIN: Duration = Duration::from_secs(3600);
 /// Length of an uncompressed P-256 point, in bytes.
 const POINT_LEN: usize = 65;
 
-fn failed(error: impl std::fmt::Display) -> Error {
-    Error::Authority { reason: error.to_string() }
+fn ca_error(error: impl std::fmt::Display) -> Error {
+    Error::Ca { reason: error.to_string() }
 }
 
 fn random<const N: usize>() -> Result<[u8; N], Error> {
@@ -45,18 +45,18 @@ pub fn new_secret() -> Result<SecretData, Error> {
 pub const CA_NAME: &str = "orca-ca";
 
 /// Returns the parameters of the CA's root certificate.
-fn authority_params(cluster: ClusterId, now: Timestamp) -> CertificateParams {
+fn ca_params(cluster: ClusterId, now: Timestamp) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign, KeyUsagePurpose::DigitalSignature];
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::OrganizationName, cluster.to_string());
     params.distinguished_name.push(DnType::CommonName, CA_NAME);
-    valid(&mut params, now, CA_VALIDITY);
+    set_validity(&mut params, now, CA_VALIDITY);
     params
 }
 
-fn valid(params: &mut CertificateParams, now: Timestamp, validity: Duration) {
+fn set_validity(params: &mut CertificateParams, now: Timestamp, validity: Duration) {
     let since = Duration::from_nanos(u64::try_from(now.0).unwrap_or(0));
     let epoch = date_time_ymd(1970, 1, 1);
     params.not_before = epoch + since.saturating_sub(BACKDATED);
@@ -66,11 +66,11 @@ fn valid(params: &mut CertificateParams, now: Timestamp, validity: Duration) {
 /// Generates the root CA and the join token secrets for a new cluster.
 ///
 /// # Errors
-/// Returns [`Error::Authority`] or [`Error::Random`] if generation fails.
-pub fn new_identity(cluster: ClusterId, now: Timestamp) -> Result<ClusterIdentity, Error> {
-    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)?;
-    let certificate = authority_params(cluster, now).self_signed(&key).map_err(failed)?;
-    Ok(ClusterIdentity {
+/// Returns [`Error::Ca`] or [`Error::Random`] if generation fails.
+pub fn new_identity(cluster: ClusterId, now: Timestamp) -> Result<RootCa, Error> {
+    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(ca_error)?;
+    let certificate = ca_params(cluster, now).self_signed(&key).map_err(ca_error)?;
+    Ok(RootCa {
         ca: certificate.pem(),
         ca_key: SecretData::new(key.serialize_pem().into_bytes()),
         signer: String::new(),
@@ -84,10 +84,10 @@ pub fn new_identity(cluster: ClusterId, now: Timestamp) -> Result<ClusterIdentit
 /// Generates a built-in CA to replace the current built-in CA, which cross-signs it.
 ///
 /// # Errors
-/// Returns [`Error::Authority`] if generation or signing fails.
-pub fn next_authority(identity: &ClusterIdentity, cluster: ClusterId, now: Timestamp) -> Result<NextAuthority, Error> {
-    let next = unknown_authority(&authority_params(cluster, now))?;
-    Ok(NextAuthority { cross: vouch(identity, &next.ca)?, ..next })
+/// Returns [`Error::Ca`] if generation or signing fails.
+pub fn new_cross_signed_ca(identity: &RootCa, cluster: ClusterId, now: Timestamp) -> Result<RootRotation, Error> {
+    let next = new_self_signed_ca(&ca_params(cluster, now))?;
+    Ok(RootRotation { cross: cross_sign(identity, &next.ca)?, ..next })
 }
 
 /// Generates a built-in CA to replace an external CA, which must still cross-sign it.
@@ -96,20 +96,20 @@ pub fn next_authority(identity: &ClusterIdentity, cluster: ClusterId, now: Times
 /// subject of the cross-signed certificate.
 ///
 /// # Errors
-/// Returns [`Error::Authority`] if generation fails.
-pub fn authority_after_external(cluster: ClusterId, now: Timestamp) -> Result<NextAuthority, Error> {
-    let printable = |text: &str| PrintableString::try_from(text).map(DnValue::PrintableString).map_err(failed);
-    let mut params = authority_params(cluster, now);
+/// Returns [`Error::Ca`] if generation fails.
+pub fn new_ca_replacing_external(cluster: ClusterId, now: Timestamp) -> Result<RootRotation, Error> {
+    let printable = |text: &str| PrintableString::try_from(text).map(DnValue::PrintableString).map_err(ca_error);
+    let mut params = ca_params(cluster, now);
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::OrganizationName, printable(&cluster.to_string())?);
     params.distinguished_name.push(DnType::CommonName, printable(CA_NAME)?);
-    unknown_authority(&params)
+    new_self_signed_ca(&params)
 }
 
-fn unknown_authority(params: &CertificateParams) -> Result<NextAuthority, Error> {
-    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)?;
-    Ok(NextAuthority {
-        ca: params.self_signed(&key).map_err(failed)?.pem(),
+fn new_self_signed_ca(params: &CertificateParams) -> Result<RootRotation, Error> {
+    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(ca_error)?;
+    Ok(RootRotation {
+        ca: params.self_signed(&key).map_err(ca_error)?.pem(),
         ca_key: SecretData::new(key.serialize_pem().into_bytes()),
         cross: String::new(),
         signer: String::new(),
@@ -119,30 +119,30 @@ fn unknown_authority(params: &CertificateParams) -> Result<NextAuthority, Error>
 /// Cross-signs another CA's certificate with the current built-in CA. Input and output are PEM.
 ///
 /// # Errors
-/// Returns [`Error::Authority`] if `other` is not a valid certificate.
-pub fn vouch(identity: &ClusterIdentity, other: &str) -> Result<String, Error> {
+/// Returns [`Error::Ca`] if `other` is not a valid certificate.
+pub fn cross_sign(identity: &RootCa, other: &str) -> Result<String, Error> {
     sign(&identity.ca, &identity.ca_key, other)
 }
 
 fn sign(ca: &str, key: &SecretData, certificate: &str) -> Result<String, Error> {
-    let key = NodeKey::from_pem(std::str::from_utf8(key.reveal()).map_err(failed)?);
-    key.and_then(|key| key.vouch(ca, certificate)).map_err(failed)
+    let key = NodeKey::from_pem(std::str::from_utf8(key.reveal()).map_err(ca_error)?);
+    key.and_then(|key| key.cross_sign(ca, certificate)).map_err(ca_error)
 }
 
 /// Returns the SHA-256 digest of the issuing CA's certificate, which is the new CA during a rotation. Nodes report this
 /// digest for the CA that issued their certificate.
 ///
 /// # Errors
-/// Returns [`Error::Authority`] if the certificate is invalid.
-pub fn authority(identity: &ClusterIdentity) -> Result<Vec<u8>, Error> {
+/// Returns [`Error::Ca`] if the certificate is invalid.
+pub fn issuer_digest(identity: &RootCa) -> Result<Vec<u8>, Error> {
     let ca = identity.next.as_ref().map_or(&identity.ca, |next| &next.ca);
-    api::identity::digest_of_pem(ca).map(Vec::from).map_err(failed)
+    api::identity::digest_of_pem(ca).map(Vec::from).map_err(ca_error)
 }
 
 /// A P-256 point that a node presents as its public key.
-struct Point<'a>(&'a [u8]);
+struct P256PublicKey<'a>(&'a [u8]);
 
-impl PublicKeyData for Point<'_> {
+impl PublicKeyData for P256PublicKey<'_> {
     fn der_bytes(&self) -> &[u8] {
         self.0
     }
@@ -165,7 +165,7 @@ pub struct Request<'a> {
 
 /// An issued node certificate.
 #[derive(Debug, Clone)]
-pub struct Issued {
+pub struct IssuedCertificate {
     /// The node's certificate followed by the CA's (both CAs' during a rotation), in PEM. A node that only has the CA's
     /// digest finds the CA certificate here.
     pub chain: String,
@@ -178,23 +178,23 @@ pub struct Issued {
 ///
 /// # Errors
 /// Returns [`Error::PublicKey`] if `public_key` is not an uncompressed point.
-pub fn key_of(public_key: &[u8]) -> Result<Vec<u8>, Error> {
+pub fn public_key_info(public_key: &[u8]) -> Result<Vec<u8>, Error> {
     // An uncompressed point starts with the byte 4 (SEC 1, 2.3.3).
     if public_key.len() != POINT_LEN || public_key.first() != Some(&4) {
         return Err(Error::PublicKey);
     }
-    Ok(Point(public_key).subject_public_key_info())
+    Ok(P256PublicKey(public_key).subject_public_key_info())
 }
 
 /// Issues a node certificate with the built-in CA.
 ///
 /// # Errors
-/// Returns [`Error::PublicKey`] for an invalid key, and [`Error::Authority`] or [`Error::Random`] if signing fails.
-pub fn issue(identity: &ClusterIdentity, request: Request<'_>, now: Timestamp) -> Result<Issued, Error> {
+/// Returns [`Error::PublicKey`] for an invalid key, and [`Error::Ca`] or [`Error::Random`] if signing fails.
+pub fn issue(identity: &RootCa, request: Request<'_>, now: Timestamp) -> Result<IssuedCertificate, Error> {
     let Request { node, role, cluster, public_key, validity } = request;
-    let key = key_of(public_key)?;
+    let key = public_key_info(public_key)?;
     let (ca, ca_key) = identity.next.as_ref().map_or((&identity.ca, &identity.ca_key), |next| (&next.ca, &next.ca_key));
-    let mut params = CertificateParams::new(names(node, role, cluster)).map_err(failed)?;
+    let mut params = CertificateParams::new(names(node, role, cluster)).map_err(ca_error)?;
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::OrganizationName, cluster.to_string());
     params.distinguished_name.push(DnType::OrganizationalUnitName, format!("orca-{role}"));
@@ -206,15 +206,15 @@ pub fn issue(identity: &ClusterIdentity, request: Request<'_>, now: Timestamp) -
     serial[0] &= 0x7f;
     params.serial_number = Some(SerialNumber::from_slice(&serial));
     let validity = validity.max(EXPIRY_MIN);
-    valid(&mut params, now, validity);
+    set_validity(&mut params, now, validity);
     // Sign with a throwaway issuer first. `sign` then replaces the issuer and signature, copying the name exactly from
     // the CA's certificate.
     let draft =
-        Issuer::new(CertificateParams::default(), KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)?);
-    let draft = params.signed_by(&Point(public_key), &draft).map_err(failed)?;
+        Issuer::new(CertificateParams::default(), KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(ca_error)?);
+    let draft = params.signed_by(&P256PublicKey(public_key), &draft).map_err(ca_error)?;
     let issued = sign(ca, ca_key, &draft.pem())?;
     // Never return a certificate that does not parse back to the same node, role and key.
-    if peer(&certificate(&issued).map_err(failed)?)
+    if peer(&certificate(&issued).map_err(ca_error)?)
         .is_none_or(|peer| (peer.node, peer.role, &peer.key) != (node, role, &key))
     {
         return Err(Error::PublicKey);
@@ -222,17 +222,17 @@ pub fn issue(identity: &ClusterIdentity, request: Request<'_>, now: Timestamp) -
     // During a CA rotation, append the cross-signed certificate for peers that trust only the old CA, and both roots
     // for peers that only have a digest.
     let cross = identity.next.as_ref().map_or("", |next| &next.cross);
-    Ok(Issued { chain: issued + cross + &identity.trusted(), key, expires_at: now.plus(validity) })
+    Ok(IssuedCertificate { chain: issued + cross + &identity.trust_bundle(), key, expires_at: now.plus(validity) })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use api::identity::{MANAGER_NAME, NodeKey};
-    use api::tls::{Clients, Identity};
+    use api::tls::{ClientAuth, Identity};
 
     #[test]
-    fn a_certificate_names_its_node_and_is_trusted() {
+    fn certificate_identifies_node_and_is_trusted() {
         let (cluster, node) = (ClusterId::from_random(1), NodeId::from_random(2));
         let now = Timestamp(1_800_000_000_000_000_000);
         let identity = new_identity(cluster, now).unwrap();
@@ -243,7 +243,7 @@ mod tests {
             let issued = issue(&identity, request, now).unwrap();
             assert_eq!(issued.expires_at, now.plus(validity));
             let tls = Identity { ca: identity.ca.clone(), cert: issued.chain, key: key.pem.clone() };
-            assert!(tls.client().is_ok() && tls.server(Clients::All).is_ok());
+            assert!(tls.client().is_ok() && tls.server(ClientAuth::Optional).is_ok());
             assert_eq!(tls.names(), names(node, role, cluster));
         }
         let request = |public_key| Request { node, role: NodeRole::Worker, cluster, public_key, validity: EXPIRY_MIN };
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn clocks_may_be_a_day_apart() {
+    fn certificates_tolerate_one_day_of_clock_skew() {
         const DAY: i64 = 86_400_000_000_000;
         let (cluster, node) = (ClusterId::from_random(1), NodeId::from_random(2));
         let here = crate::store::now();
@@ -264,30 +264,31 @@ mod tests {
             let request = Request { node, role: NodeRole::Manager, cluster, public_key: &key.public, validity };
             let chain = issue(&identity, request, there).unwrap().chain;
             let own = Identity { ca: identity.ca.clone(), cert: chain, key: key.pem.clone() };
-            assert!(own.is_accepted());
+            assert!(own.is_valid());
         }
     }
 
     #[test]
-    fn while_a_ca_takes_over_nodes_of_both_trust_each_other() {
+    fn old_and_new_certificates_interoperate_during_rotation() {
         let (cluster, node) = (ClusterId::from_random(1), NodeId::from_random(2));
         let now = crate::store::now();
         let mut identity = new_identity(cluster, now).unwrap();
         let key = NodeKey::generate().unwrap();
-        let certificate = |identity: &ClusterIdentity| {
+        let certificate = |identity: &RootCa| {
             let (role, validity) = (NodeRole::Manager, EXPIRY_MIN);
             let request = Request { node, role, cluster, public_key: &key.public, validity };
             let chain = issue(identity, request, now).unwrap().chain;
-            Identity { ca: identity.trusted(), cert: chain, key: key.pem.clone() }
+            Identity { ca: identity.trust_bundle(), cert: chain, key: key.pem.clone() }
         };
         let before = certificate(&identity);
-        let next = next_authority(&identity, cluster, now).unwrap();
+        let next = new_cross_signed_ca(&identity, cluster, now).unwrap();
         identity.next = Some(next.clone());
         let between = certificate(&identity);
-        let done = ClusterIdentity { ca: next.ca, ca_key: next.ca_key, next: None, ..identity.clone() };
+        let done = RootCa { ca: next.ca, ca_key: next.ca_key, next: None, ..identity.clone() };
         let after = certificate(&done);
-        assert_ne!(authority(&done).unwrap(), authority(&ClusterIdentity { next: None, ..identity }).unwrap());
-        let trusts = |one: &Identity, other: &Identity| api::tls::certifies(&one.ca, &other.cert, MANAGER_NAME).is_ok();
+        assert_ne!(issuer_digest(&done).unwrap(), issuer_digest(&RootCa { next: None, ..identity }).unwrap());
+        let trusts =
+            |one: &Identity, other: &Identity| api::tls::verify_chain(&one.ca, &other.cert, MANAGER_NAME).is_ok();
         for (one, other) in [(&before, &between), (&between, &before), (&between, &after), (&after, &between)] {
             assert!(trusts(one, other), "{} {}", one.cert, other.cert);
         }

@@ -5,20 +5,20 @@ use std::path::{Path, PathBuf};
 
 use model::NodeId;
 
-use crate::state::Refusal;
+use crate::state::ApplyError;
 
 /// An error from the manager.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The replicated state machine rejected the change. No part of it was applied.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Rejected(#[from] ApplyError),
     /// The operation requires the leader.
     #[error("this manager is not the leader: retry on another manager, or wait for the election to finish")]
     NotLeader,
     /// Leadership changed during the proposal, so the change may or may not have been applied.
     #[error("the leader changed while the change was being committed: check whether it was applied before retrying")]
-    Uncertain,
+    OutcomeUnknown,
     /// The disk has no space for the Raft log.
     #[error("cannot apply changes: the disk holding {} is full ({free} bytes free, {needed} needed); free up some space", path.display())]
     DiskFull {
@@ -64,11 +64,11 @@ pub enum Error {
         path: PathBuf,
         /// A description of the record, for the error message.
         record: String,
-        flaw: RecordFlaw,
+        flaw: DecryptError,
     },
     /// The Raft snapshot cannot be read.
     #[error("cannot read the raft snapshot {}: {flaw}", path.display())]
-    Snapshot { path: PathBuf, flaw: RecordFlaw },
+    Snapshot { path: PathBuf, flaw: DecryptError },
     /// The Raft log belongs to another node.
     #[error("the raft log {} was written by node {found}, but this is node {expected}: was the data directory copied? Each node needs a separate data directory", path.display())]
     OtherNode {
@@ -100,7 +100,7 @@ pub enum Error {
     },
     /// A joining manager has not responded recently.
     #[error("manager {manager:x} is not responding: it becomes a voter once it responds")]
-    Unheard {
+    Unreachable {
         /// The manager's Raft ID.
         manager: u64,
     },
@@ -109,7 +109,7 @@ pub enum Error {
         "{manager} must remain a manager for now: {} not respond, so the remaining managers would lose quorum. Bring the unreachable managers back, or demote them first (`orca node demote`)",
         join_with_verb(silent)
     )]
-    Needed {
+    WouldLoseQuorum {
         /// Display name of the manager that was to be removed.
         manager: String,
         /// Display names of the unreachable managers.
@@ -117,10 +117,10 @@ pub enum Error {
     },
     /// The Raft membership cannot be changed right now.
     #[error("cannot change the raft membership right now: {reason}")]
-    Members { reason: String },
+    Membership { reason: String },
     /// A certificate could not be issued.
     #[error("the cluster's CA cannot issue a certificate: {reason}")]
-    Authority { reason: String },
+    Ca { reason: String },
     /// A node presented an invalid public key.
     #[error("the public key is not a P-256 point: is the node running a different version of Orca?")]
     PublicKey,
@@ -137,7 +137,7 @@ pub enum Error {
     /// The node's private key, which is locked together with the state, cannot be encrypted or decrypted. The key or
     /// the state is corrupt.
     #[error("cannot encrypt or decrypt this node's private key: {0}")]
-    NodeKey(RecordFlaw),
+    NodeKey(DecryptError),
     /// A backup cannot be created or read.
     #[error("cannot use the backup: {0}")]
     Backup(#[from] crate::backup::BackupError),
@@ -151,7 +151,7 @@ pub enum Error {
 
 /// The reason why an encrypted record cannot be read or written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum RecordFlaw {
+pub enum DecryptError {
     /// The record ends prematurely.
     #[error("it is truncated; restore the file from a backup")]
     Truncated,
@@ -160,10 +160,10 @@ pub enum RecordFlaw {
     Version(u8),
     /// Authentication failed: the record is corrupt, or belongs to another key, location or cluster.
     #[error("it is corrupt, or was written with a different key file; restore both files from the same backup")]
-    Sealed,
+    Authentication,
     /// The decrypted content cannot be decoded.
     #[error("it cannot be decoded ({0}); run the release that wrote it")]
-    Content(String),
+    Decode(String),
     /// The log has a gap at this record.
     #[error("it is missing although later records exist; restore the file from a backup")]
     Missing,
@@ -175,26 +175,26 @@ pub enum RecordFlaw {
     Random,
 }
 
-impl From<api::sealed::Flaw> for RecordFlaw {
-    fn from(flaw: api::sealed::Flaw) -> Self {
-        use api::sealed::Flaw;
+impl From<api::aead::AeadError> for DecryptError {
+    fn from(flaw: api::aead::AeadError) -> Self {
+        use api::aead::AeadError;
         match flaw {
-            Flaw::Truncated => Self::Truncated,
-            Flaw::Version(version) => Self::Version(version),
-            Flaw::Sealed => Self::Sealed,
-            Flaw::Key => Self::Key,
-            Flaw::Random => Self::Random,
+            AeadError::Truncated => Self::Truncated,
+            AeadError::Version(version) => Self::Version(version),
+            AeadError::Authentication => Self::Authentication,
+            AeadError::Key => Self::Key,
+            AeadError::Random => Self::Random,
         }
     }
 }
 
 /// Joins the names and appends the matching verb: "A does" or "A, B do".
-fn join_with_verb(who: &[String]) -> String {
-    format!("{} {}", who.join(", "), if who.len() == 1 { "does" } else { "do" })
+fn join_with_verb(names: &[String]) -> String {
+    format!("{} {}", names.join(", "), if names.len() == 1 { "does" } else { "do" })
 }
 
 /// Returns whether an I/O error is `ENOSPC` or `EDQUOT`.
-pub(crate) fn says_full(error: &io::Error) -> bool {
+pub(crate) fn is_out_of_space(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
@@ -214,8 +214,8 @@ impl Error {
     pub fn is_full_disk(&self) -> bool {
         match self {
             Self::DiskFull { .. } => true,
-            Self::File { source, .. } => says_full(source),
-            Self::Database { source, .. } => matches!(&**source, redb::Error::Io(error) if says_full(error)),
+            Self::File { source, .. } => is_out_of_space(source),
+            Self::Database { source, .. } => matches!(&**source, redb::Error::Io(error) if is_out_of_space(error)),
             _ => false,
         }
     }

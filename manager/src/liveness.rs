@@ -6,44 +6,44 @@ use std::time::Duration;
 use model::{ClusterSpec, NodeId};
 
 /// The number of heartbeats that an agent sends per timeout period.
-const BEATS: u32 = 3;
+const HEARTBEATS_PER_TIMEOUT: u32 = 3;
 
 /// Returns the interval between an agent's heartbeats for the given heartbeat timeout.
-pub fn period(patience: Duration) -> Duration {
-    patience / BEATS
+pub fn heartbeat_interval(timeout: Duration) -> Duration {
+    timeout / HEARTBEATS_PER_TIMEOUT
 }
 
 /// Safety margin on top of a lease and the stop grace period. A deposed leader may renew leases for a second before it
 /// notices, and a killed process takes a moment to exit.
-const SLACK: Duration = Duration::from_secs(2);
+const SAFETY_MARGIN: Duration = Duration::from_secs(2);
 /// The clock rates of two machines are assumed to differ by less than one part in this number.
-const DRIFT: u32 = 100;
+const CLOCK_DRIFT_DIVISOR: u32 = 100;
 
 /// Returns how long after a node's last heartbeat its lease-bound containers are guaranteed to have stopped. `grace` is
 /// their stop grace period.
-pub fn lapse(lease: Duration, grace: Duration) -> Duration {
+pub fn fencing_delay(lease: Duration, grace: Duration) -> Duration {
     let run = lease.saturating_add(grace);
-    run.saturating_add(run / DRIFT).saturating_add(SLACK)
+    run.saturating_add(run / CLOCK_DRIFT_DIVISOR).saturating_add(SAFETY_MARGIN)
 }
 
 /// The time of each node's last heartbeat. A new leader starts with no entries, so all deadlines restart.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Liveness {
     /// How long a node may go without a heartbeat before it is down.
-    patience: Duration,
+    timeout: Duration,
     /// The time by which all leases granted under an earlier timeout have expired.
-    ended: Duration,
-    heard: BTreeMap<NodeId, Duration>,
+    old_leases_expire_at: Duration,
+    last_heartbeat: BTreeMap<NodeId, Duration>,
     /// The nodes that are not down, oldest heartbeat first.
     order: BTreeSet<(Duration, NodeId)>,
     /// Nodes whose machine responds but whose daemon does not.
-    standing: BTreeSet<NodeId>,
+    hung: BTreeSet<NodeId>,
 }
 
 impl Default for Liveness {
     fn default() -> Self {
-        let (ended, heard, order, standing) = Default::default();
-        Self { patience: ClusterSpec::default().heartbeat, ended, heard, order, standing }
+        let (old_leases_expire_at, last_heartbeat, order, hung) = Default::default();
+        Self { timeout: ClusterSpec::default().heartbeat, old_leases_expire_at, last_heartbeat, order, hung }
     }
 }
 
@@ -53,7 +53,7 @@ pub enum Event {
     /// The node exists in the state. This starts its deadline if it has none yet.
     Known(NodeId),
     /// The node opened a session or sent a message.
-    Heard(NodeId),
+    Heartbeat(NodeId),
     /// Time has passed.
     Tick,
 }
@@ -66,16 +66,16 @@ pub struct Down(pub NodeId);
 /// fixed point.
 pub fn step(liveness: &mut Liveness, event: Event, now: Duration) -> Vec<Down> {
     match event {
-        Event::Known(node) if liveness.heard.contains_key(&node) => Vec::new(),
-        Event::Known(node) | Event::Heard(node) => {
-            if let Some(before) = liveness.heard.insert(node, now) {
+        Event::Known(node) if liveness.last_heartbeat.contains_key(&node) => Vec::new(),
+        Event::Known(node) | Event::Heartbeat(node) => {
+            if let Some(before) = liveness.last_heartbeat.insert(node, now) {
                 liveness.order.remove(&(before, node));
             }
             liveness.order.insert((now, node));
             Vec::new()
         }
         Event::Tick => {
-            let is_late = |(at, _): &(Duration, NodeId)| *at + liveness.patience <= now;
+            let is_late = |(at, _): &(Duration, NodeId)| *at + liveness.timeout <= now;
             let mut late = Vec::new();
             while let Some((at, node)) = liveness.order.first().copied().filter(is_late) {
                 liveness.order.remove(&(at, node));
@@ -88,39 +88,39 @@ pub fn step(liveness: &mut Liveness, event: Event, now: Duration) -> Vec<Down> {
 
 impl Liveness {
     /// Returns how long a node may go without a heartbeat.
-    pub fn patience(&self) -> Duration {
-        self.patience
+    pub fn timeout(&self) -> Duration {
+        self.timeout
     }
 
     /// Changes the heartbeat timeout, and records when leases granted under the old timeout expire.
-    pub fn be_patient(&mut self, patience: Duration, now: Duration) {
-        self.ended = self.ended.max(now + self.patience);
-        self.patience = patience;
+    pub fn set_timeout(&mut self, timeout: Duration, now: Duration) {
+        self.old_leases_expire_at = self.old_leases_expire_at.max(now + self.timeout);
+        self.timeout = timeout;
     }
 
     /// Returns the longest lease that a node may hold, measured from its last heartbeat at the given time.
-    pub fn lease(&self, heard: Duration) -> Duration {
-        self.patience.max(self.ended.saturating_sub(heard))
+    pub fn max_lease(&self, last_heartbeat: Duration) -> Duration {
+        self.timeout.max(self.old_leases_expire_at.saturating_sub(last_heartbeat))
     }
 
     /// Replaces the set of nodes whose daemon is hung.
-    pub fn stand_still(&mut self, nodes: BTreeSet<NodeId>) {
-        self.standing = nodes;
+    pub fn set_hung(&mut self, nodes: BTreeSet<NodeId>) {
+        self.hung = nodes;
     }
 
     /// Returns whether the node's daemon is running but unresponsive.
-    pub fn stands_still(&self, node: NodeId) -> bool {
-        self.standing.contains(&node)
+    pub fn is_hung(&self, node: NodeId) -> bool {
+        self.hung.contains(&node)
     }
 
     /// Returns the nearest heartbeat deadline.
-    pub fn next(&self) -> Option<Duration> {
-        self.order.first().map(|(at, _)| *at + self.patience)
+    pub fn next_deadline(&self) -> Option<Duration> {
+        self.order.first().map(|(at, _)| *at + self.timeout)
     }
 
     /// Returns the time since the node's last heartbeat. Time before this leader's term is not counted.
-    pub fn silence(&self, node: NodeId, now: Duration) -> Duration {
-        self.heard.get(&node).map_or(Duration::ZERO, |at| now.saturating_sub(*at))
+    pub fn since_heartbeat(&self, node: NodeId, now: Duration) -> Duration {
+        self.last_heartbeat.get(&node).map_or(Duration::ZERO, |at| now.saturating_sub(*at))
     }
 }
 
@@ -129,32 +129,38 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_is_silent_for_too_long_is_down() {
+    fn node_is_down_after_heartbeat_timeout() {
         let (mut liveness, node) = (Liveness::default(), NodeId::from_random(1));
         step(&mut liveness, Event::Known(node), Duration::ZERO);
-        step(&mut liveness, Event::Heard(node), Duration::from_secs(10));
+        step(&mut liveness, Event::Heartbeat(node), Duration::from_secs(10));
         step(&mut liveness, Event::Known(node), Duration::from_secs(20));
-        assert_eq!(liveness.next(), Some(Duration::from_secs(15)));
+        assert_eq!(liveness.next_deadline(), Some(Duration::from_secs(15)));
         assert_eq!(step(&mut liveness, Event::Tick, Duration::from_secs(14)), []);
         assert_eq!(step(&mut liveness, Event::Tick, Duration::from_secs(15)), [Down(node)]);
         assert_eq!(step(&mut liveness, Event::Tick, Duration::from_secs(99)), []);
-        assert_eq!((liveness.next(), liveness.silence(node, Duration::from_secs(99))), (None, Duration::from_secs(89)));
-        step(&mut liveness, Event::Heard(node), Duration::from_secs(100));
+        assert_eq!(
+            (liveness.next_deadline(), liveness.since_heartbeat(node, Duration::from_secs(99))),
+            (None, Duration::from_secs(89))
+        );
+        step(&mut liveness, Event::Heartbeat(node), Duration::from_secs(100));
         assert_eq!(step(&mut liveness, Event::Tick, Duration::from_secs(105)), [Down(node)]);
     }
 
     #[test]
-    fn leases_of_before_outlive_a_shorter_patience() {
+    fn old_leases_outlive_shortened_timeout() {
         let (mut liveness, seconds) = (Liveness::default(), Duration::from_secs);
-        liveness.be_patient(seconds(60), seconds(1));
-        assert_eq!(liveness.lease(seconds(6)), seconds(60));
-        liveness.be_patient(seconds(20), seconds(10));
-        liveness.be_patient(seconds(5), seconds(11));
+        liveness.set_timeout(seconds(60), seconds(1));
+        assert_eq!(liveness.max_lease(seconds(6)), seconds(60));
+        liveness.set_timeout(seconds(20), seconds(10));
+        liveness.set_timeout(seconds(5), seconds(11));
         // Leases granted before the change last until 70 s. Later leases do not extend beyond that, except by the new
         // timeout.
-        assert_eq!((liveness.patience(), liveness.lease(seconds(10))), (seconds(5), seconds(60)));
-        assert_eq!([30, 65, 99].map(|heard| liveness.lease(seconds(heard))), [40, 5, 5].map(seconds));
+        assert_eq!((liveness.timeout(), liveness.max_lease(seconds(10))), (seconds(5), seconds(60)));
+        assert_eq!(
+            [30, 65, 99].map(|last_heartbeat| liveness.max_lease(seconds(last_heartbeat))),
+            [40, 5, 5].map(seconds)
+        );
         // 15 s for the lease and grace period, plus 1% clock drift, plus the safety margin.
-        assert_eq!(lapse(seconds(5), seconds(10)), Duration::from_millis(17_150));
+        assert_eq!(fencing_delay(seconds(5), seconds(10)), Duration::from_millis(17_150));
     }
 }

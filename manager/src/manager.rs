@@ -9,7 +9,7 @@ use api::control::control_server::ControlServer;
 use api::dispatcher::dispatcher_server::DispatcherServer;
 use api::swarm::membership_server::MembershipServer;
 use api::swarm::raft_server::RaftServer;
-use model::{ClusterId, ClusterIdentity, ClusterSpec, KeptKey, NodeId, NodeRole};
+use model::{ClusterId, ClusterSpec, NodeId, NodeRole, RootCa, UnlockKey};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tonic::service::Routes;
@@ -17,26 +17,26 @@ use tonic::service::Routes;
 use crate::allocator;
 use crate::ca;
 
+use crate::autolock::Autolock;
 use crate::control::ControlApi;
 use crate::dispatcher::DispatcherApi;
 use crate::error::Error;
-use crate::external::Signers;
-use crate::gate::Gate;
+use crate::external_ca::OptionalSigner;
 use crate::import::PendingImports;
-use crate::leader::{self, NodeWatch};
-use crate::lock::Lock;
+use crate::leader::{self, NodeMonitor};
 use crate::membership::MembershipApi;
-use crate::raft::seal::Place;
-use crate::raft::{Peers, RaftKey};
-use crate::reach::Reach;
-use crate::state::{Command, OpenCluster, Refusal};
+use crate::middleware::AuthProxyLayer;
+use crate::node_proxy::NodeProxy;
+use crate::raft::encryption::RecordAad;
+use crate::raft::{PeerConfig, RaftKey};
+use crate::state::{ApplyError, Command, InitSwarm};
 use crate::store::{Store, now};
 
 /// The subdirectory of the data directory that holds the manager's state.
-pub(crate) const RAFT: &str = "raft";
+pub(crate) const RAFT_DIR: &str = "raft";
 
 /// Timeout for creating the cluster on the first start.
-const BOOTSTRAP: Duration = Duration::from_secs(30);
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The configuration for starting a [`Manager`].
 #[derive(Debug, Clone)]
@@ -46,25 +46,25 @@ pub struct ManagerConfig {
     /// This node's ID, from its agent's identity.
     pub node: NodeId,
     /// The transport for calling other managers.
-    pub peers: Peers,
+    pub peers: PeerConfig,
     /// The swarm that the node has joined or initialized, or `None` for a standalone node.
     pub joins: Option<ClusterId>,
     /// The unlock key, if the manager's state is locked.
-    pub unlock: Option<KeptKey>,
+    pub unlock: Option<UnlockKey>,
     /// The client for an external CA.
-    pub signers: Signers,
+    pub signers: OptionalSigner,
 }
 
 /// A running manager.
 pub struct Manager {
     store: Arc<Store>,
-    nodes: Arc<NodeWatch>,
-    peers: Peers,
-    reach: Arc<Reach>,
+    nodes: Arc<NodeMonitor>,
+    peers: PeerConfig,
+    node_proxy: Arc<NodeProxy>,
     leader: Mutex<Option<JoinHandle<()>>>,
-    lock: Lock,
+    autolock: Autolock,
     imports: Arc<PendingImports>,
-    signers: Signers,
+    signers: OptionalSigner,
 }
 
 impl Manager {
@@ -76,17 +76,17 @@ impl Manager {
     pub async fn start(config: ManagerConfig) -> Result<Self, Error> {
         let ManagerConfig { data_dir, node, peers, joins, unlock, signers } = config;
         let store = Arc::new(Store::open(&data_dir, node, peers.clone(), joins, unlock.clone()).await?);
-        let nodes = Arc::new(NodeWatch::default());
+        let nodes = Arc::new(NodeMonitor::default());
         let leader = tokio::spawn(leader::run(store.clone(), nodes.clone()));
-        let lock = Lock::follow(store.clone(), unlock);
-        let reach = Arc::new(Reach::new(store.clone()));
+        let autolock = Autolock::start(store.clone(), unlock);
+        let node_proxy = Arc::new(NodeProxy::new(store.clone()));
         let manager = Self {
             store,
             nodes,
             peers,
-            reach,
+            node_proxy,
             leader: Mutex::new(Some(leader)),
-            lock,
+            autolock,
             imports: Arc::default(),
             signers,
         };
@@ -106,12 +106,12 @@ impl Manager {
     /// # Errors
     /// Fails if the key file is unusable.
     pub fn cluster_in(data_dir: &Path) -> Result<Option<ClusterId>, Error> {
-        RaftKey::cluster_in(&data_dir.join(RAFT))
+        RaftKey::cluster_in(&data_dir.join(RAFT_DIR))
     }
 
     /// Returns whether `data_dir` contains manager state.
     pub fn has_state(data_dir: &Path) -> bool {
-        data_dir.join(RAFT).exists()
+        data_dir.join(RAFT_DIR).exists()
     }
 
     /// Returns whether the state in `data_dir` needs the unlock key.
@@ -119,20 +119,20 @@ impl Manager {
     /// # Errors
     /// Fails if the key file is unusable.
     pub fn is_locked(data_dir: &Path) -> Result<bool, Error> {
-        RaftKey::is_wrapped_in(&data_dir.join(RAFT))
+        RaftKey::is_wrapped_in(&data_dir.join(RAFT_DIR))
     }
 
     /// Returns a receiver for the key that currently locks this manager's state.
-    pub fn unlock_key(&self) -> watch::Receiver<Option<KeptKey>> {
-        self.lock.key()
+    pub fn unlock_key(&self) -> watch::Receiver<Option<UnlockKey>> {
+        self.autolock.key()
     }
 
     /// Encrypts this node's private key, so that it is locked together with the state.
     ///
     /// # Errors
     /// Returns [`Error::NodeKey`] if encryption fails.
-    pub fn seal_node_key(&self, plain: &[u8]) -> Result<Vec<u8>, Error> {
-        self.store.raft().seal_node_key(plain).map_err(Error::NodeKey)
+    pub fn encrypt_node_key(&self, plain: &[u8]) -> Result<Vec<u8>, Error> {
+        self.store.raft().encrypt_node_key(plain).map_err(Error::NodeKey)
     }
 
     /// Decrypts this node's private key before the manager for `data_dir` starts.
@@ -140,14 +140,14 @@ impl Manager {
     /// # Errors
     /// Returns [`Error::Locked`] or [`Error::WrongKey`] if the unlock key is missing or wrong, and [`Error::NodeKey`]
     /// if decryption fails.
-    pub fn open_node_key(data_dir: &Path, unlock: Option<&KeptKey>, sealed: &[u8]) -> Result<Vec<u8>, Error> {
-        let key = RaftKey::load_or_create(&data_dir.join(RAFT), true, None, unlock)?;
-        key.sealer().and_then(|sealer| sealer.open(Place::NodeKey, sealed)).map_err(Error::NodeKey)
+    pub fn decrypt_node_key(data_dir: &Path, unlock: Option<&UnlockKey>, encrypted: &[u8]) -> Result<Vec<u8>, Error> {
+        let key = RaftKey::load_or_create(&data_dir.join(RAFT_DIR), true, None, unlock)?;
+        key.cipher().and_then(|cipher| cipher.decrypt(RecordAad::NodeKey, encrypted)).map_err(Error::NodeKey)
     }
 
     /// Deletes the manager state from `data_dir`. No manager may be running on that directory.
     pub fn wipe(data_dir: &Path) -> Result<(), Error> {
-        let dir = data_dir.join(RAFT);
+        let dir = data_dir.join(RAFT_DIR);
         match std::fs::remove_dir_all(&dir) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(Error::file("remove", &dir, error)),
             _ => Ok(()),
@@ -157,8 +157,8 @@ impl Manager {
     async fn wait_for_cluster(&self) -> Result<(), Error> {
         let mut changes = self.store.watch();
         let ready = async { while self.store.snapshot().cluster.is_none() && changes.changed().await.is_ok() {} };
-        let waited = tokio::time::timeout(BOOTSTRAP, ready).await;
-        waited.map_err(|_| Error::NotReady { seconds: BOOTSTRAP.as_secs() })
+        let waited = tokio::time::timeout(BOOTSTRAP_TIMEOUT, ready).await;
+        waited.map_err(|_| Error::NotReady { seconds: BOOTSTRAP_TIMEOUT.as_secs() })
     }
 
     /// Returns the store that holds the replicated state.
@@ -167,7 +167,7 @@ impl Manager {
     }
 
     /// Returns the cluster's feature level, which all of its managers support.
-    pub fn level(&self) -> u32 {
+    pub fn feature_level(&self) -> u32 {
         self.store.snapshot().cluster.as_ref().map_or(0, |cluster| cluster.level)
     }
 
@@ -189,32 +189,36 @@ impl Manager {
 
     /// Returns the gRPC service for agents. Requires a tokio runtime.
     pub fn dispatcher_service(&self) -> DispatcherServer<DispatcherApi> {
-        let dispatcher = DispatcherApi::new(self.store.clone(), self.nodes.clone(), self.reach.clone());
-        DispatcherServer::new(dispatcher).max_decoding_message_size(api::protocol::AGENT_MESSAGE_MAX)
+        let dispatcher = DispatcherApi::new(self.store.clone(), self.nodes.clone(), self.node_proxy.clone());
+        DispatcherServer::new(dispatcher).max_decoding_message_size(api::version::AGENT_MESSAGE_MAX)
     }
 
     /// Returns all gRPC services for nodes, other managers and local commands, behind the authorization middleware.
-    pub fn gate(&self) -> Gate {
+    pub fn authorized_services(&self) -> AuthProxyLayer {
         let membership =
             MembershipServer::new(MembershipApi::new(self.store.clone(), self.signers.clone(), self.imports.clone()));
         let membership = membership.max_decoding_message_size(MESSAGE_MAX);
         let raft = RaftServer::new(self.store.raft().service()).max_decoding_message_size(MESSAGE_MAX);
         let services = Routes::new(self.control_service()).add_service(self.dispatcher_service());
         let services = services.add_service(membership).add_service(raft);
-        Gate::new(services, self.store.clone(), self.reach.clone(), self.peers.tls())
+        AuthProxyLayer::new(services, self.store.clone(), self.node_proxy.clone(), self.peers.tls())
     }
 
     /// Prepares `swarm init` on a standalone node by generating a CA and the node's first certificate. Nothing changes
     /// until [`open`](Self::open) is called.
     ///
     /// # Errors
-    /// Returns [`Refusal::Exists`] if the swarm is already initialized, and [`Error::PublicKey`] or
+    /// Returns [`ApplyError::AlreadyExists`] if the swarm is already initialized, and [`Error::PublicKey`] or
     /// [`Error::Authority`] if the certificate cannot be issued.
-    pub fn prepare(&self, spec: ClusterSpec, public_key: &[u8]) -> Result<(ClusterIdentity, ca::Issued), Error> {
+    pub fn prepare_swarm(
+        &self,
+        spec: ClusterSpec,
+        public_key: &[u8],
+    ) -> Result<(RootCa, ca::IssuedCertificate), Error> {
         let (cluster, now) = (self.store.cluster(), now());
-        let is_open = self.store.snapshot().cluster.as_ref().is_some_and(|cluster| cluster.identity.is_some());
-        if is_open {
-            return Err(Refusal::Exists { kind: "cluster", name: cluster.to_string() }.into());
+        let is_initialized = self.store.snapshot().cluster.as_ref().is_some_and(|cluster| cluster.identity.is_some());
+        if is_initialized {
+            return Err(ApplyError::AlreadyExists { kind: "cluster", name: cluster.to_string() }.into());
         }
         let identity = ca::new_identity(cluster, now)?;
         let (node, role, validity) = (self.store.node(), NodeRole::Manager, spec.certificate_expiry);
@@ -226,11 +230,11 @@ impl Manager {
     ///
     /// # Errors
     /// Fails if the state machine rejects the command or the proposal cannot be committed.
-    pub async fn open(&self, mut open: OpenCluster) -> Result<(), Error> {
-        if open.address_pools.is_empty() {
-            open.address_pools = allocator::default_pools();
+    pub async fn init_swarm(&self, mut init: InitSwarm) -> Result<(), Error> {
+        if init.address_pools.is_empty() {
+            init.address_pools = allocator::default_pools();
         }
-        self.store.propose(vec![Command::OpenCluster(Box::new(open))]).await.map(|_| ())
+        self.store.propose(vec![Command::InitSwarm(Box::new(init))]).await.map(|_| ())
     }
 
     /// Shuts the manager down gracefully. This also ends open control and dispatcher streams.
@@ -241,7 +245,7 @@ impl Manager {
             // Ignore the result: the task was either aborted or had already finished.
             let _ = leader.await;
         }
-        self.lock.end().await;
+        self.autolock.stop().await;
         self.store.shutdown().await;
     }
 }

@@ -11,32 +11,32 @@ use crate::store::Store;
 
 /// Counters for proposal outcomes since the manager started.
 #[derive(Debug, Default)]
-pub struct Proposals {
+pub struct ProposalMetrics {
     applied: AtomicU64,
     refused: AtomicU64,
     failed: AtomicU64,
     /// Total duration of applied and rejected proposals, in microseconds.
-    time: AtomicU64,
+    total_micros: AtomicU64,
     /// The time of this manager's last plan as the leader, or 0 if it has never planned.
     planned_at: AtomicI64,
 }
 
-impl Proposals {
+impl ProposalMetrics {
     /// Records the outcome and duration of one proposal.
-    pub fn count<T>(&self, result: &Result<T, Error>, took: Duration) {
+    pub fn record<T>(&self, result: &Result<T, Error>, took: Duration) {
         let counter = match result {
             Ok(_) => &self.applied,
-            Err(Error::Refused(_)) => &self.refused,
+            Err(Error::Rejected(_)) => &self.refused,
             Err(_) => &self.failed,
         };
         counter.fetch_add(1, Ordering::Relaxed);
-        if !matches!(result, Err(error) if !matches!(error, Error::Refused(_))) {
-            self.time.fetch_add(u64::try_from(took.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
+        if !matches!(result, Err(error) if !matches!(error, Error::Rejected(_))) {
+            self.total_micros.fetch_add(u64::try_from(took.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
         }
     }
 
     /// Records that the leader computed a plan at `now`.
-    pub fn planned(&self, now: Timestamp) {
+    pub fn record_plan(&self, now: Timestamp) {
         self.planned_at.store(now.0, Ordering::Relaxed);
     }
 
@@ -50,18 +50,18 @@ impl Proposals {
         let results = [("applied", &self.applied), ("refused", &self.refused), ("failed", &self.failed)];
         [
             Metric::counter("orca_proposals_total", "Changes proposed by this manager, by result.")
-                .of_each("result", results.map(|(result, counter)| (result.to_owned(), read(counter)))),
+                .with_labeled_values("result", results.map(|(result, counter)| (result.to_owned(), read(counter)))),
             Metric::counter("orca_proposal_seconds_total", "Total duration of applied and refused proposals.")
-                .of(Duration::from_micros(read(&self.time)).as_secs_f64()),
-            planned.of(planned_at.since(Timestamp::NEVER).as_secs_f64()),
+                .with_value(Duration::from_micros(read(&self.total_micros)).as_secs_f64()),
+            planned.with_value(planned_at.since(Timestamp::NEVER).as_secs_f64()),
         ]
     }
 }
 
 /// The status of this manager's Raft member.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct RaftView {
-    pub leads: bool,
+pub struct RaftStatus {
+    pub is_leader: bool,
     /// Whether a leader is known. It may be this manager.
     pub has_leader: bool,
     pub term: u64,
@@ -81,32 +81,33 @@ pub struct RaftView {
 
 /// Returns all metrics of a manager.
 pub fn metrics(store: &Store) -> Vec<Metric> {
-    let mut metrics = of_raft(&store.raft().view());
+    let mut metrics = raft_metrics(&store.raft().view());
     metrics.extend(store.proposals().metrics());
-    metrics.extend(of_state(&store.snapshot()));
+    metrics.extend(state_metrics(&store.snapshot()));
     metrics
 }
 
-fn of_raft(view: &RaftView) -> Vec<Metric> {
+fn raft_metrics(view: &RaftStatus) -> Vec<Metric> {
     let members = [("voter", view.voters), ("learner", view.learners)];
     let mut metrics = vec![
-        Metric::gauge("orca_raft_leader", "Whether this manager is the Raft leader.").of(view.leads),
+        Metric::gauge("orca_raft_leader", "Whether this manager is the Raft leader.").with_value(view.is_leader),
         Metric::gauge("orca_raft_has_leader", "Whether this manager knows of a Raft leader, including itself.")
-            .of(view.has_leader),
-        Metric::gauge("orca_raft_term", "Current Raft term.").of(view.term),
-        Metric::gauge("orca_raft_last_index", "Index of the last Raft log entry.").of(view.last),
+            .with_value(view.has_leader),
+        Metric::gauge("orca_raft_term", "Current Raft term.").with_value(view.term),
+        Metric::gauge("orca_raft_last_index", "Index of the last Raft log entry.").with_value(view.last),
         Metric::gauge("orca_raft_applied_index", "Index of the last Raft log entry applied to the state.")
-            .of(view.applied),
-        Metric::gauge("orca_raft_snapshot_index", "Index of the last entry in the Raft snapshot.").of(view.snapshot),
+            .with_value(view.applied),
+        Metric::gauge("orca_raft_snapshot_index", "Index of the last entry in the Raft snapshot.")
+            .with_value(view.snapshot),
         Metric::gauge("orca_raft_members", "Raft members, by kind (voter or learner).")
-            .of_each("kind", members.map(|(kind, count)| (kind.to_owned(), count))),
+            .with_labeled_values("kind", members.map(|(kind, count)| (kind.to_owned(), count))),
     ];
-    if view.leads {
-        let silent = Metric::gauge(
+    if view.is_leader {
+        let unreachable = Metric::gauge(
             "orca_raft_unreachable_members",
             "Raft members that have not responded recently. Only the leader reports this.",
         );
-        metrics.push(silent.of(view.unreachable));
+        metrics.push(unreachable.with_value(view.unreachable));
     }
     metrics
 }
@@ -123,7 +124,7 @@ const UPDATE_STATES: [UpdateState; 6] = [
     UpdateState::RollbackCompleted,
 ];
 
-fn of_state(state: &State) -> Vec<Metric> {
+fn state_metrics(state: &State) -> Vec<Metric> {
     let nodes = |wanted| state.nodes.values().filter(|node| node.state == wanted).count();
     let objects = [
         ("service", state.services.len()),
@@ -132,31 +133,31 @@ fn of_state(state: &State) -> Vec<Metric> {
         ("config", state.configs.len()),
     ];
     vec![
-        Metric::gauge("orca_state_version", "Version of the state.").of(state.version),
+        Metric::gauge("orca_state_version", "Version of the state.").with_value(state.version),
         Metric::gauge("orca_objects", "Objects in the state, by kind.")
-            .of_each("kind", objects.map(|(kind, count)| (kind.to_owned(), count))),
+            .with_labeled_values("kind", objects.map(|(kind, count)| (kind.to_owned(), count))),
         Metric::gauge("orca_nodes", "Nodes by state.")
-            .of_each("state", NODE_STATES.map(|(wanted, name)| (name.to_owned(), nodes(wanted)))),
+            .with_labeled_values("state", NODE_STATES.map(|(wanted, name)| (name.to_owned(), nodes(wanted)))),
         tasks(state),
-        Metric::gauge("orca_pending_tasks", "Tasks waiting to be scheduled; `orca why` shows the reason.").of(state
-            .tasks
-            .values()
-            .filter(|task| waits(task))
-            .count()),
+        Metric::gauge("orca_pending_tasks", "Tasks waiting to be scheduled; `orca why` shows the reason.")
+            .with_value(state.tasks.values().filter(|task| is_pending(task)).count()),
         updates(state),
-        of_services("orca_service_wanted_tasks", "Tasks that should be running, by service.", state, is_wanted),
-        of_services("orca_service_running_tasks", "Tasks that should be running and are, by service.", state, |task| {
-            is_wanted(task) && task.status.state == TaskState::Running
-        }),
+        per_service_gauge("orca_service_wanted_tasks", "Tasks that should be running, by service.", state, should_run),
+        per_service_gauge(
+            "orca_service_running_tasks",
+            "Tasks that should be running and are, by service.",
+            state,
+            |task| should_run(task) && task.status.state == TaskState::Running,
+        ),
     ]
 }
 
 /// Returns whether the task should be running. Completed tasks and tasks that a user stopped should not.
-fn is_wanted(task: &Task) -> bool {
+fn should_run(task: &Task) -> bool {
     task.is_live() && !task.intent.stopped && task.status.state != TaskState::Complete
 }
 
-fn waits(task: &Task) -> bool {
+fn is_pending(task: &Task) -> bool {
     task.is_live() && task.status.state <= TaskState::Pending
 }
 
@@ -164,7 +165,7 @@ fn updates(state: &State) -> Metric {
     let last = || state.services.values().filter_map(|service| Some(service.update.as_ref()?.state));
     let each = UPDATE_STATES.map(|of| (of.to_string(), last().filter(|state| *state == of).count()));
     Metric::gauge("orca_updates", "Services that were ever updated, by the state of the last update.")
-        .of_each("state", each)
+        .with_labeled_values("state", each)
 }
 
 fn tasks(state: &State) -> Metric {
@@ -176,30 +177,30 @@ fn tasks(state: &State) -> Metric {
     // `Remove` is only a desired state, never an observed one.
     let states = TaskState::ALL.into_iter().filter(|state| *state != TaskState::Remove);
     let each = states.map(|of| (of.to_string(), count(of)));
-    Metric::gauge("orca_tasks", "Tasks by state, including the task history.").of_each("state", each)
+    Metric::gauge("orca_tasks", "Tasks by state, including the task history.").with_labeled_values("state", each)
 }
 
-fn of_services(name: &'static str, help: &'static str, state: &State, counts: impl Fn(&Task) -> bool) -> Metric {
+fn per_service_gauge(name: &'static str, help: &'static str, state: &State, counts: impl Fn(&Task) -> bool) -> Metric {
     let of = |service: ServiceId| state.tasks_of(service).filter(|task| counts(task)).count();
     let each = state.services.values().map(|service| (service.spec.name.clone(), of(service.id)));
-    Metric::gauge(name, help).of_each("service", each)
+    Metric::gauge(name, help).with_labeled_values("service", each)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::state::{Command, IdSource, IntentAction};
-    use crate::world::{World, replicas, rolling, service, stack};
+    use crate::test_fixture::{TestCluster, replicas, rolling, service, stack};
 
     #[test]
     fn tasks_are_counted_by_state_and_by_service() {
-        let mut world = World::new(1);
+        let mut world = TestCluster::new(1);
         let web = model::ServiceSpec { mode: replicas(2), ..service("web") };
         world.up(stack([web, service("db")])).unwrap();
-        let text = model::exposition(&of_state(&world.state));
+        let text = model::exposition(&state_metrics(&world.state));
         assert!(text.contains("orca_service_wanted_tasks{service=\"shop-web\"} 0\n"), "{text}");
         world.converge();
-        let text = model::exposition(&of_state(&world.state));
+        let text = model::exposition(&state_metrics(&world.state));
         for line in [
             "orca_tasks{state=\"running\"} 3",
             "orca_tasks{state=\"orphaned\"} 0",
@@ -213,65 +214,66 @@ mod tests {
     }
 
     #[test]
-    fn what_is_done_or_stopped_is_no_longer_wanted() {
-        let mut world = World::new(1);
+    fn completed_and_stopped_tasks_are_not_desired() {
+        let mut world = TestCluster::new(1);
         let mut job = rolling("job", |_| ());
         job.mode = model::ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
         job.container.restart.condition = model::RestartCondition::OnFailure;
         world.up(stack([job, service("web"), rolling("db", |_| ())])).unwrap();
         world.converge();
-        let counts = |world: &World, key: &str| {
-            let text = model::exposition(&of_state(&world.state));
+        let counts = |world: &TestCluster, key: &str| {
+            let text = model::exposition(&state_metrics(&world.state));
             ["wanted", "running"].map(|which| {
                 let name = format!("orca_service_{which}_tasks{{service=\"shop-{key}\"}} ");
                 text.lines().find_map(|line| line.strip_prefix(&name)).unwrap().to_owned()
             })
         };
         assert_eq!(counts(&world, "job"), ["1", "1"]);
-        world.end(&world.task("job"), TaskState::Complete, 0);
+        world.exit(&world.task("job"), TaskState::Complete, 0);
         world.converge();
         assert_eq!(counts(&world, "job"), ["0", "0"]);
         let tasks = vec![world.task("web").id];
-        world.take([Command::SetIntent { tasks, action: IntentAction::Stop, ids: IdSource::new(9) }]);
+        world.apply([Command::SetIntent { tasks, action: IntentAction::Stop, ids: IdSource::new(9) }]);
         assert_eq!(counts(&world, "web"), ["0", "0"]);
-        world.end(&world.task("db"), TaskState::Failed, 1);
+        world.exit(&world.task("db"), TaskState::Failed, 1);
         assert_eq!(counts(&world, "db"), ["1", "0"]);
     }
 
     #[test]
     fn updates_are_counted_by_their_state() {
-        let mut world = World::new(1);
+        let mut world = TestCluster::new(1);
         world.up(stack([rolling("web", |_| ()), rolling("db", |_| ())])).unwrap();
         world.finish();
         world.update("web", |spec| spec.container.image = "other".into());
-        let text = model::exposition(&of_state(&world.state));
+        let text = model::exposition(&state_metrics(&world.state));
         assert!(text.contains("orca_updates{state=\"updating\"} 1\n"), "{text}");
         world.finish();
-        let text = model::exposition(&of_state(&world.state));
+        let text = model::exposition(&state_metrics(&world.state));
         assert!(text.contains("orca_updates{state=\"completed\"} 1\n"), "{text}");
         assert!(text.contains("orca_updates{state=\"updating\"} 0\n"), "{text}");
     }
 
     #[test]
-    fn only_the_leader_says_who_is_silent() {
-        let leader = RaftView { leads: true, has_leader: true, voters: 3, unreachable: 1, ..RaftView::default() };
-        let text = model::exposition(&of_raft(&leader));
+    fn only_leader_reports_unreachable_members() {
+        let leader =
+            RaftStatus { is_leader: true, has_leader: true, voters: 3, unreachable: 1, ..RaftStatus::default() };
+        let text = model::exposition(&raft_metrics(&leader));
         assert!(text.contains("orca_raft_unreachable_members 1\n") && text.contains("orca_raft_leader 1\n"), "{text}");
         assert!(text.contains("orca_raft_members{kind=\"voter\"} 3\n"), "{text}");
-        let follower = RaftView { leads: false, ..leader };
-        assert!(!model::exposition(&of_raft(&follower)).contains("unreachable"), "{text}");
+        let follower = RaftStatus { is_leader: false, ..leader };
+        assert!(!model::exposition(&raft_metrics(&follower)).contains("unreachable"), "{text}");
     }
 
     #[test]
-    fn proposals_are_counted_by_what_came_of_them() {
-        let proposals = Proposals::default();
-        proposals.count(&Ok(()), Duration::from_millis(1_500));
-        proposals.count::<()>(&Err(Error::NotLeader), Duration::from_secs(9));
+    fn proposals_are_counted_by_result() {
+        let proposals = ProposalMetrics::default();
+        proposals.record(&Ok(()), Duration::from_millis(1_500));
+        proposals.record::<()>(&Err(Error::NotLeader), Duration::from_secs(9));
         let text = model::exposition(&proposals.metrics());
         assert!(text.contains("{result=\"applied\"} 1\n") && text.contains("{result=\"failed\"} 1\n"), "{text}");
         assert!(text.contains("orca_proposal_seconds_total 1.5\n"), "{text}");
         assert!(text.contains("orca_last_plan_time_seconds 0\n"), "{text}");
-        proposals.planned(Timestamp(2_500_000_000));
+        proposals.record_plan(Timestamp(2_500_000_000));
         assert!(model::exposition(&proposals.metrics()).contains("orca_last_plan_time_seconds 2.5\n"));
     }
 }

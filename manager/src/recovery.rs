@@ -1,21 +1,21 @@
 //! Recovers a cluster with a single manager, either from a backup or from the state of a manager that has lost quorum.
 //!
 //! A restored state is staged in `raft.next`, next to the current one. Whether it takes effect depends on the node's
-//! cluster membership, which the caller persists between [`prepare`] and [`settle`].
+//! cluster membership, which the caller persists between [`stage_restore`] and [`finish_restore`].
 
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use model::{ClusterId, KeptKey, ManagerMember, NodeId, NodeRole};
+use model::{ClusterId, NodeId, NodeRole, RaftMember, UnlockKey};
 
 use crate::backup::Backup;
 use crate::ca;
 use crate::error::Error;
-use crate::external::{self, Signers};
-use crate::manager::RAFT;
-use crate::raft::{RaftKey, rebuild};
-use crate::state::{Command, Entry, Refound, State, apply, codec};
+use crate::external_ca::{self, OptionalSigner};
+use crate::manager::RAFT_DIR;
+use crate::raft::{RaftKey, force_new_cluster};
+use crate::state::{Command, Entry, ForceNewCluster, State, apply, codec};
 use crate::store::now;
 
 const NEXT: &str = "raft.next";
@@ -23,7 +23,7 @@ const PARTIAL: &str = "raft.partial";
 
 /// The manager that a recovered cluster starts with.
 #[derive(Debug, Clone)]
-pub struct Founder {
+pub struct SeedManager {
     pub node: NodeId,
     /// The node's P-256 public key.
     pub public_key: Vec<u8>,
@@ -33,16 +33,16 @@ pub struct Founder {
     pub certificate_request: String,
 }
 
-impl Founder {
+impl SeedManager {
     fn entry(&self, raft: u64) -> Result<Entry, Error> {
         let host = self.address.rsplit_once(':').map_or(self.address.as_str(), |(host, _)| host);
-        let refound = Refound {
+        let force_new = ForceNewCluster {
             node: self.node,
-            key: ca::key_of(&self.public_key)?,
-            manager: ManagerMember { raft, address: self.address.clone() },
+            key: ca::public_key_info(&self.public_key)?,
+            manager: RaftMember { raft, address: self.address.clone() },
             address: host.trim_matches(['[', ']']).to_owned(),
         };
-        Ok(Entry::new(now(), vec![Command::Refound(Box::new(refound))]))
+        Ok(Entry::new(now(), vec![Command::ForceNewCluster(Box::new(force_new))]))
     }
 }
 
@@ -50,36 +50,37 @@ impl Founder {
 /// of the issuing CA, and the certificate.
 ///
 /// # Errors
-/// Returns [`Error::Refused`] if the state is not that of a swarm, and [`Error::Authority`] if the CA cannot issue the
+/// Returns [`Error::Rejected`] if the state is not that of a swarm, and [`Error::Authority`] if the CA cannot issue the
 /// certificate.
-pub async fn certificate(
+pub async fn issue_certificate(
     state: &State,
-    founder: &Founder,
-    signers: &Signers,
-) -> Result<(ClusterId, String, Vec<u8>, ca::Issued), Error> {
-    let not_open = || Error::Refused(crate::state::Refusal::NotOpen);
-    let cluster = state.cluster.as_ref().ok_or_else(not_open)?;
-    let identity = cluster.identity.as_ref().ok_or_else(not_open)?;
-    let (node, public_key, validity) = (founder.node, &founder.public_key, cluster.spec.certificate_expiry);
+    seed: &SeedManager,
+    signers: &OptionalSigner,
+) -> Result<(ClusterId, String, Vec<u8>, ca::IssuedCertificate), Error> {
+    let not_swarm = || Error::Rejected(crate::state::ApplyError::NotInSwarm);
+    let cluster = state.cluster.as_ref().ok_or_else(not_swarm)?;
+    let identity = cluster.identity.as_ref().ok_or_else(not_swarm)?;
+    let (node, public_key, validity) = (seed.node, &seed.public_key, cluster.spec.certificate_expiry);
     let request = ca::Request { node, role: NodeRole::Manager, cluster: cluster.id, public_key, validity };
-    let issued = external::issue(signers, identity, request, &founder.certificate_request, now()).await?;
-    Ok((cluster.id, identity.trusted(), ca::authority(identity)?, issued))
+    let issued = external_ca::issue(signers, identity, request, &seed.certificate_request, now()).await?;
+    Ok((cluster.id, identity.trust_bundle(), ca::issuer_digest(identity)?, issued))
 }
 
 /// Stages the state from a backup, with this node as the only manager.
 ///
 /// # Errors
-/// Fails if a file cannot be written. Returns [`Error::Refused`] for a backup of a node that was never part of a swarm.
-pub async fn prepare(data_dir: &Path, backup: &Backup, founder: &Founder) -> Result<(), Error> {
+/// Fails if a file cannot be written. Returns [`Error::Rejected`] for a backup of a node that was never part of a
+/// swarm.
+pub async fn stage_restore(data_dir: &Path, backup: &Backup, seed: &SeedManager) -> Result<(), Error> {
     let (partial, next) = (data_dir.join(PARTIAL), data_dir.join(NEXT));
     remove(&partial)?;
     remove(&next)?;
     let state = |raft: u64| {
         let mut state = backup.state.clone();
-        apply(&mut state, &founder.entry(raft)?)?;
+        apply(&mut state, &seed.entry(raft)?)?;
         Ok(codec::encode_state(&state))
     };
-    rebuild::found(&partial, backup.about.cluster, founder.node, state).await?;
+    force_new_cluster::create_from_state(&partial, backup.metadata.cluster, seed.node, state).await?;
     rename(&partial, &next)
 }
 
@@ -87,14 +88,14 @@ pub async fn prepare(data_dir: &Path, backup: &Backup, founder: &Founder) -> Res
 ///
 /// # Errors
 /// Fails if a directory cannot be renamed or removed.
-pub fn settle(data_dir: &Path, cluster: Option<ClusterId>) -> Result<(), Error> {
+pub fn finish_restore(data_dir: &Path, cluster: Option<ClusterId>) -> Result<(), Error> {
     remove(&data_dir.join(PARTIAL))?;
     let next = data_dir.join(NEXT);
     let ready = RaftKey::cluster_in(&next)?;
     if ready.is_none() || ready != cluster {
         return remove(&next);
     }
-    let raft = data_dir.join(RAFT);
+    let raft = data_dir.join(RAFT_DIR);
     remove(&raft)?;
     rename(&next, &raft)
 }
@@ -103,9 +104,9 @@ pub fn settle(data_dir: &Path, cluster: Option<ClusterId>) -> Result<(), Error> 
 ///
 /// # Errors
 /// Fails if the Raft files cannot be read or written.
-pub async fn refound(data_dir: &Path, founder: &Founder, unlock: Option<&KeptKey>) -> Result<(), Error> {
-    let entry = |raft: u64| Ok(codec::encode_entry(&founder.entry(raft)?));
-    rebuild::refound(&data_dir.join(RAFT), founder.node, &founder.address, unlock, entry).await
+pub async fn force_new_cluster(data_dir: &Path, seed: &SeedManager, unlock: Option<&UnlockKey>) -> Result<(), Error> {
+    let entry = |raft: u64| Ok(codec::encode_entry(&seed.entry(raft)?));
+    force_new_cluster::force_single_member(&data_dir.join(RAFT_DIR), seed.node, &seed.address, unlock, entry).await
 }
 
 fn remove(dir: &Path) -> Result<(), Error> {

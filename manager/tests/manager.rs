@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use api::control::control_client::ControlClient;
 use api::control::{
-    ApplyStackRequest, GetClusterRequest, IntentAction, ListTasksRequest, RemoveStackRequest, SetIntentRequest,
+    ApplyStackRequest, ControlTasksRequest, GetClusterRequest, IntentAction, ListTasksRequest, RemoveStackRequest,
     WatchStackRequest,
 };
 use api::dispatcher::agent_message::Message as FromAgent;
 use api::dispatcher::dispatcher_client::DispatcherClient;
 use api::dispatcher::manager_message::Message as ToAgent;
-use api::dispatcher::{Acknowledge, AgentMessage, Heartbeat, Hello, ManagerMessage, Piece, Statuses, TaskReport};
-use manager::raft::Peers;
+use api::dispatcher::{Acknowledge, AgentMessage, Heartbeat, Hello, ManagerMessage, Statuses, TaskReport, TunnelData};
+use manager::raft::PeerConfig;
 use manager::{Manager, ManagerConfig};
 use model::{
     Assignments, Attachment, AttachmentSpec, ContainerId, ContainerPhase, ContainerSpec, ContainerStatus, Health,
@@ -28,7 +28,7 @@ use tonic::transport::{Channel, Server};
 use tonic::{Code, Streaming};
 
 /// A manager that serves a Unix socket in a temporary directory.
-struct House {
+struct TestManager {
     dir: tempfile::TempDir,
     manager: Manager,
     channel: Channel,
@@ -36,12 +36,12 @@ struct House {
     server: tokio::task::JoinHandle<()>,
 }
 
-impl House {
+impl TestManager {
     async fn build(dir: tempfile::TempDir) -> Self {
         let config = ManagerConfig {
             data_dir: dir.path().join("data"),
             node: node(),
-            peers: Peers::none(),
+            peers: PeerConfig::standalone(),
             joins: None,
             unlock: None,
             signers: None,
@@ -66,7 +66,7 @@ impl House {
         Self::build(tempfile::tempdir().unwrap()).await
     }
 
-    fn control(&self) -> ControlClient<api::client::Guarded> {
+    fn control(&self) -> ControlClient<api::client::PolicyChannel> {
         api::client::control_client(self.channel.clone(), Default::default())
     }
 
@@ -90,10 +90,10 @@ fn node() -> NodeId {
 }
 
 /// A fake agent that stores its assignments and sends whatever the test specifies.
-struct Agent {
-    to: mpsc::Sender<AgentMessage>,
-    from: Streaming<ManagerMessage>,
-    held: Assignments,
+struct FakeAgent {
+    tx: mpsc::Sender<AgentMessage>,
+    rx: Streaming<ManagerMessage>,
+    assignments: Assignments,
     sequence: u64,
 }
 
@@ -101,7 +101,7 @@ fn hello(protocol: u32) -> AgentMessage {
     let description =
         NodeDescription { hostname: "host".into(), nano_cpus: 2_000_000_000, memory: 1 << 30, ..Default::default() };
     let (node, description) = (node().to_string(), Some(description.into()));
-    let hello = Hello { protocol, node, description, carries: true, ..Hello::default() };
+    let hello = Hello { protocol, node, description, supports_tunnels: true, ..Hello::default() };
     AgentMessage { message: Some(FromAgent::Hello(hello)) }
 }
 
@@ -116,38 +116,40 @@ async fn session(
     Ok((to, from))
 }
 
-impl Agent {
+impl FakeAgent {
     async fn join(channel: &Channel) -> Self {
-        let (to, mut from) = session(channel, hello(1)).await.unwrap();
-        let welcome = from.message().await.unwrap().unwrap().message.unwrap();
-        assert!(matches!(welcome, ToAgent::Welcome(welcome) if welcome.protocol == 1 && welcome.heartbeat_period > 0));
-        Self { to, from, held: Assignments::default(), sequence: 0 }
+        let (tx, mut rx) = session(channel, hello(1)).await.unwrap();
+        let welcome = rx.message().await.unwrap().unwrap().message.unwrap();
+        assert!(
+            matches!(welcome, ToAgent::SessionAccepted(welcome) if welcome.protocol == 1 && welcome.heartbeat_period > 0)
+        );
+        Self { tx, rx, assignments: Assignments::default(), sequence: 0 }
     }
 
-    async fn say(&self, message: FromAgent) {
-        self.to.send(AgentMessage { message: Some(message) }).await.unwrap();
+    async fn send(&self, message: FromAgent) {
+        self.tx.send(AgentMessage { message: Some(message) }).await.unwrap();
     }
 
     async fn receive(&mut self) {
-        let message = tokio::time::timeout(Duration::from_secs(10), self.from.message()).await.expect("no assignments");
+        let message = tokio::time::timeout(Duration::from_secs(10), self.rx.message()).await.expect("no assignments");
         let Some(ToAgent::Assignments(assignments)) = message.unwrap().unwrap().message else {
             panic!("a second welcome")
         };
         assert_eq!(assignments.sequence, self.sequence + 1);
         assert_eq!(assignments.full, self.sequence == 0);
         self.sequence = assignments.sequence;
-        self.held.apply(assignments.diff.unwrap().try_into().unwrap());
-        self.say(FromAgent::Acknowledge(Acknowledge { sequence: self.sequence })).await;
+        self.assignments.apply(assignments.diff.unwrap().try_into().unwrap());
+        self.send(FromAgent::Acknowledge(Acknowledge { sequence: self.sequence })).await;
     }
 
-    async fn until(&mut self, done: impl Fn(&Assignments) -> bool) {
-        while self.sequence == 0 || !done(&self.held) {
+    async fn wait_until(&mut self, done: impl Fn(&Assignments) -> bool) {
+        while self.sequence == 0 || !done(&self.assignments) {
             self.receive().await;
         }
     }
 
     async fn report(&self, task: &Task, state: TaskState, revision: u64) {
-        let networks = self.held.networks.values();
+        let networks = self.assignments.networks.values();
         let attachment = networks
             .map(|network| Attachment { network: network.id, addresses: vec![network.blocks[0].nth(5).unwrap()] });
         let container = ContainerStatus {
@@ -166,7 +168,7 @@ impl Agent {
         let status =
             TaskStatus { state, revision, at: Timestamp(1), container: Some(container), ..TaskStatus::default() };
         let report = TaskReport { task: task.id.to_string(), status: Some(status.into()) };
-        self.say(FromAgent::Statuses(Statuses { reports: vec![report] })).await;
+        self.send(FromAgent::Statuses(Statuses { reports: vec![report] })).await;
     }
 }
 
@@ -201,34 +203,37 @@ fn apply(replicas: u32) -> ApplyStackRequest {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stack_becomes_tasks_that_an_agent_runs_and_ends() {
-    let house = House::new().await;
-    let mut control = house.control();
+async fn deployed_stack_runs_on_agent_and_is_removed() {
+    let server = TestManager::new().await;
+    let mut control = server.control();
     let reply = control.apply_stack(apply(2)).await.unwrap().into_inner();
     assert_eq!((reply.created, reply.updated.len()), (vec!["web".to_owned()], 0));
     let reply = control.apply_stack(apply(2)).await.unwrap().into_inner();
     assert_eq!(reply.unchanged, ["web"]);
 
-    let mut agent = Agent::join(&house.channel).await;
+    let mut agent = FakeAgent::join(&server.channel).await;
     agent
-        .until(|held| held.tasks.len() == 2 && held.endpoints.values().any(|endpoint| !endpoint.networks.is_empty()))
+        .wait_until(|assigned| {
+            assigned.tasks.len() == 2 && assigned.endpoints.values().any(|endpoint| !endpoint.networks.is_empty())
+        })
         .await;
-    let tasks: Vec<Task> = agent.held.tasks.values().map(|task| Task::clone(task)).collect();
+    let tasks: Vec<Task> = agent.assignments.tasks.values().map(|task| Task::clone(task)).collect();
     assert!(tasks.iter().all(|task| task.node == Some(node()) && task.desired == TaskState::Running));
     for task in &tasks {
         agent.report(task, TaskState::Running, 1).await;
     }
     agent
-        .until(|held| {
-            held.endpoints
+        .wait_until(|assigned| {
+            assigned
+                .endpoints
                 .values()
                 .any(|endpoint| endpoint.backends.iter().filter(|backend| backend.serves).count() == 2)
         })
         .await;
-    let endpoint = agent.held.endpoints.values().find(|endpoint| endpoint.name == "shop-web").unwrap();
+    let endpoint = agent.assignments.endpoints.values().find(|endpoint| endpoint.name == "shop-web").unwrap();
     assert_eq!(endpoint.networks[0].vips.len(), 1);
     assert_eq!(endpoint.ports[0].published, Some(8080));
-    assert!(house.tasks().await.iter().all(|task| task.status.state == TaskState::Running));
+    assert!(server.tasks().await.iter().all(|task| task.status.state == TaskState::Running));
 
     let reply = control
         .remove_stack(RemoveStackRequest { stack: "shop".into(), services: Vec::new() })
@@ -236,18 +241,18 @@ async fn a_stack_becomes_tasks_that_an_agent_runs_and_ends() {
         .unwrap()
         .into_inner();
     assert_eq!(reply.removed, ["web"]);
-    agent.until(|held| held.tasks.values().all(|task| task.desired > TaskState::Running)).await;
+    agent.wait_until(|assigned| assigned.tasks.values().all(|task| task.desired > TaskState::Running)).await;
     for task in &tasks {
         agent.report(task, TaskState::Shutdown, 2).await;
     }
-    agent.until(|held| held.tasks.is_empty() && held.endpoints.is_empty()).await;
-    house.close().await;
+    agent.wait_until(|assigned| assigned.tasks.is_empty() && assigned.endpoints.is_empty()).await;
+    server.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watched_stack_says_why_it_waits_and_when_it_runs() {
-    let house = House::new().await;
-    let mut control = house.control();
+async fn watch_stack_reports_pending_reason_then_running() {
+    let server = TestManager::new().await;
+    let mut control = server.control();
     let watch = WatchStackRequest { stack: "shop".into(), services: Vec::new() };
     let mut states = control.watch_stack(watch).await.unwrap().into_inner();
     assert!(states.message().await.unwrap().unwrap().services.is_empty());
@@ -259,9 +264,9 @@ async fn a_watched_stack_says_why_it_waits_and_when_it_runs() {
         }
     };
     assert!(waiting.contains("no node"), "{waiting}");
-    let mut agent = Agent::join(&house.channel).await;
-    agent.until(|held| held.tasks.len() == 1).await;
-    let task = agent.held.tasks.values().next().unwrap().clone();
+    let mut agent = FakeAgent::join(&server.channel).await;
+    agent.wait_until(|assigned| assigned.tasks.len() == 1).await;
+    let task = agent.assignments.tasks.values().next().unwrap().clone();
     agent.report(&task, TaskState::Running, 1).await;
     loop {
         let state = states.message().await.unwrap().unwrap();
@@ -274,194 +279,194 @@ async fn a_watched_stack_says_why_it_waits_and_when_it_runs() {
             break;
         }
     }
-    let stop = SetIntentRequest { tasks: vec![task.id.to_string()], action: IntentAction::Stop.into() };
-    control.set_intent(stop).await.unwrap();
-    agent.until(|held| held.tasks[&task.id].intent.stopped).await;
-    house.close().await;
+    let stop = ControlTasksRequest { tasks: vec![task.id.to_string()], action: IntentAction::Stop.into() };
+    control.control_tasks(stop).await.unwrap();
+    agent.wait_until(|assigned| assigned.tasks[&task.id].intent.stopped).await;
+    server.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restarted_manager_tells_agents_the_same() {
-    let house = House::new().await;
-    house.control().apply_stack(apply(3)).await.unwrap();
-    let mut agent = Agent::join(&house.channel).await;
-    agent.until(|held| held.tasks.len() == 3).await;
-    let before: BTreeMap<_, _> = agent.held.tasks.clone();
-    let dir = house.close().await;
-    let house = House::build(dir).await;
-    let mut agent = Agent::join(&house.channel).await;
-    agent.until(|held| held.tasks.len() == 3).await;
-    assert_eq!(agent.held.tasks, before);
-    house.close().await;
+async fn restarted_manager_sends_same_assignments() {
+    let server = TestManager::new().await;
+    server.control().apply_stack(apply(3)).await.unwrap();
+    let mut agent = FakeAgent::join(&server.channel).await;
+    agent.wait_until(|assigned| assigned.tasks.len() == 3).await;
+    let before: BTreeMap<_, _> = agent.assignments.tasks.clone();
+    let dir = server.close().await;
+    let server = TestManager::build(dir).await;
+    let mut agent = FakeAgent::join(&server.channel).await;
+    agent.wait_until(|assigned| assigned.tasks.len() == 3).await;
+    assert_eq!(agent.assignments.tasks, before);
+    server.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_newer_session_ends_the_older() {
-    let house = House::new().await;
-    let mut older = Agent::join(&house.channel).await;
+async fn new_session_aborts_the_old_one() {
+    let server = TestManager::new().await;
+    let mut older = FakeAgent::join(&server.channel).await;
     older.receive().await;
-    let mut newer = Agent::join(&house.channel).await;
+    let mut newer = FakeAgent::join(&server.channel).await;
     newer.receive().await;
     let end = loop {
-        match older.from.message().await {
+        match older.rx.message().await {
             Ok(Some(_)) => {}
             end => break end,
         }
     };
     assert!(end.is_err_and(|status| status.code() == Code::Aborted && status.message().contains("newer session")));
-    newer.say(FromAgent::Heartbeat(Heartbeat { at: 0 })).await;
-    house.control().apply_stack(apply(1)).await.unwrap();
-    newer.until(|held| held.tasks.len() == 1).await;
-    house.close().await;
+    newer.send(FromAgent::Heartbeat(Heartbeat { at: 0 })).await;
+    server.control().apply_stack(apply(1)).await.unwrap();
+    newer.wait_until(|assigned| assigned.tasks.len() == 1).await;
+    server.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn wrong_requests_get_one_clear_error() {
-    let house = House::new().await;
-    let error = session(&house.channel, hello(2)).await.err().unwrap();
+async fn invalid_requests_return_specific_status_codes() {
+    let server = TestManager::new().await;
+    let error = session(&server.channel, hello(2)).await.err().unwrap();
     assert_eq!(error.code(), Code::FailedPrecondition);
     assert!(error.message().contains("upgrade"), "{error}");
     let heartbeat = AgentMessage { message: Some(FromAgent::Heartbeat(Heartbeat { at: 0 })) };
-    assert_eq!(session(&house.channel, heartbeat).await.err().unwrap().code(), Code::InvalidArgument);
+    assert_eq!(session(&server.channel, heartbeat).await.err().unwrap().code(), Code::InvalidArgument);
 
-    let mut control = house.control();
+    let mut control = server.control();
     let code =
-        |result: Result<tonic::Response<api::control::ApplyStackReply>, tonic::Status>| result.err().unwrap().code();
+        |result: Result<tonic::Response<api::control::ApplyStackResponse>, tonic::Status>| result.err().unwrap().code();
     assert_eq!(code(control.apply_stack(ApplyStackRequest::default()).await), Code::InvalidArgument);
     let bad_name = Stack { name: "Not A Name".into(), ..Stack::default() };
     let request = ApplyStackRequest { stack: Some(bad_name.into()), ..ApplyStackRequest::default() };
     assert_eq!(code(control.apply_stack(request).await), Code::InvalidArgument);
     let request = ApplyStackRequest { recreate: 9, ..apply(1) };
     assert_eq!(code(control.apply_stack(request).await), Code::InvalidArgument);
-    let intent = SetIntentRequest { tasks: vec!["nonsense".into()], action: 0 };
-    assert_eq!(control.set_intent(intent).await.err().unwrap().code(), Code::InvalidArgument);
+    let intent = ControlTasksRequest { tasks: vec!["nonsense".into()], action: 0 };
+    assert_eq!(control.control_tasks(intent).await.err().unwrap().code(), Code::InvalidArgument);
     let cluster = control.get_cluster(GetClusterRequest {}).await.unwrap().into_inner();
     assert!(cluster.cluster.is_some());
-    house.close().await;
+    server.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_agent_that_reads_nothing_holds_nobody_up_and_gets_the_newest() {
+async fn slow_agent_does_not_block_writes_and_gets_latest_state() {
     const CHANGES: u32 = 40;
-    let house = House::new().await;
-    let mut agent = Agent::join(&house.channel).await;
+    let server = TestManager::new().await;
+    let mut agent = FakeAgent::join(&server.channel).await;
     for change in 1..=CHANGES {
         // Together, the changes exceed what the stream to an agent can buffer.
         let mut stack = stack(1);
         stack.services[0].container.labels = [("change".to_owned(), change.to_string().repeat(200_000))].into();
         let request = ApplyStackRequest { stack: Some(stack.into()), ..ApplyStackRequest::default() };
-        house.control().apply_stack(request).await.unwrap();
+        server.control().apply_stack(request).await.unwrap();
         if change == 1 {
-            agent.until(|held| held.tasks.len() == 1).await;
-            let task = agent.held.tasks.values().next().unwrap().clone();
+            agent.wait_until(|assigned| assigned.tasks.len() == 1).await;
+            let task = agent.assignments.tasks.values().next().unwrap().clone();
             agent.report(&task, TaskState::Running, 1).await;
         }
         // Stop the old task so that the new one can replace it.
-        for task in house.tasks().await.iter().filter(|task| task.desired > TaskState::Running) {
+        for task in server.tasks().await.iter().filter(|task| task.desired > TaskState::Running) {
             agent.report(task, TaskState::Shutdown, 9).await;
         }
     }
-    let newest = |held: &Assignments| {
+    let newest = |assigned: &Assignments| {
         let label = |task: &Task| task.spec.container.labels["change"].starts_with(&CHANGES.to_string());
-        held.tasks.len() == 1 && held.tasks.values().all(|task| label(task))
+        assigned.tasks.len() == 1 && assigned.tasks.values().all(|task| label(task))
     };
     loop {
-        for task in house.tasks().await.iter().filter(|task| task.desired > TaskState::Running) {
+        for task in server.tasks().await.iter().filter(|task| task.desired > TaskState::Running) {
             agent.report(task, TaskState::Shutdown, 9).await;
         }
         agent.receive().await;
-        if newest(&agent.held) {
+        if newest(&agent.assignments) {
             break;
         }
     }
     assert!(agent.sequence < u64::from(CHANGES), "{} assignment diffs for {CHANGES} changes", agent.sequence);
-    house.close().await;
+    server.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_must_not_run_twice_has_a_lease_for_each_heartbeat() {
-    let house = House::new().await;
-    let mut agent = Agent::join(&house.channel).await;
+async fn singleton_lease_is_renewed_on_each_heartbeat() {
+    let server = TestManager::new().await;
+    let mut agent = FakeAgent::join(&server.channel).await;
     let mut stack = stack(1);
     stack.services[0].singleton = true;
     let request = ApplyStackRequest { stack: Some(stack.into()), ..ApplyStackRequest::default() };
-    house.control().apply_stack(request).await.unwrap();
-    agent.until(|held| held.tasks.values().any(|task| task.fence.is_some())).await;
+    server.control().apply_stack(request).await.unwrap();
+    agent.wait_until(|assigned| assigned.tasks.values().any(|task| task.fencing_token.is_some())).await;
     for at in [77, 88] {
-        agent.say(FromAgent::Heartbeat(Heartbeat { at })).await;
+        agent.send(FromAgent::Heartbeat(Heartbeat { at })).await;
         let lease = loop {
-            let message = tokio::time::timeout(Duration::from_secs(10), agent.from.message()).await.expect("no lease");
+            let message = tokio::time::timeout(Duration::from_secs(10), agent.rx.message()).await.expect("no lease");
             if let Some(ToAgent::Lease(lease)) = message.unwrap().unwrap().message {
                 break lease;
             }
         };
         assert_eq!((lease.heartbeat, lease.duration), (at, 5_000_000_000));
     }
-    house.close().await;
+    server.close().await;
 }
 
 /// Waits for the next tunnel request and returns its ticket.
-async fn called(agent: &mut Agent) -> Vec<u8> {
+async fn next_ticket(agent: &mut FakeAgent) -> Vec<u8> {
     loop {
-        let message = tokio::time::timeout(Duration::from_secs(10), agent.from.message()).await.expect("no call");
-        if let Some(ToAgent::Call(call)) = message.unwrap().unwrap().message {
+        let message = tokio::time::timeout(Duration::from_secs(10), agent.rx.message()).await.expect("no call");
+        if let Some(ToAgent::DialRequest(call)) = message.unwrap().unwrap().message {
             return call.ticket;
         }
     }
 }
 
 /// Opens the tunnel for `ticket`. The tunnel stays open until the returned values are dropped.
-async fn carry(
+async fn open_tunnel(
     channel: &Channel,
     ticket: Vec<u8>,
-) -> Result<(mpsc::Sender<Piece>, tonic::Response<Streaming<Piece>>), tonic::Status> {
-    let (pieces, outgoing) = mpsc::channel(1);
-    pieces.send(Piece { data: ticket }).await.unwrap();
+) -> Result<(mpsc::Sender<TunnelData>, tonic::Response<Streaming<TunnelData>>), tonic::Status> {
+    let (chunks, outgoing) = mpsc::channel(1);
+    chunks.send(TunnelData { data: ticket }).await.unwrap();
     let mut client: DispatcherClient<Channel> = api::client::dispatcher_client(channel.clone());
-    client.carry(ReceiverStream::new(outgoing)).await.map(|opened| (pieces, opened))
+    client.tunnel(ReceiverStream::new(outgoing)).await.map(|opened| (chunks, opened))
 }
 
 /// An attacker who sees a ticket later must not be able to intercept traffic between the manager and the node.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_is_called_for_one_connection() {
-    let house = House::new().await;
-    let mut agent = Agent::join(&house.channel).await;
-    let mut asks = api::node::node_client::NodeClient::new(house.manager.gate());
+async fn tunnel_ticket_is_single_use() {
+    let server = TestManager::new().await;
+    let mut agent = FakeAgent::join(&server.channel).await;
+    let mut client = api::node::node_client::NodeClient::new(server.manager.authorized_services());
     let mut request = tonic::Request::new(api::node::TopContainerRequest::default());
-    request.metadata_mut().insert(api::carried::NODE, node().to_string().parse().unwrap());
-    let asked = tokio::spawn(async move { asks.top_container(request).await });
-    let ticket = called(&mut agent).await;
-    assert_eq!(carry(&house.channel, vec![7; ticket.len()]).await.unwrap_err().code(), Code::NotFound);
-    let opened = carry(&house.channel, ticket.clone()).await.unwrap();
-    assert_eq!(carry(&house.channel, ticket).await.unwrap_err().code(), Code::NotFound);
+    request.metadata_mut().insert(api::tunnel::NODE_HEADER, node().to_string().parse().unwrap());
+    let calls = tokio::spawn(async move { client.top_container(request).await });
+    let ticket = next_ticket(&mut agent).await;
+    assert_eq!(open_tunnel(&server.channel, vec![7; ticket.len()]).await.unwrap_err().code(), Code::NotFound);
+    let opened = open_tunnel(&server.channel, ticket.clone()).await.unwrap();
+    assert_eq!(open_tunnel(&server.channel, ticket).await.unwrap_err().code(), Code::NotFound);
     drop(opened);
-    assert!(asked.await.unwrap().is_err(), "the call must fail when the tunnel closes without a response");
-    house.close().await;
+    assert!(calls.await.unwrap().is_err(), "the call must fail when the tunnel closes without a response");
+    server.close().await;
 }
 
 /// Following a service's logs makes one call per task, and a node may have more tasks than its tunnel limit.
 #[tokio::test(flavor = "multi_thread")]
-async fn logs_share_connections_to_a_node() {
-    let house = House::new().await;
-    let mut agent = Agent::join(&house.channel).await;
-    let mut asked = tokio::task::JoinSet::new();
+async fn log_calls_share_tunnels_to_a_node() {
+    let server = TestManager::new().await;
+    let mut agent = FakeAgent::join(&server.channel).await;
+    let mut calls = tokio::task::JoinSet::new();
     for _ in 0..200 {
-        let mut asks = api::node::node_client::NodeClient::new(house.manager.gate());
+        let mut client = api::node::node_client::NodeClient::new(server.manager.authorized_services());
         let mut request = tonic::Request::new(api::node::LogsRequest::default());
-        request.metadata_mut().insert(api::carried::NODE, node().to_string().parse().unwrap());
-        asked.spawn(async move { asks.read_logs(request).await.map(drop) });
+        request.metadata_mut().insert(api::tunnel::NODE_HEADER, node().to_string().parse().unwrap());
+        calls.spawn(async move { client.logs_batched(request).await.map(drop) });
     }
     let mut opened = Vec::new();
     while opened.len() < 13 {
-        let ticket = called(&mut agent).await;
-        opened.push(carry(&house.channel, ticket).await.unwrap());
+        let ticket = next_ticket(&mut agent).await;
+        opened.push(open_tunnel(&server.channel, ticket).await.unwrap());
     }
     drop(opened);
-    while let Some(answer) = asked.join_next().await {
-        let error = answer.unwrap().unwrap_err();
+    while let Some(result) = calls.join_next().await {
+        let error = result.unwrap().unwrap_err();
         assert_ne!(error.code(), Code::ResourceExhausted, "{error}");
     }
-    house.close().await;
+    server.close().await;
 }
 
 /// A small dedicated tmpfs that is unmounted on drop.
@@ -483,21 +488,21 @@ impl Drop for SmallDisk {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_is_known_has_its_session_while_the_disk_is_full() {
+async fn known_node_can_open_session_while_disk_is_full() {
     let disk = SmallDisk::mount();
-    let house = House::build(tempfile::tempdir_in(disk.0.path()).unwrap()).await;
-    Agent::join(&house.channel).await.receive().await;
+    let server = TestManager::build(tempfile::tempdir_in(disk.0.path()).unwrap()).await;
+    FakeAgent::join(&server.channel).await.receive().await;
     let ballast = disk.0.path().join("ballast");
     let stat = rustix::fs::statvfs(disk.0.path()).unwrap();
     std::fs::write(&ballast, vec![0u8; (stat.f_bavail * stat.f_frsize) as usize - (1 << 20)]).unwrap();
-    let mut agent = Agent::join(&house.channel).await;
+    let mut agent = FakeAgent::join(&server.channel).await;
     agent.receive().await;
     let renamed = NodeDescription { hostname: "renamed".into(), ..Default::default() };
-    agent.say(FromAgent::Description(renamed.into())).await;
+    agent.send(FromAgent::Description(renamed.into())).await;
     std::fs::remove_file(&ballast).unwrap();
     let is_written = async {
         loop {
-            let reply = house.control().get_cluster(GetClusterRequest {}).await.unwrap().into_inner();
+            let reply = server.control().get_cluster(GetClusterRequest {}).await.unwrap().into_inner();
             let names = reply.nodes.into_iter().map(|node| model::Node::try_from(node).unwrap().name());
             if names.collect::<Vec<_>>() == ["renamed"] {
                 return;
@@ -508,5 +513,5 @@ async fn a_node_that_is_known_has_its_session_while_the_disk_is_full() {
     tokio::time::timeout(Duration::from_secs(30), is_written)
         .await
         .expect("the same session should store the description once there is space");
-    house.close().await;
+    server.close().await;
 }

@@ -89,12 +89,12 @@ impl IpSubnet {
     }
 
     /// Splits the subnet into blocks with the prefix length `prefix` and returns the block at `index`.
-    pub fn part(&self, prefix: u8, index: u128) -> Option<Self> {
+    pub fn block(&self, prefix: u8, index: u128) -> Option<Self> {
         if prefix < self.prefix || prefix > width(self.address) {
             return None;
         }
-        let part_size = u32::from(width(self.address) - prefix);
-        let offset = index.checked_shl(part_size).filter(|offset| offset >> part_size == index)?;
+        let block_bits = u32::from(width(self.address) - prefix);
+        let offset = index.checked_shl(block_bits).filter(|offset| offset >> block_bits == index)?;
         Self::new(self.nth(offset)?, prefix)
     }
 }
@@ -149,7 +149,7 @@ pub struct ParseMacError(String);
 impl MacAddress {
     /// Returns the locally administered MAC address that Docker derives from a container's IP address. For IPv6, the
     /// last four bytes are used.
-    pub const fn of(address: IpAddr) -> Self {
+    pub const fn from_ip(address: IpAddr) -> Self {
         let [a, b, c, d] = match address {
             IpAddr::V4(address) => address.octets(),
             IpAddr::V6(address) => {
@@ -211,20 +211,20 @@ mod tests {
     }
 
     #[test]
-    fn addresses_and_parts() {
+    fn subnet_offsets_and_blocks() {
         let net = subnet("10.4.0.9/24");
         assert_eq!(net.to_string(), "10.4.0.0/24");
         assert_eq!(net.nth(255), Some("10.4.0.255".parse().unwrap()));
         assert_eq!(net.nth(256), None);
         assert_eq!(net.offset_of("10.4.0.7".parse().unwrap()), Some(7));
-        assert_eq!(subnet("10.0.0.0/8").part(24, 65_535), Some(subnet("10.255.255.0/24")));
-        assert_eq!(subnet("10.0.0.0/8").part(24, 65_536), None);
+        assert_eq!(subnet("10.0.0.0/8").block(24, 65_535), Some(subnet("10.255.255.0/24")));
+        assert_eq!(subnet("10.0.0.0/8").block(24, 65_536), None);
         assert!(!net.contains("::a04:1".parse().unwrap()));
     }
 
     #[test]
-    fn link_addresses() {
-        let address = MacAddress::of(Ipv4Addr::new(10, 4, 0, 255).into());
+    fn mac_addresses_are_derived_and_parsed() {
+        let address = MacAddress::from_ip(Ipv4Addr::new(10, 4, 0, 255).into());
         assert_eq!(address.to_string(), "02:42:0a:04:00:ff");
         assert_eq!("02-42-0A-04-00-FF".parse(), Ok(address));
         for bad in [
@@ -242,7 +242,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_subnet_prints_and_parses(address: IpAddr, prefix in 0u8..=128) {
+        fn subnets_round_trip_through_strings(address: IpAddr, prefix in 0u8..=128) {
             if let Some(net) = IpSubnet::new(address, prefix) {
                 prop_assert!(net.contains(address));
                 prop_assert_eq!(net.to_string().parse::<IpSubnet>(), Ok(net));
@@ -251,9 +251,9 @@ mod tests {
         }
 
         #[test]
-        fn no_text_panics(text: String, prefix: u8, index: u128) {
+        fn parsing_arbitrary_text_never_panics(text: String, prefix: u8, index: u128) {
             if let Ok(net) = text.parse::<IpSubnet>() {
-                let _ = net.part(prefix, index);
+                let _ = net.block(prefix, index);
             }
         }
     }

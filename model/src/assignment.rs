@@ -7,8 +7,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    AddressClaim, Attached, Attachment, Balancing, ConfigId, ContainerPhase, EndpointMode, Firewall, IpSubnet, MeshEnd,
-    NetworkId, NodeId, PortSpec, SecretData, SecretId, ServiceId, StackMember, Task, TaskId, TaskState,
+    AddressClaim, Attachment, ConfigId, ContainerPhase, EndpointMode, Firewall, IpSubnet, LoadBalancingPolicy,
+    NetworkId, NodeId, PortSpec, SecretData, SecretId, ServiceId, StackMember, StandaloneEndpoint, Task, TaskId,
+    TaskState, WireGuardEndpoint,
 };
 
 /// The tasks that one node must run, and the cluster state that it needs to run them.
@@ -25,13 +26,13 @@ pub struct Assignments {
     /// The payloads of the configs that the node's tasks reference.
     pub configs: BTreeMap<ConfigId, Vec<u8>>,
     /// The WireGuard endpoints of the other nodes.
-    pub peers: BTreeMap<NodeId, MeshEnd>,
+    pub peers: BTreeMap<NodeId, WireGuardEndpoint>,
     /// The UDP port on which this node listens for mesh traffic. `None` if no other node can join the cluster.
     pub data_path_port: Option<u16>,
     /// The firewall rules for published ports on this node.
     pub firewall: Firewall,
     /// The standalone containers of other nodes that are attached to this node's networks.
-    pub neighbours: BTreeMap<NodeId, Vec<Attached>>,
+    pub peer_endpoints: BTreeMap<NodeId, Vec<StandaloneEndpoint>>,
 }
 
 /// The configuration that a node needs to set up a cluster network.
@@ -88,7 +89,7 @@ pub struct ServiceEndpoint {
     pub lost: Vec<IpAddr>,
     /// The policy that selects a backend for a new connection.
     #[serde(default)]
-    pub balancing: Balancing,
+    pub balancing: LoadBalancingPolicy,
     /// The state version at which the service or one of its backends had last changed when this endpoint was sent. A
     /// newer version is not sent if the routing is unchanged.
     #[serde(default)]
@@ -97,7 +98,7 @@ pub struct ServiceEndpoint {
 
 impl ServiceEndpoint {
     /// Returns whether both endpoints route clients identically, that is, whether they are equal except for `version`.
-    fn leads_as(&self, other: &Self) -> bool {
+    fn routes_same_as(&self, other: &Self) -> bool {
         let Self { service, name, labels, stack, mode, networks, ports, backends, lost, balancing, version: _ } = self;
         (*service, name, labels, stack, *mode) == (other.service, &other.name, &other.labels, &other.stack, other.mode)
             && (networks, ports, *balancing) == (&other.networks, &other.ports, other.balancing)
@@ -138,9 +139,9 @@ pub struct Backend {
 impl Backend {
     /// Returns the backend for a task with a running container. The backend receives no traffic if the container is
     /// paused, about to stop or not healthy.
-    pub fn of(task: &Task) -> Option<Self> {
+    pub fn from_task(task: &Task) -> Option<Self> {
         let container = task.status.container.as_ref().filter(|_| task.status.state == TaskState::Running)?;
-        let ending = task.desired > TaskState::Running || task.intent.stopped;
+        let stopping = task.desired > TaskState::Running || task.intent.stopped;
         if !matches!(container.phase, ContainerPhase::Running | ContainerPhase::Paused) {
             return None;
         }
@@ -149,7 +150,7 @@ impl Backend {
             name: task.name.clone(),
             node: task.node?,
             attachments: container.attachments.clone(),
-            serves: task.status.serves() && !ending,
+            serves: task.status.is_serving() && !stopping,
         })
     }
 }
@@ -165,7 +166,7 @@ pub struct AssignmentsDiff {
     pub removed_secrets: Vec<SecretId>,
     pub removed_configs: Vec<ConfigId>,
     pub removed_peers: Vec<NodeId>,
-    pub removed_neighbours: Vec<NodeId>,
+    pub removed_peer_endpoints: Vec<NodeId>,
     /// The new data path port, if it changed. `Some(None)` means that the node stops listening.
     pub data_path_port: Option<Option<u16>>,
     /// The new firewall rules, if they changed.
@@ -175,18 +176,19 @@ pub struct AssignmentsDiff {
 impl Assignments {
     /// Returns the diff that turns `self` into `next`.
     pub fn diff(&self, next: &Self) -> AssignmentsDiff {
-        let Self { tasks, networks, endpoints, secrets, configs, peers, data_path_port, firewall, neighbours } = self;
+        let Self { tasks, networks, endpoints, secrets, configs, peers, data_path_port, firewall, peer_endpoints } =
+            self;
         AssignmentsDiff {
             upserts: Self {
                 tasks: upserts(tasks, &next.tasks),
                 networks: upserts(networks, &next.networks),
-                endpoints: changed(endpoints, &next.endpoints, ServiceEndpoint::leads_as),
+                endpoints: changed(endpoints, &next.endpoints, ServiceEndpoint::routes_same_as),
                 secrets: upserts(secrets, &next.secrets),
                 configs: upserts(configs, &next.configs),
                 peers: upserts(peers, &next.peers),
                 data_path_port: None,
                 firewall: Firewall::default(),
-                neighbours: upserts(neighbours, &next.neighbours),
+                peer_endpoints: upserts(peer_endpoints, &next.peer_endpoints),
             },
             removed_tasks: removed(tasks, &next.tasks),
             removed_networks: removed(networks, &next.networks),
@@ -194,7 +196,7 @@ impl Assignments {
             removed_secrets: removed(secrets, &next.secrets),
             removed_configs: removed(configs, &next.configs),
             removed_peers: removed(peers, &next.peers),
-            removed_neighbours: removed(neighbours, &next.neighbours),
+            removed_peer_endpoints: removed(peer_endpoints, &next.peer_endpoints),
             data_path_port: (data_path_port != &next.data_path_port).then_some(next.data_path_port),
             firewall: (firewall != &next.firewall).then(|| next.firewall.clone()),
         }
@@ -210,17 +212,17 @@ impl Assignments {
             removed_secrets,
             removed_configs,
             removed_peers,
-            removed_neighbours,
+            removed_peer_endpoints,
             data_path_port,
             firewall,
         } = diff;
-        change(&mut self.tasks, upserts.tasks, &removed_tasks);
-        change(&mut self.networks, upserts.networks, &removed_networks);
-        change(&mut self.endpoints, upserts.endpoints, &removed_endpoints);
-        change(&mut self.secrets, upserts.secrets, &removed_secrets);
-        change(&mut self.configs, upserts.configs, &removed_configs);
-        change(&mut self.peers, upserts.peers, &removed_peers);
-        change(&mut self.neighbours, upserts.neighbours, &removed_neighbours);
+        apply_changes(&mut self.tasks, upserts.tasks, &removed_tasks);
+        apply_changes(&mut self.networks, upserts.networks, &removed_networks);
+        apply_changes(&mut self.endpoints, upserts.endpoints, &removed_endpoints);
+        apply_changes(&mut self.secrets, upserts.secrets, &removed_secrets);
+        apply_changes(&mut self.configs, upserts.configs, &removed_configs);
+        apply_changes(&mut self.peers, upserts.peers, &removed_peers);
+        apply_changes(&mut self.peer_endpoints, upserts.peer_endpoints, &removed_peer_endpoints);
         self.data_path_port = data_path_port.unwrap_or(self.data_path_port);
         if let Some(firewall) = firewall {
             self.firewall = firewall;
@@ -252,7 +254,7 @@ fn removed<K: Ord + Copy, V>(old: &BTreeMap<K, V>, new: &BTreeMap<K, V>) -> Vec<
     old.keys().filter(|key| !new.contains_key(key)).copied().collect()
 }
 
-fn change<K: Ord, V>(map: &mut BTreeMap<K, V>, upserts: BTreeMap<K, V>, removed: &[K]) {
+fn apply_changes<K: Ord, V>(map: &mut BTreeMap<K, V>, upserts: BTreeMap<K, V>, removed: &[K]) {
     for key in removed {
         map.remove(key);
     }
@@ -271,7 +273,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_difference_leads_to_the_next_set(old: (BTreeMap<u8, u8>, Option<u16>), new: (BTreeMap<u8, u8>, Option<u16>)) {
+        fn applying_diff_yields_next_assignments(old: (BTreeMap<u8, u8>, Option<u16>), new: (BTreeMap<u8, u8>, Option<u16>)) {
             let (mut old, new) = (set(old), set(new));
             let diff = old.diff(&new);
             prop_assert_eq!(diff.is_empty(), old == new);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{KeptKey, SecretData};
+use crate::{SecretData, UnlockKey};
 
 /// The role of a node in its cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -34,16 +34,16 @@ pub enum Availability {
 /// The error returned for a string that matches no variant of an enum.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid value {text:?}: expected {expected}")]
-pub struct ParseWordError {
+pub struct ParseEnumError {
     pub(crate) text: String,
     pub(crate) expected: &'static str,
 }
 
-macro_rules! words {
+macro_rules! string_enum {
     ($name:ident, $expected:literal, $($variant:ident = $word:literal),+) => {
         impl $name {
             /// Returns the name used in flags and output.
-            pub const fn word(self) -> &'static str {
+            pub const fn as_str(self) -> &'static str {
                 match self {
                     $(Self::$variant => $word,)+
                 }
@@ -52,27 +52,27 @@ macro_rules! words {
 
         impl std::fmt::Display for $name {
             fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                f.pad(self.word())
+                f.pad(self.as_str())
             }
         }
 
         impl std::str::FromStr for $name {
-            type Err = $crate::ParseWordError;
+            type Err = $crate::ParseEnumError;
 
-            fn from_str(text: &str) -> Result<Self, $crate::ParseWordError> {
+            fn from_str(text: &str) -> Result<Self, $crate::ParseEnumError> {
                 match text {
                     $($word => Ok(Self::$variant),)+
-                    _ => Err($crate::ParseWordError { text: text.chars().take(40).collect(), expected: $expected }),
+                    _ => Err($crate::ParseEnumError { text: text.chars().take(40).collect(), expected: $expected }),
                 }
             }
         }
     };
 }
 
-pub(crate) use words;
+pub(crate) use string_enum;
 
-words!(NodeRole, "worker or manager", Worker = "worker", Manager = "manager");
-words!(Availability, "active, pause or drain", Active = "active", Pause = "pause", Drain = "drain");
+string_enum!(NodeRole, "worker or manager", Worker = "worker", Manager = "manager");
+string_enum!(Availability, "active, pause or drain", Active = "active", Pause = "pause", Drain = "drain");
 
 /// The user-configurable settings of a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,7 +85,7 @@ pub struct NodeSpec {
 
 /// A manager's identity in the Raft group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ManagerMember {
+pub struct RaftMember {
     /// The manager's Raft id.
     pub raft: u64,
     /// The manager's listen address, as `HOST:PORT`.
@@ -119,7 +119,7 @@ impl Default for ClusterSpec {
 
 /// The cluster's root CA and join token secrets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClusterIdentity {
+pub struct RootCa {
     /// The CA certificate (PEM).
     pub ca: String,
     /// The CA's private key (PEM). Empty for an external CA.
@@ -136,12 +136,12 @@ pub struct ClusterIdentity {
     pub unlock_key: SecretData,
     /// The new CA, while a root rotation is in progress.
     #[serde(default)]
-    pub next: Option<NextAuthority>,
+    pub next: Option<RootRotation>,
 }
 
 /// A root CA rotation in progress. The new CA replaces the old one once it has issued a certificate to every node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NextAuthority {
+pub struct RootRotation {
     /// The new CA's certificate (PEM).
     pub ca: String,
     /// The new CA's private key (PEM). Empty for an external CA.
@@ -154,14 +154,14 @@ pub struct NextAuthority {
     pub signer: String,
 }
 
-impl ClusterIdentity {
+impl RootCa {
     /// Returns the unlock key, or `None` if autolock is disabled.
-    pub fn unlock_key(&self) -> Option<KeptKey> {
-        self.unlock_key.reveal().try_into().ok().map(KeptKey::new)
+    pub fn unlock_key(&self) -> Option<UnlockKey> {
+        self.unlock_key.reveal().try_into().ok().map(UnlockKey::new)
     }
 
     /// Returns the PEM bundle of trusted CA certificates. During a rotation it contains both the old and the new CA.
-    pub fn trusted(&self) -> String {
+    pub fn trust_bundle(&self) -> String {
         self.next.as_ref().map_or_else(|| self.ca.clone(), |next| format!("{}{}", self.ca, next.ca))
     }
 

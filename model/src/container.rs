@@ -126,7 +126,7 @@ impl ContainerSpec {
 
 /// The client-side options used to create a container: the attached streams and the container id file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Maker {
+pub struct AttachConfig {
     /// Whether the client attached standard input.
     pub stdin: bool,
     /// Whether the client attached standard output.
@@ -137,10 +137,10 @@ pub struct Maker {
     pub id_file: String,
 }
 
-impl Maker {
+impl AttachConfig {
     /// Returns whether the container's stdin is closed when an attached client disconnects (Docker's `StdinOnce`). With
     /// a TTY it stays open, so that the user can reattach.
-    pub fn ends_input(&self, spec: &ContainerSpec) -> bool {
+    pub fn stdin_once(&self, spec: &ContainerSpec) -> bool {
         self.stdin && !spec.tty
     }
 }

@@ -41,12 +41,12 @@ impl DeviceRequest {
     pub fn cdi(text: &str) -> Option<Self> {
         let (kind, name) = text.split_once('=')?;
         let (vendor, class) = kind.split_once('/')?;
-        let word = |text: &str, more: &[u8]| {
+        let is_valid_part = |text: &str, more: &[u8]| {
             text.starts_with(|first: char| first.is_ascii_alphanumeric())
                 && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || more.contains(&byte))
         };
-        let fine = word(vendor, b"_-.") && word(class, b"_-.") && word(name, b"_-.:");
-        fine.then(|| Self { driver: CDI.into(), device_ids: vec![text.into()], ..Self::default() })
+        let valid = is_valid_part(vendor, b"_-.") && is_valid_part(class, b"_-.") && is_valid_part(name, b"_-.:");
+        valid.then(|| Self { driver: CDI.into(), device_ids: vec![text.into()], ..Self::default() })
     }
 }
 
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn qualified_names_and_paths_are_told_apart() {
+    fn cdi_names_are_distinguished_from_paths() {
         for name in ["nvidia.com/gpu=0", "nvidia.com/gpu=GPU-1:0", "v.org/c_1=all"] {
             assert_eq!(DeviceRequest::cdi(name).unwrap().device_ids, [name]);
         }

@@ -10,7 +10,7 @@ use crate::{IpSubnet, NodeId, Protocol};
 /// The action that a firewall rule applies to matching packets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Access {
+pub enum FirewallAction {
     /// Drop the packets.
     Deny,
     /// Let the packets reach the port.
@@ -19,7 +19,7 @@ pub enum Access {
 
 /// The traffic that a firewall rule matches. A firewall has at most one rule per match.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Clients {
+pub struct FirewallMatch {
     /// The source subnet. `None` matches any source.
     pub source: Option<IpSubnet>,
     /// The published port. `None` matches any port.
@@ -32,9 +32,9 @@ pub struct Clients {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct FirewallRule {
     /// The traffic that the rule matches.
-    pub clients: Clients,
+    pub clients: FirewallMatch,
     /// The action for matching traffic.
-    pub access: Access,
+    pub access: FirewallAction,
 }
 
 /// The firewall rules for published ports.
@@ -47,7 +47,7 @@ pub struct FirewallRule {
 pub struct Firewall(Vec<FirewallRule>);
 
 /// The maximum number of firewall rules in a cluster. Every packet to a published port is checked against them.
-pub const FIREWALL_RULES: usize = 1_000;
+pub const MAX_FIREWALL_RULES: usize = 1_000;
 
 impl FromIterator<FirewallRule> for Firewall {
     fn from_iter<I: IntoIterator<Item = FirewallRule>>(rules: I) -> Self {
@@ -68,11 +68,11 @@ impl Firewall {
     }
 
     /// Adds or replaces the rule for `clients`. An `access` of `None` removes the rule.
-    pub fn set(&mut self, clients: Clients, access: Option<Access>) {
+    pub fn set(&mut self, clients: FirewallMatch, access: Option<FirewallAction>) {
         self.0.retain(|rule| rule.clients != clients);
         self.0.extend(access.map(|access| FirewallRule { clients, access }));
         let rank = |rule: &FirewallRule| {
-            let Clients { source, port, node } = rule.clients;
+            let FirewallMatch { source, port, node } = rule.clients;
             (Reverse(source.map_or(0, |source| source.prefix())), port.is_none(), node.is_none(), rule.clients)
         };
         self.0.sort_by_key(rank);
@@ -80,26 +80,26 @@ impl Firewall {
 
     /// Returns the rules that apply to `node`.
     #[must_use]
-    pub fn of_node(&self, node: NodeId) -> Self {
+    pub fn for_node(&self, node: NodeId) -> Self {
         Self(self.0.iter().filter(|rule| rule.clients.node.is_none_or(|of| of == node)).copied().collect())
     }
 
     /// Returns the ports that have an allowlist, and so are closed to all other sources.
-    pub fn listed(&self) -> impl Iterator<Item = (Protocol, u16)> {
-        let allows = self.0.iter().filter(|rule| rule.access == Access::Allow);
+    pub fn allowlisted_ports(&self) -> impl Iterator<Item = (Protocol, u16)> {
+        let allows = self.0.iter().filter(|rule| rule.access == FirewallAction::Allow);
         let ports: std::collections::BTreeSet<_> = allows.filter_map(|rule| rule.clients.port).collect();
         ports.into_iter()
     }
 
     /// Returns whether `client` may reach a published port. The rules must already be filtered for the receiving node.
-    pub fn admits(&self, client: IpAddr, port: (Protocol, u16)) -> bool {
-        let fits = |rule: &&FirewallRule| {
-            let Clients { source, port: of, node: _ } = rule.clients;
+    pub fn allows(&self, client: IpAddr, port: (Protocol, u16)) -> bool {
+        let matches = |rule: &&FirewallRule| {
+            let FirewallMatch { source, port: of, node: _ } = rule.clients;
             source.is_none_or(|source| source.contains(client)) && of.is_none_or(|of| of == port)
         };
-        match self.0.iter().find(fits) {
-            Some(rule) => rule.access == Access::Allow,
-            None => !self.listed().any(|listed| listed == port),
+        match self.0.iter().find(matches) {
+            Some(rule) => rule.access == FirewallAction::Allow,
+            None => !self.allowlisted_ports().any(|listed| listed == port),
         }
     }
 }
@@ -111,27 +111,27 @@ mod tests {
     const WEB: (Protocol, u16) = (Protocol::Tcp, 80);
     const DB: (Protocol, u16) = (Protocol::Tcp, 5432);
 
-    fn clients(source: &str, port: Option<(Protocol, u16)>) -> Clients {
-        Clients { source: source.parse().ok(), port, node: None }
+    fn clients(source: &str, port: Option<(Protocol, u16)>) -> FirewallMatch {
+        FirewallMatch { source: source.parse().ok(), port, node: None }
     }
 
     #[test]
-    fn an_allowed_source_makes_a_list_for_its_port_alone() {
+    fn allow_rule_restricts_only_its_port() {
         let mut firewall = Firewall::default();
-        let admits = |firewall: &Firewall, client: &str, port| firewall.admits(client.parse().unwrap(), port);
+        let admits = |firewall: &Firewall, client: &str, port| firewall.allows(client.parse().unwrap(), port);
         assert!(admits(&firewall, "198.51.100.7", DB));
-        firewall.set(clients("10.0.0.0/8", Some(DB)), Some(Access::Allow));
+        firewall.set(clients("10.0.0.0/8", Some(DB)), Some(FirewallAction::Allow));
         assert!(admits(&firewall, "10.1.2.3", DB) && !admits(&firewall, "198.51.100.7", DB));
         assert!(!admits(&firewall, "2001:db8::1", DB), "an IPv4 allowlist also blocks IPv6 clients");
         assert!(admits(&firewall, "198.51.100.7", WEB), "other ports stay open");
         // The longest prefix wins, regardless of insertion order.
-        firewall.set(clients("10.1.0.0/16", Some(DB)), Some(Access::Deny));
-        firewall.set(clients("10.1.2.3/32", None), Some(Access::Allow));
+        firewall.set(clients("10.1.0.0/16", Some(DB)), Some(FirewallAction::Deny));
+        firewall.set(clients("10.1.2.3/32", None), Some(FirewallAction::Allow));
         assert!(!admits(&firewall, "10.1.2.4", DB) && admits(&firewall, "10.1.2.3", DB));
-        firewall.set(clients("", None), Some(Access::Deny));
+        firewall.set(clients("", None), Some(FirewallAction::Deny));
         assert!(!admits(&firewall, "198.51.100.7", WEB) && admits(&firewall, "10.9.9.9", DB));
         // With equal prefix lengths, the rule that specifies the port wins.
-        firewall.set(clients("", Some(WEB)), Some(Access::Allow));
+        firewall.set(clients("", Some(WEB)), Some(FirewallAction::Allow));
         assert!(admits(&firewall, "198.51.100.7", WEB));
         for rule in firewall.rules().to_vec() {
             firewall.set(rule.clients, None);
@@ -140,11 +140,12 @@ mod tests {
     }
 
     #[test]
-    fn a_node_has_its_own_rules_and_the_clusters() {
+    fn node_rules_combine_with_cluster_rules() {
         let [one, two] = [1, 2].map(NodeId::from_random);
-        let rule = |node, access| FirewallRule { clients: Clients { node, ..Clients::default() }, access };
-        let firewall: Firewall = [rule(None, Access::Deny), rule(Some(one), Access::Allow)].into_iter().collect();
-        assert!(firewall.of_node(one).admits([192, 0, 2, 1].into(), WEB));
-        assert!(!firewall.of_node(two).admits([192, 0, 2, 1].into(), WEB));
+        let rule = |node, access| FirewallRule { clients: FirewallMatch { node, ..FirewallMatch::default() }, access };
+        let firewall: Firewall =
+            [rule(None, FirewallAction::Deny), rule(Some(one), FirewallAction::Allow)].into_iter().collect();
+        assert!(firewall.for_node(one).allows([192, 0, 2, 1].into(), WEB));
+        assert!(!firewall.for_node(two).allows([192, 0, 2, 1].into(), WEB));
     }
 }

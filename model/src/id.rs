@@ -198,28 +198,28 @@ mod tests {
 
     proptest! {
         #[test]
-        fn object_ids_print_and_parse(bits: u128) {
+        fn object_ids_round_trip_through_strings(bits: u128) {
             let id = TaskId::from_random(bits);
             prop_assert_eq!(id.to_string().len(), OBJECT_ID_LEN);
             prop_assert_eq!(id.to_string().parse::<TaskId>(), Ok(id));
         }
 
         #[test]
-        fn container_ids_print_and_parse(bits: [u8; 32]) {
+        fn container_ids_round_trip_through_strings(bits: [u8; 32]) {
             let id = ContainerId::from_random(bits);
             prop_assert_eq!(id.to_string().parse::<ContainerId>(), Ok(id));
             prop_assert!(id.to_string().starts_with(&id.short()));
         }
 
         #[test]
-        fn no_text_panics(text: String) {
+        fn parsing_arbitrary_text_never_panics(text: String) {
             let _ = text.parse::<TaskId>();
             let _ = text.parse::<ContainerId>();
         }
     }
 
     #[test]
-    fn digits_are_pinned() {
+    fn id_encoding_is_stable() {
         let object = |bits| TaskId::from_random(bits).to_string();
         assert_eq!(object(0), "0000000000000000000000000");
         assert_eq!(object(36u128.pow(12) + 35), "000000000000100000000000z");
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn too_large_an_id_is_refused() {
+    fn overflowing_and_short_ids_are_rejected() {
         assert!("zzzzzzzzzzzzzzzzzzzzzzzzz".parse::<NodeId>().is_err());
         assert!("short".parse::<NodeId>().is_err());
     }

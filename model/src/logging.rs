@@ -10,9 +10,9 @@ mod syslog;
 pub use syslog::{SyslogAddress, SyslogFormat, SyslogOptions, SyslogServer, SyslogTlsOptions, SyslogTransport};
 
 /// Docker's defaults for the `local` driver, also used for the local cache of a remote driver.
-const LOCAL: FileOptions = FileOptions { max_size: 20 << 20, max_files: 5, compress: true };
+const LOCAL_DEFAULTS: FileOptions = FileOptions { max_size: 20 << 20, max_files: 5, compress: true };
 /// Docker's default `max-buffer-size`, in bytes.
-const BUFFER: u64 = 1 << 20;
+const DEFAULT_BUFFER_SIZE: u64 = 1 << 20;
 
 /// The logging configuration of a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,17 +90,20 @@ impl LogDriver {
     }
 
     fn has_option(self, option: &str) -> bool {
-        let of_files = ["max-size", "max-file", "compress"].contains(&option);
-        let of_lines = ["labels", "labels-regex", "env", "env-regex", "tag"].contains(&option);
-        let of_delivery = ["mode", "max-buffer-size"].contains(&option);
-        let of_copy = ["cache-disabled", "cache-max-size", "cache-max-file", "cache-compress"].contains(&option);
-        let of_syslog = option.starts_with("syslog-");
+        let is_file_option = ["max-size", "max-file", "compress"].contains(&option);
+        let is_attr_option = ["labels", "labels-regex", "env", "env-regex", "tag"].contains(&option);
+        let is_delivery_option = ["mode", "max-buffer-size"].contains(&option);
+        let is_cache_option =
+            ["cache-disabled", "cache-max-size", "cache-max-file", "cache-compress"].contains(&option);
+        let is_syslog_option = option.starts_with("syslog-");
         match self {
-            Self::Default => of_files || of_lines || of_delivery || of_copy || of_syslog,
-            Self::JsonFile => of_files || of_lines || of_delivery,
-            Self::Local => of_files || of_delivery,
-            Self::Journald => of_lines || of_delivery || of_copy,
-            Self::Syslog => of_lines || of_delivery || of_copy || of_syslog,
+            Self::Default => {
+                is_file_option || is_attr_option || is_delivery_option || is_cache_option || is_syslog_option
+            }
+            Self::JsonFile => is_file_option || is_attr_option || is_delivery_option,
+            Self::Local => is_file_option || is_delivery_option,
+            Self::Journald => is_attr_option || is_delivery_option || is_cache_option,
+            Self::Syslog => is_attr_option || is_delivery_option || is_cache_option || is_syslog_option,
             Self::None => false,
         }
     }
@@ -109,7 +112,7 @@ impl LogDriver {
 impl LogConfig {
     /// Applies the node's defaults: its driver if none is set, and its options if the drivers are the same.
     #[must_use]
-    pub fn over(mut self, node: &Self) -> Self {
+    pub fn with_defaults(mut self, node: &Self) -> Self {
         if self.driver == LogDriver::Default {
             self.driver = if node.driver == LogDriver::Default { LogDriver::JsonFile } else { node.driver };
         }
@@ -172,22 +175,24 @@ impl LogOptions {
     pub fn parse(config: &LogConfig) -> Result<Self, LogError> {
         let options = Self::read(config)?;
         let set = |option: &str| config.options.get(option).map(|value| (option.to_owned(), value.clone()));
-        let refuse = |(option, value): (String, String), reason: &str| {
+        let reject = |(option, value): (String, String), reason: &str| {
             Err(LogError::Value { option, value, reason: reason.into() })
         };
         if let (Some(size), None) = (set("max-buffer-size"), options.buffer) {
-            return refuse(size, "requires mode=non-blocking");
+            return reject(size, "requires mode=non-blocking");
         }
         let rotates = options.file.is_some_and(|file| file.max_size > 0);
         if let (Some(files), false) = (set("max-file").filter(|(_, value)| value != "1"), rotates) {
-            return refuse(files, "requires max-size, because files are never rotated without it");
+            return reject(files, "requires max-size, because files are never rotated without it");
         }
-        let keeps = options.file.is_some_and(|file| file.max_size > 0 && file.max_files > 1);
-        if let (Some(compress), false) = (set("compress").filter(|(_, value)| boolean(value) == Some(true)), keeps) {
-            return refuse(compress, "requires max-size, and a max-file of at least 2");
+        let keeps_rotated = options.file.is_some_and(|file| file.max_size > 0 && file.max_files > 1);
+        if let (Some(compress), false) =
+            (set("compress").filter(|(_, value)| parse_go_bool(value) == Some(true)), keeps_rotated)
+        {
+            return reject(compress, "requires max-size, and a max-file of at least 2");
         }
-        if let Some((option, reason)) = options.syslog.contradiction() {
-            return refuse(set(option).unwrap_or_default(), reason);
+        if let Some((option, reason)) = options.syslog.find_conflict() {
+            return reject(set(option).unwrap_or_default(), reason);
         }
         Ok(options)
     }
@@ -195,47 +200,47 @@ impl LogOptions {
     fn read(config: &LogConfig) -> Result<Self, LogError> {
         let driver = config.driver;
         let mut options = Self::defaults(driver);
-        let mut file = options.file.unwrap_or(LOCAL);
-        let mut kept = options.file.is_some();
-        let mut buffer = BUFFER;
+        let mut file = options.file.unwrap_or(LOCAL_DEFAULTS);
+        let mut write_files = options.file.is_some();
+        let mut buffer = DEFAULT_BUFFER_SIZE;
         let mut non_blocking = false;
         for (option, value) in &config.options {
             if !driver.has_option(option) {
                 return Err(LogError::Option { driver: driver.name(), option: option.clone() });
             }
-            let refuse =
+            let reject =
                 |reason: &str| LogError::Value { option: option.clone(), value: value.clone(), reason: reason.into() };
-            let yes = || boolean(value).ok_or_else(|| refuse("expected true or false"));
+            let parse_bool = || parse_go_bool(value).ok_or_else(|| reject("expected true or false"));
             match option.as_str() {
                 "max-size" | "cache-max-size" => {
-                    file.max_size = size(value).ok_or_else(|| refuse("expected a size such as 10m"))?;
+                    file.max_size = parse_size(value).ok_or_else(|| reject("expected a size such as 10m"))?;
                 }
                 "max-file" | "cache-max-file" => {
                     let count = value.parse().ok().filter(|count| *count > 0);
-                    file.max_files = count.ok_or_else(|| refuse("expected a positive number"))?;
+                    file.max_files = count.ok_or_else(|| reject("expected a positive number"))?;
                 }
-                "compress" | "cache-compress" => file.compress = yes()?,
-                "cache-disabled" => kept = !yes()?,
+                "compress" | "cache-compress" => file.compress = parse_bool()?,
+                "cache-disabled" => write_files = !parse_bool()?,
                 "mode" => {
                     non_blocking = match value.as_str() {
                         "blocking" => false,
                         "non-blocking" => true,
-                        _ => return Err(refuse("expected blocking or non-blocking")),
+                        _ => return Err(reject("expected blocking or non-blocking")),
                     };
                 }
                 "max-buffer-size" => {
-                    let bytes = size(value).filter(|bytes| *bytes > 0);
-                    buffer = bytes.ok_or_else(|| refuse("expected a size such as 4m"))?;
+                    let bytes = parse_size(value).filter(|bytes| *bytes > 0);
+                    buffer = bytes.ok_or_else(|| reject("expected a size such as 4m"))?;
                 }
                 "tag" => options.tag = Some(value.clone()),
-                "labels" => options.labels = names(value),
+                "labels" => options.labels = split_names(value),
                 "labels-regex" => options.labels_regex = Some(value.clone()),
-                "env" => options.env = names(value),
+                "env" => options.env = split_names(value),
                 "env-regex" => options.env_regex = Some(value.clone()),
                 _ => options.syslog.set(option, value)?,
             }
         }
-        options.file = kept.then_some(file);
+        options.file = write_files.then_some(file);
         options.buffer = non_blocking.then_some(buffer);
         Ok(options)
     }
@@ -245,7 +250,7 @@ impl LogOptions {
             LogDriver::Default | LogDriver::JsonFile => {
                 Some(FileOptions { max_size: 0, max_files: 1, compress: false })
             }
-            LogDriver::Local | LogDriver::Journald | LogDriver::Syslog => Some(LOCAL),
+            LogDriver::Local | LogDriver::Journald | LogDriver::Syslog => Some(LOCAL_DEFAULTS),
             LogDriver::None => None,
         };
         Self {
@@ -261,12 +266,12 @@ impl LogOptions {
     }
 }
 
-fn names(list: &str) -> Vec<String> {
+fn split_names(list: &str) -> Vec<String> {
     list.split(',').map(|name| name.trim().to_owned()).filter(|name| !name.is_empty()).collect()
 }
 
 /// Parses a boolean as Go's `strconv.ParseBool` does.
-fn boolean(text: &str) -> Option<bool> {
+fn parse_go_bool(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
@@ -276,7 +281,7 @@ fn boolean(text: &str) -> Option<bool> {
 
 /// Parses a Docker size: a number with an optional `k`, `m`, `g` or `t` suffix for powers of 1,024. `-1` (unlimited)
 /// returns 0.
-fn size(text: &str) -> Option<u64> {
+fn parse_size(text: &str) -> Option<u64> {
     if text == "-1" {
         return Some(0);
     }

@@ -74,7 +74,7 @@ impl<'de> Deserialize<'de> for MeshKey {
 
 /// A node's WireGuard endpoint, as reported by the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MeshEnd {
+pub struct WireGuardEndpoint {
     /// The node's public key.
     pub key: MeshKey,
     /// The address at which other nodes reach this node.
@@ -89,7 +89,7 @@ pub struct MeshEnd {
     pub mtu: Option<u32>,
 }
 
-impl MeshEnd {
+impl WireGuardEndpoint {
     /// Returns the UDP socket address of the endpoint.
     pub fn endpoint(&self) -> SocketAddr {
         SocketAddr::new(self.address, self.port)
@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_read_as_they_are_written() {
+    fn mesh_keys_round_trip_through_strings() {
         let key = MeshKey::new(std::array::from_fn(|index| index as u8 * 7));
         assert_eq!(key.to_string().parse(), Ok(key));
         for bad in ["", "00", &"0".repeat(63), &"0".repeat(65), &"g".repeat(64), &"+0".repeat(32), &"é".repeat(32)] {

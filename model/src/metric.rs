@@ -44,14 +44,18 @@ impl Metric {
 
     /// Adds a single unlabeled sample.
     #[must_use]
-    pub fn of(mut self, value: impl Measure) -> Self {
+    pub fn with_value(mut self, value: impl MetricValue) -> Self {
         self.add(Vec::new(), value);
         self
     }
 
     /// Adds one sample per item, using the item's string as the value of `label`.
     #[must_use]
-    pub fn of_each<V: Measure>(mut self, label: &'static str, each: impl IntoIterator<Item = (String, V)>) -> Self {
+    pub fn with_labeled_values<V: MetricValue>(
+        mut self,
+        label: &'static str,
+        each: impl IntoIterator<Item = (String, V)>,
+    ) -> Self {
         for (value, number) in each {
             self.add(vec![(label, value)], number);
         }
@@ -59,51 +63,51 @@ impl Metric {
     }
 
     /// Adds a sample.
-    pub fn add(&mut self, labels: Vec<(&'static str, String)>, value: impl Measure) {
-        self.samples.push(MetricSample { labels, value: value.measure() });
+    pub fn add(&mut self, labels: Vec<(&'static str, String)>, value: impl MetricValue) {
+        self.samples.push(MetricSample { labels, value: value.into_f64() });
     }
 }
 
 /// A number that can be used as a metric value. Integers above 2^53 lose precision, as they do in Prometheus.
-pub trait Measure {
+pub trait MetricValue {
     /// Converts the value to the `f64` that Prometheus uses.
-    fn measure(self) -> f64;
+    fn into_f64(self) -> f64;
 }
 
-impl Measure for f64 {
-    fn measure(self) -> f64 {
+impl MetricValue for f64 {
+    fn into_f64(self) -> f64 {
         self
     }
 }
 
-impl Measure for bool {
-    fn measure(self) -> f64 {
+impl MetricValue for bool {
+    fn into_f64(self) -> f64 {
         f64::from(u8::from(self))
     }
 }
 
-impl Measure for u32 {
-    fn measure(self) -> f64 {
+impl MetricValue for u32 {
+    fn into_f64(self) -> f64 {
         f64::from(self)
     }
 }
 
-impl Measure for i32 {
-    fn measure(self) -> f64 {
+impl MetricValue for i32 {
+    fn into_f64(self) -> f64 {
         f64::from(self)
     }
 }
 
-impl Measure for u64 {
+impl MetricValue for u64 {
     #[allow(clippy::cast_precision_loss, reason = "Prometheus values are always f64")]
-    fn measure(self) -> f64 {
+    fn into_f64(self) -> f64 {
         self as f64
     }
 }
 
-impl Measure for usize {
-    fn measure(self) -> f64 {
-        (self as u64).measure()
+impl MetricValue for usize {
+    fn into_f64(self) -> f64 {
+        (self as u64).into_f64()
     }
 }
 
@@ -151,14 +155,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_text_is_as_prometheus_reads_it() {
+    fn output_matches_prometheus_text_format() {
         let mut memory = Metric::gauge("orca_container_memory_bytes", "Memory that it uses.");
         memory.add(vec![("container", "a \"b\"\\\n".into()), ("id", "1".into())], 12_345_678_u64);
         memory.add(vec![("container", "c".into()), ("id", "2".into())], 0_u64);
         let metrics = [
-            Metric::counter("process_cpu_seconds_total", "CPU time of the daemon.").of(1.25),
+            Metric::counter("process_cpu_seconds_total", "CPU time of the daemon.").with_value(1.25),
             memory,
-            Metric::gauge("orca_tasks", "Tasks by state.").of_each::<u64>("state", []),
+            Metric::gauge("orca_tasks", "Tasks by state.").with_labeled_values::<u64>("state", []),
         ];
         let expected = "# HELP process_cpu_seconds_total CPU time of the daemon.\n\
                         # TYPE process_cpu_seconds_total counter\n\

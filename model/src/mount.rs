@@ -92,13 +92,13 @@ impl Recursive {
     ///
     /// # Errors
     /// Returns a message that lists the accepted values.
-    pub fn parse(word: &str) -> Result<Self, String> {
-        match word {
+    pub fn parse(value: &str) -> Result<Self, String> {
+        match value {
             "enabled" => Ok(Self::Enabled),
             "disabled" => Ok(Self::Disabled),
             "writable" => Ok(Self::Writable),
             "readonly" => Ok(Self::Readonly),
-            _ => Err(format!("invalid value {word:?}: expected enabled, disabled, writable or readonly")),
+            _ => Err(format!("invalid value {value:?}: expected enabled, disabled, writable or readonly")),
         }
     }
 }
@@ -115,7 +115,7 @@ pub enum Relabel {
 
 impl Relabel {
     /// Returns Docker's mount option, `z` or `Z`.
-    pub fn letter(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Shared => "z",
             Self::Private => "Z",
@@ -125,7 +125,7 @@ impl Relabel {
 
 /// Returns whether `option` is a supported tmpfs mount option other than `size` and `mode`.
 pub fn is_tmpfs_option(option: &str) -> bool {
-    const WORDS: [&str; 18] = [
+    const FLAGS: [&str; 18] = [
         "ro",
         "rw",
         "exec",
@@ -146,7 +146,7 @@ pub fn is_tmpfs_option(option: &str) -> bool {
         "strictatime",
     ];
     match option.split_once('=') {
-        None => WORDS.contains(&option),
+        None => FLAGS.contains(&option),
         Some((key, value)) => {
             let number = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
             match key {
@@ -177,7 +177,7 @@ impl Propagation {
 
     /// Returns the name used in mount options.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Rprivate => "rprivate",
             Self::Private => "private",
@@ -190,8 +190,8 @@ impl Propagation {
 
     /// Parses a propagation mode by name.
     #[must_use]
-    pub fn of_word(word: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|propagation| propagation.word() == word)
+    pub fn from_name(value: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|propagation| propagation.as_str() == value)
     }
 }
 

@@ -15,12 +15,12 @@ pub const LABEL_MAX: usize = 63;
 /// Validates a name by Docker's rule for containers and volumes: `[a-zA-Z0-9][a-zA-Z0-9_.-]+`, at most 255 bytes. A
 /// network name may be a single character.
 pub fn check_object_name(kind: &'static str, name: &str) -> Result<(), NameError> {
-    let (least, allowed) = match kind {
+    let (min_len, allowed) = match kind {
         "network" => (1, "a letter or digit, then any of a-z A-Z 0-9 _ . -"),
         _ => (2, "a letter or digit, then one or more of a-z A-Z 0-9 _ . -"),
     };
     let rest_ok = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'.' | b'-');
-    let ok = (least..=255).contains(&name.len())
+    let ok = (min_len..=255).contains(&name.len())
         && name.as_bytes()[0].is_ascii_alphanumeric()
         && name.bytes().skip(1).all(rest_ok);
     if ok { Ok(()) } else { Err(NameError { kind, name: shorten(name), allowed }) }
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn docker_rules() {
+    fn names_follow_docker_rules() {
         for good in ["web", "web-1", "a.b_c", "0x"] {
             assert_eq!(check_object_name("container", good), Ok(()));
         }

@@ -61,17 +61,18 @@ impl Ipam {
 impl NetworkSpec {
     /// Returns whether the containers share one link (Linux bridge, macvlan or ipvlan). Such networks have no VIPs,
     /// because Orca does not route their traffic.
-    pub fn is_link(&self) -> bool {
-        crate::LinkOptions::parse(&self.driver, &self.options).is_ok_and(|options| options.link != crate::Link::Routed)
+    pub fn is_shared_link(&self) -> bool {
+        crate::DriverOptions::parse(&self.driver, &self.options)
+            .is_ok_and(|options| options.link != crate::NetworkDriver::Routed)
     }
 
     /// Returns whether container traffic bypasses the host (macvlan, ipvlan), in which case ports cannot be published.
-    pub fn is_elsewhere(&self) -> bool {
-        crate::LinkOptions::parse(&self.driver, &self.options).is_ok_and(|options| options.link.parent().is_some())
+    pub fn bypasses_host(&self) -> bool {
+        crate::DriverOptions::parse(&self.driver, &self.options).is_ok_and(|options| options.link.parent().is_some())
     }
 
     /// Returns whether `subnets` includes a subnet for each enabled address family.
-    pub fn is_complete(&self, subnets: &[IpSubnet]) -> bool {
+    pub fn has_required_subnets(&self, subnets: &[IpSubnet]) -> bool {
         let has = |v4: bool| subnets.iter().any(|subnet| subnet.is_ipv4() == v4);
         (self.ipam.no_ipv4 || has(true)) && (!self.ipam.ipv6 || has(false))
     }
@@ -184,7 +185,7 @@ pub struct Attachment {
 
 /// A standalone container on a cluster network, as advertised to other nodes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Attached {
+pub struct StandaloneEndpoint {
     pub network: NetworkId,
     /// The container's DNS names on the network: its name, its short id and its aliases.
     pub names: Vec<String>,
@@ -231,7 +232,7 @@ pub struct PortSpec {
 
 /// Returns whether binding the same port on both host addresses would conflict. `None` covers all addresses, and an
 /// unspecified address covers its whole family.
-pub fn addresses_clash(one: Option<IpAddr>, other: Option<IpAddr>) -> bool {
+pub fn addresses_conflict(one: Option<IpAddr>, other: Option<IpAddr>) -> bool {
     let (Some(one), Some(other)) = (one, other) else { return true };
     one.is_ipv4() == other.is_ipv4() && (one.is_unspecified() || other.is_unspecified() || one == other)
 }

@@ -7,9 +7,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    AddressClaim, Attached, ClusterId, ClusterIdentity, ClusterSpec, ConfigId, ConfigSpec, Firewall, IpSubnet,
-    MESH_PORT, ManagerMember, MeshEnd, NetworkId, NetworkSpec, NodeId, NodeSpec, PortSpec, SecretId, SecretSpec,
-    ServiceId, ServiceMode, ServiceSpec, Timestamp, UpdateStatus,
+    AddressClaim, ClusterId, ClusterSpec, ConfigId, ConfigSpec, Firewall, IpSubnet, MESH_PORT, NetworkId, NetworkSpec,
+    NodeId, NodeSpec, PortSpec, RaftMember, RootCa, SecretId, SecretSpec, ServiceId, ServiceMode, ServiceSpec,
+    StandaloneEndpoint, Timestamp, UpdateStatus, WireGuardEndpoint,
 };
 
 /// Metadata common to all objects in the store.
@@ -33,7 +33,7 @@ pub struct Cluster {
     pub spec: ClusterSpec,
     /// The root CA and join secrets. `None` for a standalone node that other nodes cannot join.
     #[serde(default)]
-    pub identity: Option<ClusterIdentity>,
+    pub identity: Option<RootCa>,
     /// Removed nodes, each with the time by which its certificates have certainly expired. Lost managers are kept
     /// forever.
     #[serde(default)]
@@ -164,8 +164,8 @@ pub struct Network {
 
 impl Network {
     /// Returns the node whose address blocks contain `address`.
-    pub fn lessee_of(&self, address: std::net::IpAddr) -> Option<NodeId> {
-        self.leases.iter().find(|(_, parts)| parts.iter().any(|part| part.contains(address))).map(|(node, _)| *node)
+    pub fn block_owner(&self, address: std::net::IpAddr) -> Option<NodeId> {
+        self.leases.iter().find(|(_, blocks)| blocks.iter().any(|block| block.contains(address))).map(|(node, _)| *node)
     }
 }
 
@@ -186,7 +186,7 @@ pub struct Node {
     pub key: Vec<u8>,
     /// The node's Raft identity, if it is a manager.
     #[serde(default)]
-    pub manager: Option<ManagerMember>,
+    pub manager: Option<RaftMember>,
     /// The address at which other nodes reach this node.
     #[serde(default)]
     pub address: String,
@@ -212,7 +212,7 @@ pub struct NodeDescription {
     /// The total memory in bytes.
     pub memory: u64,
     /// The node's WireGuard endpoint, if it has one.
-    pub mesh: Option<MeshEnd>,
+    pub mesh: Option<WireGuardEndpoint>,
     /// The labels configured on the node's daemon (`engine.labels`).
     pub labels: BTreeMap<String, String>,
     /// The generic resources that the node advertises, as a count per kind.
@@ -226,7 +226,7 @@ pub struct NodeDescription {
     /// eth0` or `network front`.
     pub subnets: BTreeMap<IpSubnet, String>,
     /// The node's standalone containers on cluster networks, sorted.
-    pub attached: Vec<Attached>,
+    pub attached: Vec<StandaloneEndpoint>,
     /// Digest prefixes of the images most recently tagged on the node by a build, load or pull. Images pulled for tasks
     /// are excluded.
     pub images: BTreeSet<String>,

@@ -37,12 +37,12 @@ impl Placement {
     }
 
     /// Returns whether the image supports the node's platform. Returns `true` if either platform is unknown.
-    pub fn runs_on(&self, node: &Node) -> bool {
-        let (os, own) = (node.description.os.as_str(), architecture(&node.description.architecture));
-        let is_own = |platform: &String| {
-            platform.split('/').next() == Some(os) && platform.split('/').nth(1).map(architecture) == Some(own)
+    pub fn supports_platform(&self, node: &Node) -> bool {
+        let (os, own) = (node.description.os.as_str(), normalize_arch(&node.description.architecture));
+        let matches_node = |platform: &String| {
+            platform.split('/').next() == Some(os) && platform.split('/').nth(1).map(normalize_arch) == Some(own)
         };
-        self.platforms.is_empty() || own.is_empty() || self.platforms.iter().any(is_own)
+        self.platforms.is_empty() || own.is_empty() || self.platforms.iter().any(matches_node)
     }
 }
 
@@ -68,16 +68,16 @@ pub enum Attribute {
 
 impl Attribute {
     /// Returns the attribute's value for `node`. A missing label yields an empty string.
-    pub fn of<'a>(&self, node: &'a Node) -> std::borrow::Cow<'a, str> {
+    pub fn value<'a>(&self, node: &'a Node) -> std::borrow::Cow<'a, str> {
         let description = &node.description;
         match self {
             Self::Id => node.id.to_string().into(),
             Self::Hostname => description.hostname.as_str().into(),
             // A standalone node has no key yet and acts as its own manager.
             Self::Role if node.key.is_empty() => "manager".into(),
-            Self::Role => node.spec.role.word().into(),
+            Self::Role => node.spec.role.as_str().into(),
             Self::Os => description.os.as_str().into(),
-            Self::Arch => architecture(&description.architecture).into(),
+            Self::Arch => normalize_arch(&description.architecture).into(),
             Self::NodeLabel(key) => node.spec.labels.get(key).map_or("", String::as_str).into(),
             Self::EngineLabel(key) => description.labels.get(key).map_or("", String::as_str).into(),
         }
@@ -85,7 +85,7 @@ impl Attribute {
 }
 
 /// Normalizes Go's architecture names to those of the kernel.
-fn architecture(name: &str) -> &str {
+fn normalize_arch(name: &str) -> &str {
     match name {
         "amd64" | "x86-64" => "x86_64",
         "arm64" => "aarch64",
@@ -124,7 +124,7 @@ pub enum PlacementError {
 }
 
 /// Truncates user input for an error message.
-fn shown(text: &str) -> String {
+fn truncate(text: &str) -> String {
     text.chars().take(80).collect()
 }
 
@@ -142,7 +142,7 @@ impl FromStr for Attribute {
             _ => label("node.labels.")
                 .map(Self::NodeLabel)
                 .or_else(|| label("engine.labels.").map(Self::EngineLabel))
-                .ok_or_else(|| PlacementError::Attribute(shown(text))),
+                .ok_or_else(|| PlacementError::Attribute(truncate(text))),
         }
     }
 }
@@ -175,8 +175,8 @@ pub struct Constraint {
 impl Constraint {
     /// Returns whether `node` satisfies the constraint.
     pub fn is_met(&self, node: &Node) -> bool {
-        let value = if self.attribute == Attribute::Arch { architecture(&self.value) } else { &self.value };
-        self.attribute.of(node).eq_ignore_ascii_case(value) == self.equal
+        let value = if self.attribute == Attribute::Arch { normalize_arch(&self.value) } else { &self.value };
+        self.attribute.value(node).eq_ignore_ascii_case(value) == self.equal
     }
 }
 
@@ -198,11 +198,11 @@ impl FromStr for Constraint {
             // The first operator applies. The second is part of the value.
             (Some(equal), Some(other)) if equal.0.len() < other.0.len() => (true, equal),
             (Some(_), Some(other)) => (false, other),
-            (None, None) => return Err(PlacementError::Operator(shown(text))),
+            (None, None) => return Err(PlacementError::Operator(truncate(text))),
         };
         let value = value.trim().to_owned();
         if value.is_empty() {
-            return Err(PlacementError::Value(shown(text)));
+            return Err(PlacementError::Value(truncate(text)));
         }
         Ok(Self { attribute: attribute.trim().parse()?, equal, value })
     }
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn constraints_are_read_and_judged_as_swarms() {
+    fn constraints_parse_and_match_as_in_swarm() {
         let own = format!("node.id == {}", node().id);
         let met = [
             own.as_str(),
@@ -265,8 +265,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_constraint_is_refused_with_the_reason() {
-        for (text, words) in [
+    fn invalid_constraints_are_rejected_with_reason() {
+        for (text, expected) in [
             ("node.role", "expected one of == and !="),
             ("node.role=manager", "expected one of == and !="),
             ("node.role==", "missing value"),
@@ -274,7 +274,7 @@ mod tests {
             ("node.labels.==red", "node.labels"),
         ] {
             let error = text.parse::<Constraint>().unwrap_err().to_string();
-            assert!(error.contains(words), "{text}: {error}");
+            assert!(error.contains(expected), "{text}: {error}");
         }
         let value = "node.labels.a==b!=c".parse::<Constraint>().unwrap();
         assert!(value.equal && value.value == "b!=c");

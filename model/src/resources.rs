@@ -68,25 +68,25 @@ impl Limits {
             oom_kill_disable,
             block_io,
         } = change;
-        given(&mut self.nano_cpus, nano_cpus);
-        given(&mut self.cpu_shares, cpu_shares);
-        given(&mut self.cpuset, cpuset);
-        given(&mut self.memory, memory);
-        given(&mut self.memory_swap, memory_swap);
-        given(&mut self.pids, pids);
-        given(&mut self.cpu_period, cpu_period);
-        given(&mut self.cpu_quota, cpu_quota);
-        given(&mut self.cpu_rt_period, cpu_rt_period);
-        given(&mut self.cpu_rt_runtime, cpu_rt_runtime);
-        given(&mut self.cpuset_mems, cpuset_mems);
-        given(&mut self.memory_swappiness, memory_swappiness);
+        set_if_some(&mut self.nano_cpus, nano_cpus);
+        set_if_some(&mut self.cpu_shares, cpu_shares);
+        set_if_some(&mut self.cpuset, cpuset);
+        set_if_some(&mut self.memory, memory);
+        set_if_some(&mut self.memory_swap, memory_swap);
+        set_if_some(&mut self.pids, pids);
+        set_if_some(&mut self.cpu_period, cpu_period);
+        set_if_some(&mut self.cpu_quota, cpu_quota);
+        set_if_some(&mut self.cpu_rt_period, cpu_rt_period);
+        set_if_some(&mut self.cpu_rt_runtime, cpu_rt_runtime);
+        set_if_some(&mut self.cpuset_mems, cpuset_mems);
+        set_if_some(&mut self.memory_swappiness, memory_swappiness);
         // Per-device limits are left unchanged.
-        given(&mut self.block_io.weight, block_io.weight);
+        set_if_some(&mut self.block_io.weight, block_io.weight);
         self.oom_kill_disable |= oom_kill_disable;
     }
 }
 
-fn given<T>(present: &mut Option<T>, change: Option<T>) {
+fn set_if_some<T>(present: &mut Option<T>, change: Option<T>) {
     if change.is_some() {
         *present = change;
     }
@@ -153,8 +153,8 @@ pub struct RestartPolicy {
 impl RestartPolicy {
     /// Returns whether a container that has restarted `restarts` times may keep restarting indefinitely. That is the
     /// case without `max_attempts`, or if it has exceeded `max_attempts` because older restarts fell out of the window.
-    pub fn is_endless(&self, restarts: u32) -> bool {
-        self.max_attempts.is_none_or(|most| u64::from(restarts) > most)
+    pub fn may_restart_forever(&self, restarts: u32) -> bool {
+        self.max_attempts.is_none_or(|max| u64::from(restarts) > max)
     }
 }
 

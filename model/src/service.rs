@@ -33,7 +33,7 @@ pub struct ServiceSpec {
     /// Whether the service name resolves to a VIP or to the addresses of all tasks.
     pub endpoint_mode: EndpointMode,
     /// The policy that selects a task for a new connection.
-    pub balancing: Balancing,
+    pub balancing: LoadBalancingPolicy,
     /// Conditions that must be met before tasks start, keyed by service key within the stack.
     pub depends_on: BTreeMap<String, Dependency>,
     pub placement: Placement,
@@ -64,7 +64,7 @@ impl ServiceSpec {
 
     /// Returns whether changing the spec to `after` requires recreating the containers, because their configuration or
     /// node would differ.
-    pub fn is_made_anew_by(&self, after: &Self) -> bool {
+    pub fn needs_recreate(&self, after: &Self) -> bool {
         self.container != after.container
             || self.network != after.network
             || self.container_name != after.container_name
@@ -74,7 +74,7 @@ impl ServiceSpec {
     }
 
     /// Returns whether the service uses rolling updates and keeps a task history, as in Swarm.
-    pub fn rolls(&self) -> bool {
+    pub fn uses_rolling_updates(&self) -> bool {
         self.update.is_some()
     }
 
@@ -86,27 +86,27 @@ impl ServiceSpec {
 
     /// Returns whether the containers may run only while their node holds a lease from the managers. A pinned singleton
     /// needs no lease, because it cannot run on another node.
-    pub fn is_leased(&self) -> bool {
+    pub fn needs_lease(&self) -> bool {
         self.singleton && self.placement.node.is_none()
     }
 
     /// Returns the reason why the service cannot be rebalanced, or `None` if it can.
     ///
     /// A task can move without downtime only if its replacement can start first and it stores no data on its node.
-    pub fn stays(&self) -> Option<&'static str> {
-        let is_kept = |mount: &crate::Mount| matches!(&mount.source, MountSource::Volume { spec, .. } if spec.driver_opts.is_empty());
-        let is_fixed = |on: &crate::AttachmentSpec| on.ipv4_address.is_some() || on.ipv6_address.is_some();
+    pub fn rebalance_blocker(&self) -> Option<&'static str> {
+        let is_local_volume = |mount: &crate::Mount| matches!(&mount.source, MountSource::Volume { spec, .. } if spec.driver_opts.is_empty());
+        let has_static_ip = |on: &crate::AttachmentSpec| on.ipv4_address.is_some() || on.ipv6_address.is_some();
         let has_host_port = || self.ports.iter().any(|port| port.mode == PublishMode::Host && port.published.is_some());
         match self.mode {
             ServiceMode::Global | ServiceMode::GlobalJob => Some("it has a task on every node"),
             ServiceMode::ReplicatedJob { .. } => Some("it is a job"),
-            _ if self.placement.node.is_some() || !self.rolls() => {
+            _ if self.placement.node.is_some() || !self.uses_rolling_updates() => {
                 Some("it is pinned to the node where it was deployed")
             }
-            _ if self.container.mounts.iter().any(is_kept) => Some("it uses node-local volumes"),
+            _ if self.container.mounts.iter().any(is_local_volume) => Some("it uses node-local volumes"),
             _ if self.singleton => Some("it is a singleton, so its container would have to stop first"),
             _ if self.container_name.is_some()
-                || self.network.attachments().iter().any(is_fixed)
+                || self.network.attachments().iter().any(has_static_ip)
                 || has_host_port() =>
             {
                 Some("its container name, static address or host port is not free until the old container stops")
@@ -174,7 +174,7 @@ impl ServiceMode {
     }
 
     /// Returns Docker's name for the mode.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Replicated { .. } => "replicated",
             Self::Global => "global",
@@ -203,7 +203,7 @@ pub enum EndpointMode {
 
 /// The policy that selects a task for a new connection to a service's VIPs or published ports.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Balancing {
+pub struct LoadBalancingPolicy {
     /// Route all connections from one client address to the same task, as long as the set of backends is unchanged.
     pub affinity: bool,
     /// Prefer tasks on the node where the connection originates or enters the cluster, if that node has an available
@@ -265,7 +265,7 @@ pub struct ConfigSpec {
 
 impl SecretSpec {
     /// The maximum payload size in bytes, as in Docker.
-    pub const LIMIT: usize = 500 * 1024;
+    pub const MAX_SIZE: usize = 500 * 1024;
 
     /// Returns the payload size in bytes.
     pub fn size(&self) -> usize {
@@ -275,7 +275,7 @@ impl SecretSpec {
 
 impl ConfigSpec {
     /// The maximum payload size in bytes, as in Docker.
-    pub const LIMIT: usize = 1000 * 1024;
+    pub const MAX_SIZE: usize = 1000 * 1024;
 
     /// Returns the payload size in bytes.
     pub fn size(&self) -> usize {

@@ -11,7 +11,7 @@
 
 mod lease;
 mod messages;
-mod users;
+mod userns;
 
 pub mod frame;
 
@@ -24,7 +24,7 @@ use crate::{SyslogAddress, SyslogFormat};
 
 pub use lease::{Lease, lease_text, parse_lease};
 pub use messages::*;
-pub use users::{IdMap, IdRange, StagedBind, Users};
+pub use userns::{IdMap, IdRange, StagedBind, UsernsConfig};
 
 /// The version of [`ShimSpec`], [`ExitRecord`] and [`Failure`] that this build writes, and the newest version that it
 /// reads.
@@ -94,7 +94,7 @@ pub struct ShimSpec {
     pub shared_shm: Option<SharedShm>,
     /// The container's user namespace. `None` uses the host's user namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub users: Option<Users>,
+    pub users: Option<UsernsConfig>,
     /// The mounted directories that hold the bind-mounted namespaces of all containers. The shim unmounts them in its
     /// mount namespace, except for the namespaces that this container joins. Otherwise a thousand containers would mean
     /// a thousand mounts to copy and parse.
@@ -102,7 +102,7 @@ pub struct ShimSpec {
     pub namespace_dirs: Vec<PathBuf>,
     /// The processes whose namespaces this container joins through `/proc/PID/ns/…` paths in the OCI configuration.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub donors: Vec<Donor>,
+    pub donors: Vec<NamespaceSource>,
     /// The lease that the container needs in order to run. With `None`, it runs unconditionally.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<Lease>,
@@ -110,7 +110,7 @@ pub struct ShimSpec {
 
 /// The init process of a container whose namespaces another container joins.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Donor {
+pub struct NamespaceSource {
     /// The PID in the host's PID namespace.
     pub pid: i32,
     /// The container that the process must belong to. It guards against PID reuse.

@@ -113,26 +113,26 @@ pub struct Task {
     /// The desired state, set by the manager: `Ready`, `Running`, `Shutdown` or `Remove`. It only moves forward.
     pub desired: TaskState,
     /// The user's stop, start and restart requests for the container during the task's lifetime.
-    pub intent: RunIntent,
+    pub intent: RunRequest,
     /// A terminated task with the same slot, spec and node, whose container this task reuses.
-    pub continues: Option<TaskId>,
+    pub predecessor: Option<TaskId>,
     /// If set, anonymous volumes stay on the node for the slot's next container, and this task reuses those created for
     /// this `spec_version` or a later one. With `None`, they are removed with the container.
     pub volumes_since: Option<u64>,
     /// The number of consecutive earlier tasks in this slot that failed because a node rejected them or their health
     /// check failed.
-    pub tries: u32,
+    pub failed_attempts: u32,
     /// For a task of a global service, the only node on which it may run. Such a task has no slot number.
-    pub bound: Option<NodeId>,
+    pub pinned_node: Option<NodeId>,
     /// If set, the task may run only while its node holds a lease. A later task of the same service has a higher token.
-    pub fence: Option<u64>,
+    pub fencing_token: Option<u64>,
     /// The status that the agent last reported.
     pub status: TaskStatus,
 }
 
 /// The position that a task fills in its service. A position has at most one live task, plus that task's replacement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Place {
+pub enum SlotKey {
     /// A slot number of a replicated service.
     Slot(u32),
     /// A node of a global service.
@@ -141,8 +141,8 @@ pub enum Place {
 
 impl Task {
     /// Returns the slot or node that the task fills in its service.
-    pub fn place(&self) -> Place {
-        self.bound.map_or(Place::Slot(self.slot), Place::Node)
+    pub fn slot_key(&self) -> SlotKey {
+        self.pinned_node.map_or(SlotKey::Slot(self.slot), SlotKey::Node)
     }
 
     /// Returns whether the desired state is `Running` or earlier. The container may still have exited without being
@@ -166,7 +166,7 @@ pub struct TaskSpec {
 
 /// A user's `stop`, `start` and `restart` requests for a task's container. They do not replace the container.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RunIntent {
+pub struct RunRequest {
     /// Whether a user has stopped the container.
     pub stopped: bool,
     /// The number of `restart` requests. The agent restarts the container when this exceeds the number it has
@@ -205,7 +205,7 @@ pub struct ContainerStatus {
     pub health: Health,
     /// The number of restarts performed by the restart policy.
     pub restart_count: u32,
-    /// The value of [`RunIntent::restarts`] that the agent has acted on.
+    /// The value of [`RunRequest::restarts`] that the agent has acted on.
     pub restarts_done: u64,
     /// The start time of the last run.
     pub started_at: Timestamp,
@@ -252,7 +252,7 @@ impl std::fmt::Display for ContainerPhase {
 
 impl TaskStatus {
     /// Returns whether the container may receive traffic: it is running, and it is healthy or has no health check.
-    pub fn serves(&self) -> bool {
+    pub fn is_serving(&self) -> bool {
         self.state == TaskState::Running
             && self.container.as_ref().is_some_and(|container| {
                 container.phase == ContainerPhase::Running && matches!(container.health, Health::None | Health::Healthy)
@@ -272,7 +272,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_in_order_and_come_back() {
+    fn task_state_numbers_are_ordered_and_round_trip() {
         assert!(TaskState::ALL.is_sorted());
         for state in TaskState::ALL {
             assert_eq!(TaskState::from_number(state as u16), Some(state));
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_never_goes_back() {
+    fn task_status_never_moves_backward() {
         let at = |state, revision| TaskStatus { state, revision, ..TaskStatus::default() };
         assert!(at(TaskState::Ready, 1).accepts(&at(TaskState::Running, 2)));
         assert!(at(TaskState::Running, 1).accepts(&at(TaskState::Running, 2)));

@@ -32,7 +32,7 @@ impl Timestamp {
     /// Returns the time `seconds` after midnight UTC on the given date.
     ///
     /// Source: Howard Hinnant, "chrono-Compatible Low-Level Date Algorithms", `days_from_civil`.
-    pub fn of_day(year: i64, month: i64, day: i64, seconds: i64) -> Self {
+    pub fn from_date(year: i64, month: i64, day: i64, seconds: i64) -> Self {
         let year = year - i64::from(month <= 2);
         let (era, year_of_era) = (year.div_euclid(400), year.rem_euclid(400));
         let day_of_year = (153 * (month + if month > 2 { -3 } else { 9 }) + 2) / 5 + day - 1;
@@ -73,22 +73,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rfc3339_of_known_times() {
+    fn known_timestamps_convert_correctly() {
         assert_eq!(Timestamp(0).to_rfc3339(), "1970-01-01T00:00:00.000000000Z");
         assert_eq!(Timestamp(951_782_400_000_000_001).to_rfc3339(), "2000-02-29T00:00:00.000000001Z");
         assert_eq!(Timestamp(1_795_523_999_999_999_999).to_rfc3339(), "2026-11-24T12:39:59.999999999Z");
         assert_eq!(Timestamp(-1).to_rfc3339(), "1969-12-31T23:59:59.999999999Z");
-        assert_eq!(Timestamp::of_day(2000, 2, 29, 0), Timestamp(951_782_400_000_000_000));
-        assert_eq!(Timestamp::of_day(2026, 11, 24, 45_600), Timestamp(1_795_524_000_000_000_000));
+        assert_eq!(Timestamp::from_date(2000, 2, 29, 0), Timestamp(951_782_400_000_000_000));
+        assert_eq!(Timestamp::from_date(2026, 11, 24, 45_600), Timestamp(1_795_524_000_000_000_000));
         assert_eq!(
-            Timestamp::of_day(9999, 12, 31, 0),
+            Timestamp::from_date(9999, 12, 31, 0),
             Timestamp(i64::MAX),
             "the latest certificate expiry date saturates"
         );
     }
 
     #[test]
-    fn a_clock_set_back_gives_no_time() {
+    fn elapsed_time_is_zero_when_clock_goes_back() {
         assert_eq!(Timestamp(5).since(Timestamp(9)), Duration::ZERO);
     }
 }

@@ -207,13 +207,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_database_changes_a_numeric_user(uid in 0..20u32, passwd in "([0-9]{1,2}:x:[0-9]{1,11}:[0-9]\n){0,20}") {
+        fn numeric_user_ignores_passwd_contents(uid in 0..20u32, passwd in "([0-9]{1,2}:x:[0-9]{1,11}:[0-9]\n){0,20}") {
             let user = UserDatabase { passwd, group: String::new() }.resolve(&uid.to_string()).unwrap();
             prop_assert_eq!(user.uid, uid);
         }
 
         #[test]
-        fn no_text_panics(spec in ".{0,20}", passwd in "[a-z0-9:\n]{0,80}", group in "[a-z0-9:,\n]{0,80}") {
+        fn arbitrary_input_never_panics(spec in ".{0,20}", passwd in "[a-z0-9:\n]{0,80}", group in "[a-z0-9:,\n]{0,80}") {
             let _ = UserDatabase { passwd, group }.resolve(&spec);
         }
     }

@@ -30,7 +30,7 @@ fn plan() -> NodePlan {
         subnets: vec![SubnetPlan { subnet: "10.1.0.0/16".parse().unwrap(), gateway: address(1).into() }],
         internal: false,
         mtu: None,
-        link: model::Link::Routed,
+        link: model::NetworkDriver::Routed,
         apart: false,
         own_source: false,
     };
@@ -41,7 +41,7 @@ fn plan() -> NodePlan {
         affinity: false,
     };
     let vips = (0..SERVICES).map(vip).collect();
-    NodePlan { networks: vec![network], vips, ..NodePlan::empty(NodeKey::of(NodeId::from_random(1))) }
+    NodePlan { networks: vec![network], vips, ..NodePlan::empty(NodeKey::from_node_id(NodeId::from_random(1))) }
 }
 
 /// Changes the address of one backend of a service, as if its task had been rescheduled.
@@ -64,18 +64,18 @@ fn memory(field: &str) -> u64 {
 
 fn main() {
     let before = memory("VmRSS");
-    let network = Network::new(NodeKey::of(NodeId::from_random(1)));
+    let network = Network::new(NodeKey::from_node_id(NodeId::from_random(1)));
     let mut plan = plan();
-    let begin = Instant::now();
+    let start = Instant::now();
     network.apply(&plan).unwrap();
-    let first = begin.elapsed();
+    let first = start.elapsed();
 
     let mut apply = |change: &mut dyn FnMut(&mut NodePlan)| {
         change(&mut plan);
-        let begin = Instant::now();
+        let start = Instant::now();
         let report = network.apply(&plan).unwrap();
         assert!(!report.table_replaced && report.failures.is_empty(), "{report:?}");
-        begin.elapsed()
+        start.elapsed()
     };
     let kernel = kernel_time();
     let one: Vec<_> = (0..ROUNDS).map(|round| apply(&mut |plan| move_task(plan, round * 7, round))).collect();

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-fn answer(port: u16) {
+fn accept_and_close(port: u16) {
     let listener = TcpListener::bind(("0.0.0.0", port)).unwrap();
     println!("ready");
     loop {
@@ -24,19 +24,19 @@ fn answer(port: u16) {
 }
 
 fn connect(to: SocketAddr, time: Duration) {
-    let begin = Instant::now();
+    let start = Instant::now();
     let mut count = 0u32;
-    while begin.elapsed() < time {
+    while start.elapsed() < time {
         let mut stream = TcpStream::connect(to).unwrap();
         let _ = stream.read(&mut [0; 1]);
         count += 1;
     }
-    println!("{}", serde_json::json!({ "per_s": f64::from(count) / begin.elapsed().as_secs_f64() }));
+    println!("{}", serde_json::json!({ "per_s": f64::from(count) / start.elapsed().as_secs_f64() }));
 }
 
 /// Encodes a DNS A query for `name` with the given message ID.
-fn question(name: &str, number: u16) -> Vec<u8> {
-    let mut bytes = number.to_be_bytes().to_vec();
+fn encode_query(name: &str, id: u16) -> Vec<u8> {
+    let mut bytes = id.to_be_bytes().to_vec();
     bytes.extend([1, 0, 0, 1, 0, 0, 0, 0, 0, 0]);
     for label in name.split('.') {
         bytes.push(label.len() as u8);
@@ -52,25 +52,25 @@ enum Pace {
 }
 
 /// A DNS client that tracks outstanding queries by message ID and records their latencies.
-struct Asker<'a> {
+struct DnsClient<'a> {
     socket: UdpSocket,
     name: &'a str,
-    asked: Vec<Option<Instant>>,
-    next: u16,
-    waiting: usize,
-    took: Vec<Duration>,
+    sent_at: Vec<Option<Instant>>,
+    next_id: u16,
+    in_flight: usize,
+    latencies: Vec<Duration>,
 }
 
-impl Asker<'_> {
-    fn ask(&mut self) {
-        self.next = self.next.wrapping_add(1);
-        let before = self.asked[usize::from(self.next)].replace(Instant::now());
-        self.waiting += usize::from(before.is_none());
-        self.socket.send(&question(self.name, self.next)).unwrap();
+impl DnsClient<'_> {
+    fn send_query(&mut self) {
+        self.next_id = self.next_id.wrapping_add(1);
+        let before = self.sent_at[usize::from(self.next_id)].replace(Instant::now());
+        self.in_flight += usize::from(before.is_none());
+        self.socket.send(&encode_query(self.name, self.next_id)).unwrap();
     }
 
     /// Reads all pending responses without blocking.
-    fn hear(&mut self) {
+    fn receive_responses(&mut self) {
         let mut buffer = [0; 1500];
         loop {
             match self.socket.recv(&mut buffer) {
@@ -79,10 +79,10 @@ impl Asker<'_> {
                         length > 12 && buffer[3] & 0x0f == 0 && buffer[7] > 0,
                         "expected a DNS response with an address record"
                     );
-                    let number = usize::from(u16::from_be_bytes([buffer[0], buffer[1]]));
-                    if let Some(asked) = self.asked[number].take() {
-                        self.waiting -= 1;
-                        self.took.push(asked.elapsed());
+                    let id = usize::from(u16::from_be_bytes([buffer[0], buffer[1]]));
+                    if let Some(sent_at) = self.sent_at[id].take() {
+                        self.in_flight -= 1;
+                        self.latencies.push(sent_at.elapsed());
                     }
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
@@ -97,58 +97,59 @@ impl Asker<'_> {
     }
 }
 
-fn ask(server: SocketAddr, name: &str, pace: &Pace, time: Duration) {
+fn run_dns_load(server: SocketAddr, name: &str, pace: &Pace, time: Duration) {
     let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
     socket.connect(server).unwrap();
     socket.set_nonblocking(true).unwrap();
-    let mut asker = Asker { socket, name, asked: vec![None; 1 << 16], next: 0, waiting: 0, took: Vec::new() };
-    let begin = Instant::now();
+    let mut client =
+        DnsClient { socket, name, sent_at: vec![None; 1 << 16], next_id: 0, in_flight: 0, latencies: Vec::new() };
+    let start = Instant::now();
     let mut sent = 0u32;
-    while begin.elapsed() < time {
+    while start.elapsed() < time {
         match pace {
             Pace::InFlight(count) => {
-                while asker.waiting < *count {
-                    asker.ask();
+                while client.in_flight < *count {
+                    client.send_query();
                     sent += 1;
                 }
-                asker.wait(Duration::from_millis(100));
+                client.wait(Duration::from_millis(100));
             }
             Pace::PerSecond(rate) => {
                 let due = Duration::from_secs_f64(f64::from(sent) / rate);
-                match due.checked_sub(begin.elapsed()) {
-                    Some(early) => asker.wait(early),
+                match due.checked_sub(start.elapsed()) {
+                    Some(early) => client.wait(early),
                     None => {
-                        asker.ask();
+                        client.send_query();
                         sent += 1;
                     }
                 }
             }
         }
-        asker.hear();
+        client.receive_responses();
     }
-    let elapsed = begin.elapsed().as_secs_f64();
-    asker.took.sort_unstable();
-    let took = &asker.took;
-    let at = |share: f64| took[(took.len() as f64 * share) as usize].as_secs_f64() * 1e6;
+    let elapsed = start.elapsed().as_secs_f64();
+    client.latencies.sort_unstable();
+    let latencies = &client.latencies;
+    let at = |share: f64| latencies[(latencies.len() as f64 * share) as usize].as_secs_f64() * 1e6;
     let found = serde_json::json!({
-        "per_s": took.len() as f64 / elapsed, "lost": sent as usize - took.len(), "p50_us": at(0.5), "p99_us": at(0.99),
+        "per_s": latencies.len() as f64 / elapsed, "lost": sent as usize - latencies.len(), "p50_us": at(0.5), "p99_us": at(0.99),
     });
     println!("{found}");
 }
 
 fn main() {
-    let words: Vec<String> = std::env::args().skip(1).filter(|word| word != "--bench").collect();
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
+    let args: Vec<String> = std::env::args().skip(1).filter(|arg| arg != "--bench").collect();
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
     let seconds = |text: &str| Duration::from_secs_f64(text.parse().unwrap());
-    match words.as_slice() {
-        ["answer", port] => answer(port.parse().unwrap()),
+    match args.as_slice() {
+        ["answer", port] => accept_and_close(port.parse().unwrap()),
         ["connect", to, time] => connect(to.parse().unwrap(), seconds(time)),
         ["ask", server, name, pace, time] => {
             let pace = match pace.strip_suffix("/s") {
                 Some(rate) => Pace::PerSecond(rate.parse().unwrap()),
                 None => Pace::InFlight(pace.parse().unwrap()),
             };
-            ask(server.parse().unwrap(), name, &pace, seconds(time));
+            run_dns_load(server.parse().unwrap(), name, &pace, seconds(time));
         }
         _ => eprintln!(
             "usage: load answer PORT | connect ADDRESS:PORT SECONDS | ask SERVER:PORT NAME IN-FLIGHT|RATE/s SECONDS"

@@ -18,7 +18,7 @@ pub enum Error {
     },
     /// The kernel rejected a netlink request.
     #[error("cannot {what}: {source}{detail}")]
-    Refused {
+    KernelRejected {
         /// A description of the request, such as "create bridge br0".
         what: String,
         /// The errno that the kernel returned.
@@ -56,14 +56,14 @@ pub enum Error {
     #[error(
         "the host already has a route to {subnet} through interface {device}, and Orca does not replace routes that it did not create"
     )]
-    RouteTaken {
+    RouteConflict {
         subnet: IpSubnet,
         /// The interface of the existing route.
         device: String,
     },
     /// An address belongs to an IP family for which its network has no subnet.
     #[error("{what} has address {address}, but its network has no subnet of that address family")]
-    OtherFamily {
+    FamilyMismatch {
         /// A description of the owner of the address.
         what: String,
         address: IpAddr,
@@ -75,7 +75,7 @@ pub enum Error {
     NoIpv6,
     /// An address is not a usable address of its network's subnet.
     #[error("address {address} of {what} is not a usable address of subnet {subnet}")]
-    AddressOutside {
+    AddressOutsideSubnet {
         address: IpAddr,
         /// A description of the owner of the address.
         what: String,
@@ -118,7 +118,7 @@ pub enum Error {
     },
     /// A published port forwards to an address outside all networks of the plan.
     #[error("{what} forwards to {address}, which is not in any network of the plan")]
-    BackendOutside {
+    BackendOutsideNetworks {
         /// A description of the published port.
         what: String,
         /// The address of the backend.

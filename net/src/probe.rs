@@ -9,36 +9,39 @@ use hickory_proto::op::{Message, OpCode, Query};
 use hickory_proto::rr::{Name, RData, RecordType};
 use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
 
-use crate::mesh::udp::{option, option_of};
+use crate::mesh::udp::{get_option, set_option};
 use crate::plan::Family;
 
 /// The length of an ICMP echo header in bytes.
-const ECHO: usize = 8;
+const ECHO_HEADER_LEN: usize = 8;
 /// The number of times an unanswered echo request is sent.
-const TRIES: u32 = 3;
+const MAX_ATTEMPTS: u32 = 3;
 
 /// How long to wait for a router to report that a packet is too big.
-const VERDICT: Duration = Duration::from_millis(500);
+const TOO_BIG_TIMEOUT: Duration = Duration::from_millis(500);
 /// The maximum number of probe sockets that are open at the same time.
-const AT_ONCE: usize = 64;
+const MAX_CONCURRENT: usize = 64;
 
 /// Returns the smallest path MTU in bytes to the given endpoints, or `None` if there is no route to any of them.
 ///
-/// Sends each endpoint a packet of `longest` bytes that must not be fragmented (ip(7), `IP_PMTUDISC_PROBE`). A router
+/// Sends each endpoint a packet of `max_size` bytes that must not be fragmented (ip(7), `IP_PMTUDISC_PROBE`). A router
 /// with a smaller MTU reports it to this kernel, even if nothing listens at the endpoint. If routers send no ICMP
 /// errors, their smaller MTU goes undetected.
-pub fn longest_to(ends: &BTreeSet<SocketAddr>, longest: u32) -> Option<u32> {
-    let ends: Vec<SocketAddr> = ends.iter().copied().collect();
-    let least = |ends: &[SocketAddr]| {
-        let sockets: Vec<_> = ends.iter().filter_map(|end| Some((*end, send_whole(*end, longest).ok()?))).collect();
-        std::thread::sleep(if sockets.is_empty() { Duration::ZERO } else { VERDICT });
-        sockets.into_iter().filter_map(|(end, socket)| known_to(end, &socket)).min()
+pub fn path_mtu(endpoints: &BTreeSet<SocketAddr>, max_size: u32) -> Option<u32> {
+    let endpoints: Vec<SocketAddr> = endpoints.iter().copied().collect();
+    let least = |endpoints: &[SocketAddr]| {
+        let sockets: Vec<_> = endpoints
+            .iter()
+            .filter_map(|endpoint| Some((*endpoint, send_unfragmented(*endpoint, max_size).ok()?)))
+            .collect();
+        std::thread::sleep(if sockets.is_empty() { Duration::ZERO } else { TOO_BIG_TIMEOUT });
+        sockets.into_iter().filter_map(|(endpoint, socket)| cached_mtu(endpoint, &socket)).min()
     };
-    ends.chunks(AT_ONCE).filter_map(least).min()
+    endpoints.chunks(MAX_CONCURRENT).filter_map(least).min()
 }
 
-fn send_whole(end: SocketAddr, longest: u32) -> io::Result<UdpSocket> {
-    let (any, level, name, probe, headers) = match end {
+fn send_unfragmented(endpoint: SocketAddr, max_size: u32) -> io::Result<UdpSocket> {
+    let (any, level, name, probe, headers) = match endpoint {
         SocketAddr::V4(_) => {
             (Ipv4Addr::UNSPECIFIED.into(), libc::IPPROTO_IP, libc::IP_MTU_DISCOVER, libc::IP_PMTUDISC_PROBE, 28)
         }
@@ -51,22 +54,22 @@ fn send_whole(end: SocketAddr, longest: u32) -> io::Result<UdpSocket> {
         ),
     };
     let socket = UdpSocket::bind((any, 0))?;
-    option(&socket, level, name, probe)?;
-    socket.connect(end)?;
+    set_option(&socket, level, name, probe)?;
+    socket.connect(endpoint)?;
     // Sending fails immediately if the packet exceeds the local interface's MTU, which the kernel already knows.
-    let _ = socket.send(&vec![0; longest.saturating_sub(headers) as usize]);
+    let _ = socket.send(&vec![0; max_size.saturating_sub(headers) as usize]);
     Ok(socket)
 }
 
 /// Returns the kernel's cached path MTU to an endpoint.
-fn known_to(end: SocketAddr, socket: &UdpSocket) -> Option<u32> {
-    let (level, name) = match end {
+fn cached_mtu(endpoint: SocketAddr, socket: &UdpSocket) -> Option<u32> {
+    let (level, name) = match endpoint {
         SocketAddr::V4(_) => (libc::IPPROTO_IP, libc::IP_MTU),
         SocketAddr::V6(_) => (libc::IPPROTO_IPV6, libc::IPV6_MTU),
     };
     // Reconnect, because a socket sees a route change only if it connects afterwards.
-    socket.connect(end).ok()?;
-    option_of(socket, level, name).ok().and_then(|length| u32::try_from(length).ok())
+    socket.connect(endpoint).ok()?;
+    get_option(socket, level, name).ok().and_then(|length| u32::try_from(length).ok())
 }
 
 /// An ICMP echo request: its destination and its total packet size in bytes.
@@ -78,18 +81,18 @@ pub type Echo = (IpAddr, u32);
 ///
 /// # Errors
 /// Fails if echo requests cannot be sent from this network namespace.
-pub fn echo(packets: &BTreeSet<Echo>, patience: Duration) -> io::Result<BTreeSet<Echo>> {
+pub fn echo(packets: &BTreeSet<Echo>, timeout: Duration) -> io::Result<BTreeSet<Echo>> {
     let mut answered = BTreeSet::new();
     for family in Family::ALL {
         let ours: Vec<Echo> = packets.iter().copied().filter(|(address, _)| Family::of(*address) == family).collect();
         if !ours.is_empty() {
-            answered.extend(echo_of(family, &ours, patience)?);
+            answered.extend(echo_family(family, &ours, timeout)?);
         }
     }
     Ok(answered)
 }
 
-fn echo_of(family: Family, packets: &[Echo], patience: Duration) -> io::Result<BTreeSet<Echo>> {
+fn echo_family(family: Family, packets: &[Echo], timeout: Duration) -> io::Result<BTreeSet<Echo>> {
     // A ping socket needs no privileges and receives only the replies to its own requests (icmp(7)).
     let (domain, protocol, request, header) = match family {
         Family::V4 => (AddressFamily::Inet, SockProtocol::Icmp, 8, 20),
@@ -98,15 +101,15 @@ fn echo_of(family: Family, packets: &[Echo], patience: Duration) -> io::Result<B
     let socket = UdpSocket::from(socket(domain, SockType::Datagram, SockFlag::SOCK_CLOEXEC, protocol)?);
     let mut answered = BTreeSet::new();
     let mut buffer = vec![0; 1 << 16];
-    for _ in 0..TRIES {
+    for _ in 0..MAX_ATTEMPTS {
         for (number, packet) in packets.iter().enumerate().filter(|(_, packet)| !answered.contains(*packet)) {
-            let mut message = vec![0; (packet.1 as usize).saturating_sub(header).max(ECHO)];
+            let mut message = vec![0; (packet.1 as usize).saturating_sub(header).max(ECHO_HEADER_LEN)];
             message[0] = request;
-            message[6..ECHO].copy_from_slice(&(number as u16).to_be_bytes());
+            message[6..ECHO_HEADER_LEN].copy_from_slice(&(number as u16).to_be_bytes());
             // A send error, such as a packet that is too big or a missing route, counts as no reply.
             let _ = socket.send_to(&message, SocketAddr::new(packet.0, 0));
         }
-        let deadline = Instant::now() + patience / TRIES;
+        let deadline = Instant::now() + timeout / MAX_ATTEMPTS;
         while answered.len() < packets.len() {
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
@@ -115,7 +118,10 @@ fn echo_of(family: Family, packets: &[Echo], patience: Duration) -> io::Result<B
             socket.set_read_timeout(Some(left))?;
             // A receive error refers to a packet that was not delivered.
             let Ok((length, from)) = socket.recv_from(&mut buffer) else { continue };
-            let number = buffer.get(6..ECHO).filter(|_| length >= ECHO).map_or(0, |n| u16::from_be_bytes([n[0], n[1]]));
+            let number = buffer
+                .get(6..ECHO_HEADER_LEN)
+                .filter(|_| length >= ECHO_HEADER_LEN)
+                .map_or(0, |n| u16::from_be_bytes([n[0], n[1]]));
             let packet = packets.get(usize::from(number)).filter(|packet| packet.0 == from.ip());
             answered.extend(packet);
         }
@@ -128,23 +134,23 @@ fn echo_of(family: Family, packets: &[Echo], patience: Duration) -> io::Result<B
 ///
 /// # Errors
 /// Fails if the server does not respond before the timeout, or the response does not match the query.
-pub fn resolve(server: SocketAddr, name: &str, family: Family, patience: Duration) -> io::Result<Vec<IpAddr>> {
+pub fn resolve(server: SocketAddr, name: &str, family: Family, timeout: Duration) -> io::Result<Vec<IpAddr>> {
     let name = Name::from_utf8(name).map_err(io::Error::other)?;
-    let mut question = Message::query();
-    let id = question.metadata.id;
-    question.metadata.op_code = OpCode::Query;
-    question.metadata.recursion_desired = true;
+    let mut query = Message::query();
+    let id = query.metadata.id;
+    query.metadata.op_code = OpCode::Query;
+    query.metadata.recursion_desired = true;
     let kind = if family == Family::V4 { RecordType::A } else { RecordType::AAAA };
-    question.add_query(Query::query(name, kind));
+    query.add_query(Query::query(name, kind));
     let any = if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { IpAddr::from(Ipv6Addr::UNSPECIFIED) };
     let socket = UdpSocket::bind((any, 0))?;
-    socket.set_read_timeout(Some(patience))?;
+    socket.set_read_timeout(Some(timeout))?;
     socket.connect(server)?;
-    socket.send(&question.to_vec().map_err(io::Error::other)?)?;
+    socket.send(&query.to_vec().map_err(io::Error::other)?)?;
     let mut buffer = [0; 4096];
     let length = socket.recv(&mut buffer)?;
-    let answer = Message::from_vec(&buffer[..length]).map_err(io::Error::other)?;
-    if answer.metadata.id != id {
+    let response = Message::from_vec(&buffer[..length]).map_err(io::Error::other)?;
+    if response.metadata.id != id {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "the DNS response ID does not match the query"));
     }
     let address = |data: &RData| match data {
@@ -152,5 +158,5 @@ pub fn resolve(server: SocketAddr, name: &str, family: Family, patience: Duratio
         RData::AAAA(address) => Some(IpAddr::from(address.0)),
         _ => None,
     };
-    Ok(answer.answers.iter().filter_map(|record| address(&record.data)).collect())
+    Ok(response.answers.iter().filter_map(|record| address(&record.data)).collect())
 }

@@ -5,13 +5,13 @@ mod topology;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV6, UdpSocket};
 
-use model::{Link, Protocol};
+use model::{NetworkDriver, Protocol};
 use net::Network;
 use net::plan::{NodePlan, PortPlan};
-use topology::{HOST, OUTSIDE, Topology, apply, dual_plan, ip, key, next_datagram, port};
+use topology::{HOST, OUTSIDE, Topology, apply, dual_stack_plan, ip, key, next_datagram, port};
 
 /// An input rule that matches nothing here, but makes published ports take the path through the host firewall.
-const HARMLESS: &str =
+const HARMLESS_INPUT_RULE: &str =
     "nft 'table inet host { chain in { type filter hook input priority 0; ip saddr 192.0.2.77 drop; }; }'";
 
 /// Publishes port 80 of container a, TCP and UDP, on one address.
@@ -31,8 +31,8 @@ fn count(t: &Topology, condition: &str) {
 #[test]
 fn loopback_ports_are_unreachable_from_the_lan_and_from_containers() {
     let mut t = Topology::new();
-    let mut plan = dual_plan(&mut t);
-    plan.networks[1].link = Link::Bridge { name: None };
+    let mut plan = dual_stack_plan(&mut t);
+    plan.networks[1].link = NetworkDriver::Bridge { name: None };
     let [first, second] = [Ipv4Addr::LOCALHOST, ip("127.8.9.10")];
     publish(&mut plan, first, 9001);
     publish(&mut plan, second, 9002);
@@ -59,18 +59,18 @@ fn loopback_ports_are_unreachable_from_the_lan_and_from_containers() {
     let attacks = attackers.flat_map(|from| each.iter().map(move |&(kind, to, port)| (from, kind, to, port)));
     let attacks = attacks.chain(["tcp", "udp"].map(|kind| ("outside", kind, Ipv6Addr::LOCALHOST.into(), 2222)));
     let attacks: [_; 26] = attacks.collect::<Vec<_>>().try_into().unwrap();
-    for firewall in ["true", HARMLESS] {
+    for firewall in ["true", HARMLESS_INPUT_RULE] {
         t.sh("host", firewall);
-        t.on_host(|| network.audit(&plan).unwrap());
+        t.on_host(|| network.repair_drift(&plan).unwrap());
         for &(kind, to, port) in &each {
-            let answer = t.ask("host", kind, to, port);
-            assert!(!answer.ends_with("Error"), "the host itself, {kind} {to}:{port}: {answer}");
+            let response = t.request("host", kind, to, port);
+            assert!(!response.ends_with("Error"), "the host itself, {kind} {to}:{port}: {response}");
         }
-        assert_eq!(t.ask("host", "udp", Ipv6Addr::LOCALHOST, 2222), "host ::1");
-        assert_eq!(t.ask_all(attacks), ["TimeoutError"; 26], "{firewall}");
+        assert_eq!(t.request("host", "udp", Ipv6Addr::LOCALHOST, 2222), "host ::1");
+        assert_eq!(t.request_all(attacks), ["TimeoutError"; 26], "{firewall}");
         assert!(t.take_counter("arrived") >= 24);
         for (from, to) in [("outside", HOST), ("b", HOST), ("b", ip("10.1.0.1"))] {
-            assert_eq!(t.ask(from, "tcp", to, 9001), "ConnectionRefusedError", "from {from} to {to}");
+            assert_eq!(t.request(from, "tcp", to, 9001), "ConnectionRefusedError", "from {from} to {to}");
         }
     }
 }
@@ -100,8 +100,8 @@ fn a_loopback_source_from_the_lan_is_dropped() {
 #[test]
 fn direct_routing_to_containers_is_blocked_also_after_a_firewall_reload() {
     let mut t = Topology::new();
-    let mut plan = dual_plan(&mut t);
-    plan.networks[1].link = Link::Bridge { name: None };
+    let mut plan = dual_stack_plan(&mut t);
+    plan.networks[1].link = NetworkDriver::Bridge { name: None };
     publish(&mut plan, Ipv4Addr::LOCALHOST, 9001);
     publish(&mut plan, HOST, 9002);
     // Published on the gateway address, which is for containers only.
@@ -126,18 +126,18 @@ fn direct_routing_to_containers_is_blocked_also_after_a_firewall_reload() {
     // Control: without Orca's rules these routes work.
     t.sh("host", "nft flush ruleset");
     for (name, address) in containers {
-        assert!(t.ask("outside", "tcp", at(address), 80).starts_with(&format!("{name} ")), "{address}");
+        assert!(t.request("outside", "tcp", at(address), 80).starts_with(&format!("{name} ")), "{address}");
     }
-    for firewall in ["true", HARMLESS] {
+    for firewall in ["true", HARMLESS_INPUT_RULE] {
         t.sh("host", &format!("nft flush ruleset; {firewall}"));
         assert!(t.on_host(|| network.may_have_drifted()));
-        assert!(!t.on_host(|| network.audit(&plan).unwrap()).drift.is_empty());
-        assert_eq!(t.ask_all(attacks), ["TimeoutError"; 14], "{firewall}");
-        assert_eq!(t.ask("b", "tcp", ip("10.1.0.1"), 9003), "a 10.1.0.6");
+        assert!(!t.on_host(|| network.repair_drift(&plan).unwrap()).drift.is_empty());
+        assert_eq!(t.request_all(attacks), ["TimeoutError"; 14], "{firewall}");
+        assert_eq!(t.request("b", "tcp", ip("10.1.0.1"), 9003), "a 10.1.0.6");
         for kind in ["tcp", "udp"] {
-            assert_eq!(t.ask("outside", kind, HOST, 9002), format!("a {OUTSIDE}"));
+            assert_eq!(t.request("outside", kind, HOST, 9002), format!("a {OUTSIDE}"));
             assert_eq!(
-                t.ask("outside", kind, ip("192.0.2.9"), 9002),
+                t.request("outside", kind, ip("192.0.2.9"), 9002),
                 "ConnectionRefusedError",
                 "the port is not published on this address"
             );
@@ -150,7 +150,7 @@ fn direct_routing_to_containers_is_blocked_also_after_a_firewall_reload() {
 fn an_ipv4_only_network_gives_no_ipv6_path_to_the_host() {
     let mut t = Topology::new();
     let mut plan = topology::plan(&mut t);
-    plan.networks[1].link = Link::Bridge { name: None };
+    plan.networks[1].link = NetworkDriver::Bridge { name: None };
     t.sh("host", "echo 0 >/proc/sys/net/ipv6/conf/all/disable_ipv6");
     apply(&t, &Network::new(key()), &plan);
     let listener = t.listen("host", "[::]:99");

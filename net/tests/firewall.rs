@@ -8,26 +8,26 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::process::Stdio;
 use std::time::Duration;
 
-use model::{Access, Clients, Firewall, FirewallRule, Protocol};
+use model::{Firewall, FirewallAction, FirewallMatch, FirewallRule, Protocol};
 use net::Network;
 use net::plan::{NodePlan, PortPlan};
-use topology::{HOST, HOST6, OUTSIDE, OUTSIDE6, Topology, dual_plan, key, port};
+use topology::{HOST, HOST6, OUTSIDE, OUTSIDE6, Topology, dual_stack_plan, key, port};
 
 /// Parses rules such as `allow 192.0.2.0/24 8080`.
 fn firewall(rules: &[&str]) -> Firewall {
     let rule = |text: &&str| {
         let words: Vec<&str> = text.split(' ').collect();
         let port = words.get(2).map(|port| (Protocol::Tcp, port.parse().unwrap()));
-        let clients = Clients { source: words[1].parse().ok(), port, node: None };
-        FirewallRule { clients, access: if words[0] == "allow" { Access::Allow } else { Access::Deny } }
+        let clients = FirewallMatch { source: words[1].parse().ok(), port, node: None };
+        FirewallRule { clients, access: if words[0] == "allow" { FirewallAction::Allow } else { FirewallAction::Deny } }
     };
     rules.iter().map(rule).collect()
 }
 
 #[test]
-fn published_ports_are_open_to_whom_the_rules_say() {
+fn firewall_rules_control_access_to_published_ports() {
     let mut t = Topology::new();
-    let mut plan = dual_plan(&mut t);
+    let mut plan = dual_stack_plan(&mut t);
     plan.ports = vec![port(Protocol::Tcp, 8080, &[(5, 80)]), port(Protocol::Tcp, 8081, &[(5, 80)])];
     plan.ports[1].backends.push("[fd00:1::5]:80".parse().unwrap());
     // The port is published on one host address. A host process listens on the same port of another address.
@@ -47,7 +47,7 @@ fn published_ports_are_open_to_whom_the_rules_say() {
     // host reaches 8081 at its address and at 127.0.0.1, containers reach each other, and the external client reaches
     // the host process.
     let reached = || {
-        let answers = t.ask_all([
+        let responses = t.request_all([
             ("outside", "tcp", HOST.into(), 8080),
             ("outside", "tcp", HOST.into(), 8081),
             ("outside", "tcp", HOST6.into(), 8081),
@@ -56,16 +56,16 @@ fn published_ports_are_open_to_whom_the_rules_say() {
             ("b", "tcp", Ipv4Addr::new(10, 1, 0, 5).into(), 80),
             ("outside", "tcp", own.into(), 8082),
         ]);
-        let [four, other, six, rest @ ..] = answers.map(|answer| !answer.ends_with("Error"));
+        let [v4, other, v6, rest @ ..] = responses.map(|response| !response.ends_with("Error"));
         assert_eq!(rest, [true; 4]);
-        [four, other, six]
+        [v4, other, v6]
     };
     assert_eq!(reached(), [true; 3], "open by default");
     // Check that a connection from the host works before any rule is added.
     let mut before = t.on_host(|| TcpStream::connect(SocketAddr::new(HOST.into(), 8080)).unwrap());
-    let mut answer = String::new();
-    before.read_to_string(&mut answer).unwrap();
-    assert!(answer.starts_with("a "));
+    let mut response = String::new();
+    before.read_to_string(&mut response).unwrap();
+    assert!(response.starts_with("a "));
     for (rules, expected) in [
         (&["allow 192.0.2.0/24 8081"][..], [true, true, false]),
         (&["allow 192.0.2.0/24 8081", "allow 2001:db8::/64 8081"], [true; 3]),
@@ -83,7 +83,7 @@ fn published_ports_are_open_to_whom_the_rules_say() {
 }
 
 #[test]
-fn an_established_connection_ends_with_its_permission() {
+fn deny_rule_blocks_an_established_connection() {
     let mut t = Topology::new();
     let mut plan = topology::plan(&mut t);
     let network = Network::new(key());
@@ -95,14 +95,14 @@ fn an_established_connection_ends_with_its_permission() {
     let connect = || Ok(TcpStream::connect(SocketAddr::new(HOST.into(), 8081)).unwrap());
     let mut stream = net::netlink::netns::within(&outside, connect).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(2))).unwrap();
-    let mut talk = || {
+    let mut echo = || {
         stream.write_all(b"x").unwrap();
         stream.read_exact(&mut [0]).is_ok()
     };
-    assert!(talk());
+    assert!(echo());
     plan.firewall = firewall(&["deny 192.0.2.2/32 8081"]);
     t.on_host(|| network.apply(&plan).unwrap());
-    assert!(!talk(), "{OUTSIDE} and {OUTSIDE6} must be blocked immediately");
+    assert!(!echo(), "{OUTSIDE} and {OUTSIDE6} must be blocked immediately");
     plan.firewall = firewall(&[]);
     t.on_host(|| network.apply(&plan).unwrap());
 }
@@ -110,9 +110,9 @@ fn an_established_connection_ends_with_its_permission() {
 /// Host input rules, such as ufw's, also apply to published ports. They see the published port and the client's
 /// address.
 #[test]
-fn what_the_host_denies_is_denied_at_published_ports() {
+fn host_firewall_denials_apply_to_published_ports() {
     let mut t = Topology::new();
-    let mut plan = dual_plan(&mut t);
+    let mut plan = dual_stack_plan(&mut t);
     plan.ports = vec![
         port(Protocol::Tcp, 8080, &[(5, 80)]),
         port(Protocol::Tcp, 8081, &[(5, 80)]),
@@ -125,31 +125,31 @@ fn what_the_host_denies_is_denied_at_published_ports() {
     t.serve("a", "fd00:1::5".parse::<IpAddr>().unwrap(), 80);
     let host = |script: &str| {
         t.sh("host", script);
-        let report = t.on_host(|| network.audit(&plan).unwrap());
+        let report = t.on_host(|| network.repair_drift(&plan).unwrap());
         assert!(report.failures.is_empty() && report.drift.is_empty(), "{script}: {report:?}");
     };
     // Probes TCP 8080, TCP 8081, UDP 8081, and TCP 8081 over IPv6. Each must either see the client's address or time
     // out.
     let reached = || {
-        let asked = [
+        let request = [
             ("tcp", IpAddr::from(HOST), 8080),
             ("tcp", HOST.into(), 8081),
             ("udp", HOST.into(), 8081),
             ("tcp", HOST6.into(), 8081),
         ];
-        let answers = t.ask_all(asked.map(|(kind, to, port)| ("outside", kind, to, port)));
-        answers.map(|answer| {
+        let responses = t.request_all(request.map(|(kind, to, port)| ("outside", kind, to, port)));
+        responses.map(|response| {
             let own = [format!("a {OUTSIDE}"), format!("a {OUTSIDE6}")];
-            assert!(own.contains(&answer) || answer == "TimeoutError", "{answer}");
-            answer != "TimeoutError"
+            assert!(own.contains(&response) || response == "TimeoutError", "{response}");
+            response != "TimeoutError"
         })
     };
     assert_eq!(reached(), [true; 4]);
     host("echo 2 >/proc/sys/net/ipv4/conf/all/rp_filter # as Ubuntu's hosts have it");
     host("nft 'table inet ufw { chain input { type filter hook input priority 0; tcp dport 8081 drop; }; }'");
     assert_eq!(reached(), [true, false, true, false]);
-    assert_eq!(t.ask("host", "tcp", Ipv4Addr::LOCALHOST, 8081), "a 10.1.0.1", "the host must still reach the port");
-    assert!(t.ask("b", "tcp", HOST, 8081).starts_with("a "), "local containers must still reach the port");
+    assert_eq!(t.request("host", "tcp", Ipv4Addr::LOCALHOST, 8081), "a 10.1.0.1", "the host must still reach the port");
+    assert!(t.request("b", "tcp", HOST, 8081).starts_with("a "), "local containers must still reach the port");
     host("nft 'flush chain inet ufw input; add rule inet ufw input ip saddr 192.0.2.2 udp dport 8081 drop'");
     assert_eq!(reached(), [true, true, false, true]);
     // Deny by default, with one port allowed.
@@ -176,73 +176,75 @@ const FIREWALLD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/topology/fir
 
 /// A test host with a third-party firewall. Reports whether a container has outbound IPv4 and IPv6 access, and which
 /// chains block it.
-struct Beside {
+struct FirewalledHost {
     t: Topology,
     plan: NodePlan,
     network: Network,
 }
 
-impl Beside {
+impl FirewalledHost {
     fn new() -> Self {
         let mut t = Topology::new();
-        let plan = dual_plan(&mut t);
+        let plan = dual_stack_plan(&mut t);
         t.serve("outside", OUTSIDE, 99);
         t.serve("outside", OUTSIDE6, 99);
-        let beside = Self { t, plan, network: Network::new(key()) };
-        beside.t.on_host(|| beside.network.apply(&beside.plan).unwrap());
-        beside
+        let fixture = Self { t, plan, network: Network::new(key()) };
+        fixture.t.on_host(|| fixture.network.apply(&fixture.plan).unwrap());
+        fixture
     }
 
-    fn host(&self, script: &str) {
+    fn sh(&self, script: &str) {
         self.t.sh("host", script);
     }
 
-    fn closed(&self) -> Vec<String> {
-        let report = self.t.on_host(|| self.network.audit(&self.plan).unwrap());
+    fn blocking_chains(&self) -> Vec<String> {
+        let report = self.t.on_host(|| self.network.repair_drift(&self.plan).unwrap());
         assert!(report.failures.is_empty(), "{:?}", report.failures);
-        report.passage.unwrap().closed.into_iter().collect()
+        report.forward_policy.unwrap().blocking.into_iter().collect()
     }
 
-    fn gets_out(&self) -> [bool; 2] {
-        [IpAddr::from(OUTSIDE), OUTSIDE6.into()].map(|to| self.t.ask("a", "tcp", to, 99).starts_with("outside "))
+    fn has_outbound_access(&self) -> [bool; 2] {
+        [IpAddr::from(OUTSIDE), OUTSIDE6.into()].map(|to| self.t.request("a", "tcp", to, 99).starts_with("outside "))
     }
 }
 
 #[test]
-fn firewalld_lets_containers_through() {
-    let beside = Beside::new();
-    beside.host(&format!("nft -f {FIREWALLD}"));
-    assert_eq!(beside.gets_out(), [false; 2]);
-    assert_eq!((beside.closed(), beside.gets_out()), (vec![], [true; 2]));
+fn container_traffic_passes_firewalld() {
+    let fixture = FirewalledHost::new();
+    fixture.sh(&format!("nft -f {FIREWALLD}"));
+    assert_eq!(fixture.has_outbound_access(), [false; 2]);
+    assert_eq!((fixture.blocking_chains(), fixture.has_outbound_access()), (vec![], [true; 2]));
     // firewalld's input rules apply to published ports.
-    beside.t.serve("a", Ipv4Addr::new(10, 1, 0, 5), 80);
-    let asked = || beside.t.ask("outside", "tcp", HOST, 8081);
-    assert!(!asked().starts_with("a "));
-    beside.host("nft add rule inet firewalld filter_IN_public_allow tcp dport 8081 accept");
-    assert_eq!(asked(), format!("a {OUTSIDE}"));
+    fixture.t.serve("a", Ipv4Addr::new(10, 1, 0, 5), 80);
+    let request = || fixture.t.request("outside", "tcp", HOST, 8081);
+    assert!(!request().starts_with("a "));
+    fixture.sh("nft add rule inet firewalld filter_IN_public_allow tcp dport 8081 accept");
+    assert_eq!(request(), format!("a {OUTSIDE}"));
     // firewalld recreates all of its rules on every reload.
-    beside.host(&format!("nft delete table inet firewalld; nft -f {FIREWALLD}"));
-    assert_eq!((beside.closed(), beside.gets_out()), (vec![], [true; 2]));
+    fixture.sh(&format!("nft delete table inet firewalld; nft -f {FIREWALLD}"));
+    assert_eq!((fixture.blocking_chains(), fixture.has_outbound_access()), (vec![], [true; 2]));
 
     // Since firewalld 2.1, other programs cannot modify its table. Orca must detect when the user applies the suggested
     // fix.
-    let owned = beside.t.run_dir().join("owned.nft");
-    beside.host(&format!(
+    let owned = fixture.t.run_dir().join("owned.nft");
+    fixture.sh(&format!(
         "nft delete table inet firewalld; sed 's/^table .*/&\\nflags owner;/' {FIREWALLD} > {}",
         owned.display()
     ));
     let mut owner =
-        beside.t.command("host", "nft").arg("-i").stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
+        fixture.t.command("host", "nft").arg("-i").stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
     let mut commands = owner.stdin.take().unwrap();
     writeln!(commands, "include \"{}\"", owned.display()).unwrap();
-    beside.host("until nft list chain inet firewalld filter_FWD_public; do sleep 0.02; done");
-    assert_eq!((beside.closed(), beside.gets_out()), (vec!["firewalld filter_FORWARD".to_owned()], [false; 2]));
+    fixture.sh("until nft list chain inet firewalld filter_FWD_public; do sleep 0.02; done");
+    assert_eq!(
+        (fixture.blocking_chains(), fixture.has_outbound_access()),
+        (vec!["firewalld filter_FORWARD".to_owned()], [false; 2])
+    );
     let devices = key().device_prefix();
     writeln!(commands, "insert rule inet firewalld filter_FORWARD_ZONES iifname \"{devices}*\" accept").unwrap();
-    beside.host(&format!(
-        "until nft list chain inet firewalld filter_FORWARD_ZONES | grep {devices}; do sleep 0.02; done"
-    ));
-    assert_eq!((beside.closed(), beside.gets_out()), (vec![], [true; 2]));
+    fixture
+        .sh(&format!("until nft list chain inet firewalld filter_FORWARD_ZONES | grep {devices}; do sleep 0.02; done"));
+    assert_eq!((fixture.blocking_chains(), fixture.has_outbound_access()), (vec![], [true; 2]));
     owner.kill().unwrap();
     owner.wait().unwrap();
 }
@@ -251,43 +253,49 @@ fn firewalld_lets_containers_through() {
 const UFW: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/topology/ufw.rules");
 
 #[test]
-fn ufw_decides_about_published_ports() {
+fn ufw_rules_apply_to_published_ports() {
     let devices = key().device_prefix();
     for program in ["iptables-nft", "iptables-legacy"] {
-        let beside = Beside::new();
-        beside.t.serve("a", Ipv4Addr::new(10, 1, 0, 5), 80);
-        let asked = || [8080, 8081].map(|port| beside.t.ask("outside", "tcp", HOST, port));
+        let fixture = FirewalledHost::new();
+        fixture.t.serve("a", Ipv4Addr::new(10, 1, 0, 5), 80);
+        let request = || [8080, 8081].map(|port| fixture.t.request("outside", "tcp", HOST, port));
         // Equivalent to `ufw default reject incoming`.
-        beside.host(&format!("{program}-restore {UFW}; {program} -A ufw-reject-input -j REJECT"));
+        fixture.sh(&format!("{program}-restore {UFW}; {program} -A ufw-reject-input -j REJECT"));
         if program == "iptables-legacy" {
-            assert_eq!(beside.closed(), ["iptables-legacy FORWARD"]);
-            beside.host(&format!("for way in i o; do {program} -A FORWARD -$way {devices}+ -j ACCEPT; done"));
+            assert_eq!(fixture.blocking_chains(), ["iptables-legacy FORWARD"]);
+            fixture.sh(&format!("for way in i o; do {program} -A FORWARD -$way {devices}+ -j ACCEPT; done"));
         }
-        assert_eq!((beside.closed(), beside.gets_out()), (vec![], [true; 2]), "{program}");
-        assert_eq!(asked(), ["ConnectionRefusedError".to_owned(), format!("a {OUTSIDE}")], "{program}");
+        assert_eq!((fixture.blocking_chains(), fixture.has_outbound_access()), (vec![], [true; 2]), "{program}");
+        assert_eq!(request(), ["ConnectionRefusedError".to_owned(), format!("a {OUTSIDE}")], "{program}");
         // `ufw reject from 192.0.2.2`
-        beside.host(&format!("{program} -I ufw-user-input -s {OUTSIDE} -j REJECT"));
-        assert_eq!(asked(), ["ConnectionRefusedError"; 2], "{program}");
+        fixture.sh(&format!("{program} -I ufw-user-input -s {OUTSIDE} -j REJECT"));
+        assert_eq!(request(), ["ConnectionRefusedError"; 2], "{program}");
         // `ufw default reject routed`
-        beside.host(&format!("{program} -A ufw-reject-forward -j REJECT"));
-        assert!(!beside.gets_out()[0]);
+        fixture.sh(&format!("{program} -A ufw-reject-forward -j REJECT"));
+        assert!(!fixture.has_outbound_access()[0]);
         if program == "iptables-legacy" {
-            assert_eq!(beside.closed(), ["iptables-legacy ufw-reject-forward"]);
+            assert_eq!(fixture.blocking_chains(), ["iptables-legacy ufw-reject-forward"]);
             let first = format!("{program} -I ufw-reject-forward");
-            beside.host(&format!("for way in i o; do {first} -$way {devices}+ -j ACCEPT; done"));
+            fixture.sh(&format!("for way in i o; do {first} -$way {devices}+ -j ACCEPT; done"));
         }
-        assert_eq!((beside.closed(), beside.gets_out()), (vec![], [true; 2]), "{program}");
+        assert_eq!((fixture.blocking_chains(), fixture.has_outbound_access()), (vec![], [true; 2]), "{program}");
     }
 }
 
 #[test]
-fn policies_of_iptables_legacy_are_seen() {
-    let beside = Beside::new();
-    beside.host("iptables-legacy -P FORWARD DROP; ip6tables-legacy -P FORWARD ACCEPT");
-    assert_eq!((beside.closed(), beside.gets_out()), (vec!["iptables-legacy FORWARD".to_owned()], [false, true]));
+fn iptables_legacy_drop_policies_are_detected() {
+    let fixture = FirewalledHost::new();
+    fixture.sh("iptables-legacy -P FORWARD DROP; ip6tables-legacy -P FORWARD ACCEPT");
+    assert_eq!(
+        (fixture.blocking_chains(), fixture.has_outbound_access()),
+        (vec!["iptables-legacy FORWARD".to_owned()], [false, true])
+    );
     let devices = key().device_prefix();
-    beside.host(&format!("for way in i o; do iptables-legacy -A FORWARD -$way {devices}+ -j ACCEPT; done"));
-    assert_eq!((beside.closed(), beside.gets_out()), (vec![], [true; 2]));
-    beside.host("ip6tables-legacy -P FORWARD DROP");
-    assert_eq!((beside.closed(), beside.gets_out()), (vec!["ip6tables-legacy FORWARD".to_owned()], [true, false]));
+    fixture.sh(&format!("for way in i o; do iptables-legacy -A FORWARD -$way {devices}+ -j ACCEPT; done"));
+    assert_eq!((fixture.blocking_chains(), fixture.has_outbound_access()), (vec![], [true; 2]));
+    fixture.sh("ip6tables-legacy -P FORWARD DROP");
+    assert_eq!(
+        (fixture.blocking_chains(), fixture.has_outbound_access()),
+        (vec!["ip6tables-legacy FORWARD".to_owned()], [true, false])
+    );
 }

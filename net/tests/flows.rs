@@ -14,10 +14,10 @@ use net::Network;
 use net::netlink::netns;
 use net::plan::{AttachmentPlan, Family};
 use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrIn, sockopt};
-use topology::{HOST, HOST6, OUTSIDE, OUTSIDE6, Topology, apply, dual_plan, ip, key, plan, port, vip};
+use topology::{HOST, HOST6, OUTSIDE, OUTSIDE6, Topology, apply, dual_stack_plan, ip, key, plan, port, vip};
 
 #[test]
-fn a_udp_flow_leaves_a_backend_that_is_gone() {
+fn udp_flow_moves_off_a_removed_backend() {
     let mut t = Topology::new();
     let mut plan = plan(&mut t);
     let network = Network::new(key());
@@ -29,36 +29,36 @@ fn a_udp_flow_leaves_a_backend_that_is_gone() {
     // Use one client socket throughout, like a DNS resolver or a game does.
     let client = t.on_host(|| UdpSocket::bind((HOST, 0)).unwrap());
     client.set_read_timeout(Some(Duration::from_secs(2))).unwrap();
-    let ask = || {
+    let request = || {
         let mut buffer = [0; 100];
         client.send_to(b"x", (HOST, 8080)).unwrap();
         let (length, _) = client.recv_from(&mut buffer).unwrap();
         buffer[..length.min(1)].to_vec()
     };
-    assert_eq!(ask(), b"a");
+    assert_eq!(request(), b"a");
     plan.ports[1] = port(Protocol::Udp, 8080, &[(6, 80)]);
     plan.draining = plan.running.clone();
     apply(&t, &network, &plan);
-    assert_eq!(ask(), b"a", "the flow must stay while the backend drains");
+    assert_eq!(request(), b"a", "the flow must stay while the backend drains");
     (plan.running, plan.draining) = Default::default();
-    plan.attachments.retain(|on| on.container != topology::container(5));
-    assert!(apply(&t, &network, &plan).flows_cut >= 1);
-    assert_eq!(ask(), b"b");
+    plan.attachments.retain(|attachment| attachment.container != topology::container(5));
+    assert!(apply(&t, &network, &plan).flows_deleted >= 1);
+    assert_eq!(request(), b"b");
 }
 
 /// Checks that data flows in both directions of a connection.
-fn talk((client, server): &mut (TcpStream, TcpStream)) {
-    let mut heard = [0; 2];
+fn exchange_data((client, server): &mut (TcpStream, TcpStream)) {
+    let mut buffer = [0; 2];
     client.write_all(b"on").unwrap();
-    server.read_exact(&mut heard).unwrap();
+    server.read_exact(&mut buffer).unwrap();
     server.write_all(b"on").unwrap();
-    client.read_exact(&mut heard).unwrap();
+    client.read_exact(&mut buffer).unwrap();
 }
 
 #[test]
-fn connections_stand_while_the_way_out_moves_to_another_network() {
+fn connections_survive_default_route_change() {
     let mut t = Topology::new();
-    let mut plan = dual_plan(&mut t);
+    let mut plan = dual_stack_plan(&mut t);
     let addresses = ["10.1.0.7", "fd00:1::7"].map(|address| address.parse().unwrap()).into();
     plan.attachments.push(AttachmentPlan { addresses, ..topology::attachment(&t.path("c"), 7, 1, "eth1") });
     let network = Network::new(key());
@@ -70,26 +70,28 @@ fn connections_stand_while_the_way_out_moves_to_another_network() {
         [&client, &server].into_iter().for_each(|end| end.set_read_timeout(Some(Duration::from_secs(10))).unwrap());
         (client, server)
     });
-    let leads_by = |device: &str| {
+    let assert_default_route = |device: &str| {
         for family in ["-4", "-6"] {
-            let ways = String::from_utf8(t.run("c", "ip", &[family, "route", "show", "default"]).stdout).unwrap();
-            assert!(ways.lines().count() == 1 && ways.contains(device), "{ways}");
+            let routes = String::from_utf8(t.run("c", "ip", &[family, "route", "show", "default"]).stdout).unwrap();
+            assert!(routes.lines().count() == 1 && routes.contains(device), "{routes}");
         }
     };
-    leads_by("dev eth0");
-    let moved = plan.attachments.iter_mut().filter(|on| on.container == topology::container(7));
-    moved.for_each(|on| on.ways_out = if on.interface == "eth1" { Family::ALL.to_vec() } else { Vec::new() });
+    assert_default_route("dev eth0");
+    let moved = plan.attachments.iter_mut().filter(|attachment| attachment.container == topology::container(7));
+    moved.for_each(|attachment| {
+        attachment.ways_out = if attachment.interface == "eth1" { Family::ALL.to_vec() } else { Vec::new() }
+    });
     apply(&t, &network, &plan);
-    leads_by("dev eth1");
-    connections.iter_mut().for_each(talk);
+    assert_default_route("dev eth1");
+    connections.iter_mut().for_each(exchange_data);
     t.serve("outside", OUTSIDE, 98);
-    assert_eq!(t.ask("c", "tcp", OUTSIDE, 98), format!("outside {HOST}"), "new connections must work too");
+    assert_eq!(t.request("c", "tcp", OUTSIDE, 98), format!("outside {HOST}"), "new connections must work too");
 }
 
 #[test]
-fn a_connection_stands_while_its_backend_drains_and_its_client_learns_that_it_is_gone() {
+fn connections_survive_draining_and_reset_on_backend_removal() {
     let mut t = Topology::new();
-    let mut plan = dual_plan(&mut t);
+    let mut plan = dual_stack_plan(&mut t);
     let backend = |address: &str| SocketAddr::new(address.parse().unwrap(), 80);
     plan.running = ["10.1.0.6", "fd00:1::6"].map(|address| address.parse().unwrap()).into();
     plan.ports[0].backends = vec![backend("10.1.0.6"), backend("fd00:1::6")];
@@ -114,16 +116,16 @@ fn a_connection_stands_while_its_backend_drains_and_its_client_learns_that_it_is
     plan.vips = vec![vip(&[5])];
     plan.draining = plan.running.clone();
     apply(&t, &network, &plan);
-    connections.iter_mut().for_each(talk);
+    connections.iter_mut().for_each(exchange_data);
     // The backend disappears without closing its connections. Clients that are only reading must get a reset.
     (plan.running, plan.draining) = Default::default();
-    plan.attachments.retain(|on| on.container != topology::container(6));
-    assert!(apply(&t, &network, &plan).flows_cut >= to.len());
-    let begin = Instant::now();
+    plan.attachments.retain(|attachment| attachment.container != topology::container(6));
+    assert!(apply(&t, &network, &plan).flows_deleted >= to.len());
+    let start = Instant::now();
     for ((client, _), to) in connections.iter_mut().zip(to) {
         assert_eq!(client.read(&mut [0; 2]).unwrap_err().kind(), ErrorKind::ConnectionReset, "{to:?}");
     }
-    assert!(begin.elapsed() < Duration::from_secs(5), "{:?}", begin.elapsed());
+    assert!(start.elapsed() < Duration::from_secs(5), "{:?}", start.elapsed());
 }
 
 /// Connects from `port` on the outside machine to the host's port 8080.
@@ -143,7 +145,7 @@ fn reset(end: TcpStream) {
 }
 
 #[test]
-fn a_client_whose_connection_was_reset_is_led_anew_from_the_same_port() {
+fn reconnect_from_same_port_after_reset_reaches_new_backend() {
     let mut t = Topology::new();
     let mut plan = plan(&mut t);
     plan.running = [ip("10.1.0.6").into()].into();
@@ -158,7 +160,7 @@ fn a_client_whose_connection_was_reset_is_led_anew_from_the_same_port() {
     plan.draining = plan.running.clone();
     apply(&t, &network, &plan);
     // A reset that follows unacknowledged data leaves the conntrack entry in the established state.
-    (0..20).for_each(|_| talk(&mut connections[1]));
+    (0..20).for_each(|_| exchange_data(&mut connections[1]));
     for (mut client, server) in connections {
         reset(server);
         assert_eq!(client.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
@@ -166,7 +168,7 @@ fn a_client_whose_connection_was_reset_is_led_anew_from_the_same_port() {
     // The managers report that the task stopped before its container leaves the network.
     (plan.running, plan.draining) = Default::default();
     apply(&t, &network, &plan);
-    plan.attachments.retain(|on| on.container != topology::container(6));
+    plan.attachments.retain(|attachment| attachment.container != topology::container(6));
     apply(&t, &network, &plan);
     for port in ports {
         assert_eq!(std::io::read_to_string(connect_from(&t, port).unwrap()).unwrap(), format!("a {OUTSIDE}"));
@@ -174,7 +176,7 @@ fn a_client_whose_connection_was_reset_is_led_anew_from_the_same_port() {
 }
 
 #[test]
-fn who_speaks_to_a_container_that_is_gone_at_its_own_address_is_told() {
+fn direct_connection_to_removed_container_is_reset() {
     let mut t = Topology::new();
     let mut plan = plan(&mut t);
     let network = Network::new(key());
@@ -182,7 +184,7 @@ fn who_speaks_to_a_container_that_is_gone_at_its_own_address_is_told() {
     let listener = netns::within(&t.path("b"), || Ok(TcpListener::bind("0.0.0.0:80").unwrap())).unwrap();
     let mut client = netns::within(&t.path("a"), || Ok(TcpStream::connect("10.1.0.6:80").unwrap())).unwrap();
     let _server = listener.accept().unwrap();
-    plan.attachments.retain(|on| on.container != topology::container(6));
+    plan.attachments.retain(|attachment| attachment.container != topology::container(6));
     apply(&t, &network, &plan);
     client.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
     client.write_all(b"?").unwrap();
@@ -191,27 +193,27 @@ fn who_speaks_to_a_container_that_is_gone_at_its_own_address_is_told() {
 
 /// Regression test: deleting and recreating the table refused about one connection in a few hundred rounds.
 #[test]
-fn nobody_is_refused_while_the_rules_are_replaced() {
+fn no_connection_is_refused_while_rules_are_replaced() {
     const ROUNDS: usize = 500;
     let mut t = Topology::new();
     let mut plan = plan(&mut t);
     let network = Network::new(key());
     apply(&t, &network, &plan);
     let listener = netns::within(&t.path("a"), || Ok(TcpListener::bind("0.0.0.0:80").unwrap())).unwrap();
-    let over = AtomicBool::new(false);
+    let done = AtomicBool::new(false);
     let connect = || {
         let client = TcpStream::connect_timeout(&(HOST, 8081).into(), Duration::from_secs(10))?;
         listener.accept().map(|_server| reset(client))
     };
-    let until_over = || std::iter::repeat_with(connect).take_while(|_| !over.load(Ordering::Relaxed)).collect();
+    let until_done = || std::iter::repeat_with(connect).take_while(|_| !done.load(Ordering::Relaxed)).collect();
     std::thread::scope(|scope| {
-        let client = scope.spawn(|| netns::within::<Result<()>>(&t.path("outside"), || Ok(until_over())).unwrap());
+        let client = scope.spawn(|| netns::within::<Result<()>>(&t.path("outside"), || Ok(until_done())).unwrap());
         let replace = |_: &usize| {
             plan.networks[2].apart ^= true;
             t.on_host(|| network.apply(&plan)).is_ok_and(|report| report.table_replaced)
         };
         let replaced = (0..ROUNDS).filter(replace).count();
-        over.store(true, Ordering::Relaxed);
+        done.store(true, Ordering::Relaxed);
         assert_eq!(replaced, ROUNDS);
         client.join().unwrap().unwrap();
     });

@@ -5,10 +5,10 @@ mod topology;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use model::{Link, Protocol};
+use model::{NetworkDriver, Protocol};
 use net::Network;
 use net::plan::{AttachmentPlan, NodePlan, PortPlan};
-use topology::{HOST, HOST6, OUTSIDE, Topology, dual_plan, key};
+use topology::{HOST, HOST6, OUTSIDE, Topology, dual_stack_plan, key};
 
 /// Writes the payload of each IPv4 or IPv6 datagram received on port 99 to the file named by its argument.
 const LISTEN: &str = r#"
@@ -46,7 +46,7 @@ for source, to, text in (words.split() for words in sys.argv[2:]):
 "#;
 
 fn start(t: &mut Topology) -> (Network, NodePlan) {
-    let plan = dual_plan(t);
+    let plan = dual_stack_plan(t);
     let network = Network::new(key());
     let report = t.on_host(|| network.apply(&plan).unwrap());
     assert!(report.failures.is_empty(), "{:?}", report.failures);
@@ -54,19 +54,19 @@ fn start(t: &mut Topology) -> (Network, NodePlan) {
 }
 
 /// Returns the MAC address of the host side of a container's veth pair.
-fn host_side(t: &Topology, plan: &NodePlan, attachment: usize) -> String {
+fn host_side_mac(t: &Topology, plan: &NodePlan, attachment: usize) -> String {
     let device = plan.device(&plan.attachments[attachment]);
     let shown = String::from_utf8(t.run("host", "ip", &["-o", "link", "show", &device]).stdout).unwrap();
     shown.split("link/ether ").nth(1).unwrap().split(' ').next().unwrap().to_owned()
 }
 
 #[test]
-fn forged_packets_come_to_nobody() {
+fn forged_packets_are_dropped() {
     let mut t = Topology::new();
     let (_network, plan) = start(&mut t);
-    let heard = |name: &str| t.run_dir().join(format!("{name}.heard"));
+    let log_path = |name: &str| t.run_dir().join(format!("{name}.heard"));
     for name in ["b", "d", "outside"] {
-        t.spawn(name, LISTEN, &[heard(name).to_str().unwrap()]);
+        t.spawn(name, LISTEN, &[log_path(name).to_str().unwrap()]);
     }
     // a (10.1.0.5, fd00:1::5) and b are on network 1, c is on network 2, and b and d are on network 3. The host is
     // 10.1.0.1.
@@ -96,15 +96,15 @@ fn forged_packets_come_to_nobody() {
         "10.1.0.5 10.1.0.6 end",
         "10.1.0.5 192.0.2.2 end",
     ];
-    let to = host_side(&t, &plan, 0);
+    let to = host_side_mac(&t, &plan, 0);
     let mut arguments = vec!["-c", FORGE, to.as_str()];
     arguments.extend(packets);
     let forged = t.run("a", "python3", &arguments);
     assert!(forged.status.success(), "{}", String::from_utf8_lossy(&forged.stderr));
-    let read = |name: &str| std::fs::read_to_string(heard(name)).unwrap_or_default();
-    let begin = std::time::Instant::now();
+    let read = |name: &str| std::fs::read_to_string(log_path(name)).unwrap_or_default();
+    let started = std::time::Instant::now();
     while !(read("b").contains("end") && read("outside").contains("end")) {
-        assert!(begin.elapsed().as_secs() < 20, "b: {:?}, outside: {:?}", read("b"), read("outside"));
+        assert!(started.elapsed().as_secs() < 20, "b: {:?}, outside: {:?}", read("b"), read("outside"));
         std::thread::sleep(std::time::Duration::from_millis(20));
     }
     assert_eq!([read("b"), read("d"), read("outside")], ["own\nown6\nend\n", "", "end\n"]);
@@ -112,7 +112,7 @@ fn forged_packets_come_to_nobody() {
 
 /// Broadcasts spoofed ARP messages, neighbour advertisements and a router advertisement, and a frame for b's MAC
 /// address.
-const CLAIM: &str = r#"
+const SPOOF: &str = r#"
 import socket, struct, ipaddress
 s = socket.socket(socket.AF_PACKET, socket.SOCK_RAW); s.bind(('eth0', 0)); own = s.getsockname()[4]
 all4 = b'\xff' * 6
@@ -134,13 +134,13 @@ s.send(all4 + bytes.fromhex('02420a010006') + struct.pack('!H', 0x88b5) + bytes(
 
 /// Covers both a routed network, where each container has its own link, and a shared bridge.
 #[test]
-fn nobody_believes_who_it_says_that_it_is() {
-    [Link::Routed, Link::Bridge { name: None }].into_iter().for_each(nobody_believes);
+fn arp_and_ndp_spoofing_has_no_effect() {
+    [NetworkDriver::Routed, NetworkDriver::Bridge { name: None }].into_iter().for_each(check_spoofing_fails);
 }
 
-fn nobody_believes(link: Link) {
+fn check_spoofing_fails(link: NetworkDriver) {
     let mut t = Topology::new();
-    let mut plan = dual_plan(&mut t);
+    let mut plan = dual_stack_plan(&mut t);
     plan.vips.clear();
     plan.networks[0].link = link;
     let addresses = ["10.1.0.7", "fd00:1::7"].map(|address| address.parse().unwrap()).into();
@@ -150,18 +150,18 @@ fn nobody_believes(link: Link) {
     assert!(report.failures.is_empty(), "{:?}", report.failures);
     t.serve("b", Ipv4Addr::UNSPECIFIED, 80);
     t.serve("outside", OUTSIDE, 99);
-    let (four, six) = (Ipv4Addr::new(10, 1, 0, 6), "fd00:1::6".parse::<IpAddr>().unwrap());
-    t.serve("b", six, 81);
+    let (v4, v6) = (Ipv4Addr::new(10, 1, 0, 6), "fd00:1::6".parse::<IpAddr>().unwrap());
+    t.serve("b", v6, 81);
     let check = |when: &str| {
-        assert_eq!(t.ask("host", "tcp", four, 80), "b 10.1.0.1", "{when}");
-        assert_eq!(t.ask("host", "tcp", six, 81), "b fd00:1::1", "{when}");
-        assert_eq!(t.ask("c", "tcp", four, 80), "b 10.1.0.7", "{when}");
-        assert_eq!(t.ask("c", "tcp", six, 81), "b fd00:1::7", "{when}");
-        assert_eq!(t.ask("b", "tcp", OUTSIDE, 99), format!("outside {HOST}"), "{when}");
+        assert_eq!(t.request("host", "tcp", v4, 80), "b 10.1.0.1", "{when}");
+        assert_eq!(t.request("host", "tcp", v6, 81), "b fd00:1::1", "{when}");
+        assert_eq!(t.request("c", "tcp", v4, 80), "b 10.1.0.7", "{when}");
+        assert_eq!(t.request("c", "tcp", v6, 81), "b fd00:1::7", "{when}");
+        assert_eq!(t.request("b", "tcp", OUTSIDE, 99), format!("outside {HOST}"), "{when}");
     };
     // Fill the neighbour caches first, because existing entries can be poisoned too.
     check("before");
-    let claimed = t.run("a", "python3", &["-c", CLAIM]);
+    let claimed = t.run("a", "python3", &["-c", SPOOF]);
     assert!(claimed.status.success(), "{}", String::from_utf8_lossy(&claimed.stderr));
     check("after");
     let routes = String::from_utf8(t.run("host", "ip", &["-6", "route", "show", "table", "all"]).stdout).unwrap();
@@ -169,7 +169,7 @@ fn nobody_believes(link: Link) {
 }
 
 #[test]
-fn the_nodes_own_ports_and_links_are_closed_but_to_whom_they_were_opened() {
+fn host_ports_and_cloud_metadata_require_explicit_access() {
     let mut t = Topology::new();
     let (network, mut plan) = start(&mut t);
     let metadata = ["169.254.169.254", "100.100.100.200", "168.63.129.16", "fd00:ec2::254", "fd20:ce::254"];
@@ -178,24 +178,25 @@ fn the_nodes_own_ports_and_links_are_closed_but_to_whom_they_were_opened() {
         t.ip("outside", &format!("addr add {address} dev eth0 nodad"));
         t.ip("host", &format!("route add {address} dev uplink0"));
     }
-    let ask_metadata = |from: &str| metadata.map(|at| t.ask(from, "tcp", at, if at.is_ipv4() { 80 } else { 81 }));
+    let request_metadata =
+        |from: &str| metadata.map(|at| t.request(from, "tcp", at, if at.is_ipv4() { 80 } else { 81 }));
     t.serve("outside", Ipv4Addr::UNSPECIFIED, 80);
     t.serve("outside", Ipv6Addr::UNSPECIFIED, 81);
     t.serve("host", Ipv4Addr::UNSPECIFIED, 2222);
     t.serve("host", HOST6, 2223);
     t.serve("a", Ipv4Addr::UNSPECIFIED, 80);
     assert!(
-        ask_metadata("host").iter().all(|answer| answer.starts_with("outside ")),
+        request_metadata("host").iter().all(|response| response.starts_with("outside ")),
         "the host must reach the metadata endpoints"
     );
-    assert_eq!(ask_metadata("a"), ["ConnectionRefusedError"; 5]);
+    assert_eq!(request_metadata("a"), ["ConnectionRefusedError"; 5]);
     // Azure's metadata address is also its DNS server. Port 53 stays closed on the other metadata addresses.
     for (address, expected) in
         [(metadata[2], format!("outside {HOST}")), (metadata[1], "ConnectionRefusedError".into())]
     {
         t.serve("outside", address, 53);
         for kind in ["tcp", "udp"] {
-            assert_eq!(t.ask("a", kind, address, 53), expected, "{kind} {address}");
+            assert_eq!(t.request("a", kind, address, 53), expected, "{kind} {address}");
         }
     }
     let own: [IpAddr; 4] = [
@@ -206,24 +207,24 @@ fn the_nodes_own_ports_and_links_are_closed_but_to_whom_they_were_opened() {
     ];
     for kind in ["tcp", "udp"] {
         for address in own {
-            assert_eq!(t.ask("a", kind, address, 2222), "ConnectionRefusedError", "{kind} {address}");
+            assert_eq!(t.request("a", kind, address, 2222), "ConnectionRefusedError", "{kind} {address}");
         }
-        assert_eq!(t.ask("a", kind, HOST6, 2223), "ConnectionRefusedError", "{kind}");
+        assert_eq!(t.request("a", kind, HOST6, 2223), "ConnectionRefusedError", "{kind}");
     }
-    assert_eq!(t.ask("host", "tcp", Ipv4Addr::new(10, 1, 0, 5), 80), "a 10.1.0.1", "replies to the host must pass");
+    assert_eq!(t.request("host", "tcp", Ipv4Addr::new(10, 1, 0, 5), 80), "a 10.1.0.1", "replies to the host must pass");
     assert!(t.run("a", "ping", &["-c", "1", "-W", "5", "10.1.0.1"]).status.success());
     // A port published on one address remains a host port on the other addresses.
     plan.ports.push(PortPlan { host_ip: Some(HOST.into()), ..topology::port(Protocol::Tcp, 2222, &[(5, 80)]) });
     t.on_host(|| network.apply(&plan).unwrap());
-    assert_eq!(t.ask("b", "tcp", HOST, 2222), "a 10.1.0.6");
-    assert_eq!(t.ask("b", "tcp", own[1], 2222), "ConnectionRefusedError");
+    assert_eq!(t.request("b", "tcp", HOST, 2222), "a 10.1.0.6");
+    assert_eq!(t.request("b", "tcp", own[1], 2222), "ConnectionRefusedError");
     plan.ports.pop();
     let reach = &mut plan.attachments[0].reach;
     reach.host = true;
     reach.link = metadata.into();
     t.on_host(|| network.apply(&plan).unwrap());
-    assert_eq!(t.ask("a", "tcp", HOST, 2222), "host 10.1.0.5");
-    assert_eq!(t.ask("a", "tcp", HOST6, 2223), "host fd00:1::5");
-    assert!(ask_metadata("a").iter().all(|answer| answer.starts_with("outside ")));
-    assert_eq!(t.ask("b", "tcp", HOST, 2222), "ConnectionRefusedError", "other containers must not gain access");
+    assert_eq!(t.request("a", "tcp", HOST, 2222), "host 10.1.0.5");
+    assert_eq!(t.request("a", "tcp", HOST6, 2223), "host fd00:1::5");
+    assert!(request_metadata("a").iter().all(|response| response.starts_with("outside ")));
+    assert_eq!(t.request("b", "tcp", HOST, 2222), "ConnectionRefusedError", "other containers must not gain access");
 }

@@ -8,16 +8,16 @@ use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 use model::{MeshKey, NodeId};
-use net::mesh::{Elsewhere, Tunnel};
-use net::peers::{Mesh, Peer, Zone};
+use net::mesh::{RoamedEndpoints, UserspaceTunnel};
+use net::peers::{ConntrackZone, Mesh, Peer};
 use topology::{OUTSIDE, Topology, key};
 
 const PORT: u16 = 2378;
 
 /// The wireguard-go process, which runs in the outside machine's namespace.
-struct Standard(Child);
+struct WireguardGo(Child);
 
-impl Drop for Standard {
+impl Drop for WireguardGo {
     fn drop(&mut self) {
         // On SIGTERM, wireguard-go removes its interface and socket.
         let _ = Command::new("kill").arg(self.0.id().to_string()).status();
@@ -81,17 +81,17 @@ s = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
 for _ in range(int(sys.argv[2])): s.sendto(bytes(1300), (sys.argv[1], 9))
 "#;
 
-fn until(what: &str, mut done: impl FnMut() -> bool) {
-    let begin = Instant::now();
+fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
+    let start = Instant::now();
     while !done() {
-        assert!(begin.elapsed() < Duration::from_secs(30), "{what}");
+        assert!(start.elapsed() < Duration::from_secs(30), "{what}");
         std::thread::sleep(Duration::from_millis(50));
     }
 }
 
 /// Checks that rekeying loses no packets, with ten pings per second for `ORCA_PING_SECONDS` (`make partition`). The
 /// initiator of a session rekeys after two minutes.
-fn keys_change_without_loss(t: &Topology, device: &str) {
+fn check_rekeying_loses_no_packets(t: &Topology, device: &str) {
     let seconds: u32 = std::env::var("ORCA_PING_SECONDS").map_or(0, |text| text.parse().unwrap());
     let handshake = || -> u64 {
         let shown = String::from_utf8(t.run("outside", "wg", &["show", device, "latest-handshakes"]).stdout).unwrap();
@@ -100,29 +100,31 @@ fn keys_change_without_loss(t: &Topology, device: &str) {
     let (before, count) = (handshake(), 10 * seconds + 2);
     // With a deadline, ping keeps sending while it waits for late replies. So check each reply by its sequence number.
     let (times, deadline) = (count.to_string(), (2 * seconds + 10).to_string());
-    let said = t.run("host", "ping", &["-n", "-i", "0.1", "-c", &times, "-w", &deadline, "10.5.0.2"]).stdout;
-    let said = String::from_utf8(said).unwrap();
-    let lost: Vec<u32> = (1..=count).filter(|number| !said.contains(&format!("icmp_seq={number} ttl="))).collect();
+    let output = t.run("host", "ping", &["-n", "-i", "0.1", "-c", &times, "-w", &deadline, "10.5.0.2"]).stdout;
+    let output = String::from_utf8(output).unwrap();
+    let lost: Vec<u32> = (1..=count).filter(|number| !output.contains(&format!("icmp_seq={number} ttl="))).collect();
     assert!(lost.is_empty(), "no reply to these of {count} pings: {lost:?}");
     assert!(seconds <= 130 || handshake() > before, "no rekey within {seconds} s");
 }
 
 /// Throttles the uplink until the tunnel's socket blocks, and checks that the tunnel still receives.
-fn it_receives_while_it_cannot_send(t: &Topology, device: &str) {
-    let tc = |words: &str| assert!(t.run("host", "tc", &words.split(' ').collect::<Vec<_>>()).status.success());
+fn check_receives_while_send_is_blocked(t: &Topology, device: &str) {
+    let tc = |args: &str| assert!(t.run("host", "tc", &args.split(' ').collect::<Vec<_>>()).status.success());
     let flood = |from, to, count| assert!(t.run(from, "python3", &["-c", FLOOD, to, count]).status.success());
-    let count = |way: &str| {
-        let told = t.run("host", "ip", &["-s", "-j", "link", "show", device]).stdout;
-        serde_json::from_slice::<serde_json::Value>(&told).unwrap()[0]["stats64"][way]["packets"].as_u64().unwrap()
+    let count = |direction: &str| {
+        let output = t.run("host", "ip", &["-s", "-j", "link", "show", device]).stdout;
+        serde_json::from_slice::<serde_json::Value>(&output).unwrap()[0]["stats64"][direction]["packets"]
+            .as_u64()
+            .unwrap()
     };
     tc("qdisc add dev uplink0 root tbf rate 8kbit burst 128k limit 64m");
-    until("the tunnel stops reading from its device", || {
+    wait_until("the tunnel stops reading from its device", || {
         let before = count("tx");
         flood("host", "10.5.0.2", "5000");
         count("tx") == before
     });
     let before = count("rx");
-    until("the tunnel still receives packets", || {
+    wait_until("the tunnel still receives packets", || {
         flood("outside", "10.5.0.1", "1");
         count("rx") > before
     });
@@ -130,7 +132,7 @@ fn it_receives_while_it_cannot_send(t: &Topology, device: &str) {
 }
 
 #[test]
-fn it_speaks_with_a_standard_peer() {
+fn mesh_interoperates_with_wireguard_go() {
     let t = Topology::new();
     let shell = |name: &str, script: &str| {
         let output = t.run(name, "sh", &["-c", script]);
@@ -144,8 +146,8 @@ fn it_speaks_with_a_standard_peer() {
     };
     let device = format!("wgt{}", std::process::id());
     let mut command = t.command("outside", "wireguard-go");
-    let _standard = Standard(command.args(["-f", &device]).env("WG_PROCESS_FOREGROUND", "1").spawn().unwrap());
-    until("wireguard-go starts", || t.run("outside", "wg", &["show", &device]).status.success());
+    let _standard = WireguardGo(command.args(["-f", &device]).env("WG_PROCESS_FOREGROUND", "1").spawn().unwrap());
+    wait_until("wireguard-go starts", || t.run("outside", "wg", &["show", &device]).status.success());
     let private = t.path("private");
     let private = private.display();
     let theirs = shell("outside", &format!("umask 077; wg genkey > {private}; wg pubkey < {private}"));
@@ -158,13 +160,13 @@ fn it_speaks_with_a_standard_peer() {
         key: theirs,
         endpoint: (OUTSIDE, PORT).into(),
         prefixes: prefixes("10.5.0.2/32"),
-        zone: Zone::NONE,
+        zone: ConntrackZone::NONE,
     };
-    let mesh = Mesh { device: key().mesh(), port: PORT, mtu: 1420, peers: vec![peer], ingress: None };
+    let mesh = Mesh { device: key().mesh_device(), port: PORT, mtu: 1420, peers: vec![peer], ingress: None };
     let open = || {
         t.on_host(|| {
             net::netlink::ensure_mesh(&mesh.device, mesh.mtu).unwrap();
-            Tunnel::open(&mesh, Some([7; 32]), &Elsewhere::new()).unwrap()
+            UserspaceTunnel::open(&mesh, Some([7; 32]), &RoamedEndpoints::new()).unwrap()
         })
     };
     let tunnel = open();
@@ -181,44 +183,44 @@ fn it_speaks_with_a_standard_peer() {
     let messages = t.path("messages");
     t.spawn("outside", CAPTURE, &[messages.to_str().unwrap()]);
     // wireguard-go initiates the handshake.
-    until("the peer initiates a session", || ping("outside", "10.5.0.1"));
+    wait_until("the peer initiates a session", || ping("outside", "10.5.0.1"));
     for (sender, address, receiver) in [("host", "10.5.0.1", "outside"), ("outside", "10.5.0.2", "host")] {
         t.spawn(sender, STREAM, &["send", address]);
-        let heard = t.run(receiver, "python3", &["-c", STREAM, "receive", address]);
-        assert_eq!(String::from_utf8_lossy(&heard.stdout).trim(), "True", "from {sender}");
+        let received = t.run(receiver, "python3", &["-c", STREAM, "receive", address]);
+        assert_eq!(String::from_utf8_lossy(&received.stdout).trim(), "True", "from {sender}");
     }
-    keys_change_without_loss(&t, &device);
+    check_rekeying_loses_no_packets(&t, &device);
     // Packets from a source outside the peer's allowed IPs are dropped. A reply would have no route anyway, so check
     // the interface's RX counters.
     shell("outside", &format!("ip addr add 10.5.0.9/32 dev {device}"));
-    let came = || shell("host", &format!("ip -s -o link show {} | sed 's/.*RX:/RX:/; s/TX:.*//'", mesh.device));
-    let before = came();
-    let lie = shell("outside", "busybox ping -c 1 -W 1 -I 10.5.0.9 10.5.0.1 || true");
-    assert!(lie.contains("1 packets transmitted"), "{lie}");
-    assert_eq!(came(), before, "packets from outside the peer's allowed IPs must be dropped");
+    let rx_counters = || shell("host", &format!("ip -s -o link show {} | sed 's/.*RX:/RX:/; s/TX:.*//'", mesh.device));
+    let before = rx_counters();
+    let spoofed = shell("outside", "busybox ping -c 1 -W 1 -I 10.5.0.9 10.5.0.1 || true");
+    assert!(spoofed.contains("1 packets transmitted"), "{spoofed}");
+    assert_eq!(rx_counters(), before, "packets from outside the peer's allowed IPs must be dropped");
     assert!(ping("outside", "10.5.0.1"));
-    assert_ne!(came(), before, "packets from the peer's own address must be counted");
+    assert_ne!(rx_counters(), before, "packets from the peer's own address must be counted");
     // Invalid datagrams must not be delivered or disturb the session. `make mutate` runs more rounds.
-    until("each message type is captured", || messages.exists());
+    wait_until("each message type is captured", || messages.exists());
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u32>().ok()).unwrap_or(1);
     let (seed, rounds) = (number("SEED"), number("FUZZ_ROUNDS"));
     eprintln!("SEED={seed} FUZZ_ROUNDS={rounds}");
-    let before = came();
+    let before = rx_counters();
     python(NOISE, &format!("{},{seed},{}", messages.display(), 10_000 * rounds));
-    assert_eq!(came(), before);
+    assert_eq!(rx_counters(), before);
     for (from, to) in [("host", "10.5.0.2"), ("outside", "10.5.0.1")] {
         assert!(ping(from, to) || ping(from, to), "from {from}");
     }
     // The peer roams to another port, and the tunnel follows the source of its packets.
     shell("outside", &format!("wg set {device} listen-port {}", PORT + 1));
-    until("the peer's packets arrive from its new port", || ping("outside", "10.5.0.1"));
+    wait_until("the peer's packets arrive from its new port", || ping("outside", "10.5.0.1"));
     assert!(ping("host", "10.5.0.2"), "packets must go to the peer's new port");
     shell("outside", &format!("wg set {device} listen-port {PORT}"));
     // Orca's side initiates the handshake, like a restarted netd that has only the key.
     drop(tunnel);
     let _tunnel = open();
-    until("the tunnel initiates a session", || ping("host", "10.5.0.2"));
-    keys_change_without_loss(&t, &device);
-    it_receives_while_it_cannot_send(&t, &mesh.device);
-    until("sending resumes", || ping("host", "10.5.0.2"));
+    wait_until("the tunnel initiates a session", || ping("host", "10.5.0.2"));
+    check_rekeying_loses_no_packets(&t, &device);
+    check_receives_while_send_is_blocked(&t, &mesh.device);
+    wait_until("sending resumes", || ping("host", "10.5.0.2"));
 }

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use model::{IpSubnet, MeshKey, NodeId, Protocol};
 use net::Network;
 use net::mesh::packet::vxlan;
-use net::mesh::{Elsewhere, End};
-use net::peers::{Ingress, Mesh, Peer, zones};
-use net::plan::{AttachmentPlan, Crossing, MeshPlan, NodeKey, NodePlan, PortPlan};
-use topology::{HOST, HOST6, OUTSIDE, Topology, apply, attachment, dual_plan, key, next_datagram, port};
+use net::mesh::{MeshBackend, RoamedEndpoints};
+use net::peers::{Ingress, Mesh, Peer, assign_zones};
+use net::plan::{AttachmentPlan, IngressPlan, MeshPlan, NodeKey, NodePlan, PortPlan};
+use topology::{HOST, HOST6, OUTSIDE, Topology, apply, attachment, dual_stack_plan, key, next_datagram, port};
 
 const UFW: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/topology/ufw.rules");
 /// The published ports of the task on the host, and of the task on the other node.
@@ -50,19 +50,25 @@ fn parse<T: std::str::FromStr<Err: std::fmt::Debug>, const N: usize>(texts: [&st
 fn peer(node: u128, key: MeshKey, address: Ipv4Addr, prefixes: &[IpSubnet]) -> Peer {
     let node = NodeId::from_random(node);
     let (endpoint, prefixes) = ((address, 2378).into(), prefixes.iter().copied().collect());
-    Peer { node, key, endpoint, prefixes, zone: zones([node])[&node] }
+    Peer { node, key, endpoint, prefixes, zone: assign_zones([node])[&node] }
 }
 
 fn mesh(node: u128, peers: Vec<Peer>) -> Mesh {
     let node = NodeId::from_random(node);
-    let key = NodeKey::of(node);
-    Mesh { device: key.mesh(), port: 2378, mtu: 1420, peers, ingress: Some(Ingress { device: key.ingress(), node }) }
+    let key = NodeKey::from_node_id(node);
+    Mesh {
+        device: key.mesh_device(),
+        port: 2378,
+        mtu: 1420,
+        peers,
+        ingress: Some(Ingress { device: key.ingress_device(), node }),
+    }
 }
 
 /// A two-node cluster: the host with task a, and the node "outside" with task r. A client is attached to another link
 /// of the host.
 struct Cluster {
-    ends: [End; 2],
+    tunnels: [MeshBackend; 2],
     network: Network,
     plan: NodePlan,
     t: Topology,
@@ -71,7 +77,7 @@ struct Cluster {
 impl Cluster {
     fn new() -> Self {
         let mut t = Topology::new();
-        let mut plan = dual_plan(&mut t);
+        let mut plan = dual_stack_plan(&mut t);
         let client = t.namespace("client");
         t.ip("host", &format!("link add lan0 type veth peer name eth0 netns {}", client.display()));
         for (name, device, last) in [("host", "lan0", 1), ("client", "eth0", 2)] {
@@ -106,74 +112,78 @@ impl Cluster {
         let forwarded =
             [Protocol::Tcp, Protocol::Udp].map(|protocol| (protocol, REMOTE, host_mesh(unknown).peers[0].zone));
         // The remote node also has a task with the local task's address. It must not receive the local task's clients.
-        let away = remote.into_iter().chain(local).map(|address| (address, forwarded.into())).collect();
-        let crossing = Crossing { away, here: [(local[0], Protocol::Udp, 99)].into() };
+        let remote_backends = remote.into_iter().chain(local).map(|address| (address, forwarded.into())).collect();
+        let crossing = IngressPlan { away: remote_backends, here: [(local[0], Protocol::Udp, 99)].into() };
         let foreign = [(network_id, [leased, third].concat())].into();
         plan.mesh = Some(MeshPlan { mesh: host_mesh(unknown), foreign, crossing });
         let network = Network::new(key());
         apply(&t, &network, &plan);
 
-        let mut other = NodePlan::empty(NodeKey::of(NodeId::from_random(NODES[1])));
+        let mut other = NodePlan::empty(NodeKey::from_node_id(NodeId::from_random(NODES[1])));
         other.networks.push(plan.networks[0].clone());
-        for (side, gateway) in other.networks[0].subnets.iter_mut().zip(parse(["10.1.0.129", "fd00:1::129"])) {
-            side.gateway = gateway;
+        for (entry, gateway) in other.networks[0].subnets.iter_mut().zip(parse(["10.1.0.129", "fd00:1::129"])) {
+            entry.gateway = gateway;
         }
         other
             .attachments
             .push(AttachmentPlan { addresses: remote.into(), ..attachment(&t.namespace("r"), 130, 1, "eth0") });
-        let here = remote.into_iter().flat_map(|at| [(at, Protocol::Tcp, 80), (at, Protocol::Udp, 80)]).collect();
-        let (foreign, crossing) = ([(network_id, own.into())].into(), Crossing { here, ..Crossing::default() });
+        let local_backends =
+            remote.into_iter().flat_map(|at| [(at, Protocol::Tcp, 80), (at, Protocol::Udp, 80)]).collect();
+        let (foreign, crossing) =
+            ([(network_id, own.into())].into(), IngressPlan { here: local_backends, ..IngressPlan::default() });
         other.mesh = Some(MeshPlan { mesh: other_mesh(unknown), foreign, crossing });
         let report = t.within("outside", || Network::new(other.node_key.clone()).apply(&other).unwrap());
         assert!(report.failures.is_empty(), "{:?}", report.failures);
 
-        let open = |name, node| t.within(name, || End::open(&mesh(node, Vec::new()), None, &Elsewhere::new()).unwrap());
-        let ends = [open("host", NODES[0]), open("outside", NODES[1])];
-        t.on_host(|| ends[0].set_peers(&host_mesh(ends[1].key())).unwrap());
-        t.within("outside", || ends[1].set_peers(&other_mesh(ends[0].key())).unwrap());
+        let open = |name, node| {
+            t.within(name, || MeshBackend::open(&mesh(node, Vec::new()), None, &RoamedEndpoints::new()).unwrap())
+        };
+        let tunnels = [open("host", NODES[0]), open("outside", NODES[1])];
+        t.on_host(|| tunnels[0].set_peers(&host_mesh(tunnels[1].key())).unwrap());
+        t.within("outside", || tunnels[1].set_peers(&other_mesh(tunnels[0].key())).unwrap());
         for (name, addresses) in [("a", local), ("r", remote)] {
             addresses.into_iter().for_each(|address| _ = t.serve(name, address, 80));
         }
         let deadline = Instant::now() + Duration::from_secs(60);
-        while !t.ask("a", "udp", remote[0], 80).starts_with("r ") {
+        while !t.request("a", "udp", remote[0], 80).starts_with("r ") {
             assert!(Instant::now() < deadline, "the mesh did not come up in time");
         }
-        Self { ends, network, plan, t }
+        Self { tunnels, network, plan, t }
     }
 
     /// Replaces the host's firewall, as a reload does, and lets the node repair its own rules.
     fn load(&self, script: &str) {
         self.t.sh("host", &format!("nft flush ruleset\n{script}\n{PROBE}"));
-        let report = self.t.on_host(|| self.network.audit(&self.plan).unwrap());
+        let report = self.t.on_host(|| self.network.repair_drift(&self.plan).unwrap());
         assert!(report.failures.is_empty(), "{script}: {:?}", report.failures);
     }
 
     /// Sends requests to both tasks over TCP and UDP, IPv4 and IPv6. The first four responses are from the local task.
-    fn ask(&self, from: &str) -> [String; 8] {
+    fn request_all(&self, from: &str) -> [String; 8] {
         let addresses = |(kind, port)| [IpAddr::from(HOST), HOST6.into()].map(|to| (from, kind, to, port));
-        let asks = [("tcp", LOCAL), ("udp", LOCAL), ("tcp", REMOTE), ("udp", REMOTE)].map(addresses);
-        self.t.ask_all(asks.concat().try_into().unwrap())
+        let requests = [("tcp", LOCAL), ("udp", LOCAL), ("tcp", REMOTE), ("udp", REMOTE)].map(addresses);
+        self.t.request_all(requests.concat().try_into().unwrap())
     }
 
     /// Checks that external and local clients are served, and that each external packet is re-injected `reinjections`
     /// times.
-    fn serves(&self, script: &str, reinjections: u64) {
+    fn assert_served(&self, script: &str, reinjections: u64) {
         self.load(script);
         let expected =
             ["a", "a", "r", "r"].map(|task| ["198.51.100.2", "2001:db8:1::2"].map(|at| format!("{task} {at}")));
-        assert_eq!(self.ask("client"), expected.concat()[..], "{script}");
+        assert_eq!(self.request_all("client"), expected.concat()[..], "{script}");
         let arrived = self.t.take_counter("arrived");
         assert!(arrived >= 8, "{script}");
         assert_eq!(self.t.take_counter("reinjected"), arrived * reinjections, "{script}");
 
         for from in ["host", "b"] {
-            let tasks = self.ask(from).map(|answer| answer.split(' ').next().unwrap().to_owned());
+            let tasks = self.request_all(from).map(|response| response.split(' ').next().unwrap().to_owned());
             assert_eq!(tasks, ["a", "a", "a", "a", "r", "r", "r", "r"], "from {from}: {script}");
         }
         for (port, task) in [(LOCAL, "a "), (REMOTE, "r ")] {
             for kind in ["tcp", "udp"] {
                 assert!(
-                    self.t.ask("host", kind, Ipv4Addr::LOCALHOST, port).starts_with(task),
+                    self.t.request("host", kind, Ipv4Addr::LOCALHOST, port).starts_with(task),
                     "{kind} {port}: {script}"
                 );
             }
@@ -182,10 +192,10 @@ impl Cluster {
     }
 
     /// Checks that the client is not served, and that no packet is re-injected more than `reinjections` times.
-    fn blocks(&self, script: &str, reinjections: u64) {
+    fn assert_blocked(&self, script: &str, reinjections: u64) {
         self.load(script);
-        let answers = self.ask("client");
-        assert!(answers.iter().all(|answer| answer.ends_with("Error")), "{script}: {answers:?}");
+        let responses = self.request_all("client");
+        assert!(responses.iter().all(|response| response.ends_with("Error")), "{script}: {responses:?}");
         let arrived = self.t.take_counter("arrived");
         assert!((8..=16).contains(&arrived), "{arrived} packets, with retransmissions: {script}");
         assert_eq!(self.t.take_counter("reinjected"), arrived * reinjections, "{script}");
@@ -202,32 +212,37 @@ fn nft(chains: &[&str]) -> String {
 #[test]
 fn packets_are_reinjected_once_behind_common_firewalls() {
     let cluster = Cluster::new();
-    cluster.serves("", 0);
-    cluster.serves(&nft(&[]), 1);
+    cluster.assert_served("", 0);
+    cluster.assert_served(&nft(&[]), 1);
     let allowed = "ct state established,related accept; iif lo accept; meta l4proto ipv6-icmp accept; \
                    meta l4proto { tcp, udp } th dport { 2378, 4789, 8081, 8090 } accept";
-    cluster.serves(&nft(&[&format!("filter hook input priority 10; policy drop; {allowed}")]), 1);
+    cluster.assert_served(&nft(&[&format!("filter hook input priority 10; policy drop; {allowed}")]), 1);
     // Legacy tables cannot be removed again, so they come last.
     for variant in ["nft", "legacy"] {
-        let (four, six) = (format!("iptables-{variant}"), format!("ip6tables-{variant}"));
-        cluster
-            .serves(&format!("{four} -A INPUT -s 198.51.100.77 -j DROP; {six} -A INPUT -p tcp --dport 22 -j DROP"), 1);
+        let (iptables, ip6tables) = (format!("iptables-{variant}"), format!("ip6tables-{variant}"));
+        cluster.assert_served(
+            &format!("{iptables} -A INPUT -s 198.51.100.77 -j DROP; {ip6tables} -A INPUT -p tcp --dport 22 -j DROP"),
+            1,
+        );
         let ufw = format!(
-            "{four}-restore {UFW}
-             for p in tcp udp; do {four} -A ufw-user-input -p $p -m multiport --dports 2378,8081,8090 -j ACCEPT; done"
+            "{iptables}-restore {UFW}
+             for p in tcp udp; do {iptables} -A ufw-user-input -p $p -m multiport --dports 2378,8081,8090 -j ACCEPT; done"
         );
         if variant == "legacy" {
             // Orca cannot edit legacy tables, and tells the user to add these rules.
             let devices = key().device_prefix();
-            cluster.serves(&format!("{ufw}; for way in i o; do {four} -A FORWARD -$way {devices}+ -j ACCEPT; done"), 1);
-        } else {
-            cluster.serves(&ufw, 1);
-            // `ufw default deny outgoing`, with the host's own traffic to the mesh and to containers allowed.
-            let allow = format!("{four} -A ufw-user-output");
-            let outgoing = format!(
-                "{four} -P OUTPUT DROP; {four} -F ufw-track-output; {allow} -m conntrack --ctstate NEW -j ACCEPT"
+            cluster.assert_served(
+                &format!("{ufw}; for way in i o; do {iptables} -A FORWARD -$way {devices}+ -j ACCEPT; done"),
+                1,
             );
-            cluster.serves(&format!("{ufw}; {outgoing}"), 1);
+        } else {
+            cluster.assert_served(&ufw, 1);
+            // `ufw default deny outgoing`, with the host's own traffic to the mesh and to containers allowed.
+            let allow = format!("{iptables} -A ufw-user-output");
+            let outgoing = format!(
+                "{iptables} -P OUTPUT DROP; {iptables} -F ufw-track-output; {allow} -m conntrack --ctstate NEW -j ACCEPT"
+            );
+            cluster.assert_served(&format!("{ufw}; {outgoing}"), 1);
         }
     }
 }
@@ -236,21 +251,23 @@ fn packets_are_reinjected_once_behind_common_firewalls() {
 fn marks_zones_and_policy_routing_cannot_make_packets_loop() {
     let cluster = Cluster::new();
     // A changed mark reroutes the copy to lo.
-    cluster.serves(&nft(&["route hook output priority mangle; meta mark set 7"]), 1);
-    cluster.serves(&nft(&["route hook output priority 5000; ct state untracked meta mark set 7"]), 1);
+    cluster.assert_served(&nft(&["route hook output priority mangle; meta mark set 7"]), 1);
+    cluster.assert_served(&nft(&["route hook output priority 5000; ct state untracked meta mark set 7"]), 1);
     // The copy cannot be translated, and reaches the input hook again.
     let mark = "route hook output priority mangle; ct state untracked meta mark set 7";
     let notrack = "filter hook prerouting priority -400; meta l4proto { tcp, udp } th dport { 8081, 8090 } notrack";
-    cluster.blocks(&nft(&[notrack]), 1);
+    cluster.assert_blocked(&nft(&[notrack]), 1);
     let no_nat = "nat hook prerouting priority -110; iif lo meta l4proto { tcp, udp } redirect";
-    cluster.blocks(&nft(&[mark, no_nat]), 1);
+    cluster.assert_blocked(&nft(&[mark, no_nat]), 1);
     // The client's packets are tracked in a different conntrack zone than their copies.
     cluster.load(&nft(&["filter hook prerouting priority -400; iifname lan0 ct zone set 5"]));
-    cluster.ask("client");
+    cluster.request_all("client");
     assert!(cluster.t.take_counter("reinjected") <= cluster.t.take_counter("arrived"));
     // A host input rule applies even at a very late priority.
-    cluster
-        .blocks(&nft(&["filter hook input priority 5000; meta l4proto { tcp, udp } th dport { 8081, 8090 } drop"]), 0);
+    cluster.assert_blocked(
+        &nft(&["filter hook input priority 5000; meta l4proto { tcp, udp } th dport { 8081, 8090 } drop"]),
+        0,
+    );
 
     // Policy routing sends the copy to a router that would send it back.
     cluster.t.sh("client", "echo 1 >/proc/sys/net/ipv4/ip_forward; echo 1 >/proc/sys/net/ipv6/conf/all/forwarding");
@@ -262,7 +279,7 @@ fn marks_zones_and_policy_routing_cannot_make_packets_loop() {
         );
         cluster.t.sh("host", &format!("{rules}; {divert}"));
     }
-    cluster.blocks(&nft(&[mark]), 0);
+    cluster.assert_blocked(&nft(&[mark]), 0);
 }
 
 /// Builds an IPv4 datagram to port 99, without a UDP checksum.
@@ -275,11 +292,11 @@ fn datagram(source: [u8; 4], to: [u8; 4], payload: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn a_node_sends_only_from_its_own_addresses_and_into_its_own_networks() {
-    let Cluster { ends, t, plan, .. } = &Cluster::new();
+fn hostile_node_cannot_spoof_or_reach_other_networks() {
+    let Cluster { tunnels, t, plan, .. } = &Cluster::new();
     // The other node turns hostile: it drops its rules, takes more addresses, and sends all of 10/8 to the host.
-    let hostile = mesh(NODES[1], vec![peer(NODES[0], ends[0].key(), HOST, &parse(["10.0.0.0/8"]))]);
-    t.within("outside", || ends[1].set_peers(&hostile).unwrap());
+    let hostile = mesh(NODES[1], vec![peer(NODES[0], tunnels[0].key(), HOST, &parse(["10.0.0.0/8"]))]);
+    t.within("outside", || tunnels[1].set_peers(&hostile).unwrap());
     let (device, ingress) = (&hostile.device, &hostile.ingress.as_ref().unwrap().device);
     t.sh("outside", &format!("nft flush ruleset; ip route add 10.0.0.0/8 dev {device}"));
     t.sh("outside", "for at in 10.1.0.200 10.1.0.6 10.2.0.200; do ip addr add $at/32 dev lo; done");
@@ -302,7 +319,7 @@ fn a_node_sends_only_from_its_own_addresses_and_into_its_own_networks() {
 
     // CVE-2023-28840 and CVE-2023-28842: unencrypted VXLAN.
     let mut plain = Vec::new();
-    vxlan::enclose(&datagram([10, 1, 0, 129], [10, 1, 0, 5], b"plain VXLAN"), &mut plain);
+    vxlan::append_vxlan(&datagram([10, 1, 0, 129], [10, 1, 0, 5], b"plain VXLAN"), &mut plain);
     for to in ["192.0.2.1:4789", "192.0.2.1:2378"] {
         t.send("outside", "192.0.2.2", to, &plain);
         only_the_control_arrives(to);
@@ -319,7 +336,10 @@ fn a_node_sends_only_from_its_own_addresses_and_into_its_own_networks() {
     );
     t.sh(
         "host",
-        &format!("for c in all {}; do echo 0 >/proc/sys/net/ipv4/conf/$c/rp_filter; done", plan.node_key.ingress()),
+        &format!(
+            "for c in all {}; do echo 0 >/proc/sys/net/ipv4/conf/$c/rp_filter; done",
+            plan.node_key.ingress_device()
+        ),
     );
     t.send("outside", "10.2.0.200", "10.2.0.7:99", b"not published");
     t.send("outside", "127.0.0.9", "10.1.0.5:99", b"loopback");

@@ -10,12 +10,12 @@ use std::time::Duration;
 use net::Network;
 use net::plan::{Family, NodePlan, PortPlan};
 use net::ruleset::Ruleset;
-use topology::{HOST, HOST6, OUTSIDE, OUTSIDE6, Topology, apply, dual_plan, ip, key, plan, port, vip};
+use topology::{HOST, HOST6, OUTSIDE, OUTSIDE6, Topology, apply, dual_stack_plan, ip, key, plan, port, vip};
 
 /// Splits a table's text into lines that do not depend on how nft sorts and wraps elements.
 ///
 /// Also removes the parts that nft omits: a TCP reset implies the protocol, and `reject` defaults to port unreachable.
-fn normal(text: &str) -> Vec<String> {
+fn normalize(text: &str) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     let flat = text
         .replace(",\n", ", ")
@@ -41,9 +41,9 @@ fn normal(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn the_kernel_holds_what_the_text_says() {
+fn kernel_table_matches_text_form() {
     let mut topology = Topology::new();
-    let mut plan = dual_plan(&mut topology);
+    let mut plan = dual_stack_plan(&mut topology);
     let backend = SocketAddr::new("fd00:1::5".parse().unwrap(), 80);
     plan.ports.push(net::plan::PortPlan {
         host_ip: Some(HOST6.into()),
@@ -52,19 +52,19 @@ fn the_kernel_holds_what_the_text_says() {
     });
     let network = Network::new(key());
     apply(&topology, &network, &plan);
-    holds(&topology, &plan, Family::V4, "ip");
-    holds(&topology, &plan, Family::V6, "ip6");
+    assert_table_matches(&topology, &plan, Family::V4, "ip");
+    assert_table_matches(&topology, &plan, Family::V6, "ip6");
     plan.vips[0].affinity = true;
     plan.ports.iter_mut().for_each(|port| port.affinity = true);
     apply(&topology, &network, &plan);
-    holds(&topology, &plan, Family::V4, "ip");
-    holds(&topology, &plan, Family::V6, "ip6");
+    assert_table_matches(&topology, &plan, Family::V4, "ip");
+    assert_table_matches(&topology, &plan, Family::V6, "ip6");
 }
 
-fn holds(topology: &Topology, plan: &NodePlan, family: Family, word: &str) {
-    let listed = topology.run("host", "nft", &["list", "table", word, &key().table()]);
+fn assert_table_matches(topology: &Topology, plan: &NodePlan, family: Family, nft_family: &str) {
+    let listed = topology.run("host", "nft", &["list", "table", nft_family, &key().table()]);
     let listed = String::from_utf8(listed.stdout).unwrap();
-    let (expected, listed) = (normal(&Ruleset::of(family, plan).to_text()), normal(&listed));
+    let (expected, listed) = (normalize(&Ruleset::new(family, plan).to_text()), normalize(&listed));
     for line in expected.iter().filter(|line| !listed.contains(line)) {
         println!("missing: {line}");
     }
@@ -91,71 +91,82 @@ fn networks_are_isolated_and_ports_are_published() {
     t.serve("outside", OUTSIDE, 99);
 
     // Traffic within and between networks.
-    assert_eq!(t.ask("a", "tcp", ip("10.1.0.6"), 80), "b 10.1.0.5");
-    assert_eq!(t.ask("b", "udp", ip("10.1.0.5"), 80), "a 10.1.0.6");
-    assert_eq!(t.ask("b", "tcp", ip("10.3.0.8"), 80), "d 10.3.0.6");
+    assert_eq!(t.request("a", "tcp", ip("10.1.0.6"), 80), "b 10.1.0.5");
+    assert_eq!(t.request("b", "udp", ip("10.1.0.5"), 80), "a 10.1.0.6");
+    assert_eq!(t.request("b", "tcp", ip("10.3.0.8"), 80), "d 10.3.0.6");
     let [other, vip_of_another] = ["10.2.0.7", "10.1.0.2"].map(|address| ip(address).into());
     let between =
         [("a", "tcp", other), ("a", "udp", other), ("c", "tcp", vip_of_another), ("c", "udp", vip_of_another)];
-    assert_eq!(t.ask_all(between.map(|(from, kind, to)| (from, kind, to, 80))), ["TimeoutError"; 4]);
-    assert_eq!(t.ask("host", "tcp", ip("10.3.0.6"), 80), "b 10.3.0.1", "the host's source address must be the gateway");
+    assert_eq!(t.request_all(between.map(|(from, kind, to)| (from, kind, to, 80))), ["TimeoutError"; 4]);
+    assert_eq!(
+        t.request("host", "tcp", ip("10.3.0.6"), 80),
+        "b 10.3.0.1",
+        "the host's source address must be the gateway"
+    );
 
     // Traffic to and from the outside.
-    assert_eq!(t.ask("a", "tcp", OUTSIDE, 99), format!("outside {HOST}"), "masqueraded");
-    assert_eq!(t.ask("d", "tcp", OUTSIDE, 99), "OSError", "internal");
+    assert_eq!(t.request("a", "tcp", OUTSIDE, 99), format!("outside {HOST}"), "masqueraded");
+    assert_eq!(t.request("d", "tcp", OUTSIDE, 99), "OSError", "internal");
     let route = ["route", "add", "default", "via", "169.254.1.1", "dev", "eth0", "onlink"];
     assert!(t.run("d", "ip", &route).status.success());
     assert_eq!(
-        t.ask("d", "tcp", OUTSIDE, 99),
+        t.request("d", "tcp", OUTSIDE, 99),
         "TimeoutError",
         "an internal network must stay isolated even if the container adds a route"
     );
     let route = ["route", "add", "10.0.0.0/8", "via", "192.0.2.1"];
     assert!(t.run("outside", "ip", &route).status.success());
     let inner = ["10.1.0.5", "10.1.0.2"].map(|address| ("outside", "tcp", ip(address).into(), 80));
-    assert_eq!(t.ask_all(inner), ["TimeoutError"; 2], "unpublished ports and VIPs must be unreachable from outside");
+    assert_eq!(
+        t.request_all(inner),
+        ["TimeoutError"; 2],
+        "unpublished ports and VIPs must be unreachable from outside"
+    );
 
     // Published ports.
     for kind in ["tcp", "udp"] {
-        let answers = t.ask_often("outside", kind, HOST, 8080, 40);
+        let responses = t.request_many("outside", kind, HOST, 8080, 40);
         for name in ["a", "b"] {
-            let count = answers.iter().filter(|a| **a == format!("{name} {OUTSIDE}")).count();
-            assert!((8..=32).contains(&count), "{kind}: {name} got {count} of {answers:?}");
+            let count = responses.iter().filter(|a| **a == format!("{name} {OUTSIDE}")).count();
+            assert!((8..=32).contains(&count), "{kind}: {name} got {count} of {responses:?}");
         }
         for (from, to) in [("host", HOST), ("host", Ipv4Addr::LOCALHOST), ("c", HOST), ("a", HOST)] {
-            for answer in t.ask_often(from, kind, to, 8080, 8) {
-                assert!(answer.starts_with("a ") || answer.starts_with("b "), "{kind} {from} {to}: {answer}");
+            for response in t.request_many(from, kind, to, 8080, 8) {
+                assert!(response.starts_with("a ") || response.starts_with("b "), "{kind} {from} {to}: {response}");
             }
         }
     }
-    assert_eq!(t.ask("a", "tcp", HOST, 8081), "a 10.1.0.1", "hairpin traffic must come from the gateway");
-    assert_eq!(t.ask("host", "tcp", Ipv4Addr::LOCALHOST, 8081), "a 10.1.0.1");
+    assert_eq!(t.request("a", "tcp", HOST, 8081), "a 10.1.0.1", "hairpin traffic must come from the gateway");
+    assert_eq!(t.request("host", "tcp", Ipv4Addr::LOCALHOST, 8081), "a 10.1.0.1");
 
     // VIPs.
-    let answers = t.ask_often("a", "tcp", ip("10.1.0.2"), 80, 40);
-    assert!(answers.iter().any(|x| x == "a 10.1.0.1") && answers.iter().any(|x| x == "b 10.1.0.5"), "{answers:?}");
-    assert!(t.ask_often("host", "udp", ip("10.1.0.2"), 80, 4).iter().all(|x| x.ends_with("10.1.0.1")));
+    let responses = t.request_many("a", "tcp", ip("10.1.0.2"), 80, 40);
+    assert!(
+        responses.iter().any(|x| x == "a 10.1.0.1") && responses.iter().any(|x| x == "b 10.1.0.5"),
+        "{responses:?}"
+    );
+    assert!(t.request_many("host", "udp", ip("10.1.0.2"), 80, 4).iter().all(|x| x.ends_with("10.1.0.1")));
 
     // With affinity, each client stays with one backend, and different clients reach both backends.
-    let by_chance = plan.clone();
+    let without_affinity = plan.clone();
     plan.vips[0].affinity = true;
     plan.ports.iter_mut().for_each(|port| port.affinity = true);
     apply(&t, &network, &plan);
-    let mut met = std::collections::BTreeSet::new();
+    let mut backends_seen = std::collections::BTreeSet::new();
     for last in 10..26 {
         t.ip("outside", &format!("addr add 192.0.2.{last}/24 dev eth0"));
         t.ip("outside", &format!("route replace {HOST} dev eth0 src 192.0.2.{last}"));
-        let mut answers = t.ask_often("outside", "tcp", HOST, 8080, 4);
-        answers.extend(t.ask_often("outside", "udp", HOST, 8080, 4));
-        answers.dedup();
-        assert_eq!(answers.len(), 1, "{answers:?}");
-        met.extend(answers[0].split(' ').next().map(str::to_owned));
+        let mut responses = t.request_many("outside", "tcp", HOST, 8080, 4);
+        responses.extend(t.request_many("outside", "udp", HOST, 8080, 4));
+        responses.dedup();
+        assert_eq!(responses.len(), 1, "{responses:?}");
+        backends_seen.extend(responses[0].split(' ').next().map(str::to_owned));
     }
-    assert_eq!(met.len(), 2, "{met:?}");
+    assert_eq!(backends_seen.len(), 2, "{backends_seen:?}");
     t.ip("outside", &format!("route del {HOST}"));
-    let answers = t.ask_often("a", "tcp", ip("10.1.0.2"), 80, 12);
-    assert!(answers.iter().all(|answer| *answer == answers[0]), "{answers:?}");
-    plan = by_chance;
+    let responses = t.request_many("a", "tcp", ip("10.1.0.2"), 80, 12);
+    assert!(responses.iter().all(|response| *response == responses[0]), "{responses:?}");
+    plan = without_affinity;
     apply(&t, &network, &plan);
 
     // Remove one backend, then the other.
@@ -168,7 +179,7 @@ fn networks_are_isolated_and_ports_are_published() {
         (0, 5, false),
         "only set elements must change"
     );
-    assert!(t.ask_often("outside", "tcp", HOST, 8080, 10).iter().all(|x| x.starts_with("a ")));
+    assert!(t.request_many("outside", "tcp", HOST, 8080, 10).iter().all(|x| x.starts_with("a ")));
     plan.vips = vec![vip(&[])];
     plan.ports[0] = port(model::Protocol::Tcp, 8080, &[]);
     plan.ports[1] = port(model::Protocol::Udp, 8080, &[]);
@@ -182,8 +193,8 @@ fn networks_are_isolated_and_ports_are_published() {
         ("host", "tcp", ip("10.1.0.2"), 80),
         ("a", "tcp", ip("10.1.0.77"), 80),
     ] {
-        let (answer, took) = t.timed(|t| t.ask(from, kind, to, number));
-        assert_eq!(answer, "ConnectionRefusedError", "{kind} from {from} to {to}:{number}");
+        let (response, took) = t.timed(|t| t.request(from, kind, to, number));
+        assert_eq!(response, "ConnectionRefusedError", "{kind} from {from} to {to}:{number}");
         assert!(
             took < Duration::from_secs(3),
             "{kind} from {from} to {to}:{number} must be refused immediately, but took {took:?}"
@@ -226,7 +237,7 @@ else:
 "#;
 
 #[test]
-fn sctp_is_led_as_the_others() {
+fn sctp_is_forwarded_like_tcp_and_udp() {
     let mut t = Topology::new();
     let mut plan = plan(&mut t);
     plan.vips = vec![vip(&[6])];
@@ -237,37 +248,37 @@ fn sctp_is_led_as_the_others() {
     for name in ["a", "b"] {
         t.spawn(name, SCTP, &["serve", name]);
     }
-    let ask_by = |from: &str, to: Ipv4Addr, ports: &[&str]| {
-        let heard = t.run(from, "python3", &[&["-c", SCTP, "ask", &to.to_string()], ports].concat());
-        String::from_utf8(heard.stdout).unwrap().trim().to_owned()
+    let request_with_ports = |from: &str, to: Ipv4Addr, ports: &[&str]| {
+        let output = t.run(from, "python3", &[&["-c", SCTP, "ask", &to.to_string()], ports].concat());
+        String::from_utf8(output.stdout).unwrap().trim().to_owned()
     };
-    let ask = |from: &str, to: Ipv4Addr, port: &str| ask_by(from, to, &[port]);
-    assert_eq!(ask("outside", HOST, "5060"), format!("a {OUTSIDE}"), "published");
-    assert_eq!(ask("outside", HOST, "5061"), "ConnectionRefusedError", "without a backend");
-    assert_eq!(ask("a", ip("10.1.0.2"), "80"), "b 10.1.0.5", "through the VIP");
+    let request = |from: &str, to: Ipv4Addr, port: &str| request_with_ports(from, to, &[port]);
+    assert_eq!(request("outside", HOST, "5060"), format!("a {OUTSIDE}"), "published");
+    assert_eq!(request("outside", HOST, "5061"), "ConnectionRefusedError", "without a backend");
+    assert_eq!(request("a", ip("10.1.0.2"), "80"), "b 10.1.0.5", "through the VIP");
     // The port can be reserved if the kernel supports SCTP sockets. Otherwise binding reports that SCTP is unsupported.
     let bound = t.on_host(|| net::netd::can_bind(model::Protocol::Sctp, (HOST, 5060).into()));
-    let speaks = std::fs::read_to_string("/proc/net/protocols").unwrap().contains("SCTP");
-    assert_eq!(bound.map_err(|error| error.kind()), if speaks { Ok(()) } else { Err(ErrorKind::Unsupported) });
+    let has_sctp = std::fs::read_to_string("/proc/net/protocols").unwrap().contains("SCTP");
+    assert_eq!(bound.map_err(|error| error.kind()), if has_sctp { Ok(()) } else { Err(ErrorKind::Unsupported) });
     // Use one client port throughout. The flow moves to the new backend as soon as the old one is removed.
-    let again = || ask_by("outside", HOST, &["5060", "9999"]);
+    let again = || request_with_ports("outside", HOST, &["5060", "9999"]);
     assert_eq!(again(), format!("a {OUTSIDE}"));
     plan.ports[0] = port(model::Protocol::Sctp, 5060, &[(6, 80)]);
     plan.draining = plan.running.clone();
     apply(&t, &network, &plan);
     assert_eq!(again(), format!("a {OUTSIDE}"), "the flow must stay while the backend drains");
     (plan.running, plan.draining) = Default::default();
-    plan.attachments.retain(|on| on.container != topology::container(5));
+    plan.attachments.retain(|attachment| attachment.container != topology::container(5));
     apply(&t, &network, &plan);
     assert_eq!(again(), format!("b {OUTSIDE}"));
 }
 
 #[test]
-fn ipv6_is_as_ipv4() {
+fn ipv6_behaves_like_ipv4() {
     let mut t = Topology::new();
-    let mut plan = dual_plan(&mut t);
-    let six = |text: &str| text.parse::<std::net::Ipv6Addr>().unwrap();
-    let backend = SocketAddr::new(six("fd00:1::5").into(), 80);
+    let mut plan = dual_stack_plan(&mut t);
+    let v6 = |text: &str| text.parse::<std::net::Ipv6Addr>().unwrap();
+    let backend = SocketAddr::new(v6("fd00:1::5").into(), 80);
     for port in &mut plan.ports[..2] {
         port.backends = vec![backend];
     }
@@ -275,53 +286,53 @@ fn ipv6_is_as_ipv4() {
     apply(&t, &network, &plan);
     for (name, address) in [("a", "fd00:1::5"), ("b", "::"), ("c", "fd00:2::7"), ("d", "fd00:3::8"), ("e", "fd00:4::9")]
     {
-        t.serve(name, six(address), 80);
+        t.serve(name, v6(address), 80);
     }
     t.serve("outside", OUTSIDE6, 99);
 
     // Traffic within and between networks. Neighbour discovery works despite the anti-spoofing rules.
-    assert_eq!(t.ask("a", "tcp", six("fd00:1::6"), 80), "b fd00:1::5");
-    assert_eq!(t.ask("b", "udp", six("fd00:1::5"), 80), "a fd00:1::6");
-    assert_eq!(t.ask("b", "tcp", six("fd00:3::8"), 80), "d fd00:3::6");
-    let [first, second] = ["fd00:1::5", "fd00:2::7"].map(|address| six(address).into());
+    assert_eq!(t.request("a", "tcp", v6("fd00:1::6"), 80), "b fd00:1::5");
+    assert_eq!(t.request("b", "udp", v6("fd00:1::5"), 80), "a fd00:1::6");
+    assert_eq!(t.request("b", "tcp", v6("fd00:3::8"), 80), "d fd00:3::6");
+    let [first, second] = ["fd00:1::5", "fd00:2::7"].map(|address| v6(address).into());
     let between = [("a", "tcp", second), ("a", "udp", second), ("e", "tcp", first), ("e", "udp", first)];
-    assert_eq!(t.ask_all(between.map(|(from, kind, to)| (from, kind, to, 80))), ["TimeoutError"; 4]);
+    assert_eq!(t.request_all(between.map(|(from, kind, to)| (from, kind, to, 80))), ["TimeoutError"; 4]);
     assert_eq!(
-        t.ask("host", "tcp", six("fd00:4::9"), 80),
+        t.request("host", "tcp", v6("fd00:4::9"), 80),
         "e fd00:4::1",
         "the host's source address must be the gateway"
     );
-    let (answer, took) = t.timed(|t| t.ask("a", "tcp", six("fd00:1::77"), 80));
-    assert_eq!(answer, "OSError", "an unassigned address must be unreachable");
+    let (response, took) = t.timed(|t| t.request("a", "tcp", v6("fd00:1::77"), 80));
+    assert_eq!(response, "OSError", "an unassigned address must be unreachable");
     assert!(took < Duration::from_secs(3), "the request must fail immediately, but took {took:?}");
     assert!(t.run("f", "ip", &["-6", "addr", "show", "dev", "eth0"]).stdout.is_empty());
 
     // Traffic to and from the outside.
     for from in ["a", "e"] {
-        assert_eq!(t.ask(from, "tcp", OUTSIDE6, 99), format!("outside {HOST6}"), "masqueraded");
+        assert_eq!(t.request(from, "tcp", OUTSIDE6, 99), format!("outside {HOST6}"), "masqueraded");
     }
-    assert_eq!(t.ask("d", "tcp", OUTSIDE6, 99), "OSError", "internal");
+    assert_eq!(t.request("d", "tcp", OUTSIDE6, 99), "OSError", "internal");
     t.ip("d", "route add default via fe80::1 dev eth0");
     assert_eq!(
-        t.ask("d", "tcp", OUTSIDE6, 99),
+        t.request("d", "tcp", OUTSIDE6, 99),
         "TimeoutError",
         "an internal network must stay isolated even if the container adds a route"
     );
     t.ip("outside", "route add fd00::/16 via 2001:db8::1");
-    assert_eq!(t.ask("outside", "tcp", six("fd00:1::5"), 80), "TimeoutError", "unpublished");
+    assert_eq!(t.request("outside", "tcp", v6("fd00:1::5"), 80), "TimeoutError", "unpublished");
 
     // Published ports preserve the client's address.
     for kind in ["tcp", "udp"] {
-        assert_eq!(t.ask("outside", kind, HOST6, 8080), format!("a {OUTSIDE6}"));
-        assert!(t.ask("host", kind, HOST6, 8080).starts_with("a "));
-        assert!(t.ask("c", kind, HOST6, 8080).starts_with("a "));
+        assert_eq!(t.request("outside", kind, HOST6, 8080), format!("a {OUTSIDE6}"));
+        assert!(t.request("host", kind, HOST6, 8080).starts_with("a "));
+        assert!(t.request("c", kind, HOST6, 8080).starts_with("a "));
     }
-    assert_eq!(t.ask("a", "tcp", HOST6, 8080), "a fd00:1::1", "hairpin traffic must come from the gateway");
+    assert_eq!(t.request("a", "tcp", HOST6, 8080), "a fd00:1::1", "hairpin traffic must come from the gateway");
 
     // A spoofed source address is dropped.
     t.ip("c", "addr add fd00:1::5/128 dev eth0 nodad");
     t.ip("c", "route add fd00:1::6 via fe80::1 dev eth0 src fd00:1::5");
-    assert_eq!(t.ask("c", "tcp", six("fd00:1::6"), 80), "TimeoutError");
+    assert_eq!(t.request("c", "tcp", v6("fd00:1::6"), 80), "TimeoutError");
 
     // Applying the plan again creates nothing, and teardown leaves nothing behind.
     let report = apply(&t, &Network::new(key()), &plan);
@@ -335,7 +346,7 @@ fn ipv6_is_as_ipv4() {
 }
 
 #[test]
-fn a_restarted_daemon_adopts_and_a_reset_leaves_nothing() {
+fn restarted_daemon_adopts_devices_and_teardown_removes_everything() {
     let mut t = Topology::new();
     let mut plan = plan(&mut t);
     apply(&t, &Network::new(key()), &plan);
@@ -364,23 +375,23 @@ fn a_spoofed_source_is_dropped() {
     assert!(t.run("c", "ip", &["addr", "add", "10.1.0.5/32", "dev", "eth0"]).status.success());
     let route = ["route", "add", "10.1.0.6", "via", "169.254.1.1", "dev", "eth0", "onlink", "src", "10.1.0.5"];
     assert!(t.run("c", "ip", &route).status.success());
-    assert_eq!(t.ask("c", "tcp", ip("10.1.0.6"), 80), "TimeoutError");
+    assert_eq!(t.request("c", "tcp", ip("10.1.0.6"), 80), "TimeoutError");
     // A spoofed packet from outside to a published port does not even create a conntrack entry.
-    let known = |source: &str| {
+    let conntrack_entries = |source: &str| {
         let found = t.run("host", "conntrack", &["-L", "-p", "udp", "--orig-src", source]);
         assert!(found.status.success(), "{}", String::from_utf8_lossy(&found.stderr));
         String::from_utf8(found.stdout).unwrap().lines().count()
     };
-    t.ask("outside", "udp", HOST, 8080);
-    assert_eq!(known(&OUTSIDE.to_string()), 1);
+    t.request("outside", "udp", HOST, 8080);
+    assert_eq!(conntrack_entries(&OUTSIDE.to_string()), 1);
     t.ip("outside", "addr add 10.1.0.6/32 dev eth0");
     t.ip("outside", &format!("route add {HOST} dev eth0 src 10.1.0.6"));
-    t.ask("outside", "udp", HOST, 8080);
-    assert_eq!(known("10.1.0.6"), 0);
+    t.request("outside", "udp", HOST, 8080);
+    assert_eq!(conntrack_entries("10.1.0.6"), 0);
 }
 
 #[test]
-fn a_network_may_keep_its_containers_apart_and_their_addresses_as_they_are() {
+fn network_can_isolate_containers_and_disable_masquerading() {
     let mut t = Topology::new();
     let mut plan = plan(&mut t);
     plan.networks[0].apart = true;
@@ -392,24 +403,24 @@ fn a_network_may_keep_its_containers_apart_and_their_addresses_as_they_are() {
     t.serve("outside", OUTSIDE, 99);
     t.ip("outside", "route add 10.1.0.0/24 via 192.0.2.1");
     assert_eq!(
-        t.ask("b", "tcp", ip("10.1.0.5"), 80),
+        t.request("b", "tcp", ip("10.1.0.5"), 80),
         "ConnectionRefusedError",
         "containers must be isolated from each other"
     );
-    assert_eq!(t.ask("b", "tcp", HOST, 8081), "a 10.1.0.6", "published ports must stay reachable");
-    assert_eq!(t.ask("d", "tcp", ip("10.3.0.6"), 80), "b 10.3.0.8", "other networks must be unaffected");
-    assert_eq!(t.ask("a", "tcp", OUTSIDE, 99), "outside 10.1.0.5", "not masqueraded");
+    assert_eq!(t.request("b", "tcp", HOST, 8081), "a 10.1.0.6", "published ports must stay reachable");
+    assert_eq!(t.request("d", "tcp", ip("10.3.0.6"), 80), "b 10.3.0.8", "other networks must be unaffected");
+    assert_eq!(t.request("a", "tcp", OUTSIDE, 99), "outside 10.1.0.5", "not masqueraded");
 }
 
 /// Adding a container exchanges the same number of bytes with the kernel, regardless of how many containers exist.
 #[test]
-fn one_more_container_costs_the_same_however_many_there_are() {
-    const BESIDE: [u8; 3] = [5, 20, 60];
+fn adding_a_container_has_constant_cost() {
+    const CONTAINER_COUNTS: [u8; 3] = [5, 20, 60];
     let mut t = Topology::new();
     let network = Network::new(key());
     let mut plan = NodePlan { networks: vec![topology::network(1, false)], ..NodePlan::empty(key()) };
     let mut costs = Vec::new();
-    for c in 2..=BESIDE[2] + 2 {
+    for c in 2..=CONTAINER_COUNTS[2] + 2 {
         let path = t.namespace(&format!("c{c}"));
         plan.attachments.push(topology::attachment(&path, c, 1, "eth0"));
         plan.ports.push(PortPlan {
@@ -417,24 +428,24 @@ fn one_more_container_costs_the_same_however_many_there_are() {
             ..port(model::Protocol::Tcp, 9000 + u16::from(c), &[])
         });
         let report = apply(&t, &network, &plan);
-        if BESIDE.contains(&(c - 2)) {
+        if CONTAINER_COUNTS.contains(&(c - 2)) {
             assert!(!report.table_replaced, "the table was replaced with {} existing containers", c - 2);
-            costs.push(report.exchanged);
+            costs.push(report.netlink_bytes);
         }
     }
-    assert_eq!(costs.len(), BESIDE.len());
+    assert_eq!(costs.len(), CONTAINER_COUNTS.len());
     assert!(
         costs.iter().all(|cost| *cost == costs[0]),
-        "bytes exchanged with {BESIDE:?} existing containers: {costs:?}"
+        "bytes exchanged with {CONTAINER_COUNTS:?} existing containers: {costs:?}"
     );
     // The cost of removing a container does not grow either.
     plan.attachments.pop();
     plan.ports.pop();
     let report = apply(&t, &network, &plan);
-    assert!(!report.table_replaced && report.exchanged < costs[0], "{report:?}");
+    assert!(!report.table_replaced && report.netlink_bytes < costs[0], "{report:?}");
     // Every removal triggers a change notification, so consume it. An audit that finds no drift changes nothing.
     t.on_host(|| network.may_have_drifted());
-    let audits = t.on_host(|| [(); 2].map(|()| network.audit(&plan).unwrap()));
+    let audits = t.on_host(|| [(); 2].map(|()| network.repair_drift(&plan).unwrap()));
     assert!(audits.iter().all(|report| report.drift.is_empty() && !report.table_replaced && report.attached == 0));
     assert!(!t.on_host(|| network.may_have_drifted()));
 }
@@ -449,7 +460,7 @@ const FIREWALLD: &str = "nft 'table inet firewalld { chain filter_FORWARD { type
     ct state established,related accept; ct status dnat accept; reject with icmpx admin-prohibited; }; }'";
 
 #[test]
-fn others_drop_policies_are_passed_and_their_denials_kept() {
+fn host_drop_policy_is_bypassed_but_explicit_denials_apply() {
     let mut t = Topology::new();
     let plan = plan(&mut t);
     let shell = |script: &str| {
@@ -461,35 +472,38 @@ fn others_drop_policies_are_passed_and_their_denials_kept() {
     let before = shell("iptables-nft -S");
     t.serve("outside", OUTSIDE, 9000);
     let network = Network::new(key());
-    let opened = |report: net::Report| report.passage.map_or(0, |passage| passage.opened.len());
+    let opened = |report: net::Report| report.forward_policy.map_or(0, |policy| policy.opened.len());
     assert_eq!(opened(apply(&t, &network, &plan)), 1);
     t.serve("a", ip("10.1.0.5"), 80);
     let check = || {
-        assert_eq!(t.ask("a", "tcp", OUTSIDE, 9000), format!("outside {HOST}"));
+        assert_eq!(t.request("a", "tcp", OUTSIDE, 9000), format!("outside {HOST}"));
         assert_ne!(
-            t.ask("b", "udp", OUTSIDE, 9000),
+            t.request("b", "udp", OUTSIDE, 9000),
             format!("outside {HOST}"),
             "the host's explicit deny rule must still apply"
         );
-        assert_eq!(t.ask("outside", "tcp", HOST, 8081), format!("a {OUTSIDE}"), "published");
-        assert!(!t.ask("c", "tcp", ip("10.1.0.5"), 80).starts_with("a "), "Orca's table must still isolate networks");
+        assert_eq!(t.request("outside", "tcp", HOST, 8081), format!("a {OUTSIDE}"), "published");
+        assert!(
+            !t.request("c", "tcp", ip("10.1.0.5"), 80).starts_with("a "),
+            "Orca's table must still isolate networks"
+        );
     };
     check();
     // Rules that other programs append later take precedence, because the audit moves Orca's rules after them.
     shell("iptables-nft -A FORWARD -s 10.1.0.5/32 -p tcp --dport 9001 -j DROP");
-    assert_eq!(opened(t.on_host(|| network.audit(&plan).unwrap())), 1);
-    assert_eq!(opened(t.on_host(|| network.audit(&plan).unwrap())), 0, "a second audit must change nothing");
+    assert_eq!(opened(t.on_host(|| network.repair_drift(&plan).unwrap())), 1);
+    assert_eq!(opened(t.on_host(|| network.repair_drift(&plan).unwrap())), 0, "a second audit must change nothing");
     let forward = shell("nft list chain ip filter FORWARD");
     let lines: Vec<&str> = forward.lines().filter(|line| line.contains("accept") || line.contains("drop")).collect();
     assert!(lines[lines.len() - 1].contains("comment \"orca "), "{forward}");
     check();
     shell(FIREWALLD);
-    let report = t.on_host(|| network.audit(&plan).unwrap());
-    assert!(report.passage.unwrap().closed.contains("firewalld filter_FORWARD"));
+    let report = t.on_host(|| network.repair_drift(&plan).unwrap());
+    assert!(report.forward_policy.unwrap().blocking.contains("firewalld filter_FORWARD"));
     // An administrator's rule for Orca's interfaces overrides the reject.
     shell(&format!("nft insert rule inet firewalld filter_FORWARD iifname '\"{}*\"' accept", key().device_prefix()));
-    let report = t.on_host(|| network.audit(&plan).unwrap());
-    assert!(report.passage.unwrap().closed.is_empty());
+    let report = t.on_host(|| network.repair_drift(&plan).unwrap());
+    assert!(report.forward_policy.unwrap().blocking.is_empty());
     t.on_host(|| network.teardown_all().unwrap());
     shell("iptables-nft -D FORWARD -s 10.1.0.5/32 -p tcp --dport 9001 -j DROP");
     assert_eq!(shell("iptables-nft -S"), before);

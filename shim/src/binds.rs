@@ -18,11 +18,11 @@ use rustix::fs::{AtFlags, CWD, FileType, StatxFlags, statx};
 use rustix::io::Errno;
 use rustix::mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
 
-use crate::config::{MountView, View};
+use crate::config::{ConfigView, MountView};
 use crate::error::{Result, ShimError};
 use crate::rootfs::{Rootfs, file_type};
-use crate::shared::among_mounts_of;
-use crate::users::{UNCHANGED, set_attributes};
+use crate::shared_namespaces::in_mount_namespace;
+use crate::userns::{UNCHANGED, set_attributes};
 
 const CLONE: OpenTreeFlags = OpenTreeFlags::OPEN_TREE_CLONE.union(OpenTreeFlags::OPEN_TREE_CLOEXEC);
 /// Mount options and their attribute flags. An `r` prefix applies the option recursively (OCI runtime spec, "Linux
@@ -35,7 +35,7 @@ const ATTRIBUTES: [(&str, u64); 4] = [
 ];
 
 /// The bind mounts to fix once the container has been created.
-pub struct Binds(Vec<Bind>);
+pub struct PendingBinds(Vec<Bind>);
 
 struct Bind {
     /// Index into the configuration's mounts.
@@ -44,23 +44,23 @@ struct Bind {
     tree: Option<OwnedFd>,
     target: String,
     /// Other mounts below the target, which must be preserved.
-    within: Vec<String>,
+    submounts: Vec<String>,
 }
 
-impl Binds {
+impl PendingBinds {
     /// Collects the binds that need fixing and clones their mount trees. Must be called in the host's mount namespace.
     ///
     /// # Errors
     /// Fails if a source cannot be cloned, or if the source of a shared bind is not on a shared mount.
-    pub fn take(view: &View, spec: &ShimSpec) -> Result<Self> {
+    pub fn capture(view: &ConfigView, spec: &ShimSpec) -> Result<Self> {
         let mut binds = Vec::new();
         for (index, mount) in view.mounts().iter().enumerate() {
             if mount.is_shared() {
                 check_shared(&mount.source)?;
             }
-            let tree = (mount.is_shared() || mount.is_devices(spec)).then(|| tree(mount)).transpose()?;
+            let tree = (mount.is_shared() || mount.replaces_dev(spec)).then(|| clone_source(mount)).transpose()?;
             if tree.is_some() || (spec.runtime.is_none() && mount.is_private()) {
-                binds.push(Bind { index, tree, target: String::new(), within: Vec::new() });
+                binds.push(Bind { index, tree, target: String::new(), submounts: Vec::new() });
             }
         }
         Ok(Self(binds))
@@ -70,15 +70,15 @@ impl Binds {
     ///
     /// # Errors
     /// Fails if another mount is below a shared bind.
-    pub fn locate(&mut self, mounts: &[MountView]) -> Result<()> {
+    pub fn set_targets(&mut self, mounts: &[MountView]) -> Result<()> {
         for bind in &mut self.0 {
             // Earlier mounts are hidden by this bind, so only later ones matter.
             let Some((mount, later)) = mounts.get(bind.index..).and_then(<[_]>::split_first) else { continue };
             let stays = |later: &&MountView| bind.tree.is_some() || (later.is_bind() && !later.is_private());
-            bind.within = within(&mount.destination, later.iter().filter(stays));
+            bind.submounts = submounts_of(&mount.destination, later.iter().filter(stays));
             bind.target = mount.destination.clone();
-            if let Some(within) = bind.within.first().filter(|_| mount.is_shared()) {
-                return Err(ShimError::WithinShared { target: bind.target.clone(), within: within.clone() });
+            if let Some(within) = bind.submounts.first().filter(|_| mount.is_shared()) {
+                return Err(ShimError::MountBelowShared { target: bind.target.clone(), within: within.clone() });
             }
         }
         Ok(())
@@ -86,34 +86,35 @@ impl Binds {
 
     /// Replaces the runtime's mounts in the container of process `pid` with the cloned trees, and makes private binds
     /// private.
-    pub fn place(&self, pid: i32) -> Result<()> {
+    pub fn apply(&self, pid: i32) -> Result<()> {
         if self.0.is_empty() {
             return Ok(());
         }
-        among_mounts_of(pid, || {
+        in_mount_namespace(pid, || {
             let root = Rootfs::open(Path::new("/"))?;
-            self.0.iter().try_for_each(|bind| bind.place(&root).map_err(ShimError::io("mount", &bind.target)))
+            self.0.iter().try_for_each(|bind| bind.apply(&root).map_err(ShimError::io("mount", &bind.target)))
         })
     }
 }
 
 impl Bind {
-    fn place(&self, root: &Rootfs) -> io::Result<()> {
-        let within: Vec<OwnedFd> = self.within.iter().map(|path| clone_tree(root, path)).collect::<io::Result<_>>()?;
+    fn apply(&self, root: &Rootfs) -> io::Result<()> {
+        let within: Vec<OwnedFd> =
+            self.submounts.iter().map(|path| clone_tree(root, path)).collect::<io::Result<_>>()?;
         // Make the mount private first, so that the unmounts below do not propagate to the host.
-        let alone = libc::mount_attr { propagation: libc::MS_PRIVATE, ..UNCHANGED };
+        let private = libc::mount_attr { propagation: libc::MS_PRIVATE, ..UNCHANGED };
         let mounted = root.open_resolved(&self.target).map_err(io::Error::from);
-        if let Err(error) = mounted.and_then(|mounted| set_attributes(&mounted, libc::AT_RECURSIVE, alone)) {
+        if let Err(error) = mounted.and_then(|mounted| set_attributes(&mounted, libc::AT_RECURSIVE, private)) {
             // Another mount hides the target, so its propagation does not matter.
             let is_covered = matches!(Errno::from_io_error(&error), Some(Errno::INVAL | Errno::NOENT | Errno::NOTDIR));
             return if is_covered && self.tree.is_none() { Ok(()) } else { Err(error) };
         }
-        let replaced = if self.tree.is_some() { std::slice::from_ref(&self.target) } else { &self.within[..] };
+        let replaced = if self.tree.is_some() { std::slice::from_ref(&self.target) } else { &self.submounts[..] };
         replaced.iter().try_for_each(|path| unmount(root, path))?;
         self.tree.iter().try_for_each(|tree| attach(root, tree, &self.target))?;
-        within.iter().zip(&self.within).try_for_each(|(tree, path)| attach(root, tree, path))?;
-        if self.within.contains(&format!("{}/pts", self.target)) {
-            lead_to_terminals(root, &self.target)
+        within.iter().zip(&self.submounts).try_for_each(|(tree, path)| attach(root, tree, path))?;
+        if self.submounts.contains(&format!("{}/pts", self.target)) {
+            redirect_ptmx(root, &self.target)
         } else {
             Ok(())
         }
@@ -140,17 +141,17 @@ fn attach(root: &Rootfs, tree: &OwnedFd, path: &str) -> io::Result<()> {
 
 /// Mounts the container's `pts/ptmx` over `ptmx` in the host's `/dev`, so that new terminals are allocated from the
 /// container's devpts.
-fn lead_to_terminals(root: &Rootfs, devices: &str) -> io::Result<()> {
-    let (asked, own) = (format!("{devices}/ptmx"), format!("{devices}/pts/ptmx"));
+fn redirect_ptmx(root: &Rootfs, devices: &str) -> io::Result<()> {
+    let (host_ptmx, container_ptmx) = (format!("{devices}/ptmx"), format!("{devices}/pts/ptmx"));
     // If `ptmx` is a symlink, it already points to `pts/ptmx`.
-    if root.open_resolved(&asked).is_err() || root.open_resolved(&own).is_err() {
+    if root.open_resolved(&host_ptmx).is_err() || root.open_resolved(&container_ptmx).is_err() {
         return Ok(());
     }
-    attach(root, &clone_tree(root, &own)?, &asked)
+    attach(root, &clone_tree(root, &container_ptmx)?, &host_ptmx)
 }
 
 /// Returns the mount points below `target`, except those nested in another returned mount.
-fn within<'a>(target: &str, later: impl Iterator<Item = &'a MountView>) -> Vec<String> {
+fn submounts_of<'a>(target: &str, later: impl Iterator<Item = &'a MountView>) -> Vec<String> {
     let is_below = |path: &str, other: &str| path.strip_prefix(other).is_some_and(|rest| rest.starts_with('/'));
     let mut within: Vec<String> = Vec::new();
     for path in later.map(|mount| mount.destination.as_str()) {
@@ -162,8 +163,8 @@ fn within<'a>(target: &str, later: impl Iterator<Item = &'a MountView>) -> Vec<S
 }
 
 /// Clones the mount tree at the source of `mount`. The clone of a shared bind stays in the host's peer group.
-fn tree(mount: &MountView) -> Result<OwnedFd> {
-    let recursive = if mount.has("rbind") { OpenTreeFlags::AT_RECURSIVE } else { OpenTreeFlags::empty() };
+fn clone_source(mount: &MountView) -> Result<OwnedFd> {
+    let recursive = if mount.has_option("rbind") { OpenTreeFlags::AT_RECURSIVE } else { OpenTreeFlags::empty() };
     let tree = open_tree(CWD, &mount.source, CLONE | recursive).map_err(ShimError::io("open", &mount.source))?;
     if !mount.is_shared() {
         // Otherwise the container's mounts below this bind would propagate to the host.
@@ -173,7 +174,7 @@ fn tree(mount: &MountView) -> Result<OwnedFd> {
     }
     for (option, attribute) in ATTRIBUTES {
         for (option, flags) in [(option.to_owned(), 0), (format!("r{option}"), libc::AT_RECURSIVE)] {
-            if mount.has(&option) {
+            if mount.has_option(&option) {
                 let attributes = libc::mount_attr { attr_set: attribute, ..UNCHANGED };
                 set_attributes(&tree, flags, attributes)
                     .map_err(ShimError::io("set mount options on", &mount.source))?;

@@ -10,7 +10,7 @@ use rustix::fs::{AtFlags, FallocateFlags, FlockOperation, Mode, OFlags, fallocat
 
 use crate::error::{Result, ShimError};
 
-const RESERVE: &str = ".exit.json.tmp";
+const RESERVE_FILE: &str = ".exit.json.tmp";
 /// Disk space reserved for the exit record. Larger than any record.
 const RESERVED_BYTES: u64 = 4096;
 
@@ -105,7 +105,7 @@ impl Bundle {
     /// Preallocates disk space for the exit record, so that it can be written even if the disk fills up.
     pub fn reserve_exit_record(&self) {
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::CLOEXEC;
-        if let Ok(fd) = openat(&self.dir, RESERVE, flags, Mode::RUSR | Mode::WUSR) {
+        if let Ok(fd) = openat(&self.dir, RESERVE_FILE, flags, Mode::RUSR | Mode::WUSR) {
             // Some file systems do not support fallocate. The record is then written without a reservation.
             let _ = fallocate(&fd, FallocateFlags::KEEP_SIZE, 0, RESERVED_BYTES);
         }
@@ -113,7 +113,7 @@ impl Bundle {
 
     /// Releases the reserved disk space when no exit record will be written.
     pub fn release_reserve(&self) {
-        self.remove(RESERVE);
+        self.remove(RESERVE_FILE);
     }
 
     /// Writes the exit record atomically. If `durable` is set, the file and the directory are also synced, so that the
@@ -126,7 +126,7 @@ impl Bundle {
         let bytes =
             serde_json::to_vec(record).map_err(|source| ShimError::Json { path: self.path.join(EXIT_FILE), source })?;
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::CLOEXEC;
-        let fd = openat(&self.dir, RESERVE, flags, Mode::RUSR | Mode::WUSR | Mode::RGRP | Mode::ROTH)
+        let fd = openat(&self.dir, RESERVE_FILE, flags, Mode::RUSR | Mode::WUSR | Mode::RGRP | Mode::ROTH)
             .map_err(ShimError::io("write", &path))?;
         let mut file = std::fs::File::from(fd);
         file.write_all(&bytes).map_err(ShimError::io("write", &path))?;
@@ -134,7 +134,7 @@ impl Bundle {
         if durable {
             rustix::fs::fdatasync(&file).map_err(ShimError::io("write", &path))?;
         }
-        renameat(&self.dir, RESERVE, &self.dir, EXIT_FILE).map_err(ShimError::io("write", &path))?;
+        renameat(&self.dir, RESERVE_FILE, &self.dir, EXIT_FILE).map_err(ShimError::io("write", &path))?;
         if durable {
             rustix::fs::fsync(&self.dir).map_err(ShimError::io("write", &path))?;
         }
@@ -153,7 +153,7 @@ impl Bundle {
     }
 
     /// Appends `line` to the shim's diagnostic log, the file `name` in the bundle.
-    pub fn complain(&self, name: &str, line: &str) {
+    pub fn append_log(&self, name: &str, line: &str) {
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::APPEND | OFlags::CLOEXEC;
         if let Ok(fd) = openat(&self.dir, name, flags, Mode::RUSR | Mode::WUSR) {
             // There is nowhere left to report this to.
@@ -162,7 +162,7 @@ impl Bundle {
     }
 
     /// Removes the control socket.
-    pub fn unlisten(&self) {
+    pub fn remove_socket(&self) {
         self.remove(SOCKET_FILE);
     }
 }

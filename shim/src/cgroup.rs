@@ -20,11 +20,11 @@ use serde::Deserialize;
 use crate::error::{Result, ShimError};
 
 const ROOT: &str = "/sys/fs/cgroup";
-const FREEZE_LIMIT: Duration = Duration::from_secs(2);
+const FREEZE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The host's cgroup mode (cgroups(7)).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Setup {
+pub enum CgroupMode {
     /// cgroup v2 only.
     Unified,
     /// Controllers on cgroup v1, possibly alongside an empty v2 hierarchy.
@@ -34,7 +34,7 @@ pub enum Setup {
 /// A container's cgroup directories in all hierarchies.
 #[derive(Debug)]
 pub struct Cgroup {
-    setup: Setup,
+    mode: CgroupMode,
     dirs: Vec<Directory>,
 }
 
@@ -45,7 +45,7 @@ struct Directory {
     path: PathBuf,
 }
 
-/// The part of `config.json` that [`Cgroup::complete`] reads. Other fields are ignored.
+/// The part of `config.json` that [`Cgroup::apply_extra_settings`] reads. Other fields are ignored.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Config {
@@ -72,12 +72,12 @@ struct Memory {
     disable_oom_killer: Option<bool>,
 }
 
-impl Setup {
+impl CgroupMode {
     /// Detects the host's cgroup mode.
     ///
     /// # Errors
     /// Fails if `/sys/fs/cgroup` cannot be inspected.
-    pub fn of_host() -> Result<Self> {
+    pub fn detect() -> Result<Self> {
         let stat = rustix::fs::statfs(ROOT).map_err(ShimError::io("inspect", ROOT))?;
         Ok(if stat.f_type == libc::CGROUP2_SUPER_MAGIC { Self::Unified } else { Self::Hybrid })
     }
@@ -103,7 +103,7 @@ pub fn check_path(path: &Path) -> Result<()> {
 ///
 /// # Errors
 /// Fails if the process has exited.
-pub fn membership_of(pid: i32) -> io::Result<PathBuf> {
+pub fn procs_file_of(pid: i32) -> io::Result<PathBuf> {
     let text = fs::read_to_string(format!("/proc/{pid}/cgroup"))?;
     let path = text.lines().find_map(|line| line.strip_prefix("0::/")).ok_or(io::ErrorKind::NotFound)?;
     Ok(Path::new(ROOT).join(path).join("cgroup.procs"))
@@ -131,16 +131,16 @@ impl Cgroup {
     ///
     /// # Errors
     /// Fails if `path` is invalid or the hierarchies cannot be read.
-    pub fn of(path: &Path) -> Result<Self> {
+    pub fn from_path(path: &Path) -> Result<Self> {
         check_path(path)?;
-        let setup = Setup::of_host()?;
+        let mode = CgroupMode::detect()?;
         let mountinfo = fs::read("/proc/self/mountinfo").map_err(ShimError::io("read", "/proc/self/mountinfo"))?;
         let below = path.strip_prefix("/").unwrap_or(path);
         let dirs = hierarchies(&String::from_utf8_lossy(&mountinfo))
             .into_iter()
             .map(|(controllers, point)| Directory { controllers, path: point.join(below) })
             .collect();
-        Ok(Self { setup, dirs })
+        Ok(Self { mode, dirs })
     }
 
     /// Applies the settings in `config` that libcontainer skips: the device filter on cgroup v2, and disabling the OOM
@@ -148,13 +148,13 @@ impl Cgroup {
     ///
     /// # Errors
     /// Fails if a device rule is invalid or the kernel rejects a setting.
-    pub fn complete(&self, config: &[u8]) -> Result<()> {
+    pub fn apply_extra_settings(&self, config: &[u8]) -> Result<()> {
         let config: Config = serde_json::from_slice(config)
             .map_err(|source| ShimError::Json { path: "linux.resources of config.json".into(), source })?;
         let resources = config.linux.resources.unwrap_or_default();
-        match (self.setup, self.directory("memory")) {
-            (Setup::Unified, Some(dir)) => devices::restrict(dir, &resources.devices),
-            (Setup::Hybrid, Some(dir)) if resources.memory.disable_oom_killer == Some(true) => {
+        match (self.mode, self.directory("memory")) {
+            (CgroupMode::Unified, Some(dir)) => devices::apply_filter(dir, &resources.devices),
+            (CgroupMode::Hybrid, Some(dir)) if resources.memory.disable_oom_killer == Some(true) => {
                 let path = dir.join("memory.oom_control");
                 fs::write(&path, "1").map_err(ShimError::io("write", &path))
             }
@@ -164,15 +164,15 @@ impl Cgroup {
 
     /// Returns the directory of `controller` on cgroup v1, or the unified directory on v2.
     fn directory(&self, controller: &str) -> Option<&Path> {
-        let wanted = |dir: &&Directory| match self.setup {
-            Setup::Unified => dir.controllers.is_empty(),
-            Setup::Hybrid => dir.controllers.split(',').any(|name| name == controller),
+        let matches = |dir: &&Directory| match self.mode {
+            CgroupMode::Unified => dir.controllers.is_empty(),
+            CgroupMode::Hybrid => dir.controllers.split(',').any(|name| name == controller),
         };
-        self.dirs.iter().find(wanted).map(|dir| dir.path.as_path())
+        self.dirs.iter().find(matches).map(|dir| dir.path.as_path())
     }
 
     /// Returns the `cgroup.procs` files that a process must write to in order to join this cgroup.
-    pub fn membership_files(&self) -> impl Iterator<Item = PathBuf> {
+    pub fn procs_files(&self) -> impl Iterator<Item = PathBuf> {
         self.dirs.iter().filter(|dir| dir.path.is_dir()).map(|dir| dir.path.join("cgroup.procs"))
     }
 
@@ -191,7 +191,7 @@ impl Cgroup {
     /// Sends `signal` to every process in the cgroup.
     pub fn signal(&self, signal: i32) {
         for pid in self.processes() {
-            send(pid, signal);
+            send_signal(pid, signal);
         }
     }
 
@@ -203,14 +203,14 @@ impl Cgroup {
     pub fn set_frozen(&self, frozen: bool) -> Result<()> {
         let action = if frozen { "pause" } else { "resume" };
         let dir = self.directory("freezer").ok_or(ShimError::NoController { action, controller: "freezer" })?;
-        let (file, value, state, reached) = match (self.setup, frozen) {
-            (Setup::Unified, true) => ("cgroup.freeze", "1", "cgroup.events", "frozen 1"),
-            (Setup::Unified, false) => ("cgroup.freeze", "0", "cgroup.events", "frozen 0"),
-            (Setup::Hybrid, true) => ("freezer.state", "FROZEN", "freezer.state", "FROZEN"),
-            (Setup::Hybrid, false) => ("freezer.state", "THAWED", "freezer.state", "THAWED"),
+        let (file, value, state, reached) = match (self.mode, frozen) {
+            (CgroupMode::Unified, true) => ("cgroup.freeze", "1", "cgroup.events", "frozen 1"),
+            (CgroupMode::Unified, false) => ("cgroup.freeze", "0", "cgroup.events", "frozen 0"),
+            (CgroupMode::Hybrid, true) => ("freezer.state", "FROZEN", "freezer.state", "FROZEN"),
+            (CgroupMode::Hybrid, false) => ("freezer.state", "THAWED", "freezer.state", "THAWED"),
         };
         let path = dir.join(file);
-        let deadline = Instant::now() + FREEZE_LIMIT;
+        let deadline = Instant::now() + FREEZE_TIMEOUT;
         loop {
             fs::write(&path, value).map_err(ShimError::io("write", &path))?;
             if fs::read_to_string(dir.join(state)).is_ok_and(|text| text.lines().any(|line| line == reached)) {
@@ -246,7 +246,7 @@ fn children(dir: &Path) -> impl Iterator<Item = PathBuf> {
 }
 
 /// Sends `signal` to `pid`. Errors are ignored, because the process may already have exited.
-pub(crate) fn send(pid: i32, signal: i32) {
+pub(crate) fn send_signal(pid: i32, signal: i32) {
     // SAFETY: kill(2) takes plain integers and does not access this process's memory.
     unsafe { libc::kill(pid, signal) };
 }
@@ -256,7 +256,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_real_container_paths_pass() {
+    fn check_path_accepts_only_absolute_non_root_paths() {
         for good in ["/orca-n/c", "/orca"] {
             assert!(check_path(Path::new(good)).is_ok(), "{good}");
         }
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn hierarchies_are_found_in_mountinfo() {
+    fn parses_hierarchies_from_mountinfo() {
         let text = "25 1 254:0 / / rw - ext4 /dev/vda rw\n\
             30 25 0:26 / /sys/fs/cgroup/cpu,cpuacct rw,relatime shared:9 - cgroup cgroup rw,cpu,cpuacct\n\
             31 25 0:27 / /sys/fs/cgroup/unified rw,relatime - cgroup2 cgroup2 rw\n\

@@ -17,7 +17,7 @@ pub fn cleanup(path: &Path) -> Result<()> {
     let bundle = Bundle::open(path)?;
     let spec = bundle.spec()?;
     let _lock = bundle.lock()?;
-    let cgroup = Cgroup::of(&spec.cgroup)?;
+    let cgroup = Cgroup::from_path(&spec.cgroup)?;
     let oom_killed = cgroup.oom_kills().is_some_and(|kills| kills > 0);
     cgroup.kill(|| {})?;
     cgroup.remove()?;
@@ -28,7 +28,7 @@ pub fn cleanup(path: &Path) -> Result<()> {
         }
         _ => {}
     }
-    bundle.unlisten();
+    bundle.remove_socket();
     if has_record(&bundle, spec.run_generation) || bundle.has(ERROR_FILE) {
         return Ok(());
     }

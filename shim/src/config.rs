@@ -7,15 +7,15 @@ use model::shim::ShimSpec;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::cgroup::Setup;
+use crate::cgroup::CgroupMode;
 use crate::error::{Result, ShimError};
 use crate::rootfs::normalize;
 
-const DEVICES: &str = "/dev";
+const DEV_DIR: &str = "/dev";
 
 /// The parts of an OCI runtime configuration that the shim uses. Other fields are ignored.
 #[derive(Debug, Deserialize)]
-pub struct View {
+pub struct ConfigView {
     root: Root,
     process: ProcessView,
     #[serde(default)]
@@ -65,14 +65,14 @@ pub struct MountView {
 impl MountView {
     /// Returns whether the mount has the option `option`.
     #[must_use]
-    pub fn has(&self, option: &str) -> bool {
+    pub fn has_option(&self, option: &str) -> bool {
         self.options.iter().any(|own| own == option)
     }
 
     /// Returns whether this is a bind mount.
     #[must_use]
     pub fn is_bind(&self) -> bool {
-        self.has("bind") || self.has("rbind") || self.is_of_type("bind")
+        self.has_option("bind") || self.has_option("rbind") || self.is_of_type("bind")
     }
 
     /// Returns whether the mount's file system type is `kind`.
@@ -84,21 +84,21 @@ impl MountView {
     /// Returns whether this is a bind mount with shared propagation.
     #[must_use]
     pub fn is_shared(&self) -> bool {
-        self.is_bind() && (self.has("shared") || self.has("rshared"))
+        self.is_bind() && (self.has_option("shared") || self.has_option("rshared"))
     }
 
     /// Returns whether this is a bind mount with private propagation.
     #[must_use]
     pub fn is_private(&self) -> bool {
-        self.is_bind() && (self.has("private") || self.has("rprivate"))
+        self.is_bind() && (self.has_option("private") || self.has_option("rprivate"))
     }
 
     /// Returns whether this bind mount replaces `/dev`, where the built-in runtime creates device nodes. Always false
     /// in a user namespace, where the runtime creates none.
     #[must_use]
-    pub fn is_devices(&self, spec: &ShimSpec) -> bool {
+    pub fn replaces_dev(&self, spec: &ShimSpec) -> bool {
         let by_built_in = spec.runtime.is_none() && spec.users.is_none();
-        by_built_in && self.is_bind() && normalize(&self.destination) == DEVICES
+        by_built_in && self.is_bind() && normalize(&self.destination) == DEV_DIR
     }
 }
 
@@ -121,15 +121,15 @@ struct NamespaceView {
 
 /// The host properties that a configuration is validated against.
 #[derive(Debug, Clone, Copy)]
-pub struct Host {
-    pub setup: Setup,
+pub struct HostInfo {
+    pub cgroup_mode: CgroupMode,
     /// The shim's `oom_score_adj`.
     pub oom_score_adj: i64,
     /// Whether the shim may lower `oom_score_adj`, which requires `CAP_SYS_RESOURCE`.
     pub may_lower_oom_score: bool,
 }
 
-impl View {
+impl ConfigView {
     /// Returns the mount point of the container's root file system.
     #[must_use]
     pub fn root(&self, bundle: &Path) -> PathBuf {
@@ -137,7 +137,7 @@ impl View {
     }
 
     /// Returns the paths of the existing namespaces that the container joins.
-    pub fn joined(&self) -> impl Iterator<Item = &Path> {
+    pub fn joined_namespaces(&self) -> impl Iterator<Item = &Path> {
         self.linux.namespaces.iter().filter_map(|namespace| namespace.path.as_deref())
     }
 
@@ -191,31 +191,31 @@ impl View {
     ///
     /// # Errors
     /// Returns an error that names the conflicting or unsupported setting.
-    pub fn check(&self, spec: &ShimSpec, host: Host) -> Result<()> {
+    pub fn validate(&self, spec: &ShimSpec, host: HostInfo) -> Result<()> {
         crate::cgroup::check_path(&spec.cgroup)?;
         if self.linux.cgroups_path != spec.cgroup {
-            return Err(ShimError::Contradiction {
+            return Err(ShimError::ConfigMismatch {
                 key: "cgroup",
                 spec: spec.cgroup.display().to_string(),
                 config: self.linux.cgroups_path.display().to_string(),
             });
         }
         if self.process.terminal != spec.terminal {
-            return Err(ShimError::Contradiction {
+            return Err(ShimError::ConfigMismatch {
                 key: "terminal",
                 spec: spec.terminal.to_string(),
                 config: self.process.terminal.to_string(),
             });
         }
         // cgroup v1 hierarchies are mounted writable in the container regardless of the mount options.
-        if host.setup != Setup::Unified
+        if host.cgroup_mode != CgroupMode::Unified
             && let Some(mount) = self.mounts.iter().find(|mount| mount.is_of_type("cgroup"))
         {
             return Err(ShimError::CgroupMount(mount.destination.clone()));
         }
         match self.process.oom_score_adj {
-            Some(wanted) if wanted < host.oom_score_adj && !host.may_lower_oom_score => {
-                Err(ShimError::OomScore { wanted, current: host.oom_score_adj })
+            Some(requested) if requested < host.oom_score_adj && !host.may_lower_oom_score => {
+                Err(ShimError::OomScore { requested, current: host.oom_score_adj })
             }
             _ => Ok(()),
         }
@@ -233,10 +233,10 @@ pub fn set_destinations(config: &mut Value, mounts: &[MountView]) {
 
 /// Replaces a bind mount at `/dev` with a tmpfs, because libcontainer creates device nodes and symlinks in whatever is
 /// mounted there. The `binds` module attaches the host's `/dev` after the container is created.
-pub fn keep_devices(config: &mut Value, spec: &ShimSpec) {
+pub fn replace_dev_bind(config: &mut Value, spec: &ShimSpec) {
     for mount in config.get_mut("mounts").and_then(Value::as_array_mut).into_iter().flatten() {
-        if serde_json::from_value::<MountView>(mount.clone()).is_ok_and(|mount| mount.is_devices(spec)) {
-            *mount = json!({"destination": DEVICES, "type": "tmpfs", "source": "tmpfs", "options": ["mode=755"]});
+        if serde_json::from_value::<MountView>(mount.clone()).is_ok_and(|mount| mount.replaces_dev(spec)) {
+            *mount = json!({"destination": DEV_DIR, "type": "tmpfs", "source": "tmpfs", "options": ["mode=755"]});
         }
     }
 }
@@ -263,7 +263,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn labels_are_options_of_file_systems_that_take_them() {
+    fn mount_label_applies_only_to_tmpfs_and_devpts() {
         let mut config = json!({
             "linux": {"mountLabel": "u:r:t:s0:c1,c2", "maskedPaths": ["/proc/kcore"]},
             "mounts": [{"type": "tmpfs", "options": ["ro"]}, {"type": "devpts"}, {"type": "mqueue"}, {"type": "bind"}, {}],
@@ -277,11 +277,11 @@ mod tests {
     }
 
     #[test]
-    fn devices_of_the_host_are_out_of_reach_of_the_built_in_runtime() {
+    fn dev_bind_is_replaced_with_tmpfs_for_built_in_runtime() {
         let bind =
             |target: &str| json!({"destination": target, "type": "bind", "source": "/dev", "options": ["rbind"]});
         let mut config = json!({"mounts": [bind("/dev/"), bind("/dev/x"), {"destination": "/dev", "type": "tmpfs"}]});
-        keep_devices(&mut config, &spec());
+        replace_dev_bind(&mut config, &spec());
         let kinds: Vec<_> = (0..3).map(|index| config["mounts"][index]["type"].as_str().unwrap().to_owned()).collect();
         assert_eq!(kinds, ["tmpfs", "bind", "tmpfs"]);
     }
@@ -306,19 +306,20 @@ mod tests {
     }
 
     #[test]
-    fn the_host_and_the_other_file_are_heeded() {
+    fn config_is_validated_against_host_and_shim_spec() {
         let spec = spec();
-        let host = Host { setup: Setup::Hybrid, oom_score_adj: 0, may_lower_oom_score: false };
-        let check = |config: &Value| serde_json::from_value::<View>(config.clone()).unwrap().check(&spec, host);
+        let host = HostInfo { cgroup_mode: CgroupMode::Hybrid, oom_score_adj: 0, may_lower_oom_score: false };
+        let check =
+            |config: &Value| serde_json::from_value::<ConfigView>(config.clone()).unwrap().validate(&spec, host);
         let mut config = sample();
         assert!(check(&config).is_ok());
         config["process"]["oomScoreAdj"] = json!(-500);
-        assert!(matches!(check(&config), Err(ShimError::OomScore { wanted: -500, current: 0 })));
+        assert!(matches!(check(&config), Err(ShimError::OomScore { requested: -500, current: 0 })));
         let mut config = sample();
         config["mounts"] = json!([{"destination": "/sys/fs/cgroup", "type": "cgroup"}]);
         assert!(matches!(check(&config), Err(ShimError::CgroupMount(_))));
         let mut config = sample();
         config["linux"]["cgroupsPath"] = json!("");
-        assert!(matches!(check(&config), Err(ShimError::Contradiction { key: "cgroup", .. })));
+        assert!(matches!(check(&config), Err(ShimError::ConfigMismatch { key: "cgroup", .. })));
     }
 }

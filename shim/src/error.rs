@@ -49,7 +49,7 @@ pub enum ShimError {
     CgroupPath(PathBuf),
     /// `shim.json` and `config.json` disagree.
     #[error("{key} is {spec} in shim.json but {config} in config.json")]
-    Contradiction {
+    ConfigMismatch {
         /// The key in `shim.json`.
         key: &'static str,
         /// The value in `shim.json`.
@@ -64,11 +64,11 @@ pub enum ShimError {
     CgroupMount(String),
     /// The requested `oom_score_adj` is lower than the shim is allowed to set.
     #[error(
-        "cannot lower oom_score_adj from {current} to {wanted}: CAP_SYS_RESOURCE is not available on this host; use {current} or higher"
+        "cannot lower oom_score_adj from {current} to {requested}: CAP_SYS_RESOURCE is not available on this host; use {current} or higher"
     )]
     OomScore {
         /// The value in `config.json`.
-        wanted: i64,
+        requested: i64,
         /// The shim's current value.
         current: i64,
     },
@@ -76,7 +76,7 @@ pub enum ShimError {
     #[error(
         "cannot mount a snapshot of {0} layers: overlayfs supports 1 to 500, including the init layer; squash the image"
     )]
-    Layers(usize),
+    LayerCount(usize),
     /// The overlayfs mount failed.
     #[error("cannot mount the snapshot at {}: {source}", path.display())]
     Overlay {
@@ -109,7 +109,7 @@ pub enum ShimError {
     #[error(
         "cannot share mounts below {target} with the host: the container has {within} mounted there, which would hide the host's files; use rslave, or move that mount to another path"
     )]
-    WithinShared {
+    MountBelowShared {
         /// The path of the shared bind inside the container.
         target: String,
         /// The path of the nested mount.
@@ -175,7 +175,7 @@ pub enum ShimError {
     },
     /// A request or frame is not allowed on this connection.
     #[error("{what} is not allowed here: {why}")]
-    Misplaced {
+    NotAllowed {
         /// The rejected request or frame.
         what: &'static str,
         /// The reason, or what the client should do instead.
@@ -218,16 +218,16 @@ impl ShimError {
             Self::Message(_)
             | Self::Frame(_)
             | Self::ProtocolVersion { .. }
-            | Self::Misplaced { .. }
+            | Self::NotAllowed { .. }
             | Self::Signal(_) => ErrorClass::Protocol,
             Self::Json { .. }
             | Self::SpecVersion { .. }
             | Self::Locked(_)
             | Self::CgroupPath(_)
-            | Self::Contradiction { .. }
+            | Self::ConfigMismatch { .. }
             | Self::CgroupMount(_)
             | Self::OomScore { .. }
-            | Self::Layers(_)
+            | Self::LayerCount(_)
             | Self::MountTarget { .. }
             | Self::NoRootUser
             | Self::Capability(_)
@@ -238,7 +238,7 @@ impl ShimError {
             | Self::Overlay { .. }
             | Self::IdMapped { .. }
             | Self::NotShared { .. }
-            | Self::WithinShared { .. }
+            | Self::MountBelowShared { .. }
             | Self::Runtime { .. }
             | Self::CgroupBusy { .. }
             | Self::NoController { .. } => ErrorClass::Runtime,
@@ -247,7 +247,7 @@ impl ShimError {
 
     /// Converts the error to the [`Failure`] that is reported to the daemon and to clients.
     #[must_use]
-    pub fn failure(&self, run_generation: u64) -> Failure {
+    pub fn to_failure(&self, run_generation: u64) -> Failure {
         Failure { version: SPEC_VERSION, run_generation, class: self.class(), message: self.to_string() }
     }
 

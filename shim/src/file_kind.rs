@@ -14,7 +14,7 @@ pub const DEVPTS: i128 = 0x1cd1;
 pub const MQUEUE: i128 = 0x1980_0202;
 
 /// Returns whether `file` is on a file system of type `magic`.
-pub fn is_on(file: impl AsFd, magic: i128) -> bool {
+pub fn is_on_fs(file: impl AsFd, magic: i128) -> bool {
     fstatfs(file).is_ok_and(|status| i128::from(status.f_type) == magic)
 }
 

@@ -14,8 +14,8 @@ use nix::unistd::{ForkResult, Pid, execvp, fork, getpgrp, setpgid};
 
 /// Runs the command in `args` as a child and returns its exit code.
 pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
-    let words: Vec<CString> = args.filter_map(|word| CString::new(word.into_vec()).ok()).collect();
-    let Some(program) = words.first() else {
+    let argv: Vec<CString> = args.filter_map(|arg| CString::new(arg.into_vec()).ok()).collect();
+    let Some(program) = argv.first() else {
         eprintln!("orca init: no command to run");
         return ExitCode::from(125);
     };
@@ -27,8 +27,8 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     }
     // SAFETY: this process is single-threaded.
     match unsafe { fork() } {
-        Ok(ForkResult::Child) => run(program, &words, &before),
-        Ok(ForkResult::Parent { child }) => watch(child, &all),
+        Ok(ForkResult::Child) => exec_child(program, &argv, &before),
+        Ok(ForkResult::Parent { child }) => supervise(child, &all),
         Err(errno) => {
             eprintln!("orca init: cannot fork: {}", errno.desc());
             ExitCode::from(125)
@@ -38,13 +38,13 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
 
 /// Executes the command in the child, in a new process group. If there is a terminal, the group becomes its foreground
 /// group, so that keyboard input and signals reach the command.
-fn run(program: &CString, words: &[CString], mask: &SigSet) -> ExitCode {
+fn exec_child(program: &CString, argv: &[CString], mask: &SigSet) -> ExitCode {
     let _ = setpgid(Pid::from_raw(0), Pid::from_raw(0));
     // Signals are still blocked, so SIGTTOU cannot stop this background process. ENOTTY means that there is no
     // terminal.
     let _ = nix::unistd::tcsetpgrp(std::io::stdin(), getpgrp());
     let _ = sigprocmask(SigmaskHow::SIG_SETMASK, Some(mask), None);
-    let errno = match execvp(program, words) {
+    let errno = match execvp(program, argv) {
         Err(errno) => errno,
         Ok(never) => match never {},
     };
@@ -52,7 +52,7 @@ fn run(program: &CString, words: &[CString], mask: &SigSet) -> ExitCode {
     ExitCode::from(if errno == Errno::ENOENT { 127 } else { 126 })
 }
 
-fn watch(child: Pid, all: &SigSet) -> ExitCode {
+fn supervise(child: Pid, all: &SigSet) -> ExitCode {
     loop {
         // SAFETY: sigwaitinfo(2) reads a valid signal set and accepts a null info pointer.
         let signal = unsafe { libc::sigwaitinfo(all.as_ref(), std::ptr::null_mut()) };
@@ -64,7 +64,7 @@ fn watch(child: Pid, all: &SigSet) -> ExitCode {
             }
             // The wait was interrupted, so there is no signal to forward.
             ..=0 => {}
-            signal => crate::cgroup::send(child.as_raw(), signal),
+            signal => crate::cgroup::send_signal(child.as_raw(), signal),
         }
     }
 }

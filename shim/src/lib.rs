@@ -8,20 +8,20 @@
 //! - [`main`] parses the arguments, [`run`] drives the shim's lifecycle, and [`cleanup`] cleans up after a killed shim
 //! - [`bundle`]: the directory shared with the agent
 //! - [`config`]: validates and adjusts `config.json`
-//! - [`isolate`]: detaches the shim from the daemon
+//! - [`daemonize`]: detaches the shim from the daemon
 //! - [`namespaces`]: the namespaces that the container joins
 //! - [`overlay`]: mounts the snapshot
-//! - [`users`]: user namespaces and idmapped mounts
+//! - [`userns`]: user namespaces and idmapped mounts
 //! - [`binds`]: bind mounts that runtimes cannot set up correctly
 //! - [`rootfs`], [`user_database`], [`file_kind`]: safe access to the container's files
 //! - [`mount_targets`]: validates mount destinations
 //! - [`runtime`]: the interface to libcontainer and to external runtimes
-//! - [`report`]: the pipe on which a process reports a failed exec
+//! - [`error_pipe`]: the pipe on which a process reports a failed exec
 //! - [`serve`]: the event loop for exit, output, the control socket and execs
 //! - [`log`]: container logs
 //! - [`terminal`]: pseudo-terminals
 //! - [`init`]: PID 1 for containers created with `--init`
-//! - [`variables`]: runs a command with environment variables read from files
+//! - [`env_exec`]: runs a command with environment variables read from files
 //! - [`selinux`]: SELinux labels that mount options cannot set
 //! - [`cgroup`]: freezes, signals, reads and removes cgroups
 //! - [`time`]: timestamps
@@ -33,37 +33,37 @@ pub mod bundle;
 pub mod cgroup;
 mod cleanup;
 pub mod config;
+mod daemonize;
+mod env_exec;
 pub mod error;
+mod error_pipe;
 mod file_kind;
 mod init;
-mod isolate;
 mod log;
 mod mount_targets;
 mod namespaces;
 mod overlay;
-mod report;
 mod rootfs;
 mod run;
 mod runtime;
 pub mod sealed;
 mod selinux;
 mod serve;
-mod shared;
+mod shared_namespaces;
 mod terminal;
 mod time;
 mod user_database;
-mod users;
-mod variables;
+mod userns;
 
 use std::ffi::OsString;
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+pub use env_exec::main as env_main;
 pub use error::{Result, ShimError};
 pub use init::main as init_main;
 pub use sealed::SealedBinary;
-pub use variables::main as env_main;
 
 /// Parsed command-line arguments.
 #[derive(Debug, PartialEq, Eq)]
@@ -77,12 +77,12 @@ struct Arguments {
 pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     match parse(args) {
         Ok(Arguments { bundle, cleanup: false }) => ExitCode::from(run::run(&bundle)),
-        Ok(Arguments { bundle, cleanup: true }) => conclude(cleanup::cleanup(&bundle)),
-        Err(error) => conclude(Err(error)),
+        Ok(Arguments { bundle, cleanup: true }) => report_result(cleanup::cleanup(&bundle)),
+        Err(error) => report_result(Err(error)),
     }
 }
 
-fn conclude(result: Result<()>) -> ExitCode {
+fn report_result(result: Result<()>) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn arguments_are_all_understood_or_refused() {
+    fn parses_known_arguments_and_rejects_others() {
         let parse = |args: &[&str]| super::parse(args.iter().map(OsString::from));
         let expected = Arguments { bundle: "/b".into(), cleanup: true };
         assert_eq!(parse(&["shim", "--cleanup", "--bundle", "/b"]).unwrap(), expected);

@@ -3,14 +3,14 @@
 //! - [`lines`]: line splitting and json-file encoding
 //! - [`file`]: log rotation, with incremental compression in [`compress`]
 //! - [`message`]: journald and syslog message formats
-//! - [`delivery`]: the send queue, which uses a [`link`] with or without [`tls`]
+//! - [`queue`]: the send queue, which uses a [`connection`] with or without [`tls`]
 
 mod compress;
-mod delivery;
+mod connection;
 mod file;
 mod lines;
-mod link;
 mod message;
+mod queue;
 mod tls;
 
 use std::collections::BTreeMap;
@@ -21,28 +21,28 @@ use model::shim::{LogConfig, LogDriver, RemoteLog};
 
 use crate::error::{Result, ShimError};
 
-use delivery::Delivery;
+use connection::Target;
 use file::LogFile;
 pub use lines::Stream;
-use lines::{Lines, write_line};
-use link::Target;
-use message::{Message, Piece};
+use lines::{LineSplitter, write_line};
+use message::{Fragment, Message};
+use queue::SendQueue;
 
 /// A container's log destinations: a file, a log server, or both.
 pub struct Log {
     file: Option<LogFile>,
     attrs: Vec<u8>,
-    remote: Option<Remote>,
-    lines: [Lines; 2],
+    remote: Option<RemoteSink>,
+    lines: [LineSplitter; 2],
     batch: Vec<u8>,
 }
 
 /// A log server (journald or syslog) and its send state.
-struct Remote {
+struct RemoteSink {
     config: RemoteLog,
-    delivery: Delivery,
+    queue: SendQueue,
     /// For each stream, the last fragment sent of a line that is not complete yet.
-    pieces: [Option<Piece>; 2],
+    fragments: [Option<Fragment>; 2],
 }
 
 impl Log {
@@ -60,10 +60,10 @@ impl Log {
                 RemoteLog::Journald { socket, .. } => Target::Journal(socket.clone()),
                 RemoteLog::Syslog(syslog) => Target::Syslog(syslog.address.clone(), syslog.tls.clone()),
             };
-            Remote {
+            RemoteSink {
                 config: remote.clone(),
-                delivery: Delivery::new(target, config.buffer),
-                pieces: Default::default(),
+                queue: SendQueue::new(target, config.buffer),
+                fragments: Default::default(),
             }
         });
         if file.is_none() && remote.is_none() {
@@ -76,38 +76,38 @@ impl Log {
 
     /// Returns the number of lines dropped so far.
     #[must_use]
-    pub fn lost(&self) -> u64 {
-        let sent = self.remote.as_ref().map_or(0, |remote| remote.delivery.dropped());
-        self.file.as_ref().map_or(0, LogFile::lost) + sent
+    pub fn dropped_lines(&self) -> u64 {
+        let sent = self.remote.as_ref().map_or(0, |remote| remote.queue.dropped());
+        self.file.as_ref().map_or(0, LogFile::dropped_lines) + sent
     }
 
     /// Logs `bytes` read from `stream`. An incomplete last line is buffered.
-    pub fn take(&mut self, stream: Stream, bytes: &[u8]) {
+    pub fn append(&mut self, stream: Stream, bytes: &[u8]) {
         let Self { file, attrs, remote, lines, batch } = self;
         let time = crate::time::now();
-        let mut emit = keep(file, attrs, remote, batch, stream, time);
+        let mut emit = line_sink(file, attrs, remote, batch, stream, time);
         lines[stream as usize].feed(bytes, |line| emit(line, !line.ends_with(b"\n")));
         drop(emit);
-        self.write();
+        self.flush();
     }
 
     /// Logs the buffered last line of `stream`, which has no trailing newline.
     pub fn finish(&mut self, stream: Stream) {
         let Self { file, attrs, remote, lines, batch } = self;
         let time = crate::time::now();
-        let mut emit = keep(file, attrs, remote, batch, stream, time);
+        let mut emit = line_sink(file, attrs, remote, batch, stream, time);
         lines[stream as usize].finish(|line| emit(line, false));
         drop(emit);
-        self.write();
+        self.flush();
     }
 
-    fn write(&mut self) {
+    fn flush(&mut self) {
         if let Some(file) = &mut self.file {
             file.write(&self.batch);
             self.batch.clear();
         }
         if let Some(remote) = &mut self.remote {
-            remote.delivery.advance(Instant::now());
+            remote.queue.advance(Instant::now());
         }
     }
 
@@ -119,39 +119,39 @@ impl Log {
     /// Returns whether the send queue is full, so that the shim must stop reading the container's output.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.remote.as_ref().is_some_and(|remote| remote.delivery.is_full())
+        self.remote.as_ref().is_some_and(|remote| remote.queue.is_full())
     }
 
     /// Returns the file descriptor and events to poll for the log server connection.
     #[must_use]
     pub fn interest(&self) -> Option<(RawFd, i16)> {
-        self.remote.as_ref()?.delivery.interest()
+        self.remote.as_ref()?.queue.interest()
     }
 
     /// Returns when [`advance`](Self::advance) must be called even if no I/O event occurs.
     #[must_use]
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
         let compression = self.file.as_ref().is_some_and(LogFile::is_compressing).then_some(now);
-        compression.or_else(|| self.remote.as_ref()?.delivery.deadline())
+        compression.or_else(|| self.remote.as_ref()?.queue.deadline())
     }
 
     /// Does a bounded amount of pending compression and sending. Returns a warning for the shim's log, if there is one.
     pub fn advance(&mut self) -> Option<String> {
         if let Some(file) = &mut self.file {
-            file.compress_some();
+            file.compress_step();
         }
         let remote = self.remote.as_mut()?;
-        remote.delivery.advance(Instant::now());
-        remote.delivery.complaint()
+        remote.queue.advance(Instant::now());
+        remote.queue.take_warning()
     }
 
     /// Sends queued messages, blocking for at most `limit`.
     pub fn drain(&mut self, limit: Duration) {
         let deadline = Instant::now() + limit;
         let Some(remote) = &mut self.remote else { return };
-        while !remote.delivery.is_empty() && Instant::now() < deadline {
-            remote.delivery.advance(Instant::now());
-            let (fd, events) = remote.delivery.interest().unwrap_or((-1, 0));
+        while !remote.queue.is_empty() && Instant::now() < deadline {
+            remote.queue.advance(Instant::now());
+            let (fd, events) = remote.queue.interest().unwrap_or((-1, 0));
             let mut polled = [libc::pollfd { fd, events, revents: 0 }];
             // SAFETY: the array is valid for its length. poll(2) ignores a negative descriptor and just sleeps.
             unsafe { libc::poll(polled.as_mut_ptr(), 1, 10) };
@@ -160,42 +160,44 @@ impl Log {
 }
 
 /// Returns a closure that encodes each line of `stream` for the log file and queues it for the log server.
-fn keep<'a>(
+fn line_sink<'a>(
     file: &'a Option<LogFile>,
     attrs: &'a [u8],
-    remote: &'a mut Option<Remote>,
+    remote: &'a mut Option<RemoteSink>,
     batch: &'a mut Vec<u8>,
     stream: Stream,
     time: u64,
 ) -> impl FnMut(&[u8], bool) + 'a {
-    move |line, goes_on| {
+    move |line, is_partial| {
         if file.is_some() {
             write_line(line, stream, attrs, time, batch);
         }
         if let Some(remote) = remote {
-            remote.push(line, stream, time, goes_on);
+            remote.push(line, stream, time, is_partial);
         }
     }
 }
 
-impl Remote {
-    fn push(&mut self, line: &[u8], stream: Stream, time: u64, goes_on: bool) {
-        let text = line.strip_suffix(b"\n").unwrap_or(line);
-        let last = &mut self.pieces[stream as usize];
-        let piece = match *last {
-            Some(Piece { line, ordinal, .. }) => Some(Piece { line, ordinal: ordinal + 1, is_last: !goes_on }),
-            None if goes_on => Some(Piece { line: time, ordinal: 1, is_last: false }),
+impl RemoteSink {
+    fn push(&mut self, line_id: &[u8], stream: Stream, time: u64, is_partial: bool) {
+        let text = line_id.strip_suffix(b"\n").unwrap_or(line_id);
+        let last = &mut self.fragments[stream as usize];
+        let fragment = match *last {
+            Some(Fragment { line_id, ordinal, .. }) => {
+                Some(Fragment { line_id, ordinal: ordinal + 1, is_last: !is_partial })
+            }
+            None if is_partial => Some(Fragment { line_id: time, ordinal: 1, is_last: false }),
             None => None,
         };
-        *last = piece.filter(|_| goes_on);
-        let message = Message { text, stream, time, piece };
+        *last = fragment.filter(|_| is_partial);
+        let message = Message { text, stream, time, fragment };
         // Skip empty lines, as Docker does.
-        if text.is_empty() && piece.is_none() {
+        if text.is_empty() && fragment.is_none() {
             return;
         }
-        self.delivery.push(match &self.config {
-            RemoteLog::Journald { fields, .. } => message::journal(&message, fields),
-            RemoteLog::Syslog(config) => message::syslog(&message, config),
+        self.queue.push(match &self.config {
+            RemoteLog::Journald { fields, .. } => message::encode_journal(&message, fields),
+            RemoteLog::Syslog(config) => message::encode_syslog(&message, config),
         });
     }
 }

@@ -9,9 +9,9 @@ use std::path::Path;
 use model::shim::ShimSpec;
 use rustix::fs::{FileType, Mode, OFlags};
 
-use crate::config::{MountView, View};
+use crate::config::{ConfigView, MountView};
 use crate::error::{Result, ShimError};
-use crate::file_kind::{DEVPTS, PROCFS, is_null_device, is_on};
+use crate::file_kind::{DEVPTS, PROCFS, is_null_device, is_on_fs};
 use crate::rootfs::{KERNEL_DIRECTORIES, Rootfs, file_type, is_within, normalize};
 
 /// The directory where the embedded runtime stages nested mounts before they are moved to their targets.
@@ -37,7 +37,7 @@ const REPLACEABLE_PROC_FILES: [&str; 11] = [
 ///
 /// # Errors
 /// Returns [`ShimError::MountTarget`] for the first target that cannot be resolved or is not allowed.
-pub fn resolve(view: &mut View, root: &mut Rootfs, spec: &ShimSpec) -> Result<()> {
+pub fn resolve(view: &mut ConfigView, root: &mut Rootfs, spec: &ShimSpec) -> Result<()> {
     for directory in KERNEL_DIRECTORIES {
         // The init layer hides the image's entries, but not files copied into the container's writable layer.
         let node = root.lookup(directory).map_err(ShimError::io("inspect the container's", directory))?;
@@ -83,7 +83,7 @@ fn is_reserved(path: &str) -> bool {
 /// Returns the rule that mounting `mount` on `target` would violate, if any.
 fn violation(target: &str, mount: &MountView, spec: &ShimSpec) -> Option<&'static str> {
     let source = || open_path(&mount.source, OFlags::empty()).filter(|_| mount.is_bind());
-    let source_is_on = |magic| source().is_some_and(|source| is_on(source, magic));
+    let source_is_on = |magic| source().is_some_and(|source| is_on_fs(source, magic));
     let (allowed, rule) = match target {
         "/" => (false, "nothing can be mounted on the root directory"),
         // CVE-2019-16884: security labels would be written to ordinary files.
@@ -91,7 +91,7 @@ fn violation(target: &str, mount: &MountView, spec: &ShimSpec) -> Option<&'stati
         _ if is_within(target, "/proc") => (REPLACEABLE_PROC_FILES.contains(&target), "it is inside /proc"),
         // CVE-2025-31133: paths are masked by mounting /dev/null on them.
         "/dev/null" => (source().is_some_and(is_null_device), "only the null device can be mounted there"),
-        "/dev" if mount.is_bind() && !mount.is_devices(spec) => {
+        "/dev" if mount.is_bind() && !mount.replaces_dev(spec) => {
             let null = open_path(&mount.source.join("null"), OFlags::NOFOLLOW);
             (null.is_some_and(is_null_device), "its source has no null device")
         }

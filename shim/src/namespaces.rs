@@ -14,7 +14,7 @@ use crate::error::{Result, ShimError};
 ///
 /// # Errors
 /// Fails if a joined namespace does not exist, or if a mount or unmount fails.
-pub fn forget_others<'a>(dirs: &[PathBuf], joined: impl Iterator<Item = &'a Path>) -> Result<()> {
+pub fn unmount_others<'a>(dirs: &[PathBuf], joined: impl Iterator<Item = &'a Path>) -> Result<()> {
     let is_in = |path: &Path| dirs.iter().position(|dir| path.parent() == Some(dir));
     let mut kept = Vec::new();
     for (path, dir) in joined.filter_map(|path| Some((path, is_in(path)?))) {
@@ -27,7 +27,7 @@ pub fn forget_others<'a>(dirs: &[PathBuf], joined: impl Iterator<Item = &'a Path
             Err(nix::Error::EINVAL | nix::Error::ENOENT) => continue,
             Err(errno) => return Err(ShimError::io("unmount", dir)(errno)),
         }
-        for (path, _, namespace) in kept.iter().filter(|(_, place, _)| *place == index) {
+        for (path, _, namespace) in kept.iter().filter(|(_, dir_index, _)| *dir_index == index) {
             let source = format!("/proc/self/fd/{}", namespace.as_raw_fd());
             mount(Some(source.as_str()), *path, None::<&str>, MsFlags::MS_BIND, None::<&str>)
                 .map_err(|errno| ShimError::io("bind a namespace to", path)(errno))?;

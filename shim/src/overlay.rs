@@ -9,7 +9,7 @@ use rustix::fs::{Mode, OFlags};
 use rustix::mount::{MoveMountFlags, move_mount};
 
 use crate::error::{Result, ShimError};
-use crate::users::Namespace;
+use crate::userns::UserNamespace;
 
 /// The overlayfs limit on lower layers (`OVL_MAX_STACK`).
 const MAX_LAYERS: usize = 500;
@@ -28,10 +28,10 @@ pub fn mount_snapshot(
     snapshot: &Snapshot,
     target: &Path,
     label: Option<&str>,
-    users: Option<&Namespace<'_>>,
+    users: Option<&UserNamespace<'_>>,
 ) -> Result<()> {
     if snapshot.lower.is_empty() || snapshot.lower.len() > MAX_LAYERS {
-        return Err(ShimError::Layers(snapshot.lower.len()));
+        return Err(ShimError::LayerCount(snapshot.lower.len()));
     }
     std::fs::create_dir_all(target).map_err(ShimError::io("create", target))?;
     if snapshot.volatile {
@@ -46,14 +46,14 @@ pub fn mount_snapshot(
         }
         .mount(target, label, snapshot.volatile);
     };
-    let place = users.stage().join("layers");
-    std::fs::create_dir_all(&place).map_err(ShimError::io("create", &place))?;
-    let layers = Layers::idmapped(snapshot, users, &place)?;
+    let staging = users.staging_dir().join("layers");
+    std::fs::create_dir_all(&staging).map_err(ShimError::io("create", &staging))?;
+    let layers = Layers::idmapped(snapshot, users, &staging)?;
     // overlayfs creates its internal files with the credentials of the process that mounted it.
     let mounted = users.as_root(|| layers.mount(target, label, snapshot.volatile));
     // overlayfs holds private clones of the layer mounts, so the staged mounts can be removed.
     for _ in 0..=snapshot.lower.len() {
-        umount2(&place, MntFlags::MNT_DETACH).map_err(ShimError::io("unmount a layer at", &place))?;
+        umount2(&staging, MntFlags::MNT_DETACH).map_err(ShimError::io("unmount a layer at", &staging))?;
     }
     mounted
 }
@@ -66,19 +66,19 @@ struct Layers {
 }
 
 impl Layers {
-    /// Creates idmapped mounts of the layers and stacks them at `place`. Before Linux 6.15, overlayfs does not accept
+    /// Creates idmapped mounts of the layers and stacks them at `staging`. Before Linux 6.15, overlayfs does not accept
     /// detached mounts.
-    fn idmapped(snapshot: &Snapshot, users: &Namespace<'_>, place: &Path) -> Result<Self> {
+    fn idmapped(snapshot: &Snapshot, users: &UserNamespace<'_>, staging: &Path) -> Result<Self> {
         let mapped = |path: &Path| {
             let tree = users.idmapped(path)?;
-            move_mount(&tree, "", rustix::fs::CWD, place, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)
-                .map_err(ShimError::io("mount a layer at", place))?;
+            move_mount(&tree, "", rustix::fs::CWD, staging, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)
+                .map_err(ShimError::io("mount a layer at", staging))?;
             Ok(tree)
         };
         let lower = snapshot.lower.iter().map(|path| mapped(path)).collect::<Result<_>>()?;
         // The upper and work directories must be on the same mount.
-        let own = snapshot.upper.parent().filter(|own| snapshot.work.parent() == Some(own));
-        let own = mapped(own.ok_or_else(|| ShimError::Contradiction {
+        let parent = snapshot.upper.parent().filter(|parent| snapshot.work.parent() == Some(parent));
+        let parent = mapped(parent.ok_or_else(|| ShimError::ConfigMismatch {
             key: "snapshot",
             spec: snapshot.upper.display().to_string(),
             config: snapshot.work.display().to_string(),
@@ -86,7 +86,7 @@ impl Layers {
         let within = |path: &Path| {
             let name = path.file_name().unwrap_or_default();
             let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-            rustix::fs::openat(&own, name, flags, Mode::empty()).map_err(ShimError::io("open layer", path))
+            rustix::fs::openat(&parent, name, flags, Mode::empty()).map_err(ShimError::io("open layer", path))
         };
         Ok(Self { lower, upper: within(&snapshot.upper)?, work: within(&snapshot.work)? })
     }

@@ -98,12 +98,12 @@ impl Rootfs {
     /// Fails if a parent is a symlink or not a directory.
     pub fn lookup(&self, path: &str) -> io::Result<Option<OwnedFd>> {
         let found = match self.planned.iter().rev().find(|mount| is_within(path, &mount.target)) {
-            None => beneath(&self.root, path, OFlags::NOFOLLOW),
+            None => open_beneath(&self.root, path, OFlags::NOFOLLOW),
             Some(PlannedMount { source: None, .. }) => return Ok(None),
             Some(PlannedMount { source: Some(source), target }) => {
                 let source = rustix::fs::open(source, OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
                 match path.strip_prefix(target.as_str()).filter(|rest| !rest.is_empty()) {
-                    Some(rest) => source.and_then(|source| beneath(&source, rest, OFlags::NOFOLLOW)),
+                    Some(rest) => source.and_then(|source| open_beneath(&source, rest, OFlags::NOFOLLOW)),
                     None => source,
                 }
             }
@@ -121,7 +121,7 @@ impl Rootfs {
     /// # Errors
     /// Fails with `ELOOP` if any component is a symlink.
     pub fn open_resolved(&self, path: &str) -> Result<OwnedFd, Errno> {
-        beneath(&self.root, path, OFlags::empty())
+        open_beneath(&self.root, path, OFlags::empty())
     }
 
     /// Opens `path` like [`open_resolved`](Self::open_resolved), but creates missing components. The last one is
@@ -135,9 +135,9 @@ impl Rootfs {
         while let Some(name) = names.next() {
             let is_directory = is_directory || names.peek().is_some();
             let flags = if is_directory { OFlags::DIRECTORY } else { OFlags::empty() };
-            current = match beneath(&current, name, flags) {
+            current = match open_beneath(&current, name, flags) {
                 Err(Errno::NOENT) => {
-                    create_entry(&current, name, is_directory).and_then(|()| beneath(&current, name, flags))
+                    create_entry(&current, name, is_directory).and_then(|()| open_beneath(&current, name, flags))
                 }
                 found => found,
             }?;
@@ -150,19 +150,19 @@ impl Rootfs {
     /// # Errors
     /// Returns [`ShimError::WorkingDirectory`] if it cannot be resolved or created.
     pub fn create_working_directory(&self, path: &str) -> Result<()> {
-        let fault = |source| ShimError::WorkingDirectory { path: path.to_owned(), source };
-        let resolved = self.resolve(path).map_err(fault)?;
+        let to_error = |source| ShimError::WorkingDirectory { path: path.to_owned(), source };
+        let resolved = self.resolve(path).map_err(to_error)?;
         if KERNEL_DIRECTORIES.iter().any(|directory| is_within(&resolved, directory)) {
             return Ok(());
         }
-        self.create(&resolved, true).map(drop).map_err(fault)
+        self.create(&resolved, true).map(drop).map_err(to_error)
     }
 }
 
 /// The directories where the runtime mounts kernel file systems. The runtime also writes below them by path.
 pub const KERNEL_DIRECTORIES: [&str; 3] = ["/dev", "/proc", "/sys"];
 
-fn beneath(directory: &OwnedFd, path: &str, flags: OFlags) -> Result<OwnedFd, Errno> {
+fn open_beneath(directory: &OwnedFd, path: &str, flags: OFlags) -> Result<OwnedFd, Errno> {
     let path = Some(path.trim_start_matches('/')).filter(|path| !path.is_empty()).unwrap_or(".");
     let rules = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
     openat2(directory, path, flags | OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), rules)

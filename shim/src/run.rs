@@ -6,51 +6,51 @@ use std::path::Path;
 use model::shim::{CONFIG_FILE, ERROR_FILE, EXIT_FILE, Report, SOCKET_FILE, ShimSpec};
 use serde_json::{Value, json};
 
-use crate::binds::Binds;
+use crate::binds::PendingBinds;
 use crate::bundle::Bundle;
-use crate::cgroup::{Cgroup, Setup};
-use crate::config::{Host, View, keep_devices, label_mounts, set_destinations};
+use crate::cgroup::{Cgroup, CgroupMode};
+use crate::config::{ConfigView, HostInfo, label_mounts, replace_dev_bind, set_destinations};
 use crate::error::{Result, ShimError};
 use crate::log::Log;
 use crate::rootfs::Rootfs;
 use crate::runtime::Runtime;
 use crate::runtime::embedded::Embedded;
 use crate::runtime::external::{self, External};
-use crate::runtime::first_process::FirstProcess;
+use crate::runtime::init_process::InitProcess;
 use crate::runtime::process::ExecTemplate;
-use crate::serve::{Parts, Supervisor, announce, make};
-use crate::{isolate, mount_targets, namespaces, overlay, selinux, shared, user_database, users};
+use crate::serve::{Supervisor, SupervisorParts, create_stdio, send_report};
+use crate::{daemonize, mount_targets, namespaces, overlay, selinux, shared_namespaces, user_database, userns};
 
 /// Runs the container in the bundle at `path` until it exits. Returns the shim's exit code: 0 if an exit record was
 /// written, otherwise Docker's code for the failure.
 pub fn run(path: &Path) -> u8 {
-    match attempt(path) {
+    match try_run(path) {
         Ok(()) => 0,
         Err(error) => error.class().exit_code(),
     }
 }
 
-fn attempt(path: &Path) -> Result<()> {
-    isolate::keep_memory_small();
-    isolate::reset_signals()?;
-    isolate::detach_stdio()?;
+fn try_run(path: &Path) -> Result<()> {
+    daemonize::tune_allocator();
+    daemonize::reset_signals()?;
+    daemonize::detach_stdio()?;
     let result = Bundle::open(path).and_then(|bundle| bundle.spec().map(|spec| (bundle, spec)));
     let (bundle, spec) = match result {
         Ok(opened) => opened,
         Err(error) => {
-            announce(&Report::Failed(error.failure(0)));
+            send_report(&Report::Failed(error.to_failure(0)));
             return Err(error);
         }
     };
     let generation = spec.run_generation;
-    let result = hold(bundle, spec);
+    let result = run_locked(bundle, spec);
     if let Err(error) = &result {
-        announce(&Report::Failed(error.failure(generation)));
+        send_report(&Report::Failed(error.to_failure(generation)));
     }
     result
 }
 
-fn hold(bundle: Bundle, spec: ShimSpec) -> Result<()> {
+fn run_locked(bundle: Bundle, spec: ShimSpec) -> Result<()> {
     // Held until this process exits.
     let _lock = bundle.lock()?;
     for stale in [EXIT_FILE, ERROR_FILE] {
@@ -62,12 +62,12 @@ fn hold(bundle: Bundle, spec: ShimSpec) -> Result<()> {
     match result {
         Ok(supervisor) => supervisor.run().map(drop),
         Err(error) => {
-            let failure = error.failure(generation);
+            let failure = error.to_failure(generation);
             if let Ok(bundle) = Bundle::open(&path) {
                 // The same failure is also reported on standard output.
                 let _ = bundle.write(ERROR_FILE, &serde_json::to_vec(&failure).unwrap_or_default());
                 bundle.release_reserve();
-                bundle.unlisten();
+                bundle.remove_socket();
             }
             Err(error)
         }
@@ -78,39 +78,39 @@ fn create(bundle: Bundle, spec: ShimSpec) -> Result<Supervisor> {
     // Bind the socket first, so that a daemon that starts in the meantime can connect and wait for a response.
     let listener = bundle.listen(SOCKET_FILE)?;
     let bytes = bundle.read(CONFIG_FILE)?;
-    let mut view: View = parse(&bundle, &bytes)?;
-    let host = Host {
-        setup: Setup::of_host()?,
-        oom_score_adj: isolate::oom_score_adj(),
-        may_lower_oom_score: isolate::may_lower_oom_score(),
+    let mut view: ConfigView = parse(&bundle, &bytes)?;
+    let host = HostInfo {
+        cgroup_mode: CgroupMode::detect()?,
+        oom_score_adj: daemonize::oom_score_adj(),
+        may_lower_oom_score: daemonize::may_lower_oom_score(),
     };
-    view.check(&spec, host)?;
+    view.validate(&spec, host)?;
     if let Some(program) = &spec.runtime {
-        external::check(program)?;
+        external::check_binary(program)?;
     }
     let log = Log::open(&spec.log)?;
-    let donors = shared::Donors::hold(&spec.donors)?;
-    let mut binds = Binds::take(&view, &spec)?;
-    isolate::leave_parent()?;
+    let namespace_sources = shared_namespaces::NamespaceSources::open(&spec.donors)?;
+    let mut binds = PendingBinds::capture(&view, &spec)?;
+    daemonize::detach_from_parent()?;
     // The configuration refers to staged namespaces by their staging path, so add their source paths.
     let staged = spec.users.iter().flat_map(|users| &users.binds).filter(|bind| bind.namespace);
-    let joined = view.joined().chain(staged.map(|bind| bind.source.as_path()));
-    namespaces::forget_others(&spec.namespace_dirs, joined)?;
+    let joined = view.joined_namespaces().chain(staged.map(|bind| bind.source.as_path()));
+    namespaces::unmount_others(&spec.namespace_dirs, joined)?;
     // This reads the mount table, so do it only after the table has been shortened.
-    let cgroup = Cgroup::of(&spec.cgroup)?;
+    let cgroup = Cgroup::from_path(&spec.cgroup)?;
     let root = view.root(bundle.path());
-    let users = spec.users.as_ref().map(users::Namespace::open).transpose()?;
+    let users = spec.users.as_ref().map(userns::UserNamespace::open).transpose()?;
     if let Some(users) = &spec.users {
-        users::make_stage(users)?;
+        userns::mount_staging_dir(users)?;
     }
     if let Some(snapshot) = &spec.snapshot {
         overlay::mount_snapshot(snapshot, &root, view.mount_label(), users.as_ref())?;
     }
     if let Some(other) = &spec.shared_shm {
-        shared::mount_shm(other)?;
+        shared_namespaces::mount_shm(other)?;
     }
     if let (Some(staged), Some(namespace)) = (&spec.users, &users) {
-        users::fill_stage(staged, namespace)?;
+        userns::stage_binds(staged, namespace)?;
     }
     let state_dir = bundle.path().join(&spec.state_dir);
     // A killed shim may have left the directory behind.
@@ -122,38 +122,38 @@ fn create(bundle: Bundle, spec: ShimSpec) -> Result<Supervisor> {
     }
     drop(users);
     mount_targets::resolve(&mut view, &mut rootfs, &spec)?;
-    binds.locate(view.mounts())?;
+    binds.set_targets(view.mounts())?;
     bundle.reserve_exit_record();
-    let (theirs, ours) = make(spec.terminal, spec.stdin, spec.runtime.as_deref())?;
+    let (process_io, shim_io) = create_stdio(spec.terminal, spec.stdin, spec.runtime.as_deref())?;
     let uid = view.uid();
-    theirs.give_to(spec.users.as_ref().map_or(Some(uid), |users| users.map.uid(uid)))?;
-    let mut runtime = runtime(&bundle, &spec, &view, &bytes, rootfs, &state_dir)?;
+    process_io.chown(spec.users.as_ref().map_or(Some(uid), |users| users.map.uid(uid)))?;
+    let mut runtime = prepare_runtime(&bundle, &spec, &view, &bytes, rootfs, &state_dir)?;
     // The init process is now in the cgroup and has not run any code from the image. External runtimes apply these
     // settings themselves.
     let complete = |launched: crate::runtime::Launched| match spec.runtime {
         Some(_) => Ok(launched),
         None => {
-            view.mount_label().map_or(Ok(()), |label| selinux::label_queues(launched.pid, label))?;
-            cgroup.complete(&bytes).map(|()| launched)
+            view.mount_label().map_or(Ok(()), |label| selinux::label_mqueue(launched.pid, label))?;
+            cgroup.apply_extra_settings(&bytes).map(|()| launched)
         }
     };
-    let confirm = |launched| donors.confirm().map(|()| launched);
-    let place = |launched: crate::runtime::Launched| binds.place(launched.pid).map(|()| launched);
-    let created = runtime.create(theirs).and_then(confirm).and_then(complete).and_then(place);
+    let confirm = |launched| namespace_sources.ensure_alive().map(|()| launched);
+    let apply_binds = |launched: crate::runtime::Launched| binds.apply(launched.pid).map(|()| launched);
+    let created = runtime.create(process_io).and_then(confirm).and_then(complete).and_then(apply_binds);
     drop(binds);
-    drop(donors);
+    drop(namespace_sources);
     drop(bytes);
     let launched = match created {
         Ok(launched) => launched,
         Err(error) => {
-            clear(&cgroup, runtime.as_mut());
+            clean_up_failed(&cgroup, runtime.as_mut());
             return Err(error);
         }
     };
     let pid = launched.pid;
-    let parts = Parts { bundle, spec, cgroup, runtime, listener, log };
+    let parts = SupervisorParts { bundle, spec, cgroup, runtime, listener, log };
     // The supervisor can only fail here if it runs out of file descriptors. The container is then killed.
-    Supervisor::new(parts, launched, ours).inspect_err(|_| crate::cgroup::send(pid, libc::SIGKILL))
+    Supervisor::new(parts, launched, shim_io).inspect_err(|_| crate::cgroup::send_signal(pid, libc::SIGKILL))
 }
 
 fn parse<T: serde::de::DeserializeOwned>(bundle: &Bundle, bytes: &[u8]) -> Result<T> {
@@ -161,10 +161,10 @@ fn parse<T: serde::de::DeserializeOwned>(bundle: &Bundle, bytes: &[u8]) -> Resul
 }
 
 /// Selects the runtime and writes its copy of the configuration `bytes`, with resolved paths, to `state_dir`.
-fn runtime(
+fn prepare_runtime(
     bundle: &Bundle,
     spec: &ShimSpec,
-    view: &View,
+    view: &ConfigView,
     bytes: &[u8],
     rootfs: Rootfs,
     state_dir: &Path,
@@ -191,8 +191,8 @@ fn runtime(
         Box::new(External::new(program, &spec.container_id, &dir, state_dir, template))
     } else {
         label_mounts(&mut config);
-        keep_devices(&mut config, spec);
-        let first = FirstProcess::take(&mut config, view.mounts(), spec)
+        replace_dev_bind(&mut config, spec);
+        let first = InitProcess::take(&mut config, view.mounts(), spec)
             .map_err(|error| ShimError::Json { path: source, source: error })?;
         Box::new(Embedded::new(spec, dir.clone(), state_dir.to_owned(), first, template))
     };
@@ -205,7 +205,7 @@ fn runtime(
 }
 
 /// Removes the processes, cgroups and runtime state of a container whose creation failed.
-fn clear(cgroup: &Cgroup, runtime: &mut dyn Runtime) {
+fn clean_up_failed(cgroup: &Cgroup, runtime: &mut dyn Runtime) {
     // Ignore errors here, so that the original failure is the one reported.
     let _ = cgroup.kill(crate::serve::reap_all);
     let _ = cgroup.remove();

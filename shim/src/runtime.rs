@@ -5,9 +5,9 @@ mod command;
 mod confine;
 mod descriptors;
 pub mod embedded;
+mod exec;
 pub mod external;
-pub mod first_process;
-mod join;
+pub mod init_process;
 mod nested_mounts;
 pub mod process;
 
@@ -16,7 +16,7 @@ use std::os::fd::OwnedFd;
 use model::shim::ExecRequest;
 
 use crate::error::Result;
-use crate::report;
+use crate::error_pipe;
 
 /// The standard input, output and error of a container process.
 pub enum ProcessIo {
@@ -29,9 +29,9 @@ pub enum ProcessIo {
 impl ProcessIo {
     /// Changes the owner of the pipes to the host UID `uid`, so that the process can reopen them through paths such as
     /// `/dev/stdout`.
-    pub fn give_to(&self, uid: Option<u32>) -> Result<()> {
+    pub fn chown(&self, uid: Option<u32>) -> Result<()> {
         let (Self::Streams { stdin, stdout, stderr }, Some(uid)) = (self, uid) else { return Ok(()) };
-        crate::users::give_pipes([stdin, stdout, stderr], uid)
+        crate::userns::chown_pipes([stdin, stdout, stderr], uid)
     }
 }
 
@@ -42,7 +42,7 @@ pub struct Launched {
     /// The pseudo-terminal master, if the process has a terminal.
     pub terminal: Option<OwnedFd>,
     /// The error pipe, which reaches end of file once the command has been executed.
-    pub outcome: report::Reader,
+    pub error_pipe: error_pipe::Reader,
 }
 
 /// Creates, starts, runs commands in and deletes one container. Every process that it creates is a child of the calling

@@ -14,7 +14,7 @@ use rustix::fs::{CWD, SealFlags, fcntl_add_seals};
 use rustix::mount::{OpenTreeFlags, open_tree};
 
 use crate::error::{Result, ShimError};
-use crate::users::{UNCHANGED, set_attributes};
+use crate::userns::{UNCHANGED, set_attributes};
 
 /// Available since Linux 6.3 (memfd_create(2)).
 const MFD_EXEC: libc::c_uint = 0x10;
@@ -34,16 +34,16 @@ impl SealedBinary {
     ///
     /// # Errors
     /// Fails if there is not enough memory.
-    pub fn of_current() -> Result<Self> {
-        Self::of(Path::new("/proc/self/exe"))
+    pub fn from_current_exe() -> Result<Self> {
+        Self::from_path(Path::new("/proc/self/exe"))
     }
 
     /// Creates a sealed copy of `executable`.
     ///
     /// # Errors
     /// Fails if the file cannot be read or there is not enough memory.
-    pub fn of(executable: &Path) -> Result<Self> {
-        let Some(fd) = create_memory_file()? else { return read_only_mount(executable).map(Self::ReadOnlyMount) };
+    pub fn from_path(executable: &Path) -> Result<Self> {
+        let Some(fd) = create_memfd()? else { return read_only_mount(executable).map(Self::ReadOnlyMount) };
         let mut source = File::open(executable).map_err(ShimError::io("open", executable))?;
         let mut copy = File::from(fd);
         io::copy(&mut source, &mut copy).map_err(ShimError::io("copy", executable))?;
@@ -71,17 +71,17 @@ impl SealedBinary {
     }
 
     fn command(&self) -> Command {
-        self.program("shim")
+        self.subcommand("shim")
     }
 
-    /// Returns a command that runs the hidden subcommand `word` of this binary. Standard input and error are
+    /// Returns a command that runs the hidden subcommand `name` of this binary. Standard input and error are
     /// `/dev/null`, and standard output is a pipe.
     #[must_use]
-    pub fn program(&self, word: &str) -> Command {
+    pub fn subcommand(&self, name: &str) -> Command {
         let (Self::Memory(fd) | Self::ReadOnlyMount(fd)) = self;
         // The descriptor is close-on-exec, but the kernel opens this path before it closes any descriptors.
         let mut command = Command::new(format!("/proc/self/fd/{}", fd.as_raw_fd()));
-        command.arg(word).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).env_clear();
+        command.arg(name).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).env_clear();
         std::os::unix::process::CommandExt::arg0(&mut command, "orca");
         command
     }
@@ -96,7 +96,7 @@ fn read_only_mount(executable: &Path) -> Result<OwnedFd> {
 }
 
 /// Creates an executable, sealable memfd. Returns `None` if the host forbids executable memfds.
-fn create_memory_file() -> Result<Option<OwnedFd>> {
+fn create_memfd() -> Result<Option<OwnedFd>> {
     let name = CString::from(c"orca-shim");
     let base = libc::MFD_CLOEXEC | libc::MFD_ALLOW_SEALING;
     for flags in [base | MFD_EXEC, base] {
@@ -136,8 +136,8 @@ mod tests {
     }
 
     #[test]
-    fn the_copy_runs_and_cannot_be_written() {
-        let binary = SealedBinary::of(Path::new("/bin/true")).unwrap();
+    fn sealed_copy_runs_and_cannot_be_written() {
+        let binary = SealedBinary::from_path(Path::new("/bin/true")).unwrap();
         assert!(binary.shim(Path::new("/nowhere")).status().unwrap().success());
         if let SealedBinary::Memory(fd) = binary {
             assert!(File::from(fd).write_all(b"x").is_err());

@@ -8,10 +8,10 @@ use rustix::fs::{Mode, OFlags, ResolveFlags, XattrFlags, openat2};
 use rustix::io::Errno;
 
 use crate::error::{Result, ShimError};
-use crate::file_kind::{MQUEUE, PROCFS, is_on};
+use crate::file_kind::{MQUEUE, PROCFS, is_on_fs};
 
 /// The mount point of POSIX message queues, relative to the container's root (mq_overview(7)).
-const QUEUES: &str = "dev/mqueue";
+const MQUEUE_DIR: &str = "dev/mqueue";
 
 /// Sets the SELinux label for this thread's next exec.
 ///
@@ -21,7 +21,7 @@ const QUEUES: &str = "dev/mqueue";
 pub fn set_exec_label(label: &str) -> io::Result<()> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let proc = rustix::fs::open("/proc", flags, Mode::empty())?;
-    if !is_on(&proc, PROCFS) {
+    if !is_on_fs(&proc, PROCFS) {
         return Err(io::Error::other("/proc is not procfs"));
     }
     let rules = ResolveFlags::NO_XDEV | ResolveFlags::NO_MAGICLINKS;
@@ -34,20 +34,25 @@ pub fn set_exec_label(label: &str) -> io::Result<()> {
 ///
 /// # Errors
 /// Fails if the kernel rejects the label.
-pub fn label_queues(pid: i32, label: &str) -> Result<()> {
+pub fn label_mqueue(pid: i32, label: &str) -> Result<()> {
     let root = PathBuf::from(format!("/proc/{pid}/root"));
     let opened = rustix::fs::open(&root, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty());
     let opened = opened.map_err(ShimError::io("open", &root))?;
     // The image controls this path, so its symlinks must resolve inside the rootfs.
     let rules = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
-    let queues =
-        match openat2(&opened, QUEUES, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty(), rules) {
-            Err(Errno::NOENT | Errno::NOTDIR) => return Ok(()),
-            queues => queues.map_err(ShimError::io("open", root.join(QUEUES)))?,
-        };
-    if !is_on(&queues, MQUEUE) {
+    let queues = match openat2(
+        &opened,
+        MQUEUE_DIR,
+        OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC,
+        Mode::empty(),
+        rules,
+    ) {
+        Err(Errno::NOENT | Errno::NOTDIR) => return Ok(()),
+        queues => queues.map_err(ShimError::io("open", root.join(MQUEUE_DIR)))?,
+    };
+    if !is_on_fs(&queues, MQUEUE) {
         return Ok(());
     }
     rustix::fs::fsetxattr(&queues, "security.selinux", label.as_bytes(), XattrFlags::empty())
-        .map_err(ShimError::io("label", root.join(QUEUES)))
+        .map_err(ShimError::io("label", root.join(MQUEUE_DIR)))
 }

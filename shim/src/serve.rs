@@ -4,20 +4,20 @@
 //! - [`requests`]: request handling
 //! - [`execs`]: exec processes
 //! - [`streams`]: standard input and output
-//! - [`ending`]: shutdown after the init process exits
-//! - [`wake`]: one iteration of the poll loop
+//! - [`exit`]: shutdown after the init process exits
+//! - [`poll`]: one iteration of the poll loop
 //! - [`lease`]: kills the container when its node loses contact with the managers
-//! - [`bypass`]: exec output that bypasses the daemon
+//! - [`splice`]: exec output that bypasses the daemon
 
 mod backlog;
-mod bypass;
 mod clients;
-mod ending;
 mod execs;
+mod exit;
 mod lease;
+mod poll;
 mod requests;
+mod splice;
 mod streams;
-mod wake;
 
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixListener;
@@ -28,25 +28,25 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 
 use crate::bundle::Bundle;
 use crate::cgroup::Cgroup;
+use crate::daemonize;
 use crate::error::{Result, ShimError};
-use crate::isolate;
+use crate::error_pipe;
 use crate::log::Log;
-use crate::report;
 use crate::runtime::{Launched, Runtime};
 
 use clients::Client;
-use ending::Ended;
-pub use ending::reap_all;
 use execs::Exec;
-pub use streams::{ContainerIo, make};
-use streams::{Output, Sink};
+use exit::InitExit;
+pub use exit::reap_all;
+pub use streams::{ContainerIo, create_stdio};
+use streams::{Output, StdinSink};
 
 /// How long to wait for more output after a process exits, if other processes still hold its pipes open.
-const DRAIN: Duration = Duration::from_millis(100);
+const DRAIN_GRACE: Duration = Duration::from_millis(100);
 /// Idle time after which buffers are freed.
-const IDLE: Duration = Duration::from_millis(500);
+const IDLE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of bytes per read.
-const CHUNK: usize = 128 * 1024;
+const READ_CHUNK: usize = 128 * 1024;
 
 /// The lifecycle phase of the container's init process.
 enum Phase {
@@ -57,7 +57,7 @@ enum Phase {
     /// The command has been executed.
     Running,
     /// The init process has exited.
-    Ended,
+    Exited,
 }
 
 /// Supervises one container, including its streams, log, execs and clients.
@@ -69,18 +69,18 @@ pub struct Supervisor {
     listener: UnixListener,
     signals: SignalFd,
     pid: i32,
-    outcome: Option<report::Reader>,
+    error_pipe: Option<error_pipe::Reader>,
     phase: Phase,
     paused: bool,
     /// The ID of the client that is waiting for the start. `None` with `start_immediately`.
-    starter: Option<u64>,
+    start_client: Option<u64>,
     started_at: Option<u64>,
     failure: Option<ShimError>,
-    ended: Option<Ended>,
+    exited: Option<InitExit>,
     output: Output,
-    input: Option<Sink>,
+    input: Option<StdinSink>,
     log: Option<Log>,
-    lease: Option<lease::Watch>,
+    lease: Option<lease::LeaseWatch>,
     clients: Vec<Client>,
     execs: Vec<Exec>,
     next_id: u64,
@@ -88,7 +88,7 @@ pub struct Supervisor {
 }
 
 /// The resources that a [`Supervisor`] takes over after the container has been created.
-pub struct Parts {
+pub struct SupervisorParts {
     pub bundle: Bundle,
     /// The contents of `shim.json`.
     pub spec: ShimSpec,
@@ -106,11 +106,12 @@ impl Supervisor {
     ///
     /// # Errors
     /// Fails if the process has run out of file descriptors.
-    pub fn new(parts: Parts, launched: Launched, io: ContainerIo) -> Result<Self> {
-        let signals = SignalFd::with_flags(&isolate::blocked_signals(), SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)
-            .map_err(ShimError::system("create a signalfd"))?;
+    pub fn new(parts: SupervisorParts, launched: Launched, io: ContainerIo) -> Result<Self> {
+        let signals =
+            SignalFd::with_flags(&daemonize::blocked_signals(), SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)
+                .map_err(ShimError::system("create a signalfd"))?;
         let (output, input) = streams::connect(io, launched.terminal, parts.spec.terminal_size)?;
-        let lease = parts.spec.lease.clone().map(lease::Watch::new).transpose()?;
+        let lease = parts.spec.lease.clone().map(lease::LeaseWatch::new).transpose()?;
         Ok(Self {
             bundle: parts.bundle,
             spec: parts.spec,
@@ -119,13 +120,13 @@ impl Supervisor {
             listener: parts.listener,
             signals,
             pid: launched.pid,
-            outcome: Some(launched.outcome),
+            error_pipe: Some(launched.error_pipe),
             phase: Phase::Created,
             paused: false,
-            starter: None,
+            start_client: None,
             started_at: None,
             failure: None,
-            ended: None,
+            exited: None,
             output,
             input,
             log: parts.log,
@@ -145,20 +146,20 @@ impl Supervisor {
         if self.spec.start_immediately {
             self.begin_start(None);
         } else {
-            announce(&Report::Created { pid: self.pid });
+            send_report(&Report::Created { pid: self.pid });
         }
-        isolate::trim_memory();
-        while !self.is_over() {
-            self.turn(self.patience());
+        daemonize::trim_memory();
+        while !self.is_finished() {
+            self.poll_once(self.poll_timeout());
         }
         self.finish()
     }
 
-    /// Lets the init process execute its command. [`Self::note_start`] handles the result later.
+    /// Lets the init process execute its command. [`Self::poll_start`] handles the result later.
     fn begin_start(&mut self, client: Option<u64>) {
-        self.starter = client;
+        self.start_client = client;
         self.phase = Phase::Starting;
-        if self.lease.as_ref().is_some_and(lease::Watch::is_over) {
+        if self.lease.as_ref().is_some_and(lease::LeaseWatch::is_expired) {
             return self.fail_start(ShimError::NoLease);
         }
         if let Err(error) = self.runtime.start() {
@@ -168,50 +169,50 @@ impl Supervisor {
 
     fn fail_start(&mut self, error: ShimError) {
         self.failure.get_or_insert(error);
-        crate::cgroup::send(self.pid, libc::SIGKILL);
+        crate::cgroup::send_signal(self.pid, libc::SIGKILL);
     }
 
     /// Checks whether the init process has executed its command.
-    fn note_start(&mut self) {
-        let Some(reader) = &mut self.outcome else { return };
+    fn poll_start(&mut self) {
+        let Some(reader) = &mut self.error_pipe else { return };
         match reader.poll() {
-            report::Outcome::Pending => {}
-            report::Outcome::Failed(class, message) => {
-                self.outcome = None;
+            error_pipe::LaunchStatus::Pending => {}
+            error_pipe::LaunchStatus::Failed(class, message) => {
+                self.error_pipe = None;
                 self.fail_start(ShimError::Process { class, message });
             }
-            report::Outcome::Executed => {
-                self.outcome = None;
+            error_pipe::LaunchStatus::Executed => {
+                self.error_pipe = None;
                 if matches!(self.phase, Phase::Starting) && self.failure.is_none() {
-                    self.note_started();
+                    self.on_started();
                 }
             }
         }
     }
 
-    fn note_started(&mut self) {
+    fn on_started(&mut self) {
         let started_at = crate::time::now();
         self.phase = Phase::Running;
         self.started_at = Some(started_at);
-        match self.starter.take() {
-            Some(client) => self.answer(client, &model::shim::Reply::Started { pid: self.pid, started_at }),
-            None => announce(&Report::Started { pid: self.pid, started_at }),
+        match self.start_client.take() {
+            Some(client) => self.reply_to(client, &model::shim::Reply::Started { pid: self.pid, started_at }),
+            None => send_report(&Report::Started { pid: self.pid, started_at }),
         }
     }
 
     /// Returns the timeout for the next poll, or `None` to wait indefinitely.
-    fn patience(&self) -> Option<Duration> {
+    fn poll_timeout(&self) -> Option<Duration> {
         let now = Instant::now();
         let deadlines =
-            self.execs.iter().filter_map(Exec::deadline).chain(self.ended.as_ref().map(|ended| ended.deadline));
+            self.execs.iter().filter_map(Exec::deadline).chain(self.exited.as_ref().map(|ended| ended.deadline));
         let deadlines = deadlines.chain(self.log.as_ref().and_then(|log| log.deadline(now)));
         let next = deadlines.min().map(|deadline| deadline.saturating_duration_since(now) + Duration::from_millis(1));
-        let idle = (self.buffer.capacity() > 0).then_some(IDLE);
+        let idle = (self.buffer.capacity() > 0).then_some(IDLE_TIMEOUT);
         next.into_iter().chain(idle).min()
     }
 
     /// Returns the standard input sinks of the init process and all execs.
-    fn sinks(&mut self) -> impl Iterator<Item = &mut Sink> {
+    fn sinks(&mut self) -> impl Iterator<Item = &mut StdinSink> {
         self.execs.iter_mut().filter_map(|exec| exec.stdin.as_mut()).chain(&mut self.input)
     }
 
@@ -221,12 +222,12 @@ impl Supervisor {
             log.release_buffers();
         }
         self.clients.iter_mut().for_each(Client::trim);
-        self.sinks().for_each(Sink::trim);
-        isolate::trim_memory();
+        self.sinks().for_each(StdinSink::trim);
+        daemonize::trim_memory();
     }
 
-    fn failure_of(&self, error: &ShimError) -> Failure {
-        error.failure(self.spec.run_generation)
+    fn to_failure(&self, error: &ShimError) -> Failure {
+        error.to_failure(self.spec.run_generation)
     }
 
     fn wrong_state(&self, action: &'static str) -> ShimError {
@@ -235,29 +236,29 @@ impl Supervisor {
             Phase::Starting => "still starting",
             Phase::Running if self.paused => "paused",
             Phase::Running => "running",
-            Phase::Ended => "stopped",
+            Phase::Exited => "stopped",
         };
         ShimError::WrongState { action, state }
     }
 
-    fn complain(&self, line: &str) {
+    fn log_warning(&self, line: &str) {
         let mut text = Vec::new();
         crate::time::write_rfc3339(crate::time::now(), &mut text);
-        self.bundle.complain(model::shim::SHIM_LOG_FILE, &format!("{} {line}\n", String::from_utf8_lossy(&text)));
+        self.bundle.append_log(model::shim::SHIM_LOG_FILE, &format!("{} {line}\n", String::from_utf8_lossy(&text)));
     }
 }
 
 /// Prints `report` for the daemon and closes standard output. The daemon may already have exited.
-pub fn announce(report: &Report) {
+pub fn send_report(report: &Report) {
     let mut line = serde_json::to_vec(report).unwrap_or_default();
     line.push(b'\n');
     // SAFETY: the buffer is valid for its length. SIGPIPE is blocked, so a closed pipe only causes an error, which is
     // ignored.
     unsafe { libc::write(libc::STDOUT_FILENO, line.as_ptr().cast(), line.len()) };
     // If /dev/null cannot be opened, the pipe stays open, which only delays end of file for the daemon.
-    let _ = isolate::detach_stdout();
+    let _ = daemonize::detach_stdout();
 }
 
-fn raw(fd: &impl AsRawFd) -> i32 {
+fn raw_fd(fd: &impl AsRawFd) -> i32 {
     fd.as_raw_fd()
 }

@@ -24,10 +24,10 @@ impl ConsoleListener {
     /// Listens on `console.sock` in `dir`.
     pub fn bind(dir: &Path) -> Result<Self> {
         let path = dir.join("console.sock");
-        let fault = || ShimError::io("bind", &path);
-        let handle = File::open(dir).map_err(fault())?;
+        let to_error = || ShimError::io("bind", &path);
+        let handle = File::open(dir).map_err(to_error())?;
         let listener =
-            UnixListener::bind(format!("/proc/self/fd/{}/console.sock", handle.as_raw_fd())).map_err(fault())?;
+            UnixListener::bind(format!("/proc/self/fd/{}/console.sock", handle.as_raw_fd())).map_err(to_error())?;
         Ok(Self { listener, path })
     }
 
@@ -41,22 +41,22 @@ impl ConsoleListener {
     /// Accepts a connection, removes the socket and receives the terminal master.
     ///
     /// # Errors
-    /// Fails if no master arrives within `limit`.
-    pub fn accept(&self, limit: Duration) -> Result<OwnedFd> {
-        wait_readable(self.listener.as_fd(), limit)?;
+    /// Fails if no master arrives within `timeout`.
+    pub fn accept(&self, timeout: Duration) -> Result<OwnedFd> {
+        wait_readable(self.listener.as_fd(), timeout)?;
         let (stream, _) = self.listener.accept().map_err(ShimError::io("accept on", &self.path))?;
         // Ignore errors: the directory is removed with the container anyway.
         let _ = std::fs::remove_file(&self.path);
-        receive_master(&stream, limit)
+        receive_master(&stream, timeout)
     }
 }
 
 /// Receives the terminal master over `socket`.
 ///
 /// # Errors
-/// Fails if the peer closes the socket or nothing arrives within `limit`.
-pub fn receive_master(socket: impl AsFd, limit: Duration) -> Result<OwnedFd> {
-    wait_readable(socket.as_fd(), limit)?;
+/// Fails if the peer closes the socket or nothing arrives within `timeout`.
+pub fn receive_master(socket: impl AsFd, timeout: Duration) -> Result<OwnedFd> {
+    wait_readable(socket.as_fd(), timeout)?;
     let mut name = [0; 64];
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
@@ -71,9 +71,9 @@ pub fn receive_master(socket: impl AsFd, limit: Duration) -> Result<OwnedFd> {
     })
 }
 
-fn wait_readable(fd: std::os::fd::BorrowedFd<'_>, limit: Duration) -> Result<()> {
+fn wait_readable(fd: std::os::fd::BorrowedFd<'_>, timeout: Duration) -> Result<()> {
     let mut poll = libc::pollfd { fd: fd.as_raw_fd(), events: libc::POLLIN, revents: 0 };
-    let millis = i32::try_from(limit.as_millis()).unwrap_or(i32::MAX);
+    let millis = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
     // SAFETY: the pointer refers to one valid pollfd.
     match unsafe { libc::poll(&raw mut poll, 1, millis) } {
         1 => Ok(()),

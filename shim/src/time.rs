@@ -11,7 +11,7 @@ pub fn now() -> u64 {
 
 /// A calendar date and time in UTC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Civil {
+pub struct UtcDateTime {
     pub year: u64,
     pub month: u64,
     pub day: u64,
@@ -23,7 +23,7 @@ pub struct Civil {
 
 /// Converts nanoseconds since the epoch to a UTC date and time.
 #[must_use]
-pub fn civil(nanos: u64) -> Civil {
+pub fn to_utc(nanos: u64) -> UtcDateTime {
     let (seconds, nanos) = (nanos / 1_000_000_000, nanos % 1_000_000_000);
     let (days, second) = (seconds / 86_400, seconds % 86_400);
     // Convert days to a calendar date using 400-year eras that start on 1 March (Howard Hinnant, "chrono-compatible
@@ -36,27 +36,27 @@ pub fn civil(nanos: u64) -> Civil {
     let day = day_of_year - (153 * shifted_month + 2) / 5 + 1;
     let month = if shifted_month < 10 { shifted_month + 3 } else { shifted_month - 9 };
     let year = year_of_era + era * 400 + u64::from(month <= 2);
-    Civil { year, month, day, hour: second / 3600, minute: second / 60 % 60, second: second % 60, nanos }
+    UtcDateTime { year, month, day, hour: second / 3600, minute: second / 60 % 60, second: second % 60, nanos }
 }
 
 /// Appends `nanos` since the epoch as an RFC 3339 timestamp in UTC with nine fractional digits.
 pub fn write_rfc3339(nanos: u64, out: &mut Vec<u8>) {
-    let Civil { year, month, day, hour, minute, second, nanos } = civil(nanos);
-    digits(year, 4, out);
+    let UtcDateTime { year, month, day, hour, minute, second, nanos } = to_utc(nanos);
+    write_digits(year, 4, out);
     for (mark, value) in [(b'-', month), (b'-', day), (b'T', hour), (b':', minute), (b':', second)] {
         out.push(mark);
-        digits(value, 2, out);
+        write_digits(value, 2, out);
     }
     out.push(b'.');
-    digits(nanos, 9, out);
+    write_digits(nanos, 9, out);
     out.push(b'Z');
 }
 
-fn digits(mut value: u64, width: usize, out: &mut Vec<u8>) {
+fn write_digits(mut value: u64, width: usize, out: &mut Vec<u8>) {
     let start = out.len();
     out.resize(start + width, b'0');
-    for place in out.iter_mut().skip(start).rev() {
-        *place = b'0' + u8::try_from(value % 10).unwrap_or(0);
+    for digit in out.iter_mut().skip(start).rev() {
+        *digit = b'0' + u8::try_from(value % 10).unwrap_or(0);
         value /= 10;
     }
 }
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn known_instants() {
+    fn formats_known_timestamps() {
         assert_eq!(text(0), "1970-01-01T00:00:00.000000000Z");
         assert_eq!(text(951_782_400_000_000_001), "2000-02-29T00:00:00.000000001Z");
         assert_eq!(text(1_795_564_799_123_456_789), "2026-11-24T23:59:59.123456789Z");

@@ -8,7 +8,7 @@ use model::user::{MAX_DATABASE_BYTES, UserDatabase};
 use rustix::fs::{FileType, Mode, OFlags};
 
 use crate::error::{Result, ShimError};
-use crate::file_kind::{PROCFS, SYSFS, is_null_device, is_on};
+use crate::file_kind::{PROCFS, SYSFS, is_null_device, is_on_fs};
 use crate::rootfs::{KERNEL_DIRECTORIES, Rootfs, file_type, is_within};
 
 const PASSWD: &str = "/etc/passwd";
@@ -19,7 +19,7 @@ const GROUP: &str = "/etc/group";
 /// # Errors
 /// Fails if either is too large, is not a regular file, or is provided by the kernel.
 pub fn read(root: &Rootfs) -> Result<UserDatabase> {
-    let read = |path| text(root, path).map_err(ShimError::io("read the container's", path));
+    let read = |path| read_file(root, path).map_err(ShimError::io("read the container's", path));
     Ok(UserDatabase { passwd: read(PASSWD)?, group: read(GROUP)? })
 }
 
@@ -28,12 +28,12 @@ pub fn ensure_home(env: &mut Vec<String>, uid: u32, root: &Rootfs) {
     if env.iter().rev().find_map(|entry| entry.strip_prefix("HOME=")).is_some_and(|home| !home.is_empty()) {
         return;
     }
-    let database = UserDatabase { passwd: text(root, PASSWD).unwrap_or_default(), group: String::new() };
+    let database = UserDatabase { passwd: read_file(root, PASSWD).unwrap_or_default(), group: String::new() };
     env.retain(|entry| !entry.starts_with("HOME="));
     env.push(format!("HOME={}", database.home(uid)));
 }
 
-fn text(root: &Rootfs, path: &str) -> io::Result<String> {
+fn read_file(root: &Rootfs, path: &str) -> io::Result<String> {
     let path = root.resolve(path)?;
     let is_kernel_file = KERNEL_DIRECTORIES.iter().any(|directory| is_within(&path, directory));
     if is_kernel_file && path != "/dev/null" && !is_within(&path, "/dev/shm") {
@@ -45,7 +45,7 @@ fn text(root: &Rootfs, path: &str) -> io::Result<String> {
     }
     // Checked before opening: the shim is not subject to the container's device rules, and opening a device or reading
     // /proc/kmsg has effects on the host.
-    if file_type(&node)? != FileType::RegularFile || is_on(&node, PROCFS) || is_on(&node, SYSFS) {
+    if file_type(&node)? != FileType::RegularFile || is_on_fs(&node, PROCFS) || is_on_fs(&node, SYSFS) {
         return Err(io::Error::other("it is not a regular file"));
     }
     // Without O_NONBLOCK, a file lease held by the container would block the shim.

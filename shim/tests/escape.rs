@@ -10,7 +10,7 @@ use model::shim::{ErrorClass, Reply, Report, Request};
 use serde_json::json;
 use support::{Sandbox, exec};
 
-fn failure(sandbox: &mut Sandbox) -> String {
+fn launch_error(sandbox: &mut Sandbox) -> String {
     match sandbox.launch() {
         Report::Failed(failure) => failure.message,
         other => panic!("{other:?}"),
@@ -41,7 +41,7 @@ fn symlink_swapped_into_a_volume_cannot_redirect_a_nested_mount() {
     let swapped = sandbox.path().join("outer/a");
     let script = format!("cat >/dev/null; mv {0} {0}.old && ln -s /tmp {0}", swapped.display());
     sandbox.config["hooks"] = json!({"createRuntime": [{"path": "/bin/sh", "args": ["sh", "-c", script]}]});
-    let message = failure(&mut sandbox);
+    let message = launch_error(&mut sandbox);
     assert!(message.contains("cannot mount on \"/data/a/b\": Too many levels of symbolic links"), "{message}");
     assert!(!sandbox.path().join("upper/tmp/b").exists());
 }
@@ -54,7 +54,7 @@ fn kernel_directories_must_be_directories() {
         let canary = sandbox.path().join("canary");
         fs::create_dir(&canary).unwrap();
         symlink(&canary, sandbox.path().join("upper").join(name)).unwrap();
-        let message = failure(&mut sandbox);
+        let message = launch_error(&mut sandbox);
         assert!(message.contains(&format!("cannot mount on \"/{name}\": it is not a directory")), "{message}");
         assert_eq!(fs::read_dir(&canary).unwrap().count(), 0);
     }
@@ -86,7 +86,7 @@ fn created_process_has_no_host_file_open_and_no_privileges() {
 #[test]
 fn process_entering_a_pid_namespace_cannot_be_inspected() {
     let mut first = Sandbox::new(&["sleep", "1000"]);
-    let init = first.started();
+    let init = first.start();
     let mut joining = Sandbox::new(&["sleep", "1000"]);
     joining.spec.start_immediately = false;
     joining.config["linux"]["namespaces"][0] = json!({"type": "pid", "path": format!("/proc/{init}/ns/pid")});
@@ -96,11 +96,11 @@ fn process_entering_a_pid_namespace_cannot_be_inspected() {
     let inspect = || {
         let mut client = first.connect();
         client.send(&Request::Exec(exec(&["ls", &format!("/proc/{inner}/root/")])));
-        client.follow()
+        client.read_until_exit()
     };
     let (_, error, _) = inspect();
     assert!(error.contains("Permission denied"), "{error}");
-    assert!(matches!(joining.connect().ask(&Request::Start), Reply::Started { .. }));
+    assert!(matches!(joining.connect().request(&Request::Start), Reply::Started { .. }));
     assert_eq!(inspect().2, Reply::ExecExit { exit_code: 0 });
 }
 

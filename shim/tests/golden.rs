@@ -39,7 +39,7 @@ fn record() -> ExitRecord {
 }
 
 #[test]
-fn files() {
+fn bundle_files_and_reports_match_golden_files() {
     let spec = ShimSpec {
         version: 1,
         container_id: "c".into(),
@@ -77,7 +77,7 @@ fn files() {
 }
 
 #[test]
-fn requests() {
+fn requests_match_golden_files() {
     golden("hello", &Request::Hello { version: 1 });
     golden("start", &Request::Start);
     golden("kill", &Request::Kill { signal: 15, all: true });
@@ -113,7 +113,7 @@ fn requests() {
 }
 
 #[test]
-fn replies() {
+fn replies_match_golden_files() {
     golden("reply_hello", &Reply::Hello { version: 1, container_id: "c".into(), run_generation: 3 });
     golden("reply_ok", &Reply::Ok);
     golden("reply_error", &Reply::Error(failure()));

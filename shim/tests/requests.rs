@@ -10,18 +10,18 @@ use std::time::Duration;
 use model::shim::frame::Kind;
 use model::shim::*;
 use serde_json::json;
-use support::{Sandbox, exec, until};
+use support::{Sandbox, exec, wait_until};
 
 fn sleeper() -> Sandbox {
     let mut sandbox = Sandbox::new(&["sleep", "1000"]);
-    sandbox.started();
+    sandbox.start();
     sandbox
 }
 
 fn run(sandbox: &Sandbox, request: ExecRequest) -> (String, String, Reply) {
     let mut client = sandbox.connect();
     client.send(&Request::Exec(request));
-    client.follow()
+    client.read_until_exit()
 }
 
 #[test]
@@ -43,7 +43,7 @@ fn exec_runs_in_the_container_with_its_limits() {
 }
 
 #[test]
-fn an_exec_has_the_containers_seccomp_filter_and_oom_score() {
+fn exec_inherits_seccomp_filter_and_oom_score() {
     let mut sandbox = Sandbox::new(&["sleep", "1000"]);
     sandbox.config["linux"]["seccomp"] = json!({
         "defaultAction": "SCMP_ACT_ALLOW", "architectures": ["SCMP_ARCH_X86_64"],
@@ -51,7 +51,7 @@ fn an_exec_has_the_containers_seccomp_filter_and_oom_score() {
     });
     sandbox.config["process"]["noNewPrivileges"] = json!(false);
     sandbox.config["process"]["oomScoreAdj"] = json!(77);
-    sandbox.started();
+    sandbox.start();
     assert_eq!(run(&sandbox, exec(&["cat", "/proc/self/oom_score_adj"])).0, "77\n");
     let (_, err, last) = run(&sandbox, exec(&["mkdir", "/tmp/x"]));
     assert_eq!(last, Reply::ExecExit { exit_code: 1 });
@@ -62,7 +62,7 @@ fn an_exec_has_the_containers_seccomp_filter_and_oom_score() {
 }
 
 #[test]
-fn failed_execs_are_classified_reaped_and_harmless() {
+fn failed_execs_are_classified_and_reaped() {
     let sandbox = sleeper();
     for (args, class) in [
         (&["nothing"][..], ErrorClass::CommandNotFound),
@@ -79,14 +79,17 @@ fn failed_execs_are_classified_reaped_and_harmless() {
     request.user = Some("stranger".into());
     assert!(matches!(run(&sandbox, request).2, Reply::Error(Failure { class: ErrorClass::UnknownUser, .. })));
     let mut client = sandbox.connect();
-    until("no exec is left", || matches!(client.ask(&Request::State), Reply::State(state) if state.execs.is_empty()));
+    wait_until(
+        "no exec is left",
+        || matches!(client.request(&Request::State), Reply::State(state) if state.execs.is_empty()),
+    );
     let shim = sandbox.shim_pid();
     let children = fs::read_to_string(format!("/proc/{shim}/task/{shim}/children")).unwrap();
     assert_eq!(children.split_whitespace().count(), 1, "zombies: {children}");
 }
 
 #[test]
-fn exec_takes_input_a_terminal_and_signals() {
+fn exec_supports_stdin_terminal_and_signals() {
     let sandbox = sleeper();
     let mut request = exec(&["cat"]);
     request.stdin = true;
@@ -94,7 +97,7 @@ fn exec_takes_input_a_terminal_and_signals() {
     client.send(&Request::Exec(request));
     client.send_frame(Kind::Stdin, b"through");
     client.send(&Request::CloseStdin);
-    assert_eq!(client.follow(), ("through".into(), String::new(), Reply::ExecExit { exit_code: 0 }));
+    assert_eq!(client.read_until_exit(), ("through".into(), String::new(), Reply::ExecExit { exit_code: 0 }));
     let mut request = exec(&["sh", "-c", "tty; stty size"]);
     request.terminal = true;
     request.stdin = true;
@@ -103,101 +106,101 @@ fn exec_takes_input_a_terminal_and_signals() {
     assert_eq!(last, Reply::ExecExit { exit_code: 0 });
     assert!(out.contains("/dev/pts/") && out.contains("11 22"), "{out}");
     let mut client = sandbox.connect();
-    assert!(matches!(client.ask(&Request::Exec(exec(&["sleep", "1000"]))), Reply::ExecStarted { .. }));
+    assert!(matches!(client.request(&Request::Exec(exec(&["sleep", "1000"]))), Reply::ExecStarted { .. }));
     client.send(&Request::Kill { signal: 15, all: false });
-    assert_eq!(client.follow().2, Reply::ExecExit { exit_code: 143 });
+    assert_eq!(client.read_until_exit().2, Reply::ExecExit { exit_code: 143 });
 }
 
 #[test]
-fn an_exec_outlives_its_client_or_not_as_asked() {
+fn exec_is_killed_on_disconnect_only_if_requested() {
     let sandbox = sleeper();
     let mut control = sandbox.connect();
-    let mut execs = || match control.ask(&Request::State) {
+    let mut execs = || match control.request(&Request::State) {
         Reply::State(state) => state.execs.len(),
         other => panic!("{other:?}"),
     };
-    let mut mortal = exec(&["sleep", "1000"]);
-    mortal.kill_on_disconnect = true;
+    let mut killed = exec(&["sleep", "1000"]);
+    killed.kill_on_disconnect = true;
     let mut client = sandbox.connect();
-    assert!(matches!(client.ask(&Request::Exec(mortal)), Reply::ExecStarted { .. }));
+    assert!(matches!(client.request(&Request::Exec(killed)), Reply::ExecStarted { .. }));
     let mut other = sandbox.connect();
-    assert!(matches!(other.ask(&Request::Exec(exec(&["sleep", "1000"]))), Reply::ExecStarted { .. }));
+    assert!(matches!(other.request(&Request::Exec(exec(&["sleep", "1000"]))), Reply::ExecStarted { .. }));
     assert_eq!(execs(), 2);
     drop((client, other));
-    until("the exec with kill_on_disconnect is killed", || execs() == 1);
+    wait_until("the exec with kill_on_disconnect is killed", || execs() == 1);
     std::thread::sleep(Duration::from_millis(100));
     assert_eq!(execs(), 1);
 }
 
 #[test]
-fn much_output_of_an_exec_comes_whole_to_a_slow_client() {
+fn slow_client_receives_all_exec_output() {
     let sandbox = sleeper();
     let mut client = sandbox.connect();
     client.send(&Request::Exec(exec(&["seq", "1", "400000"])));
     std::thread::sleep(Duration::from_millis(700));
-    let (out, _, last) = client.follow();
+    let (out, _, last) = client.read_until_exit();
     assert_eq!(last, Reply::ExecExit { exit_code: 0 });
     assert_eq!(out.lines().count(), 400_000);
 }
 
 #[test]
-fn pausing_stops_and_a_kill_still_works() {
+fn paused_container_can_be_resumed_or_killed() {
     let mut sandbox = Sandbox::new(&["sh", "-c", "while true; do echo tick; sleep 0.02; done"]);
-    sandbox.started();
+    sandbox.start();
     let mut client = sandbox.connect();
-    assert_eq!(client.ask(&Request::Pause), Reply::Ok);
-    assert!(matches!(client.ask(&Request::State), Reply::State(State { status: Status::Paused, .. })));
-    assert!(matches!(client.ask(&Request::Pause), Reply::Error(Failure { class: ErrorClass::WrongState, .. })));
+    assert_eq!(client.request(&Request::Pause), Reply::Ok);
+    assert!(matches!(client.request(&Request::State), Reply::State(State { status: Status::Paused, .. })));
+    assert!(matches!(client.request(&Request::Pause), Reply::Error(Failure { class: ErrorClass::WrongState, .. })));
     assert!(matches!(
-        client.ask(&Request::Exec(exec(&["true"]))),
+        client.request(&Request::Exec(exec(&["true"]))),
         Reply::Error(Failure { class: ErrorClass::WrongState, .. })
     ));
     std::thread::sleep(Duration::from_millis(100));
     let before = sandbox.output();
     std::thread::sleep(Duration::from_millis(200));
     assert_eq!(sandbox.output(), before);
-    assert_eq!(client.ask(&Request::Resume), Reply::Ok);
-    until("the output resumes", || sandbox.output().len() > before.len());
-    assert_eq!(client.ask(&Request::Pause), Reply::Ok);
-    assert_eq!(client.ask(&Request::Kill { signal: 9, all: false }), Reply::Ok);
+    assert_eq!(client.request(&Request::Resume), Reply::Ok);
+    wait_until("the output resumes", || sandbox.output().len() > before.len());
+    assert_eq!(client.request(&Request::Pause), Reply::Ok);
+    assert_eq!(client.request(&Request::Kill { signal: 9, all: false }), Reply::Ok);
     sandbox.wait();
-    assert_eq!(sandbox.record().exit_code, 137);
+    assert_eq!(sandbox.exit_record().exit_code, 137);
 }
 
 #[test]
-fn a_signal_can_go_to_all() {
+fn kill_all_signals_every_process() {
     let mut sandbox = Sandbox::new(&["sh", "-c", "trap 'exit 7' TERM; sleep 1000 & sleep 1000 & wait"]);
-    sandbox.started();
+    sandbox.start();
     std::thread::sleep(Duration::from_millis(300));
     let mut client = sandbox.connect();
-    let Reply::Stats(stats) = client.ask(&Request::Stats) else { panic!() };
+    let Reply::Stats(stats) = client.request(&Request::Stats) else { panic!() };
     assert_eq!(stats.pids, Some(3));
-    assert_eq!(client.ask(&Request::Kill { signal: 15, all: true }), Reply::Ok);
+    assert_eq!(client.request(&Request::Kill { signal: 15, all: true }), Reply::Ok);
     sandbox.wait();
-    assert_eq!(sandbox.record().exit_code, 7);
+    assert_eq!(sandbox.exit_record().exit_code, 7);
 }
 
 #[test]
-fn execs_end_with_their_container() {
+fn execs_exit_with_their_container() {
     let mut sandbox = sleeper();
     let mut client = sandbox.connect();
-    assert!(matches!(client.ask(&Request::Exec(exec(&["sleep", "1000"]))), Reply::ExecStarted { .. }));
-    assert_eq!(sandbox.connect().ask(&Request::Kill { signal: 9, all: false }), Reply::Ok);
-    assert_eq!(client.follow().2, Reply::ExecExit { exit_code: 137 });
+    assert!(matches!(client.request(&Request::Exec(exec(&["sleep", "1000"]))), Reply::ExecStarted { .. }));
+    assert_eq!(sandbox.connect().request(&Request::Kill { signal: 9, all: false }), Reply::Ok);
+    assert_eq!(client.read_until_exit().2, Reply::ExecExit { exit_code: 137 });
     assert_eq!(sandbox.wait(), 0);
 }
 
 #[test]
-fn malformed_clients_are_told_and_harm_nobody() {
+fn malformed_clients_get_errors_without_affecting_container() {
     let sandbox = sleeper();
     let mode = fs::metadata(sandbox.path().join(SOCKET_FILE)).unwrap().permissions().mode() & 0o777;
     assert_eq!(mode, 0o600);
     let mut client = sandbox.connect_raw();
-    let Reply::Error(failure) = client.ask(&Request::Hello { version: 77 }) else { panic!() };
+    let Reply::Error(failure) = client.request(&Request::Hello { version: 77 }) else { panic!() };
     assert!(failure.message.contains("77") && failure.message.contains(&PROTOCOL_VERSION.to_string()), "{failure:?}");
     assert!(client.frame().is_none());
     let mut client = sandbox.connect_raw();
-    assert!(matches!(client.ask(&Request::State), Reply::Error(Failure { class: ErrorClass::Protocol, .. })));
+    assert!(matches!(client.request(&Request::State), Reply::Error(Failure { class: ErrorClass::Protocol, .. })));
     let mut client = sandbox.connect();
     client.send_frame(Kind::Control, b"{\"request\":\"dance\"}");
     assert!(matches!(client.reply(), Reply::Error(Failure { class: ErrorClass::Protocol, .. })));
@@ -205,5 +208,5 @@ fn malformed_clients_are_told_and_harm_nobody() {
     std::io::Write::write_all(&mut client.stream, &[0xff; 64]).unwrap();
     assert!(matches!(client.reply(), Reply::Error(Failure { class: ErrorClass::Protocol, .. })));
     assert!(client.frame().is_none());
-    assert!(matches!(sandbox.connect().ask(&Request::State), Reply::State(State { status: Status::Running, .. })));
+    assert!(matches!(sandbox.connect().request(&Request::State), Reply::State(State { status: Status::Running, .. })));
 }

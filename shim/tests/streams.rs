@@ -9,14 +9,14 @@ use std::time::{Duration, Instant};
 
 use model::shim::frame::Kind;
 use model::shim::*;
-use support::{Sandbox, until};
+use support::{Sandbox, wait_until};
 
 #[test]
-fn every_line_is_kept_once() {
+fn every_line_is_logged_exactly_once() {
     let mut sandbox = Sandbox::new(&["seq", "1", "300000"]);
-    let begin = Instant::now();
+    let start = Instant::now();
     assert_eq!(sandbox.run().exit_code, 0);
-    let took = begin.elapsed();
+    let took = start.elapsed();
     let expected: String = (1..=300_000).map(|number| format!("{number}\n")).collect();
     assert!(sandbox.output() == expected, "lines are missing, duplicated or out of order");
     assert!(took < Duration::from_secs(20), "{took:?}");
@@ -35,7 +35,7 @@ fn logs_are_rotated() {
 }
 
 #[test]
-fn a_container_without_a_log_runs_all_the_same() {
+fn container_runs_with_log_driver_none() {
     let mut sandbox = Sandbox::new(&["seq", "1", "100000"]);
     sandbox.spec.log.driver = LogDriver::None;
     assert_eq!(sandbox.run().exit_code, 0);
@@ -43,7 +43,7 @@ fn a_container_without_a_log_runs_all_the_same() {
 }
 
 #[test]
-fn a_full_disk_loses_lines_but_no_container() {
+fn full_disk_drops_log_lines_but_container_keeps_running() {
     let mut sandbox = Sandbox::new(&["sh", "-c", "seq 1 20000; exit 3"]);
     let disk = sandbox.path().join("disk");
     fs::create_dir(&disk).unwrap();
@@ -63,10 +63,10 @@ fn a_full_disk_loses_lines_but_no_container() {
 fn standard_input_reaches_the_container() {
     let mut sandbox = Sandbox::new(&["cat"]);
     sandbox.spec.stdin = StdinMode::Open;
-    sandbox.started();
+    sandbox.start();
     let mut client = sandbox.connect();
     assert_eq!(
-        client.ask(&Request::Attach { stdin: true, stdout: true, stderr: true, lossless: false }),
+        client.request(&Request::Attach { stdin: true, stdout: true, stderr: true, lossless: false }),
         Reply::Attached
     );
     let text: Vec<u8> = (0..200_000u32).flat_map(|number| format!("{number}\n").into_bytes()).collect();
@@ -74,16 +74,16 @@ fn standard_input_reaches_the_container() {
     let sent = text.clone();
     let sending = std::thread::spawn(move || {
         use std::io::Write;
-        for piece in sent.chunks(60_000) {
+        for chunk in sent.chunks(60_000) {
             let mut out = Vec::new();
-            frame::encode(Kind::Stdin, piece, &mut out).unwrap();
+            frame::encode(Kind::Stdin, chunk, &mut out).unwrap();
             writer.write_all(&out).unwrap();
         }
         let mut out = Vec::new();
         frame::encode(Kind::Control, &serde_json::to_vec(&Request::CloseStdin).unwrap(), &mut out).unwrap();
         writer.write_all(&out).unwrap();
     });
-    let (out, _, last) = client.follow();
+    let (out, _, last) = client.read_until_exit();
     sending.join().unwrap();
     assert!(matches!(last, Reply::Exit(ExitRecord { exit_code: 0, .. })), "{last:?}");
     assert!(out.into_bytes() == text);
@@ -91,29 +91,29 @@ fn standard_input_reaches_the_container() {
 }
 
 #[test]
-fn a_client_that_does_not_read_harms_nobody() {
+fn stalled_client_does_not_block_container() {
     let mut sandbox = Sandbox::new(&["sh", "-c", "sleep 0.5; seq 1 500000; exit 4"]);
-    sandbox.started();
+    sandbox.start();
     let mut stuck = sandbox.connect();
     assert_eq!(
-        stuck.ask(&Request::Attach { stdin: false, stdout: true, stderr: true, lossless: false }),
+        stuck.request(&Request::Attach { stdin: false, stdout: true, stderr: true, lossless: false }),
         Reply::Attached
     );
     assert_eq!(sandbox.wait(), 0);
-    assert_eq!(sandbox.record().exit_code, 4);
+    assert_eq!(sandbox.exit_record().exit_code, 4);
     assert_eq!(sandbox.log().len(), 500_000);
 }
 
 #[test]
-fn a_client_that_must_get_everything_is_waited_for() {
+fn lossless_client_receives_all_output() {
     let mut sandbox = Sandbox::new(&["sh", "-c", "sleep 0.5; seq 1 500000; exit 4"]);
-    sandbox.started();
+    sandbox.start();
     let mut client = sandbox.connect();
     let attach = Request::Attach { stdin: false, stdout: true, stderr: true, lossless: true };
-    assert_eq!(client.ask(&attach), Reply::Attached);
+    assert_eq!(client.request(&attach), Reply::Attached);
     // Long enough for the container to write everything if there were no backpressure.
     std::thread::sleep(Duration::from_millis(1500));
-    let (out, _, last) = client.follow();
+    let (out, _, last) = client.read_until_exit();
     assert!(matches!(last, Reply::Exit(ExitRecord { exit_code: 4, .. })), "{last:?}");
     assert_eq!(out.lines().count(), 500_000);
     assert_eq!(sandbox.wait(), 0);
@@ -121,22 +121,22 @@ fn a_client_that_must_get_everything_is_waited_for() {
 }
 
 #[test]
-fn a_terminal_is_given_sized_and_resized() {
+fn terminal_is_allocated_sized_and_resized() {
     let mut sandbox = Sandbox::new(&["sh", "-c", "tty; stty size; read line; stty size; echo got $line"]).terminal();
     sandbox.spec.terminal_size = Some(TerminalSize { rows: 30, cols: 90 });
     sandbox.spec.start_immediately = false;
     sandbox.launch();
     let mut client = sandbox.connect();
     assert_eq!(
-        client.ask(&Request::Attach { stdin: true, stdout: true, stderr: true, lossless: false }),
+        client.request(&Request::Attach { stdin: true, stdout: true, stderr: true, lossless: false }),
         Reply::Attached
     );
     let mut control = sandbox.connect();
-    assert!(matches!(control.ask(&Request::Start), Reply::Started { .. }));
-    until("the terminal's first size is printed", || sandbox.output().contains("30 90"));
+    assert!(matches!(control.request(&Request::Start), Reply::Started { .. }));
+    wait_until("the terminal's first size is printed", || sandbox.output().contains("30 90"));
     client.send(&Request::Resize(TerminalSize { rows: 31, cols: 91 }));
     client.send_frame(Kind::Stdin, b"word\n");
-    let (out, _, last) = client.follow();
+    let (out, _, last) = client.read_until_exit();
     assert!(matches!(last, Reply::Exit(ExitRecord { exit_code: 0, .. })), "{last:?}");
     for text in ["/dev/pts/0", "30 90", "31 91", "got word"] {
         assert!(out.contains(text) && sandbox.output().contains(text), "{text}: {out:?}");
@@ -145,30 +145,32 @@ fn a_terminal_is_given_sized_and_resized() {
 }
 
 #[test]
-fn output_held_open_by_a_grandchild_does_not_delay_the_end() {
+fn grandchild_holding_output_open_does_not_delay_exit() {
     // Without a PID namespace the grandchild would survive, so the shim must kill it with the container.
     let mut sandbox = Sandbox::new(&["sh", "-c", "sleep 100 & echo done"]);
     let namespaces = sandbox.config["linux"]["namespaces"].as_array_mut().unwrap();
     namespaces.retain(|namespace| namespace["type"] != "pid");
-    let begin = Instant::now();
+    let start = Instant::now();
     assert_eq!(sandbox.run().exit_code, 0);
-    assert!(begin.elapsed() < Duration::from_secs(5), "{:?}", begin.elapsed());
+    assert!(start.elapsed() < Duration::from_secs(5), "{:?}", start.elapsed());
     assert_eq!(sandbox.output(), "done\n");
     assert_eq!(sandbox.container_cgroups(), Vec::<std::path::PathBuf>::new());
 }
 
 #[test]
-fn an_idle_shim_is_small() {
+fn idle_shim_uses_little_memory() {
     let mut sandbox = Sandbox::new(&["sh", "-c", "seq 1 100000; sleep 100"]);
-    sandbox.started();
+    sandbox.start();
     // Search the raw text instead of parsing lines, because the last line may be partially written.
-    until("the output is logged", || fs::read_to_string(&sandbox.spec.log.path).unwrap().contains(r#""100000\n""#));
+    wait_until("the output is logged", || {
+        fs::read_to_string(&sandbox.spec.log.path).unwrap().contains(r#""100000\n""#)
+    });
     std::thread::sleep(Duration::from_secs(1));
     let rollup = fs::read_to_string(format!("/proc/{}/smaps_rollup", sandbox.shim_pid())).unwrap();
     let private = |name: &str| -> u64 {
         rollup.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next()?.parse().ok()).unwrap()
     };
     // All shims share the executable's pages, so only private memory counts.
-    let own = private("Private_Dirty:");
-    assert!(own <= 1024, "the shim uses {own} KiB of private memory: {rollup}");
+    let private_kib = private("Private_Dirty:");
+    assert!(private_kib <= 1024, "the shim uses {private_kib} KiB of private memory: {rollup}");
 }

@@ -2,11 +2,11 @@
 
 use std::cmp::Ordering;
 
-use super::value::{Shape, Value};
+use super::value::{NilKind, Value};
 
 /// Calls the comparison function `name`.
 pub fn call(name: &str, args: &[Value]) -> Result<Value, String> {
-    let (first, rest) = args.split_first().ok_or_else(|| missing(name, args))?;
+    let (first, rest) = args.split_first().ok_or_else(|| arg_count_error(name, args))?;
     if name == "eq" {
         if rest.is_empty() {
             return Err("missing argument for comparison".into());
@@ -18,7 +18,7 @@ pub fn call(name: &str, args: &[Value]) -> Result<Value, String> {
         }
         return Ok(Value::Bool(false));
     }
-    let [second] = rest else { return Err(missing(name, args)) };
+    let [second] = rest else { return Err(arg_count_error(name, args)) };
     let result = match name {
         "ne" => !equal(first, second)?,
         "lt" => order(first, second)? == Some(Ordering::Less),
@@ -29,7 +29,7 @@ pub fn call(name: &str, args: &[Value]) -> Result<Value, String> {
     Ok(Value::Bool(result))
 }
 
-fn missing(name: &str, args: &[Value]) -> String {
+fn arg_count_error(name: &str, args: &[Value]) -> String {
     let (least, wanted) = if name == "eq" { ("at least ", 1) } else { ("", 2) };
     format!("wrong number of args for {name}: want {least}{wanted} got {}", args.len())
 }
@@ -40,8 +40,10 @@ fn equal(a: &Value, b: &Value) -> Result<bool, String> {
         (Value::Integer(a), Value::Integer(b)) => Ok(a == b),
         (Value::Float(a), Value::Float(b)) => Ok(a == b),
         (Value::Text(a), Value::Text(b)) => Ok(a == b),
-        (Value::None | Value::Null(Shape::Pointer), Value::None | Value::Null(Shape::Pointer)) => Ok(true),
-        (Value::None | Value::Null(Shape::Pointer), _) | (_, Value::None | Value::Null(Shape::Pointer)) => Ok(false),
+        (Value::None | Value::Null(NilKind::Pointer), Value::None | Value::Null(NilKind::Pointer)) => Ok(true),
+        (Value::None | Value::Null(NilKind::Pointer), _) | (_, Value::None | Value::Null(NilKind::Pointer)) => {
+            Ok(false)
+        }
         (a, b) if a.is_basic() && b.is_basic() => Err("incompatible types for comparison".into()),
         (a, b) => {
             let culprit = if a.is_basic() { b } else { a };

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use super::functions::{self, Parameter};
 use super::lexer::line;
-use super::node::{Branch, Command, Node, Operand, OperandKind, Pipe};
+use super::node::{Branch, Command, Node, Operand, OperandKind, Pipeline};
 use super::quote::quote;
-use super::value::{Record, Shape, Value};
+use super::value::{NilKind, StructValue, Value};
 use super::{DEPTH_MAX, Error, Lookup, OUTPUT_MAX, STEPS_MAX, VALUES_MAX};
 
 /// The style of error reported for a missing struct field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Missing {
+pub enum MissingField {
     /// Like `docker inspect`: `map has no entry for key "X"`.
     Key,
     /// Like Docker's list commands: `can't evaluate field X in type *formatter.ContainerContext`.
@@ -20,9 +20,9 @@ pub enum Missing {
 
 /// Selects how Docker's template functions behave.
 #[derive(Clone, Copy)]
-pub enum Functions<'a> {
+pub enum FunctionMode<'a> {
     /// The functions behave normally.
-    Values,
+    Standard,
     /// The functions behave normally, and custom functions are passed to this callback.
     Lookup(Lookup<'a>),
     /// The functions return their first argument unchanged, so that the row template of a table can also render its
@@ -35,10 +35,10 @@ pub fn execute<'a>(
     text: &'a str,
     blocks: &'a BTreeMap<String, Vec<Node>>,
     data: &Value,
-    missing: Missing,
-    functions: Functions<'a>,
+    missing: MissingField,
+    functions: FunctionMode<'a>,
 ) -> Result<String, Error> {
-    let mut walk = Walk {
+    let mut evaluator = Evaluator {
         text,
         blocks,
         missing,
@@ -48,11 +48,11 @@ pub fn execute<'a>(
         out: String::new(),
         depth: 0,
         steps: 0,
-        made: 0,
+        result_bytes: 0,
     };
-    walk.variables.push(("$".into(), data.clone()));
-    walk.list(blocks.get("").map_or(&[][..], Vec::as_slice), data)?;
-    Ok(walk.out)
+    evaluator.variables.push(("$".into(), data.clone()));
+    evaluator.list(blocks.get("").map_or(&[][..], Vec::as_slice), data)?;
+    Ok(evaluator.out)
 }
 
 /// The control flow after executing a list of nodes.
@@ -63,11 +63,11 @@ enum Flow {
     Continue,
 }
 
-struct Walk<'a> {
+struct Evaluator<'a> {
     text: &'a str,
     blocks: &'a BTreeMap<String, Vec<Node>>,
-    missing: Missing,
-    functions: Functions<'a>,
+    missing: MissingField,
+    functions: FunctionMode<'a>,
     /// Name of the template being executed.
     name: &'a str,
     variables: Vec<(String, Value)>,
@@ -76,10 +76,10 @@ struct Walk<'a> {
     depth: usize,
     steps: usize,
     /// Total size in bytes of the values that functions have returned.
-    made: usize,
+    result_bytes: usize,
 }
 
-impl<'a> Walk<'a> {
+impl<'a> Evaluator<'a> {
     fn error<T>(&self, at: usize, what: &str, reason: &str) -> Result<T, Error> {
         let before = self.text.get(..at).unwrap_or(self.text);
         let column = at - before.rfind('\n').map_or(0, |newline| newline + 1);
@@ -88,7 +88,7 @@ impl<'a> Walk<'a> {
     }
 
     /// Fails if the step limit or output limit is exceeded, or if `bytes` exceeds the limit for values.
-    fn bound(&self, bytes: usize) -> Result<(), Error> {
+    fn check_limits(&self, bytes: usize) -> Result<(), Error> {
         if self.steps > STEPS_MAX || self.out.len() > OUTPUT_MAX || bytes > VALUES_MAX {
             return Err(Error(format!("{}: exceeded maximum work", quote(self.name))));
         }
@@ -114,7 +114,7 @@ impl<'a> Walk<'a> {
 
     fn node(&mut self, node: &'a Node, dot: &Value) -> Result<Flow, Error> {
         self.steps += 1;
-        self.bound(0)?;
+        self.check_limits(0)?;
         match node {
             Node::Text(text) => self.out.push_str(text),
             Node::Action(pipe) => {
@@ -133,12 +133,12 @@ impl<'a> Walk<'a> {
         Ok(Flow::Next)
     }
 
-    fn branch(&mut self, branch: &'a Branch, dot: &Value, moves: bool) -> Result<Flow, Error> {
+    fn branch(&mut self, branch: &'a Branch, dot: &Value, sets_dot: bool) -> Result<Flow, Error> {
         let scope = self.variables.len();
         let value = self.pipe(&branch.pipe, dot)?;
         let flow = match value.is_true() {
-            true => self.list(&branch.list, if moves { &value } else { dot }),
-            false => self.list(&branch.otherwise, dot),
+            true => self.list(&branch.list, if sets_dot { &value } else { dot }),
+            false => self.list(&branch.else_list, dot),
         };
         self.variables.truncate(scope);
         flow
@@ -150,7 +150,7 @@ impl<'a> Walk<'a> {
         let items: Vec<(Value, Value)> = match value {
             Value::List(items) => (0..).map(Value::Integer).zip(items).collect(),
             Value::Map(map) => map.into_iter().map(|(key, value)| (Value::Text(key), value)).collect(),
-            Value::Integer(count) => return self.count(branch, count, dot, scope),
+            Value::Integer(count) => return self.range_over_int(branch, count, dot, scope),
             Value::None | Value::Null(_) => Vec::new(),
             other => {
                 let reason = format!("range can't iterate over {}", other.print());
@@ -158,12 +158,12 @@ impl<'a> Walk<'a> {
             }
         };
         if items.is_empty() {
-            let flow = self.list(&branch.otherwise, dot);
+            let flow = self.list(&branch.else_list, dot);
             self.variables.truncate(scope);
             return flow;
         }
         for (key, item) in items {
-            if self.turn(branch, scope, key, item)? == Flow::Break {
+            if self.iteration(branch, scope, key, item)? == Flow::Break {
                 break;
             }
         }
@@ -172,14 +172,14 @@ impl<'a> Walk<'a> {
     }
 
     /// Executes `range` over the integers from 0 up to, but not including, `count`.
-    fn count(&mut self, branch: &'a Branch, count: i64, dot: &Value, scope: usize) -> Result<Flow, Error> {
+    fn range_over_int(&mut self, branch: &'a Branch, count: i64, dot: &Value, scope: usize) -> Result<Flow, Error> {
         if count <= 0 {
-            let flow = self.list(&branch.otherwise, dot);
+            let flow = self.list(&branch.else_list, dot);
             self.variables.truncate(scope);
             return flow;
         }
         for number in (0..count).map(Value::Integer) {
-            if self.turn(branch, scope, number.clone(), number)? == Flow::Break {
+            if self.iteration(branch, scope, number.clone(), number)? == Flow::Break {
                 break;
             }
         }
@@ -188,9 +188,9 @@ impl<'a> Walk<'a> {
     }
 
     /// Executes one iteration of a `range`.
-    fn turn(&mut self, branch: &'a Branch, scope: usize, key: Value, item: Value) -> Result<Flow, Error> {
+    fn iteration(&mut self, branch: &'a Branch, scope: usize, key: Value, item: Value) -> Result<Flow, Error> {
         self.steps += 1;
-        self.bound(0)?;
+        self.check_limits(0)?;
         let pipe = &branch.pipe;
         let values = match pipe.variables.len() {
             0 | 1 => vec![item.clone()],
@@ -208,8 +208,8 @@ impl<'a> Walk<'a> {
         Ok(flow)
     }
 
-    fn template(&mut self, at: usize, name: &'a str, pipe: Option<&'a Pipe>, dot: &Value) -> Result<(), Error> {
-        let call = Node::call(name, pipe);
+    fn template(&mut self, at: usize, name: &'a str, pipe: Option<&'a Pipeline>, dot: &Value) -> Result<(), Error> {
+        let call = Node::format_call(name, pipe);
         let Some(nodes) = self.blocks.get(name) else {
             return self.error(at, &call, &format!("template {} not defined", quote(name)));
         };
@@ -226,13 +226,13 @@ impl<'a> Walk<'a> {
     }
 
     fn bind(&mut self, name: &str, value: Value, assigns: bool) {
-        match self.variables.iter_mut().rev().find(|(own, _)| assigns && own == name) {
+        match self.variables.iter_mut().rev().find(|(candidate, _)| assigns && candidate == name) {
             Some((_, old)) => *old = value,
             None => self.variables.push((name.to_owned(), value)),
         }
     }
 
-    fn pipe(&mut self, pipe: &Pipe, dot: &Value) -> Result<Value, Error> {
+    fn pipe(&mut self, pipe: &Pipeline, dot: &Value) -> Result<Value, Error> {
         let mut value = None;
         for command in &pipe.commands {
             value = Some(self.command(command, dot, value)?);
@@ -278,7 +278,7 @@ impl<'a> Walk<'a> {
     }
 
     fn variable(&self, name: &str) -> Value {
-        let found = self.variables.iter().rev().find(|(own, _)| own == name);
+        let found = self.variables.iter().rev().find(|(candidate, _)| candidate == name);
         found.map_or(Value::None, |(_, value)| value.clone())
     }
 
@@ -312,13 +312,13 @@ impl<'a> Walk<'a> {
         last: Option<Value>,
     ) -> Result<Value, Error> {
         let count = args.len() + usize::from(last.is_some());
-        if let Err(reason) = functions::check_count(name, count) {
+        if let Err(reason) = functions::check_arg_count(name, count) {
             return self.error(word.at, &word.to_string(), &reason);
         }
         if name == "and" || name == "or" {
             return self.and_or(name == "or", args, dot, last);
         }
-        let (mut values, mut given) = (Vec::new(), 0);
+        let (mut values, mut arg_bytes) = (Vec::new(), 0);
         for (index, arg) in args.iter().enumerate() {
             let value = self.operand(arg, dot)?;
             let constant = match &arg.kind {
@@ -326,26 +326,26 @@ impl<'a> Walk<'a> {
                 OperandKind::Nil => Some("nil"),
                 _ => None,
             };
-            self.check(name, index, &value, constant, arg)?;
-            given += value.size();
-            self.bound(given)?;
+            self.check_argument(name, index, &value, constant, arg)?;
+            arg_bytes += value.size();
+            self.check_limits(arg_bytes)?;
             values.push(value);
         }
         if let Some(value) = last {
-            self.check(name, args.len(), &value, None, word)?;
+            self.check_argument(name, args.len(), &value, None, word)?;
             values.push(value);
         }
         let value = functions::call(name, &values, self.functions).or_else(|reason| {
             self.error(command.at, &command.to_string(), &format!("error calling {name}: {reason}"))
         })?;
-        self.made = self.made.saturating_add(value.size());
-        self.bound(self.made)?;
+        self.result_bytes = self.result_bytes.saturating_add(value.size());
+        self.check_limits(self.result_bytes)?;
         Ok(value)
     }
 
     /// Checks the type of a function argument. In header mode the functions do nothing, so most type checks are
     /// skipped.
-    fn check(
+    fn check_argument(
         &self,
         name: &str,
         index: usize,
@@ -353,19 +353,21 @@ impl<'a> Walk<'a> {
         constant: Option<&str>,
         at: &Operand,
     ) -> Result<(), Error> {
-        if matches!(self.functions, Functions::Headers) && *value != Value::None && name != "printf" {
+        if matches!(self.functions, FunctionMode::Headers) && *value != Value::None && name != "printf" {
             return Ok(());
         }
-        Parameter::of(name, index).check(value, constant).or_else(|reason| self.error(at.at, &at.to_string(), &reason))
+        Parameter::for_argument(name, index)
+            .check(value, constant)
+            .or_else(|reason| self.error(at.at, &at.to_string(), &reason))
     }
 
-    /// Evaluates `and` or `or` with short-circuiting: returns the first argument whose truth value equals `decides`, or
+    /// Evaluates `and` or `or` with short-circuiting: returns the first argument whose truth value equals `stop_on`, or
     /// else the last argument.
-    fn and_or(&mut self, decides: bool, args: &[Operand], dot: &Value, last: Option<Value>) -> Result<Value, Error> {
+    fn and_or(&mut self, stop_on: bool, args: &[Operand], dot: &Value, last: Option<Value>) -> Result<Value, Error> {
         let mut value = Value::None;
         for arg in args {
             value = self.operand(arg, dot)?;
-            if value.is_true() == decides {
+            if value.is_true() == stop_on {
                 return Ok(value);
             }
         }
@@ -395,7 +397,7 @@ impl<'a> Walk<'a> {
             return match values.as_slice() {
                 [Value::Text(key)] => Ok(Value::Text(match &record.labels {
                     Some(labels) => labels.get(key).cloned().unwrap_or_default(),
-                    None => header_of_label(key),
+                    None => label_header(key),
                 })),
                 [other] => {
                     let reason = format!("expected string; found {}", other.print());
@@ -414,21 +416,23 @@ impl<'a> Walk<'a> {
         let header = matches!(&value, Value::Struct(record) if record.is_header);
         let reason = match value {
             Value::None => return Ok(Value::None),
-            Value::Struct(record) => match take(*record, name) {
+            Value::Struct(record) => match take_field(*record, name) {
                 Some(_) if has_args => format!("{name} has arguments but cannot be invoked as function"),
                 Some(value) => return Ok(value),
-                None if header => return Ok(Value::Text(header_of(name))),
+                None if header => return Ok(Value::Text(field_header(name))),
                 None => match self.missing {
-                    Missing::Key => format!("map has no entry for key {}", quote(name)),
-                    Missing::Field(kind) => format!("can't evaluate field {name} in type {kind}"),
+                    MissingField::Key => format!("map has no entry for key {}", quote(name)),
+                    MissingField::Field(kind) => format!("can't evaluate field {name} in type {kind}"),
                 },
             },
             Value::Map(_) if has_args => format!("{name} is not a method but has arguments"),
             Value::Map(mut map) => return Ok(map.remove(name).unwrap_or(Value::None)),
-            Value::Null(Shape::Map) => return Ok(Value::None),
-            Value::Null(_) if self.missing == Missing::Key => format!("nil data; no entry for key {}", quote(name)),
+            Value::Null(NilKind::Map) => return Ok(Value::None),
+            Value::Null(_) if self.missing == MissingField::Key => {
+                format!("nil data; no entry for key {}", quote(name))
+            }
             Value::Null(_) => format!("nil pointer evaluating .{name}"),
-            _ if self.missing == Missing::Key => format!("can't evaluate field {name} in type interface {{}}"),
+            _ if self.missing == MissingField::Key => format!("can't evaluate field {name} in type interface {{}}"),
             other => format!("can't evaluate field {name} in type {}", other.type_name()),
         };
         self.error(operand.at, &operand.to_string(), &reason)
@@ -437,15 +441,15 @@ impl<'a> Walk<'a> {
 
 /// Returns the struct field `name`. Falls back to a case-insensitive match, because Docker's templates accept both Go
 /// field names (`.ID`) and JSON names (`Id`).
-fn take(record: Record, name: &str) -> Option<Value> {
+fn take_field(record: StructValue, name: &str) -> Option<Value> {
     let mut fields = record.fields;
-    let exact = fields.iter().position(|(own, _)| own == name);
-    let at = exact.or_else(|| fields.iter().position(|(own, _)| own.eq_ignore_ascii_case(name)))?;
+    let exact = fields.iter().position(|(candidate, _)| candidate == name);
+    let at = exact.or_else(|| fields.iter().position(|(candidate, _)| candidate.eq_ignore_ascii_case(name)))?;
     Some(fields.swap_remove(at).1)
 }
 
 /// Derives the default column header for a field: `CreatedAt` becomes `CREATED AT`.
-fn header_of(field: &str) -> String {
+fn field_header(field: &str) -> String {
     let mut header = String::new();
     let mut before = ' ';
     for c in field.chars() {
@@ -459,7 +463,7 @@ fn header_of(field: &str) -> String {
 }
 
 /// Derives the column header for a label: `com.example.my-team` becomes `MY TEAM`.
-fn header_of_label(key: &str) -> String {
+fn label_header(key: &str) -> String {
     let last = key.rsplit('.').next().unwrap_or(key);
     last.replace(['-', '_'], " ").to_uppercase()
 }

@@ -1,30 +1,30 @@
 //! The built-in template functions of Go and Docker.
 
-use super::evaluate::Functions;
-use super::value::{Shape, Value};
+use super::evaluate::FunctionMode;
+use super::value::{NilKind, Value};
 use super::{VALUES_MAX, compare, escape, printf};
 
 /// Each built-in function with its minimum and maximum number of arguments.
-const TABLE: &[(&str, usize, usize)] = &[
-    ("and", 1, MANY),
-    ("or", 1, MANY),
+const BUILTINS: &[(&str, usize, usize)] = &[
+    ("and", 1, VARIADIC),
+    ("or", 1, VARIADIC),
     ("not", 1, 1),
-    ("call", 1, MANY),
-    ("eq", 1, MANY),
+    ("call", 1, VARIADIC),
+    ("eq", 1, VARIADIC),
     ("ne", 2, 2),
     ("lt", 2, 2),
     ("le", 2, 2),
     ("gt", 2, 2),
     ("ge", 2, 2),
-    ("html", 0, MANY),
-    ("js", 0, MANY),
-    ("urlquery", 0, MANY),
-    ("index", 1, MANY),
-    ("slice", 1, MANY),
+    ("html", 0, VARIADIC),
+    ("js", 0, VARIADIC),
+    ("urlquery", 0, VARIADIC),
+    ("index", 1, VARIADIC),
+    ("slice", 1, VARIADIC),
     ("len", 1, 1),
-    ("print", 0, MANY),
-    ("printf", 1, MANY),
-    ("println", 0, MANY),
+    ("print", 0, VARIADIC),
+    ("printf", 1, VARIADIC),
+    ("println", 0, VARIADIC),
     ("json", 1, 1),
     ("split", 2, 2),
     ("join", 2, 2),
@@ -35,33 +35,33 @@ const TABLE: &[(&str, usize, usize)] = &[
     ("truncate", 2, 2),
 ];
 
-const MANY: usize = usize::MAX;
+const VARIADIC: usize = usize::MAX;
 
 /// Maximum number of substrings that `split` may return.
-const PIECES_MAX: usize = 100_000;
+const SPLIT_PARTS_MAX: usize = 100_000;
 
 /// Maximum number of spaces that `pad` adds on each side.
 const PAD_MAX: i64 = 10_000;
 
 /// Returns whether `name` is a built-in function.
 pub fn exists(name: &str) -> bool {
-    TABLE.iter().any(|(own, ..)| *own == name)
+    BUILTINS.iter().any(|(builtin, ..)| *builtin == name)
 }
 
 /// Checks the number of arguments passed to the function `name`.
-pub fn check_count(name: &str, count: usize) -> Result<(), String> {
+pub fn check_arg_count(name: &str, count: usize) -> Result<(), String> {
     // Custom functions are not in the table and take one string.
-    let known = TABLE.iter().find(|(own, ..)| *own == name);
-    let (_, least, most) = known.unwrap_or(&("", 1, 1));
-    let wanted = if *most == MANY { format!("at least {least}") } else { least.to_string() };
-    if count < *least || count > *most {
+    let known = BUILTINS.iter().find(|(builtin, ..)| *builtin == name);
+    let (_, min, max) = known.unwrap_or(&("", 1, 1));
+    let wanted = if *max == VARIADIC { format!("at least {min}") } else { min.to_string() };
+    if count < *min || count > *max {
         return Err(format!("wrong number of args for {name}: want {wanted} got {count}"));
     }
     Ok(())
 }
 
 /// Calls a function. The evaluator handles `and` and `or`, because they short-circuit.
-pub fn call(name: &str, args: &[Value], functions: Functions<'_>) -> Result<Value, String> {
+pub fn call(name: &str, args: &[Value], functions: FunctionMode<'_>) -> Result<Value, String> {
     match name {
         "eq" | "ne" | "lt" | "le" | "gt" | "ge" => compare::call(name, args),
         "not" => Ok(Value::Bool(!args.first().is_some_and(Value::is_true))),
@@ -71,14 +71,14 @@ pub fn call(name: &str, args: &[Value], functions: Functions<'_>) -> Result<Valu
         "print" => Ok(Value::Text(printf::print(args))),
         "println" => Ok(Value::Text(printf::println(args))),
         "printf" => Ok(Value::Text(printf::printf(&args[0].print(), &args[1..]))),
-        "html" => Ok(Value::Text(escape::html(&joined(args)))),
-        "js" => Ok(Value::Text(escape::js(&joined(args)))),
-        "urlquery" => Ok(Value::Text(escape::urlquery(&joined(args)))),
+        "html" => Ok(Value::Text(escape::html(&stringify_args(args)))),
+        "js" => Ok(Value::Text(escape::js(&stringify_args(args)))),
+        "urlquery" => Ok(Value::Text(escape::urlquery(&stringify_args(args)))),
         "call" => Err(format!("non-function {} of type {}", args[0].print(), args[0].type_name())),
         _ => match (functions, args) {
-            (Functions::Headers, _) => Ok(args[0].clone()),
-            (Functions::Lookup(find), [Value::Text(text)]) if !exists(name) => find(name, text).map(Value::Text),
-            _ => docker(name, args),
+            (FunctionMode::Headers, _) => Ok(args[0].clone()),
+            (FunctionMode::Lookup(find), [Value::Text(text)]) if !exists(name) => find(name, text).map(Value::Text),
+            _ => call_docker(name, args),
         },
     }
 }
@@ -90,14 +90,14 @@ pub enum Parameter {
     Text,
     Integer,
     /// A list of strings.
-    Texts,
+    TextList,
 }
 
 impl Parameter {
     /// Returns the required type of argument `index` of the function `name`.
-    pub fn of(name: &str, index: usize) -> Self {
+    pub fn for_argument(name: &str, index: usize) -> Self {
         match (name, index) {
-            ("join", 0) => Self::Texts,
+            ("join", 0) => Self::TextList,
             ("truncate", 1) | ("pad", 1 | 2) => Self::Integer,
             ("split" | "join" | "title" | "lower" | "upper" | "pad" | "truncate", _) | ("printf", 0) => Self::Text,
             _ if !exists(name) => Self::Text,
@@ -112,12 +112,12 @@ impl Parameter {
             Self::Any => true,
             Self::Text => matches!(value, Value::Text(_)),
             Self::Integer => matches!(value, Value::Integer(_)),
-            Self::Texts => value.type_name() == "[]string",
+            Self::TextList => value.type_name() == "[]string",
         };
         let (short, long) = match self {
             Self::Any | Self::Text => ("string", "string"),
             Self::Integer => ("int", "integer"),
-            Self::Texts => ("[]string", "[]string"),
+            Self::TextList => ("[]string", "[]string"),
         };
         match (fits, value, constant) {
             (true, ..) => Ok(()),
@@ -130,7 +130,7 @@ impl Parameter {
 }
 
 /// Calls one of Docker's functions. The arguments have already been checked.
-fn docker(name: &str, args: &[Value]) -> Result<Value, String> {
+fn call_docker(name: &str, args: &[Value]) -> Result<Value, String> {
     Ok(match (name, args) {
         ("json", [value]) => Value::Text(value.to_json().to_string()),
         ("split", [Value::Text(whole), Value::Text(separator)]) => {
@@ -138,8 +138,8 @@ fn docker(name: &str, args: &[Value]) -> Result<Value, String> {
                 "" => whole.split("").filter(|part| !part.is_empty()).collect(),
                 separator => whole.split(separator).collect(),
             };
-            if parts.len() > PIECES_MAX {
-                return Err(format!("the result has more than {PIECES_MAX} substrings"));
+            if parts.len() > SPLIT_PARTS_MAX {
+                return Err(format!("the result has more than {SPLIT_PARTS_MAX} substrings"));
             }
             Value::List(parts.into_iter().map(|part| Value::Text(part.to_owned())).collect())
         }
@@ -154,16 +154,16 @@ fn docker(name: &str, args: &[Value]) -> Result<Value, String> {
         ("title", [Value::Text(text)]) => Value::Text(title(text)),
         ("lower", [Value::Text(text)]) => Value::Text(text.to_lowercase()),
         ("upper", [Value::Text(text)]) => Value::Text(text.to_uppercase()),
-        ("pad", [Value::Text(inner), Value::Integer(before), Value::Integer(behind)]) => {
+        ("pad", [Value::Text(inner), Value::Integer(before), Value::Integer(after)]) => {
             let blanks = |count: i64| " ".repeat(usize::try_from(count.clamp(0, PAD_MAX)).unwrap_or(0));
             Value::Text(match inner.is_empty() {
                 true => String::new(),
-                false => format!("{}{inner}{}", blanks(*before), blanks(*behind)),
+                false => format!("{}{inner}{}", blanks(*before), blanks(*after)),
             })
         }
-        ("truncate", [Value::Text(whole), Value::Integer(most)]) => {
-            let Ok(count) = usize::try_from(*most) else {
-                return Err(format!("runtime error: slice bounds out of range [:{most}]"));
+        ("truncate", [Value::Text(whole), Value::Integer(max)]) => {
+            let Ok(count) = usize::try_from(*max) else {
+                return Err(format!("runtime error: slice bounds out of range [:{max}]"));
             };
             Value::Text(String::from_utf8_lossy(&whole.as_bytes()[..count.min(whole.len())]).into_owned())
         }
@@ -173,7 +173,7 @@ fn docker(name: &str, args: &[Value]) -> Result<Value, String> {
 
 /// Converts the arguments of an escaping function to one string. A single string is used unchanged, and anything else
 /// is formatted like `print`.
-fn joined(args: &[Value]) -> String {
+fn stringify_args(args: &[Value]) -> String {
     match args {
         [Value::Text(text)] => text.clone(),
         args => printf::print(args),
@@ -200,7 +200,7 @@ fn length(value: &Value) -> Result<Value, String> {
         Value::Text(text) => text.len(),
         Value::List(items) => items.len(),
         Value::Map(map) => map.len(),
-        Value::Null(Shape::List | Shape::Map) => 0,
+        Value::Null(NilKind::List | NilKind::Map) => 0,
         Value::None | Value::Null(_) => return Err("len of nil pointer".into()),
         other => return Err(format!("len of type {}", other.type_name())),
     };
@@ -218,7 +218,7 @@ fn index(value: &Value, key: &Value) -> Result<Value, String> {
             let byte = text.as_bytes().get(at).ok_or("reflect: string index out of range")?;
             Ok(Value::Integer(i64::from(*byte)))
         }
-        Value::Null(Shape::List) => {
+        Value::Null(NilKind::List) => {
             position(key, 0)?;
             Err("reflect: slice index out of range".into())
         }
@@ -233,8 +233,8 @@ fn index(value: &Value, key: &Value) -> Result<Value, String> {
             Value::None | Value::Null(_) => Err("value is nil; should be of type string".into()),
             other => Err(format!("value has type {}; should be string", other.type_name())),
         },
-        Value::Null(Shape::Map) => Ok(Value::Text(String::new())),
-        Value::None | Value::Null(Shape::Pointer) => Err("index of untyped nil".into()),
+        Value::Null(NilKind::Map) => Ok(Value::Text(String::new())),
+        Value::None | Value::Null(NilKind::Pointer) => Err("index of untyped nil".into()),
         other => Err(format!("can't index item of type {}", other.type_name())),
     }
 }
@@ -258,21 +258,21 @@ fn slice(value: &Value, bounds: &[Value]) -> Result<Value, String> {
         Value::None | Value::Null(_) => return Err("slice of untyped nil".into()),
         other => return Err(format!("can't slice item of type {}", other.type_name())),
     };
-    let most = if matches!(value, Value::Text(_)) { 2 } else { 3 };
-    if bounds.len() > most {
-        return Err(match most {
+    let max = if matches!(value, Value::Text(_)) { 2 } else { 3 };
+    if bounds.len() > max {
+        return Err(match max {
             2 => "cannot 3-index slice a string".into(),
             _ => format!("too many slice indexes: {}", bounds.len()),
         });
     }
-    let begin = bounds.first().map_or(Ok(0), |bound| position(bound, length))?;
+    let start = bounds.first().map_or(Ok(0), |bound| position(bound, length))?;
     let end = bounds.get(1).map_or(Ok(length), |bound| position(bound, length))?;
-    if begin > end {
-        return Err(format!("invalid slice index: {begin} > {end}"));
+    if start > end {
+        return Err(format!("invalid slice index: {start} > {end}"));
     }
     Ok(match value {
-        Value::Text(text) => Value::Text(String::from_utf8_lossy(&text.as_bytes()[begin..end]).into_owned()),
-        Value::List(items) => Value::List(items[begin..end].to_vec()),
+        Value::Text(text) => Value::Text(String::from_utf8_lossy(&text.as_bytes()[start..end]).into_owned()),
+        Value::List(items) => Value::List(items[start..end].to_vec()),
         _ => Value::None,
     })
 }

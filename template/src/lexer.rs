@@ -4,7 +4,7 @@ use super::Error;
 
 /// The kind of a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum TokenKind {
     /// Literal text outside actions.
     Text,
     /// `{{`
@@ -18,7 +18,7 @@ pub enum Kind {
     /// `$name`
     Variable,
     /// A function name, a keyword, `true`, `false` or `nil`.
-    Word,
+    Identifier,
     /// A double-quoted string, including the quotes.
     Quoted,
     /// A raw string, including the backquotes.
@@ -32,9 +32,9 @@ pub enum Kind {
     /// `|`
     Pipe,
     /// `(`
-    Left,
+    LeftParen,
     /// `)`
-    Right,
+    RightParen,
     /// `,`
     Comma,
     /// `=`
@@ -48,7 +48,7 @@ pub enum Kind {
 /// A token and its position in the template.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Token {
-    pub kind: Kind,
+    pub kind: TokenKind,
     /// Byte offset from the start of the template.
     pub at: usize,
     /// The source text, without the whitespace that trim markers remove.
@@ -57,7 +57,7 @@ pub struct Token {
 
 const OPEN: &str = "{{";
 const CLOSE: &str = "}}";
-const BLANKS: &[char] = &[' ', '\t', '\r', '\n'];
+const WHITESPACE: &[char] = &[' ', '\t', '\r', '\n'];
 
 /// Returns the line number of the byte offset `at`, starting at 1.
 pub fn line(text: &str, at: usize) -> usize {
@@ -70,7 +70,7 @@ pub fn error_at(text: &str, at: usize, reason: &str) -> Error {
 }
 
 /// Splits a template into tokens.
-pub fn tokens(text: &str) -> Result<Vec<Token>, Error> {
+pub fn tokenize(text: &str) -> Result<Vec<Token>, Error> {
     let mut lexer = Lexer { text, at: 0, tokens: Vec::new(), parentheses: 0 };
     lexer.run()?;
     Ok(lexer.tokens)
@@ -92,7 +92,7 @@ impl<'a> Lexer<'a> {
         Err(error_at(self.text, self.at, reason))
     }
 
-    fn push(&mut self, kind: Kind, length: usize) {
+    fn push(&mut self, kind: TokenKind, length: usize) {
         let text = self.rest()[..length].to_owned();
         self.tokens.push(Token { kind, at: self.at, text });
         self.at += length;
@@ -102,20 +102,20 @@ impl<'a> Lexer<'a> {
         let mut trim = false;
         while !self.rest().is_empty() {
             let length = self.rest().find(OPEN).unwrap_or(self.rest().len());
-            let behind = &self.rest()[length..];
-            let trims_left = has_left_trim(behind);
+            let after = &self.rest()[length..];
+            let trims_left = has_left_trim(after);
             let mut text = &self.rest()[..length];
             if trim {
-                text = text.trim_start_matches(BLANKS);
+                text = text.trim_start_matches(WHITESPACE);
             }
             if trims_left {
-                text = text.trim_end_matches(BLANKS);
+                text = text.trim_end_matches(WHITESPACE);
             }
             if !text.is_empty() {
-                self.tokens.push(Token { kind: Kind::Text, at: self.at, text: text.to_owned() });
+                self.tokens.push(Token { kind: TokenKind::Text, at: self.at, text: text.to_owned() });
             }
             self.at += length;
-            if behind.is_empty() {
+            if after.is_empty() {
                 return Ok(());
             }
             trim = self.action(if trims_left { "{{-".len() } else { OPEN.len() })?;
@@ -126,12 +126,12 @@ impl<'a> Lexer<'a> {
     /// Lexes one action. Returns whether it ends with a trim marker, which trims the text after it.
     fn action(&mut self, open: usize) -> Result<bool, Error> {
         let inside = &self.rest()[open..];
-        let comment = inside.trim_start_matches(BLANKS);
+        let comment = inside.trim_start_matches(WHITESPACE);
         let skipped = inside.len() - comment.len();
         if comment.starts_with("/*") && (skipped == 0 || open > OPEN.len()) {
             return self.comment(open + skipped);
         }
-        self.push(Kind::Open, open);
+        self.push(TokenKind::Open, open);
         loop {
             let rest = self.rest();
             if let Some(blanks) = closing_trim(rest) {
@@ -141,7 +141,7 @@ impl<'a> Lexer<'a> {
             if rest.starts_with(CLOSE) {
                 return self.close(false);
             }
-            self.word()?;
+            self.next_token()?;
         }
     }
 
@@ -149,65 +149,65 @@ impl<'a> Lexer<'a> {
         if self.parentheses > 0 {
             return self.error("unclosed left paren");
         }
-        self.push(Kind::Close, CLOSE.len());
+        self.push(TokenKind::Close, CLOSE.len());
         Ok(trim)
     }
 
     fn comment(&mut self, skipped: usize) -> Result<bool, Error> {
         let body = &self.rest()[skipped..];
         let Some(end) = body.find("*/") else { return self.error("unclosed comment") };
-        let behind = &body[end + 2..];
-        let (trim, length) = match closing_trim(behind) {
+        let after = &body[end + 2..];
+        let (trim, length) = match closing_trim(after) {
             Some(blanks) => (true, blanks + CLOSE.len()),
-            None if behind.starts_with(CLOSE) => (false, CLOSE.len()),
+            None if after.starts_with(CLOSE) => (false, CLOSE.len()),
             None => return self.error("comment ends before closing delimiter"),
         };
         self.at += skipped + end + 2 + length;
         Ok(trim)
     }
 
-    fn word(&mut self) -> Result<(), Error> {
+    fn next_token(&mut self) -> Result<(), Error> {
         let rest = self.rest();
         let Some(first) = rest.chars().next() else { return self.error("unclosed action") };
         match first {
             ' ' | '\t' | '\r' | '\n' => {
-                let length = rest.len() - rest.trim_start_matches(BLANKS).len();
+                let length = rest.len() - rest.trim_start_matches(WHITESPACE).len();
                 // The last whitespace character before `-}}` is part of the trim marker.
                 let length = if closing_trim(&rest[length - 1..]).is_some() { length - 1 } else { length };
-                self.push(Kind::Space, length);
+                self.push(TokenKind::Space, length);
             }
-            '=' => self.push(Kind::Assign, 1),
-            ':' if rest.starts_with(":=") => self.push(Kind::Declare, 2),
+            '=' => self.push(TokenKind::Assign, 1),
+            ':' if rest.starts_with(":=") => self.push(TokenKind::Declare, 2),
             ':' => return self.error("expected :="),
-            '|' => self.push(Kind::Pipe, 1),
-            ',' => self.push(Kind::Comma, 1),
+            '|' => self.push(TokenKind::Pipe, 1),
+            ',' => self.push(TokenKind::Comma, 1),
             '(' => {
                 self.parentheses += 1;
-                self.push(Kind::Left, 1);
+                self.push(TokenKind::LeftParen, 1);
             }
             ')' => {
                 self.parentheses = self.parentheses.saturating_sub(1);
-                self.push(Kind::Right, 1);
+                self.push(TokenKind::RightParen, 1);
             }
-            '"' => self.quoted('"', Kind::Quoted, "unterminated quoted string")?,
-            '\'' => self.quoted('\'', Kind::Character, "unterminated character constant")?,
+            '"' => self.quoted('"', TokenKind::Quoted, "unterminated quoted string")?,
+            '\'' => self.quoted('\'', TokenKind::Character, "unterminated character constant")?,
             '`' => match rest[1..].find('`') {
-                Some(end) => self.push(Kind::Raw, end + 2),
+                Some(end) => self.push(TokenKind::Raw, end + 2),
                 None => return self.error("unterminated raw quoted string"),
             },
-            '$' => self.name(Kind::Variable)?,
+            '$' => self.name(TokenKind::Variable)?,
             '.' if rest[1..].starts_with(|c: char| c.is_ascii_digit()) => self.number(),
-            '.' if rest[1..].starts_with(is_name) => self.name(Kind::Field)?,
-            '.' => self.push(Kind::Dot, 1),
+            '.' if rest[1..].starts_with(is_name) => self.name(TokenKind::Field)?,
+            '.' => self.push(TokenKind::Dot, 1),
             '+' | '-' | '0'..='9' => self.number(),
-            c if is_name(c) => self.name(Kind::Word)?,
-            c if c.is_ascii_graphic() => self.push(Kind::Other, 1),
+            c if is_name(c) => self.name(TokenKind::Identifier)?,
+            c if c.is_ascii_graphic() => self.push(TokenKind::Other, 1),
             c => return self.error(&format!("unrecognized character in action: {}", unicode(c))),
         }
         Ok(())
     }
 
-    fn quoted(&mut self, quote: char, kind: Kind, unterminated: &str) -> Result<(), Error> {
+    fn quoted(&mut self, quote: char, kind: TokenKind, unterminated: &str) -> Result<(), Error> {
         let mut escaped = false;
         for (index, c) in self.rest().char_indices().skip(1) {
             match c {
@@ -224,9 +224,9 @@ impl<'a> Lexer<'a> {
         self.error(unterminated)
     }
 
-    fn name(&mut self, kind: Kind) -> Result<(), Error> {
+    fn name(&mut self, kind: TokenKind) -> Result<(), Error> {
         let rest = self.rest();
-        let mark = usize::from(kind != Kind::Word);
+        let mark = usize::from(kind != TokenKind::Identifier);
         let length = mark + rest[mark..].find(|c: char| !is_name(c)).unwrap_or(rest.len() - mark);
         if let Some(c) = rest[length..].chars().next()
             && !ends_name(c)
@@ -247,18 +247,18 @@ impl<'a> Lexer<'a> {
             before = *c;
             !(c.is_alphanumeric() || *c == '_' || (*c == '.' && points == 1) || sign)
         });
-        self.push(Kind::Number, end.map_or(rest.len(), |(index, _)| index).max(1));
+        self.push(TokenKind::Number, end.map_or(rest.len(), |(index, _)| index).max(1));
     }
 }
 
 /// Returns whether the text starts with the trim marker `{{- `, which removes the whitespace before the action.
-fn has_left_trim(behind: &str) -> bool {
-    behind.strip_prefix("{{-").is_some_and(|rest| rest.starts_with(BLANKS))
+fn has_left_trim(after: &str) -> bool {
+    after.strip_prefix("{{-").is_some_and(|rest| rest.starts_with(WHITESPACE))
 }
 
 /// If `rest` starts with the trim marker ` -}}`, returns the number of bytes before the `}}`.
 fn closing_trim(rest: &str) -> Option<usize> {
-    let first = rest.chars().next().filter(|c| BLANKS.contains(c))?;
+    let first = rest.chars().next().filter(|c| WHITESPACE.contains(c))?;
     rest[first.len_utf8()..].starts_with("-}}").then_some(first.len_utf8() + 1)
 }
 
@@ -267,7 +267,7 @@ fn is_name(c: char) -> bool {
 }
 
 fn ends_name(c: char) -> bool {
-    BLANKS.contains(&c) || matches!(c, '.' | ',' | '|' | ':' | ')' | '(' | '=')
+    WHITESPACE.contains(&c) || matches!(c, '.' | ',' | '|' | ':' | ')' | '(' | '=')
 }
 
 /// Formats a character like Go's `%#U`: `U+0025 '%'`.

@@ -26,7 +26,7 @@ mod value;
 /// A callback that implements custom template functions. Receives the function name and its single string argument.
 pub type Lookup<'a> = &'a dyn Fn(&str, &str) -> Result<String, String>;
 
-pub use evaluate::{Functions, Missing};
+pub use evaluate::{FunctionMode, MissingField};
 pub use value::Value;
 
 use std::collections::BTreeMap;
@@ -66,7 +66,7 @@ impl Template {
     }
 
     /// Parses a template that may also call the custom functions named in `lookups`. Each takes one string and is
-    /// implemented by [`Functions::Lookup`].
+    /// implemented by [`FunctionMode::Lookup`].
     ///
     /// # Errors
     /// Same as [`parse`](Self::parse).
@@ -78,7 +78,7 @@ impl Template {
     ///
     /// # Errors
     /// Fails if a field does not exist, a function fails, or a resource limit is exceeded.
-    pub fn execute(&self, data: &Value, missing: Missing, functions: Functions<'_>) -> Result<String, Error> {
+    pub fn execute(&self, data: &Value, missing: MissingField, functions: FunctionMode<'_>) -> Result<String, Error> {
         evaluate::execute(&self.text, &self.blocks, data, missing, functions)
     }
 }

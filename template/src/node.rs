@@ -11,7 +11,7 @@ pub enum Node {
     /// Literal text.
     Text(String),
     /// Prints the value of a pipeline, unless the pipeline declares or assigns a variable.
-    Action(Pipe),
+    Action(Pipeline),
     /// `{{if}}`, with an optional `{{else}}`.
     If(Branch),
     /// `{{with}}`: like `if`, but sets dot to the value.
@@ -25,7 +25,7 @@ pub enum Node {
         /// Name of the called template.
         name: String,
         /// The value of dot in the called template.
-        pipe: Option<Pipe>,
+        pipe: Option<Pipeline>,
     },
     /// Exits the innermost `range`.
     Break,
@@ -37,16 +37,16 @@ pub enum Node {
 #[derive(Debug, Clone)]
 pub struct Branch {
     /// The condition, or the value to iterate over.
-    pub pipe: Pipe,
+    pub pipe: Pipeline,
     /// Executed if the value is true, or once for each element.
     pub list: Vec<Node>,
     /// The `else` body.
-    pub otherwise: Vec<Node>,
+    pub else_list: Vec<Node>,
 }
 
 /// A pipeline, such as `$x := a | b`.
 #[derive(Debug, Clone)]
-pub struct Pipe {
+pub struct Pipeline {
     /// Byte offset in the template.
     pub at: usize,
     /// Names of the declared or assigned variables, including the `$`.
@@ -91,7 +91,7 @@ pub enum OperandKind {
     /// `(pipeline).A`
     Chain(Box<Operand>, Vec<String>),
     /// `(pipeline)`
-    Pipe(Box<Pipe>),
+    Pipe(Box<Pipeline>),
 }
 
 impl fmt::Display for Operand {
@@ -128,7 +128,7 @@ impl fmt::Display for Command {
     }
 }
 
-impl fmt::Display for Pipe {
+impl fmt::Display for Pipeline {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !self.variables.is_empty() {
             write!(f, "{} {} ", self.variables.join(", "), if self.assigns { "=" } else { ":=" })?;
@@ -140,7 +140,7 @@ impl fmt::Display for Pipe {
 
 impl Node {
     /// Formats a `{{template}}` call for error messages.
-    pub fn call(name: &str, pipe: Option<&Pipe>) -> String {
+    pub fn format_call(name: &str, pipe: Option<&Pipeline>) -> String {
         let pipe = pipe.map(|pipe| format!(" {pipe}")).unwrap_or_default();
         format!("{{{{template {}{pipe}}}}}", quote(name))
     }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::lexer::{Kind, Token, error_at, tokens};
-use super::node::{Branch, Command, Node, Operand, OperandKind, Pipe};
+use super::lexer::{Token, TokenKind, error_at, tokenize};
+use super::node::{Branch, Command, Node, Operand, OperandKind, Pipeline};
 use super::quote::{quote, unquote};
 use super::value::Value;
 use super::{DEPTH_MAX, Error, functions};
@@ -13,7 +13,7 @@ pub fn parse(text: &str, lookups: &[&str]) -> Result<BTreeMap<String, Vec<Node>>
     let mut parser = Parser {
         text,
         lookups,
-        tokens: tokens(text)?,
+        tokens: tokenize(text)?,
         next: 0,
         variables: vec!["$".into()],
         blocks: BTreeMap::new(),
@@ -31,12 +31,12 @@ pub fn parse(text: &str, lookups: &[&str]) -> Result<BTreeMap<String, Vec<Node>>
 
 /// The action that terminates a list of nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum End {
+enum Terminator {
     End,
     Else,
 }
 
-impl End {
+impl Terminator {
     fn tag(&self) -> &'static str {
         match self {
             Self::End => "{{end}}",
@@ -71,7 +71,7 @@ impl Parser<'_> {
         self.tokens.get(self.next)
     }
 
-    fn peek_kind(&self) -> Option<Kind> {
+    fn peek_kind(&self) -> Option<TokenKind> {
         self.peek().map(|token| token.kind)
     }
 
@@ -82,13 +82,13 @@ impl Parser<'_> {
     }
 
     fn skip_space(&mut self) {
-        if self.peek_kind() == Some(Kind::Space) {
+        if self.peek_kind() == Some(TokenKind::Space) {
             self.next += 1;
         }
     }
 
     fn is_word(&self, word: &str) -> bool {
-        self.peek().is_some_and(|token| token.kind == Kind::Word && token.text == word)
+        self.peek().is_some_and(|token| token.kind == TokenKind::Identifier && token.text == word)
     }
 
     fn enter(&mut self) -> Result<(), Error> {
@@ -99,7 +99,7 @@ impl Parser<'_> {
     fn expect_close(&mut self, context: &str) -> Result<(), Error> {
         self.skip_space();
         match self.take() {
-            Some(token) if token.kind == Kind::Close => Ok(()),
+            Some(token) if token.kind == TokenKind::Close => Ok(()),
             other => self.unexpected(other.as_ref(), context),
         }
     }
@@ -108,28 +108,31 @@ impl Parser<'_> {
         match token {
             None => self.error("unexpected EOF"),
             Some(token) => {
-                let keyword = token.kind == Kind::Word && KEYWORDS.contains(&token.text.as_str());
-                let text =
-                    if keyword || token.kind == Kind::Dot { format!("<{}>", token.text) } else { quote(&token.text) };
+                let keyword = token.kind == TokenKind::Identifier && KEYWORDS.contains(&token.text.as_str());
+                let text = if keyword || token.kind == TokenKind::Dot {
+                    format!("<{}>", token.text)
+                } else {
+                    quote(&token.text)
+                };
                 self.error(&format!("unexpected {text} in {context}"))
             }
         }
     }
 
     /// Parses nodes up to an `end` or `else`. Consumes the keyword, but not the rest of its action.
-    fn list(&mut self) -> Result<(Vec<Node>, Option<End>), Error> {
+    fn list(&mut self) -> Result<(Vec<Node>, Option<Terminator>), Error> {
         self.enter()?;
         let mut nodes = Vec::new();
         while let Some(token) = self.take() {
-            if token.kind == Kind::Text {
+            if token.kind == TokenKind::Text {
                 nodes.push(Node::Text(token.text));
                 continue;
             }
             self.skip_space();
-            let word = self.peek().filter(|token| token.kind == Kind::Word).map(|token| token.text.clone());
+            let word = self.peek().filter(|token| token.kind == TokenKind::Identifier).map(|token| token.text.clone());
             let end = match word.as_deref() {
-                Some("end") => Some(End::End),
-                Some("else") => Some(End::Else),
+                Some("end") => Some(Terminator::End),
+                Some("else") => Some(Terminator::Else),
                 _ => None,
             };
             if end.is_some() {
@@ -162,7 +165,7 @@ impl Parser<'_> {
             "break" => self.expect_close("{{break}}").map(|()| Some(Node::Break)),
             "continue" => self.expect_close("{{continue}}").map(|()| Some(Node::Continue)),
             _ => {
-                let pipe = self.pipe("command", Kind::Close)?;
+                let pipe = self.pipe("command", TokenKind::Close)?;
                 Ok(Some(Node::Action(pipe)))
             }
         }
@@ -171,22 +174,22 @@ impl Parser<'_> {
     /// Parses the rest of an `if`, `with` or `range` after its keyword.
     fn branch(&mut self, word: &'static str) -> Result<Branch, Error> {
         let scope = self.variables.len();
-        let pipe = self.pipe(word, Kind::Close)?;
+        let pipe = self.pipe(word, TokenKind::Close)?;
         let (list, end) = self.list()?;
-        let otherwise = match end {
+        let else_list = match end {
             None => return self.error("unexpected EOF"),
-            Some(End::End) => {
+            Some(Terminator::End) => {
                 self.expect_close("end")?;
                 Vec::new()
             }
-            Some(End::Else) => self.otherwise(word)?,
+            Some(Terminator::Else) => self.else_branch(word)?,
         };
         self.variables.truncate(scope);
-        Ok(Branch { pipe, list, otherwise })
+        Ok(Branch { pipe, list, else_list })
     }
 
     /// Parses what follows `else`: either a chained `if` or `with` that shares the same `end`, or a list of nodes.
-    fn otherwise(&mut self, word: &'static str) -> Result<Vec<Node>, Error> {
+    fn else_branch(&mut self, word: &'static str) -> Result<Vec<Node>, Error> {
         self.skip_space();
         if word != "range" && self.is_word(word) {
             self.next += 1;
@@ -197,11 +200,11 @@ impl Parser<'_> {
         }
         self.expect_close("else")?;
         match self.list()? {
-            (nodes, Some(End::End)) => {
+            (nodes, Some(Terminator::End)) => {
                 self.expect_close("end")?;
                 Ok(nodes)
             }
-            (_, Some(End::Else)) => self.error("expected end; found {{else}}"),
+            (_, Some(Terminator::Else)) => self.error("expected end; found {{else}}"),
             (_, None) => self.error("unexpected EOF"),
         }
     }
@@ -209,7 +212,7 @@ impl Parser<'_> {
     fn name(&mut self, context: &str) -> Result<(usize, String), Error> {
         self.skip_space();
         match self.take() {
-            Some(Token { kind: Kind::Quoted | Kind::Raw, at, text }) => match unquote(&text) {
+            Some(Token { kind: TokenKind::Quoted | TokenKind::Raw, at, text }) => match unquote(&text) {
                 Some(name) => Ok((at, name)),
                 None => self.error("invalid syntax"),
             },
@@ -220,18 +223,18 @@ impl Parser<'_> {
     fn template(&mut self) -> Result<Node, Error> {
         let (at, name) = self.name("template clause")?;
         self.skip_space();
-        let pipe = if self.peek_kind() == Some(Kind::Close) {
+        let pipe = if self.peek_kind() == Some(TokenKind::Close) {
             self.next += 1;
             None
         } else {
-            Some(self.pipe("template clause", Kind::Close)?)
+            Some(self.pipe("template clause", TokenKind::Close)?)
         };
         Ok(Node::Template { at, name, pipe })
     }
 
     fn block(&mut self) -> Result<Node, Error> {
         let (at, name) = self.name("block clause")?;
-        let pipe = self.pipe("block clause", Kind::Close)?;
+        let pipe = self.pipe("block clause", TokenKind::Close)?;
         self.body(&name)?;
         Ok(Node::Template { at, name, pipe: Some(pipe) })
     }
@@ -248,8 +251,8 @@ impl Parser<'_> {
         let ranges = std::mem::take(&mut self.ranges);
         let (nodes, end) = self.list()?;
         match end {
-            Some(End::End) => self.expect_close("end")?,
-            Some(End::Else) => return self.error("unexpected {{else}} in define clause"),
+            Some(Terminator::End) => self.expect_close("end")?,
+            Some(Terminator::Else) => return self.error("unexpected {{else}} in define clause"),
             None => return self.error("unexpected EOF"),
         }
         self.variables = variables;
@@ -258,10 +261,10 @@ impl Parser<'_> {
         Ok(())
     }
 
-    fn pipe(&mut self, context: &str, end: Kind) -> Result<Pipe, Error> {
+    fn pipe(&mut self, context: &str, end: TokenKind) -> Result<Pipeline, Error> {
         self.enter()?;
         self.skip_space();
-        let mut pipe = Pipe { at: self.at(), variables: Vec::new(), assigns: false, commands: Vec::new() };
+        let mut pipe = Pipeline { at: self.at(), variables: Vec::new(), assigns: false, commands: Vec::new() };
         self.declarations(&mut pipe, context)?;
         loop {
             self.skip_space();
@@ -271,7 +274,13 @@ impl Parser<'_> {
                     break;
                 }
                 Some(
-                    Kind::Pipe | Kind::Close | Kind::Right | Kind::Comma | Kind::Assign | Kind::Declare | Kind::Other,
+                    TokenKind::Pipe
+                    | TokenKind::Close
+                    | TokenKind::RightParen
+                    | TokenKind::Comma
+                    | TokenKind::Assign
+                    | TokenKind::Declare
+                    | TokenKind::Other,
                 )
                 | None => {
                     let token = self.take();
@@ -294,15 +303,15 @@ impl Parser<'_> {
     }
 
     /// Parses `$x :=`, `$x =` or, in a `range`, `$i, $x :=`.
-    fn declarations(&mut self, pipe: &mut Pipe, context: &str) -> Result<(), Error> {
-        let begin = self.next;
+    fn declarations(&mut self, pipe: &mut Pipeline, context: &str) -> Result<(), Error> {
+        let start = self.next;
         let mut names = Vec::new();
-        while self.peek_kind() == Some(Kind::Variable) {
+        while self.peek_kind() == Some(TokenKind::Variable) {
             names.push(self.take().map(|token| token.text).unwrap_or_default());
             self.skip_space();
             match self.peek_kind() {
-                Some(Kind::Assign | Kind::Declare) => {
-                    pipe.assigns = self.peek_kind() == Some(Kind::Assign);
+                Some(TokenKind::Assign | TokenKind::Declare) => {
+                    pipe.assigns = self.peek_kind() == Some(TokenKind::Assign);
                     if pipe.assigns
                         && let Some(name) = names.iter().find(|name| !self.variables.contains(name))
                     {
@@ -315,28 +324,28 @@ impl Parser<'_> {
                     pipe.variables = names;
                     return Ok(());
                 }
-                Some(Kind::Comma) if context == "range" && names.len() < 2 => {
+                Some(TokenKind::Comma) if context == "range" && names.len() < 2 => {
                     self.next += 1;
                     self.skip_space();
                 }
-                Some(Kind::Comma) => return self.error(&format!("too many declarations in {context}")),
+                Some(TokenKind::Comma) => return self.error(&format!("too many declarations in {context}")),
                 _ => break,
             }
         }
-        self.next = begin;
+        self.next = start;
         Ok(())
     }
 
     /// Parses operands up to a `|` or the end of the pipeline. Does not consume the token that ends the pipeline.
-    fn command(&mut self, end: Kind) -> Result<Command, Error> {
+    fn command(&mut self, end: TokenKind) -> Result<Command, Error> {
         let mut command = Command { at: self.at(), args: Vec::new() };
         loop {
             self.skip_space();
             command.args.extend(self.operand()?);
             match self.peek().cloned() {
-                Some(token) if token.kind == Kind::Space => {}
-                Some(token) if matches!(token.kind, Kind::Close | Kind::Right) => break,
-                Some(token) if token.kind == Kind::Pipe => {
+                Some(token) if token.kind == TokenKind::Space => {}
+                Some(token) if matches!(token.kind, TokenKind::Close | TokenKind::RightParen) => break,
+                Some(token) if token.kind == TokenKind::Pipe => {
                     self.next += 1;
                     self.skip_space();
                     if self.peek_kind().is_none_or(|kind| kind == end) {
@@ -356,12 +365,12 @@ impl Parser<'_> {
     /// Parses a term and any field accesses after it. Returns `None` at the end of the command.
     fn operand(&mut self) -> Result<Option<Operand>, Error> {
         let Some(term) = self.term()? else { return Ok(None) };
-        if self.peek_kind() != Some(Kind::Field) {
+        if self.peek_kind() != Some(TokenKind::Field) {
             return Ok(Some(term));
         }
         let at = self.at();
         let mut names = Vec::new();
-        while self.peek_kind() == Some(Kind::Field) {
+        while self.peek_kind() == Some(TokenKind::Field) {
             names.push(self.take().map(|token| token.text[1..].to_owned()).unwrap_or_default());
         }
         let kind = match term.kind {
@@ -385,24 +394,28 @@ impl Parser<'_> {
         let Some(token) = self.peek().cloned() else { return Ok(None) };
         self.next += 1;
         let kind = match token.kind {
-            Kind::Word => self.word(&token.text)?,
-            Kind::Dot => OperandKind::Dot,
-            Kind::Field => OperandKind::Field(vec![token.text[1..].to_owned()]),
-            Kind::Variable if self.variables.contains(&token.text) => OperandKind::Variable(vec![token.text]),
-            Kind::Variable => return self.error(&format!("undefined variable {}", quote(&token.text))),
-            Kind::Quoted | Kind::Raw => match unquote(&token.text) {
+            TokenKind::Identifier => self.identifier(&token.text)?,
+            TokenKind::Dot => OperandKind::Dot,
+            TokenKind::Field => OperandKind::Field(vec![token.text[1..].to_owned()]),
+            TokenKind::Variable if self.variables.contains(&token.text) => OperandKind::Variable(vec![token.text]),
+            TokenKind::Variable => return self.error(&format!("undefined variable {}", quote(&token.text))),
+            TokenKind::Quoted | TokenKind::Raw => match unquote(&token.text) {
                 Some(text) => OperandKind::Constant(Value::Text(text), token.text),
                 None => return self.error("invalid syntax"),
             },
-            Kind::Character => match unquote(&token.text).map(|text| text.chars().collect::<Vec<_>>()).as_deref() {
-                Some([c]) => OperandKind::Constant(Value::Integer(i64::from(*c as u32)), token.text),
-                _ => return self.error(&format!("malformed character constant: {}", token.text)),
-            },
-            Kind::Number => match number(&token.text) {
+            TokenKind::Character => {
+                match unquote(&token.text).map(|text| text.chars().collect::<Vec<_>>()).as_deref() {
+                    Some([c]) => OperandKind::Constant(Value::Integer(i64::from(*c as u32)), token.text),
+                    _ => return self.error(&format!("malformed character constant: {}", token.text)),
+                }
+            }
+            TokenKind::Number => match number(&token.text) {
                 Some(value) => OperandKind::Constant(value, token.text),
                 None => return self.error(&format!("bad number syntax: {}", quote(&token.text))),
             },
-            Kind::Left => OperandKind::Pipe(Box::new(self.pipe("parenthesized pipeline", Kind::Right)?)),
+            TokenKind::LeftParen => {
+                OperandKind::Pipe(Box::new(self.pipe("parenthesized pipeline", TokenKind::RightParen)?))
+            }
             _ => {
                 self.next -= 1;
                 return Ok(None);
@@ -411,7 +424,7 @@ impl Parser<'_> {
         Ok(Some(Operand { at: token.at, kind }))
     }
 
-    fn word(&self, word: &str) -> Result<OperandKind, Error> {
+    fn identifier(&self, word: &str) -> Result<OperandKind, Error> {
         match word {
             "true" | "false" => Ok(OperandKind::Constant(Value::Bool(word == "true"), word.to_owned())),
             "nil" => Ok(OperandKind::Nil),

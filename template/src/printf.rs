@@ -2,7 +2,7 @@
 
 use super::VALUES_MAX;
 use super::quote::{quote, quote_char};
-use super::value::{Value, exponent, float};
+use super::value::{Value, float_to_string, go_exponent};
 
 /// Maximum width and precision of a format verb. Go has the same limit.
 const WIDTH_MAX: usize = 1_000_000;
@@ -15,18 +15,18 @@ pub fn print(args: &[Value]) -> String {
         if index > 0 && !text(arg) && !text(&args[index - 1]) {
             out.push(' ');
         }
-        out.push_str(&plain(arg));
+        out.push_str(&format_default(arg));
     }
     out
 }
 
 /// Formats like Go's `fmt.Sprintln`.
 pub fn println(args: &[Value]) -> String {
-    args.iter().map(plain).collect::<Vec<_>>().join(" ") + "\n"
+    args.iter().map(format_default).collect::<Vec<_>>().join(" ") + "\n"
 }
 
 /// Formats an argument like Go's `fmt`, which prints a missing value as `<nil>`.
-fn plain(value: &Value) -> String {
+fn format_default(value: &Value) -> String {
     if *value == Value::None { "<nil>".into() } else { value.print() }
 }
 
@@ -70,16 +70,16 @@ pub fn printf(format: &str, args: &[Value]) -> String {
             Some('%') => out.push('%'),
             Some(verb) => match args.next() {
                 None => out.push_str(&format!("%!{verb}(MISSING)")),
-                Some(value) if flags.widest().saturating_mul(value.leaves()) > VALUES_MAX => {
+                Some(value) if flags.widest().saturating_mul(value.leaf_count()) > VALUES_MAX => {
                     out.push_str("%!(BADWIDTH)");
                 }
-                Some(value) => out.push_str(&one(verb, value, flags)),
+                Some(value) => out.push_str(&format_value(verb, value, flags)),
             },
         }
         rest = chars.as_str();
     }
     out.push_str(rest);
-    let extra: Vec<String> = args.map(|arg| format!("{}={}", arg.type_name(), plain(arg))).collect();
+    let extra: Vec<String> = args.map(|arg| format!("{}={}", arg.type_name(), format_default(arg))).collect();
     if !extra.is_empty() {
         out.push_str(&format!("%!(EXTRA {})", extra.join(", ")));
     }
@@ -132,39 +132,39 @@ fn size<'a>(
     text[..digits].parse().ok().filter(|n| *n <= WIDTH_MAX).map(Some).ok_or(bad)
 }
 
-fn one(verb: char, value: &Value, flags: Flags) -> String {
+fn format_value(verb: char, value: &Value, flags: Flags) -> String {
     let bad = || match value {
         Value::None => format!("%!{verb}(<nil>)"),
-        value => format!("%!{verb}({}={})", value.type_name(), plain(value)),
+        value => format!("%!{verb}({}={})", value.type_name(), format_default(value)),
     };
     let text = match (verb, value) {
         ('T', value) => value.type_name().to_owned(),
         ('v', Value::Integer(n)) => integer(*n, 'd', flags),
         ('v', Value::Text(text)) if flags.sharp => quote(text),
-        ('v', Value::Text(text)) => cut(text, flags),
-        ('v', Value::Float(x)) if flags.precision.is_some() => real(*x, 'g', flags),
-        ('v', value) => plain(value),
+        ('v', Value::Text(text)) => truncate(text, flags),
+        ('v', Value::Float(x)) if flags.precision.is_some() => format_float(*x, 'g', flags),
+        ('v', value) => format_default(value),
         ('t', Value::Bool(b)) => b.to_string(),
         ('d' | 'x' | 'X' | 'o' | 'O' | 'b', Value::Integer(n)) => integer(*n, verb, flags),
         ('c', Value::Integer(n)) => character(*n).to_string(),
         ('q', Value::Integer(n)) => quote_char(character(*n)),
         ('U', Value::Integer(n)) => format!("U+{n:04X}"),
-        ('e' | 'E' | 'f' | 'F' | 'g' | 'G', Value::Float(x)) => real(*x, verb, flags),
-        ('s', Value::Text(text)) => cut(text, flags),
-        ('q', Value::Text(text)) => quote(&cut(text, flags)),
+        ('e' | 'E' | 'f' | 'F' | 'g' | 'G', Value::Float(x)) => format_float(*x, verb, flags),
+        ('s', Value::Text(text)) => truncate(text, flags),
+        ('q', Value::Text(text)) => quote(&truncate(text, flags)),
         ('x', Value::Text(text)) => text.bytes().map(|byte| format!("{byte:02x}")).collect(),
         ('X', Value::Text(text)) => text.bytes().map(|byte| format!("{byte:02X}")).collect(),
         (_, Value::List(items)) => {
-            format!("[{}]", items.iter().map(|item| one(verb, item, flags)).collect::<Vec<_>>().join(" "))
+            format!("[{}]", items.iter().map(|item| format_value(verb, item, flags)).collect::<Vec<_>>().join(" "))
         }
         (_, Value::Map(map)) => {
             let pair = |(key, item): (&String, &Value)| {
-                format!("{}:{}", one(verb, &Value::Text(key.clone()), flags), one(verb, item, flags))
+                format!("{}:{}", format_value(verb, &Value::Text(key.clone()), flags), format_value(verb, item, flags))
             };
             format!("map[{}]", map.iter().map(pair).collect::<Vec<_>>().join(" "))
         }
         (_, Value::Struct(record)) => {
-            let fields: Vec<String> = record.fields.iter().map(|(_, item)| one(verb, item, flags)).collect();
+            let fields: Vec<String> = record.fields.iter().map(|(_, item)| format_value(verb, item, flags)).collect();
             format!("{{{}}}", fields.join(" "))
         }
         _ => bad(),
@@ -181,7 +181,7 @@ fn one(verb: char, value: &Value, flags: Flags) -> String {
     pad(text, flags, number)
 }
 
-fn cut(text: &str, flags: Flags) -> String {
+fn truncate(text: &str, flags: Flags) -> String {
     flags.precision.map_or_else(|| text.to_owned(), |most| text.chars().take(most).collect())
 }
 
@@ -213,23 +213,23 @@ fn sign(negative: bool, flags: Flags) -> &'static str {
     }
 }
 
-fn real(x: f64, verb: char, flags: Flags) -> String {
+fn format_float(x: f64, verb: char, flags: Flags) -> String {
     if !x.is_finite() {
-        return float(x);
+        return float_to_string(x);
     }
     let size = x.abs();
     let text = match verb {
-        'e' | 'E' => exponent(&format!("{size:.*e}", flags.precision.unwrap_or(6))),
+        'e' | 'E' => go_exponent(&format!("{size:.*e}", flags.precision.unwrap_or(6))),
         'f' | 'F' => format!("{size:.*}", flags.precision.unwrap_or(6)),
-        _ => general(size, flags.precision),
+        _ => format_general(size, flags.precision),
     };
     let text = if verb.is_ascii_uppercase() { text.to_uppercase() } else { text };
     format!("{}{text}", sign(x.is_sign_negative(), flags))
 }
 
 /// Formats like `%g`: the shorter of `%e` and `%f`, with `precision` significant digits.
-fn general(size: f64, precision: Option<usize>) -> String {
-    let Some(precision) = precision else { return float(size) };
+fn format_general(size: f64, precision: Option<usize>) -> String {
+    let Some(precision) = precision else { return float_to_string(size) };
     let digits = precision.max(1);
     let scientific = format!("{size:.*e}", digits - 1);
     let power: i32 = scientific.split_once('e').and_then(|(_, power)| power.parse().ok()).unwrap_or(0);
@@ -240,7 +240,7 @@ fn general(size: f64, precision: Option<usize>) -> String {
     let most = i32::try_from(digits).unwrap_or(i32::MAX);
     if power < -4 || power >= most {
         let (mantissa, power) = scientific.split_once('e').unwrap_or((&scientific, "0"));
-        return exponent(&format!("{}e{power}", trim(mantissa)));
+        return go_exponent(&format!("{}e{power}", trim(mantissa)));
     }
     trim(&format!("{size:.*}", usize::try_from(most - 1 - power).unwrap_or(0)))
 }

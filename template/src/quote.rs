@@ -6,7 +6,7 @@ use std::str::Chars;
 /// Quotes a string like Go's `%q`.
 pub fn quote(text: &str) -> String {
     let mut quoted = String::from("\"");
-    text.chars().for_each(|c| push(&mut quoted, c, '"'));
+    text.chars().for_each(|c| push_escaped(&mut quoted, c, '"'));
     quoted.push('"');
     quoted
 }
@@ -14,15 +14,15 @@ pub fn quote(text: &str) -> String {
 /// Quotes a character like Go's `%q` for a rune.
 pub fn quote_char(c: char) -> String {
     let mut quoted = String::from("'");
-    push(&mut quoted, c, '\'');
+    push_escaped(&mut quoted, c, '\'');
     quoted.push('\'');
     quoted
 }
 
-fn push(quoted: &mut String, c: char, mark: char) {
+fn push_escaped(quoted: &mut String, c: char, delimiter: char) {
     let _ = match c {
         '\\' => write!(quoted, "\\\\"),
-        c if c == mark => write!(quoted, "\\{c}"),
+        c if c == delimiter => write!(quoted, "\\{c}"),
         '\n' => write!(quoted, "\\n"),
         '\t' => write!(quoted, "\\t"),
         '\r' => write!(quoted, "\\r"),
@@ -46,7 +46,7 @@ pub fn unquote(text: &str) -> Option<String> {
     let mut chars = inner.chars();
     while let Some(c) = chars.next() {
         if c == '\\' {
-            escape(&mut chars, &mut bytes)?;
+            parse_escape(&mut chars, &mut bytes)?;
         } else {
             bytes.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
         }
@@ -55,7 +55,7 @@ pub fn unquote(text: &str) -> Option<String> {
 }
 
 /// Parses the escape sequence after a backslash and appends its bytes.
-fn escape(chars: &mut Chars<'_>, bytes: &mut Vec<u8>) -> Option<()> {
+fn parse_escape(chars: &mut Chars<'_>, bytes: &mut Vec<u8>) -> Option<()> {
     let code = match chars.next()? {
         'n' => 0x0a,
         't' => 0x09,
@@ -65,8 +65,8 @@ fn escape(chars: &mut Chars<'_>, bytes: &mut Vec<u8>) -> Option<()> {
         'f' => 0x0c,
         'v' => 0x0b,
         c @ ('\\' | '\'' | '"') => c as u32,
-        'x' => return bytes_of(digits(chars, "", 2, 16)?, bytes),
-        c @ '0'..='7' => return bytes_of(digits(chars, c.encode_utf8(&mut [0; 4]), 2, 8)?, bytes),
+        'x' => return push_byte(digits(chars, "", 2, 16)?, bytes),
+        c @ '0'..='7' => return push_byte(digits(chars, c.encode_utf8(&mut [0; 4]), 2, 8)?, bytes),
         'u' => digits(chars, "", 4, 16)?,
         'U' => digits(chars, "", 8, 16)?,
         _ => return None,
@@ -75,7 +75,7 @@ fn escape(chars: &mut Chars<'_>, bytes: &mut Vec<u8>) -> Option<()> {
     Some(())
 }
 
-fn bytes_of(code: u32, bytes: &mut Vec<u8>) -> Option<()> {
+fn push_byte(code: u32, bytes: &mut Vec<u8>) -> Option<()> {
     bytes.push(u8::try_from(code).ok()?);
     Some(())
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 
-use super::{Functions, Missing, Template, Value};
+use super::{FunctionMode, MissingField, Template, Value};
 
 const GOLDEN: &str = include_str!("golden.txt");
 
@@ -28,20 +28,20 @@ fn data() -> Value {
     }))
 }
 
-fn run(text: &str, data: &Value, missing: Missing) -> String {
-    let done = Template::parse(text).and_then(|template| template.execute(data, missing, Functions::Values));
-    done.unwrap_or_else(|error| format!("ERROR {error}"))
+fn run(text: &str, data: &Value, missing: MissingField) -> String {
+    let result = Template::parse(text).and_then(|template| template.execute(data, missing, FunctionMode::Standard));
+    result.unwrap_or_else(|error| format!("ERROR {error}"))
 }
 
 #[test]
-fn templates_do_what_they_do_in_go() {
+fn output_matches_go_golden_file() {
     let data = data();
     let mut lines = GOLDEN.lines().filter(|line| !line.starts_with("# ") && !line.is_empty());
     let mut wrong = Vec::new();
     let mut count = 0;
     while let (Some(template), Some(expected)) = (lines.next(), lines.next()) {
         let text = template.replace('⏎', "\n").replace('⇥', "\t");
-        let found = run(&text, &data, Missing::Field("main.Data")).replace('\n', "⏎").replace('\t', "⇥");
+        let found = run(&text, &data, MissingField::Field("main.Data")).replace('\n', "⏎").replace('\t', "⇥");
         let expected = expected.strip_prefix("    ").unwrap();
         if found != expected {
             wrong.push(format!("{template}\n  Go:   {expected}\n  Orca: {found}"));
@@ -53,70 +53,73 @@ fn templates_do_what_they_do_in_go() {
 }
 
 #[test]
-fn what_inspect_says_of_missing_fields() {
-    let say = |text| run(text, &data(), Missing::Key);
-    assert_eq!(say("{{.Nope}}"), r#"ERROR template: :1:2: executing "" at <.Nope>: map has no entry for key "Nope""#);
+fn missing_field_errors_match_docker_inspect() {
+    let render = |text| run(text, &data(), MissingField::Key);
     assert_eq!(
-        say("{{.State.Nope}}"),
+        render("{{.Nope}}"),
+        r#"ERROR template: :1:2: executing "" at <.Nope>: map has no entry for key "Nope""#
+    );
+    assert_eq!(
+        render("{{.State.Nope}}"),
         r#"ERROR template: :1:8: executing "" at <.State.Nope>: map has no entry for key "Nope""#
     );
-    assert_eq!(say("{{.Labels.nope}}"), "<no value>");
-    assert_eq!(say("{{.Id}}"), say("{{.ID}}"), "Go and JSON field names must both work");
-    assert!(say("{{.ID.More}}").ends_with("can't evaluate field More in type interface {}"));
+    assert_eq!(render("{{.Labels.nope}}"), "<no value>");
+    assert_eq!(render("{{.Id}}"), render("{{.ID}}"), "Go and JSON field names must both work");
+    assert!(render("{{.ID.More}}").ends_with("can't evaluate field More in type interface {}"));
 }
 
 #[test]
-fn rows_have_labels_as_a_method_and_headers_keep_their_words() {
+fn rows_support_label_method_and_headers_skip_functions() {
     let labels = BTreeMap::from([("a.b".to_owned(), "c,d".to_owned())]);
     let row = Value::row(&json!({ "ID": "abc", "Labels": "a.b=c,d" }), labels);
-    let missing = Missing::Field("*formatter.ContainerContext");
+    let missing = MissingField::Field("*formatter.ContainerContext");
     assert_eq!(run(r#"{{.Label "a.b"}}|{{.Label "x"}}|{{"a.b" | .Label}}"#, &row, missing), "c,d||c,d");
     assert!(run("{{.Label}}", &row, missing).contains("wrong number of args for Label: want 1 got 0"));
     let header = Value::header(BTreeMap::from([("ID".to_owned(), Value::Text("CONTAINER ID".into()))]));
     let template = Template::parse(r#"{{truncate (lower .ID) 3}}|{{json .ID}}|{{.OtherThing}}|{{.Label "a.my-team"}}"#);
-    let header = template.unwrap().execute(&header, missing, Functions::Headers);
+    let header = template.unwrap().execute(&header, missing, FunctionMode::Headers);
     assert_eq!(header.unwrap(), "CONTAINER ID|CONTAINER ID|OTHER THING|MY TEAM");
 }
 
 #[test]
-fn newer_than_the_golden_file() {
-    let say = |text| run(text, &data(), Missing::Key);
-    assert_eq!(say("{{range $i := 3}}{{$i}}{{else}}x{{end}}"), "012");
-    assert_eq!(say("{{range 0}}a{{else}}x{{end}}"), "x");
-    assert_eq!(say("{{with .Cmd}}a{{else with .Names}}{{.}}{{else}}c{{end}}"), "web");
+fn supports_range_over_int_and_else_with() {
+    let render = |text| run(text, &data(), MissingField::Key);
+    assert_eq!(render("{{range $i := 3}}{{$i}}{{else}}x{{end}}"), "012");
+    assert_eq!(render("{{range 0}}a{{else}}x{{end}}"), "x");
+    assert_eq!(render("{{with .Cmd}}a{{else with .Names}}{{.}}{{else}}c{{end}}"), "web");
 }
 
 #[test]
-fn nothing_that_is_typed_overturns_it() {
+fn deep_nesting_does_not_overflow_the_stack() {
     let deep = format!("{}1{}", "{{(", ")}}");
-    assert_eq!(run(&deep, &data(), Missing::Key), "1");
+    assert_eq!(run(&deep, &data(), MissingField::Key), "1");
     for text in [
         "(".repeat(10_000),
         "{{if 1}}".repeat(10_000),
         format!("{{{{{}1{}}}}}", "(".repeat(10_000), ")".repeat(10_000)),
     ] {
-        let _ = run(&text, &data(), Missing::Key);
+        let _ = run(&text, &data(), MissingField::Key);
     }
     let endless = r#"{{define "T"}}{{template "T" .}}{{end}}{{template "T" .}}"#;
-    assert!(run(endless, &data(), Missing::Key).contains("exceeded maximum template depth"));
+    assert!(run(endless, &data(), MissingField::Key).contains("exceeded maximum template depth"));
 }
 
 proptest::proptest! {
     #[test]
-    fn any_text_is_read_or_refused(text in r#"(\{\{|\}\}|-| |\.|\$x|:=|=|"|'|`|\(|\)|\||if|end|else|range|len|.ID|printf|%d|1|é|/\*|\*/){0,24}"#) {
-        let _ = run(&text, &data(), Missing::Key);
+    fn arbitrary_template_never_panics(text in r#"(\{\{|\}\}|-| |\.|\$x|:=|=|"|'|`|\(|\)|\||if|end|else|range|len|.ID|printf|%d|1|é|/\*|\*/){0,24}"#) {
+        let _ = run(&text, &data(), MissingField::Key);
     }
 }
 
 #[test]
-fn further_functions_find_what_they_are_told() {
+fn custom_functions_call_lookup_callback() {
     let find = |name: &str, text: &str| match (name, text) {
         ("secret", "key") => Ok("hunter2".to_owned()),
         (name, text) => Err(format!("no {name} {text:?}")),
     };
     let run = |text: &str| {
         let template = Template::parse_with(text, &["secret", "env"])?;
-        template.execute(&data(), Missing::Key, Functions::Lookup(&find))
+        template.execute(&data(), MissingField::Key, FunctionMode::Lookup(&find))
     };
     assert_eq!(run("{{ secret \"key\" | upper }} {{ .Names | printf \"%s-%s\" \"a\" }}").unwrap(), "HUNTER2 a-web");
     assert!(run("{{ env \"X\" }}").unwrap_err().to_string().contains("error calling env: no env \"X\""));
@@ -127,11 +130,11 @@ fn further_functions_find_what_they_are_told() {
 }
 
 #[test]
-fn templates_that_call_each_other_come_to_an_end() {
+fn recursive_templates_terminate() {
     let twice = "{{define \"a\"}}{{template \"a\"}}{{template \"a\"}}{{end}}{{template \"a\"}}";
-    assert!(run(twice, &data(), Missing::Key).starts_with("ERROR"));
+    assert!(run(twice, &data(), MissingField::Key).starts_with("ERROR"));
     let wide = "{{define \"b\"}}x{{end}}{{range $i, $e := .Mounts}}{{template \"b\"}}{{end}}";
-    assert_eq!(run(wide, &data(), Missing::Key), "xx");
+    assert_eq!(run(wide, &data(), MissingField::Key), "xx");
     let mut doubling = String::from("{{define \"t0\"}}x{{end}}");
     for level in 1..60 {
         let below = level - 1;
@@ -139,16 +142,16 @@ fn templates_that_call_each_other_come_to_an_end() {
             "{{{{define \"t{level}\"}}}}{{{{template \"t{below}\"}}}}{{{{template \"t{below}\"}}}}{{{{end}}}}"
         );
     }
-    let error = run(&(doubling + "{{template \"t59\"}}"), &data(), Missing::Key);
+    let error = run(&(doubling + "{{template \"t59\"}}"), &data(), MissingField::Key);
     assert!(error.contains("exceeded maximum work"), "{error}");
 }
 
 #[test]
-fn no_loop_and_no_value_is_without_end() {
+fn loops_and_value_sizes_are_bounded() {
     let define = |body: &str| format!("{{{{define \"T\"}}}}{body}{{{{end}}}}{{{{template \"T\"}}}}");
     let deep = define(&format!("{}{{{{template \"T\"}}}}{}", "{{if 1}}".repeat(90), "{{end}}".repeat(90)));
     let long = "{{$x := \"abcdefgh\"}}{{range 17}}{{$x = print $x $x}}{{end}}";
-    for (text, why) in [
+    for (text, expected) in [
         ("{{range 9223372036854775807}}{{end}}".to_owned(), "maximum work"),
         (deep, "maximum template depth"),
         ("{{$x := \"x\"}}{{range 60}}{{$x = print $x $x}}{{end}}".to_owned(), "maximum work"),
@@ -157,9 +160,13 @@ fn no_loop_and_no_value_is_without_end() {
         (format!("{long}{{{{len (join (split \"{}\" \",\") $x)}}}}", ",".repeat(1000)), "too long"),
         (format!("{{{{len (printf \"{}\"{})}}}}", "%999999d".repeat(1000), " 1".repeat(1000)), "maximum work"),
     ] {
-        let said = run(&text, &data(), Missing::Key);
-        assert!(said.starts_with("ERROR") && said.contains(why), "{why}: {}", &said[..said.len().min(300)]);
+        let output = run(&text, &data(), MissingField::Key);
+        assert!(
+            output.starts_with("ERROR") && output.contains(expected),
+            "{expected}: {}",
+            &output[..output.len().min(300)]
+        );
     }
     let wide = format!("{{{{printf \"%999999s\" (split \"{}\" \",\")}}}}", ",".repeat(1000));
-    assert_eq!(run(&wide, &data(), Missing::Key), "%!(BADWIDTH)");
+    assert_eq!(run(&wide, &data(), MissingField::Key), "%!(BADWIDTH)");
 }

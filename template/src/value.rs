@@ -11,7 +11,7 @@ pub enum Value {
     /// No value, such as the result of looking up a missing map key.
     None,
     /// A nil value, with the kind of type that it belongs to.
-    Null(Shape),
+    Null(NilKind),
     Bool(bool),
     Integer(i64),
     Float(f64),
@@ -20,12 +20,12 @@ pub enum Value {
     /// A Go map with sorted keys. Looking up a missing key is not an error.
     Map(BTreeMap<String, Value>),
     /// A Go struct with fixed fields. Looking up a missing field is an error.
-    Struct(Box<Record>),
+    Struct(Box<StructValue>),
 }
 
 /// The Go type that a JSON null represents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Shape {
+pub enum NilKind {
     /// A nil slice, which behaves as an empty list.
     List,
     /// A nil map, which behaves as an empty map.
@@ -36,7 +36,7 @@ pub enum Shape {
 
 /// The contents of a Go struct.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Record {
+pub struct StructValue {
     /// The fields in declaration order.
     pub fields: Vec<(String, Value)>,
     /// The labels that the `.Label` method looks up. Set only for table rows.
@@ -46,7 +46,7 @@ pub struct Record {
 }
 
 /// Docker fields that are maps, even if all of their keys look like struct field names.
-const MAPS: &[&str] = &[
+const MAP_FIELDS: &[&str] = &[
     "Annotations",
     "Attributes",
     "Data",
@@ -64,7 +64,7 @@ const MAPS: &[&str] = &[
 ];
 
 /// Docker fields that are lists, so that null means an empty list.
-const LISTS: &[&str] = &[
+const LIST_FIELDS: &[&str] = &[
     "Aliases",
     "Args",
     "Binds",
@@ -101,7 +101,7 @@ const LISTS: &[&str] = &[
 
 impl From<&Json> for Value {
     fn from(json: &Json) -> Self {
-        Self::named("", json)
+        Self::from_field("", json)
     }
 }
 
@@ -119,18 +119,18 @@ impl Value {
 
     /// Creates a table header from the column title of each field. `.Label "a.b"` yields the last component of the
     /// label key.
-    pub fn header(words: BTreeMap<String, Value>) -> Self {
-        let fields = words.into_iter().collect();
-        Self::Struct(Box::new(Record { fields, labels: None, is_header: true }))
+    pub fn header(titles: BTreeMap<String, Value>) -> Self {
+        let fields = titles.into_iter().collect();
+        Self::Struct(Box::new(StructValue { fields, labels: None, is_header: true }))
     }
 
     /// Converts the JSON value of the field `name`. The name determines whether the value is a map or a list where JSON
     /// is ambiguous.
-    fn named(name: &str, json: &Json) -> Self {
+    fn from_field(name: &str, json: &Json) -> Self {
         match json {
-            Json::Null if LISTS.contains(&name) => Self::Null(Shape::List),
-            Json::Null if MAPS.contains(&name) => Self::Null(Shape::Map),
-            Json::Null => Self::Null(Shape::Pointer),
+            Json::Null if LIST_FIELDS.contains(&name) => Self::Null(NilKind::List),
+            Json::Null if MAP_FIELDS.contains(&name) => Self::Null(NilKind::Map),
+            Json::Null => Self::Null(NilKind::Pointer),
             Json::Bool(value) => Self::Bool(*value),
             Json::Number(number) => match number.as_i64() {
                 Some(integer) => Self::Integer(integer),
@@ -139,11 +139,12 @@ impl Value {
             Json::String(text) => Self::Text(text.clone()),
             Json::Array(items) => Self::List(items.iter().map(Self::from).collect()),
             Json::Object(object) => {
-                let is_map = object.is_empty() || MAPS.contains(&name) || !object.keys().all(|key| is_field(key));
-                let fields = object.iter().map(|(key, value)| (key.clone(), Self::named(key, value)));
+                let is_map =
+                    object.is_empty() || MAP_FIELDS.contains(&name) || !object.keys().all(|key| is_exported_name(key));
+                let fields = object.iter().map(|(key, value)| (key.clone(), Self::from_field(key, value)));
                 match is_map {
                     true => Self::Map(fields.collect()),
-                    false => Self::Struct(Box::new(Record { fields: fields.collect(), ..Record::default() })),
+                    false => Self::Struct(Box::new(StructValue { fields: fields.collect(), ..StructValue::default() })),
                 }
             }
         }
@@ -183,15 +184,15 @@ impl Value {
     pub fn type_name(&self) -> &'static str {
         match self {
             Self::None => "<nil>",
-            Self::Null(Shape::Pointer) => "nil",
+            Self::Null(NilKind::Pointer) => "nil",
             Self::Bool(_) => "bool",
             Self::Integer(_) => "int",
             Self::Float(_) => "float64",
             Self::Text(_) => "string",
             Self::List(items) if !items.iter().all(Self::is_text) => "[]interface {}",
-            Self::List(_) | Self::Null(Shape::List) => "[]string",
+            Self::List(_) | Self::Null(NilKind::List) => "[]string",
             Self::Map(map) if !map.values().all(Self::is_text) => "map[string]interface {}",
-            Self::Map(_) | Self::Null(Shape::Map) => "map[string]string",
+            Self::Map(_) | Self::Null(NilKind::Map) => "map[string]string",
             Self::Struct(_) => "struct",
         }
     }
@@ -200,19 +201,22 @@ impl Value {
     pub fn print(&self) -> String {
         match self {
             Self::None => "<no value>".into(),
-            Self::Null(Shape::Pointer) => "<nil>".into(),
-            Self::Null(Shape::List) => "[]".into(),
-            Self::Null(Shape::Map) => "map[]".into(),
+            Self::Null(NilKind::Pointer) => "<nil>".into(),
+            Self::Null(NilKind::List) => "[]".into(),
+            Self::Null(NilKind::Map) => "map[]".into(),
             Self::Bool(value) => value.to_string(),
             Self::Integer(value) => value.to_string(),
-            Self::Float(value) => float(*value),
+            Self::Float(value) => float_to_string(*value),
             Self::Text(text) => text.clone(),
-            Self::List(items) => format!("[{}]", words(items.iter().map(Self::print_inside))),
+            Self::List(items) => format!("[{}]", join_with_spaces(items.iter().map(Self::print_nested))),
             Self::Map(map) => {
-                format!("map[{}]", words(map.iter().map(|(key, value)| format!("{key}:{}", value.print_inside()))))
+                format!(
+                    "map[{}]",
+                    join_with_spaces(map.iter().map(|(key, value)| format!("{key}:{}", value.print_nested())))
+                )
             }
             Self::Struct(record) => {
-                format!("{{{}}}", words(record.fields.iter().map(|(_, value)| value.print_inside())))
+                format!("{{{}}}", join_with_spaces(record.fields.iter().map(|(_, value)| value.print_nested())))
             }
         }
     }
@@ -230,11 +234,11 @@ impl Value {
     }
 
     /// Returns the number of scalars in the value, including map keys.
-    pub fn leaves(&self) -> usize {
+    pub fn leaf_count(&self) -> usize {
         match self {
-            Self::List(items) => items.iter().map(Self::leaves).sum(),
-            Self::Map(map) => map.values().map(|value| 1 + value.leaves()).sum(),
-            Self::Struct(record) => record.fields.iter().map(|(_, value)| value.leaves()).sum(),
+            Self::List(items) => items.iter().map(Self::leaf_count).sum(),
+            Self::Map(map) => map.values().map(|value| 1 + value.leaf_count()).sum(),
+            Self::Struct(record) => record.fields.iter().map(|(_, value)| value.leaf_count()).sum(),
             _ => 1,
         }
     }
@@ -244,22 +248,22 @@ impl Value {
     }
 
     /// Formats the value as an element of a list, map or struct, where a missing value prints as `<nil>`.
-    fn print_inside(&self) -> String {
+    fn print_nested(&self) -> String {
         if *self == Self::None { "<nil>".into() } else { self.print() }
     }
 }
 
-fn words(items: impl Iterator<Item = String>) -> String {
+fn join_with_spaces(items: impl Iterator<Item = String>) -> String {
     items.collect::<Vec<_>>().join(" ")
 }
 
 /// Returns whether `key` is an exported Go name, as struct fields in templates must be.
-fn is_field(key: &str) -> bool {
+fn is_exported_name(key: &str) -> bool {
     key.starts_with(|c: char| c.is_ascii_uppercase()) && key.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
 }
 
 /// Formats a float like Go's `%v`, which uses an exponent for magnitudes below 1e-4 or from 1e6 upward.
-pub fn float(value: f64) -> String {
+pub fn float_to_string(value: f64) -> String {
     if value.is_nan() {
         return "NaN".into();
     }
@@ -267,11 +271,11 @@ pub fn float(value: f64) -> String {
         return if value > 0.0 { "+Inf".into() } else { "-Inf".into() };
     }
     let size = value.abs();
-    if size != 0.0 && !(1e-4..1e6).contains(&size) { exponent(&format!("{value:e}")) } else { value.to_string() }
+    if size != 0.0 && !(1e-4..1e6).contains(&size) { go_exponent(&format!("{value:e}")) } else { value.to_string() }
 }
 
 /// Converts an exponent from Rust's format to Go's, which has a sign and at least two digits.
-pub fn exponent(text: &str) -> String {
+pub fn go_exponent(text: &str) -> String {
     let Some((digits, power)) = text.split_once('e') else { return text.to_owned() };
     let (sign, power) = power.strip_prefix('-').map_or(('+', power), |power| ('-', power));
     let mut out = digits.to_owned();

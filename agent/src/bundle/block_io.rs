@@ -8,13 +8,13 @@ use oci_spec::runtime::{
     LinuxWeightDeviceBuilder,
 };
 
-use super::Host;
+use super::HostInfo;
 use crate::{Error, Result};
 
 /// The major and minor numbers of block devices, keyed by path.
 pub type DeviceNumbers = BTreeMap<String, (i64, i64)>;
 
-fn refused(key: &'static str, value: impl ToString, reason: &str) -> Error {
+fn invalid_spec(key: &'static str, value: impl ToString, reason: &str) -> Error {
     Error::Spec { key, value: value.to_string(), reason: reason.into() }
 }
 
@@ -26,22 +26,22 @@ pub fn devices(block_io: &BlockIo) -> impl Iterator<Item = &str> {
 }
 
 /// Returns placeholder device numbers, so that the limits can be validated before the devices are looked up.
-pub fn unknown_numbers(spec: &ContainerSpec) -> DeviceNumbers {
+pub fn placeholder_numbers(spec: &ContainerSpec) -> DeviceNumbers {
     devices(&spec.resources.limits.block_io).map(|path| (path.to_owned(), (0, 0))).collect()
 }
 
 /// The OCI block I/O limits, and raw values to write to cgroup v2 files.
-pub type Limits = (Option<LinuxBlockIo>, Option<HashMap<String, String>>);
+pub type BlockIoLimits = (Option<LinuxBlockIo>, Option<HashMap<String, String>>);
 
 /// Converts block I/O limits to their OCI form. The cgroup v2 weight is returned separately, because the runtime
 /// converts it from the v1 scale incorrectly.
-pub fn limits(block_io: &BlockIo, host: &Host, numbers: &DeviceNumbers) -> Result<Limits> {
+pub fn limits(block_io: &BlockIo, host: &HostInfo, numbers: &DeviceNumbers) -> Result<BlockIoLimits> {
     if *block_io == BlockIo::default() {
         return Ok((None, None));
     }
     let controller = if host.unified_cgroups { "io" } else { "blkio" };
     if !host.controllers.contains(controller) {
-        return Err(refused("block I/O limit", controller, "this kernel has no such cgroup controller"));
+        return Err(invalid_spec("block I/O limit", controller, "this kernel has no such cgroup controller"));
     }
     let weight = weight(block_io, host)?;
     let mut builder = LinuxBlockIoBuilder::default()
@@ -64,41 +64,41 @@ pub fn limits(block_io: &BlockIo, host: &Host, numbers: &DeviceNumbers) -> Resul
     Ok((Some(builder.build()?), unified))
 }
 
-fn weight(block_io: &BlockIo, host: &Host) -> Result<Option<u16>> {
+fn weight(block_io: &BlockIo, host: &HostInfo) -> Result<Option<u16>> {
     match block_io.weight.filter(|weight| *weight > 0) {
         Some(weight) if !(10..=1000).contains(&weight) => {
-            Err(refused("blkio weight", weight, "expected a value from 10 to 1000"))
+            Err(invalid_spec("blkio weight", weight, "expected a value from 10 to 1000"))
         }
         Some(weight) if host.io_weight.is_none() => {
-            Err(refused("blkio weight", weight, "this kernel has no I/O scheduler that supports weights (BFQ)"))
+            Err(invalid_spec("blkio weight", weight, "this kernel has no I/O scheduler that supports weights (BFQ)"))
         }
         weight => Ok(weight),
     }
 }
 
 fn number(path: &str, numbers: &DeviceNumbers) -> Result<(i64, i64)> {
-    numbers.get(path).copied().ok_or_else(|| refused("block device", path, "no such device"))
+    numbers.get(path).copied().ok_or_else(|| invalid_spec("block device", path, "no such device"))
 }
 
 fn throttles(rates: &[DeviceRate], numbers: &DeviceNumbers) -> Result<Vec<LinuxThrottleDevice>> {
     let throttle = |limit: &DeviceRate| {
         let (major, minor) = number(&limit.path, numbers)?;
         if limit.rate == 0 {
-            return Err(refused("block I/O limit", &limit.path, "the rate must not be 0"));
+            return Err(invalid_spec("block I/O limit", &limit.path, "the rate must not be 0"));
         }
         Ok(LinuxThrottleDeviceBuilder::default().major(major).minor(minor).rate(limit.rate).build()?)
     };
     rates.iter().map(throttle).collect()
 }
 
-fn weights(weights: &[DeviceRate], host: &Host, numbers: &DeviceNumbers) -> Result<Vec<LinuxWeightDevice>> {
+fn weights(weights: &[DeviceRate], host: &HostInfo, numbers: &DeviceNumbers) -> Result<Vec<LinuxWeightDevice>> {
     let weight = |limit: &DeviceRate| {
         let (major, minor) = number(&limit.path, numbers)?;
         let weight = u16::try_from(limit.rate).ok().filter(|weight| (10..=1000).contains(weight));
-        let weight =
-            weight.ok_or_else(|| refused("per-device blkio weight", limit.rate, "expected a value from 10 to 1000"))?;
+        let weight = weight
+            .ok_or_else(|| invalid_spec("per-device blkio weight", limit.rate, "expected a value from 10 to 1000"))?;
         if host.io_weight.is_none() {
-            return Err(refused(
+            return Err(invalid_spec(
                 "per-device blkio weight",
                 weight,
                 "this kernel has no I/O scheduler that supports weights",

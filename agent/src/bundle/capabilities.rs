@@ -78,9 +78,9 @@ pub fn from_bits(bits: u64) -> BTreeSet<&'static str> {
 ///
 /// # Errors
 /// Returns [`Error::Capability`] if a capability is unknown or the daemon does not have it.
-pub fn of(spec: &ContainerSpec, host: &BTreeSet<&'static str>) -> Result<BTreeSet<&'static str>, Error> {
-    let add = names(&spec.cap_add)?;
-    let drop = names(&spec.cap_drop)?;
+pub fn resolve(spec: &ContainerSpec, host: &BTreeSet<&'static str>) -> Result<BTreeSet<&'static str>, Error> {
+    let add = parse_names(&spec.cap_add)?;
+    let drop = parse_names(&spec.cap_drop)?;
     if spec.privileged {
         return Ok(host.clone());
     }
@@ -104,11 +104,11 @@ pub fn of(spec: &ContainerSpec, host: &BTreeSet<&'static str>) -> Result<BTreeSe
     Ok(set)
 }
 
-fn names(given: &[String]) -> Result<BTreeSet<&'static str>, Error> {
-    given.iter().map(|text| name(text)).collect()
+fn parse_names(given: &[String]) -> Result<BTreeSet<&'static str>, Error> {
+    given.iter().map(|text| parse_name(text)).collect()
 }
 
-fn name(text: &str) -> Result<&'static str, Error> {
+fn parse_name(text: &str) -> Result<&'static str, Error> {
     let upper = text.to_ascii_uppercase();
     let bare = upper.strip_prefix("CAP_").unwrap_or(&upper);
     if bare == "ALL" {
@@ -128,16 +128,16 @@ mod tests {
     }
 
     #[test]
-    fn add_and_drop() {
+    fn cap_add_and_cap_drop_adjust_default_set() {
         let host = from_bits(u64::MAX);
-        let count = |add: &[&str], drop: &[&str]| of(&spec(add, drop), &host).unwrap().len();
+        let count = |add: &[&str], drop: &[&str]| resolve(&spec(add, drop), &host).unwrap().len();
         assert_eq!(count(&[], &[]), 14);
         assert_eq!(count(&["NET_ADMIN", "cap_sys_time"], &["CAP_MKNOD"]), 15);
         assert_eq!(count(&["ALL"], &["SYS_ADMIN"]), 40);
         assert_eq!(count(&["NET_BIND_SERVICE"], &["all"]), 1);
-        assert!(of(&spec(&["FLY"], &[]), &host).is_err());
+        assert!(resolve(&spec(&["FLY"], &[]), &host).is_err());
         let bounded: BTreeSet<_> = host.into_iter().filter(|name| *name != "SYS_RESOURCE").collect();
-        assert!(of(&spec(&["SYS_RESOURCE"], &[]), &bounded).is_err());
-        assert_eq!(of(&spec(&["ALL"], &[]), &bounded).unwrap().len(), 40);
+        assert!(resolve(&spec(&["SYS_RESOURCE"], &[]), &bounded).is_err());
+        assert_eq!(resolve(&spec(&["ALL"], &[]), &bounded).unwrap().len(), 40);
     }
 }

@@ -89,31 +89,31 @@ pub fn cgroup_rules(spec: &ContainerSpec, devices: &[HostDevice]) -> Result<Vec<
 
 /// Parses a device cgroup rule in Docker's format `TYPE MAJOR:MINOR ACCESS`, such as `c 189:* rwm`.
 pub fn parse_rule(text: &str) -> Result<LinuxDeviceCgroup> {
-    let refused = || Error::Spec {
+    let invalid = || Error::Spec {
         key: "device cgroup rule",
         value: text.into(),
         reason:
             "expected a type (a, b or c), MAJOR:MINOR (either may be *) and any of r, w, m, such as \"c 189:* rwm\""
                 .into(),
     };
-    let mut words = text.split(' ');
-    let (Some(kind), Some(numbers), Some(access), None) = (words.next(), words.next(), words.next(), words.next())
+    let mut fields = text.split(' ');
+    let (Some(kind), Some(numbers), Some(access), None) = (fields.next(), fields.next(), fields.next(), fields.next())
     else {
-        return Err(refused());
+        return Err(invalid());
     };
     let kind = match kind {
         "a" => LinuxDeviceType::A,
         "b" => LinuxDeviceType::B,
         "c" => LinuxDeviceType::C,
-        _ => return Err(refused()),
+        _ => return Err(invalid()),
     };
     let number = |text: &str| match text {
         "*" => Ok(None),
-        digits => digits.parse::<u32>().map(|number| Some(i64::from(number))).map_err(|_| refused()),
+        digits => digits.parse::<u32>().map(|number| Some(i64::from(number))).map_err(|_| invalid()),
     };
-    let (major, minor) = numbers.split_once(':').ok_or_else(refused)?;
+    let (major, minor) = numbers.split_once(':').ok_or_else(invalid)?;
     if access.is_empty() || access.len() > 3 || !access.bytes().all(|b| matches!(b, b'r' | b'w' | b'm')) {
-        return Err(refused());
+        return Err(invalid());
     }
     rule(true, kind, number(major)?, number(minor)?, access)
 }

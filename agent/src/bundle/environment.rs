@@ -3,7 +3,7 @@
 use image::manifest::RunConfig;
 use model::ContainerSpec;
 
-use super::Facts;
+use super::BundleInput;
 use crate::{Error, Result};
 
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -29,16 +29,16 @@ pub fn args(spec: &ContainerSpec, image: &RunConfig) -> Result<Vec<String>> {
 ///
 /// Docker's defaults are overridden by the image's variables. Variables that the spec unsets are then removed, and the
 /// spec's own variables are applied last. The shim adds `HOME` if it is still unset.
-pub fn environment(facts: &Facts<'_>) -> Vec<String> {
+pub fn environment(input: &BundleInput<'_>) -> Vec<String> {
     let mut variables: Vec<(String, String)> = vec![("PATH".into(), PATH.into())];
-    variables.push(("HOSTNAME".into(), facts.hostname.into()));
-    if facts.spec.tty {
+    variables.push(("HOSTNAME".into(), input.hostname.into()));
+    if input.spec.tty {
         variables.push(("TERM".into(), "xterm".into()));
     }
-    let is_kept = |key: &str| !facts.spec.unset_env.iter().any(|unset| unset == key);
+    let is_kept = |key: &str| !input.spec.unset_env.iter().any(|unset| unset == key);
     variables.retain(|(key, _)| is_kept(key));
-    let image = facts.image.env.iter().filter_map(|entry| entry.split_once('=')).filter(|(key, _)| is_kept(key));
-    let spec = facts.spec.env.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+    let image = input.image.env.iter().filter_map(|entry| entry.split_once('=')).filter(|(key, _)| is_kept(key));
+    let spec = input.spec.env.iter().map(|(key, value)| (key.as_str(), value.as_str()));
     for (key, value) in image.chain(spec) {
         match variables.iter_mut().find(|(known, _)| known == key) {
             Some((_, old)) => *old = value.into(),

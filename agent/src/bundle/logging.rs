@@ -8,15 +8,15 @@ use model::shim::{LogConfig, LogDriver, RemoteLog, SyslogConfig, SyslogTls};
 use model::{LogOptions, SyslogAddress, SyslogOptions, SyslogServer, SyslogTlsOptions, SyslogTransport};
 use regex::Regex;
 
-use crate::containers::Record;
+use crate::containers::ContainerRecord;
 use crate::{Error, Result};
 
 /// Docker's default log tag template.
-const TAG: &str = "{{.ID}}";
+const DEFAULT_TAG: &str = "{{.ID}}";
 
 /// The inputs for building a container's log configuration.
-pub struct LogFacts<'a> {
-    pub record: &'a Record,
+pub struct LogInput<'a> {
+    pub record: &'a ContainerRecord,
     /// The image's runtime configuration.
     pub image: &'a RunConfig,
     /// The node's hostname.
@@ -38,12 +38,12 @@ pub fn check(log: &model::LogConfig) -> Result<()> {
     for (name, pattern) in [("labels-regex", &options.labels_regex), ("env-regex", &options.env_regex)] {
         pattern.as_deref().map(|pattern| regex(name, pattern)).transpose()?;
     }
-    render(options.tag.as_deref().unwrap_or(TAG), &|_| Some(String::new()))?;
+    render(options.tag.as_deref().unwrap_or(DEFAULT_TAG), &|_| Some(String::new()))?;
     Ok(())
 }
 
 /// Returns whether the log driver writes local files that can be read back.
-pub fn is_kept(log: &model::LogConfig) -> bool {
+pub fn has_log_files(log: &model::LogConfig) -> bool {
     LogOptions::parse(log).is_ok_and(|options| options.file.is_some())
 }
 
@@ -51,20 +51,20 @@ pub fn is_kept(log: &model::LogConfig) -> bool {
 ///
 /// # Errors
 /// Fails on the same options as [`check`], or if the syslog address cannot be resolved.
-pub fn log_config(facts: LogFacts<'_>) -> Result<LogConfig> {
-    let log = &facts.record.spec.log;
+pub fn log_config(input: LogInput<'_>) -> Result<LogConfig> {
+    let log = &input.record.spec.log;
     let options = LogOptions::parse(log)?;
-    let mut attrs = attributes(&facts, &options)?;
-    let tag = render(options.tag.as_deref().unwrap_or(TAG), &|name| value(&facts, name))?;
+    let mut attrs = attributes(&input, &options)?;
+    let tag = render(options.tag.as_deref().unwrap_or(DEFAULT_TAG), &|name| tag_field(&input, name))?;
     let remote = match log.driver {
         model::LogDriver::Journald => {
-            Some(RemoteLog::Journald { socket: facts.journal.into(), fields: fields(&facts, &attrs, &tag) })
+            Some(RemoteLog::Journald { socket: input.journal.into(), fields: fields(&input, &attrs, &tag) })
         }
         model::LogDriver::Syslog => {
-            let address = (facts.resolve)(&options.syslog)?;
+            let address = (input.resolve)(&options.syslog)?;
             let SyslogOptions { server, facility, format, tls } = options.syslog;
-            let hostname = facts.hostname.into();
-            let tls = tls_of(server, tls);
+            let hostname = input.hostname.into();
+            let tls = tls_config(server, tls);
             Some(RemoteLog::Syslog(SyslogConfig { address, facility, format, tag: tag.clone(), hostname, tls }))
         }
         _ => None,
@@ -79,28 +79,28 @@ pub fn log_config(facts: LogFacts<'_>) -> Result<LogConfig> {
         (Some(_), model::LogDriver::JsonFile | model::LogDriver::Default) => LogDriver::JsonFile,
         (Some(_), _) => LogDriver::Local,
     };
-    Ok(LogConfig { driver, path: facts.path, max_size, max_files, compress, attrs, remote, buffer: options.buffer })
+    Ok(LogConfig { driver, path: input.path, max_size, max_files, compress, attrs, remote, buffer: options.buffer })
 }
 
-fn tls_of(server: SyslogServer, options: SyslogTlsOptions) -> Option<SyslogTls> {
+fn tls_config(server: SyslogServer, options: SyslogTlsOptions) -> Option<SyslogTls> {
     let SyslogServer::Remote { transport: SyslogTransport::Tls, host, .. } = server else { return None };
     let SyslogTlsOptions { ca, cert, key, skip_verify } = options;
     Some(SyslogTls { server_name: host, ca, client: cert.zip(key), skip_verify })
 }
 
 /// Returns the labels and environment variables to attach to each log line.
-fn attributes(facts: &LogFacts<'_>, options: &LogOptions) -> Result<BTreeMap<String, String>> {
-    let env: BTreeMap<String, String> = facts
+fn attributes(input: &LogInput<'_>, options: &LogOptions) -> Result<BTreeMap<String, String>> {
+    let env: BTreeMap<String, String> = input
         .image
         .env
         .iter()
         .filter_map(|entry| entry.split_once('='))
         .map(|(key, value)| (key.to_owned(), value.to_owned()))
-        .chain(facts.record.spec.env.clone())
+        .chain(input.record.spec.env.clone())
         .collect();
     let mut attrs = BTreeMap::new();
     for (all, names, option, pattern) in [
-        (&facts.record.labels, &options.labels, "labels-regex", &options.labels_regex),
+        (&input.record.labels, &options.labels, "labels-regex", &options.labels_regex),
         (&env, &options.env, "env-regex", &options.env_regex),
     ] {
         let pattern = pattern.as_deref().map(|pattern| regex(option, pattern)).transpose()?;
@@ -119,16 +119,16 @@ fn regex(option: &str, pattern: &str) -> Result<Regex> {
 }
 
 /// Returns the journald fields, using Docker's field names.
-fn fields(facts: &LogFacts<'_>, attrs: &BTreeMap<String, String>, tag: &str) -> BTreeMap<String, String> {
-    let id = facts.record.id.to_string();
+fn fields(input: &LogInput<'_>, attrs: &BTreeMap<String, String>, tag: &str) -> BTreeMap<String, String> {
+    let id = input.record.id.to_string();
     let mut fields: BTreeMap<String, String> =
         attrs.iter().map(|(key, value)| (field_name(key), value.clone())).filter(|(key, _)| !key.is_empty()).collect();
     fields.extend([
-        ("CONTAINER_ID".into(), facts.record.id.short()),
+        ("CONTAINER_ID".into(), input.record.id.short()),
         ("CONTAINER_ID_FULL".into(), id),
-        ("CONTAINER_NAME".into(), facts.record.name.clone()),
+        ("CONTAINER_NAME".into(), input.record.name.clone()),
         ("CONTAINER_TAG".into(), tag.into()),
-        ("IMAGE_NAME".into(), facts.record.spec.image.clone()),
+        ("IMAGE_NAME".into(), input.record.spec.image.clone()),
         ("SYSLOG_IDENTIFIER".into(), tag.into()),
     ]);
     fields
@@ -143,8 +143,8 @@ fn field_name(key: &str) -> String {
 }
 
 /// Returns the value of a tag template field, such as `.Name`, for this container.
-fn value(facts: &LogFacts<'_>, name: &str) -> Option<String> {
-    let record = facts.record;
+fn tag_field(input: &LogInput<'_>, name: &str) -> Option<String> {
+    let record = input.record;
     let image = record.image_id.clone();
     Some(match name {
         ".ID" => record.id.short(),
@@ -154,28 +154,28 @@ fn value(facts: &LogFacts<'_>, name: &str) -> Option<String> {
         ".ImageID" => image.trim_start_matches("sha256:").chars().take(12).collect(),
         ".ImageFullID" => image,
         ".Command" => record.args.join(" "),
-        ".Hostname" => facts.hostname.into(),
+        ".Hostname" => input.hostname.into(),
         ".DaemonName" => "orca".into(),
         _ => return None,
     })
 }
 
 /// The fields that a tag template may use.
-const NAMES: [&str; 9] =
+const TAG_FIELDS: [&str; 9] =
     [".ID", ".FullID", ".Name", ".ImageName", ".ImageID", ".ImageFullID", ".Command", ".Hostname", ".DaemonName"];
 
 /// Renders a log tag template.
 fn render(template: &str, value: &dyn Fn(&str) -> Option<String>) -> Result<String> {
-    let refuse =
+    let invalid =
         |reason: String| Error::Log(model::LogError::Value { option: "tag".into(), value: template.into(), reason });
     let mut out = String::new();
     let mut rest = template;
     while let Some((before, after)) = rest.split_once("{{") {
-        let (name, after) = after.split_once("}}").ok_or_else(|| refuse("found {{ but no }}".into()))?;
+        let (name, after) = after.split_once("}}").ok_or_else(|| invalid("found {{ but no }}".into()))?;
         let name = name.trim();
-        let known = NAMES.contains(&name).then(|| value(name)).flatten();
+        let known = TAG_FIELDS.contains(&name).then(|| value(name)).flatten();
         out.push_str(before);
-        out.push_str(&known.ok_or_else(|| refuse(format!("{name:?} is not one of {}", NAMES.join(" "))))?);
+        out.push_str(&known.ok_or_else(|| invalid(format!("{name:?} is not one of {}", TAG_FIELDS.join(" "))))?);
         rest = after;
     }
     out.push_str(rest);
@@ -187,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tags_are_templates() {
+    fn tag_templates_are_rendered_and_validated() {
         let value = |name: &str| Some(format!("<{name}>"));
         assert_eq!(render("a/{{ .Name }}/{{.ID}}", &value).unwrap(), "a/<.Name>/<.ID>");
         for (bad, words) in [("{{.Name", "no }}"), ("{{.Nothing}}", "\".Nothing\" is not one of .ID")] {
@@ -197,14 +197,14 @@ mod tests {
     }
 
     #[test]
-    fn journal_field_names() {
+    fn journald_field_names_are_sanitized() {
         for (key, name) in [("com.example.a-b", "COM_EXAMPLE_A_B"), ("_x", "X"), ("1a", "A"), ("é", "")] {
             assert_eq!(field_name(key), name);
         }
     }
 
     #[test]
-    fn expressions_are_checked() {
+    fn invalid_regex_option_is_rejected() {
         let options = BTreeMap::from([("env-regex".to_owned(), "(".to_owned())]);
         let log = model::LogConfig { driver: model::LogDriver::JsonFile, options };
         assert!(check(&log).unwrap_err().to_string().contains("env-regex=("));

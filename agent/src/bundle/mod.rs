@@ -7,26 +7,26 @@
 //! - [`devices`]: device nodes in `/dev`
 //! - [`cdi`]: devices described by vendors' CDI files
 //! - [`limits`], [`block_io`]: cgroup limits and rlimits
-//! - [`filesystem`]: mounts and masked paths
+//! - [`mounts`]: mounts and masked paths
 //! - [`users`]: user namespace remapping
 //! - [`selinux`]: SELinux labels
-//! - [`checks`]: spec validation before a container is created
+//! - [`validate`]: spec validation before a container is created
 
 mod block_io;
 pub mod capabilities;
 pub mod cdi;
-mod checks;
-mod committed;
+mod commit_config;
 mod devices;
 mod environment;
-mod filesystem;
-mod limits;
 pub mod logging;
+mod mounts;
+mod resources;
 pub mod seccomp;
 pub mod selinux;
 #[cfg(test)]
 mod tests;
-pub mod users;
+pub mod userns;
+mod validate;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
@@ -44,12 +44,12 @@ use oci_spec::runtime::{
 use crate::{Error, Result};
 
 pub use block_io::{DeviceNumbers, devices as limited_devices};
-pub use checks::{check, ipc_donor, may_join_ipc, pid_donor};
-pub use committed::committed;
+pub use commit_config::commit_run_config;
 pub use devices::HostDevice;
 pub use environment::{args, environment};
-pub use filesystem::MountPoint;
-pub use limits::parse_set;
+pub use mounts::MountPoint;
+pub use resources::parse_cpuset;
+pub use validate::{check, check_ipc_shareable, ipc_namespace_owner, pid_namespace_owner};
 
 /// The name of Orca's built-in OCI runtime.
 pub const BUILT_IN_RUNTIME: &str = "orca";
@@ -62,7 +62,7 @@ pub const UNCONFINED: &str = "unconfined";
 
 /// The properties of the host that affect container configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Host {
+pub struct HostInfo {
     /// Whether only cgroup v2 is mounted.
     pub unified_cgroups: bool,
     /// Whether the kernel supports swap limits.
@@ -91,7 +91,7 @@ pub struct Host {
     pub memory_nodes: BTreeSet<u32>,
     /// The sysfs paths of the CPUs' thermal throttle counters. They leak information about other workloads, so they are
     /// masked as in Docker (GHSA-6fw5-f8r9-fgfm).
-    pub temperatures: Vec<String>,
+    pub thermal_paths: Vec<String>,
     /// Whether AppArmor is enabled.
     pub apparmor: bool,
     /// Whether the default AppArmor profile is loaded.
@@ -110,16 +110,16 @@ pub struct Host {
 
 /// The init processes of the other containers whose namespaces a container joins.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Peers {
+pub struct NamespaceOwners {
     /// The container whose PID namespace is joined.
-    pub pid: Option<Peer>,
+    pub pid: Option<NamespaceOwner>,
     /// The container whose IPC namespace and `/dev/shm` are shared.
-    pub ipc: Option<Peer>,
+    pub ipc: Option<NamespaceOwner>,
 }
 
 /// The init process of a container whose namespace another container joins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Peer {
+pub struct NamespaceOwner {
     /// The PID in the host's PID namespace.
     pub process: u32,
     /// The container that the process belongs to.
@@ -128,7 +128,7 @@ pub struct Peer {
 
 /// The inputs for building a container's OCI configuration.
 #[derive(Debug)]
-pub struct Facts<'a> {
+pub struct BundleInput<'a> {
     pub id: ContainerId,
     /// The container spec given by the user.
     pub spec: &'a ContainerSpec,
@@ -151,7 +151,7 @@ pub struct Facts<'a> {
     /// The major and minor numbers of the block devices that have I/O limits, keyed by path.
     pub block_devices: &'a DeviceNumbers,
     /// The containers whose PID or IPC namespace this container joins.
-    pub peers: Peers,
+    pub peers: NamespaceOwners,
     /// The path at which the shim mounts another container's `/dev/shm`.
     pub shm: &'a Path,
     /// The path of the container's network namespace, or `None` for host networking.
@@ -163,12 +163,12 @@ pub struct Facts<'a> {
     pub edits: &'a cdi::Edits,
     /// The bind mount path and ID mappings of the container's user namespace, or `None` to use the host's.
     pub users: Option<(&'a Path, &'a IdMap)>,
-    pub host: &'a Host,
+    pub host: &'a HostInfo,
 }
 
 /// Returns the container's hostname: the spec's if set, the host's with host networking, and otherwise the short
 /// container ID.
-pub fn hostname(id: ContainerId, spec: &ContainerSpec, host_network: bool, host: &Host) -> String {
+pub fn hostname(id: ContainerId, spec: &ContainerSpec, host_network: bool, host: &HostInfo) -> String {
     match &spec.hostname {
         Some(name) => name.clone(),
         None if host_network => host.hostname.clone(),
@@ -180,44 +180,44 @@ pub fn hostname(id: ContainerId, spec: &ContainerSpec, host_network: bool, host:
 ///
 /// # Errors
 /// Returns an error that names the invalid option and its value.
-pub fn resources(spec: &ContainerSpec, host: &Host) -> Result<oci_spec::runtime::LinuxResources> {
+pub fn resources(spec: &ContainerSpec, host: &HostInfo) -> Result<oci_spec::runtime::LinuxResources> {
     let mut spec = spec.clone();
     let weight = spec.resources.limits.block_io.weight;
     spec.resources.limits.block_io = model::BlockIo { weight, ..model::BlockIo::default() };
-    limits::resources(&spec, &[], host, &DeviceNumbers::new())
+    resources::resources(&spec, &[], host, &DeviceNumbers::new())
 }
 
 /// Builds the OCI runtime configuration of a container.
 ///
 /// # Errors
 /// Returns an error that names the option if the spec requests something invalid or unsupported.
-pub fn runtime_spec(facts: &Facts<'_>) -> Result<Spec> {
-    let root = RootBuilder::default().path(facts.rootfs).readonly(facts.spec.read_only).build()?;
+pub fn runtime_spec(input: &BundleInput<'_>) -> Result<Spec> {
+    let root = RootBuilder::default().path(input.rootfs).readonly(input.spec.read_only).build()?;
     let mut builder = SpecBuilder::default()
         // Debian's crun does not accept a later version.
         .version("1.0.2")
         .root(root)
-        .process(process(facts)?)
-        .mounts(filesystem::mounts(facts)?)
-        .linux(linux(facts)?);
+        .process(process(input)?)
+        .mounts(mounts::mounts(input)?)
+        .linux(linux(input)?);
     // Do not set a hostname in the host's UTS namespace.
-    if facts.spec.uts == NamespaceMode::Private {
-        builder = builder.hostname(facts.hostname);
+    if input.spec.uts == NamespaceMode::Private {
+        builder = builder.hostname(input.hostname);
     }
-    if let Some(domain) = &facts.spec.domainname {
+    if let Some(domain) = &input.spec.domainname {
         builder = builder.domainname(domain.clone());
     }
-    if !facts.spec.annotations.is_empty() {
-        let annotations: HashMap<_, _> = facts.spec.annotations.clone().into_iter().collect();
+    if !input.spec.annotations.is_empty() {
+        let annotations: HashMap<_, _> = input.spec.annotations.clone().into_iter().collect();
         builder = builder.annotations(annotations);
     }
     let mut config = builder.build()?;
-    if facts.spec.uts == NamespaceMode::Host {
+    if input.spec.uts == NamespaceMode::Host {
         // Clear the builder's default hostname.
         config.set_hostname(None);
     }
-    if !facts.edits.hooks.is_empty() {
-        config.set_hooks(Some(hooks(&facts.edits.hooks)?));
+    if !input.edits.hooks.is_empty() {
+        config.set_hooks(Some(hooks(&input.edits.hooks)?));
     }
     Ok(config)
 }
@@ -247,38 +247,38 @@ fn hooks(hooks: &[cdi::Hook]) -> Result<Hooks> {
     Ok(built)
 }
 
-fn process(facts: &Facts<'_>) -> Result<Process> {
-    let spec = facts.spec;
-    checks::oom_score(spec, facts.host)?;
-    let mut groups: Vec<u32> = facts.user.additional_gids.iter().chain(facts.groups).copied().collect();
+fn process(input: &BundleInput<'_>) -> Result<Process> {
+    let spec = input.spec;
+    validate::oom_score(spec, input.host)?;
+    let mut groups: Vec<u32> = input.user.additional_gids.iter().chain(input.groups).copied().collect();
     groups.sort_unstable();
     groups.dedup();
-    let user = UserBuilder::default().uid(facts.user.uid).gid(facts.user.gid).additional_gids(groups).build()?;
+    let user = UserBuilder::default().uid(input.user.uid).gid(input.user.gid).additional_gids(groups).build()?;
     let mut builder = ProcessBuilder::default()
         .terminal(spec.tty)
         .user(user)
-        .args(facts.args)
-        .env(with_edits(environment(facts), &facts.edits.env))
-        .cwd(environment::working_dir(spec, facts.image))
-        .capabilities(process_capabilities(facts)?)
-        .rlimits(limits::process_limits(spec)?);
+        .args(input.args)
+        .env(apply_cdi_env(environment(input), &input.edits.env))
+        .cwd(environment::working_dir(spec, input.image))
+        .capabilities(process_capabilities(input)?)
+        .rlimits(resources::rlimits(spec)?);
     // Containers must not inherit the daemon's protection from the OOM killer.
-    if let Some(score) = spec.oom_score_adj.or((facts.host.oom_score_adj < 0).then_some(0)) {
+    if let Some(score) = spec.oom_score_adj.or((input.host.oom_score_adj < 0).then_some(0)) {
         builder = builder.oom_score_adj(score);
     }
-    if let Some(profile) = apparmor_profile(spec, facts.host) {
+    if let Some(profile) = apparmor_profile(spec, input.host) {
         builder = builder.apparmor_profile(profile);
     }
     let mut process = builder.build()?;
     // The runtime rejects `Some(false)` together with a seccomp filter, so use `None` or `Some(true)`.
     process.set_no_new_privileges(spec.security.no_new_privileges.then_some(true));
-    process.set_selinux_label(labels(spec, facts.id, facts.host).map(|labels| labels.process));
+    process.set_selinux_label(labels(spec, input.id, input.host).map(|labels| labels.process));
     Ok(process)
 }
 
 /// Returns the AppArmor profile named in the spec, or else the default profile. A privileged container has no profile
 /// unless the spec names one.
-pub fn apparmor_profile<'a>(spec: &'a ContainerSpec, host: &Host) -> Option<&'a str> {
+pub fn apparmor_profile<'a>(spec: &'a ContainerSpec, host: &HostInfo) -> Option<&'a str> {
     match spec.security.apparmor.as_deref() {
         Some(UNCONFINED) => None,
         None => (host.default_profile && !spec.privileged).then_some(DEFAULT_PROFILE),
@@ -288,13 +288,13 @@ pub fn apparmor_profile<'a>(spec: &'a ContainerSpec, host: &Host) -> Option<&'a 
 
 /// Returns the container's SELinux labels, or `None` if SELinux does not confine it, for example because it is
 /// privileged.
-pub fn labels(spec: &ContainerSpec, id: ContainerId, host: &Host) -> Option<selinux::Labels> {
+pub fn labels(spec: &ContainerSpec, id: ContainerId, host: &HostInfo) -> Option<selinux::Labels> {
     let confined = host.selinux && !spec.privileged;
     confined.then(|| selinux::labels(&spec.security.labels, id)).flatten()
 }
 
 /// Applies the CDI environment variables to `env`, overriding variables of the same name.
-fn with_edits(mut env: Vec<String>, edits: &[String]) -> Vec<String> {
+fn apply_cdi_env(mut env: Vec<String>, edits: &[String]) -> Vec<String> {
     let name = |entry: &str| entry.split_once('=').map_or(entry.len(), |(name, _)| name.len());
     for edit in edits {
         env.retain(|entry| entry[..name(entry)] != edit[..name(edit)]);
@@ -307,11 +307,11 @@ fn with_edits(mut env: Vec<String>, edits: &[String]) -> Vec<String> {
 ///
 /// For root, the bounding, permitted and effective sets are equal. Other users get only the bounding set, which is what
 /// execve(2) would leave them. The inheritable and ambient sets are always empty.
-fn process_capabilities(facts: &Facts<'_>) -> Result<oci_spec::runtime::LinuxCapabilities> {
-    let names = capabilities::of(facts.spec, &facts.host.capabilities)?;
+fn process_capabilities(input: &BundleInput<'_>) -> Result<oci_spec::runtime::LinuxCapabilities> {
+    let names = capabilities::resolve(input.spec, &input.host.capabilities)?;
     let parse = |name: &&str| name.parse::<Capability>().ok();
     let set: Capabilities = names.iter().filter_map(parse).collect();
-    let held = if facts.user.uid == 0 { set.clone() } else { Capabilities::new() };
+    let held = if input.user.uid == 0 { set.clone() } else { Capabilities::new() };
     Ok(LinuxCapabilitiesBuilder::default()
         .bounding(set)
         .permitted(held.clone())
@@ -321,22 +321,22 @@ fn process_capabilities(facts: &Facts<'_>) -> Result<oci_spec::runtime::LinuxCap
         .build()?)
 }
 
-fn linux(facts: &Facts<'_>) -> Result<oci_spec::runtime::Linux> {
-    let spec = facts.spec;
+fn linux(input: &BundleInput<'_>) -> Result<oci_spec::runtime::Linux> {
+    let spec = input.spec;
     // Device nodes cannot be created in a user namespace, so they are bind-mounted instead.
-    let devices = if facts.users.is_some() { Vec::new() } else { devices::nodes(facts.devices)? };
-    let rules = devices::cgroup_rules(spec, facts.devices)?;
+    let devices = if input.users.is_some() { Vec::new() } else { devices::nodes(input.devices)? };
+    let rules = devices::cgroup_rules(spec, input.devices)?;
     let visible = spec.privileged || spec.security.systempaths_unconfined;
-    let (mut masked, read_only) = filesystem::hidden_paths(visible);
-    masked.extend(facts.host.temperatures.iter().filter(|_| !visible).cloned());
+    let (mut masked, read_only) = mounts::masked_and_readonly_paths(visible);
+    masked.extend(input.host.thermal_paths.iter().filter(|_| !visible).cloned());
     let mut builder = LinuxBuilder::default()
-        .namespaces(namespaces(facts)?)
-        .cgroups_path(PathBuf::from(facts.cgroup))
-        .resources(limits::resources(spec, &rules, facts.host, facts.block_devices)?)
+        .namespaces(namespaces(input)?)
+        .cgroups_path(PathBuf::from(input.cgroup))
+        .resources(resources::resources(spec, &rules, input.host, input.block_devices)?)
         .devices(devices)
         .masked_paths(masked)
         .readonly_paths(read_only);
-    if facts.mounts.iter().any(filesystem::is_shared) {
+    if input.mounts.iter().any(mounts::needs_propagation) {
         // The OCI spec calls this mode `slave`, and the built-in runtime applies it recursively. Other runtimes need
         // mount(8)'s name `rslave` for that.
         let built_in = matches!(spec.runtime.as_deref(), None | Some(BUILT_IN_RUNTIME));
@@ -346,69 +346,69 @@ fn linux(facts: &Facts<'_>) -> Result<oci_spec::runtime::Linux> {
         let sysctls: HashMap<_, _> = spec.sysctls.clone().into_iter().collect();
         builder = builder.sysctl(sysctls);
     }
-    if let Some((_, map)) = facts.users {
-        builder = builder.uid_mappings(users::mappings(&map.uids)?).gid_mappings(users::mappings(&map.gids)?);
+    if let Some((_, map)) = input.users {
+        builder = builder.uid_mappings(userns::mappings(&map.uids)?).gid_mappings(userns::mappings(&map.gids)?);
     }
-    if let Some(filter) = filter(facts)? {
+    if let Some(filter) = seccomp_filter(input)? {
         builder = builder.seccomp(filter);
     }
-    if let Some(labels) = labels(spec, facts.id, facts.host) {
+    if let Some(labels) = labels(spec, input.id, input.host) {
         builder = builder.mount_label(labels.mount);
     }
     Ok(builder.build()?)
 }
 
 /// Builds the seccomp filter. A privileged container has no filter unless the user supplies a profile.
-fn filter(facts: &Facts<'_>) -> Result<Option<LinuxSeccomp>> {
-    let capabilities = capabilities::of(facts.spec, &facts.host.capabilities)?;
+fn seccomp_filter(input: &BundleInput<'_>) -> Result<Option<LinuxSeccomp>> {
+    let capabilities = capabilities::resolve(input.spec, &input.host.capabilities)?;
     let target = seccomp::Target {
         capabilities: &capabilities,
-        architecture: &facts.host.architecture,
-        kernel: facts.host.kernel,
+        architecture: &input.host.architecture,
+        kernel: input.host.kernel,
     };
-    match &facts.spec.security.seccomp {
+    match &input.spec.security.seccomp {
         SeccompProfile::Unconfined => Ok(None),
-        SeccompProfile::Default if facts.spec.privileged => Ok(None),
+        SeccompProfile::Default if input.spec.privileged => Ok(None),
         SeccompProfile::Default => seccomp::default_filter(target).map(Some),
         SeccompProfile::Custom(profile) => seccomp::filter(profile, target),
     }
 }
 
-fn namespaces(facts: &Facts<'_>) -> Result<Vec<LinuxNamespace>> {
+fn namespaces(input: &BundleInput<'_>) -> Result<Vec<LinuxNamespace>> {
     let own = |kind| LinuxNamespaceBuilder::default().typ(kind).build();
-    let of = |kind, name, peer: Option<Peer>| {
-        let pid = peer.ok_or(Error::NoPeer)?.process;
+    let of = |kind, name, peer: Option<NamespaceOwner>| {
+        let pid = peer.ok_or(Error::NamespaceOwnerNotRunning)?.process;
         Ok::<_, Error>(LinuxNamespaceBuilder::default().typ(kind).path(format!("/proc/{pid}/ns/{name}")).build()?)
     };
     let mut list = vec![own(LinuxNamespaceType::Mount)?];
-    if facts.spec.uts == NamespaceMode::Private {
+    if input.spec.uts == NamespaceMode::Private {
         list.push(own(LinuxNamespaceType::Uts)?);
     }
-    match facts.spec.pid {
+    match input.spec.pid {
         PidMode::Private => list.push(own(LinuxNamespaceType::Pid)?),
         PidMode::Host => {}
-        PidMode::Container(_) => list.push(of(LinuxNamespaceType::Pid, "pid", facts.peers.pid)?),
+        PidMode::Container(_) => list.push(of(LinuxNamespaceType::Pid, "pid", input.peers.pid)?),
     }
-    match facts.spec.ipc {
+    match input.spec.ipc {
         IpcMode::Private | IpcMode::None | IpcMode::Shareable => list.push(own(LinuxNamespaceType::Ipc)?),
         IpcMode::Host => {}
-        IpcMode::Container(_) => list.push(of(LinuxNamespaceType::Ipc, "ipc", facts.peers.ipc)?),
+        IpcMode::Container(_) => list.push(of(LinuxNamespaceType::Ipc, "ipc", input.peers.ipc)?),
     }
     // As in Docker, the default is a private cgroup namespace on v2 (even if privileged) and the host's on v1.
     // Otherwise software that subdivides its cgroup, such as systemd or a nested container engine, would subdivide the
     // host's.
-    let private = match facts.spec.cgroupns {
-        CgroupnsMode::Default => facts.host.unified_cgroups,
+    let private = match input.spec.cgroupns {
+        CgroupnsMode::Default => input.host.unified_cgroups,
         CgroupnsMode::Private => true,
         CgroupnsMode::Host => false,
     };
     if private {
         list.push(own(LinuxNamespaceType::Cgroup)?);
     }
-    if let Some((path, _)) = facts.users {
+    if let Some((path, _)) = input.users {
         list.push(LinuxNamespaceBuilder::default().typ(LinuxNamespaceType::User).path(path).build()?);
     }
-    if let Some(path) = facts.netns {
+    if let Some(path) = input.netns {
         list.push(LinuxNamespaceBuilder::default().typ(LinuxNamespaceType::Network).path(path).build()?);
     }
     Ok(list)

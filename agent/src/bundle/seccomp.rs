@@ -86,7 +86,7 @@ pub struct Target<'a> {
 }
 
 /// The maximum size of a profile, in bytes. Docker's default profile has about 15,000.
-const LONGEST: usize = 1 << 20;
+const MAX_PROFILE_BYTES: usize = 1 << 20;
 
 /// Builds Docker's default seccomp filter for a container.
 ///
@@ -101,17 +101,17 @@ pub fn default_filter(target: Target<'_>) -> Result<LinuxSeccomp, Error> {
 /// # Errors
 /// Returns [`Error::Spec`] if `profile` is invalid.
 pub fn filter(profile: &str, target: Target<'_>) -> Result<Option<LinuxSeccomp>, Error> {
-    let refused =
+    let invalid =
         |reason: String| Error::Spec { key: "seccomp profile", value: profile.chars().take(60).collect(), reason };
-    if profile.len() > LONGEST {
-        return Err(refused("the profile is larger than 1 MiB".into()));
+    if profile.len() > MAX_PROFILE_BYTES {
+        return Err(invalid("the profile is larger than 1 MiB".into()));
     }
-    let profile: Profile = serde_json::from_str(profile).map_err(|error| refused(error.to_string()))?;
+    let profile: Profile = serde_json::from_str(profile).map_err(|error| invalid(error.to_string()))?;
     if !profile.arch_map.is_empty() && !profile.architectures.is_empty() {
-        return Err(refused("the profile has both architectures and archMap: use only one of them".into()));
+        return Err(invalid("the profile has both architectures and archMap: use only one of them".into()));
     }
     if let Some(rule) = profile.syscalls.iter().find(|rule| rule.name.is_some() != rule.names.is_empty()) {
-        return Err(refused(format!(
+        return Err(invalid(format!(
             "each syscall rule needs exactly one of name and names, found {:?} and {:?}",
             rule.name, rule.names
         )));
@@ -123,7 +123,7 @@ pub fn filter(profile: &str, target: Target<'_>) -> Result<Option<LinuxSeccomp>,
 }
 
 fn translate(profile: Profile, target: Target<'_>) -> Result<LinuxSeccomp, Error> {
-    let (architecture, word) = match target.architecture {
+    let (architecture, arch_name) = match target.architecture {
         "x86_64" => (Arch::ScmpArchX86_64, "amd64"),
         "aarch64" => (Arch::ScmpArchAarch64, "arm64"),
         other => return Err(Error::Architecture { found: other.into() }),
@@ -137,7 +137,7 @@ fn translate(profile: Profile, target: Target<'_>) -> Result<LinuxSeccomp, Error
             architectures.extend(map.sub_architectures);
         }
     }
-    let rules = profile.syscalls.into_iter().filter(|rule| rule.applies(target, word));
+    let rules = profile.syscalls.into_iter().filter(|rule| rule.applies(target, arch_name));
     let syscalls = rules.map(Rule::translate).collect::<Result<Vec<_>, _>>()?;
     let mut builder = LinuxSeccompBuilder::default()
         .default_action(profile.default_action)
@@ -155,14 +155,16 @@ fn translate(profile: Profile, target: Target<'_>) -> Result<LinuxSeccomp, Error
 impl Rule {
     fn applies(&self, target: Target<'_>, architecture: &str) -> bool {
         let has = |name: &String| target.capabilities.contains(name.strip_prefix("CAP_").unwrap_or(name));
-        let fits = |filter: &Filter| filter.arches.is_empty() || filter.arches.iter().any(|arch| arch == architecture);
+        let arch_matches =
+            |filter: &Filter| filter.arches.is_empty() || filter.arches.iter().any(|arch| arch == architecture);
         let new_enough = |filter: &Filter| {
             let version = filter.min_kernel.as_deref().and_then(|text| text.split_once('.'));
             let version = version.and_then(|(major, minor)| Some((major.parse().ok()?, minor.parse().ok()?)));
             version.is_none_or(|version: (u32, u32)| target.kernel >= version)
         };
-        let excluded = self.excludes.caps.iter().any(has) || !self.excludes.arches.is_empty() && fits(&self.excludes);
-        self.includes.caps.iter().all(has) && fits(&self.includes) && new_enough(&self.includes) && !excluded
+        let excluded =
+            self.excludes.caps.iter().any(has) || !self.excludes.arches.is_empty() && arch_matches(&self.excludes);
+        self.includes.caps.iter().all(has) && arch_matches(&self.includes) && new_enough(&self.includes) && !excluded
     }
 
     fn translate(self) -> Result<LinuxSyscall, Error> {
@@ -194,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn capabilities_open_what_belongs_to_them() {
+    fn capabilities_allow_their_syscalls() {
         let default = filter(&capabilities::DEFAULT, "x86_64");
         assert_eq!(default.default_action(), LinuxSeccompAction::ScmpActErrno);
         assert!(rules(&default, "mount").is_empty());
@@ -209,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn architectures_have_their_own() {
+    fn default_filter_depends_on_architecture() {
         let x86 = filter(&[], "x86_64");
         assert_eq!(x86.architectures().as_ref().unwrap().len(), 3);
         assert_eq!(rules(&x86, "arch_prctl").len(), 1);
@@ -221,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn profiles_of_users() {
+    fn custom_profiles_are_translated_and_validated() {
         let target = |capabilities| Target { capabilities, architecture: "x86_64", kernel: (5, 10) };
         let none = BTreeSet::new();
         let admin = BTreeSet::from(["SYS_ADMIN"]);
@@ -251,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn no_system_call_is_named_twice_in_the_unconditional_rule() {
+    fn default_allowlist_has_no_duplicates() {
         let profile: Profile = serde_json::from_str(DEFAULT).unwrap();
         let names = &profile.syscalls[0].names;
         let distinct: BTreeSet<_> = names.iter().collect();

@@ -25,9 +25,9 @@ pub fn labels(options: &[String], container: ContainerId) -> Option<Labels> {
         return None;
     }
     // The last occurrence of a key wins.
-    let said = |key: &str| options.iter().rev().find_map(|option| option.strip_prefix(key)?.strip_prefix(':'));
-    let level = said("level").map_or_else(|| level(container), str::to_owned);
-    let part = |key, default| said(key).unwrap_or(default);
+    let lookup = |key: &str| options.iter().rev().find_map(|option| option.strip_prefix(key)?.strip_prefix(':'));
+    let level = lookup("level").map_or_else(|| level(container), str::to_owned);
+    let part = |key, default| lookup(key).unwrap_or(default);
     let ([user, role, kind], [owner, object, files]) = (PROCESS, FILES);
     Some(Labels {
         process: format!("{}:{}:{}:{level}", part("user", user), part("role", role), part("type", kind)),
@@ -36,13 +36,13 @@ pub fn labels(options: &[String], container: ContainerId) -> Option<Labels> {
 }
 
 /// Returns the default container file label at `level`, for containers that have no custom labels.
-pub fn files(level: &str) -> String {
+pub fn file_label(level: &str) -> String {
     let [user, role, kind] = FILES;
     format!("{user}:{role}:{kind}:{level}")
 }
 
 /// Returns `label` with its level replaced by the level that all containers may access.
-pub fn shared(label: &str) -> String {
+pub fn shared_label(label: &str) -> String {
     let parts: Vec<&str> = label.splitn(4, ':').take(3).collect();
     format!("{}:{SHARED}", parts.join(":"))
 }
@@ -63,19 +63,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn options_come_to_labels() {
+    fn label_options_produce_selinux_labels() {
         let of = |options: &[&str]| {
             let options: Vec<String> = options.iter().map(|option| (*option).to_owned()).collect();
             labels(&options, ContainerId::from_random([1; 32]))
         };
         assert_eq!(of(&[]), None);
         assert_eq!(of(&["type:svirt_t", "disable"]), None);
-        let expected =
-            |process: &str, level: &str| Some(Labels { process: format!("{process}:{level}"), mount: files(level) });
+        let expected = |process: &str, level: &str| {
+            Some(Labels { process: format!("{process}:{level}"), mount: file_label(level) })
+        };
         assert_eq!(of(&["type:svirt_t"]), expected("system_u:system_r:svirt_t", "s0:c257,c258"));
         let level = "s0:c1,c2";
         let all = of(&["user:u", "role:r", "type:first", "type:t", "filetype:f", "level:s0:c1,c2"]).unwrap();
         assert_eq!((all.process, all.mount.clone()), (format!("u:r:t:{level}"), format!("u:object_r:f:{level}")));
-        assert_eq!(shared(&all.mount), "u:object_r:f:s0");
+        assert_eq!(shared_label(&all.mount), "u:object_r:f:s0");
     }
 }

@@ -7,8 +7,8 @@ use serde_json::Value;
 
 use super::*;
 
-fn host(unified_cgroups: bool) -> Host {
-    Host {
+fn host(unified_cgroups: bool) -> HostInfo {
+    HostInfo {
         unified_cgroups,
         swap_accounting: true,
         architecture: "x86_64".into(),
@@ -25,7 +25,7 @@ fn host(unified_cgroups: bool) -> Host {
         io_weight: None,
         cpus: [0, 1].into(),
         memory_nodes: [0].into(),
-        temperatures: Vec::new(),
+        thermal_paths: Vec::new(),
         apparmor: false,
         default_profile: false,
         selinux: false,
@@ -46,12 +46,12 @@ fn image() -> RunConfig {
     }
 }
 
-fn peer(process: u32) -> Option<super::Peer> {
-    Some(super::Peer { process, container: ContainerId::from_random([0xef; 32]) })
+fn peer(process: u32) -> Option<super::NamespaceOwner> {
+    Some(super::NamespaceOwner { process, container: ContainerId::from_random([0xef; 32]) })
 }
 
 /// Builds the OCI configuration as JSON, with unordered sets sorted.
-fn config(spec: &ContainerSpec, user: &ExecUser, host: &Host) -> Value {
+fn config(spec: &ContainerSpec, user: &ExecUser, host: &HostInfo) -> Value {
     let image = image();
     let args = args(spec, &image).unwrap();
     let mounts = [MountPoint {
@@ -60,7 +60,7 @@ fn config(spec: &ContainerSpec, user: &ExecUser, host: &Host) -> Value {
         source: "/volumes/data/_data".into(),
         options: vec!["rbind".into(), "rw".into(), "rprivate".into()],
     }];
-    let facts = Facts {
+    let input = BundleInput {
         id: ContainerId::from_random([0xcd; 32]),
         spec,
         image: &image,
@@ -72,7 +72,7 @@ fn config(spec: &ContainerSpec, user: &ExecUser, host: &Host) -> Value {
         devices: &[],
         hostname: &super::hostname(ContainerId::from_random([0xcd; 32]), spec, false, host),
         block_devices: &[("/dev/vda".to_owned(), (254, 0))].into(),
-        peers: Peers { pid: peer(71), ipc: peer(72) },
+        peers: NamespaceOwners { pid: peer(71), ipc: peer(72) },
         shm: Path::new("/c/shm"),
         netns: Some(Path::new("/run/netns/c")),
         cgroup: Path::new("/orca-abcdef/c"),
@@ -80,7 +80,7 @@ fn config(spec: &ContainerSpec, user: &ExecUser, host: &Host) -> Value {
         users: None,
         host,
     };
-    let mut config = serde_json::to_value(runtime_spec(&facts).unwrap()).unwrap();
+    let mut config = serde_json::to_value(runtime_spec(&input).unwrap()).unwrap();
     for set in config["process"]["capabilities"].as_object_mut().unwrap().values_mut() {
         set.as_array_mut().unwrap().sort_by_key(|name| name.as_str().unwrap().to_owned());
     }
@@ -106,12 +106,12 @@ fn golden(name: &str, config: &Value) {
 }
 
 #[test]
-fn a_container_with_defaults_on_v1() {
+fn default_config_on_cgroup_v1_matches_golden() {
     golden("default-v1", &config(&ContainerSpec::default(), &root(), &host(false)));
 }
 
 #[test]
-fn a_container_with_everything_on_v2() {
+fn full_config_on_cgroup_v2_matches_golden() {
     let spec = ContainerSpec {
         command: Some(vec!["other".into()]),
         env: [("MODE".into(), "spec".into())].into(),
@@ -145,7 +145,7 @@ fn a_container_with_everything_on_v2() {
 }
 
 #[test]
-fn a_container_that_shares_and_is_limited_in_every_way() {
+fn shared_namespaces_and_all_limits_match_golden() {
     let rate = |rate| vec![model::DeviceRate { path: "/dev/vda".into(), rate }];
     let spec = ContainerSpec {
         pid: PidMode::Container("a".into()),
@@ -184,22 +184,23 @@ fn a_container_that_shares_and_is_limited_in_every_way() {
         },
         ..ContainerSpec::default()
     };
-    let host = Host { realtime_cpu: true, io_weight: Some("blkio.bfq.weight".into()), apparmor: true, ..host(false) };
+    let host =
+        HostInfo { realtime_cpu: true, io_weight: Some("blkio.bfq.weight".into()), apparmor: true, ..host(false) };
     check(&spec, &model::NetworkMode::None, &host).unwrap();
     golden("shared-v1", &config(&spec, &root(), &host));
     let block_io = model::BlockIo { weight: Some(300), read_bps: rate(1), ..Default::default() };
     let limits = Limits { block_io, ..Limits::default() };
     let spec = ContainerSpec { resources: Resources { limits, ..Resources::default() }, ..ContainerSpec::default() };
     let weight = |file: &str| {
-        let host = Host { io_weight: Some(file.into()), ..self::host(true) };
+        let host = HostInfo { io_weight: Some(file.into()), ..self::host(true) };
         config(&spec, &root(), &host)["linux"]["resources"]["unified"][file].clone()
     };
     assert_eq!((weight("io.weight"), weight("io.bfq.weight")), (Value::from("2930"), Value::from("300")));
 }
 
 #[test]
-fn a_privileged_container_sees_everything() {
-    let host = Host { temperatures: vec!["/sys/hot".into()], ..host(true) };
+fn privileged_container_is_unrestricted() {
+    let host = HostInfo { thermal_paths: vec!["/sys/hot".into()], ..host(true) };
     let plain = config(&ContainerSpec::default(), &root(), &host);
     assert!(plain["linux"]["maskedPaths"].as_array().unwrap().contains(&"/sys/hot".into()));
     let spec = ContainerSpec { privileged: true, ..ContainerSpec::default() };
@@ -216,16 +217,16 @@ fn a_privileged_container_sees_everything() {
 }
 
 #[test]
-fn the_daemons_own_protection_is_not_the_containers() {
+fn container_does_not_inherit_daemon_oom_score() {
     let score = |wanted: Option<i32>, own: i32| {
         let spec = ContainerSpec { oom_score_adj: wanted, ..ContainerSpec::default() };
-        config(&spec, &root(), &Host { oom_score_adj: own, ..host(true) })["process"]["oomScoreAdj"].as_i64()
+        config(&spec, &root(), &HostInfo { oom_score_adj: own, ..host(true) })["process"]["oomScoreAdj"].as_i64()
     };
     assert_eq!([score(None, 0), score(None, -500), score(Some(-900), -500)], [None, Some(0), Some(-900)]);
 }
 
 #[test]
-fn entrypoint_and_command() {
+fn entrypoint_and_command_override_image() {
     let check = |entrypoint: Option<&[&str]>, command: Option<&[&str]>| {
         let owned = |words: Option<&[&str]>| words.map(|words| words.iter().map(ToString::to_string).collect());
         let spec = ContainerSpec { entrypoint: owned(entrypoint), command: owned(command), ..ContainerSpec::default() };
@@ -240,75 +241,75 @@ fn entrypoint_and_command() {
 }
 
 #[test]
-fn what_cannot_be_had_is_refused_by_key() {
-    let refused = |change: fn(&mut ContainerSpec)| {
+fn validation_errors_name_the_option() {
+    let rejected = |change: fn(&mut ContainerSpec)| {
         let mut spec = ContainerSpec::default();
         change(&mut spec);
         check(
             &spec,
             &model::NetworkMode::Host,
-            &Host { capabilities: capabilities::from_bits(0xff_ffff), ..host(false) },
+            &HostInfo { capabilities: capabilities::from_bits(0xff_ffff), ..host(false) },
         )
         .unwrap_err()
         .to_string()
     };
-    assert!(refused(|spec| spec.oom_score_adj = Some(-5)).contains("oom_score_adj -5"), "no CAP_SYS_RESOURCE");
-    assert!(refused(|spec| spec.resources.limits.memory = Some(1)).contains("memory"));
-    assert!(refused(|spec| spec.resources.limits.memory_swap = Some(1 << 30)).contains("memory_swap"));
+    assert!(rejected(|spec| spec.oom_score_adj = Some(-5)).contains("oom_score_adj -5"), "no CAP_SYS_RESOURCE");
+    assert!(rejected(|spec| spec.resources.limits.memory = Some(1)).contains("memory"));
+    assert!(rejected(|spec| spec.resources.limits.memory_swap = Some(1 << 30)).contains("memory_swap"));
     let files = |spec: &mut ContainerSpec| spec.ulimits = [("files".into(), Ulimit { soft: 1, hard: 1 })].into();
     let nofile = |spec: &mut ContainerSpec| spec.ulimits = [("nofile".into(), Ulimit { soft: 2, hard: 1 })].into();
-    assert!(refused(files).contains("files") && refused(nofile).contains("nofile"));
-    assert!(refused(|spec| spec.cap_add.push("CAP_FLY".into())).contains("CAP_FLY"));
-    assert!(refused(|spec| spec.stop_signal = Some("SIGNOPE".into())).contains("SIGNOPE"));
+    assert!(rejected(files).contains("files") && rejected(nofile).contains("nofile"));
+    assert!(rejected(|spec| spec.cap_add.push("CAP_FLY".into())).contains("CAP_FLY"));
+    assert!(rejected(|spec| spec.stop_signal = Some("SIGNOPE".into())).contains("SIGNOPE"));
 }
 
 #[test]
-fn what_this_node_or_no_container_can_have_is_refused_with_the_reason() {
-    let refused = |unified: bool, expected: &[&str], change: fn(&mut ContainerSpec)| {
+fn invalid_or_unsupported_options_report_the_reason() {
+    let rejected = |unified: bool, expected: &[&str], change: fn(&mut ContainerSpec)| {
         let mut spec = ContainerSpec::default();
         change(&mut spec);
         let text = check(&spec, &model::NetworkMode::Host, &host(unified)).unwrap_err().to_string();
         assert!(expected.iter().all(|part| text.contains(part)), "{text} lacks {expected:?}");
     };
-    refused(true, &["oom_kill_disable", "v2"], |spec| spec.resources.limits.oom_kill_disable = true);
-    refused(true, &["memory_swappiness", "v2"], |spec| spec.resources.limits.memory_swappiness = Some(1));
-    refused(false, &["memory_swappiness", "100"], |spec| spec.resources.limits.memory_swappiness = Some(101));
-    refused(false, &["cpu_rt"], |spec| spec.resources.limits.cpu_rt_runtime = Some(1));
-    refused(false, &["cpuset", "0-7", "0,1"], |spec| spec.resources.limits.cpuset = Some("0-7".into()));
-    refused(false, &["cpuset", "list"], |spec| spec.resources.limits.cpuset = Some("a".into()));
-    refused(false, &["cpuset_mems"], |spec| spec.resources.limits.cpuset_mems = Some("5".into()));
-    refused(false, &["cpu_period"], |spec| spec.resources.limits.cpu_period = Some(1));
-    refused(false, &["cpu_quota"], |spec| spec.resources.limits.cpu_quota = Some(5));
-    refused(false, &["cpus", "2.5", "the node has 2"], |spec| spec.resources.limits.nano_cpus = Some(2_500_000_000));
-    refused(false, &["cpus", "cpu_quota"], |spec| {
+    rejected(true, &["oom_kill_disable", "v2"], |spec| spec.resources.limits.oom_kill_disable = true);
+    rejected(true, &["memory_swappiness", "v2"], |spec| spec.resources.limits.memory_swappiness = Some(1));
+    rejected(false, &["memory_swappiness", "100"], |spec| spec.resources.limits.memory_swappiness = Some(101));
+    rejected(false, &["cpu_rt"], |spec| spec.resources.limits.cpu_rt_runtime = Some(1));
+    rejected(false, &["cpuset", "0-7", "0,1"], |spec| spec.resources.limits.cpuset = Some("0-7".into()));
+    rejected(false, &["cpuset", "list"], |spec| spec.resources.limits.cpuset = Some("a".into()));
+    rejected(false, &["cpuset_mems"], |spec| spec.resources.limits.cpuset_mems = Some("5".into()));
+    rejected(false, &["cpu_period"], |spec| spec.resources.limits.cpu_period = Some(1));
+    rejected(false, &["cpu_quota"], |spec| spec.resources.limits.cpu_quota = Some(5));
+    rejected(false, &["cpus", "2.5", "the node has 2"], |spec| spec.resources.limits.nano_cpus = Some(2_500_000_000));
+    rejected(false, &["cpus", "cpu_quota"], |spec| {
         (spec.resources.limits.nano_cpus, spec.resources.limits.cpu_quota) = (Some(1 << 30), Some(5000));
     });
-    refused(false, &["blkio weight", "BFQ"], |spec| spec.resources.limits.block_io.weight = Some(300));
-    refused(false, &["blkio weight", "10 to 1000"], |spec| spec.resources.limits.block_io.weight = Some(5));
-    refused(false, &["apparmor", "mine", "not active"], |spec| spec.security.apparmor = Some("mine".into()));
-    refused(false, &["writable-cgroups", "v1"], |spec| spec.security.writable_cgroups = true);
-    refused(false, &["label", "type:x", "not active"], |spec| spec.security.labels = vec!["type:x".into()]);
-    refused(false, &["tmpfs option", "dirsync"], |spec| {
+    rejected(false, &["blkio weight", "BFQ"], |spec| spec.resources.limits.block_io.weight = Some(300));
+    rejected(false, &["blkio weight", "10 to 1000"], |spec| spec.resources.limits.block_io.weight = Some(5));
+    rejected(false, &["apparmor", "mine", "not active"], |spec| spec.security.apparmor = Some("mine".into()));
+    rejected(false, &["writable-cgroups", "v1"], |spec| spec.security.writable_cgroups = true);
+    rejected(false, &["label", "type:x", "not active"], |spec| spec.security.labels = vec!["type:x".into()]);
+    rejected(false, &["tmpfs option", "dirsync"], |spec| {
         let source = model::MountSource::Tmpfs { size: None, mode: None, options: vec!["dirsync".into()] };
         spec.mounts = vec![model::Mount { target: "/t".into(), read_only: false, source }];
     });
-    refused(false, &["seccomp profile"], |spec| spec.security.seccomp = SeccompProfile::Custom("[]".into()));
-    refused(false, &["sysctl", "vm.swappiness", "whole host"], |spec| {
+    rejected(false, &["seccomp profile"], |spec| spec.security.seccomp = SeccompProfile::Custom("[]".into()));
+    rejected(false, &["sysctl", "vm.swappiness", "whole host"], |spec| {
         spec.sysctls = [("vm.swappiness".to_owned(), "1".to_owned())].into();
     });
-    refused(false, &["sysctl", "net.core.somaxconn", "the host's"], |spec| {
+    rejected(false, &["sysctl", "net.core.somaxconn", "the host's"], |spec| {
         spec.sysctls = [("net.core.somaxconn".to_owned(), "1".to_owned())].into();
     });
-    refused(false, &["sysctl", "kernel.sem", "host"], |spec| {
+    rejected(false, &["sysctl", "kernel.sem", "host"], |spec| {
         (spec.ipc, spec.sysctls) = (IpcMode::Host, [("kernel.sem".to_owned(), "1".to_owned())].into());
     });
-    refused(false, &["shm_size", "ipc none"], |spec| (spec.ipc, spec.shm_size) = (IpcMode::None, Some(1)));
-    refused(false, &["hostname", "x"], |spec| (spec.uts, spec.hostname) = (NamespaceMode::Host, Some("x".into())));
-    refused(false, &["device cgroup rule", "c 1 rwm"], |spec| spec.device_cgroup_rules = vec!["c 1 rwm".into()]);
-    refused(false, &["cgroup_parent", "/a/../b"], |spec| spec.cgroup_parent = Some("/a/../b".into()));
-    refused(false, &["runtime", "kata", "crun, orca"], |spec| spec.runtime = Some("kata".into()));
-    refused(false, &["oom_score_adj", "1000"], |spec| spec.oom_score_adj = Some(1001));
-    let bare = Host { controllers: ["cpu".to_owned()].into(), ..host(true) };
+    rejected(false, &["shm_size", "ipc none"], |spec| (spec.ipc, spec.shm_size) = (IpcMode::None, Some(1)));
+    rejected(false, &["hostname", "x"], |spec| (spec.uts, spec.hostname) = (NamespaceMode::Host, Some("x".into())));
+    rejected(false, &["device cgroup rule", "c 1 rwm"], |spec| spec.device_cgroup_rules = vec!["c 1 rwm".into()]);
+    rejected(false, &["cgroup_parent", "/a/../b"], |spec| spec.cgroup_parent = Some("/a/../b".into()));
+    rejected(false, &["runtime", "kata", "crun, orca"], |spec| spec.runtime = Some("kata".into()));
+    rejected(false, &["oom_score_adj", "1000"], |spec| spec.oom_score_adj = Some(1001));
+    let bare = HostInfo { controllers: ["cpu".to_owned()].into(), ..host(true) };
     for (change, controller) in [
         ((|limits| limits.cpuset = Some("0".into())) as fn(&mut Limits), "cpuset"),
         (|limits| limits.pids = Some(1), "pids"),
@@ -322,8 +323,8 @@ fn what_this_node_or_no_container_can_have_is_refused_with_the_reason() {
 }
 
 #[test]
-fn selinux_labels_where_the_kernel_has_them() {
-    let active = Host { selinux: true, ..host(true) };
+fn selinux_labels_apply_when_selinux_is_enabled() {
+    let active = HostInfo { selinux: true, ..host(true) };
     let user = ExecUser { uid: 0, gid: 0, additional_gids: Vec::new() };
     let mut spec = ContainerSpec::default();
     assert_eq!(config(&spec, &user, &active)["process"].get("selinuxLabel"), None);
@@ -339,13 +340,13 @@ fn selinux_labels_where_the_kernel_has_them() {
 }
 
 #[test]
-fn memory_and_swap() {
+fn swap_limit_defaults_and_validation() {
     let resources = |memory: u64, swap: Option<i64>, accounting: bool| {
         let limits = Limits { memory: Some(memory), memory_swap: swap, ..Limits::default() };
         let spec =
             ContainerSpec { resources: Resources { limits, ..Resources::default() }, ..ContainerSpec::default() };
-        let host = Host { swap_accounting: accounting, ..host(true) };
-        limits::resources(&spec, &[], &host, &Default::default())
+        let host = HostInfo { swap_accounting: accounting, ..host(true) };
+        resources::resources(&spec, &[], &host, &Default::default())
             .map(|resources| resources.memory().as_ref().and_then(|memory| memory.swap()))
     };
     let mib = 1 << 20;

@@ -88,9 +88,9 @@ pub fn settings(resources: &LinuxResources, unified: bool, io_weight: Option<&st
 }
 
 /// Returns the settings that reset every limit that is in `before` but not in `now`.
-pub fn lifted(before: Vec<Setting>, now: &[Setting]) -> Vec<Setting> {
-    let gone = before.into_iter().filter(|old| !now.iter().any(|new| new.file == old.file));
-    gone.map(|old| Setting { value: unlimited(&old.file).into(), ..old }).collect()
+pub fn reset_removed(before: Vec<Setting>, now: &[Setting]) -> Vec<Setting> {
+    let removed = before.into_iter().filter(|old| !now.iter().any(|new| new.file == old.file));
+    removed.map(|old| Setting { value: unlimited(&old.file).into(), ..old }).collect()
 }
 
 /// Returns the value that a cgroup file has when no limit is set.
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn files_of_both_versions() {
+    fn limits_map_to_cgroup_v1_and_v2_files() {
         assert_eq!(
             lines(false),
             [
@@ -173,8 +173,9 @@ mod tests {
             ]
         );
         let free = |unified| {
-            let gone = lifted(settings(&resources(), unified, None), &[]);
-            gone.iter()
+            let removed = reset_removed(settings(&resources(), unified, None), &[]);
+            removed
+                .iter()
                 .map(|setting| format!("{}={}", setting.file, setting.value.trim()))
                 .collect::<Vec<_>>()
                 .join(" ")

@@ -8,40 +8,40 @@ use std::sync::Arc;
 use image::manifest::RunConfig;
 use image::store::Image;
 use model::{
-    ContainerId, ContainerSpec, HealthTest, Healthcheck, Maker, MountSource, NetworkMode, PortSpec, Protocol,
-    RunIntent, Task, TaskState, TaskStatus, VolumeSpec, check_object_name, check_port_count,
+    AttachConfig, ContainerId, ContainerSpec, HealthTest, Healthcheck, MountSource, NetworkMode, PortSpec, Protocol,
+    RunRequest, Task, TaskState, TaskStatus, VolumeSpec, check_object_name, check_port_count,
 };
 
-use super::entries::Mark;
-use super::record::{Record, TaskRef, VolumeUse};
+use super::index::IndexKey;
+use super::record::{ContainerRecord, TaskRef, VolumeUse};
 use super::state::{Entry, State};
-use super::{CreateContainer, Created, Shared, inherit, names};
+use super::{ContainerManagerInner, CreateContainer, CreatedContainer, name_generator, volumes_from};
 use crate::health::Check;
 use crate::mounts::{VolumeRecord, Volumes};
-use crate::task::{Goal, Hooks, Machine, Policy, Saved};
+use crate::task::{DesiredState, HookCounts, PersistedState, Policy, StateMachine};
 use crate::worker::first_revision;
 use crate::{Error, Result, bundle, clock, random, signal};
 
 /// The number of generated names to try before falling back to a random hexadecimal name.
 const NAME_ATTEMPTS: u32 = 32;
 
-impl Shared {
-    pub async fn create(self: Arc<Self>, request: CreateContainer) -> Result<Created> {
-        let CreateContainer { name, mut spec, network, mut ports, auto_remove, publish_all, maker, task, contents } =
+impl ContainerManagerInner {
+    pub async fn create(self: Arc<Self>, request: CreateContainer) -> Result<CreatedContainer> {
+        let CreateContainer { name, mut spec, network, mut ports, auto_remove, publish_all, attach, task, contents } =
             request;
         if let Some(name) = &name {
             check_object_name("container", name)?;
         }
-        spec.log = spec.log.over(self.executor.default_log());
+        spec.log = spec.log.with_defaults(self.executor.default_log());
         self.executor.check(&spec, &network).await?;
-        check_shared(&network, &spec)?;
+        check_shared_network(&network, &spec)?;
         let mut warnings = check_ports(&network, &mut ports)?;
         warnings.extend(crate::cgroup::reservation::warning(spec.resources.reservations.memory));
         if matches!(network, NetworkMode::Networks(_)) {
             warnings.extend(self.executor.networks().creation_warnings(publish_all || !ports.is_empty()).await);
         }
         let image = self.executor.image(&spec.image).await?;
-        check_words(&spec)?;
+        check_hostname_and_workdir(&spec)?;
         check_exposed(&spec)?;
         spec.exposed.extend(image.config.config.exposed_ports.keys().map(|port| with_protocol(port)));
         spec.exposed.sort();
@@ -55,15 +55,15 @@ impl Shared {
             reason: error.to_string(),
         })?;
         let id = ContainerId::from_random(random::bits256()?);
-        let mut record = Record {
+        let mut record = ContainerRecord {
             id,
             name: String::new(),
             network,
             ports,
             auto_remove,
             publish_all,
-            volumes_from: inherit::sources(&spec.mounts),
-            maker,
+            volumes_from: volumes_from::sources(&spec.mounts),
+            attach,
             task,
             image_id: String::new(),
             args: Vec::new(),
@@ -71,79 +71,84 @@ impl Shared {
             created_at: clock::wall(),
             attachments: Vec::new(),
             volumes: Vec::new(),
-            intent: RunIntent::default(),
-            life: Saved { goal: Goal::Exist, reached: TaskState::Accepted, ..Saved::default() },
+            intent: RunRequest::default(),
+            lifecycle: PersistedState {
+                desired_state: DesiredState::Created,
+                task_state: TaskState::Accepted,
+                ..PersistedState::default()
+            },
             status: TaskStatus { state: TaskState::Accepted, ..TaskStatus::default() },
             spec,
         };
         record.labels.clone_from(&record.spec.labels);
-        let (mut mounts, inherited) = inherit::mounts(&self.state(), &record)?;
+        let (mut mounts, inherited) = volumes_from::mounts(&self.state(), &record)?;
         record.volumes = inherited;
-        self.name_images(&mut mounts).await?;
-        warnings.extend(inherit::warnings(&mounts, crate::mounts::has_selinux()));
+        self.resolve_image_mounts(&mut mounts).await?;
+        warnings.extend(volumes_from::warnings(&mounts, crate::mounts::has_selinux()));
         record.spec.mounts = mounts;
-        let machine = Machine::new(take_over(&mut record, &image)?, Goal::Exist);
-        let entered = match self.executor.hand_over(&record, contents).await {
-            Ok(()) => self.enter(record, name, machine, &image.config.config).await,
+        let machine = StateMachine::new(apply_image_config(&mut record, &image)?, DesiredState::Created);
+        let registered = match self.executor.store_payloads(&record, contents).await {
+            Ok(()) => self.register(record, name, machine, &image.config.config).await,
             Err(error) => Err(error),
         };
-        if entered.is_err() {
-            self.executor.take_back(id).await;
+        if registered.is_err() {
+            self.executor.discard_payloads(id).await;
         }
-        let record = entered?;
-        if let Err(error) = self.executor.fill_volumes(&record, image).await {
+        let record = registered?;
+        if let Err(error) = self.executor.populate_volumes(&record, image).await {
             warnings.push(format!("failed to populate the container's volumes from the image: {error}"));
         }
-        self.notices.of_container(&record, "create", &[]);
-        self.announce(id, false);
-        Ok(Created { id, name: record.name, warnings })
+        self.event_log.record_container(&record, "create", &[]);
+        self.notify_changed(id, false);
+        Ok(CreatedContainer { id, name: record.name, warnings })
     }
 
     /// Assigns a container's name, addresses and ports, and stores its record. The record is on disk when this returns.
-    async fn enter(
+    async fn register(
         &self,
-        mut record: Record,
+        mut record: ContainerRecord,
         name: Option<String>,
-        machine: Machine,
+        machine: StateMachine,
         run: &RunConfig,
-    ) -> Result<Record> {
+    ) -> Result<ContainerRecord> {
         let id = record.id;
-        let (record, made) = {
+        let (record, created) = {
             let mut state = self.state();
-            record.name = free_name(&state, name)?;
+            record.name = choose_name(&state, name)?;
             record.network = match &record.network {
                 NetworkMode::Container(name) => NetworkMode::Container(state.resolve(name)?.to_string()),
                 // In a project's one-off container, links refer to services, so do not resolve them to containers.
-                other if record.project().is_some() => self.executor.networks().canonical(other)?,
-                other => linked(&state, self.executor.networks().canonical(other)?)?,
+                other if record.project().is_some() => self.executor.networks().canonicalize(other)?,
+                other => resolve_links(&state, self.executor.networks().canonicalize(other)?)?,
             };
-            record.attachments = self.executor.networks().addresses(&record, &state.entries.held_addresses(id))?;
-            self.executor.networks().bind_ports(&record.network, &mut record.ports)?;
+            record.attachments =
+                self.executor.networks().allocate_addresses(&record, &state.entries.held_addresses(id))?;
+            self.executor.networks().set_default_host_ip(&record.network, &mut record.ports)?;
             check_families(&record)?;
             self.choose_ports(&state, id, &mut record.ports)?;
             let volumes = self.executor.volumes();
-            let (uses, made) = make_volumes(volumes, volumes_of(&record, run, volumes, &BTreeSet::new())?)?;
+            let (uses, created) = ensure_volumes(volumes, required_volumes(&record, run, volumes, &BTreeSet::new())?)?;
             record.volumes = uses;
             state.entries.insert(id, Entry::new(record.clone(), machine));
-            (record, made)
+            (record, created)
         };
-        let volumes = self.executor.volumes().of(&record);
+        let volumes = self.executor.volumes().for_container(&record);
         if let Err(error) = self.db.create_container(&record, &volumes).await {
             let mut state = self.state();
             state.entries.remove(&id);
             // Another container may have started using one of the new volumes.
-            for name in made.iter().filter(|name| state.users_of_volume(name).next().is_none()) {
-                self.executor.volumes().forget(std::iter::once(name.as_str()));
+            for name in created.iter().filter(|name| state.users_of_volume(name).next().is_none()) {
+                self.executor.volumes().unregister(std::iter::once(name.as_str()));
                 self.db.delete_volume(name);
             }
             return Err(error);
         }
-        self.tell_of_volumes("create", &made);
+        self.emit_volume_events("create", &created);
         Ok(record)
     }
 
     /// Resolves the image of each image mount and stores its ID in the mount.
-    pub async fn name_images(&self, mounts: &mut [model::Mount]) -> Result<()> {
+    pub async fn resolve_image_mounts(&self, mounts: &mut [model::Mount]) -> Result<()> {
         for mount in mounts {
             if let MountSource::Image { image, id: id @ None, .. } = &mut mount.source {
                 *id = Some(self.executor.image(image).await?.id.to_string());
@@ -154,13 +159,13 @@ impl Shared {
 
     /// Creates the container record for a task. The image and networks are looked up later, during preparation, so that
     /// a missing image or network rejects the task.
-    pub fn create_for_task(self: &Arc<Self>, task: &Task, goal: Goal) -> Result<()> {
+    pub fn create_for_task(self: &Arc<Self>, task: &Task, desired_state: DesiredState) -> Result<()> {
         let id = ContainerId::from_random(random::bits256()?);
         let mut spec = task.spec.container.clone();
         check_labels(&spec.labels)?;
-        check_words(&spec)?;
-        spec.log = spec.log.over(self.executor.default_log());
-        let mut record = Record {
+        check_hostname_and_workdir(&spec)?;
+        spec.log = spec.log.with_defaults(self.executor.default_log());
+        let mut record = ContainerRecord {
             id,
             name: task.name.clone(),
             spec,
@@ -168,10 +173,10 @@ impl Shared {
             ports: Vec::new(),
             auto_remove: false,
             publish_all: false,
-            volumes_from: inherit::sources(&task.spec.container.mounts),
+            volumes_from: volumes_from::sources(&task.spec.container.mounts),
             // Docker Compose sets these flags on the containers that it starts.
-            maker: Maker { stdout: true, stderr: true, ..Maker::default() },
-            task: Some(TaskRef::of(task)),
+            attach: AttachConfig { stdout: true, stderr: true, ..AttachConfig::default() },
+            task: Some(TaskRef::from_task(task)),
             image_id: String::new(),
             args: Vec::new(),
             labels: task.spec.container.labels.clone(),
@@ -179,22 +184,22 @@ impl Shared {
             attachments: Vec::new(),
             volumes: Vec::new(),
             intent: task.intent,
-            life: Saved {
-                goal,
-                reached: TaskState::Accepted,
+            lifecycle: PersistedState {
+                desired_state,
+                task_state: TaskState::Accepted,
                 stopped: task.intent.stopped,
                 restarts_done: task.intent.restarts,
-                ..Saved::default()
+                ..PersistedState::default()
             },
             status: TaskStatus { revision: first_revision(task, clock::wall()), ..TaskStatus::default() },
         };
-        let machine = Machine::resume(policy(&record, None)?, record.life.clone());
+        let machine = StateMachine::resume(policy(&record, None)?, record.lifecycle.clone());
         let mut state = self.state();
-        record.name = free_name(&state, Some(record.name))?;
+        record.name = choose_name(&state, Some(record.name))?;
         let mut entry = Entry::new(record, machine);
         entry.refresh(clock::now());
         self.db.save_container(&entry.record);
-        self.notices.of_container(&entry.record, "create", &[]);
+        self.event_log.record_container(&entry.record, "create", &[]);
         state.entries.insert(id, entry);
         Ok(())
     }
@@ -220,20 +225,21 @@ pub fn check_labels(labels: &BTreeMap<String, String>) -> Result<()> {
 
 /// Fills in the record's image ID, arguments, labels and volumes from the image. Returns the container's policy and the
 /// names of newly created volumes. Volumes in `pending_removal` are not reused.
-pub fn complete(
-    record: &mut Record,
+pub fn complete_record(
+    record: &mut ContainerRecord,
     image: &Image,
     volumes: &Volumes,
-    doomed: &BTreeSet<String>,
+    pending_removal: &BTreeSet<String>,
 ) -> Result<(Policy, Vec<String>)> {
-    let policy = take_over(record, image)?;
-    let (uses, made) = make_volumes(volumes, volumes_of(record, &image.config.config, volumes, doomed)?)?;
+    let policy = apply_image_config(record, image)?;
+    let (uses, created) =
+        ensure_volumes(volumes, required_volumes(record, &image.config.config, volumes, pending_removal)?)?;
     record.volumes = uses;
-    Ok((policy, made))
+    Ok((policy, created))
 }
 
 /// Fills in the record's image ID, arguments and labels from the image, and returns the container's policy.
-fn take_over(record: &mut Record, image: &Image) -> Result<Policy> {
+fn apply_image_config(record: &mut ContainerRecord, image: &Image) -> Result<Policy> {
     let run = &image.config.config;
     record.image_id = image.id.to_string();
     record.args = bundle::args(&record.spec, run)?;
@@ -247,19 +253,19 @@ fn take_over(record: &mut Record, image: &Image) -> Result<Policy> {
 ///
 /// An anonymous volume is chosen once and then stays in the record. A task's container reuses the anonymous volumes of
 /// its predecessor in the same slot.
-fn volumes_of(
-    record: &Record,
+fn required_volumes(
+    record: &ContainerRecord,
     run: &RunConfig,
     volumes: &Volumes,
-    doomed: &BTreeSet<String>,
+    pending_removal: &BTreeSet<String>,
 ) -> Result<Vec<(String, VolumeRecord)>> {
     let created_at = clock::wall();
     let anonymous = |target: &str, spec: &VolumeSpec| -> Result<VolumeRecord> {
-        let owner = record.task.filter(|task| task.volumes_since.is_some()).map(|task| task.place(target));
-        let kept = record.volumes.iter().find(|volume| volume.target == target).map(|volume| volume.name.clone());
+        let owner = record.task.filter(|task| task.volumes_since.is_some()).map(|task| task.volume_owner(target));
+        let existing = record.volumes.iter().find(|volume| volume.target == target).map(|volume| volume.name.clone());
         let since = record.task.and_then(|task| task.volumes_since).unwrap_or(0);
-        let left = || owner.as_ref().and_then(|owner| volumes.left_for(owner, since, doomed));
-        let name = match kept.or_else(left) {
+        let from_predecessor = || owner.as_ref().and_then(|owner| volumes.find_reusable(owner, since, pending_removal));
+        let name = match existing.or_else(from_predecessor) {
             Some(name) => name,
             None => crate::mounts::anonymous_name()?,
         };
@@ -270,8 +276,8 @@ fn volumes_of(
         let MountSource::Volume { name, spec, .. } = &mount.source else { continue };
         let volume = match name.clone() {
             Some(name) => {
-                let is_its = |own: &VolumeUse| own.anonymous && (&own.target, &own.name) == (&mount.target, &name);
-                let anonymous = record.volumes.iter().any(is_its);
+                let is_same = |own: &VolumeUse| own.anonymous && (&own.target, &own.name) == (&mount.target, &name);
+                let anonymous = record.volumes.iter().any(is_same);
                 VolumeRecord { name, spec: spec.clone(), created_at, anonymous, owner: None }
             }
             None => anonymous(&mount.target, spec)?,
@@ -288,31 +294,31 @@ fn volumes_of(
 /// Creates all missing volumes, or none if one fails. Also returns the names of the new volumes.
 ///
 /// The caller must hold the container state lock until the container is registered as a user of the volumes.
-fn make_volumes(volumes: &Volumes, wanted: Vec<(String, VolumeRecord)>) -> Result<(Vec<VolumeUse>, Vec<String>)> {
-    let (mut uses, mut made) = (Vec::new(), Vec::new());
+fn ensure_volumes(volumes: &Volumes, wanted: Vec<(String, VolumeRecord)>) -> Result<(Vec<VolumeUse>, Vec<String>)> {
+    let (mut uses, mut created) = (Vec::new(), Vec::new());
     for (target, volume) in wanted {
         uses.push(VolumeUse { target, name: volume.name.clone(), anonymous: volume.anonymous });
         let name = volume.name.clone();
         match volumes.ensure(volume) {
-            Ok(true) => made.push(name),
+            Ok(true) => created.push(name),
             Ok(false) => {}
             Err(error) => {
-                volumes.forget(made.iter().map(String::as_str));
+                volumes.unregister(created.iter().map(String::as_str));
                 return Err(error);
             }
         }
     }
-    Ok((uses, made))
+    Ok((uses, created))
 }
 
 /// Returns the volumes of containers that are being removed together with their volumes.
-pub fn doomed_volumes(state: &State) -> BTreeSet<String> {
-    let doomed = state.entries.with(&Mark::Doomed);
-    doomed.flat_map(|entry| &entry.record.volumes).map(|volume| volume.name.clone()).collect()
+pub fn volumes_pending_removal(state: &State) -> BTreeSet<String> {
+    let pending_removal = state.entries.with_key(&IndexKey::RemovingVolumes);
+    pending_removal.flat_map(|entry| &entry.record.volumes).map(|volume| volume.name.clone()).collect()
 }
 
 /// Builds a container's restart, stop and health check policy.
-pub fn policy(record: &Record, image: Option<&RunConfig>) -> Result<Policy> {
+pub fn policy(record: &ContainerRecord, image: Option<&RunConfig>) -> Result<Policy> {
     let spec = &record.spec;
     let signal = spec.stop_signal.as_deref().or_else(|| image?.stop_signal.as_deref()).filter(|text| !text.is_empty());
     let shell = image.map_or_else(|| vec!["/bin/sh".into(), "-c".into()], RunConfig::shell_prefix);
@@ -321,8 +327,8 @@ pub fn policy(record: &Record, image: Option<&RunConfig>) -> Result<Policy> {
         restart: spec.restart.clone(),
         stop_signal: signal.map_or(Ok(signal::TERM), signal::parse)?,
         grace: spec.stop_grace(),
-        health: Check::of(spec.healthcheck.as_ref(), of_image.as_ref(), &shell),
-        hooks: Hooks::of(spec, record.drains()),
+        health: Check::resolve(spec.healthcheck.as_ref(), of_image.as_ref(), &shell),
+        hooks: HookCounts::from_spec(spec, record.drains()),
         auto_remove: record.auto_remove,
         standalone: record.task.is_none(),
     })
@@ -331,13 +337,13 @@ pub fn policy(record: &Record, image: Option<&RunConfig>) -> Result<Policy> {
 /// Converts an image's health check to the model type.
 fn healthcheck(image: &image::manifest::Healthcheck) -> Healthcheck {
     // The minimum that Docker and the Dockerfile parser accept. A hand-made config bypasses both.
-    const SHORTEST: std::time::Duration = std::time::Duration::from_millis(1);
+    const MIN_DURATION: std::time::Duration = std::time::Duration::from_millis(1);
     let duration =
-        |nanos: i64| (nanos > 0).then(|| std::time::Duration::from_nanos(nanos.unsigned_abs()).max(SHORTEST));
+        |nanos: i64| (nanos > 0).then(|| std::time::Duration::from_nanos(nanos.unsigned_abs()).max(MIN_DURATION));
     let test = match image.test.split_first() {
-        Some((word, _)) if word == "NONE" => Some(HealthTest::Disabled),
-        Some((word, args)) if word == "CMD" => Some(HealthTest::Exec(args.to_vec())),
-        Some((word, args)) if word == "CMD-SHELL" => Some(HealthTest::Shell(args.join(" "))),
+        Some((form, _)) if form == "NONE" => Some(HealthTest::Disabled),
+        Some((form, args)) if form == "CMD" => Some(HealthTest::Exec(args.to_vec())),
+        Some((form, args)) if form == "CMD-SHELL" => Some(HealthTest::Shell(args.join(" "))),
         _ => None,
     };
     Healthcheck {
@@ -355,7 +361,7 @@ fn with_protocol(port: &str) -> String {
     if port.contains('/') { port.to_owned() } else { format!("{port}/tcp") }
 }
 
-fn exposed(text: &str) -> Option<(u16, Protocol)> {
+fn parse_exposed_port(text: &str) -> Option<(u16, Protocol)> {
     let (number, protocol) = text.split_once('/')?;
     let protocol = match protocol {
         "tcp" => Protocol::Tcp,
@@ -371,7 +377,7 @@ const HOST_NAME_MAX: usize = 64;
 
 /// Validates the hostname, domain name and working directory. Otherwise they would fail only at start, with an obscure
 /// kernel error.
-fn check_words(spec: &ContainerSpec) -> Result<()> {
+fn check_hostname_and_workdir(spec: &ContainerSpec) -> Result<()> {
     let names = [("hostname", &spec.hostname), ("domainname", &spec.domainname)];
     let mut given = names.into_iter().filter_map(|(key, name)| Some((key, name.as_ref()?)));
     if let Some((key, name)) = given.find(|(_, name)| name.len() > HOST_NAME_MAX) {
@@ -388,7 +394,7 @@ fn check_words(spec: &ContainerSpec) -> Result<()> {
 }
 
 fn check_exposed(spec: &ContainerSpec) -> Result<()> {
-    match spec.exposed.iter().find(|text| exposed(text).is_none()) {
+    match spec.exposed.iter().find(|text| parse_exposed_port(text).is_none()) {
         None => Ok(()),
         Some(text) => {
             let reason = "expected PORT/PROTOCOL such as 80/tcp".into();
@@ -399,7 +405,7 @@ fn check_exposed(spec: &ContainerSpec) -> Result<()> {
 
 /// Adds every exposed port that is not yet published to `ports`.
 fn publish_exposed(ports: &mut Vec<PortSpec>, all: &[String]) {
-    for (target, protocol) in all.iter().filter_map(|text| exposed(text)) {
+    for (target, protocol) in all.iter().filter_map(|text| parse_exposed_port(text)) {
         if check_port_count(ports.len()).is_err() {
             // The caller rejects this many ports, so there is no need to add more.
             return;
@@ -412,7 +418,7 @@ fn publish_exposed(ports: &mut Vec<PortSpec>, all: &[String]) {
 }
 
 /// Rejects hostname, extra hosts and DNS settings on a container that shares another container's network namespace.
-fn check_shared(network: &NetworkMode, spec: &ContainerSpec) -> Result<()> {
+fn check_shared_network(network: &NetworkMode, spec: &ContainerSpec) -> Result<()> {
     if !network.is_shared() {
         return Ok(());
     }
@@ -459,14 +465,14 @@ fn check_ports(network: &NetworkMode, ports: &mut Vec<PortSpec>) -> Result<Vec<S
 
 /// Rejects a port that is published on an address family in which the container has no address. TCP and UDP on IPv6 are
 /// allowed, because they are proxied to IPv4.
-fn check_families(record: &Record) -> Result<()> {
+fn check_families(record: &ContainerRecord) -> Result<()> {
     let has = |v4: bool| record.attachments.iter().flat_map(|on| &on.addresses).any(|address| address.is_ipv4() == v4);
-    let leads_nowhere = |port: &&PortSpec| match port.host_ip {
+    let is_unroutable = |port: &&PortSpec| match port.host_ip {
         Some(IpAddr::V4(_)) => !has(true),
         Some(IpAddr::V6(_)) => !has(false) && port.protocol == Protocol::Sctp,
         None => false,
     };
-    match record.ports.iter().find(leads_nowhere).filter(|_| !record.attachments.is_empty()) {
+    match record.ports.iter().find(is_unroutable).filter(|_| !record.attachments.is_empty()) {
         None => Ok(()),
         Some(port) => {
             let value = port.host_ip.map(|address| address.to_string()).unwrap_or_default();
@@ -481,7 +487,7 @@ fn check_families(record: &Record) -> Result<()> {
 ///
 /// # Errors
 /// Returns [`Error::NoSuchContainer`] or [`Error::AmbiguousContainer`].
-pub fn linked(state: &State, mut network: NetworkMode) -> Result<NetworkMode> {
+pub fn resolve_links(state: &State, mut network: NetworkMode) -> Result<NetworkMode> {
     if let NetworkMode::Networks(specs) = &mut network {
         for name in specs.iter_mut().flat_map(|spec| spec.links.values_mut()) {
             *name = state.resolve(name)?.short();
@@ -490,11 +496,11 @@ pub fn linked(state: &State, mut network: NetworkMode) -> Result<NetworkMode> {
     Ok(network)
 }
 
-fn free_name(state: &State, name: Option<String>) -> Result<String> {
+fn choose_name(state: &State, name: Option<String>) -> Result<String> {
     let Some(name) = name else {
         for attempt in 0..NAME_ATTEMPTS {
             let bits = random::bits128()?;
-            let name = names::generate(u64::try_from(bits & u128::from(u64::MAX)).unwrap_or(0), attempt);
+            let name = name_generator::generate(u64::try_from(bits & u128::from(u64::MAX)).unwrap_or(0), attempt);
             if state.by_name(&name).is_none() {
                 return Ok(name);
             }
@@ -512,7 +518,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_container_has_all_of_its_volumes_or_leaves_none() {
+    fn volumes_are_created_all_or_nothing() {
         let dir = tempfile::tempdir().unwrap();
         let volumes = Volumes::new(dir.path().into(), dir.path().join("mounts"), BTreeMap::new());
         let wanted = |name: &str, external: bool| {
@@ -520,11 +526,11 @@ mod tests {
             let created_at = clock::wall();
             (format!("/{name}"), VolumeRecord { name: name.into(), spec, created_at, anonymous: false, owner: None })
         };
-        let (uses, made) = make_volumes(&volumes, vec![wanted("old", false)]).unwrap();
-        assert_eq!((uses[0].target.as_str(), made), ("/old", vec!["old".to_owned()]));
-        assert!(make_volumes(&volumes, vec![wanted("new", false), wanted("missing", true)]).is_err());
+        let (uses, created) = ensure_volumes(&volumes, vec![wanted("old", false)]).unwrap();
+        assert_eq!((uses[0].target.as_str(), created), ("/old", vec!["old".to_owned()]));
+        assert!(ensure_volumes(&volumes, vec![wanted("new", false), wanted("missing", true)]).is_err());
         assert!(volumes.get("new").is_none());
-        assert_eq!(make_volumes(&volumes, vec![wanted("old", true), wanted("new", false)]).unwrap().1, ["new"]);
+        assert_eq!(ensure_volumes(&volumes, vec![wanted("old", true), wanted("new", false)]).unwrap().1, ["new"]);
     }
 
     #[test]
@@ -541,7 +547,7 @@ mod tests {
     fn image_labels_do_not_make_a_container_part_of_a_project() {
         let labels = [("project", "shop"), ("service", "db"), ("oneoff", "True")];
         let labels = BTreeMap::from(labels.map(|(key, value)| (format!("com.docker.compose.{key}"), value.to_owned())));
-        let mut record = Record { labels: labels.clone(), ..crate::db::tests::record() };
+        let mut record = ContainerRecord { labels: labels.clone(), ..crate::db::tests::record() };
         assert_eq!((record.project(), record.service(), record.is_one_off()), (None, None, false));
         record.spec.labels = labels;
         assert_eq!((record.project(), record.service(), record.is_one_off()), (Some("shop"), Some("db"), true));

@@ -5,42 +5,42 @@ use std::time::Duration;
 use model::{ContainerId, NetworkMode};
 use net::netlink::{Connection, Connections};
 
-use super::{Record, Shared};
-use crate::task::{Drain, Goal};
+use super::{ContainerManagerInner, ContainerRecord};
+use crate::task::{DesiredState, Drain};
 
 /// The interval at which open connections are polled.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The extra time that other nodes get to remove a container from their load balancers, after this node has done so.
-const OTHERS: Duration = Duration::from_secs(1);
+const PROPAGATION_DELAY: Duration = Duration::from_secs(1);
 
-impl Record {
+impl ContainerRecord {
     /// Returns whether the container's connections are drained before it receives its stop signal.
     pub fn drains(&self) -> bool {
         self.task.is_some() && matches!(self.network, NetworkMode::Networks(_))
     }
 }
 
-impl Shared {
+impl ContainerManagerInner {
     /// Waits until the container has responded to its in-flight requests. Called before the stop signal is sent.
-    pub(super) async fn drain(&self, record: &Record) {
-        if self.ails(record.id) {
+    pub(super) async fn drain(&self, record: &ContainerRecord) {
+        if self.is_stopping_unhealthy(record.id) {
             self.leave_balancers(record).await;
         }
         let mut drain = None;
-        let answered = |found: &[Connection]| drain.get_or_insert_with(|| Drain::new(found)).is_over(found);
-        self.wait_for_connections(record, record.life.generation, answered).await;
+        let drained = |found: &[Connection]| drain.get_or_insert_with(|| Drain::new(found)).poll_complete(found);
+        self.wait_for_connections(record, record.lifecycle.generation, drained).await;
     }
 
     /// Waits until peers have received the last data that an exited container sent. Removing its network earlier would
     /// discard that data.
-    pub(super) async fn deliver(&self, id: ContainerId, generation: u64) {
+    pub(super) async fn wait_for_delivery(&self, id: ContainerId, generation: u64) {
         let Some(record) = self.record(id) else { return };
         let delivered = |found: &[Connection]| !found.iter().any(|connection| connection.pending && !connection.open);
         self.wait_for_connections(&record, generation, delivered).await;
     }
 
-    fn ails(&self, id: ContainerId) -> bool {
-        self.state().entries.get(&id).is_some_and(|entry| entry.machine.ails())
+    fn is_stopping_unhealthy(&self, id: ContainerId) -> bool {
+        self.state().entries.get(&id).is_some_and(|entry| entry.machine.must_stop_unhealthy())
     }
 
     /// Waits until the load balancers stop routing to a task that is being stopped because it is unhealthy.
@@ -48,53 +48,57 @@ impl Shared {
     /// Managers normally stop a task only after it has left all load balancers. An unhealthy task is stopped by the
     /// agent, so it must wait until the managers have passed its health on to the nodes. The state machine limits how
     /// long this takes.
-    async fn leave_balancers(&self, record: &Record) {
+    async fn leave_balancers(&self, record: &ContainerRecord) {
         let Some(owner) = record.task else { return };
-        let is_led_to = || {
-            let assigned = self.executor.networks().assigned();
+        let receives_traffic = || {
+            let assigned = self.executor.networks().assignments();
             let endpoint = assigned.endpoints.get(&owner.service);
             endpoint.is_some_and(|it| it.backends.iter().any(|backend| backend.task == owner.task && backend.serves))
         };
-        if !is_led_to() {
+        if !receives_traffic() {
             return;
         }
-        while is_led_to() && self.ails(record.id) {
-            tokio::time::sleep(LOOK).await;
+        while receives_traffic() && self.is_stopping_unhealthy(record.id) {
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        tokio::time::sleep(OTHERS).await;
+        tokio::time::sleep(PROPAGATION_DELAY).await;
     }
 
     /// Polls the container's connections until `done` returns true or the grace period expires. Returns immediately if
     /// a user stops or restarts the container, because load balancers still route to it.
     async fn wait_for_connections(
         &self,
-        record: &Record,
+        record: &ContainerRecord,
         generation: u64,
         mut done: impl FnMut(&[Connection]) -> bool,
     ) {
         let grace = {
             let state = self.state();
             let Some(entry) = state.entries.get(&record.id) else { return };
-            match entry.machine.goal() {
-                Goal::End | Goal::Remove { force: false, .. } if record.drains() => entry.machine.policy().grace,
-                Goal::Run if record.drains() && entry.machine.ails() => entry.machine.policy().grace,
+            match entry.machine.desired_state() {
+                DesiredState::Shutdown | DesiredState::Remove { force: false, .. } if record.drains() => {
+                    entry.machine.policy().grace
+                }
+                DesiredState::Run if record.drains() && entry.machine.must_stop_unhealthy() => {
+                    entry.machine.policy().grace
+                }
                 _ => return,
             }
         };
         let netns = self.executor.paths().netns(record.id, generation);
-        let Ok(Ok(mut connections)) = tokio::task::spawn_blocking(move || Connections::of(&netns)).await else {
+        let Ok(Ok(mut connections)) = tokio::task::spawn_blocking(move || Connections::open(&netns)).await else {
             return;
         };
         let over = async {
             loop {
-                let look = move || (connections.look(), connections);
+                let poll = move || (connections.list_inbound(), connections);
                 // Do not wait if the kernel cannot report the connections.
-                let Ok((Ok(found), same)) = tokio::task::spawn_blocking(look).await else { return };
+                let Ok((Ok(found), same)) = tokio::task::spawn_blocking(poll).await else { return };
                 if done(&found) {
                     return;
                 }
                 connections = same;
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         if tokio::time::timeout(grace, over).await.is_err() {

@@ -6,19 +6,19 @@ use std::sync::Arc;
 use model::ContainerId;
 use tokio::sync::OwnedMutexGuard;
 
-use super::{Containers, Record};
-use crate::files::{Order, Output, Process, Site, Task};
+use super::{ContainerManager, ContainerRecord};
+use crate::archive::{ArchiveRequest, FileOperation, HelperProcess, Output, RootfsSource};
 use crate::{Error, Result, shim_client};
 
 /// The view of a container's files that an operation needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reach {
+pub enum FileScope {
     /// Read access to the files as the container sees them, including volumes.
-    Seen,
+    Read,
     /// Write access to the files as the container sees them, including volumes.
-    Written,
+    Write,
     /// The container's root filesystem without any mounts.
-    Own,
+    RootfsOnly,
     /// The container's writable layer and the image layers, as separate directories.
     Layers,
 }
@@ -26,43 +26,43 @@ pub enum Reach {
 /// A running operation on a container's files.
 pub struct FileTask {
     /// The helper process.
-    pub process: Process,
+    pub process: HelperProcess,
     /// The helper's standard output.
     pub output: Output,
     /// Prevents the container from starting while its writable layer is modified.
-    pub alone: Option<OwnedMutexGuard<()>>,
+    pub start_lock: Option<OwnedMutexGuard<()>>,
     /// Keeps the container's volumes mounted.
-    pub hold: Hold,
+    pub mount_guard: MountGuard,
 }
 
 /// Releases volume mounts when dropped.
-pub struct Hold {
+pub struct MountGuard {
     executor: Arc<crate::executor::Executor>,
     holder: String,
 }
 
-impl Drop for Hold {
+impl Drop for MountGuard {
     fn drop(&mut self) {
         let (executor, holder) = (self.executor.clone(), std::mem::take(&mut self.holder));
         // Use a dedicated thread, because unmounting a network filesystem can block.
-        let release = move || executor.volumes().held().release(&holder);
+        let release = move || executor.volumes().mounts().release(&holder);
         if let Err(error) = std::thread::Builder::new().name("release".into()).spawn(release) {
             tracing::warn!(%error, "failed to release volumes; they stay mounted until the daemon restarts");
         }
     }
 }
 
-impl Containers {
+impl ContainerManager {
     /// Starts an operation on a container's files.
     ///
     /// # Errors
     /// Returns [`Error::NoSuchContainer`]. Also fails if the container's files cannot be accessed.
-    pub async fn files(&self, id: ContainerId, reach: Reach, task: Task) -> Result<FileTask> {
+    pub async fn files(&self, id: ContainerId, scope: FileScope, task: FileOperation) -> Result<FileTask> {
         let executor = &self.shared.executor;
-        let mut alone = None;
-        if reach == Reach::Written && self.pid(id).is_none() {
+        let mut start_lock = None;
+        if scope == FileScope::Write && self.pid(id).is_none() {
             // Wait for any start in progress, and block later starts.
-            alone = Some(executor.exclusive(id).lock_owned().await);
+            start_lock = Some(executor.start_lock(id).lock_owned().await);
         }
         let record = self.shared.state().get(id)?.record.clone();
         if record.image_id.is_empty() {
@@ -70,24 +70,26 @@ impl Containers {
             return Err(Error::Files { container: record.name, invalid: false, reason });
         }
         let holder = format!("files-{}", crate::random::bits128()?);
-        let hold = Hold { executor: executor.clone(), holder: holder.clone() };
-        let site = self.site(&record, reach, holder).await?;
-        let order = Order { site, task };
-        let (process, output) = Process::start(executor.files_program(), &record.name, &order).await?;
-        Ok(FileTask { process, output, alone, hold })
+        let mount_guard = MountGuard { executor: executor.clone(), holder: holder.clone() };
+        let source = self.rootfs_source(&record, scope, holder).await?;
+        let request = ArchiveRequest { site: source, task };
+        let (process, output) = HelperProcess::start(executor.file_helper_command(), &record.name, &request).await?;
+        Ok(FileTask { process, output, start_lock, mount_guard })
     }
 
-    async fn site(&self, record: &Record, reach: Reach, holder: String) -> Result<Site> {
+    async fn rootfs_source(&self, record: &ContainerRecord, scope: FileScope, holder: String) -> Result<RootfsSource> {
         let executor = &self.shared.executor;
         let container = record.id.to_string();
-        match (reach, self.pid(record.id)) {
-            (Reach::Seen | Reach::Written, Some(pid)) => Ok(Site::Running { pid, container }),
-            (Reach::Own, Some(pid)) => Ok(Site::Own { pid, container, rootfs: executor.mounted_root(record.id) }),
-            (reach, None) if reach != Reach::Layers => {
-                let (with_mounts, lasting) = (reach != Reach::Own, reach == Reach::Written);
-                executor.clone().stopped_site(record.clone(), with_mounts, lasting, holder).await
+        match (scope, self.pid(record.id)) {
+            (FileScope::Read | FileScope::Write, Some(pid)) => Ok(RootfsSource::Running { pid, container }),
+            (FileScope::RootfsOnly, Some(pid)) => {
+                Ok(RootfsSource::Own { pid, container, rootfs: executor.mounted_root(record.id) })
             }
-            _ => executor.clone().layers_site(record.clone()).await,
+            (scope, None) if scope != FileScope::Layers => {
+                let (with_mounts, writable) = (scope != FileScope::RootfsOnly, scope == FileScope::Write);
+                executor.clone().stopped_rootfs_source(record.clone(), with_mounts, writable, holder).await
+            }
+            _ => executor.clone().layers_source(record.clone()).await,
         }
     }
 
@@ -95,7 +97,7 @@ impl Containers {
     ///
     /// # Errors
     /// Returns [`Error::NoSuchContainer`].
-    pub fn record(&self, id: ContainerId) -> Result<Record> {
+    pub fn record(&self, id: ContainerId) -> Result<ContainerRecord> {
         Ok(self.shared.state().get(id)?.record.clone())
     }
 
@@ -106,26 +108,26 @@ impl Containers {
     ///
     /// # Errors
     /// Fails if the container cannot be paused or if `work` fails.
-    pub async fn frozen<T>(&self, id: ContainerId, work: impl Future<Output = Result<T>>) -> Result<T> {
+    pub async fn while_paused<T>(&self, id: ContainerId, work: impl Future<Output = Result<T>>) -> Result<T> {
         let bundle = self.bundle(id);
         let running = self.pid(id).is_some();
-        let free = running && shim_client::state(&bundle).await?.status == model::shim::Status::Running;
-        if !free {
+        let needs_pause = running && shim_client::state(&bundle).await?.status == model::shim::Status::Running;
+        if !needs_pause {
             return work.await;
         }
-        let thaw = Thaw::freeze(bundle).await?;
+        let thaw = PauseGuard::freeze(bundle).await?;
         let done = work.await;
-        thaw.now().await?;
+        thaw.release().await?;
         done
     }
 
     /// Unpauses a container that the previous daemon paused temporarily and did not unpause. Returns whether it did so.
-    pub(super) async fn thaw_left_frozen(&self, id: ContainerId) -> bool {
+    pub(super) async fn undo_temporary_pause(&self, id: ContainerId) -> bool {
         let bundle = self.bundle(id);
         if !bundle.join(MARKER).exists() {
             return false;
         }
-        let thawed = Thaw { bundle, armed: true }.now().await;
+        let thawed = PauseGuard { bundle, armed: true }.release().await;
         if let Err(error) = &thawed {
             tracing::warn!(container = %id.short(), %error, "failed to unpause a temporarily paused container: use `orca unpause`");
         }
@@ -137,12 +139,12 @@ impl Containers {
 const MARKER: &str = "frozen-for-commit";
 
 /// Unpauses a container on request, or when the guard is dropped.
-struct Thaw {
+struct PauseGuard {
     bundle: PathBuf,
     armed: bool,
 }
 
-impl Thaw {
+impl PauseGuard {
     async fn freeze(bundle: PathBuf) -> Result<Self> {
         let marker = bundle.join(MARKER);
         std::fs::write(&marker, "").map_err(Error::io("write", &marker))?;
@@ -157,7 +159,7 @@ impl Thaw {
         Ok(thaw)
     }
 
-    async fn now(mut self) -> Result<()> {
+    async fn release(mut self) -> Result<()> {
         let thawed = Self::thaw(&self.bundle).await;
         // Disarm only now, so that `drop` still unpauses if this future is cancelled.
         self.armed = false;
@@ -175,7 +177,7 @@ impl Thaw {
     }
 }
 
-impl Drop for Thaw {
+impl Drop for PauseGuard {
     fn drop(&mut self) {
         if self.armed
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
@@ -191,29 +193,29 @@ mod tests {
     use model::shim::{ErrorClass, Reply, Request};
 
     use super::*;
-    use crate::shim_client::tests::{failure, request, say, shim};
+    use crate::shim_client::tests::{failure, request, send_reply, shim};
 
     #[tokio::test]
-    async fn a_thaw_that_is_cut_off_is_done_all_the_same() {
+    async fn cancelled_unpause_is_retried_on_drop() {
         let shim = shim();
-        let thaw = Thaw { bundle: shim.bundle.clone(), armed: true };
+        let thaw = PauseGuard { bundle: shim.bundle.clone(), armed: true };
         // The fake shim never responds.
         let _first = tokio::select! {
-            _ = thaw.now() => panic!("the unpause finished without a response from the shim"),
+            _ = thaw.release() => panic!("the unpause finished without a response from the shim"),
             first = shim.accept() => first,
         };
         assert!(matches!(request(&mut shim.accept().await).await, Request::Resume));
     }
 
     #[tokio::test]
-    async fn what_a_user_has_paused_stays_so() {
+    async fn user_pause_is_not_undone() {
         let shim = shim();
         let refuses = async {
             let mut stream = shim.accept().await;
             assert!(matches!(request(&mut stream).await, Request::Pause));
-            say(&mut stream, &Reply::Error(failure(ErrorClass::WrongState))).await;
+            send_reply(&mut stream, &Reply::Error(failure(ErrorClass::WrongState))).await;
         };
-        let (thaw, ()) = tokio::join!(Thaw::freeze(shim.bundle.clone()), refuses);
+        let (thaw, ()) = tokio::join!(PauseGuard::freeze(shim.bundle.clone()), refuses);
         assert!(thaw.is_err());
         assert!(
             !shim.bundle.join(MARKER).exists(),

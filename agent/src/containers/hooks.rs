@@ -7,60 +7,60 @@ use std::time::Duration;
 use model::shim::ExecRequest;
 use model::{ContainerId, ContainerSpec, Hook};
 
-use super::Shared;
-use crate::health::kept_output;
+use super::ContainerManagerInner;
+use crate::health::truncate_output;
 use crate::shim_client::{self, ShimClientError};
-use crate::task::{Event, HookEnd, Turn};
+use crate::task::{Event, HookPhase, HookResult};
 use crate::{Error, Result, random};
 
 /// The exit code of a process killed by `SIGKILL`.
 const KILLED: u8 = 137;
 
-impl Shared {
+impl ContainerManagerInner {
     /// Runs one hook to completion and reports the result to the state machine.
-    pub async fn hook(self: Arc<Self>, id: ContainerId, turn: Turn, index: u32, thaw: bool) {
+    pub async fn hook(self: Arc<Self>, id: ContainerId, phase: HookPhase, index: u32, thaw: bool) {
         let Some(record) = self.record(id) else { return };
-        let generation = record.life.generation;
+        let generation = record.lifecycle.generation;
         if thaw && let Err(error) = self.executor.set_paused(id, false).await {
             tracing::warn!(container = %record.name, %error, "failed to unpause the container to run its hook");
         }
-        let end = match hook_of(&record.spec, turn, index) {
-            Some(hook) => self.run_hook(id, turn, index, hook).await,
+        let result = match get_hook(&record.spec, phase, index) {
+            Some(hook) => self.run_hook(id, phase, index, hook).await,
             None => {
                 self.drain(&record).await;
-                HookEnd::Passed
+                HookResult::Passed
             }
         };
-        if let HookEnd::Failed(error) | HookEnd::Cut(error) = &end {
+        if let HookResult::Failed(error) | HookResult::Killed(error) = &result {
             tracing::warn!(container = %record.name, "{error}");
         }
-        self.feed(id, Event::Hooked { generation, turn, index, end });
+        self.dispatch(id, Event::HookFinished { generation, phase, index, result });
     }
 
-    async fn run_hook(&self, id: ContainerId, turn: Turn, index: u32, hook: &Hook) -> HookEnd {
-        let what = format!("{turn} hook {} ({})", index + 1, hook.command.join(" "));
-        let limit = self.hook_limit(id, turn);
+    async fn run_hook(&self, id: ContainerId, phase: HookPhase, index: u32, hook: &Hook) -> HookResult {
+        let what = format!("{phase} hook {} ({})", index + 1, hook.command.join(" "));
+        let limit = self.hook_timeout(id, phase);
         let Ok(ended) = tokio::time::timeout(limit, self.exec_hook(id, hook)).await else {
-            return HookEnd::Failed(format!("{what} timed out after {limit:?}"));
+            return HookResult::Failed(format!("{what} timed out after {limit:?}"));
         };
         match ended {
-            Ok((0, _)) => HookEnd::Passed,
-            Ok((KILLED, _)) => HookEnd::Cut(format!("{what} was killed")),
+            Ok((0, _)) => HookResult::Passed,
+            Ok((KILLED, _)) => HookResult::Killed(format!("{what} was killed")),
             Ok((code, output)) => {
-                let output = kept_output(&output);
-                let said = output.trim_end();
-                let colon = if said.is_empty() { "" } else { ": " };
-                HookEnd::Failed(format!("{what} exited with status {code}{colon}{said}"))
+                let output = truncate_output(&output);
+                let detail = output.trim_end();
+                let colon = if detail.is_empty() { "" } else { ": " };
+                HookResult::Failed(format!("{what} exited with status {code}{colon}{detail}"))
             }
             Err(Error::ShimClient(error @ (ShimClientError::NotRunning { .. } | ShimClientError::Lost { .. }))) => {
-                HookEnd::Cut(format!("{what} was interrupted: {error}"))
+                HookResult::Killed(format!("{what} was interrupted: {error}"))
             }
-            Err(error) => HookEnd::Failed(format!("{what} failed to run: {error}")),
+            Err(error) => HookResult::Failed(format!("{what} failed to run: {error}")),
         }
     }
 
-    fn hook_limit(&self, id: ContainerId, turn: Turn) -> Duration {
-        self.state().entries.get(&id).map_or(Duration::MAX, |entry| entry.machine.hook_limit(turn))
+    fn hook_timeout(&self, id: ContainerId, phase: HookPhase) -> Duration {
+        self.state().entries.get(&id).map_or(Duration::MAX, |entry| entry.machine.hook_timeout(phase))
     }
 
     /// Executes a hook and returns its exit code and output. The process is killed on disconnect, because the next
@@ -68,20 +68,20 @@ impl Shared {
     async fn exec_hook(&self, id: ContainerId, hook: &Hook) -> Result<(u8, Vec<u8>)> {
         let exec = ContainerId::from_random(random::bits256()?).to_string();
         let command = hook.command.join(" ");
-        self.tell(id, &format!("exec_create: {command}"), &[("execID", exec.clone())]);
+        self.emit_event(id, &format!("exec_create: {command}"), &[("execID", exec.clone())]);
         let bundle = self.executor.paths().bundle(id);
         let (mut session, _) = shim_client::exec(&bundle, request(hook)).await?;
-        self.tell(id, &format!("exec_start: {command}"), &[("execID", exec.clone())]);
+        self.emit_event(id, &format!("exec_start: {command}"), &[("execID", exec.clone())]);
         let ended = session.output.collect(crate::health::OUTPUT_MAX).await?;
-        self.tell(id, "exec_die", &[("execID", exec), ("exitCode", ended.0.to_string())]);
+        self.emit_event(id, "exec_die", &[("execID", exec), ("exitCode", ended.0.to_string())]);
         Ok(ended)
     }
 }
 
-fn hook_of(spec: &ContainerSpec, turn: Turn, index: u32) -> Option<&Hook> {
-    let hooks = match turn {
-        Turn::PostStart => &spec.post_start,
-        Turn::PreStop => &spec.pre_stop,
+fn get_hook(spec: &ContainerSpec, phase: HookPhase, index: u32) -> Option<&Hook> {
+    let hooks = match phase {
+        HookPhase::PostStart => &spec.post_start,
+        HookPhase::PreStop => &spec.pre_stop,
     };
     hooks.get(usize::try_from(index).ok()?)
 }

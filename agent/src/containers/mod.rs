@@ -1,26 +1,26 @@
 //! Container management: the operations that callers can perform on the node's containers.
 //!
-//! [`Containers`] is a handle to a map of container records and their state machines
-//! ([`Machine`](crate::task::Machine)). Each request becomes an event for one state machine. The resulting actions run
-//! as separate async tasks ([`perform`]) and report back as events.
+//! [`ContainerManager`] is a handle to a map of container records and their state machines
+//! ([`StateMachine`](crate::task::Machine)). Each request becomes an event for one state machine. The resulting actions
+//! run as separate async tasks ([`driver`]) and report back as events.
 
-mod claims;
 mod create;
 mod drain;
-mod entries;
+mod driver;
 mod files;
 mod hooks;
-mod inherit;
-mod names;
+mod index;
+mod name_generator;
 mod networks;
-mod peers;
-mod perform;
+mod ops;
 mod record;
+mod shared_namespaces;
 mod state;
+mod static_ip;
 mod tasks;
 mod update;
-mod verbs;
 mod view;
+mod volumes_from;
 mod wait;
 
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use model::{ContainerId, ContainerSpec, Maker, NetworkMode, PortSpec};
+use model::{AttachConfig, ContainerId, ContainerSpec, NetworkMode, PortSpec};
 use tokio::sync::{Notify, broadcast, watch};
 use tokio::task::JoinSet;
 
@@ -38,18 +38,18 @@ use crate::db::Db;
 use crate::events::Events;
 use crate::executor::Executor;
 use crate::lease::Lease;
-use crate::mounts::{Contents, Volumes};
-use crate::network::Networks;
-use crate::task::{Event, Goal, Stage, StopOptions};
+use crate::mounts::{SecretPayloads, Volumes};
+use crate::network::NetworkController;
+use crate::task::{ContainerState, DesiredState, Event, StopOptions};
 use crate::{Error, Result, clock, signal};
 
 pub use create::{BUILD_LABEL, check_labels};
-pub use files::{FileTask, Reach};
-pub use inherit::warnings as mount_warnings;
-pub use record::{Record, TaskRef, VolumeUse};
+pub use files::{FileScope, FileTask};
+pub use record::{ContainerRecord, TaskRef, VolumeUse};
 pub use update::LimitChange;
 pub use view::{AttachmentView, ContainerView, MountView};
-pub use wait::{WaitCondition, Waited};
+pub use volumes_from::warnings as mount_warnings;
+pub use wait::{WaitCondition, WaitResult};
 
 use state::State;
 
@@ -58,8 +58,8 @@ const EVENT_BACKLOG: usize = 1024;
 
 /// A cloneable handle that manages all containers on the node.
 #[derive(Clone)]
-pub struct Containers {
-    shared: Arc<Shared>,
+pub struct ContainerManager {
+    shared: Arc<ContainerManagerInner>,
 }
 
 /// A request to create a container.
@@ -76,16 +76,16 @@ pub struct CreateContainer {
     /// Whether to also publish all exposed ports.
     pub publish_all: bool,
     /// The streams that the creating client attaches to, and its container ID file.
-    pub maker: Maker,
+    pub attach: AttachConfig,
     /// The task that owns the container, or `None` for a standalone container.
     pub task: Option<TaskRef>,
     /// The payloads of the container's secrets and configs. Empty if managers send them.
-    pub contents: Contents,
+    pub contents: SecretPayloads,
 }
 
 /// The result of creating a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Created {
+pub struct CreatedContainer {
     pub id: ContainerId,
     pub name: String,
     /// Warnings to show to the user.
@@ -104,13 +104,13 @@ pub struct ContainerEvent {
 /// attaching client misses no output.
 type AttachHook = Box<dyn FnOnce(PathBuf) -> BoxFuture<'static, Result<()>> + Send>;
 
-pub(crate) struct Shared {
+pub(crate) struct ContainerManagerInner {
     state: Mutex<State>,
     db: Db,
     executor: Arc<Executor>,
     events: broadcast::Sender<ContainerEvent>,
     /// The user-visible event log (`orca events`).
-    notices: Arc<Events>,
+    event_log: Arc<Events>,
     /// A counter that increases whenever a container or volume changes.
     changes: watch::Sender<u64>,
     /// Wakes the timer when deadlines have changed.
@@ -121,25 +121,25 @@ pub(crate) struct Shared {
     /// The actions in progress.
     work: Mutex<JoinSet<()>>,
     /// Locks for the build cache directories, which persist across builds.
-    build_caches: Locks,
+    build_caches: NamedLocks,
     /// The lease that allows singleton tasks to run on this node.
     lease: Lease,
 }
 
 /// A set of async locks, keyed by name.
 #[derive(Default)]
-pub struct Locks(Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>);
+pub struct NamedLocks(Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>);
 
-impl Locks {
+impl NamedLocks {
     /// Returns the lock for `name`, creating it if necessary.
-    pub fn of(&self, name: &str) -> Arc<tokio::sync::Mutex<()>> {
+    pub fn get(&self, name: &str) -> Arc<tokio::sync::Mutex<()>> {
         let mut locks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         locks.retain(|_, lock| Arc::strong_count(lock) > 1);
         locks.entry(name.to_owned()).or_default().clone()
     }
 }
 
-impl Shared {
+impl ContainerManagerInner {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -156,22 +156,22 @@ impl Shared {
     }
 }
 
-impl Containers {
+impl ContainerManager {
     /// Creates an empty container manager. Call [`recover`](Self::recover) to load the persisted containers.
-    pub(crate) fn new(db: Db, executor: Arc<Executor>, notices: Arc<Events>) -> Self {
-        let shared = Arc::new(Shared {
-            lease: Lease::of(executor.paths().lease()),
+    pub(crate) fn new(db: Db, executor: Arc<Executor>, event_log: Arc<Events>) -> Self {
+        let shared = Arc::new(ContainerManagerInner {
+            lease: Lease::load(executor.paths().lease()),
             state: Mutex::default(),
             db,
             executor,
             events: broadcast::Sender::new(EVENT_BACKLOG),
-            notices,
+            event_log,
             changes: watch::Sender::new(0),
             wake: Notify::new(),
             hooks: Mutex::default(),
             closed: AtomicBool::new(false),
             work: Mutex::default(),
-            build_caches: Locks::default(),
+            build_caches: NamedLocks::default(),
         });
         Self { shared }
     }
@@ -186,7 +186,7 @@ impl Containers {
     /// # Errors
     /// Returns [`Error::NameInUse`] or [`Error::Name`] for an unusable name. Also fails if the image or a network is
     /// missing, or if the spec is invalid.
-    pub async fn create(&self, request: CreateContainer) -> Result<Created> {
+    pub async fn create(&self, request: CreateContainer) -> Result<CreatedContainer> {
         if self.shared.closed.load(Ordering::Acquire) {
             return Err(Error::BeingReset);
         }
@@ -202,10 +202,10 @@ impl Containers {
             let state = self.shared.state();
             let entry = state.get(id)?;
             let name = || entry.record.name.clone();
-            match entry.machine.stage() {
+            match entry.machine.state() {
                 _ if entry.machine.is_paused() => return Err(Error::Paused { name: name() }),
-                Stage::Running { .. } if !entry.machine.is_stopped() => return Ok(()),
-                Stage::Removing | Stage::Removed => return Err(Error::BeingRemoved { name: name() }),
+                ContainerState::Running { .. } if !entry.machine.is_stopped() => return Ok(()),
+                ContainerState::Removing | ContainerState::Removed => return Err(Error::BeingRemoved { name: name() }),
                 _ => {}
             }
             if entry.record.task.is_some() && entry.machine.task_state().is_terminal() {
@@ -214,7 +214,7 @@ impl Containers {
             entry.progress.subscribe()
         };
         let before = progress.borrow().clone();
-        self.shared.feed(id, Event::Run);
+        self.shared.dispatch(id, Event::Run);
         wait::started(progress, &before).await
     }
 
@@ -244,8 +244,8 @@ impl Containers {
     pub async fn stop(&self, id: ContainerId, timeout: Option<Duration>, signal: Option<&str>) -> Result<()> {
         let options = StopOptions { signal: signal.map(signal::parse).transpose()?, grace: timeout };
         let progress = self.shared.state().get(id)?.progress.subscribe();
-        self.shared.feed(id, Event::Stop(options));
-        wait::at_rest(progress).await;
+        self.shared.dispatch(id, Event::Stop(options));
+        wait::stopped(progress).await;
         Ok(())
     }
 
@@ -264,9 +264,9 @@ impl Containers {
             entry.progress.subscribe()
         };
         let before = progress.borrow().clone();
-        self.shared.feed(id, Event::Restart { count: None, options });
+        self.shared.dispatch(id, Event::Restart { count: None, options });
         wait::started(progress, &before).await?;
-        self.shared.tell(id, "restart", &[]);
+        self.shared.emit_event(id, "restart", &[]);
         Ok(())
     }
 
@@ -285,8 +285,8 @@ impl Containers {
             }
             entry.progress.subscribe()
         };
-        let before = progress.borrow().unremoved;
-        self.shared.feed(id, Event::Goal(Goal::Remove { volumes, force }));
+        let before = progress.borrow().remove_failures;
+        self.shared.dispatch(id, Event::SetDesiredState(DesiredState::Remove { volumes, force }));
         wait::removed(progress, before).await?;
         self.shared.db.flush().await
     }
@@ -295,7 +295,7 @@ impl Containers {
     ///
     /// # Errors
     /// Returns [`Error::NoSuchContainer`].
-    pub async fn wait(&self, id: ContainerId, condition: WaitCondition) -> Result<Waited> {
+    pub async fn wait(&self, id: ContainerId, condition: WaitCondition) -> Result<WaitResult> {
         let progress = self.shared.state().get(id)?.progress.subscribe();
         Ok(wait::until(progress, condition).await)
     }
@@ -338,7 +338,7 @@ impl Containers {
     ///
     /// # Errors
     /// Fails if the copy cannot be written, for example because the disk is full.
-    pub fn program(&self) -> Result<PathBuf> {
+    pub fn init_binary(&self) -> Result<PathBuf> {
         Ok(crate::mounts::init(self.shared.executor.paths())?.source)
     }
 
@@ -354,14 +354,14 @@ impl Containers {
 
     /// Returns the host PID of the container's init process, or `None` if it is not running.
     pub fn pid(&self, id: ContainerId) -> Option<u32> {
-        match self.shared.state().entries.get(&id)?.machine.stage() {
-            Stage::Running { pid, .. } => Some(pid),
+        match self.shared.state().entries.get(&id)?.machine.state() {
+            ContainerState::Running { pid, .. } => Some(pid),
             _ => None,
         }
     }
 
     /// Returns the locks for the build cache directories, which persist across builds.
-    pub fn build_caches(&self) -> &Locks {
+    pub fn build_caches(&self) -> &NamedLocks {
         &self.shared.build_caches
     }
 
@@ -371,7 +371,7 @@ impl Containers {
     }
 
     /// Returns information about the host.
-    pub fn host(&self) -> &crate::bundle::Host {
+    pub fn host(&self) -> &crate::bundle::HostInfo {
         self.shared.executor.host()
     }
 
@@ -386,7 +386,7 @@ impl Containers {
     }
 
     /// Returns the registries and peer nodes from which missing images are pulled.
-    pub fn sources(&self) -> &Arc<crate::neighbours::Sources> {
+    pub fn sources(&self) -> &Arc<crate::peer_images::ImageSources> {
         self.shared.executor.sources()
     }
 
@@ -396,7 +396,7 @@ impl Containers {
     }
 
     /// Returns the node's network controller.
-    pub fn networks(&self) -> &Arc<Networks> {
+    pub fn networks(&self) -> &Arc<NetworkController> {
         self.shared.executor.networks()
     }
 
@@ -407,10 +407,10 @@ impl Containers {
 
     /// Returns one container for each image that a container runs or mounts, preferring running containers. A container
     /// whose image is not resolved yet is not counted.
-    pub fn image_users(&self) -> image::catalog::Users {
-        let mut users = image::catalog::Users::new();
+    pub fn image_users(&self) -> image::catalog::ImageUsers {
+        let mut users = image::catalog::ImageUsers::new();
         for entry in self.shared.state().entries.values() {
-            let running = matches!(entry.machine.stage(), Stage::Running { .. });
+            let running = matches!(entry.machine.state(), ContainerState::Running { .. });
             let mounted = entry.record.spec.mounts.iter().filter_map(|mount| match &mount.source {
                 model::MountSource::Image { id, .. } => id.as_ref(),
                 _ => None,
@@ -418,7 +418,7 @@ impl Containers {
             for id in std::iter::once(&entry.record.image_id).chain(mounted) {
                 let Ok(id) = id.parse::<image::Digest>() else { continue };
                 if running || !users.contains_key(&id) {
-                    users.insert(id, image::catalog::User { container: entry.record.id.short(), running });
+                    users.insert(id, image::catalog::ImageUser { container: entry.record.id.short(), running });
                 }
             }
         }
@@ -429,12 +429,12 @@ impl Containers {
     pub fn users_of_volume(&self, name: &str) -> Vec<ContainerId> {
         let owner = self.volumes().get(name).and_then(|volume| volume.owner);
         let state = self.shared.state();
-        let takes = |record: &Record| {
-            let place = record.task.zip(owner.as_ref());
+        let takes = |record: &ContainerRecord| {
+            let ownership = record.task.zip(owner.as_ref());
             record.image_id.is_empty()
-                && place.is_some_and(|(task, owner)| (task.service, task.slot) == (owner.service, owner.slot))
+                && ownership.is_some_and(|(task, owner)| (task.service, task.slot) == (owner.service, owner.slot))
         };
-        let uses = |record: &Record| record.volumes.iter().any(|volume| volume.name == name) || takes(record);
+        let uses = |record: &ContainerRecord| record.volumes.iter().any(|volume| volume.name == name) || takes(record);
         state.entries.values().filter(|entry| uses(&entry.record)).map(|entry| entry.record.id).collect()
     }
 
@@ -448,7 +448,7 @@ impl Containers {
             Err(Error::NoSuchVolume(_)) if force => return Ok(()),
             done => done?,
         }
-        self.shared.tell_of_volumes("destroy", &[name.to_owned()]);
+        self.shared.emit_volume_events("destroy", &[name.to_owned()]);
         self.shared.changes.send_modify(|count| *count += 1);
         self.shared.db.flush().await
     }
@@ -469,7 +469,7 @@ impl Containers {
             record
         };
         self.shared.db.flush().await?;
-        self.shared.tell_of_volumes("create", std::slice::from_ref(&record.name));
+        self.shared.emit_volume_events("create", std::slice::from_ref(&record.name));
         self.shared.changes.send_modify(|count| *count += 1);
         Ok(record)
     }
@@ -481,7 +481,7 @@ impl Containers {
 
     /// Returns the node's event log.
     pub fn events(&self) -> &Events {
-        &self.shared.notices
+        &self.shared.event_log
     }
 
     /// Returns the lease that allows singleton tasks to run on this node.
@@ -495,7 +495,7 @@ impl Containers {
     }
 
     /// Aborts all actions in progress, as a daemon exit would. The next daemon resumes them.
-    pub(crate) async fn abandon(&self) {
+    pub(crate) async fn abort_actions(&self) {
         let mut work = std::mem::take(&mut *self.shared.work.lock().unwrap_or_else(PoisonError::into_inner));
         work.shutdown().await;
     }

@@ -2,14 +2,14 @@
 
 use model::{AttachmentSpec, ContainerId, LocalNetwork, NetworkId, NetworkMode};
 
-use super::create::linked;
-use super::{Containers, Record, Shared, State};
-use crate::events::Kind;
+use super::create::resolve_links;
+use super::{ContainerManager, ContainerManagerInner, ContainerRecord, State};
+use crate::events::EventType;
 use crate::network::{CreateNetwork, NetworkView};
-use crate::task::Stage;
+use crate::task::ContainerState;
 use crate::{Error, Result};
 
-impl Containers {
+impl ContainerManager {
     /// Creates a local-scope network. The network is on disk when this returns.
     ///
     /// # Errors
@@ -17,10 +17,10 @@ impl Containers {
     pub async fn create_network(&self, request: CreateNetwork) -> Result<LocalNetwork> {
         let network = self.shared.executor.networks().create(request)?;
         if let Err(error) = self.shared.db.create_network(&network).await {
-            self.shared.executor.networks().discard(network.id);
+            self.shared.executor.networks().remove_local(network.id);
             return Err(error);
         }
-        self.shared.tell_network("create", network.id, &network.name, None);
+        self.shared.emit_network_event("create", network.id, &network.name, None);
         Ok(network)
     }
 
@@ -39,7 +39,7 @@ impl Containers {
             let reason = "it belongs to a project: use `orca down` to remove it with the project".into();
             return Err(Error::Network { name, reason });
         }
-        self.discard_unless(&view, running_on)?;
+        self.remove_network_if_unused(&view, running_on)?;
         self.shared.db.flush().await?;
         Ok(name)
     }
@@ -55,7 +55,7 @@ impl Containers {
             if view.is_predefined() || view.assigned || !wanted(&view.network) {
                 continue;
             }
-            if self.discard_unless(&view, users).is_ok() {
+            if self.remove_network_if_unused(&view, users).is_ok() {
                 removed.push(view.network.name);
             }
         }
@@ -66,15 +66,19 @@ impl Containers {
 
     /// Removes a network unless `users` reports containers on it. Holds the container state lock, so that no container
     /// can connect in between.
-    fn discard_unless(&self, view: &NetworkView, users: impl Fn(&State, &NetworkView) -> Vec<String>) -> Result<()> {
+    fn remove_network_if_unused(
+        &self,
+        view: &NetworkView,
+        users: impl Fn(&State, &NetworkView) -> Vec<String>,
+    ) -> Result<()> {
         let state = self.shared.state();
         let containers = users(&state, view);
         if !containers.is_empty() {
             return Err(Error::NetworkInUse { name: view.network.name.clone(), containers });
         }
-        self.shared.executor.networks().discard(view.network.id);
+        self.shared.executor.networks().remove_local(view.network.id);
         self.shared.db.delete_network(view.network.id);
-        self.shared.tell_network("destroy", view.network.id, &view.network.name, None);
+        self.shared.emit_network_event("destroy", view.network.id, &view.network.name, None);
         Ok(())
     }
 
@@ -97,11 +101,11 @@ impl Containers {
             if specs.iter().any(|other| other.network == name) {
                 return Err(Error::AlreadyConnected { container: record.name.clone(), network: name });
             }
-            pin(&mut specs, networks.device_names(record));
+            pin_interface_names(&mut specs, networks.interface_names(record));
             let preferred = specs.iter().take_while(|other| other.gateway_priority >= spec.gateway_priority).count();
             specs.insert(preferred, AttachmentSpec { network: name, local: !view.assigned, ..spec });
-            record.network = linked(state, NetworkMode::Networks(specs))?;
-            record.attachments = networks.addresses(record, &state.entries.held_addresses(id))?;
+            record.network = resolve_links(state, NetworkMode::Networks(specs))?;
+            record.attachments = networks.allocate_addresses(record, &state.entries.held_addresses(id))?;
             Ok(())
         })
         .await
@@ -118,7 +122,7 @@ impl Containers {
             let found = networks.find(network).ok().map(|view| view.network);
             let name = found.as_ref().map_or(network, |network| &network.name).to_owned();
             let mut specs = record.network.attachments().to_vec();
-            pin(&mut specs, networks.device_names(record));
+            pin_interface_names(&mut specs, networks.interface_names(record));
             let before = specs.len();
             specs.retain(|spec| spec.network != name);
             if specs.len() == before {
@@ -126,7 +130,7 @@ impl Containers {
             }
             let kept = |id| {
                 specs.iter().any(|spec| {
-                    networks.named(&spec.network, record.task.is_none() || spec.local).is_some_and(|n| n.id == id)
+                    networks.get_by_name(&spec.network, record.task.is_none() || spec.local).is_some_and(|n| n.id == id)
                 })
             };
             record.attachments.retain(|attachment| kept(attachment.network));
@@ -141,7 +145,7 @@ impl Containers {
     async fn change_networks(
         &self,
         id: ContainerId,
-        change: impl FnOnce(&Shared, &State, &mut Record) -> Result<()>,
+        change: impl FnOnce(&ContainerManagerInner, &State, &mut ContainerRecord) -> Result<()>,
     ) -> Result<()> {
         let shared = &self.shared;
         let networks = shared.executor.networks();
@@ -168,21 +172,21 @@ impl Containers {
         }
         let saved = shared.state().get(id)?.record.clone();
         shared.db.create_container(&saved, &[]).await?;
-        let runs = matches!(shared.state().get(id)?.machine.stage(), Stage::Running { .. });
+        let runs = matches!(shared.state().get(id)?.machine.state(), ContainerState::Running { .. });
         if runs {
-            shared.executor.rename(&before, &record).await?;
-            let gone = before
+            shared.executor.update_network_files(&before, &record).await?;
+            let removed = before
                 .attachments
                 .iter()
                 .filter(|old| !record.attachments.iter().any(|new| new.network == old.network));
-            gone.for_each(|old| shared.tell_network("disconnect", old.network, "", Some(id)));
+            removed.for_each(|old| shared.emit_network_event("disconnect", old.network, "", Some(id)));
             let new = record
                 .attachments
                 .iter()
                 .filter(|new| !before.attachments.iter().any(|old| old.network == new.network));
-            new.for_each(|new| shared.tell_network("connect", new.network, "", Some(id)));
+            new.for_each(|new| shared.emit_network_event("connect", new.network, "", Some(id)));
         }
-        shared.announce(id, false);
+        shared.notify_changed(id, false);
         Ok(())
     }
 
@@ -196,35 +200,40 @@ impl Containers {
     }
 }
 
-impl Shared {
+impl ContainerManagerInner {
     /// Emits a network event. If `name` is empty, the network's name is looked up.
-    fn tell_network(&self, action: &str, id: NetworkId, name: &str, container: Option<ContainerId>) {
+    fn emit_network_event(&self, action: &str, id: NetworkId, name: &str, container: Option<ContainerId>) {
         let name = match name {
-            "" => self.executor.networks().describe(id).map(|network| network.name).unwrap_or_default(),
+            "" => self.executor.networks().network_plan(id).map(|network| network.name).unwrap_or_default(),
             name => name.to_owned(),
         };
-        let mut more = vec![("name", name), ("type", "bridge".to_owned())];
-        more.extend(container.map(|container| ("container", container.to_string())));
-        self.notices.record(Kind::Network, action, id.to_string(), &more);
+        let mut attributes = vec![("name", name), ("type", "bridge".to_owned())];
+        attributes.extend(container.map(|container| ("container", container.to_string())));
+        self.event_log.record(EventType::Network, action, id.to_string(), &attributes);
     }
 }
 
 /// Stores each attachment's current interface name, so that no interface is renamed while the container runs.
-fn pin(specs: &mut [AttachmentSpec], names: Vec<String>) {
+fn pin_interface_names(specs: &mut [AttachmentSpec], names: Vec<String>) {
     for (spec, name) in specs.iter_mut().zip(names) {
         spec.interface_name.get_or_insert(name);
     }
 }
 
-fn on(record: &Record, view: &NetworkView) -> bool {
+fn is_attached(record: &ContainerRecord, view: &NetworkView) -> bool {
     record.attachments.iter().any(|attachment| attachment.network == view.network.id)
 }
 
 fn running_on(state: &State, view: &NetworkView) -> Vec<String> {
-    let running = state.entries.values().filter(|entry| entry.machine.is_active() && on(&entry.record, view));
+    let running = state.entries.values().filter(|entry| entry.machine.is_active() && is_attached(&entry.record, view));
     running.map(|entry| entry.record.name.clone()).collect()
 }
 
 fn users(state: &State, view: &NetworkView) -> Vec<String> {
-    state.entries.values().filter(|entry| on(&entry.record, view)).map(|entry| entry.record.name.clone()).collect()
+    state
+        .entries
+        .values()
+        .filter(|entry| is_attached(&entry.record, view))
+        .map(|entry| entry.record.name.clone())
+        .collect()
 }

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use model::{
-    Attachment, ContainerId, ContainerPhase, ContainerSpec, ContainerStatus, Maker, NetworkMode, PortSpec, RunIntent,
-    ServiceId, Task, TaskId, TaskStatus, Timestamp,
+    AttachConfig, Attachment, ContainerId, ContainerPhase, ContainerSpec, ContainerStatus, NetworkMode, PortSpec,
+    RunRequest, ServiceId, Task, TaskId, TaskStatus, Timestamp,
 };
 
 use crate::mounts::VolumeOwner;
-use crate::task::{Exit, Goal, Machine, Saved, Stage, Turn};
+use crate::task::{ContainerState, DesiredState, Exit, HookPhase, PersistedState, StateMachine};
 
 /// The Compose labels that identify a container's project and service, and mark one-off containers.
 const PROJECT: &str = "com.docker.compose.project";
@@ -17,7 +17,7 @@ const ONE_OFF: &str = "com.docker.compose.oneoff";
 
 /// A container as stored in the database.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Record {
+pub struct ContainerRecord {
     pub id: ContainerId,
     /// The container name, which is unique on the node.
     pub name: String,
@@ -32,7 +32,7 @@ pub struct Record {
     /// The `--volumes-from` arguments, as `CONTAINER[:ro]`. The inherited mounts are included in the spec.
     pub volumes_from: Vec<String>,
     /// The streams that the creating client attached to, and its container ID file.
-    pub maker: Maker,
+    pub attach: AttachConfig,
     /// The task that owns the container, or `None` for a standalone container.
     pub task: Option<TaskRef>,
     /// The digest of the image's config. Empty until the image has been resolved.
@@ -47,14 +47,14 @@ pub struct Record {
     /// The container's volumes and their mount targets.
     pub volumes: Vec<VolumeUse>,
     /// The last stop, start or restart request that was applied to the container's task.
-    pub intent: RunIntent,
+    pub intent: RunRequest,
     /// The state machine's persisted state, which survives a daemon restart.
-    pub life: Saved,
+    pub lifecycle: PersistedState,
     /// The last reported status of the task.
     pub status: TaskStatus,
 }
 
-impl Record {
+impl ContainerRecord {
     /// Returns the Compose project that the container belongs to.
     ///
     /// Like the other accessors below, this ignores the labels of the image: an image must not be able to make its
@@ -69,7 +69,7 @@ impl Record {
     }
 
     /// Returns whether the container may run only while the node holds a lease.
-    pub fn is_leased(&self) -> bool {
+    pub fn needs_lease(&self) -> bool {
         self.task.is_some_and(|task| task.fence.is_some())
     }
 
@@ -96,13 +96,13 @@ pub struct TaskRef {
 
 impl TaskRef {
     /// Creates a reference to `task`.
-    pub fn of(task: &Task) -> Self {
-        let Task { id: task, service, slot, spec_version, volumes_since, fence, .. } = *task;
-        Self { task, service, slot, spec_version, volumes_since, fence }
+    pub fn from_task(task: &Task) -> Self {
+        let Task { id: task, service, slot, spec_version, volumes_since, fencing_token, .. } = *task;
+        Self { task, service, slot, spec_version, volumes_since, fence: fencing_token }
     }
 
     /// Returns the owner to record for an anonymous volume that this task mounts at `target`.
-    pub fn place(&self, target: &str) -> VolumeOwner {
+    pub fn volume_owner(&self, target: &str) -> VolumeOwner {
         let Self { service, slot, spec_version, .. } = *self;
         VolumeOwner { service, slot, target: target.to_owned(), spec_version }
     }
@@ -120,10 +120,10 @@ pub struct VolumeUse {
 }
 
 /// Builds the externally visible status of a container from its record and state machine.
-pub fn container_status(record: &Record, machine: &Machine) -> ContainerStatus {
+pub fn container_status(record: &ContainerRecord, machine: &StateMachine) -> ContainerStatus {
     let last = machine.last_exit();
-    let (pid, started_at) = match machine.stage() {
-        Stage::Running { pid, started_at } => (Some(pid), started_at),
+    let (pid, started_at) = match machine.state() {
+        ContainerState::Running { pid, started_at } => (Some(pid), started_at),
         _ => (None, last.map_or(Timestamp::NEVER, |exit: Exit| exit.started_at)),
     };
     ContainerStatus {
@@ -142,29 +142,33 @@ pub fn container_status(record: &Record, machine: &Machine) -> ContainerStatus {
 }
 
 /// Builds the task status to report. The caller sets its revision and timestamp.
-pub fn task_status(record: &Record, machine: &Machine) -> TaskStatus {
+pub fn task_status(record: &ContainerRecord, machine: &StateMachine) -> TaskStatus {
     let container = container_status(record, machine);
-    let message = match (machine.stage(), container.phase) {
-        (Stage::New | Stage::Preparing, _) => {
+    let message = match (machine.state(), container.phase) {
+        (ContainerState::New | ContainerState::Preparing, _) => {
             let image = record.spec.image.split('@').next().unwrap_or_default();
             format!("preparing image {image}, volumes and networks")
         }
-        (Stage::Prepared, _) => "ready to start".into(),
-        (Stage::Starting, _) => "starting".into(),
-        (Stage::Running { .. }, _) => match machine.hook() {
-            Some((Turn::PreStop, index)) if index as usize >= record.spec.pre_stop.len() => "running".into(),
+        (ContainerState::Prepared, _) => "ready to start".into(),
+        (ContainerState::Starting, _) => "starting".into(),
+        (ContainerState::Running { .. }, _) => match machine.hook() {
+            Some((HookPhase::PreStop, index)) if index as usize >= record.spec.pre_stop.len() => "running".into(),
             Some((turn, index)) => format!("running, with {turn} hook {}", index + 1),
             None => "running".into(),
         },
-        (Stage::Waiting { .. }, _) => format!("restarting after code {}", container.exit_code.unwrap_or_default()),
-        (Stage::Exited, ContainerPhase::Exited) if machine.is_stopped() => "stopped by user".into(),
-        (Stage::Exited, _) if machine.goal() == Goal::Hold => "on hold until this node can reach a manager".into(),
-        (Stage::Exited, ContainerPhase::Exited) => {
+        (ContainerState::Waiting { .. }, _) => {
+            format!("restarting after code {}", container.exit_code.unwrap_or_default())
+        }
+        (ContainerState::Exited, ContainerPhase::Exited) if machine.is_stopped() => "stopped by user".into(),
+        (ContainerState::Exited, _) if machine.desired_state() == DesiredState::AwaitLease => {
+            "on hold until this node can reach a manager".into()
+        }
+        (ContainerState::Exited, ContainerPhase::Exited) => {
             format!("exited with code {}", container.exit_code.unwrap_or_default())
         }
-        (Stage::Exited, _) => "could not be started".into(),
-        (Stage::Rejected, _) => "could not be prepared".into(),
-        (Stage::Removing | Stage::Removed, _) => "being removed".into(),
+        (ContainerState::Exited, _) => "could not be started".into(),
+        (ContainerState::Rejected, _) => "could not be prepared".into(),
+        (ContainerState::Removing | ContainerState::Removed, _) => "being removed".into(),
     };
     TaskStatus {
         state: machine.task_state(),

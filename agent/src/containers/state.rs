@@ -5,19 +5,19 @@ use std::collections::BTreeMap;
 use model::{ContainerId, NetworkMode, TaskId, TaskStatus};
 use tokio::sync::watch;
 
-use super::claims::Claims;
-use super::entries::{Entries, Mark};
-use super::peers::Run;
-use super::record::{Record, task_status};
-use crate::network::Partner;
+use super::index::{ContainerIndex, IndexKey};
+use super::record::{ContainerRecord, task_status};
+use super::shared_namespaces::RunId;
+use super::static_ip::Claims;
+use crate::network::NetnsOwner;
 use crate::paths::Paths;
-use crate::task::{Action, Event, Exit, Machine, Now, Stage};
+use crate::task::{Action, ContainerState, Event, Exit, Now, StateMachine};
 use crate::{Error, Result};
 
 /// The state of all containers on the node.
 #[derive(Debug, Default)]
 pub struct State {
-    pub entries: Entries,
+    pub entries: ContainerIndex,
     /// The last statuses of tasks whose container was removed or never created.
     pub reports: BTreeMap<TaskId, TaskStatus>,
     pub claims: Claims,
@@ -26,14 +26,14 @@ pub struct State {
 /// The in-memory state of one container.
 #[derive(Debug)]
 pub struct Entry {
-    pub record: Record,
-    pub machine: Machine,
+    pub record: ContainerRecord,
+    pub machine: StateMachine,
     /// Publishes the container's progress to waiters.
     pub progress: watch::Sender<Progress>,
     /// The runs of the namespace owners that last caused this container to be restarted.
-    pub restarted_for: Vec<Run>,
+    pub restarted_for: Vec<RunId>,
     /// The generation of the last run that was assigned its addresses.
-    pub addressed: u64,
+    pub addressed_generation: u64,
 }
 
 /// The container state that waiters observe. It uses counters, so that a waiter cannot miss a transition between two
@@ -47,7 +47,7 @@ pub struct Progress {
     /// Docker's exit code and the error message of the last failure.
     pub failure: Option<(i32, String)>,
     /// The number of failed removals.
-    pub unremoved: u64,
+    pub remove_failures: u64,
     /// The number of runs that have exited, including failed starts.
     pub exits: u64,
     /// The exit status of the last run.
@@ -62,36 +62,42 @@ pub struct Progress {
 
 /// The result of applying an event to a container.
 #[derive(Debug, Default)]
-pub struct Outcome {
+pub struct StepOutcome {
     /// The actions to execute.
     pub actions: Vec<Action>,
     /// The record to save, if it has changed.
-    pub save: Option<Record>,
+    pub save: Option<ContainerRecord>,
     /// Whether the container has been removed.
     pub removed: bool,
 }
 
 impl Entry {
-    pub fn new(record: Record, machine: Machine) -> Self {
+    pub fn new(record: ContainerRecord, machine: StateMachine) -> Self {
         let (active, stopped, exit) = (machine.is_active(), machine.is_stopped(), machine.last_exit());
         let progress = Progress { active, stopped, exit, ..Progress::default() };
-        Self { record, machine, progress: watch::Sender::new(progress), restarted_for: Vec::new(), addressed: 0 }
+        Self {
+            record,
+            machine,
+            progress: watch::Sender::new(progress),
+            restarted_for: Vec::new(),
+            addressed_generation: 0,
+        }
     }
 
     /// Returns whether the container holds its addresses exclusively. A stopped container only remembers them, and so
     /// does a starting container until they are revalidated.
     pub fn has_addresses(&self) -> bool {
-        match self.machine.stage() {
-            Stage::Starting => self.addressed == self.machine.generation(),
+        match self.machine.state() {
+            ContainerState::Starting => self.addressed_generation == self.machine.generation(),
             _ => self.machine.is_active(),
         }
     }
 
     /// Applies an event to the state machine, and updates the record, the task status and the waiters.
-    pub fn step(&mut self, event: Event, now: Now) -> Outcome {
+    pub fn step(&mut self, event: Event, now: Now) -> StepOutcome {
         let before = self.machine.last_exit();
         let started = matches!(event, Event::Started { .. });
-        let unremoved = matches!(event, Event::RemoveFailed(_));
+        let remove_failed = matches!(event, Event::RemoveFailed(_));
         let failure = match &event {
             Event::StartFailed { code, error, .. } => Some((*code, error.clone())),
             Event::PrepareFailed(error) | Event::RemoveFailed(error) => Some((125, error.clone())),
@@ -100,12 +106,12 @@ impl Entry {
         let actions = self.machine.step(event, now);
         let after = self.machine.last_exit();
         let exited = before != after || failure.is_some();
-        let removed = self.machine.stage() == Stage::Removed;
+        let removed = self.machine.state() == ContainerState::Removed;
         let (active, stopped) = (self.machine.is_active(), self.machine.is_stopped());
         self.progress.send_if_modified(|progress| {
             let old = progress.clone();
             progress.starts += u64::from(started);
-            progress.unremoved += u64::from(unremoved);
+            progress.remove_failures += u64::from(remove_failed);
             if let Some(failure) = failure {
                 progress.failures += 1;
                 progress.failure = Some(failure);
@@ -116,12 +122,12 @@ impl Entry {
             *progress != old
         });
         let save = self.refresh(now).then(|| self.record.clone());
-        Outcome { actions, save, removed }
+        StepOutcome { actions, save, removed }
     }
 
     /// Copies the state machine's state into the record and the task status. Returns whether either changed.
     pub fn refresh(&mut self, now: Now) -> bool {
-        let life = self.machine.save();
+        let lifecycle = self.machine.save();
         let mut status = task_status(&self.record, &self.machine);
         (status.revision, status.at) = (self.record.status.revision, self.record.status.at);
         let reported = status != self.record.status;
@@ -130,8 +136,8 @@ impl Entry {
             status.at = now.wall;
             self.record.status = status;
         }
-        let changed = life != self.record.life;
-        self.record.life = life;
+        let changed = lifecycle != self.record.lifecycle;
+        self.record.lifecycle = lifecycle;
         changed || reported
     }
 }
@@ -159,8 +165,8 @@ impl State {
             return Ok(id);
         }
         let hex = !text.is_empty() && text.bytes().all(|b| b.is_ascii_hexdigit());
-        let fits = |id: &&ContainerId| hex && id.to_string().starts_with(&text.to_ascii_lowercase());
-        let mut matches = self.entries.keys().filter(fits);
+        let has_prefix = |id: &&ContainerId| hex && id.to_string().starts_with(&text.to_ascii_lowercase());
+        let mut matches = self.entries.keys().filter(has_prefix);
         match (matches.next(), matches.count()) {
             (Some(id), 0) => Ok(*id),
             (Some(_), more) => Err(Error::AmbiguousContainer { prefix: text.into(), count: more + 1 }),
@@ -170,13 +176,13 @@ impl State {
 
     /// Returns the ID of the container with this name.
     pub fn by_name(&self, name: &str) -> Option<ContainerId> {
-        self.entries.with(&Mark::Name(name.into())).next().map(|entry| entry.record.id)
+        self.entries.with_key(&IndexKey::Name(name.into())).next().map(|entry| entry.record.id)
     }
 
     /// Returns the ID of this task's container.
     pub fn by_task(&self, task: TaskId) -> Option<ContainerId> {
-        let is_its = |entry: &Entry| entry.record.task.is_some_and(|owner| owner.task == task);
-        self.entries.iter().find(|(_, entry)| is_its(entry)).map(|(id, _)| *id)
+        let belongs_to_task = |entry: &Entry| entry.record.task.is_some_and(|owner| owner.task == task);
+        self.entries.iter().find(|(_, entry)| belongs_to_task(entry)).map(|(id, _)| *id)
     }
 
     /// Returns the containers whose network `record` may join: the container that it names, or all containers of the
@@ -184,20 +190,21 @@ impl State {
     ///
     /// # Errors
     /// Returns [`Error::NoSuchContainer`] or [`Error::AmbiguousContainer`].
-    pub fn network_owners<'a>(&'a self, record: &'a Record) -> Result<Vec<&'a Entry>> {
+    pub fn network_owners<'a>(&'a self, record: &'a ContainerRecord) -> Result<Vec<&'a Entry>> {
         match &record.network {
             NetworkMode::Container(name) => Ok(vec![self.get(self.resolve(name)?)?]),
-            NetworkMode::Service(key) => Ok(self.members(record, key).collect()),
+            NetworkMode::Service(key) => Ok(self.service_containers(record, key).collect()),
             NetworkMode::None | NetworkMode::Host | NetworkMode::Networks(_) => Ok(Vec::new()),
         }
     }
 
     /// Returns the running container whose network namespace `record` joins. For a service, this is the container in
     /// the lowest slot.
-    pub fn partner(&self, record: &Record, paths: &Paths) -> Result<Partner> {
-        let refuse = |name: &str, reason: &str| Error::Network { name: name.into(), reason: reason.into() };
-        let runs =
-            |entry: &&Entry| matches!(entry.machine.stage(), Stage::Running { .. }) && !entry.machine.is_ending();
+    pub fn netns_owner(&self, record: &ContainerRecord, paths: &Paths) -> Result<NetnsOwner> {
+        let network_error = |name: &str, reason: &str| Error::Network { name: name.into(), reason: reason.into() };
+        let runs = |entry: &&Entry| {
+            matches!(entry.machine.state(), ContainerState::Running { .. }) && !entry.machine.is_stopping()
+        };
         let slot = |entry: &&Entry| entry.record.task.map(|task| task.slot);
         let owners = self.network_owners(record)?;
         let is_own = owners.iter().any(|owner| owner.record.id == record.id);
@@ -205,38 +212,44 @@ impl State {
         let name = match (&record.network, other.or_else(|| owners.first().copied())) {
             (NetworkMode::Service(key), None) => format!("service:{key}"),
             (_, Some(owner)) => format!("container:{}", owner.record.name),
-            (_, None) => return Err(refuse(&record.name, "the container does not share another container's network")),
+            (_, None) => {
+                return Err(network_error(&record.name, "the container does not share another container's network"));
+            }
         };
         if is_own {
-            return Err(refuse(&name, "a container cannot share its own network"));
+            return Err(network_error(&name, "a container cannot share its own network"));
         }
         let Some(other) = other else {
-            return Err(refuse(&name, "cannot share the network of a container that is not running"));
+            return Err(network_error(&name, "cannot share the network of a container that is not running"));
         };
         let id = other.record.id;
         match other.record.network {
             NetworkMode::Host => {
-                Err(refuse(&name, "that container uses the host's network: use network mode host instead"))
+                Err(network_error(&name, "that container uses the host's network: use network mode host instead"))
             }
-            NetworkMode::Container(_) | NetworkMode::Service(_) => Err(refuse(
+            NetworkMode::Container(_) | NetworkMode::Service(_) => Err(network_error(
                 &name,
                 "that container shares another container's network: specify the network's owner instead",
             )),
             NetworkMode::None | NetworkMode::Networks(_) => {
-                Ok(Partner { netns: paths.netns(id, other.record.life.generation), files: paths.files(id) })
+                Ok(NetnsOwner { netns: paths.netns(id, other.record.lifecycle.generation), files: paths.files(id) })
             }
         }
     }
 
     /// Returns the containers of service `key` in the same project as `record`.
-    pub fn members<'a, 'b>(&'a self, record: &'b Record, key: &'b str) -> impl Iterator<Item = &'a Entry> {
-        let is_of = move |other: &Record| other.project() == record.project() && other.service() == Some(key);
+    pub fn service_containers<'a, 'b>(
+        &'a self,
+        record: &'b ContainerRecord,
+        key: &'b str,
+    ) -> impl Iterator<Item = &'a Entry> {
+        let is_of = move |other: &ContainerRecord| other.project() == record.project() && other.service() == Some(key);
         self.entries.values().filter(move |entry| is_of(&entry.record))
     }
 
     /// Returns the containers that use a volume.
     pub fn users_of_volume<'a>(&'a self, name: &'a str) -> impl Iterator<Item = ContainerId> + 'a {
-        let uses = move |record: &Record| record.volumes.iter().any(|volume| volume.name == name);
+        let uses = move |record: &ContainerRecord| record.volumes.iter().any(|volume| volume.name == name);
         self.entries.values().filter(move |entry| uses(&entry.record)).map(|entry| entry.record.id)
     }
 }

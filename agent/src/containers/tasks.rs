@@ -6,19 +6,19 @@ use std::sync::atomic::Ordering;
 
 use model::{Assignments, ContainerId, Task, TaskId, TaskState, TaskStatus};
 
-use super::entries::Mark;
+use super::index::IndexKey;
 use super::state::Entry;
-use super::{Containers, Shared, TaskRef};
-use crate::mounts::are_placed;
-use crate::placeholders::Placeholders;
+use super::{ContainerManager, ContainerManagerInner, TaskRef};
+use crate::mounts::payloads_exist;
 use crate::task::Event;
+use crate::templating::TemplateContext;
 use crate::worker::{self, Action, Observed, ObservedContainer, first_revision};
 use crate::{clock, signal};
 
 /// The environment variable that passes the fencing token to a container.
 const FENCING_TOKEN: &str = "ORCA_FENCING_TOKEN";
 
-impl Containers {
+impl ContainerManager {
     /// Runs one reconciliation pass against the assignments. Further passes follow as containers change.
     pub(crate) fn reconcile(&self, desired: &Assignments) {
         if self.shared.closed.load(Ordering::Acquire) {
@@ -26,7 +26,7 @@ impl Containers {
         }
         let observed = self.shared.observe(desired);
         for action in worker::reconcile(desired, &observed) {
-            self.shared.carry_out(action, desired);
+            self.shared.execute_task_action(action, desired);
         }
     }
 
@@ -35,26 +35,26 @@ impl Containers {
         let state = self.shared.state();
         let of_containers = state
             .entries
-            .with(&Mark::Task)
+            .with_key(&IndexKey::Task)
             .filter_map(|entry| Some((entry.record.task?.task, entry.record.status.clone())));
         state.reports.clone().into_iter().chain(of_containers).collect()
     }
 }
 
-impl Shared {
+impl ContainerManagerInner {
     /// Waits until a manager has sent the secrets and configs of a task's container. This is needed after a reboot if
     /// they were not stored on the node.
-    pub(super) async fn await_contents(&self, id: ContainerId) {
+    pub(super) async fn await_payloads(&self, id: ContainerId) {
         let (mut contents, mut changes) = (self.executor.contents(), self.changes.subscribe());
         loop {
             changes.mark_unchanged();
             let known = contents.borrow_and_update().clone();
             let waits = |entry: &&Entry| {
                 let is_new = entry.record.task.is_some_and(|owner| !known.tasks.contains_key(&owner.task));
-                is_new && entry.machine.is_wanted()
+                is_new && entry.machine.should_run()
             };
             let record = self.state().entries.get(&id).filter(waits).map(|entry| entry.record.clone());
-            if record.is_none_or(|record| are_placed(self.executor.paths(), &record)) {
+            if record.is_none_or(|record| payloads_exist(self.executor.paths(), &record)) {
                 return;
             }
             let changed = tokio::select! {
@@ -69,19 +69,20 @@ impl Shared {
 
     fn observe(&self, desired: &Assignments) -> Observed {
         let state = self.state();
-        let mut mattering: Vec<_> = state.entries.with(&Mark::Task).collect();
+        let mut relevant: Vec<_> = state.entries.with_key(&IndexKey::Task).collect();
         // Also include standalone containers whose name collides with a task's.
-        if mattering.len() < state.entries.len() {
-            let named = desired.tasks.values().flat_map(|task| state.entries.with(&Mark::Name(task.name.clone())));
-            mattering.extend(named.filter(|entry| entry.record.task.is_none()));
+        if relevant.len() < state.entries.len() {
+            let named =
+                desired.tasks.values().flat_map(|task| state.entries.with_key(&IndexKey::Name(task.name.clone())));
+            relevant.extend(named.filter(|entry| entry.record.task.is_none()));
         }
-        let containers = mattering.into_iter().map(|entry| {
+        let containers = relevant.into_iter().map(|entry| {
             let observed = ObservedContainer {
                 name: entry.record.name.clone(),
                 task: entry.record.task.map(|owner| owner.task),
-                goal: entry.machine.goal(),
+                desired_state: entry.machine.desired_state(),
                 intent: entry.record.intent,
-                at_rest: !entry.machine.is_active(),
+                is_idle: !entry.machine.is_active(),
                 keeps_volumes: entry.record.task.is_some_and(|owner| owner.volumes_since.is_some()),
             };
             (entry.record.id, observed)
@@ -90,12 +91,14 @@ impl Shared {
         Observed { containers: containers.collect(), reports: reports.collect(), leased: self.lease.is_held() }
     }
 
-    fn carry_out(self: &Arc<Self>, action: Action, desired: &Assignments) {
+    fn execute_task_action(self: &Arc<Self>, action: Action, desired: &Assignments) {
         match action {
-            Action::Create(task) => self.begin_task(task, desired),
+            Action::Create(task) => self.create_task_container(task, desired),
             Action::Adopt { task, container } => self.adopt(task, container, desired),
-            Action::SetGoal { container, goal } => self.feed(container, Event::Goal(goal)),
-            Action::SetIntent { container, intent } => {
+            Action::SetDesiredState { container, desired_state } => {
+                self.dispatch(container, Event::SetDesiredState(desired_state))
+            }
+            Action::SetRunRequest { container, intent } => {
                 let event = {
                     let mut state = self.state();
                     let Some(entry) = state.entries.get_mut(&container) else { return };
@@ -103,35 +106,36 @@ impl Shared {
                     self.db.save_container(&entry.record);
                     // If a user has already stopped the container, possibly with a custom timeout (`compose stop -t`),
                     // keep that timeout.
-                    let is_told = entry.machine.is_stopped() && !entry.machine.is_dismissed();
-                    match Event::of_intent(before, intent, entry.machine.restarts_done()) {
-                        Some(Event::Stop(_)) if is_told => Some(Event::Tick),
+                    let already_stopped = entry.machine.is_stopped() && !entry.machine.is_user_signaled();
+                    match Event::from_run_request(before, intent, entry.machine.restarts_done()) {
+                        Some(Event::Stop(_)) if already_stopped => Some(Event::Tick),
                         event => event,
                     }
                 };
-                event.into_iter().for_each(|event| self.feed(container, event));
+                event.into_iter().for_each(|event| self.dispatch(container, event));
             }
             Action::ReportShutdown(task) => {
                 if let Some(task) = desired.tasks.get(&task) {
                     self.report(task, TaskState::Shutdown, "there is no container", None);
                 }
             }
-            Action::Forget(task) => {
+            Action::DropReport(task) => {
                 self.state().reports.remove(&task);
             }
         }
     }
 
-    fn begin_task(self: &Arc<Self>, id: TaskId, desired: &Assignments) {
+    fn create_task_container(self: &Arc<Self>, id: TaskId, desired: &Assignments) {
         let Some(task) = desired.tasks.get(&id) else { return };
-        let task = &self.with_names(task, desired);
+        let task = &self.expand_task(task, desired);
         let signal = task.spec.container.stop_signal.as_deref().map_or(Ok(signal::TERM), signal::parse);
-        let made = signal.and_then(|_| self.create_for_task(task, worker::goal_of(task, self.lease.is_held())));
-        match made {
+        let created =
+            signal.and_then(|_| self.create_for_task(task, worker::desired_state_of(task, self.lease.is_held())));
+        match created {
             Ok(()) => {
-                let made = self.state().by_task(id);
-                if let Some(container) = made {
-                    self.feed(container, Event::Tick);
+                let created = self.state().by_task(id);
+                if let Some(container) = created {
+                    self.dispatch(container, Event::Tick);
                 }
             }
             Err(error) => self.report(task, TaskState::Rejected, "could not be accepted", Some(error.to_string())),
@@ -140,13 +144,13 @@ impl Shared {
 
     /// Returns a copy of the task with its templates expanded for this node and its fencing token added to the
     /// environment.
-    fn with_names(&self, task: &Task, desired: &Assignments) -> Task {
+    fn expand_task(&self, task: &Task, desired: &Assignments) -> Task {
         let service = desired.endpoints.get(&task.service);
-        let names = Placeholders::of(task, service, &self.executor.host().hostname);
+        let names = TemplateContext::new(task, service, &self.executor.host().hostname);
         let mut task = task.clone();
         let container = &mut Arc::make_mut(&mut task.spec).container;
-        names.fill(container);
-        container.env.extend(task.fence.map(|fence| (FENCING_TOKEN.to_owned(), fence.to_string())));
+        names.expand_spec(container);
+        container.env.extend(task.fencing_token.map(|fence| (FENCING_TOKEN.to_owned(), fence.to_string())));
         task
     }
 
@@ -155,7 +159,7 @@ impl Shared {
         {
             let mut state = self.state();
             let Some(entry) = state.entries.get_mut(&container) else { return };
-            let before = entry.record.task.replace(TaskRef::of(task));
+            let before = entry.record.task.replace(TaskRef::from_task(task));
             let mut status = std::mem::take(&mut entry.record.status);
             if !status.state.is_terminal() {
                 // Mark the old task as shut down, so that it does not get a new container.
@@ -169,11 +173,11 @@ impl Shared {
                 state.reports.insert(before.task, status);
             }
         }
-        self.feed(container, Event::Adopted { restarts: task.intent.restarts });
+        self.dispatch(container, Event::Adopted { restarts: task.intent.restarts });
         if task.intent.stopped {
-            self.feed(container, Event::Stop(Default::default()));
+            self.dispatch(container, Event::Stop(Default::default()));
         }
-        self.feed(container, Event::Goal(worker::goal_of(task, self.lease.is_held())));
+        self.dispatch(container, Event::SetDesiredState(worker::desired_state_of(task, self.lease.is_held())));
     }
 
     fn report(&self, task: &Task, state: TaskState, message: &str, error: Option<String>) {

@@ -2,8 +2,8 @@
 
 use model::{ContainerId, ContainerSpec, Limits, RestartCondition, RestartPolicy};
 
-use super::Containers;
-use crate::task::Stage;
+use super::ContainerManager;
+use crate::task::ContainerState;
 use crate::{Error, Result, bundle, cgroup};
 
 /// An update to a container's limits. Fields that are `None` stay unchanged.
@@ -30,7 +30,7 @@ impl LimitChange {
     }
 }
 
-impl Containers {
+impl ContainerManager {
     /// Updates a container's limits. A value of 0 or -1 removes a limit. The new limits are in effect when this
     /// returns, and apply to all later runs.
     ///
@@ -48,7 +48,7 @@ impl Containers {
                     ("with --rm".into(), "a container that is removed on exit cannot be restarted".into());
                 return Err(Error::Spec { key: "restart policy", value, reason });
             }
-            let runs = matches!(entry.machine.stage(), Stage::Running { .. });
+            let runs = matches!(entry.machine.state(), ContainerState::Running { .. });
             (entry.record.spec.clone(), entry.record.network.clone(), runs.then(|| executor.cgroup(&entry.record)))
         };
         let mut spec = before.clone();
@@ -61,7 +61,7 @@ impl Containers {
                 Ok::<_, Error>(cgroup::settings(&resources, cgroup.is_unified(), host.io_weight.as_deref()))
             };
             let mut wanted = settings(&spec)?;
-            wanted.extend(cgroup::lifted(settings(&before)?, &wanted));
+            wanted.extend(cgroup::reset_removed(settings(&before)?, &wanted));
             super::super::executor::blocking("changing limits", move || cgroup.set(&wanted)).await?;
         }
         {
@@ -73,8 +73,8 @@ impl Containers {
             entry.machine.set_policy(policy);
             self.shared.db.save_container(&entry.record);
         }
-        self.shared.tell(id, "update", &[]);
-        self.shared.announce(id, false);
+        self.shared.emit_event(id, "update", &[]);
+        self.shared.notify_changed(id, false);
         self.shared.db.flush().await
     }
 }

@@ -5,16 +5,16 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use model::{
-    ContainerId, ContainerSpec, ContainerStatus, MacAddress, Maker, MountSource, NetworkId, NetworkMode, PortSpec,
-    Timestamp,
+    AttachConfig, ContainerId, ContainerSpec, ContainerStatus, MacAddress, MountSource, NetworkId, NetworkMode,
+    PortSpec, Timestamp,
 };
 use net::plan::SubnetPlan;
 
-use super::record::{Record, TaskRef, container_status};
+use super::record::{ContainerRecord, TaskRef, container_status};
 use crate::health::{Monitor, Probe};
-use crate::network::Networks;
+use crate::network::NetworkController;
 use crate::paths::Paths;
-use crate::task::Machine;
+use crate::task::StateMachine;
 
 /// A snapshot of a container's configuration and state.
 #[derive(Debug, Clone)]
@@ -38,7 +38,7 @@ pub struct ContainerView {
     /// The `--volumes-from` arguments, as `CONTAINER[:ro]`.
     pub volumes_from: Vec<String>,
     /// The streams that the creating client attached to, and its container ID file.
-    pub maker: Maker,
+    pub attach: AttachConfig,
     /// The effective entrypoint and command.
     pub args: Vec<String>,
     /// The path of the current log file.
@@ -88,12 +88,18 @@ pub struct MountView {
 }
 
 /// Builds a snapshot of a container.
-pub fn view(record: &Record, machine: &Machine, paths: &Paths, networks: &Networks) -> ContainerView {
+pub fn view(
+    record: &ContainerRecord,
+    machine: &StateMachine,
+    paths: &Paths,
+    networks: &NetworkController,
+) -> ContainerView {
     let spec = |name: &str| record.network.attachments().iter().find(|spec| spec.network == name);
     let attachments = record.attachments.iter().map(|attachment| {
-        let network = networks.describe(attachment.network);
+        let network = networks.network_plan(attachment.network);
         let name = network.as_ref().map_or_else(|| attachment.network.to_string(), |network| network.name.clone());
-        let is_parents = network.as_ref().is_some_and(|network| matches!(network.link, model::Link::Ipvlan { .. }));
+        let is_ipvlan =
+            network.as_ref().is_some_and(|network| matches!(network.link, model::NetworkDriver::Ipvlan { .. }));
         AttachmentView {
             network_id: attachment.network,
             addresses: attachment.addresses.clone(),
@@ -101,9 +107,9 @@ pub fn view(record: &Record, machine: &Machine, paths: &Paths, networks: &Networ
             aliases: spec(&name).map(|spec| spec.aliases.clone()).unwrap_or_default(),
             mac: spec(&name)
                 .and_then(|spec| spec.mac_address)
-                .or_else(|| attachment.addresses.first().copied().map(MacAddress::of))
+                .or_else(|| attachment.addresses.first().copied().map(MacAddress::from_ip))
                 // Interfaces on an ipvlan network share the MAC address of the parent interface.
-                .filter(|_| !is_parents),
+                .filter(|_| !is_ipvlan),
             network: name,
         }
     });
@@ -112,7 +118,7 @@ pub fn view(record: &Record, machine: &Machine, paths: &Paths, networks: &Networ
         name: record.name.clone(),
         spec: record.spec.clone(),
         network: record.network.clone(),
-        ports: networks.published(record),
+        ports: networks.published_ports(record),
         image_id: record.image_id.clone(),
         created_at: record.created_at,
         status: container_status(record, machine),
@@ -120,7 +126,7 @@ pub fn view(record: &Record, machine: &Machine, paths: &Paths, networks: &Networ
         auto_remove: record.auto_remove,
         publish_all: record.publish_all,
         volumes_from: record.volumes_from.clone(),
-        maker: record.maker.clone(),
+        attach: record.attach.clone(),
         args: record.args.clone(),
         log_path: paths.log(record.id),
         error: machine.error().map(Into::into),
@@ -133,7 +139,7 @@ pub fn view(record: &Record, machine: &Machine, paths: &Paths, networks: &Networ
     }
 }
 
-fn mounts(record: &Record, paths: &Paths) -> Vec<MountView> {
+fn mounts(record: &ContainerRecord, paths: &Paths) -> Vec<MountView> {
     let volume = |target: &str| record.volumes.iter().find(|volume| volume.target == target);
     let data = |name: &str| paths.volumes().join(name).join("_data").display().to_string();
     let declared = record.spec.mounts.iter().map(|mount| {

@@ -20,7 +20,7 @@ pub enum WaitCondition {
 
 /// The result of waiting for a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Waited {
+pub struct WaitResult {
     /// The exit code of the last run, or 0 if the container has never run.
     pub exit_code: i32,
     /// The error message, if the container failed to start.
@@ -28,7 +28,7 @@ pub struct Waited {
 }
 
 /// Waits until `condition` is met. A removed container meets every condition.
-pub async fn until(mut progress: watch::Receiver<Progress>, condition: WaitCondition) -> Waited {
+pub async fn until(mut progress: watch::Receiver<Progress>, condition: WaitCondition) -> WaitResult {
     let before = progress.borrow().exits;
     let fulfilled = |now: &Progress| {
         now.removed
@@ -38,9 +38,9 @@ pub async fn until(mut progress: watch::Receiver<Progress>, condition: WaitCondi
                 WaitCondition::Removed => false,
             }
     };
-    let last = when(&mut progress, fulfilled).await;
+    let last = wait_for_state(&mut progress, fulfilled).await;
     let failed = last.exit.is_some_and(|exit| !exit.started_at.is_set());
-    Waited {
+    WaitResult {
         exit_code: last.exit.map_or(0, |exit| exit.code),
         error: last.failure.filter(|_| failed).map(|(_, reason)| reason),
     }
@@ -50,35 +50,35 @@ pub async fn until(mut progress: watch::Receiver<Progress>, condition: WaitCondi
 /// first.
 pub async fn started(mut progress: watch::Receiver<Progress>, before: &Progress) -> Result<()> {
     // A restarting container stays active between runs. A container that is still being prepared has no new exit yet.
-    let rests = |now: &Progress| !now.active && (now.exits > before.exits || now.stopped);
+    let is_stopped = |now: &Progress| !now.active && (now.exits > before.exits || now.stopped);
     let has_failed = |now: &Progress| now.failures > before.failures;
-    let decided = |now: &Progress| now.starts > before.starts || has_failed(now) || now.removed || rests(now);
-    let last = when(&mut progress, decided).await;
+    let decided = |now: &Progress| now.starts > before.starts || has_failed(now) || now.removed || is_stopped(now);
+    let last = wait_for_state(&mut progress, decided).await;
     if last.starts > before.starts {
         return Ok(());
     }
     let failure = if has_failed(&last) { last.failure } else { None };
-    let stopped = || (125, "the container was stopped or removed before it could start".to_owned());
-    let (code, message) = failure.unwrap_or_else(stopped);
+    let stopped_error = || (125, "the container was stopped or removed before it could start".to_owned());
+    let (code, message) = failure.unwrap_or_else(stopped_error);
     Err(Error::Start { code, message })
 }
 
 /// Waits until the container is neither running nor about to run.
-pub async fn at_rest(mut progress: watch::Receiver<Progress>) {
+pub async fn stopped(mut progress: watch::Receiver<Progress>) {
     // An error means that the sender was dropped, so the container has been removed.
     let _ = progress.wait_for(|now| !now.active || now.removed).await;
 }
 
 /// Waits until the exit count exceeds `before` or the container is no longer active.
-pub async fn ended(mut progress: watch::Receiver<Progress>, before: u64) {
-    when(&mut progress, |now| now.exits > before || !now.active || now.removed).await;
+pub async fn exited(mut progress: watch::Receiver<Progress>, before: u64) {
+    wait_for_state(&mut progress, |now| now.exits > before || !now.active || now.removed).await;
 }
 
 /// Waits until the container is removed. Fails if the number of failed removals exceeds `before`. A failed start in the
 /// meantime is ignored.
 pub async fn removed(mut progress: watch::Receiver<Progress>, before: u64) -> Result<()> {
-    let decided = |now: &Progress| now.removed || now.unremoved > before;
-    let last = when(&mut progress, decided).await;
+    let decided = |now: &Progress| now.removed || now.remove_failures > before;
+    let last = wait_for_state(&mut progress, decided).await;
     match last.failure {
         Some((_, message)) if !last.removed => Err(Error::ShimRefused(message)),
         _ => Ok(()),
@@ -86,7 +86,7 @@ pub async fn removed(mut progress: watch::Receiver<Progress>, before: u64) -> Re
 }
 
 /// Returns the first state that meets the condition, or the final state if the container is removed first.
-async fn when(progress: &mut watch::Receiver<Progress>, fulfilled: impl Fn(&Progress) -> bool) -> Progress {
+async fn wait_for_state(progress: &mut watch::Receiver<Progress>, fulfilled: impl Fn(&Progress) -> bool) -> Progress {
     // An error means that the sender was dropped, so the state is final.
     let _ = progress.wait_for(fulfilled).await.map(drop);
     progress.borrow().clone()
@@ -97,17 +97,17 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_end_of_a_run_is_told_though_another_follows() {
+    async fn wait_returns_on_exit_even_if_container_restarts() {
         let sender = watch::Sender::new(Progress { active: true, exits: 1, ..Progress::default() });
         let waiting = tokio::spawn(until(sender.subscribe(), WaitCondition::NotRunning));
         tokio::task::yield_now().await;
         assert!(!waiting.is_finished());
         sender.send_modify(|now| now.exits += 1);
-        assert_eq!(waiting.await.unwrap(), Waited::default());
+        assert_eq!(waiting.await.unwrap(), WaitResult::default());
     }
 
     #[tokio::test]
-    async fn a_start_that_is_taken_back_ends_the_wait_for_it() {
+    async fn stop_before_start_fails_the_start_wait() {
         let sender = watch::Sender::new(Progress::default());
         let before = Progress::default();
         let waiting = started(sender.subscribe(), &before);
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_start_that_fails_is_no_failure_to_remove() {
+    async fn failed_start_does_not_fail_removal() {
         let sender = watch::Sender::new(Progress::default());
         let waiting = tokio::spawn(removed(sender.subscribe(), 0));
         sender.send_modify(|now| (now.failures, now.failure) = (1, Some((127, "not found".into()))));
@@ -126,7 +126,7 @@ mod tests {
         sender.send_modify(|now| now.removed = true);
         waiting.await.unwrap().unwrap();
         let waiting = removed(sender.subscribe(), 0);
-        sender.send_modify(|now| (now.removed, now.unremoved) = (false, 1));
+        sender.send_modify(|now| (now.removed, now.remove_failures) = (false, 1));
         assert!(waiting.await.is_err());
     }
 }

@@ -4,27 +4,27 @@
 use std::path::Path;
 
 use api::agent as wire;
-use model::{Assignments, AssignmentsDiff, Health, LocalNetwork, Maker, Task, TaskState, Timestamp};
+use model::{Assignments, AssignmentsDiff, AttachConfig, Health, LocalNetwork, Task, TaskState, Timestamp};
 use prost::Message;
 
 use super::RECORD_FORMAT;
 use crate::Error;
-use crate::containers::{Record, TaskRef, VolumeUse};
+use crate::containers::{ContainerRecord, TaskRef, VolumeUse};
 use crate::mounts::{VolumeOwner, VolumeRecord};
-use crate::task::{Exit, Goal, Saved};
+use crate::task::{DesiredState, Exit, PersistedState};
 
 /// The reason why a record cannot be decoded.
 #[derive(Debug)]
-pub enum Unreadable {
+pub enum DecodeError {
     /// A later version of Orca wrote the record.
     Format(u32),
     /// The record lacks a required field or contains an invalid value.
     Damaged(String),
 }
 
-impl Unreadable {
+impl DecodeError {
     /// Converts this into an [`Error`] that names the database and the record key.
-    pub fn of(self, path: &Path, key: &str) -> Error {
+    pub fn into_error(self, path: &Path, key: &str) -> Error {
         match self {
             Self::Format(found) => Error::Format { path: path.into(), found, known: RECORD_FORMAT },
             Self::Damaged(reason) => Error::Damaged { path: path.into(), reason: format!("record {key}: {reason}") },
@@ -32,32 +32,32 @@ impl Unreadable {
     }
 }
 
-impl From<api::Error> for Unreadable {
+impl From<api::Error> for DecodeError {
     fn from(error: api::Error) -> Self {
         Self::Damaged(error.to_string())
     }
 }
 
-type Read<T> = std::result::Result<T, Unreadable>;
+type DecodeResult<T> = std::result::Result<T, DecodeError>;
 
-fn check(format: u32) -> Read<()> {
-    if format == RECORD_FORMAT { Ok(()) } else { Err(Unreadable::Format(format)) }
+fn check_format(format: u32) -> DecodeResult<()> {
+    if format == RECORD_FORMAT { Ok(()) } else { Err(DecodeError::Format(format)) }
 }
 
-fn missing(what: &str) -> Unreadable {
-    Unreadable::Damaged(format!("missing field {what}"))
+fn missing(what: &str) -> DecodeError {
+    DecodeError::Damaged(format!("missing field {what}"))
 }
 
-fn parse<T: std::str::FromStr<Err: std::fmt::Display>>(text: &str) -> Read<T> {
-    text.parse().map_err(|error: T::Err| Unreadable::Damaged(error.to_string()))
+fn parse<T: std::str::FromStr<Err: std::fmt::Display>>(text: &str) -> DecodeResult<T> {
+    text.parse().map_err(|error: T::Err| DecodeError::Damaged(error.to_string()))
 }
 
-fn all<W, M: TryFrom<W, Error = api::Error>>(items: Vec<W>) -> Read<Vec<M>> {
+fn all<W, M: TryFrom<W, Error = api::Error>>(items: Vec<W>) -> DecodeResult<Vec<M>> {
     Ok(items.into_iter().map(M::try_from).collect::<Result<_, _>>()?)
 }
 
-pub fn container(record: &Record) -> Vec<u8> {
-    let Record {
+pub fn container(record: &ContainerRecord) -> Vec<u8> {
+    let ContainerRecord {
         id,
         name,
         spec,
@@ -66,7 +66,7 @@ pub fn container(record: &Record) -> Vec<u8> {
         auto_remove,
         publish_all,
         volumes_from,
-        maker,
+        attach,
         task,
         image_id,
         args,
@@ -75,7 +75,7 @@ pub fn container(record: &Record) -> Vec<u8> {
         attachments,
         volumes,
         intent,
-        life,
+        lifecycle,
         status,
     } = record.clone();
     wire::ContainerRecord {
@@ -86,13 +86,15 @@ pub fn container(record: &Record) -> Vec<u8> {
         network: Some(network.into()),
         ports: ports.into_iter().map(Into::into).collect(),
         auto_remove,
-        task: task.map(|TaskRef { task, service, slot, spec_version, volumes_since, fence }| wire::TaskRef {
-            task: task.to_string(),
-            service: service.to_string(),
-            slot,
-            spec_version,
-            volumes_since,
-            fence,
+        task: task.map(|TaskRef { task, service, slot, spec_version, volumes_since, fence: fencing_token }| {
+            wire::TaskRef {
+                task: task.to_string(),
+                service: service.to_string(),
+                slot,
+                spec_version,
+                volumes_since,
+                fencing_token,
+            }
         }),
         image_id,
         args,
@@ -103,21 +105,21 @@ pub fn container(record: &Record) -> Vec<u8> {
             .into_iter()
             .map(|VolumeUse { target, name, anonymous }| wire::VolumeUse { target, name, anonymous })
             .collect(),
-        intent: Some(api::types::RunIntent { stopped: intent.stopped, restarts: intent.restarts }),
-        life: Some(life_to_wire(life)),
+        intent: Some(api::types::RunRequest { stopped: intent.stopped, restarts: intent.restarts }),
+        lifecycle: Some(lifecycle_to_wire(lifecycle)),
         status: Some(status.into()),
         publish_all,
         volumes_from,
         // Omit the default value, so that the encoding matches records from the first releases.
-        maker: (maker != Maker::default()).then(|| maker.into()),
+        attach_config: (attach != AttachConfig::default()).then(|| attach.into()),
     }
     .encode_to_vec()
 }
 
-pub fn read_container(wire: wire::ContainerRecord) -> Read<Record> {
-    check(wire.format)?;
+pub fn read_container(wire: wire::ContainerRecord) -> DecodeResult<ContainerRecord> {
+    check_format(wire.format)?;
     let intent = wire.intent.ok_or_else(|| missing("intent"))?;
-    Ok(Record {
+    Ok(ContainerRecord {
         id: parse(&wire.id)?,
         name: wire.name,
         spec: wire.spec.ok_or_else(|| missing("spec"))?.try_into()?,
@@ -126,17 +128,17 @@ pub fn read_container(wire: wire::ContainerRecord) -> Read<Record> {
         auto_remove: wire.auto_remove,
         publish_all: wire.publish_all,
         volumes_from: wire.volumes_from,
-        maker: wire.maker.unwrap_or_default().into(),
+        attach: wire.attach_config.unwrap_or_default().into(),
         task: wire
             .task
             .map(|task| {
-                Ok::<_, Unreadable>(TaskRef {
+                Ok::<_, DecodeError>(TaskRef {
                     task: parse(&task.task)?,
                     service: parse(&task.service)?,
                     slot: task.slot,
                     spec_version: task.spec_version,
                     volumes_since: task.volumes_since,
-                    fence: task.fence,
+                    fence: task.fencing_token,
                 })
             })
             .transpose()?,
@@ -150,19 +152,19 @@ pub fn read_container(wire: wire::ContainerRecord) -> Read<Record> {
             .into_iter()
             .map(|wire::VolumeUse { target, name, anonymous }| VolumeUse { target, name, anonymous })
             .collect(),
-        intent: model::RunIntent { stopped: intent.stopped, restarts: intent.restarts },
-        life: life_from_wire(wire.life.ok_or_else(|| missing("life"))?)?,
+        intent: model::RunRequest { stopped: intent.stopped, restarts: intent.restarts },
+        lifecycle: lifecycle_from_wire(wire.lifecycle.ok_or_else(|| missing("life"))?)?,
         status: wire.status.ok_or_else(|| missing("status"))?.try_into()?,
     })
 }
 
-fn life_to_wire(life: Saved) -> wire::Life {
-    let Saved {
-        goal,
+fn lifecycle_to_wire(lifecycle: PersistedState) -> wire::LifecycleState {
+    let PersistedState {
+        desired_state,
         prepared,
         rejected,
         pending,
-        reached,
+        task_state,
         stopped,
         generation,
         attempts,
@@ -172,25 +174,27 @@ fn life_to_wire(life: Saved) -> wire::Life {
         last_exit,
         error,
         health,
-        post_started,
-        pre_stopped,
-        ailed,
-        spoiled,
-        dismissed,
-    } = life;
-    wire::Life {
-        goal: Some(match goal {
-            Goal::Exist => wire::life::Goal::Exist(true),
-            Goal::Ready => wire::life::Goal::Ready(true),
-            Goal::Run => wire::life::Goal::Run(true),
-            Goal::Hold => wire::life::Goal::Hold(true),
-            Goal::End => wire::life::Goal::End(true),
-            Goal::Remove { volumes, force } => wire::life::Goal::Remove(wire::Remove { volumes, force }),
+        post_start_passed,
+        pre_stop_finished,
+        stopped_unhealthy,
+        post_start_failed,
+        user_signaled: stop_signaled,
+    } = lifecycle;
+    wire::LifecycleState {
+        goal: Some(match desired_state {
+            DesiredState::Created => wire::lifecycle_state::Goal::Exist(true),
+            DesiredState::Ready => wire::lifecycle_state::Goal::Ready(true),
+            DesiredState::Run => wire::lifecycle_state::Goal::Run(true),
+            DesiredState::AwaitLease => wire::lifecycle_state::Goal::Hold(true),
+            DesiredState::Shutdown => wire::lifecycle_state::Goal::End(true),
+            DesiredState::Remove { volumes, force } => {
+                wire::lifecycle_state::Goal::Remove(wire::Remove { volumes, force })
+            }
         }),
         prepared,
         rejected,
         pending,
-        reached: u32::from(reached as u16),
+        task_state: u32::from(task_state as u16),
         stopped,
         generation,
         attempts,
@@ -211,54 +215,57 @@ fn life_to_wire(life: Saved) -> wire::Life {
             Health::Unhealthy => api::types::Health::Unhealthy,
         }
         .into(),
-        post_started,
-        pre_stopped,
-        ailed,
-        spoiled,
-        dismissed,
+        post_started: post_start_passed,
+        pre_stopped: pre_stop_finished,
+        stopped_unhealthy,
+        post_start_failed,
+        stop_signaled,
     }
 }
 
-fn life_from_wire(life: wire::Life) -> Read<Saved> {
-    let reached = u16::try_from(life.reached).ok().and_then(TaskState::from_number);
-    Ok(Saved {
-        goal: match life.goal.ok_or_else(|| missing("goal"))? {
-            wire::life::Goal::Exist(_) => Goal::Exist,
-            wire::life::Goal::Ready(_) => Goal::Ready,
-            wire::life::Goal::Run(_) => Goal::Run,
-            wire::life::Goal::Hold(_) => Goal::Hold,
-            wire::life::Goal::End(_) => Goal::End,
-            wire::life::Goal::Remove(wire::Remove { volumes, force }) => Goal::Remove { volumes, force },
+fn lifecycle_from_wire(lifecycle: wire::LifecycleState) -> DecodeResult<PersistedState> {
+    let reached = u16::try_from(lifecycle.task_state).ok().and_then(TaskState::from_number);
+    Ok(PersistedState {
+        desired_state: match lifecycle.goal.ok_or_else(|| missing("goal"))? {
+            wire::lifecycle_state::Goal::Exist(_) => DesiredState::Created,
+            wire::lifecycle_state::Goal::Ready(_) => DesiredState::Ready,
+            wire::lifecycle_state::Goal::Run(_) => DesiredState::Run,
+            wire::lifecycle_state::Goal::Hold(_) => DesiredState::AwaitLease,
+            wire::lifecycle_state::Goal::End(_) => DesiredState::Shutdown,
+            wire::lifecycle_state::Goal::Remove(wire::Remove { volumes, force }) => {
+                DesiredState::Remove { volumes, force }
+            }
         },
-        prepared: life.prepared,
-        rejected: life.rejected,
-        pending: life.pending,
-        reached: reached.ok_or_else(|| Unreadable::Damaged(format!("task state {} is unknown", life.reached)))?,
-        stopped: life.stopped,
-        generation: life.generation,
-        attempts: life.attempts,
-        restart_count: life.restart_count,
-        restarted_at: life.restarted_at.into_iter().map(Timestamp).collect(),
-        restarts_done: life.restarts_done,
-        last_exit: life.last_exit.map(|exit| Exit {
+        prepared: lifecycle.prepared,
+        rejected: lifecycle.rejected,
+        pending: lifecycle.pending,
+        task_state: reached
+            .ok_or_else(|| DecodeError::Damaged(format!("task state {} is unknown", lifecycle.task_state)))?,
+        stopped: lifecycle.stopped,
+        generation: lifecycle.generation,
+        attempts: lifecycle.attempts,
+        restart_count: lifecycle.restart_count,
+        restarted_at: lifecycle.restarted_at.into_iter().map(Timestamp).collect(),
+        restarts_done: lifecycle.restarts_done,
+        last_exit: lifecycle.last_exit.map(|exit| Exit {
             code: exit.code,
             oom_killed: exit.oom_killed,
             started_at: Timestamp(exit.started_at),
             finished_at: Timestamp(exit.finished_at),
         }),
-        error: life.error,
-        health: match api::types::Health::try_from(life.health) {
+        error: lifecycle.error,
+        health: match api::types::Health::try_from(lifecycle.health) {
             Ok(api::types::Health::None) => Health::None,
             Ok(api::types::Health::Starting) => Health::Starting,
             Ok(api::types::Health::Healthy) => Health::Healthy,
             Ok(api::types::Health::Unhealthy) => Health::Unhealthy,
-            Err(error) => return Err(Unreadable::Damaged(error.to_string())),
+            Err(error) => return Err(DecodeError::Damaged(error.to_string())),
         },
-        post_started: life.post_started,
-        pre_stopped: life.pre_stopped,
-        ailed: life.ailed,
-        spoiled: life.spoiled,
-        dismissed: life.dismissed,
+        post_start_passed: lifecycle.post_started,
+        pre_stop_finished: lifecycle.pre_stopped,
+        stopped_unhealthy: lifecycle.stopped_unhealthy,
+        post_start_failed: lifecycle.post_start_failed,
+        user_signaled: lifecycle.stop_signaled,
     })
 }
 
@@ -280,8 +287,8 @@ pub fn volume(record: &VolumeRecord) -> Vec<u8> {
     .encode_to_vec()
 }
 
-pub fn read_volume(wire: wire::VolumeRecord) -> Read<VolumeRecord> {
-    check(wire.format)?;
+pub fn read_volume(wire: wire::VolumeRecord) -> DecodeResult<VolumeRecord> {
+    check_format(wire.format)?;
     Ok(VolumeRecord {
         name: wire.name,
         spec: wire.spec.ok_or_else(|| missing("spec"))?.try_into()?,
@@ -291,7 +298,9 @@ pub fn read_volume(wire: wire::VolumeRecord) -> Read<VolumeRecord> {
     })
 }
 
-fn volume_owner(wire::VolumeOwner { service, slot, target, spec_version }: wire::VolumeOwner) -> Read<VolumeOwner> {
+fn volume_owner(
+    wire::VolumeOwner { service, slot, target, spec_version }: wire::VolumeOwner,
+) -> DecodeResult<VolumeOwner> {
     Ok(VolumeOwner { service: parse(&service)?, slot, target, spec_version })
 }
 
@@ -299,8 +308,8 @@ pub fn local_network(network: &LocalNetwork) -> Vec<u8> {
     wire::LocalNetworkRecord { format: RECORD_FORMAT, network: Some(network.clone().into()) }.encode_to_vec()
 }
 
-pub fn read_local_network(wire: wire::LocalNetworkRecord) -> Read<LocalNetwork> {
-    check(wire.format)?;
+pub fn read_local_network(wire: wire::LocalNetworkRecord) -> DecodeResult<LocalNetwork> {
+    check_format(wire.format)?;
     Ok(wire.network.ok_or_else(|| missing("network"))?.try_into()?)
 }
 
@@ -315,16 +324,16 @@ pub fn networks(assignments: &Assignments) -> Vec<u8> {
         peers,
         data_path_port,
         firewall,
-        neighbours,
+        peer_endpoints,
     } = assignments.clone();
     let kept =
-        Assignments { networks, endpoints, peers, data_path_port, firewall, neighbours, ..Assignments::default() };
+        Assignments { networks, endpoints, peers, data_path_port, firewall, peer_endpoints, ..Assignments::default() };
     let diff: AssignmentsDiff = Assignments::default().diff(&kept);
     wire::NetworksRecord { format: RECORD_FORMAT, assignments: Some(diff.into()) }.encode_to_vec()
 }
 
-pub fn read_networks(wire: wire::NetworksRecord) -> Read<Assignments> {
-    check(wire.format)?;
+pub fn read_networks(wire: wire::NetworksRecord) -> DecodeResult<Assignments> {
+    check_format(wire.format)?;
     let diff: AssignmentsDiff = wire.assignments.ok_or_else(|| missing("assignments"))?.try_into()?;
     let mut kept = Assignments::default();
     kept.apply(diff);
@@ -342,12 +351,14 @@ pub enum AssignedRow {
     Contents(Vec<u8>),
 }
 
-pub fn assigned(record: wire::AssignedRecord) -> Vec<u8> {
-    wire::AssignedRecord { format: RECORD_FORMAT, ..record }.encode_to_vec()
+pub fn assigned(record: wire::AssignmentRecord) -> Vec<u8> {
+    wire::AssignmentRecord { format: RECORD_FORMAT, ..record }.encode_to_vec()
 }
 
-pub fn read_assigned(wire::AssignedRecord { format, task, contents }: wire::AssignedRecord) -> Read<AssignedRow> {
-    check(format)?;
+pub fn read_assigned(
+    wire::AssignmentRecord { format, task, contents }: wire::AssignmentRecord,
+) -> DecodeResult<AssignedRow> {
+    check_format(format)?;
     Ok(match task {
         Some(task) => AssignedRow::Task(Box::new(task.try_into()?)),
         None if contents.is_empty() => AssignedRow::Complete,
@@ -362,8 +373,8 @@ pub fn contents(assignments: &Assignments) -> Vec<u8> {
     api::types::AssignmentsDiff::from(diff).encode_to_vec()
 }
 
-pub fn read_contents(plain: &[u8]) -> Read<Assignments> {
-    let diff = api::types::AssignmentsDiff::decode(plain).map_err(|error| Unreadable::Damaged(error.to_string()))?;
+pub fn read_contents(plain: &[u8]) -> DecodeResult<Assignments> {
+    let diff = api::types::AssignmentsDiff::decode(plain).map_err(|error| DecodeError::Damaged(error.to_string()))?;
     let mut contents = Assignments::default();
     contents.apply(diff.try_into()?);
     Ok(contents)

@@ -5,9 +5,9 @@
 //! immediately costs two fsyncs. If the daemon is killed before a write, the next daemon recovers the state from shims
 //! and directories.
 
-mod assigned;
+mod assignments;
 mod codec;
-mod safe;
+mod secret_store;
 #[cfg(test)]
 pub(crate) mod tests;
 mod writer;
@@ -20,20 +20,20 @@ use model::{Assignments, ContainerId, LocalNetwork, NetworkId};
 use prost::Message;
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 
-use crate::containers::Record;
+use crate::containers::ContainerRecord;
 use crate::mounts::VolumeRecord;
 use crate::{Error, Result};
-use assigned::{ASSIGNED, Assigned};
+use assignments::{ASSIGNED, StoredAssignments};
 use writer::{Change, Key, Writer};
 
-pub use assigned::with_all_contents;
+pub use assignments::startable_assignments;
 
 /// The format version of the database file.
 pub(crate) const FORMAT: u64 = 1;
 /// The format version of each record.
 pub(crate) const RECORD_FORMAT: u32 = 1;
 /// The size of the page cache, in bytes. It is small because all records are held in memory anyway.
-const CACHE: usize = 1 << 20;
+const CACHE_BYTES: usize = 1 << 20;
 
 pub(crate) const META: TableDefinition<'static, &str, u64> = TableDefinition::new("meta");
 pub(crate) const CONTAINERS: TableDefinition<'static, &str, &[u8]> = TableDefinition::new("containers");
@@ -44,8 +44,8 @@ pub(crate) const NETWORKS: TableDefinition<'static, &str, &[u8]> = TableDefiniti
 
 /// The contents of the database at the time it was opened.
 #[derive(Debug, Default)]
-pub struct Contents {
-    pub containers: Vec<Record>,
+pub struct LoadedState {
+    pub containers: Vec<ContainerRecord>,
     /// The volumes, keyed by name.
     pub volumes: BTreeMap<String, VolumeRecord>,
     /// The networks, endpoints and peer nodes from the latest assignments.
@@ -60,11 +60,11 @@ pub struct Contents {
 #[derive(Debug)]
 pub struct Db {
     writer: Writer,
-    assigned: Mutex<Assigned>,
+    assigned: Mutex<StoredAssignments>,
 }
 
 fn open_file(path: &Path) -> std::result::Result<Database, redb::DatabaseError> {
-    Database::builder().set_cache_size(CACHE).create(path)
+    Database::builder().set_cache_size(CACHE_BYTES).create(path)
 }
 
 impl Db {
@@ -73,17 +73,17 @@ impl Db {
     /// # Errors
     /// Returns [`Error::Format`] if a later version wrote the database, [`Error::Damaged`] if a record is corrupt, or
     /// [`Error::Database`].
-    pub fn open(path: &Path) -> Result<(Self, Contents)> {
+    pub fn open(path: &Path) -> Result<(Self, LoadedState)> {
         let fail = |reason: String| Error::Database { path: path.into(), reason };
         let database = open_file(path).map_err(|error| fail(error.to_string()))?;
         initialise(&database, path)?;
         let mut contents = read(&database, path)?;
-        let assigned = Assigned::read(&database, path)?;
-        let whole = |kept: &Assignments| {
-            let (tasks, secrets, configs) = (kept.tasks.clone(), kept.secrets.clone(), kept.configs.clone());
+        let assigned = StoredAssignments::read(&database, path)?;
+        let merge = |stored: &Assignments| {
+            let (tasks, secrets, configs) = (stored.tasks.clone(), stored.secrets.clone(), stored.configs.clone());
             Assignments { tasks, secrets, configs, ..contents.networks.clone() }
         };
-        contents.assigned = assigned.kept().map(whole);
+        contents.assigned = assigned.stored().map(merge);
         Ok((Self { writer: Writer::start(database, path.into())?, assigned: Mutex::new(assigned) }, contents))
     }
 
@@ -91,17 +91,17 @@ impl Db {
     ///
     /// # Errors
     /// Returns [`Error::Database`] if the write fails.
-    pub async fn create_container(&self, record: &Record, volumes: &[VolumeRecord]) -> Result<()> {
+    pub async fn create_container(&self, record: &ContainerRecord, volumes: &[VolumeRecord]) -> Result<()> {
         self.writer.write_durably(with_volumes(record, volumes)).await
     }
 
     /// Queues an atomic write of a container and its volumes. A volume saved without its container's record would leak.
-    pub fn save_with_volumes(&self, record: &Record, volumes: &[VolumeRecord]) {
+    pub fn save_with_volumes(&self, record: &ContainerRecord, volumes: &[VolumeRecord]) {
         self.writer.write(with_volumes(record, volumes));
     }
 
     /// Queues a write of a container record.
-    pub fn save_container(&self, record: &Record) {
+    pub fn save_container(&self, record: &ContainerRecord) {
         self.writer.write(vec![(Key::container(record.id), Some(codec::container(record)))]);
     }
 
@@ -158,7 +158,7 @@ impl Db {
     }
 }
 
-fn with_volumes(record: &Record, volumes: &[VolumeRecord]) -> Vec<Change> {
+fn with_volumes(record: &ContainerRecord, volumes: &[VolumeRecord]) -> Vec<Change> {
     let container = (Key::container(record.id), Some(codec::container(record)));
     let volumes = volumes.iter().map(|volume| (Key::volume(&volume.name), Some(codec::volume(volume))));
     volumes.chain([container]).collect()
@@ -189,8 +189,8 @@ fn initialise(database: &Database, path: &Path) -> Result<()> {
     transaction.commit().map_err(|error| fail(error.to_string()))
 }
 
-fn read(database: &Database, path: &Path) -> Result<Contents> {
-    let mut contents = Contents::default();
+fn read(database: &Database, path: &Path) -> Result<LoadedState> {
+    let mut contents = LoadedState::default();
     for (_, record) in rows(database, path, CONTAINERS, codec::read_container)? {
         contents.containers.push(record);
     }
@@ -208,7 +208,7 @@ fn rows<W: Message + Default, T>(
     database: &Database,
     path: &Path,
     table: TableDefinition<'static, &str, &[u8]>,
-    convert: impl Fn(W) -> std::result::Result<T, codec::Unreadable>,
+    convert: impl Fn(W) -> std::result::Result<T, codec::DecodeError>,
 ) -> Result<Vec<(String, T)>> {
     let fail = |reason: String| Error::Database { path: path.into(), reason };
     let transaction = database.begin_read().map_err(|error| fail(error.to_string()))?;
@@ -222,11 +222,11 @@ fn rows<W: Message + Default, T>(
         let key = key.value().to_owned();
         let wire = W::decode(value.value())
             .map_err(|error| Error::Damaged { path: path.into(), reason: format!("record {key}: {error}") })?;
-        let record = convert(wire).map_err(|unreadable| unreadable.of(path, &key))?;
+        let record = convert(wire).map_err(|decode_error| decode_error.into_error(path, &key))?;
         rows.push((key, record));
     }
     Ok(rows)
 }
 
 /// The path of the database file, used in error messages.
-pub(crate) type Location = PathBuf;
+pub(crate) type DbPath = PathBuf;

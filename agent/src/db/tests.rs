@@ -5,18 +5,18 @@ use std::net::IpAddr;
 
 use model::{
     Attachment, AttachmentSpec, ConfigId, ContainerSpec, Health, NetworkAssignment, NetworkId, NetworkMode, PortSpec,
-    RunIntent, SecretData, SecretId, ServiceId, Task, TaskId, TaskState, TaskStatus, Timestamp, VolumeSpec,
+    RunRequest, SecretData, SecretId, ServiceId, Task, TaskId, TaskState, TaskStatus, Timestamp, VolumeSpec,
 };
 
 use super::*;
 use crate::containers::{TaskRef, VolumeUse};
 use crate::mounts::VolumeOwner;
-use crate::task::{Exit, Goal, Saved};
+use crate::task::{DesiredState, Exit, PersistedState};
 
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/db/golden/container-1.bin");
 
-pub(crate) fn record() -> Record {
-    Record {
+pub(crate) fn record() -> ContainerRecord {
+    ContainerRecord {
         id: ContainerId::from_random([0xab; 32]),
         name: "web-1".into(),
         // The first release wrote this log configuration when no driver was specified.
@@ -40,7 +40,7 @@ pub(crate) fn record() -> Record {
         auto_remove: true,
         publish_all: false,
         volumes_from: Vec::new(),
-        maker: model::Maker::default(),
+        attach: model::AttachConfig::default(),
         task: Some(TaskRef {
             task: TaskId::from_random(1),
             service: ServiceId::from_random(2),
@@ -58,13 +58,13 @@ pub(crate) fn record() -> Record {
             addresses: vec![IpAddr::from([10, 0, 0, 2])],
         }],
         volumes: vec![VolumeUse { target: "/data".into(), name: "data".into(), anonymous: true }],
-        intent: RunIntent { stopped: true, restarts: 6 },
-        life: Saved {
-            goal: Goal::Remove { volumes: true, force: false },
+        intent: RunRequest { stopped: true, restarts: 6 },
+        lifecycle: PersistedState {
+            desired_state: DesiredState::Remove { volumes: true, force: false },
             prepared: true,
             rejected: false,
             pending: true,
-            reached: TaskState::Running,
+            task_state: TaskState::Running,
             stopped: true,
             generation: 7,
             attempts: 8,
@@ -79,18 +79,18 @@ pub(crate) fn record() -> Record {
             }),
             error: Some("out of memory".into()),
             health: Health::Unhealthy,
-            post_started: 0,
-            pre_stopped: 0,
-            ailed: false,
-            spoiled: false,
-            dismissed: false,
+            post_start_passed: 0,
+            pre_stop_finished: 0,
+            stopped_unhealthy: false,
+            post_start_failed: false,
+            user_signaled: false,
         },
         status: TaskStatus { state: TaskState::Running, revision: 12, ..TaskStatus::default() },
     }
 }
 
 #[tokio::test]
-async fn what_was_written_is_read_by_the_next_daemon() {
+async fn records_survive_reopening() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("agent.db");
     let mut record = record();
@@ -115,9 +115,10 @@ async fn what_was_written_is_read_by_the_next_daemon() {
         db.flush().await.unwrap();
         db.delete_volume(&taken.name);
         record.name = "web-2".into();
-        record.life.restarted_at = vec![Timestamp(10), Timestamp(11)];
-        (record.life.ailed, record.life.spoiled, record.life.dismissed) = (true, true, true);
-        record.maker = model::Maker { stdin: true, stdout: false, stderr: true, id_file: "id".into() };
+        record.lifecycle.restarted_at = vec![Timestamp(10), Timestamp(11)];
+        (record.lifecycle.stopped_unhealthy, record.lifecycle.post_start_failed, record.lifecycle.user_signaled) =
+            (true, true, true);
+        record.attach = model::AttachConfig { stdin: true, stdout: false, stderr: true, id_file: "id".into() };
         (record.publish_all, record.volumes_from) = (true, vec!["db:ro".into()]);
         record.task =
             record.task.map(|task| TaskRef { spec_version: 5, volumes_since: Some(4), fence: Some(6), ..task });
@@ -149,7 +150,7 @@ fn network_and_secret() -> Assignments {
         foreign: BTreeMap::from([(model::NodeId::from_random(2), vec!["10.1.0.128/26".parse().unwrap()])]),
         claims: Vec::new(),
     };
-    let end = model::MeshEnd {
+    let end = model::WireGuardEndpoint {
         key: model::MeshKey::new([5; 32]),
         address: [192, 0, 2, 5].into(),
         port: 2378,
@@ -167,7 +168,7 @@ fn network_and_secret() -> Assignments {
 }
 
 #[tokio::test]
-async fn networks_are_kept_and_secrets_are_not() {
+async fn network_record_excludes_secrets() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("agent.db");
     let assignments = network_and_secret();
@@ -204,18 +205,18 @@ fn task(id: u128, secret: SecretId, config: ConfigId) -> Task {
         spec_version: 3,
         node: None,
         desired: TaskState::Running,
-        intent: RunIntent::default(),
-        continues: None,
+        intent: RunRequest::default(),
+        predecessor: None,
         volumes_since: None,
-        tries: 0,
-        bound: None,
-        fence: None,
+        failed_attempts: 0,
+        pinned_node: None,
+        fencing_token: None,
         status: TaskStatus { state: TaskState::Running, revision: 5, ..TaskStatus::default() },
     }
 }
 
 #[tokio::test]
-async fn what_is_assigned_is_kept_and_secrets_are_sealed() {
+async fn assignments_are_persisted_with_secrets_encrypted() {
     use std::os::unix::fs::PermissionsExt;
     let dir = tempfile::tempdir().unwrap();
     let (path, key) = (dir.path().join("agent.db"), dir.path().join("contents.key"));
@@ -244,10 +245,10 @@ async fn what_is_assigned_is_kept_and_secrets_are_sealed() {
     assert_eq!(std::fs::metadata(&key).unwrap().permissions().mode() & 0o777, 0o600);
     {
         let (db, contents) = Db::open(&path).unwrap();
-        let kept = contents.assigned.unwrap();
-        assert_eq!(kept.tasks, [&one, &other].map(|task| (task.id, plain(task).into())).into());
-        assert_eq!((&kept.secrets, &kept.configs), (&assigned.secrets, &assigned.configs));
-        assert_eq!(with_all_contents(&kept), kept);
+        let stored = contents.assigned.unwrap();
+        assert_eq!(stored.tasks, [&one, &other].map(|task| (task.id, plain(task).into())).into());
+        assert_eq!((&stored.secrets, &stored.configs), (&assigned.secrets, &assigned.configs));
+        assert_eq!(startable_assignments(&stored), stored);
         // Status reports come back with every assignment update. They must not cause a write.
         std::sync::Arc::make_mut(assigned.tasks.get_mut(&one.id).unwrap()).status.revision += 1;
         assert!(db.assigned.lock().unwrap().change(&assigned, true).is_empty());
@@ -258,9 +259,9 @@ async fn what_is_assigned_is_kept_and_secrets_are_sealed() {
         assert!(!key.exists());
     }
     let (db, contents) = Db::open(&path).unwrap();
-    let kept = contents.assigned.unwrap();
-    assert_eq!(kept.tasks, [(one.id, plain(&one).into())].into());
-    assert!(kept.secrets.is_empty() && kept.configs.is_empty() && with_all_contents(&kept).tasks.is_empty());
+    let stored = contents.assigned.unwrap();
+    assert_eq!(stored.tasks, [(one.id, plain(&one).into())].into());
+    assert!(stored.secrets.is_empty() && stored.configs.is_empty() && startable_assignments(&stored).tasks.is_empty());
     // Empty assignments are different from no stored assignments.
     db.save_assigned(&Assignments::default(), true);
     drop(db);
@@ -268,7 +269,7 @@ async fn what_is_assigned_is_kept_and_secrets_are_sealed() {
 }
 
 #[tokio::test]
-async fn contents_whose_key_is_lost_are_left_to_managers() {
+async fn secrets_are_dropped_when_key_is_lost() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("agent.db");
     let (secret, config) = (SecretId::from_random(8), ConfigId::from_random(9));
@@ -283,8 +284,8 @@ async fn contents_whose_key_is_lost_are_left_to_managers() {
     drop(db);
     std::fs::remove_file(dir.path().join("contents.key")).unwrap();
     let (_db, contents) = Db::open(&path).unwrap();
-    let kept = contents.assigned.unwrap();
-    assert_eq!((kept.tasks.len(), kept.secrets.len()), (1, 0));
+    let stored = contents.assigned.unwrap();
+    assert_eq!((stored.tasks.len(), stored.secrets.len()), (1, 0));
     drop(_db);
     std::fs::write(dir.path().join("contents.key"), "orca-contents-key 2\n").unwrap();
     assert!(Db::open(&path).unwrap_err().to_string().contains("contents.key"));
@@ -310,7 +311,7 @@ fn local_network() -> LocalNetwork {
 }
 
 #[tokio::test]
-async fn the_nodes_own_networks_are_kept_in_databases_of_before_them_too() {
+async fn local_networks_table_is_added_to_old_database() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("agent.db");
     drop(Db::open(&path).unwrap());
@@ -330,7 +331,7 @@ async fn the_nodes_own_networks_are_kept_in_databases_of_before_them_too() {
 }
 
 #[test]
-fn the_golden_record_of_format_1_is_read() {
+fn golden_format_1_record_round_trips() {
     if std::env::var_os("ORCA_WRITE_GOLDEN").is_some() {
         std::fs::write(GOLDEN, codec::container(&record())).unwrap();
     }
@@ -378,7 +379,7 @@ fn restore(path: &Path, lines: &str) {
 
 /// `ORCA_BLESS=1` writes the golden files only if they do not exist. A new format version gets new files.
 #[tokio::test]
-async fn the_golden_assignments_and_networks_of_format_1_are_read() {
+async fn golden_format_1_assignments_and_networks_are_readable() {
     let [golden, key] = ["assigned-1.txt", "contents-key-1.txt"].map(|name| Path::new(GOLDEN).with_file_name(name));
     let (secret, config) = (SecretId::from_random(1), ConfigId::from_random(9));
     let one = Task { meta: model::Meta::default(), status: TaskStatus::default(), ..task(1, secret, config) };
@@ -408,7 +409,7 @@ async fn the_golden_assignments_and_networks_of_format_1_are_read() {
 }
 
 #[test]
-fn later_formats_and_damage_are_refused_by_name() {
+fn newer_format_and_corrupt_records_are_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("agent.db");
     let put = |table: TableDefinition<'static, &str, &[u8]>, key: &str, bytes: &[u8]| {
@@ -432,9 +433,9 @@ fn later_formats_and_damage_are_refused_by_name() {
 }
 
 /// A small tmpfs that is unmounted when dropped.
-struct Small(tempfile::TempDir);
+struct SmallTmpfs(tempfile::TempDir);
 
-impl Small {
+impl SmallTmpfs {
     fn mount() -> Self {
         use nix::mount::{MsFlags, mount};
         let dir = tempfile::tempdir().unwrap();
@@ -443,15 +444,15 @@ impl Small {
     }
 }
 
-impl Drop for Small {
+impl Drop for SmallTmpfs {
     fn drop(&mut self) {
         let _ = nix::mount::umount2(self.0.path(), nix::mount::MntFlags::MNT_DETACH);
     }
 }
 
 #[tokio::test]
-async fn a_disk_that_was_full_is_got_over_without_a_new_daemon() {
-    let disk = Small::mount();
+async fn recovers_from_full_disk_without_restart() {
+    let disk = SmallTmpfs::mount();
     let (path, ballast) = (disk.0.path().join("agent.db"), disk.0.path().join("ballast"));
     {
         let (db, _) = Db::open(&path).unwrap();

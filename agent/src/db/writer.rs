@@ -8,13 +8,13 @@ use model::{ContainerId, NetworkId};
 use redb::{Database, TableDefinition};
 use tokio::sync::oneshot;
 
-use super::{ASSIGNED, CONTAINERS, LOCAL_NETWORKS, Location, NETWORKS, VOLUMES};
+use super::{ASSIGNED, CONTAINERS, DbPath, LOCAL_NETWORKS, NETWORKS, VOLUMES};
 use crate::{Error, Result};
 
 /// How long a write that is not awaited is delayed, so that it can be batched.
-const LINGER: Duration = Duration::from_millis(25);
+const BATCH_DELAY: Duration = Duration::from_millis(25);
 /// The delay before retrying a failed commit, for example on a full disk.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Table {
@@ -77,16 +77,16 @@ struct Message {
 pub struct Writer {
     sender: Option<Sender<Message>>,
     thread: Option<std::thread::JoinHandle<()>>,
-    location: Location,
+    path: DbPath,
 }
 
 impl Writer {
-    pub fn start(database: Database, location: Location) -> Result<Self> {
+    pub fn start(database: Database, path: DbPath) -> Result<Self> {
         let (sender, receiver) = channel();
-        let disk = Disk { path: location.clone(), database: Some(database) };
+        let disk = Disk { path: path.clone(), database: Some(database) };
         let thread = std::thread::Builder::new().name("agent-db".into()).spawn(move || run(disk, &receiver));
-        let thread = thread.map_err(Error::io("start the writer thread for", &location))?;
-        Ok(Self { sender: Some(sender), thread: Some(thread), location })
+        let thread = thread.map_err(Error::io("start the writer thread for", &path))?;
+        Ok(Self { sender: Some(sender), thread: Some(thread), path })
     }
 
     /// Queues changes without waiting for them to be written.
@@ -99,7 +99,7 @@ impl Writer {
         let (acknowledge, done) = oneshot::channel();
         self.send(Message { changes, acknowledge: Some(acknowledge) });
         let done = done.await.unwrap_or_else(|_| Err("the writer thread has exited".into()));
-        done.map_err(|reason| Error::Database { path: self.location.clone(), reason })
+        done.map_err(|reason| Error::Database { path: self.path.clone(), reason })
     }
 
     /// Waits until all queued changes are on disk.
@@ -127,7 +127,7 @@ impl Drop for Writer {
 
 /// The database file. It is closed after an error and reopened by the next commit.
 struct Disk {
-    path: Location,
+    path: DbPath,
     database: Option<Database>,
 }
 
@@ -162,7 +162,7 @@ fn run(mut disk: Disk, receiver: &Receiver<Message>) {
             waiting.extend(message.acknowledge);
         }
         if !urgent {
-            due = due.or_else(|| Some(Instant::now() + LINGER));
+            due = due.or_else(|| Some(Instant::now() + BATCH_DELAY));
             continue;
         }
         let done = if pending.is_empty() { Ok(()) } else { disk.commit(&pending).map_err(|error| error.to_string()) };
@@ -173,7 +173,7 @@ fn run(mut disk: Disk, receiver: &Receiver<Message>) {
             }
             Err(error) => {
                 tracing::error!(%error, "failed to write the agent's database; retrying");
-                Some(Instant::now() + RETRY)
+                Some(Instant::now() + RETRY_DELAY)
             }
         };
         for acknowledge in waiting.drain(..) {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Happening, Kind};
+use super::{EventType, NodeEvent};
 use crate::{Error, Result};
 
 /// A set of event filters: the accepted values for each key.
@@ -40,38 +40,40 @@ impl Filters {
     }
 
     /// Returns whether `event` passes the filters.
-    pub fn fit(&self, event: &Happening) -> bool {
+    pub fn matches(&self, event: &NodeEvent) -> bool {
         self.0.iter().all(|(key, values)| match key.as_str() {
-            "label" => values.iter().all(|value| fits(key, value, event)),
-            _ => values.is_empty() || values.iter().any(|value| fits(key, value, event)),
+            "label" => values.iter().all(|value| matches_filter(key, value, event)),
+            _ => values.is_empty() || values.iter().any(|value| matches_filter(key, value, event)),
         })
     }
 }
 
-fn fits(key: &str, value: &str, event: &Happening) -> bool {
+fn matches_filter(key: &str, value: &str, event: &NodeEvent) -> bool {
     let attribute = |key: &str| event.attributes.get(key).map(String::as_str);
-    let names = |kind: Kind| {
+    let names = |kind: EventType| {
         let name = attribute("name").unwrap_or_default();
         // As in Docker, a name prefix also matches.
         event.kind == kind && (event.id.starts_with(value) || name.starts_with(value.trim_start_matches('/')))
     };
     match key {
-        "type" => event.kind.word() == value,
+        "type" => event.kind.as_str() == value,
         "scope" => value == event.kind.scope(),
         "event" => event.action == value || event.action.split(':').next() == Some(value),
-        "container" => names(Kind::Container),
-        "volume" => names(Kind::Volume),
-        "network" => names(Kind::Network),
-        "service" => names(Kind::Service),
-        "node" => names(Kind::Node),
-        "secret" => names(Kind::Secret),
-        "config" => names(Kind::Config),
-        "daemon" => names(Kind::Daemon),
+        "container" => names(EventType::Container),
+        "volume" => names(EventType::Volume),
+        "network" => names(EventType::Network),
+        "service" => names(EventType::Service),
+        "node" => names(EventType::Node),
+        "secret" => names(EventType::Secret),
+        "config" => names(EventType::Config),
+        "daemon" => names(EventType::Daemon),
         "image" => {
             let untagged = |text: &str| text.rsplit_once(':').map_or(text.to_owned(), |(name, _)| name.to_owned());
-            let of_image = if event.kind == Kind::Image { attribute("name") } else { attribute("image") };
+            let of_image = if event.kind == EventType::Image { attribute("name") } else { attribute("image") };
             let of_image = of_image.unwrap_or_default();
-            of_image == value || untagged(of_image) == value || event.kind == Kind::Image && event.id.starts_with(value)
+            of_image == value
+                || untagged(of_image) == value
+                || event.kind == EventType::Image && event.id.starts_with(value)
         }
         "label" => match value.split_once('=') {
             Some((key, value)) => attribute(key) == Some(value),
@@ -97,11 +99,11 @@ mod tests {
     }
 
     #[test]
-    fn keys_must_all_fit_and_one_value_of_each() {
+    fn every_key_must_match_one_of_its_values() {
         let attributes = [("name", "web"), ("image", "nginx:1.27"), ("tier", "front")];
-        let event = Happening {
+        let event = NodeEvent {
             at: Timestamp(1),
-            kind: Kind::Container,
+            kind: EventType::Container,
             action: "health_status: healthy".into(),
             id: "abcdef".into(),
             attributes: attributes.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect(),
@@ -116,7 +118,7 @@ mod tests {
             &[("container", "/we")],
             &[("label", "tier=front"), ("scope", "local")],
         ] {
-            assert!(filters(good).fit(&event), "{good:?}");
+            assert!(filters(good).matches(&event), "{good:?}");
         }
         for bad in [
             &[("type", "image")][..],
@@ -127,7 +129,7 @@ mod tests {
             &[("network", "web")],
             &[("service", "web")],
         ] {
-            assert!(!filters(bad).fit(&event), "{bad:?}");
+            assert!(!filters(bad).matches(&event), "{bad:?}");
         }
         assert!(Filters::new(BTreeMap::from([("colour".into(), Vec::new())])).is_err());
     }

@@ -2,11 +2,11 @@
 //! to subscribers.
 //!
 //! Both submodules are pure:
-//! - [`life`]: derives events from container state transitions
+//! - [`transitions`]: derives events from container state transitions
 //! - [`filter`]: matches events against a subscriber's filters
 
 pub mod filter;
-pub mod life;
+pub mod transitions;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,19 +15,19 @@ use model::Timestamp;
 use tokio::sync::broadcast;
 
 use crate::clock;
-use crate::containers::{BUILD_LABEL, Record};
+use crate::containers::{BUILD_LABEL, ContainerRecord};
 
 /// The maximum number of events in the history.
-const KEPT: usize = 4096;
+const MAX_HISTORY_EVENTS: usize = 4096;
 /// The maximum size of the history, in bytes. It is needed because every container event repeats the labels of the
 /// container's image.
-const KEPT_BYTES: usize = 16 << 20;
+const MAX_HISTORY_BYTES: usize = 16 << 20;
 /// The number of events that a slow subscriber can lag behind before it loses some.
 const BACKLOG: usize = 4096;
 
 /// The type of object that an event refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum EventType {
     Container,
     Image,
     Volume,
@@ -40,9 +40,9 @@ pub enum Kind {
     Daemon,
 }
 
-impl Kind {
+impl EventType {
     /// Returns Docker's name for this event type.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Container => "container",
             Self::Image => "image",
@@ -57,7 +57,7 @@ impl Kind {
     }
 
     /// Parses Docker's name for an event type.
-    pub fn of_word(word: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         let all = [
             Self::Container,
             Self::Image,
@@ -69,7 +69,7 @@ impl Kind {
             Self::Config,
             Self::Daemon,
         ];
-        all.into_iter().find(|kind| kind.word() == word)
+        all.into_iter().find(|kind| kind.as_str() == name)
     }
 
     /// Returns Docker's scope for this event type: `local` or `swarm`.
@@ -83,11 +83,11 @@ impl Kind {
 
 /// An event, as shown by `orca events`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Happening {
+pub struct NodeEvent {
     /// The time at which the event occurred.
     pub at: Timestamp,
     /// The type of the affected object.
-    pub kind: Kind,
+    pub kind: EventType,
     /// The action, such as `start`, `die` or `health_status: healthy`.
     pub action: String,
     /// The ID of the affected object.
@@ -96,7 +96,7 @@ pub struct Happening {
     pub attributes: BTreeMap<String, String>,
 }
 
-impl Happening {
+impl NodeEvent {
     /// Estimates the memory that the event occupies, in bytes.
     fn size(&self) -> usize {
         let entry = |(key, value): (&String, &String)| 2 * size_of::<String>() + key.len() + value.len();
@@ -107,15 +107,15 @@ impl Happening {
 /// The most recent events, bounded in number and in bytes.
 #[derive(Debug, Default)]
 struct History {
-    events: VecDeque<Arc<Happening>>,
+    events: VecDeque<Arc<NodeEvent>>,
     bytes: usize,
 }
 
 impl History {
-    fn push(&mut self, event: Arc<Happening>) {
+    fn push(&mut self, event: Arc<NodeEvent>) {
         self.bytes += event.size();
         self.events.push_back(event);
-        while (self.events.len() > KEPT || self.bytes > KEPT_BYTES)
+        while (self.events.len() > MAX_HISTORY_EVENTS || self.bytes > MAX_HISTORY_BYTES)
             && let Some(oldest) = self.events.pop_front()
         {
             self.bytes -= oldest.size();
@@ -127,7 +127,7 @@ impl History {
 #[derive(Debug)]
 pub struct Events {
     history: Mutex<History>,
-    sender: broadcast::Sender<Arc<Happening>>,
+    sender: broadcast::Sender<Arc<NodeEvent>>,
 }
 
 impl Default for Events {
@@ -138,40 +138,40 @@ impl Default for Events {
 
 impl Events {
     /// Records an event with the current time.
-    pub fn record(&self, kind: Kind, action: impl Into<String>, id: impl Into<String>, more: &[(&str, String)]) {
-        let attributes = more.iter().map(|(key, value)| ((*key).to_owned(), value.clone())).collect();
-        self.note(kind, action.into(), id.into(), attributes);
+    pub fn record(&self, kind: EventType, action: impl Into<String>, id: impl Into<String>, extra: &[(&str, String)]) {
+        let attributes = extra.iter().map(|(key, value)| ((*key).to_owned(), value.clone())).collect();
+        self.publish(kind, action.into(), id.into(), attributes);
     }
 
     /// Records an image pull or push. As in Docker, these events identify the image by name, unlike other image events.
-    pub fn of_transfer(&self, action: &str, reference: &image::Reference) {
-        self.record(Kind::Image, action, reference.familiar(), &[("name", reference.familiar_name())]);
+    pub fn record_image_transfer(&self, action: &str, reference: &image::Reference) {
+        self.record(EventType::Image, action, reference.familiar(), &[("name", reference.familiar_name())]);
     }
 
     /// Records a container event. Events of build containers are dropped.
-    pub fn of_container(&self, record: &Record, action: impl Into<String>, more: &[(&str, String)]) {
+    pub fn record_container(&self, record: &ContainerRecord, action: impl Into<String>, extra: &[(&str, String)]) {
         if record.labels.contains_key(BUILD_LABEL) {
             return;
         }
         let mut attributes = record.labels.clone();
         attributes.insert("image".into(), record.spec.image.clone());
         attributes.insert("name".into(), record.name.clone());
-        attributes.extend(more.iter().map(|(key, value)| ((*key).to_owned(), value.clone())));
-        self.note(Kind::Container, action.into(), record.id.to_string(), attributes);
+        attributes.extend(extra.iter().map(|(key, value)| ((*key).to_owned(), value.clone())));
+        self.publish(EventType::Container, action.into(), record.id.to_string(), attributes);
     }
 
-    fn note(&self, kind: Kind, action: String, id: String, attributes: BTreeMap<String, String>) {
+    fn publish(&self, kind: EventType, action: String, id: String, attributes: BTreeMap<String, String>) {
         let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
         // Read the clock under the lock, so that events are ordered by time.
-        let happening = Arc::new(Happening { at: clock::wall(), kind, action, id, attributes });
-        history.push(happening.clone());
+        let event = Arc::new(NodeEvent { at: clock::wall(), kind, action, id, attributes });
+        history.push(event.clone());
         // It is fine if there are no subscribers.
-        let _ = self.sender.send(happening);
+        let _ = self.sender.send(event);
     }
 
     /// Returns the past events since `since` (none if it is `None`) and a receiver for future events. No event is lost
     /// between the two.
-    pub fn follow(&self, since: Option<Timestamp>) -> (Vec<Arc<Happening>>, broadcast::Receiver<Arc<Happening>>) {
+    pub fn follow(&self, since: Option<Timestamp>) -> (Vec<Arc<NodeEvent>>, broadcast::Receiver<Arc<NodeEvent>>) {
         let history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
         let past = since.map(|since| history.events.iter().filter(|event| event.at >= since).cloned().collect());
         (past.unwrap_or_default(), self.sender.subscribe())
@@ -183,18 +183,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_past_is_bounded_and_the_present_follows_it() {
+    fn history_is_bounded_and_live_events_follow() {
         let events = Events::default();
-        for number in 0..KEPT + 10 {
-            events.record(Kind::Volume, "create", number.to_string(), &[("driver", "local".into())]);
+        for number in 0..MAX_HISTORY_EVENTS + 10 {
+            events.record(EventType::Volume, "create", number.to_string(), &[("driver", "local".into())]);
         }
         let (past, mut present) = events.follow(Some(Timestamp(0)));
-        assert_eq!((past.len(), past[0].id.as_str()), (KEPT, "10"));
+        assert_eq!((past.len(), past[0].id.as_str()), (MAX_HISTORY_EVENTS, "10"));
         assert!(past.windows(2).all(|pair| pair[0].at <= pair[1].at));
         assert!(events.follow(None).0.is_empty());
-        events.record(Kind::Image, "delete", "x", &[]);
+        events.record(EventType::Image, "delete", "x", &[]);
         assert_eq!(present.try_recv().unwrap().action, "delete");
-        events.of_transfer("pull", &"docker.io/library/busybox:1.36".parse().unwrap());
+        events.record_image_transfer("pull", &"docker.io/library/busybox:1.36".parse().unwrap());
         let pulled = present.try_recv().unwrap();
         assert_eq!((pulled.id.as_str(), pulled.attributes["name"].as_str()), ("busybox:1.36", "busybox"));
     }
@@ -204,7 +204,7 @@ mod tests {
         let events = Events::default();
         let label = [("label", "x".repeat(1 << 20))];
         for number in 0..40 {
-            events.record(Kind::Container, "restart", number.to_string(), &label);
+            events.record(EventType::Container, "restart", number.to_string(), &label);
         }
         let (past, _) = events.follow(Some(Timestamp(0)));
         assert_eq!((past.len(), past[14].id.as_str()), (15, "39"));

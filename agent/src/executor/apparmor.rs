@@ -17,7 +17,7 @@ const LOADED: &str = "/sys/kernel/security/apparmor/profiles";
 /// The possible paths of the profile compiler, which ships with every distribution that has AppArmor.
 const PARSERS: [&str; 2] = ["/usr/sbin/apparmor_parser", "/sbin/apparmor_parser"];
 /// The timeout for `apparmor_parser`.
-const PATIENCE: Duration = Duration::from_secs(60);
+const PARSER_TIMEOUT: Duration = Duration::from_secs(60);
 /// The source of the default profile.
 const RULES: &str = include_str!("apparmor/docker-default");
 
@@ -30,7 +30,7 @@ pub fn is_active() -> bool {
 ///
 /// This never fails. As in Docker, a node without `apparmor_parser` runs containers without a profile.
 pub fn load() -> Result<bool> {
-    let loaded = ready(DEFAULT_PROFILE);
+    let loaded = ensure_loaded(DEFAULT_PROFILE);
     if let Err(error) = &loaded {
         tracing::warn!(%error, "failed to load the default AppArmor profile; containers that specify no profile run unconfined");
     }
@@ -41,23 +41,23 @@ pub fn load() -> Result<bool> {
 ///
 /// # Errors
 /// Returns [`Error::Spec`] if the profile is unavailable, or [`Error::Io`].
-pub fn ready(profile: &str) -> Result<()> {
+pub fn ensure_loaded(profile: &str) -> Result<()> {
     let loaded = fs::read_to_string(LOADED).map_err(Error::io("read", LOADED))?;
     if loaded.lines().any(|line| line.rsplit_once(" (").is_some_and(|(name, _)| name == profile)) {
         return Ok(());
     }
-    let refused = |reason| Error::Spec { key: "apparmor profile", value: profile.into(), reason };
+    let invalid = |reason| Error::Spec { key: "apparmor profile", value: profile.into(), reason };
     if profile != DEFAULT_PROFILE {
-        return Err(refused("it is not loaded into the kernel: load it with apparmor_parser -r".into()));
+        return Err(invalid("it is not loaded into the kernel: load it with apparmor_parser -r".into()));
     }
     let parser = PARSERS.iter().find(|path| Path::new(path).exists());
     let parser =
-        parser.ok_or_else(|| refused("it can't be loaded without apparmor_parser: install apparmor".into()))?;
-    parse(parser).map_err(|reason| refused(format!("it can't be loaded: {parser}: {reason}")))
+        parser.ok_or_else(|| invalid("it can't be loaded without apparmor_parser: install apparmor".into()))?;
+    run_parser(parser).map_err(|reason| invalid(format!("it can't be loaded: {parser}: {reason}")))
 }
 
 /// Compiles and loads the default profile with `parser`, killing the parser if it hangs.
-fn parse(parser: &str) -> std::result::Result<(), String> {
+fn run_parser(parser: &str) -> std::result::Result<(), String> {
     let mut command = Command::new(parser);
     // The cache may have been built for another kernel.
     command.args(["--skip-cache", "--replace"]).current_dir("/");
@@ -67,7 +67,7 @@ fn parse(parser: &str) -> std::result::Result<(), String> {
         // The profile fits in the pipe buffer. A parser that does not read it reports the reason on stderr.
         let _ = stdin.write_all(RULES.as_bytes());
     }
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + PARSER_TIMEOUT;
     let status = loop {
         match child.try_wait() {
             Ok(Some(status)) => break status,
@@ -82,7 +82,7 @@ fn parse(parser: &str) -> std::result::Result<(), String> {
     if status.success() {
         return Ok(());
     }
-    let mut said = String::new();
-    let _ = child.stderr.take().map(|stderr| stderr.take(4096).read_to_string(&mut said));
-    Err(format!("{status}: {}", said.trim().replace('\n', "; ")))
+    let mut message = String::new();
+    let _ = child.stderr.take().map(|stderr| stderr.take(4096).read_to_string(&mut message));
+    Err(format!("{status}: {}", message.trim().replace('\n', "; ")))
 }

@@ -7,26 +7,27 @@ use image::MergedRoot;
 use image::store::Image;
 use model::NetworkMode;
 use model::shim::{
-    CONFIG_FILE, Donor, Lease, SPEC_FILE, SPEC_VERSION, SharedShm, ShimSpec, Snapshot, StdinMode, Users,
+    CONFIG_FILE, Lease, NamespaceSource, SPEC_FILE, SPEC_VERSION, SharedShm, ShimSpec, Snapshot, StdinMode,
+    UsernsConfig,
 };
 
 use super::{Executor, cdi, devices, init_layer};
-use crate::bundle::logging::LogFacts;
-use crate::bundle::{self, Facts, Peer, Peers};
-use crate::containers::{BUILD_LABEL, Record};
-use crate::mounts::{self, Names, Sources};
+use crate::bundle::logging::LogInput;
+use crate::bundle::{self, BundleInput, NamespaceOwner, NamespaceOwners};
+use crate::containers::{BUILD_LABEL, ContainerRecord};
+use crate::mounts::{self, EtcFileInput, MountContext};
 use crate::{Error, Result};
 
 /// An OCI configuration and the additional settings that the shim needs for it.
 struct RuntimeConfig {
     config: oci_spec::runtime::Spec,
-    users: Option<Users>,
+    users: Option<UsernsConfig>,
     group_add: Vec<u32>,
 }
 
 impl Executor {
     /// Writes the bundle for one run of a container. Blocks.
-    pub(super) fn write_bundle(&self, record: &Record, peers: Peers, generation: u64) -> Result<()> {
+    pub(super) fn write_bundle(&self, record: &ContainerRecord, peers: NamespaceOwners, generation: u64) -> Result<()> {
         let image = self.images.get(&record.image_id)?;
         let lower = self.container_layers(record, &image)?;
         if let Some(labels) = bundle::labels(&record.spec, record.id, &self.host) {
@@ -45,9 +46,9 @@ impl Executor {
 
     /// Returns the read-only layers of a container, topmost first: its init layer, then its image's layers. Creates the
     /// container's directories if they are missing.
-    pub(super) fn container_layers(&self, record: &Record, image: &Image) -> Result<Vec<PathBuf>> {
+    pub(super) fn container_layers(&self, record: &ContainerRecord, image: &Image) -> Result<Vec<PathBuf>> {
         let mut layers = self.images.prepare(image, &self.unpacker)?;
-        super::make_dirs(&self.paths, record.id)?;
+        super::create_dirs(&self.paths, record.id)?;
         let is_build_step = record.labels.contains_key(BUILD_LABEL);
         let init = init_layer::prepare(&self.paths, record.id, &MergedRoot::new(layers.clone()), is_build_step)?;
         layers.insert(0, init);
@@ -67,8 +68,8 @@ impl Executor {
 
     fn runtime_config(
         &self,
-        record: &Record,
-        peers: Peers,
+        record: &ContainerRecord,
+        peers: NamespaceOwners,
         generation: u64,
         image: &Image,
         root: &MergedRoot,
@@ -76,7 +77,7 @@ impl Executor {
         let run = &image.config.config;
         let spec = &record.spec;
         // An administrator may have unloaded the profile since it was last checked.
-        bundle::apparmor_profile(spec, &self.host).map_or(Ok(()), super::apparmor::ready)?;
+        bundle::apparmor_profile(spec, &self.host).map_or(Ok(()), super::apparmor::ensure_loaded)?;
         let database = mounts::user_database(root)?;
         let user = database.resolve(spec.user.as_deref().unwrap_or(&run.user))?;
         let groups = spec.group_add.iter().map(|group| database.resolve_group(group));
@@ -84,28 +85,28 @@ impl Executor {
         let edits = cdi::edits(&spec.device_requests, &self.host.cdi)?;
         groups.extend(&edits.groups);
         let host_network = record.network == NetworkMode::Host;
-        let partner = record.network.is_shared().then(|| self.networks.partner(record.id)).flatten();
-        let hostname = match &partner {
+        let netns_owner = record.network.is_shared().then(|| self.networks.netns_owner(record.id)).flatten();
+        let hostname = match &netns_owner {
             None => bundle::hostname(record.id, spec, host_network, &self.host),
-            Some(partner) => mounts::hostname(&partner.files)?,
+            Some(netns_owner) => mounts::hostname(&netns_owner.files)?,
         };
-        let names = Names {
-            partner: partner.as_ref().map(|partner| partner.files.clone()),
+        let names = EtcFileInput {
+            shared_dir: netns_owner.as_ref().map(|netns_owner| netns_owner.files.clone()),
             hostname: hostname.clone(),
             addresses: record.attachments.iter().flat_map(|attachment| attachment.addresses.clone()).collect(),
             gateway: record
                 .attachments
                 .first()
-                .and_then(|attachment| Some(self.networks.describe(attachment.network)?.subnets.first()?.gateway)),
+                .and_then(|attachment| Some(self.networks.network_plan(attachment.network)?.subnets.first()?.gateway)),
         };
         let contents = self.contents.borrow().clone();
-        let map = bundle::users::mapped(spec, &self.host);
+        let map = bundle::userns::id_map(spec, &self.host);
         if let Some(map) = map {
             let gids = user.additional_gids.iter().chain(&groups).chain([&user.gid]);
-            bundle::users::check_ids(map, user.uid, gids.copied())?;
+            bundle::userns::check_ids(map, user.uid, gids.copied())?;
         }
         let images = mounts::Images { store: &self.images, unpacker: &self.unpacker };
-        let sources = Sources {
+        let sources = MountContext {
             paths: &self.paths,
             volumes: &self.volumes,
             images,
@@ -117,7 +118,7 @@ impl Executor {
             holder: &record.id.to_string(),
             map,
         };
-        let mut mounts = mounts::ready(record, &names, &sources)?;
+        let mut mounts = mounts::prepare_all(record, &names, &sources)?;
         let mut args = record.args.clone();
         if record.spec.init {
             mounts.push(mounts::init(&self.paths)?);
@@ -131,16 +132,17 @@ impl Executor {
         devices.extend(prepared);
         let block_devices = devices::block_devices(&record.spec)?;
         let own_netns = || self.paths.netns(record.id, generation);
-        let netns = (!host_network).then(|| partner.map_or_else(own_netns, |partner| partner.netns));
+        let netns = (!host_network).then(|| netns_owner.map_or_else(own_netns, |netns_owner| netns_owner.netns));
         let namespace = map.zip(netns.as_deref()).map(|(map, netns)| (self.paths.userns(netns), map));
-        let mut config = bundle::runtime_spec(&Facts {
+        let mut config = bundle::runtime_spec(&BundleInput {
             id: record.id,
             spec,
             image: run,
             args: &args,
             user: &user,
             groups: &groups,
-            rootfs: &map.map_or_else(|| self.paths.rootfs(record.id), |_| bundle::users::staged_root(&self.stage)),
+            rootfs: &map
+                .map_or_else(|| self.paths.rootfs(record.id), |_| bundle::userns::staged_root(&self.staging_dir)),
             mounts: &mounts,
             devices: &devices,
             hostname: &hostname,
@@ -156,20 +158,22 @@ impl Executor {
         let Some((namespace, map)) = namespace else {
             return Ok(RuntimeConfig { config, users: None, group_add: groups });
         };
-        let binds = bundle::users::stage(&mut config, &self.stage, |source| self.ids_of(record, source))?;
-        let users = Some(Users { namespace, map: map.clone(), stage: self.stage.clone(), binds });
+        let binds = bundle::userns::stage_host_paths(&mut config, &self.staging_dir, |source| {
+            self.source_ownership(record, source)
+        })?;
+        let users = Some(UsernsConfig { namespace, map: map.clone(), stage: self.staging_dir.clone(), binds });
         Ok(RuntimeConfig { config, users, group_add: groups })
     }
 
     /// Returns the container's cgroup path, which is below the node's cgroup unless `--cgroup-parent` is an absolute
     /// path.
-    pub(super) fn cgroup_path(&self, record: &Record) -> PathBuf {
+    pub(super) fn cgroup_path(&self, record: &ContainerRecord) -> PathBuf {
         let parent = record.spec.cgroup_parent.as_deref().unwrap_or_default();
         self.cgroup.join(parent).join(record.id.to_string())
     }
 
     /// Returns the path of the container's OCI runtime, or `None` for the built-in runtime.
-    fn runtime(&self, record: &Record) -> Result<Option<PathBuf>> {
+    fn runtime(&self, record: &ContainerRecord) -> Result<Option<PathBuf>> {
         match record.spec.runtime.as_deref() {
             None | Some(bundle::BUILT_IN_RUNTIME) => Ok(None),
             Some(name) => match self.runtimes.get(name) {
@@ -184,15 +188,15 @@ impl Executor {
 
     fn shim_spec(
         &self,
-        record: &Record,
-        peers: Peers,
+        record: &ContainerRecord,
+        peers: NamespaceOwners,
         generation: u64,
         image: &Image,
         lower: Vec<PathBuf>,
     ) -> Result<ShimSpec> {
         let stdin = match record.spec.open_stdin {
             false => StdinMode::Null,
-            true if record.maker.ends_input(&record.spec) => StdinMode::Once,
+            true if record.attach.stdin_once(&record.spec) => StdinMode::Once,
             true => StdinMode::Open,
         };
         Ok(ShimSpec {
@@ -205,7 +209,7 @@ impl Executor {
                 work: self.paths.work(record.id),
                 volatile: record.auto_remove,
             }),
-            log: bundle::logging::log_config(LogFacts {
+            log: bundle::logging::log_config(LogInput {
                 record,
                 image: &image.config.config,
                 hostname: &self.host.hostname,
@@ -228,8 +232,8 @@ impl Executor {
                 let target = self.paths.shared_shm(record.id);
                 i32::try_from(peer.process).ok().map(|pid| SharedShm { pid, target })
             }),
-            donors: [peers.pid, peers.ipc].into_iter().flatten().filter_map(donor).collect(),
-            lease: record.is_leased().then(|| Lease { file: self.paths.lease(), grace: record.spec.stop_grace() }),
+            donors: [peers.pid, peers.ipc].into_iter().flatten().filter_map(namespace_source).collect(),
+            lease: record.needs_lease().then(|| Lease { file: self.paths.lease(), grace: record.spec.stop_grace() }),
         })
     }
 }
@@ -237,20 +241,20 @@ impl Executor {
 impl Executor {
     /// Updates a running container's `hosts` and `resolv.conf` after its networks have changed. Lines that the
     /// container added to `hosts` are preserved.
-    pub async fn rename(&self, before: &Record, after: &Record) -> Result<()> {
+    pub async fn update_network_files(&self, before: &ContainerRecord, after: &ContainerRecord) -> Result<()> {
         let host_network = after.network == NetworkMode::Host;
         let hostname = bundle::hostname(after.id, &after.spec, host_network, &self.host);
         let dir = self.paths.files(after.id);
         let (before, after) = (before.clone(), after.clone());
         super::blocking("updating a container's hosts and resolv.conf", move || {
-            mounts::rename(&dir, &hostname, &before, &after)
+            mounts::update_network_files(&dir, &hostname, &before, &after)
         })
         .await
     }
 }
 
-fn donor(peer: Peer) -> Option<Donor> {
-    Some(Donor { pid: i32::try_from(peer.process).ok()?, container_id: peer.container.to_string() })
+fn namespace_source(peer: NamespaceOwner) -> Option<NamespaceSource> {
+    Some(NamespaceSource { pid: i32::try_from(peer.process).ok()?, container_id: peer.container.to_string() })
 }
 
 fn write_json<T: serde::Serialize>(dir: &Path, name: &str, value: &T) -> Result<()> {

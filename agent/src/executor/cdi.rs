@@ -14,8 +14,8 @@ use crate::{Error, Result};
 /// The default CDI directories, in increasing order of precedence.
 pub const DIRECTORIES: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
 /// The maximum size of a CDI file in bytes, and the maximum number of files per directory.
-const FILE_MAX: u64 = 4 << 20;
-const FILES_MAX: usize = 256;
+const MAX_FILE_BYTES: u64 = 4 << 20;
+const MAX_FILES: usize = 256;
 
 /// Resolves device requests against the CDI files that are currently on disk.
 ///
@@ -29,9 +29,9 @@ pub fn edits(requests: &[DeviceRequest], directories: &[PathBuf]) -> Result<Edit
 }
 
 /// Resolves a `RUN --device` argument against the CDI files that are currently on disk. The result is empty if no
-/// device matches. See [`Registry::chosen`].
-pub fn chosen(wanted: &str, directories: &[PathBuf]) -> Vec<String> {
-    registry(directories).chosen(wanted)
+/// device matches. See [`Registry::resolve_build_devices`].
+pub fn resolve_build_devices(wanted: &str, directories: &[PathBuf]) -> Vec<String> {
+    registry(directories).resolve_build_devices(wanted)
 }
 
 fn registry(directories: &[PathBuf]) -> Registry {
@@ -48,19 +48,19 @@ fn read_directory(number: usize, directory: &Path, registry: &mut Registry) {
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
     paths.retain(|path| path.extension().is_some_and(|ending| ending == "json" || ending == "yaml"));
     paths.sort();
-    if paths.len() > FILES_MAX {
-        registry.add_broken(format!("{} has more than {FILES_MAX} files", directory.display()));
-        paths.truncate(FILES_MAX);
+    if paths.len() > MAX_FILES {
+        registry.add_load_error(format!("{} has more than {MAX_FILES} files", directory.display()));
+        paths.truncate(MAX_FILES);
     }
     for path in paths {
         let mut text = String::new();
-        let read = fs::File::open(&path).and_then(|file| file.take(FILE_MAX + 1).read_to_string(&mut text));
+        let read = fs::File::open(&path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_string(&mut text));
         match read {
-            Ok(length) if length as u64 > FILE_MAX => {
-                registry.add_broken(format!("{} is larger than 4 MiB", path.display()));
+            Ok(length) if length as u64 > MAX_FILE_BYTES => {
+                registry.add_load_error(format!("{} is larger than 4 MiB", path.display()));
             }
             Ok(_) => registry.add(number, path.display().to_string(), &text),
-            Err(error) => registry.add_broken(format!("{}: {error}", path.display())),
+            Err(error) => registry.add_load_error(format!("{}: {error}", path.display())),
         }
     }
 }
@@ -72,17 +72,17 @@ pub fn devices(edits: &Edits, (uid, gid): (u32, u32)) -> Result<Vec<HostDevice>>
 
 fn device(node: &DeviceNode, (uid, gid): (u32, u32)) -> Result<HostDevice> {
     let source = node.host_path.as_ref().filter(|path| !path.is_empty()).unwrap_or(&node.path);
-    let refused = |reason: String| Error::Spec { key: "device", value: source.clone(), reason };
+    let invalid = |reason: String| Error::Spec { key: "device", value: source.clone(), reason };
     let access = node.permissions.clone().filter(|access| !access.is_empty()).unwrap_or_else(|| "rwm".into());
     let found = fs::metadata(source)
-        .map_err(|error| refused(error.to_string()))
+        .map_err(|error| invalid(error.to_string()))
         .map(|metadata| host_device(Path::new(source), Path::new(&node.path), &metadata, &access))?;
-    let found = found.ok_or_else(|| refused("it is not a device".into()))?;
+    let found = found.ok_or_else(|| invalid("it is not a device".into()))?;
     let (major, minor) = (node.major.unwrap_or(found.major), node.minor.unwrap_or(found.minor));
     if node.major.is_some() && (major, minor) != (found.major, found.minor) {
         let reason =
             format!("the host device is {}:{}, but the CDI file specifies {major}:{minor}", found.major, found.minor);
-        return Err(refused(reason));
+        return Err(invalid(reason));
     }
     Ok(HostDevice {
         mode: node.file_mode.unwrap_or(found.mode),

@@ -11,16 +11,16 @@ use crate::{Error, Result};
 
 /// The entries of `/dev` that are never copied from the host, because a container has separate filesystems or nodes for
 /// them.
-const OWN: [&str; 8] = ["pts", "shm", "fd", "mqueue", "console", "ptmx", "hugepages", "core"];
+const EXCLUDED_ENTRIES: [&str; 8] = ["pts", "shm", "fd", "mqueue", "console", "ptmx", "hugepages", "core"];
 /// The maximum number of devices to collect from directories, far above any legitimate use.
-const MOST: usize = 10_000;
+const MAX_DEVICES: usize = 10_000;
 
 /// Returns the devices in the spec. A privileged container also gets every host device whose path the spec does not
 /// already use.
 pub fn devices(spec: &ContainerSpec) -> Result<Vec<HostDevice>> {
-    let mut found = named(spec)?;
+    let mut found = spec_devices(spec)?;
     if spec.privileged {
-        for device in all_of_host() {
+        for device in all_host_devices() {
             if !found.iter().any(|own| own.target == device.target) {
                 found.push(device);
             }
@@ -30,19 +30,19 @@ pub fn devices(spec: &ContainerSpec) -> Result<Vec<HostDevice>> {
 }
 
 /// Returns the devices that the spec lists explicitly.
-fn named(spec: &ContainerSpec) -> Result<Vec<HostDevice>> {
+fn spec_devices(spec: &ContainerSpec) -> Result<Vec<HostDevice>> {
     let mut found = Vec::new();
     for device in &spec.devices {
-        let refused = |reason: String| Error::Spec { key: "device", value: device.source.clone(), reason };
+        let invalid = |reason: String| Error::Spec { key: "device", value: device.source.clone(), reason };
         if device.permissions.is_empty() || !device.permissions.bytes().all(|b| matches!(b, b'r' | b'w' | b'm')) {
-            return Err(refused(format!("permissions {:?} must be a combination of r, w and m", device.permissions)));
+            return Err(invalid(format!("permissions {:?} must be a combination of r, w and m", device.permissions)));
         }
         let before = found.len();
         let source = Path::new(&device.source);
         collect(source, Path::new(&device.target), &device.permissions, &mut found)
-            .map_err(|error| refused(error.to_string()))?;
+            .map_err(|error| invalid(error.to_string()))?;
         if found.len() == before {
-            return Err(refused("it is not a device or a directory that contains devices".into()));
+            return Err(invalid("it is not a device or a directory that contains devices".into()));
         }
     }
     Ok(found)
@@ -54,7 +54,7 @@ fn collect(source: &Path, target: &Path, access: &str, found: &mut Vec<HostDevic
     if metadata.is_dir() {
         for entry in fs::read_dir(source)? {
             let entry = entry?;
-            if found.len() >= MOST {
+            if found.len() >= MAX_DEVICES {
                 return Err(std::io::Error::other("the directory contains too many devices"));
             }
             // Skip symlinks, and ignore nested entries that cannot be read.
@@ -84,10 +84,10 @@ pub(super) fn host_device(source: &Path, target: &Path, metadata: &fs::Metadata,
     })
 }
 
-fn all_of_host() -> Vec<HostDevice> {
+fn all_host_devices() -> Vec<HostDevice> {
     let mut found = Vec::new();
     let entries = fs::read_dir("/dev").into_iter().flatten().flatten();
-    for entry in entries.filter(|entry| !OWN.iter().any(|own| entry.file_name() == *own)) {
+    for entry in entries.filter(|entry| !EXCLUDED_ENTRIES.iter().any(|own| entry.file_name() == *own)) {
         if entry.file_type().is_ok_and(|kind| !kind.is_symlink()) {
             // Ignore devices that disappear during the scan.
             let _ = collect(&entry.path(), &entry.path(), "rwm", &mut found);
@@ -99,10 +99,10 @@ fn all_of_host() -> Vec<HostDevice> {
 /// Returns the major and minor numbers of the block devices that have I/O limits.
 pub fn block_devices(spec: &ContainerSpec) -> Result<DeviceNumbers> {
     let number = |path: &str| {
-        let refused = |reason: String| Error::Spec { key: "block device", value: path.to_owned(), reason };
-        let metadata = fs::metadata(path).map_err(|error| refused(error.to_string()))?;
+        let invalid = |reason: String| Error::Spec { key: "block device", value: path.to_owned(), reason };
+        let metadata = fs::metadata(path).map_err(|error| invalid(error.to_string()))?;
         if metadata.mode() & libc::S_IFMT != libc::S_IFBLK {
-            return Err(refused("it is not a block device".into()));
+            return Err(invalid("it is not a block device".into()));
         }
         let numbers = (rustix::fs::major(metadata.rdev()).into(), rustix::fs::minor(metadata.rdev()).into());
         Ok((path.to_owned(), numbers))
@@ -111,7 +111,7 @@ pub fn block_devices(spec: &ContainerSpec) -> Result<DeviceNumbers> {
 }
 
 /// Returns whether the spec refers to any host device.
-pub fn names_any(spec: &ContainerSpec) -> bool {
+pub fn uses_host_devices(spec: &ContainerSpec) -> bool {
     let limited = limited_devices(&spec.resources.limits.block_io).next().is_some();
     limited || !spec.devices.is_empty() || !spec.device_requests.is_empty()
 }
@@ -122,7 +122,7 @@ pub fn check(spec: &ContainerSpec) -> Result<()> {
         let reason = "the path in the container must be absolute".into();
         return Err(Error::Spec { key: "device", value: device.target.clone(), reason });
     }
-    named(spec)?;
+    spec_devices(spec)?;
     block_devices(spec).map(drop)
 }
 
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_device_is_refused() {
+    fn invalid_devices_are_rejected() {
         for (source, target, permissions) in [
             ("/etc/passwd", "/dev/x", "r"),
             ("/nonexistent", "/dev/x", "r"),

@@ -8,23 +8,23 @@ use model::shim::LOCK_FILE;
 use model::{ContainerId, MountSource};
 use tokio::sync::Mutex;
 
-use super::{Executor, blocking, patiently};
+use super::{Executor, blocking, on_dedicated_thread};
 use crate::Result;
-use crate::containers::{Record, VolumeUse};
-use crate::files::{Site, StoppedMount};
-use crate::mounts::{self, Contents, Sources};
+use crate::archive::{RootfsSource, StoppedMount};
+use crate::containers::{ContainerRecord, VolumeUse};
+use crate::mounts::{self, MountContext, SecretPayloads};
 
 impl Executor {
     /// Returns the lock that is held while a container starts or its writable layer is modified.
-    pub fn exclusive(&self, id: ContainerId) -> Arc<Mutex<()>> {
-        self.exclusive.of(id)
+    pub fn start_lock(&self, id: ContainerId) -> Arc<Mutex<()>> {
+        self.start_locks.get(id)
     }
 
     /// Stores the secret and config payloads of a new container.
     ///
     /// # Errors
     /// Returns [`crate::Error::Spec`] if the number of payloads does not match the spec, or [`crate::Error::Io`].
-    pub async fn hand_over(&self, record: &Record, contents: Contents) -> Result<()> {
+    pub async fn store_payloads(&self, record: &ContainerRecord, contents: SecretPayloads) -> Result<()> {
         contents.check(&record.spec)?;
         if contents.is_empty() {
             return Ok(());
@@ -33,14 +33,14 @@ impl Executor {
         blocking("storing secrets and configs", move || {
             // Create the bundle directory first, so that the next daemon can find and clean up the payloads if creation
             // is interrupted.
-            super::make_dirs(&paths, record.id)?;
-            mounts::hand_over(&paths, &record, &contents)
+            super::create_dirs(&paths, record.id)?;
+            mounts::store_payloads(&paths, &record, &contents)
         })
         .await
     }
 
     /// Removes the stored payloads and the bundle of a container whose creation failed.
-    pub async fn take_back(&self, id: ContainerId) {
+    pub async fn discard_payloads(&self, id: ContainerId) {
         let dirs = [self.paths.secrets().join(id.to_string()), self.paths.bundle(id)];
         let remove = move || dirs.iter().try_for_each(|dir| super::remove_tree(dir));
         if let Err(error) = blocking("removing secrets and configs", remove).await {
@@ -55,15 +55,15 @@ impl Executor {
     ///
     /// # Errors
     /// Fails if a layer is corrupt or the disk is full.
-    pub async fn fill_volumes(self: &Arc<Self>, record: &Record, image: Image) -> Result<()> {
-        let stays = |mount: &model::Mount| match &mount.source {
+    pub async fn populate_volumes(self: &Arc<Self>, record: &ContainerRecord, image: Image) -> Result<()> {
+        let skips_copy = |mount: &model::Mount| match &mount.source {
             MountSource::Volume { no_copy, subpath, .. } => *no_copy || subpath.is_some(),
             _ => false,
         };
         let mut wanted = record.volumes.clone();
         wanted.retain(|volume| {
-            let is_as_it_is = record.spec.mounts.iter().any(|mount| mount.target == volume.target && stays(mount));
-            !is_as_it_is && self.volumes.directory(&volume.name).is_some()
+            let is_skipped = record.spec.mounts.iter().any(|mount| mount.target == volume.target && skips_copy(mount));
+            !is_skipped && self.volumes.directory(&volume.name).is_some()
         });
         if wanted.is_empty() {
             return Ok(());
@@ -83,23 +83,23 @@ impl Executor {
     pub async fn release_mounts(&self, id: ContainerId) {
         let volumes = self.volumes.clone();
         let release = move || {
-            volumes.held().release(&id.to_string());
+            volumes.mounts().release(&id.to_string());
             Ok(())
         };
-        if let Err(error) = patiently("unmounting volumes", release).await {
+        if let Err(error) = on_dedicated_thread("unmounting volumes", release).await {
             tracing::warn!(container = %id.short(), %error, "failed to unmount the container's volumes");
         }
     }
 
     /// Registers the mounts in use by a container that the previous daemon started.
-    pub fn adopt_mounts(&self, record: &Record) {
+    pub fn adopt_mounts(&self, record: &ContainerRecord) {
         let holder = record.id.to_string();
         self.volumes.adopt(record.volumes.iter().map(|volume| volume.name.as_str()), &holder);
-        let held = self.volumes.held();
+        let held = self.volumes.mounts();
         for (index, mount) in record.spec.mounts.iter().enumerate() {
             use model::MountSource::{Image, Volume};
             if let Volume { subpath: Some(_), .. } | Image { subpath: Some(_), .. } = &mount.source {
-                held.adopt(&held.part_point(record.id, index), &holder);
+                held.adopt(&held.subpath_point(record.id, index), &holder);
             }
             if let model::MountSource::Image { id: Some(id), .. } = &mount.source {
                 held.adopt(&held.image_point(id), &holder);
@@ -108,19 +108,19 @@ impl Executor {
     }
 
     /// Unmounts all volume and image mounts that no container uses.
-    pub async fn settle_mounts(&self) {
+    pub async fn unmount_unused(&self) {
         let volumes = self.volumes.clone();
-        let settle = move || {
-            volumes.settle();
+        let cleanup = move || {
+            volumes.clean_up();
             Ok(())
         };
-        if let Err(error) = blocking("unmounting volumes", settle).await {
+        if let Err(error) = blocking("unmounting volumes", cleanup).await {
             tracing::warn!(%error, "failed to unmount unused volumes");
         }
     }
 
     /// Returns the command that runs the file helper.
-    pub fn files_program(&self) -> std::process::Command {
+    pub fn file_helper_command(&self) -> std::process::Command {
         self.programs.files()
     }
 
@@ -129,21 +129,21 @@ impl Executor {
     ///
     /// # Errors
     /// Fails if a layer is corrupt or a bind mount source is missing.
-    pub async fn stopped_site(
+    pub async fn stopped_rootfs_source(
         self: Arc<Self>,
-        record: Record,
+        record: ContainerRecord,
         with_mounts: bool,
-        lasting: bool,
+        writable: bool,
         holder: String,
-    ) -> Result<Site> {
-        patiently("preparing a container's files", move || {
+    ) -> Result<RootfsSource> {
+        on_dedicated_thread("preparing a container's files", move || {
             let image = self.images.get(&record.image_id)?;
             let lower = self.container_layers(&record, &image)?;
             let upper = self.paths.upper(record.id);
             let root = MergedRoot::new(std::iter::once(upper.clone()).chain(lower.iter().cloned()).collect());
             let contents = self.contents.borrow().clone();
             let images = mounts::Images { store: &self.images, unpacker: &self.unpacker };
-            let sources = Sources {
+            let sources = MountContext {
                 paths: &self.paths,
                 volumes: &self.volumes,
                 images,
@@ -155,21 +155,21 @@ impl Executor {
                 holder: &holder,
                 map: None,
             };
-            let mut points = if with_mounts { mounts::lasting(&record, &sources)? } else { Vec::new() };
+            let mut points = if with_mounts { mounts::prepare_persistent(&record, &sources)? } else { Vec::new() };
             points.sort_by_key(|point| point.target.split('/').filter(|part| !part.is_empty()).count());
             let mount = |point: crate::bundle::MountPoint| StoppedMount {
                 read_only: point.options.iter().any(|option| option == "ro" || option == "rro"),
                 source: point.source,
                 target: point.target,
             };
-            Ok(Site::Stopped {
+            Ok(RootfsSource::Stopped {
                 lower,
                 upper,
-                work: lasting.then(|| self.paths.work(record.id)),
+                work: writable.then(|| self.paths.work(record.id)),
                 rootfs: self.paths.rootfs(record.id),
                 lock: self.paths.bundle(record.id).join(LOCK_FILE),
                 mounts: points.into_iter().map(mount).collect(),
-                read_only: lasting && record.spec.read_only,
+                read_only: writable && record.spec.read_only,
             })
         })
         .await
@@ -179,11 +179,11 @@ impl Executor {
     ///
     /// # Errors
     /// Fails if a layer is corrupt.
-    pub async fn layers_site(self: Arc<Self>, record: Record) -> Result<Site> {
+    pub async fn layers_source(self: Arc<Self>, record: ContainerRecord) -> Result<RootfsSource> {
         blocking("preparing a container's layers", move || {
             let image = self.images.get(&record.image_id)?;
             let lower = self.container_layers(&record, &image)?;
-            Ok(Site::Layers { lower, upper: self.paths.upper(record.id) })
+            Ok(RootfsSource::Layers { lower, upper: self.paths.upper(record.id) })
         })
         .await
     }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use model::NodeDescription;
 
 use super::apparmor;
-use crate::bundle::{Host, capabilities, parse_set};
+use crate::bundle::{HostInfo, capabilities, parse_cpuset};
 
 /// `CGROUP2_SUPER_MAGIC` (statfs(2)).
 const CGROUP2_MAGIC: i128 = 0x6367_7270;
@@ -16,7 +16,7 @@ const BOUNDING_SET: &str = "CapBnd:";
 
 /// Detects the host's properties. `runtimes` are the configured OCI runtimes. A feature that cannot be read counts as
 /// absent.
-pub fn host(runtimes: &BTreeMap<String, PathBuf>) -> Host {
+pub fn host(runtimes: &BTreeMap<String, PathBuf>) -> HostInfo {
     let unified = rustix::fs::statfs("/sys/fs/cgroup").is_ok_and(|fs| i128::from(fs.f_type) == CGROUP2_MAGIC);
     let swap_v1 = Path::new("/sys/fs/cgroup/memory/memory.memsw.limit_in_bytes").exists();
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
@@ -25,9 +25,9 @@ pub fn host(runtimes: &BTreeMap<String, PathBuf>) -> Host {
     let score = fs::read_to_string("/proc/self/oom_score_adj").unwrap_or_default();
     let names = rustix::system::uname();
     let cpus = online("/sys/devices/system/cpu/online");
-    let temperatures = cpus.iter().map(|cpu| format!("/sys/devices/system/cpu/cpu{cpu}/thermal_throttle"));
-    Host {
-        temperatures: temperatures.filter(|path| Path::new(path).exists()).collect(),
+    let thermal_paths = cpus.iter().map(|cpu| format!("/sys/devices/system/cpu/cpu{cpu}/thermal_throttle"));
+    HostInfo {
+        thermal_paths: thermal_paths.filter(|path| Path::new(path).exists()).collect(),
         unified_cgroups: unified,
         swap_accounting: unified || swap_v1,
         architecture: std::env::consts::ARCH.into(),
@@ -112,7 +112,7 @@ fn io_weight(unified: bool) -> Option<String> {
 
 fn online(path: &str) -> BTreeSet<u32> {
     // A machine without NUMA has no such file, and counts as having only node 0.
-    fs::read_to_string(path).ok().and_then(|text| parse_set(&text)).unwrap_or_else(|| BTreeSet::from([0]))
+    fs::read_to_string(path).ok().and_then(|text| parse_cpuset(&text)).unwrap_or_else(|| BTreeSet::from([0]))
 }
 
 fn kernel_version(release: &str) -> (u32, u32) {
@@ -121,7 +121,7 @@ fn kernel_version(release: &str) -> (u32, u32) {
 }
 
 /// Builds the node description that is reported to managers.
-pub fn describe(host: &Host) -> NodeDescription {
+pub fn describe(host: &HostInfo) -> NodeDescription {
     let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let info = rustix::system::sysinfo();
     NodeDescription {
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hierarchies_by_every_name() {
+    fn combined_hierarchies_are_listed_under_each_name() {
         let text = "24 23 0:2 / /sys/fs/cgroup rw - tmpfs tmpfs rw\n\
             25 24 0:3 / /sys/fs/cgroup/cpu,cpuacct rw,nosuid shared:9 - cgroup cgroup rw,cpu,cpuacct\n\
             26 24 0:4 / /sys/fs/cgroup/systemd rw - cgroup cgroup rw,name=systemd\n\
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_of_kernels() {
+    fn kernel_version_is_parsed_from_release() {
         assert_eq!(kernel_version("6.18.3-cloud"), (6, 18));
         assert_eq!(kernel_version("5.10.0"), (5, 10));
         assert_eq!(kernel_version(""), (0, 0));

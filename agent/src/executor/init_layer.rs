@@ -20,7 +20,7 @@ const FILES: [&str; 4] = ["dev/console", "etc/hostname", "etc/hosts", "etc/resol
 
 /// The mode, owner and group of a directory.
 type Attributes = (u32, u32, u32);
-const USUAL: Attributes = (0o755, 0, 0);
+const DEFAULT_ATTRIBUTES: Attributes = (0o755, 0, 0);
 
 /// Returns the init layer for container `id` of `image`, creating it if necessary. As in BuildKit, a build step gets no
 /// `/.dockerenv` and no `/etc/mtab`.
@@ -29,10 +29,10 @@ const USUAL: Attributes = (0o755, 0, 0);
 /// Fails if the disk is full or a layer cannot be read. No partial layer is left.
 pub fn prepare(paths: &Paths, id: ContainerId, image: &MergedRoot, is_build_step: bool) -> Result<PathBuf> {
     // overlayfs shows the attributes of the topmost directory, and those of /etc must remain the image's.
-    let etc = image.directory("etc")?.map_or(USUAL, |etc| (etc.mode, etc.uid, etc.gid));
+    let etc = image.directory("etc")?.map_or(DEFAULT_ATTRIBUTES, |etc| (etc.mode, etc.uid, etc.gid));
     // Sharing the default layer avoids creating and removing a dozen files for each container.
     let name = if is_build_step { "build" } else { "container" };
-    let path = if etc == USUAL { paths.shared_init_layers().join(name) } else { paths.init_layer(id) };
+    let path = if etc == DEFAULT_ATTRIBUTES { paths.shared_init_layers().join(name) } else { paths.init_layer(id) };
     ensure(&path, etc, is_build_step).map(|()| path)
 }
 
@@ -54,7 +54,7 @@ fn ensure(path: &Path, etc: Attributes, is_build_step: bool) -> Result<()> {
 fn populate(layer: &Path, etc: Attributes, is_build_step: bool) -> Result<()> {
     fs::create_dir_all(layer).map_err(Error::io("create", layer))?;
     for name in DIRECTORIES {
-        let (mode, uid, gid) = if name == "etc" { etc } else { USUAL };
+        let (mode, uid, gid) = if name == "etc" { etc } else { DEFAULT_ATTRIBUTES };
         let path = layer.join(name);
         fs::create_dir(&path)
             .and_then(|()| chown(&path, Some(uid), Some(gid)))

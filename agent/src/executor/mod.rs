@@ -17,7 +17,7 @@ mod init_layer;
 mod recover;
 mod shim;
 mod syslog;
-mod users;
+mod userns;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -29,46 +29,46 @@ use image::Unpacker;
 use image::store::Image;
 use model::{ContainerId, ContainerSpec, NetworkMode};
 
-use crate::bundle::Host;
+use crate::bundle::HostInfo;
 use crate::cgroup::Cgroup;
-use crate::containers::Record;
-use crate::health::{Check, Probe, kept_output};
-use crate::locks::Locks;
+use crate::containers::ContainerRecord;
+use crate::health::{Check, Probe, truncate_output};
+use crate::keyed_lock::KeyedLocks;
 use crate::mounts::Volumes;
-use crate::neighbours::Sources;
-use crate::network::Networks;
+use crate::network::NetworkController;
 use crate::paths::Paths;
+use crate::peer_images::ImageSources;
 use crate::shim_client::{self, ShimClientError};
-use crate::{Error, Programs, Result, clock};
+use crate::{Error, Reexec, Result, clock};
 
 pub use apparmor::load as load_profile;
 pub use host::{describe, host};
 pub use recover::Recovered;
-pub use shim::{Run, StartFailure};
-pub use users::{remapped, stage};
+pub use shim::{StartFailure, StartedRun};
+pub use userns::{load_id_map, staging_dir};
 
 /// Performs the I/O for container actions: prepares, starts, signals and removes containers.
 pub struct Executor {
     paths: Paths,
-    host: Host,
+    host: HostInfo,
     images: Arc<image::Store>,
     unpacker: Unpacker,
     volumes: Arc<Volumes>,
-    networks: Arc<Networks>,
-    programs: Arc<dyn Programs>,
+    networks: Arc<NetworkController>,
+    programs: Arc<dyn Reexec>,
     /// The prefix of all container cgroup paths.
     cgroup: PathBuf,
     /// The staging directory, where shims mount the paths that a container with a user namespace must reach.
-    stage: PathBuf,
+    staging_dir: PathBuf,
     logging: Logging,
     /// The paths of additional OCI runtimes, keyed by name.
     runtimes: BTreeMap<String, PathBuf>,
     /// The secrets and configs from the latest assignments.
     contents: tokio::sync::watch::Receiver<Arc<model::Assignments>>,
     /// The registries and peer nodes from which missing images are pulled.
-    sources: Arc<Sources>,
+    sources: Arc<ImageSources>,
     /// Per-container locks, held while a container starts or its writable layer is modified.
-    exclusive: Locks<ContainerId, tokio::sync::Mutex<()>>,
+    start_locks: KeyedLocks<ContainerId, tokio::sync::Mutex<()>>,
 }
 
 /// The node's container logging configuration.
@@ -81,17 +81,17 @@ pub struct Logging {
 }
 
 /// The dependencies of an [`Executor`].
-pub struct Parts {
+pub struct ExecutorDeps {
     /// The node's directories.
     pub paths: Paths,
-    pub host: Host,
+    pub host: HostInfo,
     pub images: Arc<image::Store>,
     /// The unpacker for image layers.
     pub unpacker: Unpacker,
     pub volumes: Arc<Volumes>,
-    pub networks: Arc<Networks>,
+    pub networks: Arc<NetworkController>,
     /// The commands for helper processes.
-    pub programs: Arc<dyn Programs>,
+    pub programs: Arc<dyn Reexec>,
     /// The node key, from which the cgroup and staging paths are derived.
     pub key: net::plan::NodeKey,
     pub logging: Logging,
@@ -100,7 +100,7 @@ pub struct Parts {
     /// The secrets and configs from the latest assignments.
     pub contents: tokio::sync::watch::Receiver<Arc<model::Assignments>>,
     /// The registries and peer nodes from which missing images are pulled.
-    pub sources: Arc<Sources>,
+    pub sources: Arc<ImageSources>,
 }
 
 /// Runs blocking work on Tokio's blocking thread pool. `what` describes the work in error messages.
@@ -113,7 +113,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
 
 /// Runs work that may block forever on a dedicated thread. Unlike with [`blocking`], an unresponsive file server cannot
 /// exhaust the shared thread pool.
-pub(crate) async fn patiently<T: Send + 'static>(
+pub(crate) async fn on_dedicated_thread<T: Send + 'static>(
     what: &'static str,
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
@@ -132,11 +132,12 @@ pub(crate) async fn patiently<T: Send + 'static>(
 
 impl Executor {
     /// Creates an executor.
-    pub fn new(parts: Parts) -> Arc<Self> {
-        let Parts { paths, host, images, unpacker, volumes, networks, programs, key, logging, runtimes, .. } = parts;
+    pub fn new(deps: ExecutorDeps) -> Arc<Self> {
+        let ExecutorDeps { paths, host, images, unpacker, volumes, networks, programs, key, logging, runtimes, .. } =
+            deps;
         let cgroup = PathBuf::from(format!("/orca-{key}"));
-        let stage = stage(&key);
-        let exclusive = Locks::default();
+        let stage = staging_dir(&key);
+        let start_locks = KeyedLocks::default();
         Arc::new(Self {
             paths,
             host,
@@ -146,12 +147,12 @@ impl Executor {
             networks,
             programs,
             cgroup,
-            stage,
+            staging_dir: stage,
             logging,
             runtimes,
-            contents: parts.contents,
-            sources: parts.sources,
-            exclusive,
+            contents: deps.contents,
+            sources: deps.sources,
+            start_locks,
         })
     }
 
@@ -176,7 +177,7 @@ impl Executor {
     }
 
     /// Returns the node's network controller.
-    pub fn networks(&self) -> &Arc<Networks> {
+    pub fn networks(&self) -> &Arc<NetworkController> {
         &self.networks
     }
 
@@ -197,13 +198,13 @@ impl Executor {
     }
 
     /// Returns information about the host.
-    pub fn host(&self) -> &Host {
+    pub fn host(&self) -> &HostInfo {
         &self.host
     }
 
     /// Returns the container's cgroup.
-    pub fn cgroup(&self, record: &Record) -> Cgroup {
-        Cgroup::of(&self.cgroup_path(record))
+    pub fn cgroup(&self, record: &ContainerRecord) -> Cgroup {
+        Cgroup::new(&self.cgroup_path(record))
     }
 
     /// Validates a spec against this node, including its devices and AppArmor profiles, before anything is created.
@@ -212,13 +213,13 @@ impl Executor {
     /// Returns an error that names the invalid option and its value.
     pub async fn check(&self, spec: &ContainerSpec, network: &NetworkMode) -> Result<()> {
         crate::bundle::check(spec, network, &self.host)?;
-        if !(spec.security.apparmor.is_some() || devices::names_any(spec)) {
+        if !(spec.security.apparmor.is_some() || devices::uses_host_devices(spec)) {
             return Ok(());
         }
         let (spec, directories) = (spec.clone(), self.host.cdi.clone());
         let profile = crate::bundle::apparmor_profile(&spec, &self.host).map(str::to_owned);
         blocking("checking the node's devices", move || {
-            profile.as_deref().map_or(Ok(()), apparmor::ready)?;
+            profile.as_deref().map_or(Ok(()), apparmor::ensure_loaded)?;
             cdi::edits(&spec.device_requests, &directories)?;
             devices::check(&spec)
         })
@@ -235,7 +236,7 @@ impl Executor {
     }
 
     /// Returns the registries and peer nodes from which missing images are pulled.
-    pub fn sources(&self) -> &Arc<Sources> {
+    pub fn sources(&self) -> &Arc<ImageSources> {
         &self.sources
     }
 
@@ -245,7 +246,7 @@ impl Executor {
     /// # Errors
     /// Returns [`image::Error::NoSuchImage`]. Also fails if the pull fails, or if the image's manifest or config is
     /// invalid.
-    pub async fn image_of_task(&self, reference: &str, brought: impl FnOnce(&image::Reference)) -> Result<Image> {
+    pub async fn get_or_pull_image(&self, reference: &str, on_pulled: impl FnOnce(&image::Reference)) -> Result<Image> {
         let missing = match self.image(reference).await {
             Err(Error::Image(error @ image::Error::NoSuchImage(_))) => error,
             other => return other,
@@ -255,15 +256,15 @@ impl Executor {
             return Err(missing.into());
         };
         let images = self.images.clone();
-        let here = move || match images.by_digest(&digest) {
+        let find_local = move || match images.by_digest(&digest) {
             Err(image::Error::NoSuchImage(_)) => Ok(None),
             found => Ok(Some(found?)),
         };
-        if let Some(image) = blocking("looking up an image", here).await? {
+        if let Some(image) = blocking("looking up an image", find_local).await? {
             return Ok(image);
         }
-        self.sources.bring(&self.images, &self.unpacker, name.clone()).await?;
-        brought(&name);
+        self.sources.fetch(&self.images, &self.unpacker, name.clone()).await?;
+        on_pulled(&name);
         self.image(reference).await
     }
 
@@ -271,7 +272,7 @@ impl Executor {
     ///
     /// # Errors
     /// Fails if a layer is corrupt, the disk is full, or the spec is invalid.
-    pub async fn prepare(&self, record: &Record, image: Image) -> Result<()> {
+    pub async fn prepare(&self, record: &ContainerRecord, image: Image) -> Result<()> {
         // Standalone containers were already validated when they were created.
         if record.task.is_some() {
             self.check(&record.spec, &record.network).await?;
@@ -279,10 +280,10 @@ impl Executor {
         let (images, unpacker) = (self.images.clone(), self.unpacker.clone());
         let id = record.id;
         let (paths, spec) = (self.paths.clone(), record.spec.clone());
-        patiently("preparing a container", move || {
-            check_sources(&spec)?;
+        on_dedicated_thread("preparing a container", move || {
+            check_bind_sources(&spec)?;
             images.prepare(&image, &unpacker)?;
-            make_dirs(&paths, id)
+            create_dirs(&paths, id)
         })
         .await
     }
@@ -321,7 +322,7 @@ impl Executor {
         let bundle = self.paths.bundle(id);
         let start = clock::wall();
         let (exit_code, output) = match tokio::time::timeout(check.timeout, exec_probe(&bundle, check.args)).await {
-            Ok(Ok((code, output))) => (i32::from(code), kept_output(&output)),
+            Ok(Ok((code, output))) => (i32::from(code), truncate_output(&output)),
             Ok(Err(error)) => (-1, error.to_string()),
             Err(_) => (-1, format!("health check exceeded its timeout of {} s", check.timeout.as_secs_f64())),
         };
@@ -333,40 +334,40 @@ impl Executor {
     ///
     /// # Errors
     /// Fails if a resource cannot be removed.
-    pub async fn remove(&self, record: &Record) -> Result<()> {
+    pub async fn remove(&self, record: &ContainerRecord) -> Result<()> {
         let id = record.id;
         let paths = self.paths.clone();
         let files = async {
-            self.shim_gone(id).await?;
+            self.wait_for_shim_exit(id).await?;
             let remove = move || {
                 let dirs = [paths.secrets().join(id.to_string()), paths.shim_state(id), paths.bundle(id)];
                 dirs.iter().try_for_each(|dir| remove_tree(dir))
             };
             blocking("removing a container's files", remove).await
         };
-        let ((), removed) = tokio::join!(self.release(id, record.life.generation), files);
+        let ((), removed) = tokio::join!(self.release_network(id, record.lifecycle.generation), files);
         removed?;
-        self.networks.forget(id);
+        self.networks.clear_netns_owner(id);
         Ok(())
     }
 }
 
 impl Executor {
     /// Cleans up a container that has no record: stops its shim, then removes its files.
-    pub async fn remove_remains(&self, id: ContainerId) {
+    pub async fn remove_orphan(&self, id: ContainerId) {
         self.kill(id).await;
         let recovered = self.recover(id).await;
         let generation = match recovered {
-            Recovered::Nothing => 0,
+            Recovered::NeverStarted => 0,
             Recovered::Running { generation, .. } => {
                 self.kill(id).await;
                 self.watch(id, generation, None).await;
                 generation
             }
-            Recovered::Ended { generation, .. } | Recovered::Failed { generation } => generation,
+            Recovered::Exited { generation, .. } | Recovered::Failed { generation } => generation,
         };
-        self.release(id, generation).await;
-        self.networks.forget(id);
+        self.release_network(id, generation).await;
+        self.networks.clear_netns_owner(id);
         for dir in [self.paths.secrets().join(id.to_string()), self.paths.shim_state(id), self.paths.bundle(id)] {
             if let Err(error) = remove_tree(&dir) {
                 tracing::warn!(container = %id.short(), %error, "failed to remove leftover files of a container");
@@ -395,7 +396,7 @@ async fn exec_probe(bundle: &Path, args: Vec<String>) -> shim_client::Result<(u8
 }
 
 /// Checks that all bind mount sources exist, so that a task with a missing source never becomes ready.
-fn check_sources(spec: &ContainerSpec) -> Result<()> {
+fn check_bind_sources(spec: &ContainerSpec) -> Result<()> {
     for mount in &spec.mounts {
         if let model::MountSource::Bind { path, create: false, .. } = &mount.source
             && !Path::new(path).exists()
@@ -406,7 +407,7 @@ fn check_sources(spec: &ContainerSpec) -> Result<()> {
     Ok(())
 }
 
-fn make_dirs(paths: &Paths, id: ContainerId) -> Result<()> {
+fn create_dirs(paths: &Paths, id: ContainerId) -> Result<()> {
     let dir = |path: PathBuf, mode: u32| {
         fs::DirBuilder::new().recursive(true).mode(mode).create(&path).map_err(Error::io("create", &path))
     };
@@ -418,5 +419,5 @@ fn make_dirs(paths: &Paths, id: ContainerId) -> Result<()> {
 }
 
 fn remove_tree(dir: &Path) -> Result<()> {
-    Ok(image::tree::remove_directory(dir)?)
+    Ok(image::fs_archive::remove_directory(dir)?)
 }

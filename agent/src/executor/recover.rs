@@ -11,7 +11,7 @@ use crate::task::Exit;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Recovered {
     /// The container has never run.
-    Nothing,
+    NeverStarted,
     /// The container is running.
     Running {
         /// The generation of the run.
@@ -22,7 +22,7 @@ pub enum Recovered {
         paused: bool,
     },
     /// The last run has exited.
-    Ended {
+    Exited {
         /// The generation of the run.
         generation: u64,
         exit: Exit,
@@ -40,16 +40,16 @@ impl Executor {
         let bundle = self.paths.bundle(id);
         let spec = std::fs::read(bundle.join(SPEC_FILE)).ok();
         let spec = spec.and_then(|bytes| serde_json::from_slice::<ShimSpec>(&bytes).ok());
-        let Some(ShimSpec { run_generation: generation, .. }) = spec else { return Recovered::Nothing };
+        let Some(ShimSpec { run_generation: generation, .. }) = spec else { return Recovered::NeverStarted };
         match shim_client::state(&bundle).await {
             Ok(state) => match state.status {
                 // The previous daemon exited between creating and starting the container, possibly before connecting
                 // its network. Kill it, so that the next run recreates it.
                 Status::Created => {
                     self.kill(id).await;
-                    return match self.shim_gone(id).await {
+                    return match self.wait_for_shim_exit(id).await {
                         Ok(()) => Recovered::Failed { generation },
-                        Err(_) => self.after_the_end(id, generation).await,
+                        Err(_) => self.recover_exited(id, generation).await,
                     };
                 }
                 Status::Running | Status::Paused | Status::Stopped => {
@@ -64,17 +64,17 @@ impl Executor {
                 tracing::warn!(container = %id.short(), %error, "the shim is not responding; waiting for it to exit")
             }
         }
-        self.after_the_end(id, generation).await
+        self.recover_exited(id, generation).await
     }
 
-    async fn after_the_end(&self, id: ContainerId, generation: u64) -> Recovered {
+    async fn recover_exited(&self, id: ContainerId, generation: u64) -> Recovered {
         let bundle = self.paths.bundle(id);
-        if self.shim_gone(id).await.is_ok()
+        if self.wait_for_shim_exit(id).await.is_ok()
             && let Ok(bytes) = std::fs::read(bundle.join(ERROR_FILE))
             && serde_json::from_slice::<Failure>(&bytes).is_ok_and(|failure| failure.run_generation == generation)
         {
             return Recovered::Failed { generation };
         }
-        Recovered::Ended { generation, exit: self.exit_of(id, generation).await }
+        Recovered::Exited { generation, exit: self.read_exit(id, generation).await }
     }
 }

@@ -11,9 +11,9 @@ use rustix::fs::{FlockOperation, Mode, OFlags};
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, Command};
 
-use super::{Executor, blocking, patiently};
-use crate::bundle::Peers;
-use crate::containers::Record;
+use super::{Executor, blocking, on_dedicated_thread};
+use crate::bundle::NamespaceOwners;
+use crate::containers::ContainerRecord;
 use crate::shim_client::{self, ShimClientError};
 use crate::task::Exit;
 use crate::{Error, Result, clock};
@@ -25,7 +25,7 @@ const REPORT_MAX: u64 = 64 << 10;
 
 /// A run that has started.
 #[derive(Debug)]
-pub struct Run {
+pub struct StartedRun {
     /// The host PID of the init process.
     pub pid: u32,
     pub started_at: Timestamp,
@@ -65,40 +65,40 @@ impl Executor {
     /// Returns a [`StartFailure`] with Docker's exit code. Everything created for the run is cleaned up.
     pub async fn start(
         self: &Arc<Self>,
-        record: &Record,
-        peers: Peers,
+        record: &ContainerRecord,
+        peers: NamespaceOwners,
         generation: u64,
         attach: Option<Attach>,
-    ) -> Result<Run, StartFailure> {
-        let exclusive = self.exclusive(record.id);
+    ) -> Result<StartedRun, StartFailure> {
+        let exclusive = self.start_lock(record.id);
         let _alone = exclusive.lock().await;
-        self.shim_gone(record.id).await?;
+        self.wait_for_shim_exit(record.id).await?;
         let (executor, owned) = (self.clone(), record.clone());
-        let write = patiently("writing a bundle", move || executor.write_bundle(&owned, peers, generation));
+        let write = on_dedicated_thread("writing a bundle", move || executor.write_bundle(&owned, peers, generation));
         let owner = self.network_owner(record, peers)?;
-        let (namespace, bundle) = tokio::join!(self.networks.open(record, generation, owner), write);
+        let (namespace, bundle) = tokio::join!(self.networks.create_sandbox(record, generation, owner), write);
         let run = match (namespace, bundle) {
             (Ok(()), Ok(())) => self.launch(record, attach).await,
             (Err(error), _) | (_, Err(error)) => Err(error.into()),
         };
         if run.is_err() {
-            self.release(record.id, generation).await;
+            self.release_network(record.id, generation).await;
         }
         run
     }
 
-    async fn launch(&self, record: &Record, attach: Option<Attach>) -> Result<Run, StartFailure> {
+    async fn launch(&self, record: &ContainerRecord, attach: Option<Attach>) -> Result<StartedRun, StartFailure> {
         let bundle = self.paths.bundle(record.id);
-        let mut child = self.make(record).await?;
-        let begun = match attach {
-            Some(attach) => self.begin_attached(bundle, attach).await,
+        let mut child = self.create_and_connect(record).await?;
+        let started = match attach {
+            Some(attach) => self.attach_and_start(bundle, attach).await,
             None => shim_client::start(&bundle).await.map_err(|error| Error::from(error).into()),
         };
-        match begun {
+        match started {
             Ok((pid, started_at)) => {
                 let pid = u32::try_from(pid).unwrap_or(0);
                 let started_at = Timestamp(i64::try_from(started_at).unwrap_or(i64::MAX));
-                Ok(Run { pid, started_at, child: Some(child) })
+                Ok(StartedRun { pid, started_at, child: Some(child) })
             }
             Err(failure) => {
                 // The shim exits without further action, but this process is its parent and must reap it.
@@ -112,7 +112,7 @@ impl Executor {
     ///
     /// Both steps are slow in the kernel, so they run concurrently. If the spec sets `net.*` sysctls, the networks are
     /// connected first, because the interfaces must already exist.
-    async fn make(&self, record: &Record) -> Result<Child, StartFailure> {
+    async fn create_and_connect(&self, record: &ContainerRecord) -> Result<Child, StartFailure> {
         let connect = self.networks.connect(record);
         if record.spec.sysctls.keys().any(|key| key.starts_with("net.")) {
             connect.await?;
@@ -152,7 +152,7 @@ impl Executor {
         Err(failure)
     }
 
-    async fn begin_attached(&self, bundle: PathBuf, attach: Attach) -> Result<(i32, u64), StartFailure> {
+    async fn attach_and_start(&self, bundle: PathBuf, attach: Attach) -> Result<(i32, u64), StartFailure> {
         if let Err(error) = attach(bundle.clone()).await {
             // The attaching client has disconnected. The container must not run without it.
             let _ = shim_client::kill(&bundle, crate::signal::KILL, true).await;
@@ -171,14 +171,14 @@ impl Executor {
         }
         match waited {
             Ok(record) if record.run_generation == generation => to_exit(&record),
-            _ => self.exit_of(id, generation).await,
+            _ => self.read_exit(id, generation).await,
         }
     }
 
     /// Returns the exit status of a run whose shim has exited. If the shim died without writing an exit record, the
     /// cleanup creates one.
-    pub(super) async fn exit_of(&self, id: ContainerId, generation: u64) -> Exit {
-        if let Err(error) = self.shim_gone(id).await {
+    pub(super) async fn read_exit(&self, id: ContainerId, generation: u64) -> Exit {
+        if let Err(error) = self.wait_for_shim_exit(id).await {
             tracing::warn!(container = %id.short(), %error, "failed to check whether the shim has exited");
         }
         // A shim that is killed after writing its exit record can leave resources behind. It removes its state
@@ -218,7 +218,7 @@ impl Executor {
     }
 
     /// Waits until the container's shim has exited. A shim holds the bundle's lock file for its whole lifetime.
-    pub(super) async fn shim_gone(&self, id: ContainerId) -> Result<()> {
+    pub(super) async fn wait_for_shim_exit(&self, id: ContainerId) -> Result<()> {
         let path = self.paths.bundle(id).join(LOCK_FILE);
         let Ok(file) = rustix::fs::open(&path, OFlags::RDWR | OFlags::CLOEXEC, Mode::empty()) else { return Ok(()) };
         if rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive).is_ok() {
@@ -236,10 +236,10 @@ impl Executor {
     }
 
     /// Tears down the network of a run.
-    pub async fn release(&self, id: ContainerId, generation: u64) {
+    pub async fn release_network(&self, id: ContainerId, generation: u64) {
         let lock = self.networks.lock(id);
         let _removing = lock.lock().await;
-        self.networks.remove(id, generation).await;
+        self.networks.remove_sandbox(id, generation).await;
     }
 }
 
@@ -255,15 +255,15 @@ fn to_exit(record: &ExitRecord) -> Exit {
 }
 
 async fn read_report(id: ContainerId, child: &mut Child) -> Result<Report> {
-    let broken = |what: String| Error::Shim { container: id.short(), what };
-    let stdout = child.stdout.take().ok_or_else(|| broken("has no standard output".into()))?;
+    let shim_error = |what: String| Error::Shim { container: id.short(), what };
+    let stdout = child.stdout.take().ok_or_else(|| shim_error("has no standard output".into()))?;
     let mut bytes = Vec::new();
     let read = stdout.take(REPORT_MAX).read_to_end(&mut bytes).await;
-    read.map_err(|error| broken(format!("sent a report that could not be read: {error}")))?;
+    read.map_err(|error| shim_error(format!("sent a report that could not be read: {error}")))?;
     let line = bytes.lines().next().and_then(Result::ok).unwrap_or_default();
     if line.is_empty() {
-        return Err(broken("exited without sending a report; see shim.log in its bundle".into()));
+        return Err(shim_error("exited without sending a report; see shim.log in its bundle".into()));
     }
     serde_json::from_str(&line)
-        .map_err(|error| broken(format!("sent a report that this version cannot parse: {error}")))
+        .map_err(|error| shim_error(format!("sent a report that this version cannot parse: {error}")))
 }

@@ -24,7 +24,7 @@ pub fn address(options: &SyslogOptions) -> Result<SyslogAddress> {
         ("syslog-tls-key", &options.tls.key),
     ];
     for (option, path) in files.into_iter().filter_map(|(option, path)| Some((option, path.as_ref()?))) {
-        File::open(path).map_err(|error| refused(option, &path.display().to_string(), error.to_string()))?;
+        File::open(path).map_err(|error| invalid_option(option, &path.display().to_string(), error.to_string()))?;
     }
     let address = SocketAddr::new(ip(host)?, port);
     Ok(match transport {
@@ -35,9 +35,9 @@ pub fn address(options: &SyslogOptions) -> Result<SyslogAddress> {
 }
 
 fn ip(host: &str) -> Result<IpAddr> {
-    crate::resolver::address(host).map_err(|reason| refused("syslog-address", host, reason))
+    crate::resolver::resolve_host(host).map_err(|reason| invalid_option("syslog-address", host, reason))
 }
 
-fn refused(option: &str, value: &str, reason: String) -> Error {
+fn invalid_option(option: &str, value: &str, reason: String) -> Error {
     Error::Log(LogError::Value { option: option.into(), value: value.into(), reason })
 }

@@ -12,7 +12,7 @@ use flate2::bufread::MultiGzDecoder;
 use crate::{Error, Result};
 
 /// An upper bound on the number of rotated files, far above any real configuration.
-const MOST_FILES: u32 = 10_000;
+const MAX_FILES: u32 = 10_000;
 /// The number of attempts to open a consistent set of files while the log is being rotated.
 const ATTEMPTS: u32 = 100;
 
@@ -25,13 +25,13 @@ pub struct FileId {
 
 impl FileId {
     /// Returns the ID of an open file.
-    pub fn of(file: &File) -> io::Result<Self> {
+    pub fn from_file(file: &File) -> io::Result<Self> {
         let metadata = file.metadata()?;
         Ok(Self { device: metadata.dev(), inode: metadata.ino() })
     }
 
     /// Returns the ID of the file that is currently at `path`, or `None` if there is none.
-    pub fn at(path: &Path) -> io::Result<Option<Self>> {
+    pub fn from_path(path: &Path) -> io::Result<Option<Self>> {
         match std::fs::metadata(path) {
             Ok(metadata) => Ok(Some(Self { device: metadata.dev(), inode: metadata.ino() })),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
@@ -45,23 +45,24 @@ impl FileId {
 pub struct LogFile {
     file: File,
     pub id: FileId,
-    is_packed: bool,
+    is_compressed: bool,
 }
 
 impl LogFile {
-    fn open(path: &Path, is_packed: bool) -> io::Result<Self> {
+    fn open(path: &Path, is_compressed: bool) -> io::Result<Self> {
         let file = File::open(path)?;
-        Ok(Self { id: FileId::of(&file)?, file, is_packed })
+        Ok(Self { id: FileId::from_file(&file)?, file, is_compressed })
     }
 
     /// Returns whether this is the file `held`, or its compressed copy. Inode numbers can be reused, so callers should
     /// pick the newest file that matches.
-    pub fn is(&mut self, held: FileId) -> bool {
-        self.id == held || self.is_packed && self.id.device == held.device && self.origin() == Some(held.inode)
+    pub fn is_same_as(&mut self, held: FileId) -> bool {
+        self.id == held
+            || self.is_compressed && self.id.device == held.device && self.original_inode() == Some(held.inode)
     }
 
     /// Returns the inode of the uncompressed original, which the shim stores in the gzip header.
-    fn origin(&mut self) -> Option<u64> {
+    fn original_inode(&mut self) -> Option<u64> {
         let comment = flate2::bufread::GzDecoder::new(BufReader::new(&self.file)).header()?.comment()?.to_vec();
         self.file.rewind().ok()?;
         std::str::from_utf8(&comment).ok()?.strip_prefix("inode ")?.parse().ok()
@@ -74,15 +75,15 @@ impl LogFile {
 
     /// Returns the underlying file for random access, or `None` if it is compressed.
     pub fn plain(&self) -> Option<&File> {
-        (!self.is_packed).then_some(&self.file)
+        (!self.is_compressed).then_some(&self.file)
     }
 
     /// Returns a reader for the uncompressed contents, starting at `offset`.
     pub fn source(self, offset: u64) -> io::Result<Source> {
-        if !self.is_packed {
+        if !self.is_compressed {
             return Ok(Source::Plain { file: self.file, offset });
         }
-        let mut source = Source::Packed(self.unpacked()?);
+        let mut source = Source::Compressed(self.decompress()?);
         let mut buffer = vec![0; 64 * 1024];
         let mut left = offset;
         while left > 0 {
@@ -96,7 +97,7 @@ impl LogFile {
     }
 
     /// Returns a reader that decompresses the file from the beginning.
-    pub fn unpacked(&self) -> io::Result<Unpacked> {
+    pub fn decompress(&self) -> io::Result<GzipReader> {
         let mut file = self.file.try_clone()?;
         file.rewind()?;
         Ok(Box::new(MultiGzDecoder::new(BufReader::with_capacity(64 * 1024, file))))
@@ -104,7 +105,7 @@ impl LogFile {
 }
 
 /// A reader that decompresses a gzip log file.
-pub type Unpacked = Box<MultiGzDecoder<BufReader<File>>>;
+pub type GzipReader = Box<MultiGzDecoder<BufReader<File>>>;
 
 /// A reader for the uncompressed contents of a log file.
 #[derive(Debug)]
@@ -116,7 +117,7 @@ pub enum Source {
         offset: u64,
     },
     /// A compressed file, which no longer changes.
-    Packed(Unpacked),
+    Compressed(GzipReader),
 }
 
 impl Source {
@@ -128,14 +129,14 @@ impl Source {
                 *offset += count as u64;
                 Ok(count)
             }
-            Self::Packed(unpacked) => read_packed(unpacked, buffer),
+            Self::Compressed(decoder) => read_compressed(decoder, buffer),
         }
     }
 }
 
 /// Reads from a compressed file, treating corrupt data as the end of the file.
-pub fn read_packed(unpacked: &mut Unpacked, buffer: &mut [u8]) -> io::Result<usize> {
-    match unpacked.read(buffer) {
+pub fn read_compressed(decoder: &mut GzipReader, buffer: &mut [u8]) -> io::Result<usize> {
+    match decoder.read(buffer) {
         Err(error)
             if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::InvalidData | ErrorKind::UnexpectedEof) =>
         {
@@ -169,7 +170,7 @@ pub fn open_all(path: &Path) -> Result<Vec<LogFile>> {
 fn open_once(path: &Path) -> Result<Vec<LogFile>> {
     let mut files = Vec::new();
     let mut missing = 0;
-    for number in 0..MOST_FILES {
+    for number in 0..MAX_FILES {
         match open_numbered(path, number)? {
             Some(file) => {
                 files.push(file);
@@ -194,11 +195,11 @@ fn open_numbered(path: &Path, number: u32) -> Result<Option<LogFile>> {
     }
     // The compressed file is created before the uncompressed file is deleted, so checking in this order cannot miss
     // both.
-    let packed = numbered(path, number, ".gz");
-    match LogFile::open(&packed, true) {
+    let compressed = numbered(path, number, ".gz");
+    match LogFile::open(&compressed, true) {
         Ok(file) => Ok(Some(file)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(Error::io("open", &packed)(error)),
+        Err(error) => Err(Error::io("open", &compressed)(error)),
     }
 }
 

@@ -11,13 +11,13 @@ use super::time::parse_rfc3339;
 
 /// The maximum length of an encoded line, in bytes. It covers 16 KiB of output, escaped to at most six bytes per byte,
 /// plus the rest of the JSON object. Orca's shim never writes longer lines.
-pub const LONGEST_LINE: usize = 256 * 1024;
+pub const MAX_LINE_BYTES: usize = 256 * 1024;
 
 const HEAD: &[u8] = br#"{"log":""#;
 const TIME: &[u8] = br#","time":""#;
 const END: &[u8] = br#""}"#;
 /// The length of a UTC timestamp with nine fractional digits.
-const STAMP: usize = "2006-01-02T15:04:05.999999999Z".len();
+const TIMESTAMP_LEN: usize = "2006-01-02T15:04:05.999999999Z".len();
 
 /// A line of output, or one part of a line that was too long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub struct Decoder {
 }
 
 /// The fields other than the text that the fast path extracts.
-struct Found<'a> {
+struct FastFields<'a> {
     stderr: bool,
     stamp: &'a [u8],
     attrs: &'a [u8],
@@ -71,7 +71,7 @@ impl Decoder {
             self.stamp.clear();
             self.stamp.extend_from_slice(found.stamp);
         }
-        let Found { stderr, stamp, attrs } = found;
+        let FastFields { stderr, stamp, attrs } = found;
         Some(Line { at: self.at, stamp, stderr, text: &self.text, attrs })
     }
 
@@ -90,9 +90,9 @@ impl Decoder {
     }
 }
 
-fn read_fast<'a>(line: &'a [u8], text: &mut Vec<u8>) -> Option<Found<'a>> {
+fn read_fast<'a>(line: &'a [u8], text: &mut Vec<u8>) -> Option<FastFields<'a>> {
     let body = line.strip_prefix(HEAD)?;
-    let (body, tail) = body.split_at(body.len().checked_sub(TIME.len() + STAMP + END.len())?);
+    let (body, tail) = body.split_at(body.len().checked_sub(TIME.len() + TIMESTAMP_LEN + END.len())?);
     let stamp = tail.strip_prefix(TIME)?.strip_suffix(END)?;
     if !stamp.ends_with(b"Z") {
         return None;
@@ -105,7 +105,7 @@ fn read_fast<'a>(line: &'a [u8], text: &mut Vec<u8>) -> Option<Found<'a>> {
     let attrs = if rest.is_empty() { rest } else { rest.strip_prefix(br#","attrs":"#)? };
     // The attributes are fully parsed only when a caller needs them.
     let is_object = attrs.starts_with(b"{") && attrs.ends_with(b"}");
-    (attrs.is_empty() || is_object).then_some(Found { stderr, stamp, attrs })
+    (attrs.is_empty() || is_object).then_some(FastFields { stderr, stamp, attrs })
 }
 
 /// Unescapes the JSON string at the start of `body` into `text`, and returns the rest from the closing quote on.
@@ -123,7 +123,7 @@ fn unescape<'a>(body: &'a [u8], text: &mut Vec<u8>) -> Option<&'a [u8]> {
             b't' => (b'\t', 2),
             b'r' => (b'\r', 2),
             byte @ (b'"' | b'\\') => (byte, 2),
-            b'u' => (control(rest.get(at + 2..at + 6)?)?, 6),
+            b'u' => (decode_ascii_escape(rest.get(at + 2..at + 6)?)?, 6),
             _ => return None,
         };
         text.push(byte);
@@ -132,7 +132,7 @@ fn unescape<'a>(body: &'a [u8], text: &mut Vec<u8>) -> Option<&'a [u8]> {
 }
 
 /// Decodes the four hexadecimal digits of a `\u` escape. Returns `None` unless the character is ASCII.
-fn control(digits: &[u8]) -> Option<u8> {
+fn decode_ascii_escape(digits: &[u8]) -> Option<u8> {
     let text = std::str::from_utf8(digits.strip_prefix(b"00")?).ok()?;
     u8::from_str_radix(text, 16).ok().filter(u8::is_ascii)
 }
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn dockers_lines_are_read() {
+    fn parses_orca_and_docker_lines() {
         let stamp = "2026-11-24T12:39:59.999999999Z";
         let at = 1_795_523_999_999_999_999;
         let ours =
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn the_fast_way_is_taken_for_what_the_shim_writes() {
+    fn shim_output_takes_the_fast_path() {
         for line in [
             r#"{"log":"plain\n","stream":"stdout","time":"2026-11-24T12:39:59.999999999Z"}"#,
             r#"{"log":"\u001b[1mä\\\n","stream":"stderr","attrs":{"a":"b"},"time":"2026-11-24T12:39:59.999999999Z"}"#,
@@ -177,7 +177,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read(nanos in 0i64..i64::MAX, log: String, stderr: bool) {
+        fn encoded_lines_round_trip(nanos in 0i64..i64::MAX, log: String, stderr: bool) {
             let stamp = Timestamp(nanos).to_rfc3339();
             let stream = if stderr { "stderr" } else { "stdout" };
             let line = serde_json::json!({"log": log, "stream": stream, "time": stamp}).to_string();
@@ -185,7 +185,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_panic(bytes: Vec<u8>, middle in r#"[\\"nu0-9a-f{},:]{0,40}"#) {
+        fn arbitrary_bytes_do_not_panic(bytes: Vec<u8>, middle in r#"[\\"nu0-9a-f{},:]{0,40}"#) {
             let _ = owned(&bytes);
             let _ = owned(format!(r#"{{"log":"{middle}","time":"2026-11-24T12:39:59.999999999Z"}}"#).as_bytes());
         }

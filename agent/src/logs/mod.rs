@@ -1,12 +1,12 @@
 //! Reads container logs in Docker's json-file format, as written and rotated by the shim.
 //!
 //! - [`line`], [`time`]: parse a log line and its timestamp (pure)
-//! - [`collect`]: batches the parsed lines (pure)
+//! - [`batch`]: batches the parsed lines (pure)
 //! - [`files`]: opens the set of rotated files
 //! - [`reader`]: reads the files forwards and follows new output
 //! - [`tail`]: finds the last N lines
 
-mod collect;
+mod batch;
 mod files;
 mod line;
 mod reader;
@@ -23,15 +23,15 @@ use model::Timestamp;
 use tokio::sync::mpsc;
 
 use crate::{Error, Result};
-pub use collect::{Collect, Record, Records, Run, Text};
+pub use batch::{Collect, Record, Records, Text, TextChunk};
 pub use line::Line;
 pub use reader::{Progress, Reader};
 pub use time::parse_rfc3339;
 
 /// The interval at which a followed log file is polled.
-const POLL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The number of batches that are buffered for a slow consumer.
-const AHEAD: usize = 2;
+const BUFFERED_BATCHES: usize = 2;
 
 /// Selects the log records to return.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,7 +87,7 @@ pub fn follow<C: Collect>(
     collect: C,
     ended: impl Future<Output = ()> + Send + 'static,
 ) -> Batches<C> {
-    let (sender, receiver) = mpsc::channel(AHEAD);
+    let (sender, receiver) = mpsc::channel(BUFFERED_BATCHES);
     tokio::spawn(async move {
         if let Err(error) = pump(&path, query, collect, &sender, ended).await {
             // Ignore the error if the receiver was dropped.
@@ -126,7 +126,7 @@ async fn pump<C: Collect>(
             // Read once more, because the container may have written output between the last poll and its exit.
             () = &mut ended => is_last_round = true,
             () = sender.closed() => return Ok(()),
-            () = tokio::time::sleep(POLL) => is_last_round = is_past(query.until),
+            () = tokio::time::sleep(POLL_INTERVAL) => is_last_round = is_past(query.until),
         }
     }
 }

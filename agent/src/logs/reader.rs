@@ -10,9 +10,9 @@ use std::time::{Duration, UNIX_EPOCH};
 use memchr::{memchr_iter, memrchr};
 use model::Timestamp;
 
-use super::collect::Collect;
+use super::batch::Collect;
 use super::files::{FileId, LogFile, Source, open_all};
-use super::line::{Decoder, LONGEST_LINE, Line};
+use super::line::{Decoder, Line, MAX_LINE_BYTES};
 use super::{Query, tail};
 use crate::{Error, Result};
 
@@ -92,14 +92,14 @@ impl Reader {
         if !self.next.is_empty() {
             return self.enter_next();
         }
-        let Some(id) = self.current.as_ref().map(|position| position.id) else { return self.move_on() };
-        if FileId::at(&self.path).map_err(Error::io("stat", &self.path))? == Some(id) {
+        let Some(id) = self.current.as_ref().map(|position| position.id) else { return self.open_newer_files() };
+        if FileId::from_path(&self.path).map_err(Error::io("stat", &self.path))? == Some(id) {
             return Ok(Progress::Drained);
         }
         // The file has been rotated and no longer grows. Read what was written just before the rotation.
         match self.read_current(out)? {
             Some(progress) => Ok(progress),
-            None => self.move_on(),
+            None => self.open_newer_files(),
         }
     }
 
@@ -129,9 +129,9 @@ impl Reader {
 
     /// Queues the files that are newer than the current file and moves to the first of them. If the current file was
     /// deleted, all remaining files are newer.
-    fn move_on(&mut self) -> Result<Progress> {
+    fn open_newer_files(&mut self) -> Result<Progress> {
         let mut files = open_all(&self.path)?;
-        let known = self.current.as_ref().and_then(|position| files.iter_mut().rposition(|file| file.is(position.id)));
+        let known = self.current.as_ref().and_then(|position| files.iter_mut().rposition(|file| file.is_same_as(position.id)));
         self.next = files.into_iter().skip(known.map_or(0, |index| index + 1)).collect();
         self.enter_next()
     }
@@ -150,7 +150,7 @@ impl Position {
 
     /// Reads up to one chunk and passes each complete line to `take`. Corrupt lines are skipped.
     fn read(&mut self, decoder: &mut Decoder, take: &mut impl FnMut(Line<'_>) -> ControlFlow<()>) -> io::Result<Step> {
-        self.note_truncation()?;
+        self.handle_truncation()?;
         self.buffer.resize(self.partial + CHUNK, 0);
         let count = self.source.read(&mut self.buffer[self.partial..])?;
         let filled = self.partial + count;
@@ -174,14 +174,14 @@ impl Position {
                 }
             }
         }
-        self.keep(start, filled);
+        self.keep_partial_line(start, filled);
         Ok(Step::Read)
     }
 
     /// Moves the incomplete last line to the start of the buffer.
-    fn keep(&mut self, start: usize, filled: usize) {
+    fn keep_partial_line(&mut self, start: usize, filled: usize) {
         self.partial = filled - start;
-        if self.skipping || self.partial > LONGEST_LINE {
+        if self.skipping || self.partial > MAX_LINE_BYTES {
             (self.partial, self.skipping) = (0, true);
         }
         self.buffer.copy_within(start..start + self.partial, 0);
@@ -189,7 +189,7 @@ impl Position {
 
     /// Rewinds if the file was truncated. A single-file log is emptied when it is full, and a partially written line
     /// may be cut off.
-    fn note_truncation(&mut self) -> io::Result<()> {
+    fn handle_truncation(&mut self) -> io::Result<()> {
         let Source::Plain { file, offset } = &mut self.source else { return Ok(()) };
         let size = file.metadata()?.size();
         if size >= *offset {

@@ -7,8 +7,8 @@ use std::io;
 use std::os::unix::fs::FileExt;
 
 use super::Query;
-use super::files::{LogFile, read_packed};
-use super::line::{Decoder, LONGEST_LINE, Line};
+use super::files::{LogFile, read_compressed};
+use super::line::{Decoder, Line, MAX_LINE_BYTES};
 
 /// The size of each read, in bytes.
 const CHUNK: u64 = 64 * 1024;
@@ -45,11 +45,11 @@ impl Count<'_> {
 pub fn find(files: &[LogFile], query: &Query, wanted: u64) -> io::Result<(usize, u64)> {
     let mut count = Count { query, wanted, found: 0 };
     for (index, file) in files.iter().enumerate().rev() {
-        let place = match file.plain() {
+        let position = match file.plain() {
             Some(plain) => find_backwards(plain, &mut count)?,
             None => find_forwards(file, &mut count)?,
         };
-        if let Some(offset) = place {
+        if let Some(offset) = position {
             return Ok((index, offset));
         }
     }
@@ -87,7 +87,7 @@ fn find_backwards(file: &File, count: &mut Count<'_>) -> io::Result<Option<u64>>
         }
         pending = bytes;
         // The shim never writes lines this long. Drop it, because its remainder will not parse as a line either.
-        if pending.len() > LONGEST_LINE {
+        if pending.len() > MAX_LINE_BYTES {
             pending.clear();
         }
     }
@@ -97,7 +97,7 @@ fn find_backwards(file: &File, count: &mut Count<'_>) -> io::Result<Option<u64>>
 }
 
 /// The state of a forward scan through a compressed file.
-struct Ahead {
+struct ForwardScan {
     /// The start offsets of the last matching lines.
     lines: VecDeque<u64>,
     /// The start offset of the line that has no newline yet.
@@ -108,49 +108,49 @@ struct Ahead {
 
 fn find_forwards(file: &LogFile, count: &mut Count<'_>) -> io::Result<Option<u64>> {
     let wanted = count.wanted - count.found;
-    let mut ahead = Ahead { lines: VecDeque::new(), unfinished: None, too_old: None };
+    let mut scan = ForwardScan { lines: VecDeque::new(), unfinished: None, too_old: None };
     let end = each_line(file, |line, start, end| {
         if !count.query.wants_stream(line) || count.query.is_after(line) {
             return;
         }
         if count.query.is_before(line) {
-            ahead = Ahead { lines: VecDeque::new(), unfinished: None, too_old: Some(end) };
+            scan = ForwardScan { lines: VecDeque::new(), unfinished: None, too_old: Some(end) };
             return;
         }
-        let begin = *ahead.unfinished.get_or_insert(start);
+        let begin = *scan.unfinished.get_or_insert(start);
         if line.text.ends_with(b"\n") {
-            ahead.unfinished = None;
-            ahead.lines.push_back(begin);
-            if ahead.lines.len() as u64 > wanted {
-                ahead.lines.pop_front();
+            scan.unfinished = None;
+            scan.lines.push_back(begin);
+            if scan.lines.len() as u64 > wanted {
+                scan.lines.pop_front();
             }
         }
     })?;
     // An unfinished line may continue in the next file, where it has already been counted.
-    if let Some(begin) = ahead.unfinished.filter(|_| count.found == 0 && wanted > 0) {
-        ahead.lines.push_back(begin);
-        if ahead.lines.len() as u64 > wanted {
-            ahead.lines.pop_front();
+    if let Some(begin) = scan.unfinished.filter(|_| count.found == 0 && wanted > 0) {
+        scan.lines.push_back(begin);
+        if scan.lines.len() as u64 > wanted {
+            scan.lines.pop_front();
         }
     }
-    count.found += ahead.lines.len() as u64;
+    count.found += scan.lines.len() as u64;
     if count.found < count.wanted {
-        return Ok(ahead.too_old);
+        return Ok(scan.too_old);
     }
     // If newer files already supplied enough lines, the first of them may start in this file.
-    let unfinished = ahead.unfinished.filter(|_| count.wanted > 0);
-    Ok(Some(ahead.lines.front().copied().or(unfinished).unwrap_or(end)))
+    let unfinished = scan.unfinished.filter(|_| count.wanted > 0);
+    Ok(Some(scan.lines.front().copied().or(unfinished).unwrap_or(end)))
 }
 
 /// Calls `take` for each line of a compressed file, with its start and end offsets. Returns the uncompressed length.
 fn each_line(file: &LogFile, mut take: impl FnMut(&Line<'_>, u64, u64)) -> io::Result<u64> {
-    let mut unpacked = file.unpacked()?;
+    let mut reader = file.decompress()?;
     let mut decoder = Decoder::default();
     let mut buffer = Vec::new();
     let (mut kept, mut base) = (0, 0u64);
     loop {
         buffer.resize(kept + CHUNK as usize, 0);
-        let count = read_packed(&mut unpacked, &mut buffer[kept..])?;
+        let count = read_compressed(&mut reader, &mut buffer[kept..])?;
         if count == 0 {
             return Ok(base + kept as u64);
         }
@@ -162,7 +162,7 @@ fn each_line(file: &LogFile, mut take: impl FnMut(&Line<'_>, u64, u64)) -> io::R
             }
             start = newline + 1;
         }
-        if filled - start > LONGEST_LINE {
+        if filled - start > MAX_LINE_BYTES {
             start = filled;
         }
         buffer.copy_within(start..filled, 0);

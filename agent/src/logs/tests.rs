@@ -28,7 +28,7 @@ fn rotate(path: &Path, files: u32) {
 }
 
 /// Compresses a rotated file in the same way as the shim.
-fn pack(path: &Path, number: u32) {
+fn compress(path: &Path, number: u32) {
     use std::os::unix::fs::MetadataExt;
     let plain = PathBuf::from(format!("{}.{number}", path.display()));
     let Ok(bytes) = fs::read(&plain) else { return };
@@ -80,7 +80,7 @@ fn rotated_files_are_read_oldest_first_and_tailed() {
 }
 
 #[test]
-fn a_clock_that_was_ahead_for_a_while_hides_no_later_line() {
+fn clock_set_back_does_not_hide_later_lines() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("c.log");
     let now = crate::clock::wall().0;
@@ -94,7 +94,7 @@ fn a_clock_that_was_ahead_for_a_while_hides_no_later_line() {
 }
 
 #[test]
-fn damage_is_passed_over() {
+fn corrupt_lines_are_skipped() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("c.log");
     assert_eq!(all(&path, Query::default()), [""; 0]);
@@ -111,7 +111,7 @@ fn damage_is_passed_over() {
 }
 
 #[test]
-fn pieces_of_a_line_count_as_one() {
+fn tail_counts_split_line_once() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("c.log");
     for text in ["first\n", "long", "er", " line\n", "unfinished"] {
@@ -122,7 +122,7 @@ fn pieces_of_a_line_count_as_one() {
 }
 
 #[test]
-fn an_emptied_file_is_read_from_its_start_and_a_cut_line_is_not_read_twice() {
+fn reader_handles_truncation_without_duplicates() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("c.log");
     append(&path, &encode(1, false, "one\n"));
@@ -142,7 +142,7 @@ fn an_emptied_file_is_read_from_its_start_and_a_cut_line_is_not_read_twice() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn following_sees_every_line_through_rotations_and_ends_with_the_run() {
+async fn follow_survives_rotation_and_ends_on_exit() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("c.log");
     let (end, ended) = tokio::sync::oneshot::channel::<()>();
@@ -169,7 +169,7 @@ async fn following_sees_every_line_through_rotations_and_ends_with_the_run() {
 }
 
 #[test]
-fn a_reader_goes_on_after_what_it_has_read_was_compressed() {
+fn reader_continues_after_its_file_is_compressed() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("c.log");
     append(&path, &encode(1, false, "one\n"));
@@ -177,10 +177,10 @@ fn a_reader_goes_on_after_what_it_has_read_was_compressed() {
     assert_eq!(drain(&mut reader), ["one\n"]);
     append(&path, &encode(2, false, "two\n"));
     rotate(&path, 5);
-    pack(&path, 1);
+    compress(&path, 1);
     append(&path, &encode(3, false, "three\n"));
     rotate(&path, 5);
-    pack(&path, 1);
+    compress(&path, 1);
     append(&path, &encode(4, false, "four\n"));
     assert_eq!(drain(&mut reader), ["two\n", "three\n", "four\n"]);
     // Simulate the gap in the numbering that exists during a rotation.
@@ -190,7 +190,7 @@ fn a_reader_goes_on_after_what_it_has_read_was_compressed() {
 }
 
 #[tokio::test]
-async fn following_stops_when_nobody_reads_or_when_until_has_passed() {
+async fn follow_stops_when_receiver_drops_or_until_passes() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("c.log");
     append(&path, &encode(1, false, "1\n"));
@@ -209,7 +209,7 @@ async fn following_stops_when_nobody_reads_or_when_until_has_passed() {
 
 proptest! {
     #[test]
-    fn a_tail_is_the_end_of_the_whole(lengths in proptest::collection::vec(1usize..9000, 0..40), tail in 0u64..45,
+    fn tail_is_a_suffix_of_the_full_log(lengths in proptest::collection::vec(1usize..9000, 0..40), tail in 0u64..45,
         rotations in proptest::collection::vec(0u8..3, 40), since in 0i64..45) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("c.log");
@@ -219,7 +219,7 @@ proptest! {
                 rotate(&path, 50);
             }
             if rotations[number] > 1 {
-                pack(&path, 1);
+                compress(&path, 1);
             }
         }
         let whole = all(&path, Query::default());

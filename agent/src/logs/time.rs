@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_with_and_without_fraction_and_zone() {
+    fn parses_optional_fraction_and_zone_offset() {
         for (text, nanos) in [
             ("1970-01-01T00:00:00Z", 0),
             ("1970-01-01T01:00:00.5+01:00", 500_000_000),
@@ -87,7 +87,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn no_bytes_panic(bytes: Vec<u8>) {
+        fn arbitrary_bytes_do_not_panic(bytes: Vec<u8>) {
             let _ = parse_rfc3339(&bytes);
         }
     }

@@ -65,18 +65,18 @@ impl Driver {
     ///
     /// # Errors
     /// Returns [`Error::Volume`], which names the invalid or unsupported option.
-    pub fn of(name: &str, spec: &VolumeSpec) -> Result<Self> {
-        let refused = |reason: String| Err(Error::Volume { name: name.into(), reason });
+    pub fn from_spec(name: &str, spec: &VolumeSpec) -> Result<Self> {
+        let invalid = |reason: String| Err(Error::Volume { name: name.into(), reason });
         for key in spec.driver_opts.keys() {
             match key.as_str() {
                 "type" | "o" | "device" => {}
                 "size" => {
-                    return refused(
+                    return invalid(
                         "driver option size needs a file system with quotas: use type=tmpfs, o=size=…".into(),
                     );
                 }
                 other => {
-                    return refused(format!(
+                    return invalid(format!(
                         "unknown driver option {other}: the local driver supports type, o and device"
                     ));
                 }
@@ -90,24 +90,24 @@ impl Driver {
         let (flags, data) = split(options);
         if flags.contains(MsFlags::MS_BIND) {
             if !device.starts_with('/') {
-                return refused(format!("device {device:?} must be an absolute path"));
+                return invalid(format!("device {device:?} must be an absolute path"));
             }
             if !data.is_empty() {
-                return refused(format!("option {data:?} is not valid for a bind mount"));
+                return invalid(format!("option {data:?} is not valid for a bind mount"));
             }
             if (flags - MsFlags::MS_REC) == MsFlags::MS_BIND {
                 return Ok(Self::Path(device.into()));
             }
         } else if kind.is_empty() || kind == "none" {
-            return refused(format!("o={options:?} needs a type, such as tmpfs, nfs or ext4, or the option bind"));
+            return invalid(format!("o={options:?} needs a type, such as tmpfs, nfs or ext4, or the option bind"));
         } else if device.is_empty() && kind != "tmpfs" {
-            return refused(format!("type={kind} needs a device"));
+            return invalid(format!("type={kind} needs a device"));
         }
         let device = if device.is_empty() { "tmpfs" } else { device };
         let system = FileSystem { kind: kind.into(), device: device.into(), flags, data };
         let is_host = |host: &str| host.bytes().all(|b| b.is_ascii_alphanumeric() || b".:-_".contains(&b));
         if kind.starts_with("nfs") && !system.server().is_some_and(|host| !host.is_empty() && is_host(host)) {
-            return refused(
+            return invalid(
                 "an NFS volume needs a server: use o=addr=192.0.2.1 (or a hostname) and device=:/path".into(),
             );
         }
@@ -116,20 +116,20 @@ impl Driver {
 }
 
 /// The prefix of the mount option that specifies the file server.
-const SERVER: &str = "addr=";
+const ADDR_OPTION: &str = "addr=";
 
 impl FileSystem {
     /// Returns the server of an NFS or CIFS filesystem, as the user specified it.
     pub fn server(&self) -> Option<&str> {
         let of_network = self.kind.starts_with("nfs") || self.kind == "cifs";
-        self.data.split(',').filter(|_| of_network).find_map(|option| option.strip_prefix(SERVER))
+        self.data.split(',').filter(|_| of_network).find_map(|option| option.strip_prefix(ADDR_OPTION))
     }
 
     /// Returns the mount options with the server replaced by `address`. The kernel accepts only IP addresses and does
     /// not resolve hostnames.
     pub fn data_with(&self, address: IpAddr) -> String {
-        let options = self.data.split(',').map(|option| match option.starts_with(SERVER) {
-            true => format!("{SERVER}{address}"),
+        let options = self.data.split(',').map(|option| match option.starts_with(ADDR_OPTION) {
+            true => format!("{ADDR_OPTION}{address}"),
             false => option.to_owned(),
         });
         options.collect::<Vec<_>>().join(",")
@@ -154,10 +154,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn driver_options() {
+    fn driver_options_are_parsed_and_validated() {
         let of = |options: &[(&str, &str)]| {
             let driver_opts = options.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
-            Driver::of("data", &VolumeSpec { driver_opts, ..VolumeSpec::default() })
+            Driver::from_spec("data", &VolumeSpec { driver_opts, ..VolumeSpec::default() })
         };
         let mounted = |kind: &str, device: &str, flags, data: &str| {
             Driver::Mounted(FileSystem { kind: kind.into(), device: device.into(), flags, data: data.into() })
@@ -180,7 +180,7 @@ mod tests {
         let Driver::Mounted(named) = named else { panic!("{named:?}") };
         assert_eq!(named.server(), Some("files.example"));
         assert_eq!(named.data_with("2001:db8::1".parse().unwrap()), "addr=2001:db8::1,nolock");
-        for refused in [
+        for invalid in [
             &[("type", "nfs"), ("device", ":/x")][..],
             &[("type", "nfs"), ("o", "addr=,rw"), ("device", ":/x")],
             &[("type", "nfs"), ("o", "addr=a/b"), ("device", ":/x")],
@@ -191,7 +191,7 @@ mod tests {
             &[("o", "size=1")],
             &[("color", "red")],
         ] {
-            assert!(of(refused).unwrap_err().to_string().contains("data"), "{refused:?}");
+            assert!(of(invalid).unwrap_err().to_string().contains("data"), "{invalid:?}");
         }
     }
 }

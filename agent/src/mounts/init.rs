@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::sync::{Mutex, PoisonError};
 
-use super::points::bind;
+use super::prepare::bind;
 use crate::bundle::MountPoint;
 use crate::paths::Paths;
 use crate::{Error, Result};
@@ -20,16 +20,16 @@ pub const INIT: &str = "/sbin/docker-init";
 /// Fails if the copy cannot be written, for example because the disk is full.
 pub fn init(paths: &Paths) -> Result<MountPoint> {
     // Containers that are created concurrently wait for the same copy.
-    static MADE: Mutex<bool> = Mutex::new(false);
-    let mut made = MADE.lock().unwrap_or_else(PoisonError::into_inner);
+    static COPIED: Mutex<bool> = Mutex::new(false);
+    let mut copied = COPIED.lock().unwrap_or_else(PoisonError::into_inner);
     let path = paths.init();
-    if !*made || !path.exists() {
+    if !*copied || !path.exists() {
         let new = path.with_extension(format!("{}", std::process::id()));
         fs::copy("/proc/self/exe", &new).map_err(Error::io("write", &new))?;
         fs::set_permissions(&new, fs::Permissions::from_mode(0o555)).map_err(Error::io("set the mode of", &new))?;
         // Replace by rename, so that running containers keep the old file.
         fs::rename(&new, &path).map_err(Error::io("replace", &path))?;
-        *made = true;
+        *copied = true;
     }
     Ok(bind(INIT, path, true, model::Propagation::Rprivate))
 }

@@ -1,29 +1,32 @@
 //! Container mounts: volumes, bind mounts, secrets, configs, and the `/etc` files that Orca generates.
 //!
 //! - [`Volumes`]: the node's volumes, of the types that `driver` supports
-//! - [`HeldMounts`]: reference-counted mounts on the host
-//! - [`text`]: generates `hosts` and `resolv.conf` (pure)
+//! - [`RefCountedMounts`]: reference-counted mounts on the host
+//! - [`etc_files`]: generates `hosts` and `resolv.conf` (pure)
 //! - `contents`: writes secret and config files
 //! - `filled`: renders templated secrets and configs
-//! - [`ready`]: prepares all mounts of a container as [`MountPoint`]s for its bundle
+//! - [`prepare_all`]: prepares all mounts of a container as [`MountPoint`]s for its bundle
 
-mod contents;
-mod declared;
 mod driver;
-mod filled;
-mod held;
+pub mod etc_files;
 mod init;
-mod points;
+mod prepare;
+mod refcount;
 mod relabel;
-pub mod text;
+mod secrets;
+mod spec_mounts;
+mod templated;
 mod user_database;
 mod volumes;
 
-pub use contents::{Contents, mount_secrets};
-pub use held::HeldMounts;
 pub use init::{INIT, init};
-pub use points::{Images, Names, Sources, are_placed, hand_over, hostname, lasting, ready, rename};
+pub use prepare::{
+    EtcFileInput, Images, MountContext, hostname, payloads_exist, prepare_all, prepare_persistent, store_payloads,
+    update_network_files,
+};
+pub use refcount::RefCountedMounts;
 pub use relabel::{has_selinux, label_layers};
+pub use secrets::{SecretPayloads, mount_secrets};
 pub use user_database::user_database;
 pub use volumes::{VolumeOwner, VolumeRecord, Volumes, anonymous_name};
 

@@ -11,7 +11,7 @@ use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, XattrFlags, openat};
 use rustix::io::Errno;
 
 use crate::bundle::selinux::{self, Labels};
-use crate::containers::Record;
+use crate::containers::ContainerRecord;
 use crate::{Error, Result};
 
 /// The file below `/sys` that exists if SELinux is enabled.
@@ -19,7 +19,7 @@ const SELINUX: &str = "fs/selinux/enforce";
 /// The extended attribute that holds a file's label.
 const ATTRIBUTE: &str = "security.selinux";
 /// System directories that must not be relabeled, because that would break the host.
-const HOSTS_OWN: [&str; 14] =
+const SYSTEM_DIRS: [&str; 14] =
     ["/", "/bin", "/boot", "/dev", "/etc", "/home", "/lib", "/lib64", "/proc", "/root", "/run", "/sys", "/usr", "/var"];
 /// The maximum directory depth for relabeling.
 const DEPTH_MAX: usize = 1024;
@@ -34,7 +34,7 @@ fn is_active(sys: &Path) -> bool {
 }
 
 /// Returns the labels of a container's processes and files, or `None` if SELinux does not confine it.
-pub fn labels(record: &Record) -> Option<Labels> {
+pub fn labels(record: &ContainerRecord) -> Option<Labels> {
     let confined = has_selinux() && !record.spec.privileged;
     confined.then(|| selinux::labels(&record.spec.security.labels, record.id)).flatten()
 }
@@ -42,10 +42,10 @@ pub fn labels(record: &Record) -> Option<Labels> {
 /// Returns the file label for `:z` or `:Z`. A private label uses the container's own level.
 fn label(relabel: Relabel, own: Option<&Labels>, container: ContainerId) -> String {
     match (relabel, own) {
-        (Relabel::Shared, Some(own)) => selinux::shared(&own.mount),
-        (Relabel::Shared, None) => selinux::files(selinux::SHARED),
+        (Relabel::Shared, Some(own)) => selinux::shared_label(&own.mount),
+        (Relabel::Shared, None) => selinux::file_label(selinux::SHARED),
         (Relabel::Private, Some(own)) => own.mount.clone(),
-        (Relabel::Private, None) => selinux::files(&selinux::level(container)),
+        (Relabel::Private, None) => selinux::file_label(&selinux::level(container)),
     }
 }
 
@@ -53,15 +53,15 @@ fn label(relabel: Relabel, own: Option<&Labels>, container: ContainerId) -> Stri
 ///
 /// # Errors
 /// Returns [`Error::Spec`] for a system directory, or [`Error::Io`].
-pub fn relabel(path: &Path, relabel: Relabel, record: &Record) -> Result<()> {
+pub fn relabel(path: &Path, relabel: Relabel, record: &ContainerRecord) -> Result<()> {
     may_be_relabelled(path, relabel)?;
     set(path, &label(relabel, labels(record).as_ref(), record.id))
 }
 
 fn may_be_relabelled(path: &Path, relabel: Relabel) -> Result<()> {
     let real = std::fs::canonicalize(path).map_err(Error::io("find", path))?;
-    if HOSTS_OWN.iter().any(|own| real == Path::new(own)) {
-        let reason = format!("option {} would change the SELinux label of a host system directory", relabel.letter());
+    if SYSTEM_DIRS.iter().any(|own| real == Path::new(own)) {
+        let reason = format!("option {} would change the SELinux label of a host system directory", relabel.as_str());
         return Err(Error::Spec { key: "bind source", value: path.display().to_string(), reason });
     }
     Ok(())
@@ -75,7 +75,7 @@ fn may_be_relabelled(path: &Path, relabel: Relabel) -> Result<()> {
 /// # Errors
 /// Returns [`Error::Io`] if a label cannot be set.
 pub fn label_layers(labels: &Labels, lower: &[PathBuf], upper: &Path) -> Result<()> {
-    let shared = selinux::shared(&labels.mount);
+    let shared = selinux::shared_label(&labels.mount);
     lower.iter().try_for_each(|layer| set_once(layer, &shared))?;
     set_once(upper, &labels.mount)
 }
@@ -105,7 +105,7 @@ pub fn set(path: &Path, label: &str) -> Result<()> {
         _ => return Ok(()),
     };
     let parent = open(rustix::fs::CWD, parent.as_os_str()).map_err(Error::io("open", parent))?;
-    one(&parent, name, ATTRIBUTE, label, 0).map_err(Error::io("relabel", path))
+    label_entry(&parent, name, ATTRIBUTE, label, 0).map_err(Error::io("relabel", path))
 }
 
 fn open(dir: impl std::os::fd::AsFd, name: &OsStr) -> rustix::io::Result<OwnedFd> {
@@ -115,13 +115,13 @@ fn open(dir: impl std::os::fd::AsFd, name: &OsStr) -> rustix::io::Result<OwnedFd
 
 /// Labels one directory entry. A directory's contents are labeled first, so a labeled directory implies labeled
 /// contents.
-fn one(dir: &OwnedFd, name: &OsStr, attribute: &str, label: &str, depth: usize) -> rustix::io::Result<()> {
+fn label_entry(dir: &OwnedFd, name: &OsStr, attribute: &str, label: &str, depth: usize) -> rustix::io::Result<()> {
     let stat = match rustix::fs::statat(dir, name, AtFlags::SYMLINK_NOFOLLOW) {
         Err(Errno::NOENT) => return Ok(()),
         stat => stat?,
     };
     if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
-        all_in(dir, name, attribute, label, depth)?;
+        label_children(dir, name, attribute, label, depth)?;
     }
     // Go through the open directory descriptor, so that a container cannot redirect the path in the meantime.
     let path = Path::new("/proc/self/fd").join(dir.as_raw_fd().to_string()).join(name);
@@ -132,7 +132,7 @@ fn one(dir: &OwnedFd, name: &OsStr, attribute: &str, label: &str, depth: usize) 
     }
 }
 
-fn all_in(dir: &OwnedFd, name: &OsStr, attribute: &str, label: &str, depth: usize) -> rustix::io::Result<()> {
+fn label_children(dir: &OwnedFd, name: &OsStr, attribute: &str, label: &str, depth: usize) -> rustix::io::Result<()> {
     if depth > DEPTH_MAX {
         return Err(Errno::NAMETOOLONG);
     }
@@ -141,7 +141,7 @@ fn all_in(dir: &OwnedFd, name: &OsStr, attribute: &str, label: &str, depth: usiz
         let entry = entry?;
         let name = OsStr::from_bytes(entry.file_name().to_bytes());
         if name != "." && name != ".." {
-            one(&below, name, attribute, label, depth + 1)?;
+            label_entry(&below, name, attribute, label, depth + 1)?;
         }
     }
     Ok(())
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_are_shared_or_of_one_container() {
+    fn shared_and_private_labels_use_correct_level() {
         let shared = "system_u:object_r:container_file_t:s0";
         assert_eq!(label(Relabel::Shared, None, id(1)), shared);
         let private = label(Relabel::Private, None, id(1));
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kernel_with_selinux_shows_it() {
+    fn selinux_is_detected_from_enforce_file() {
         let sys = tempfile::tempdir().unwrap();
         // The mount point exists whenever SELinux is compiled in, even if it is disabled.
         std::fs::create_dir_all(sys.path().join("fs/selinux")).unwrap();
@@ -179,14 +179,14 @@ mod tests {
     }
 
     #[test]
-    fn the_hosts_own_directories_stay_as_they_are() {
+    fn system_directories_cannot_be_relabeled() {
         for own in ["/etc", "/usr/", "/"] {
             assert!(may_be_relabelled(Path::new(own), Relabel::Shared).is_err(), "{own}");
         }
     }
 
     #[test]
-    fn everything_below_is_labelled_and_no_link_is_followed() {
+    fn relabel_is_recursive_and_does_not_follow_symlinks() {
         let dir = tempfile::tempdir().unwrap();
         let outside = dir.path().join("outside");
         std::fs::write(&outside, "").unwrap();
@@ -196,7 +196,7 @@ mod tests {
         std::os::unix::fs::symlink(&outside, tree.join("link")).unwrap();
         let top = open(rustix::fs::CWD, dir.path().as_os_str()).unwrap();
         // Use an attribute that root can set on every file type.
-        one(&top, OsStr::new("tree"), "trusted.orca", "label", 0).unwrap();
+        label_entry(&top, OsStr::new("tree"), "trusted.orca", "label", 0).unwrap();
         let has = |path: &Path| {
             let mut value = [0; 16];
             rustix::fs::lgetxattr(path, "trusted.orca", &mut value).is_ok_and(|length| &value[..length] == b"label")

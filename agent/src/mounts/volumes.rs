@@ -12,15 +12,15 @@ use model::{ServiceId, Timestamp, VolumeSpec, check_object_name};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
 use super::driver::{Driver, FileSystem};
-use super::held::{HeldMounts, unmount_all};
-use crate::containers::Record;
-use crate::locks::Locks;
+use super::refcount::{RefCountedMounts, unmount_all};
+use crate::containers::ContainerRecord;
+use crate::keyed_lock::KeyedLocks;
 use crate::{Error, Result, random};
 
 const DATA: &str = "_data";
-const FILLING: &str = ".filling";
+const STAGING_DIR: &str = ".filling";
 /// The directory name prefix for a volume that is being removed. No valid volume name starts with it.
-const GONE: &str = ".gone-";
+const REMOVED_PREFIX: &str = ".gone-";
 
 /// A volume as stored in the database.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,7 +49,7 @@ pub struct VolumeOwner {
 
 impl VolumeOwner {
     /// Returns whether both refer to the same service, slot and target, ignoring the spec version.
-    fn is_place_of(&self, other: &Self) -> bool {
+    fn same_slot_and_target(&self, other: &Self) -> bool {
         (self.service, self.slot) == (other.service, other.slot)
             && self.target.trim_end_matches('/') == other.target.trim_end_matches('/')
     }
@@ -61,37 +61,42 @@ pub struct Volumes {
     root: PathBuf,
     records: Mutex<BTreeMap<String, VolumeRecord>>,
     /// Per-volume locks, held while a volume is mounted and populated.
-    filling: Locks<String, Mutex<()>>,
-    held: HeldMounts,
+    volume_locks: KeyedLocks<String, Mutex<()>>,
+    mounts: RefCountedMounts,
 }
 
 impl Volumes {
     /// Creates the volume store from persisted records. Image and subpath mount points are created in `mounts`.
     pub fn new(root: PathBuf, mounts: PathBuf, records: BTreeMap<String, VolumeRecord>) -> Self {
-        Self { root, records: Mutex::new(records), filling: Locks::default(), held: HeldMounts::new(mounts) }
+        Self {
+            root,
+            records: Mutex::new(records),
+            volume_locks: KeyedLocks::default(),
+            mounts: RefCountedMounts::new(mounts),
+        }
     }
 
     /// Returns the reference-counted mounts of volumes, images and subpaths.
-    pub fn held(&self) -> &HeldMounts {
-        &self.held
+    pub fn mounts(&self) -> &RefCountedMounts {
+        &self.mounts
     }
 
     /// Registers `holder`, a running container, as a user of those volumes in `names` that are mounted filesystems.
     pub fn adopt<'a>(&self, names: impl Iterator<Item = &'a str>, holder: &str) {
         for name in names {
-            let driver = self.get(name).map(|record| Driver::of(name, &record.spec));
+            let driver = self.get(name).map(|record| Driver::from_spec(name, &record.spec));
             if let Some(Ok(Driver::Mounted(_))) = driver {
-                self.held.adopt(&self.mountpoint(name), holder);
+                self.mounts.adopt(&self.mountpoint(name), holder);
             }
         }
     }
 
     /// Unmounts volumes that no container uses and finishes interrupted removals. Called after a daemon restart.
-    pub fn settle(&self) {
-        self.held.settle(&self.root);
+    pub fn clean_up(&self) {
+        self.mounts.unmount_unused(&self.root);
         // Finish the removals that the previous daemon did not complete.
         for entry in fs::read_dir(&self.root).into_iter().flatten().flatten() {
-            if entry.file_name().to_string_lossy().starts_with(GONE)
+            if entry.file_name().to_string_lossy().starts_with(REMOVED_PREFIX)
                 && let Err(error) = unmount_all(&entry.path()).and_then(|()| remove_tree(&entry.path()))
             {
                 tracing::warn!(path = %entry.path().display(), %error, "failed to delete the files of a removed volume");
@@ -102,7 +107,7 @@ impl Volumes {
     /// Returns the directory of a plain volume, or `None` if the volume is a host path or a separate filesystem.
     pub fn directory(&self, name: &str) -> Option<PathBuf> {
         let record = self.get(name)?;
-        matches!(Driver::of(name, &record.spec), Ok(Driver::Directory)).then(|| self.mountpoint(name))
+        matches!(Driver::from_spec(name, &record.spec), Ok(Driver::Directory)).then(|| self.mountpoint(name))
     }
 
     fn records(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, VolumeRecord>> {
@@ -115,15 +120,15 @@ impl Volumes {
     }
 
     /// Returns the named volumes without driver options, whose data exists only on this node.
-    pub fn only_here(&self) -> BTreeSet<String> {
+    pub fn node_local_names(&self) -> BTreeSet<String> {
         let records = self.records();
         let here = records.values().filter(|volume| !volume.anonymous && volume.spec.driver_opts.is_empty());
         here.map(|volume| volume.name.clone()).collect()
     }
 
     /// Returns whether the volume is a bind mount of a host directory.
-    pub fn is_path(&self, name: &str) -> bool {
-        match self.get(name).map(|record| Driver::of(name, &record.spec)) {
+    pub fn is_host_path(&self, name: &str) -> bool {
+        match self.get(name).map(|record| Driver::from_spec(name, &record.spec)) {
             Some(Ok(Driver::Path(_))) => true,
             Some(Ok(Driver::Mounted(system))) => system.flags.contains(MsFlags::MS_BIND),
             _ => false,
@@ -136,7 +141,7 @@ impl Volumes {
     }
 
     /// Returns the volumes that a container mounts.
-    pub fn of(&self, container: &Record) -> Vec<VolumeRecord> {
+    pub fn for_container(&self, container: &ContainerRecord) -> Vec<VolumeRecord> {
         let records = self.records();
         container.volumes.iter().filter_map(|volume| records.get(&volume.name).cloned()).collect()
     }
@@ -170,7 +175,7 @@ impl Volumes {
     pub fn ensure(&self, wanted: VolumeRecord) -> Result<bool> {
         let (name, spec) = (&wanted.name, &wanted.spec);
         check_object_name("volume", name)?;
-        Driver::of(name, spec)?;
+        Driver::from_spec(name, spec)?;
         let mut records = self.records();
         if records.contains_key(name) {
             return Ok(false);
@@ -185,11 +190,12 @@ impl Volumes {
 
     /// Returns the newest volume that earlier containers left for the given slot and target. Only volumes that were
     /// created for spec version `since` or later and are not excluded count.
-    pub fn left_for(&self, place: &VolumeOwner, since: u64, but: &BTreeSet<String>) -> Option<String> {
+    pub fn find_reusable(&self, slot_owner: &VolumeOwner, since: u64, excluded: &BTreeSet<String>) -> Option<String> {
         let records = self.records();
-        let is_its = |owner: &VolumeOwner| owner.is_place_of(place) && owner.spec_version >= since;
-        let left =
-            records.values().filter(|record| record.owner.as_ref().is_some_and(is_its) && !but.contains(&record.name));
+        let is_match = |owner: &VolumeOwner| owner.same_slot_and_target(slot_owner) && owner.spec_version >= since;
+        let left = records
+            .values()
+            .filter(|record| record.owner.as_ref().is_some_and(is_match) && !excluded.contains(&record.name));
         left.max_by_key(|record| (record.created_at, &record.name)).map(|record| record.name.clone())
     }
 
@@ -198,16 +204,16 @@ impl Volumes {
     /// If `fill` is given and the volume is empty, it is populated from that path in the image. A volume that is a
     /// separate filesystem is mounted on behalf of `holder`.
     pub fn source(&self, name: &str, fill: Option<(&MergedRoot, &str)>, holder: &str) -> Result<PathBuf> {
-        let filling = self.filling.of(name.to_owned());
+        let filling = self.volume_locks.get(name.to_owned());
         let _alone = filling.lock().unwrap_or_else(PoisonError::into_inner);
         let record = self.get(name).ok_or_else(|| Error::NoSuchVolume(name.into()))?;
         let data = self.mountpoint(name);
-        match Driver::of(name, &record.spec)? {
+        match Driver::from_spec(name, &record.spec)? {
             Driver::Path(path) if path.exists() => {
                 if let Some((image, target)) = fill.filter(|_| path.is_dir() && is_empty(&path)) {
                     // Resolve symlinks first, because the copy does not follow a symlink at its destination.
                     let dir = fs::canonicalize(&path).map_err(Error::io("resolve", &path))?;
-                    fill_in_place(image, target, &dir)?;
+                    populate_in_place(image, target, &dir)?;
                 }
                 return Ok(path);
             }
@@ -216,12 +222,12 @@ impl Volumes {
                 return Err(Error::Volume { name: name.into(), reason });
             }
             Driver::Mounted(system) => {
-                self.held.hold(&data, holder, |point| mount_on(point, &system))?;
+                self.mounts.acquire(&data, holder, |point| mount_on(point, &system))?;
             }
             Driver::Directory => {}
         }
         if let Some((image, path)) = fill.filter(|_| is_empty(&data)) {
-            self.fill(name, image, path)?;
+            self.populate(name, image, path)?;
         }
         make_dir(&data)?;
         Ok(data)
@@ -229,16 +235,16 @@ impl Volumes {
 
     /// Populates a volume from the image. Files are copied to a staging directory and then moved, so that a crash does
     /// not leave a half-populated volume.
-    fn fill(&self, name: &str, image: &MergedRoot, path: &str) -> Result<()> {
-        let (data, filling) = (self.mountpoint(name), self.root.join(name).join(FILLING));
+    fn populate(&self, name: &str, image: &MergedRoot, path: &str) -> Result<()> {
+        let (data, filling) = (self.mountpoint(name), self.root.join(name).join(STAGING_DIR));
         remove_tree(&filling)?;
         make_dir(&filling)?;
         let is_mounted =
-            matches!(self.get(name).map(|record| Driver::of(name, &record.spec)), Some(Ok(Driver::Mounted(_))));
+            matches!(self.get(name).map(|record| Driver::from_spec(name, &record.spec)), Some(Ok(Driver::Mounted(_))));
         if is_mounted {
             // The staging directory is on another filesystem, so copy directly.
             remove_tree(&filling)?;
-            return fill_in_place(image, path, &data);
+            return populate_in_place(image, path, &data);
         }
         let copied = match image.copy_tree(path, &filling) {
             // The image has a file instead of a directory at the mount target, so there is nothing to copy.
@@ -268,7 +274,7 @@ impl Volumes {
     }
 
     /// Unregisters volumes that were created for a container whose creation failed. They have nothing on disk yet.
-    pub fn forget<'a>(&self, names: impl Iterator<Item = &'a str>) {
+    pub fn unregister<'a>(&self, names: impl Iterator<Item = &'a str>) {
         let mut records = self.records();
         names.for_each(|name| drop(records.remove(name)));
     }
@@ -280,21 +286,21 @@ impl Volumes {
     ///
     /// # Errors
     /// Returns [`Error::NoSuchVolume`] or [`Error::Io`].
-    pub fn take(&self, name: &str) -> Result<Taken> {
+    pub fn detach(&self, name: &str) -> Result<DetachedVolume> {
         let mut records = self.records();
         if !records.contains_key(name) {
             return Err(Error::NoSuchVolume(name.into()));
         }
         let dir = self.root.join(name);
         let free = |path: &PathBuf| fs::symlink_metadata(path).is_err();
-        let gone = (0..u32::MAX).map(|number| self.root.join(format!("{GONE}{number}"))).find(free);
-        let gone = gone.ok_or_else(|| Error::NoSuchVolume(name.into()))?;
-        match fs::rename(&dir, &gone) {
+        let trash_dir = (0..u32::MAX).map(|number| self.root.join(format!("{REMOVED_PREFIX}{number}"))).find(free);
+        let trash_dir = trash_dir.ok_or_else(|| Error::NoSuchVolume(name.into()))?;
+        match fs::rename(&dir, &trash_dir) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
             renamed => renamed.map_err(Error::io("rename", &dir))?,
         }
         let record = records.remove(name).ok_or_else(|| Error::NoSuchVolume(name.into()))?;
-        Ok(Taken { record, gone })
+        Ok(DetachedVolume { record, trash_dir })
     }
 
     /// Deletes the files of a detached volume. If that fails, the volume is restored under its name, unless the name
@@ -302,15 +308,16 @@ impl Volumes {
     ///
     /// # Errors
     /// Returns [`Error::Io`] if the files cannot be deleted.
-    pub async fn discard(&self, taken: Taken) -> Result<()> {
-        let gone = taken.gone.clone();
+    pub async fn discard(&self, detached: DetachedVolume) -> Result<()> {
+        let trash_dir = detached.trash_dir.clone();
         // Unmount first, so that the contents of mounted filesystems are not deleted.
-        let removed = tokio::task::spawn_blocking(move || unmount_all(&gone).and_then(|()| remove_tree(&gone)));
+        let removed =
+            tokio::task::spawn_blocking(move || unmount_all(&trash_dir).and_then(|()| remove_tree(&trash_dir)));
         let removed = removed.await.unwrap_or(Err(Error::Thread("removing a volume")));
         if removed.is_err() {
             let mut records = self.records();
-            let Taken { record, gone } = taken;
-            if !records.contains_key(&record.name) && fs::rename(gone, self.root.join(&record.name)).is_ok() {
+            let DetachedVolume { record, trash_dir } = detached;
+            if !records.contains_key(&record.name) && fs::rename(trash_dir, self.root.join(&record.name)).is_ok() {
                 records.insert(record.name.clone(), record);
             }
         }
@@ -320,9 +327,9 @@ impl Volumes {
 
 /// A volume that has been detached from its name and is waiting to be deleted.
 #[derive(Debug)]
-pub struct Taken {
+pub struct DetachedVolume {
     record: VolumeRecord,
-    gone: PathBuf,
+    trash_dir: PathBuf,
 }
 
 /// Generates a name for an anonymous volume: 64 hexadecimal digits, as in Docker.
@@ -336,7 +343,7 @@ fn is_empty(dir: &Path) -> bool {
 
 /// Copies the image's files at `path` directly into the empty directory `dir`. As in Docker, an interruption leaves the
 /// directory half-populated.
-fn fill_in_place(image: &MergedRoot, path: &str, dir: &Path) -> Result<()> {
+fn populate_in_place(image: &MergedRoot, path: &str, dir: &Path) -> Result<()> {
     match image.copy_tree(path, dir) {
         // The image has a file instead of a directory at the mount target, so there is nothing to copy.
         Err(image::Error::Rootfs { .. }) => Ok(()),
@@ -349,7 +356,7 @@ fn make_dir(dir: &Path) -> Result<()> {
 }
 
 fn remove_tree(dir: &Path) -> Result<()> {
-    Ok(image::tree::remove_directory(dir)?)
+    Ok(image::fs_archive::remove_directory(dir)?)
 }
 
 fn mount_on(point: &Path, system: &FileSystem) -> Result<()> {
@@ -357,7 +364,7 @@ fn mount_on(point: &Path, system: &FileSystem) -> Result<()> {
     let data = match system.server() {
         None => data.clone(),
         Some(host) => {
-            let address = crate::resolver::address(host);
+            let address = crate::resolver::resolve_host(host);
             let address = address.map_err(|reason| Error::FileServer { host: host.into(), reason })?;
             system.data_with(address)
         }
@@ -381,7 +388,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_volume_is_filled_once() {
+    fn new_volume_is_populated_once() {
         let dir = tempfile::tempdir().unwrap();
         let layer = dir.path().join("layer");
         fs::create_dir_all(layer.join("srv/sub")).unwrap();
@@ -420,12 +427,12 @@ mod tests {
     }
 
     /// A FUSE filesystem whose server never responds (fuse(4)). Closing the descriptor aborts it.
-    struct Silent {
+    struct HungFuse {
         server: Option<fs::File>,
         point: PathBuf,
     }
 
-    impl Silent {
+    impl HungFuse {
         fn options(&self) -> BTreeMap<String, String> {
             use std::os::fd::AsRawFd;
             let server = self.server.as_ref().map_or(-1, AsRawFd::as_raw_fd);
@@ -436,7 +443,7 @@ mod tests {
         }
     }
 
-    impl Drop for Silent {
+    impl Drop for HungFuse {
         fn drop(&mut self) {
             self.server.take();
             let _ = umount2(&self.point, MntFlags::MNT_DETACH);
@@ -444,11 +451,11 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_file_server_holds_up_nobody_but_who_wants_its_files() {
+    fn hung_file_server_blocks_only_its_own_volume() {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().join("volumes");
         let server = fs::OpenOptions::new().read(true).write(true).open("/dev/fuse").unwrap();
-        let mut silent = Silent { server: Some(server), point: root.join("silent").join(DATA) };
+        let mut silent = HungFuse { server: Some(server), point: root.join("silent").join(DATA) };
         let volumes = std::sync::Arc::new(Volumes::new(root.clone(), dir.path().join("mounts"), BTreeMap::new()));
         let create = |name: &str, driver_opts| {
             let spec = VolumeSpec { driver_opts, ..VolumeSpec::default() };
@@ -464,17 +471,17 @@ mod tests {
             })
         };
         let waiting = [uses("one"), uses("two")];
-        while !super::super::held::is_mounted(&silent.point).unwrap() {
+        while !super::super::refcount::is_mounted(&silent.point).unwrap() {
             std::thread::yield_now();
         }
         let (done, others) = std::sync::mpsc::channel();
         let free = volumes.clone();
         std::thread::spawn(move || {
             let sources = ["plain", "memory"].map(|name| free.source(name, None, "other").is_ok());
-            free.settle();
-            free.held().release("other");
+            free.clean_up();
+            free.mounts().release("other");
             // Release a holder that has exited. Unmounting does not contact the server.
-            free.held().release("one");
+            free.mounts().release("one");
             done.send(sources)
         });
         let in_time = others.recv_timeout(std::time::Duration::from_secs(30));
@@ -482,14 +489,14 @@ mod tests {
         silent.server.take();
         assert!(waiting.into_iter().all(|thread| thread.join().is_ok()));
         assert_eq!(in_time.unwrap(), [true, true]);
-        assert!(!super::super::held::is_mounted(&root.join("memory").join(DATA)).unwrap());
+        assert!(!super::super::refcount::is_mounted(&root.join("memory").join(DATA)).unwrap());
     }
 
     #[test]
-    fn a_place_has_the_newest_volume_that_it_was_left_since_a_version() {
+    fn slot_reuses_newest_volume_since_spec_version() {
         let dir = tempfile::tempdir().unwrap();
         let volumes = Volumes::new(dir.path().into(), dir.path().join("mounts"), BTreeMap::new());
-        let place = |slot: u32, target: &str, spec_version: u64| VolumeOwner {
+        let slot_owner = |slot: u32, target: &str, spec_version: u64| VolumeOwner {
             service: ServiceId::from_random(1),
             slot,
             target: target.into(),
@@ -500,19 +507,19 @@ mod tests {
             let (spec, created_at) = (VolumeSpec::default(), Timestamp(at));
             volumes.ensure(VolumeRecord { name, spec, created_at, anonymous: true, owner }).unwrap();
         };
-        leave("old", place(1, "/data", 1), 1);
-        leave("new", place(1, "/data/", 2), 2);
-        leave("other", place(2, "/data", 3), 3);
+        leave("old", slot_owner(1, "/data", 1), 1);
+        leave("new", slot_owner(1, "/data/", 2), 2);
+        leave("other", slot_owner(2, "/data", 3), 3);
         let none = BTreeSet::new();
-        let left = |since| volumes.left_for(&place(1, "/data", 9), since, &none);
+        let left = |since| volumes.find_reusable(&slot_owner(1, "/data", 9), since, &none);
         assert_eq!((left(0).as_deref(), left(2).as_deref(), left(3)), (Some("new"), Some("new"), None));
-        let gone = BTreeSet::from(["new".to_owned()]);
-        assert_eq!(volumes.left_for(&place(1, "/data", 9), 0, &gone).as_deref(), Some("old"));
-        assert_eq!(volumes.left_for(&place(1, "/else", 9), 0, &none), None);
+        let trash_dir = BTreeSet::from(["new".to_owned()]);
+        assert_eq!(volumes.find_reusable(&slot_owner(1, "/data", 9), 0, &trash_dir).as_deref(), Some("old"));
+        assert_eq!(volumes.find_reusable(&slot_owner(1, "/else", 9), 0, &none), None);
     }
 
     #[tokio::test]
-    async fn the_next_volume_of_a_name_is_another() {
+    async fn volume_name_can_be_reused_during_removal() {
         let dir = tempfile::tempdir().unwrap();
         let volumes = Volumes::new(dir.path().join("volumes"), dir.path().join("mounts"), BTreeMap::new());
         let make = |number: u8| {
@@ -522,19 +529,19 @@ mod tests {
             data.join("file")
         };
         make(1);
-        let first = volumes.take("data").unwrap();
-        assert!(matches!(volumes.take("data"), Err(Error::NoSuchVolume(_))));
+        let first = volumes.detach("data").unwrap();
+        assert!(matches!(volumes.detach("data"), Err(Error::NoSuchVolume(_))));
         let file = make(2);
-        let second = volumes.take("data").unwrap();
+        let second = volumes.detach("data").unwrap();
         make(3);
         volumes.discard(first).await.unwrap();
         volumes.discard(second).await.unwrap();
         assert_eq!(fs::read(file).unwrap(), [3]);
         assert_eq!(fs::read_dir(dir.path().join("volumes")).unwrap().count(), 1);
         // A volume that cannot be deleted is restored under its name, unless the name has been reused.
-        let stuck = volumes.take("data").unwrap();
-        fs::remove_dir_all(&stuck.gone).unwrap();
-        fs::write(&stuck.gone, "").unwrap();
+        let stuck = volumes.detach("data").unwrap();
+        fs::remove_dir_all(&stuck.trash_dir).unwrap();
+        fs::write(&stuck.trash_dir, "").unwrap();
         assert!(volumes.discard(stuck).await.is_err());
         assert!(volumes.get("data").is_some());
     }

@@ -7,53 +7,53 @@ use std::time::Duration;
 
 use model::{ContainerId, PortSpec};
 use net::netd::{Reservation, Tables};
-use net::nft::Passage;
-use net::plan::{Difference, NetworkPlan, NodePlan, Part};
+use net::nft::ForwardPolicy;
+use net::plan::{Drift, DriftKind, NetworkPlan, NodePlan};
 
 use tokio::time::Instant;
 
-use super::denied::denied;
-use super::examine::of_connections;
-use super::joining::joining;
-use super::obstacles::stranded;
-use super::{Networks, OwnedInputs, plan};
+use super::conflicts::containers_on_excluded_networks;
+use super::doctor::check_conntrack;
+use super::incremental::incremental_plan;
+use super::rejected::describe_rejections;
+use super::{InputsSnapshot, NetworkController, plan};
 use crate::executor::blocking;
 use crate::{Error, Result};
 
 /// Interval between full drift checks of the kernel and netd when nothing appears to have changed.
-const AUDIT: Duration = Duration::from_secs(30);
+const DRIFT_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// Interval between cheap polls for changes by other programs. Each poll costs two kernel queries.
-const GLANCE: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval at which a warning that needs the administrator's attention is repeated.
-const AGAIN: Duration = Duration::from_secs(3600);
+const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
 /// After a drift check, polling pauses for this multiple of the check's duration, however often other programs change
 /// the network.
-const REST: u32 = 100;
+const DRIFT_CHECK_COOLDOWN_FACTOR: u32 = 100;
 
 /// A fully applied plan, used as the starting point for incremental updates.
-struct Basis {
+struct Baseline {
     /// The inputs from which the plan was computed.
-    from: OwnedInputs,
+    inputs: InputsSnapshot,
     networks: Vec<NetworkPlan>,
 }
 
 /// The result of the latest apply pass.
 #[derive(Debug, Clone, Default)]
-pub struct Applied {
+pub struct ApplyResult {
     /// Sequence number of the latest request that this pass covers.
     request: u64,
     /// The error, if the entire pass failed.
-    whole: Option<String>,
+    fatal_error: Option<String>,
     /// Error messages for individual containers.
     containers: BTreeMap<ContainerId, String>,
     /// Ports that could not be reserved because another process on the host uses them.
     ports: Vec<(Reservation, String)>,
 }
 
-impl Applied {
+impl ApplyResult {
     /// Returns the error, if any, that affects the container `id` or its published `ports`.
-    pub fn verdict(&self, id: ContainerId, ports: &[PortSpec]) -> Result<()> {
-        if let Some(reason) = &self.whole {
+    pub fn check_container(&self, id: ContainerId, ports: &[PortSpec]) -> Result<()> {
+        if let Some(reason) = &self.fatal_error {
             return Err(Error::Port(format!("cannot set up the node's network: {reason}")));
         }
         if let Some(reason) = self.containers.get(&id) {
@@ -69,64 +69,64 @@ impl Applied {
     }
 }
 
-impl Networks {
+impl NetworkController {
     /// Requests another apply pass and returns the request's sequence number.
-    pub(super) fn want(&self) -> u64 {
-        self.wanted.send_modify(|request| *request += 1);
-        *self.wanted.borrow()
+    pub(super) fn request_apply(&self) -> u64 {
+        self.apply_requests.send_modify(|request| *request += 1);
+        *self.apply_requests.borrow()
     }
 
     /// Requests an apply pass and waits for its result.
-    pub(super) async fn apply_now(&self) -> Applied {
+    pub(super) async fn apply_now(&self) -> ApplyResult {
         let mut applied = self.applied.subscribe();
-        let request = self.want();
+        let request = self.request_apply();
         match applied.wait_for(|applied| applied.request >= request).await {
             Ok(applied) => applied.clone(),
             // The apply loop exited because the agent is shutting down.
-            Err(_) => Applied { whole: Some("the daemon is shutting down".into()), ..Applied::default() },
+            Err(_) => ApplyResult { fatal_error: Some("the daemon is shutting down".into()), ..ApplyResult::default() },
         }
     }
 
     /// Returns the sequence number of the latest apply request.
-    pub fn requested(&self) -> u64 {
-        *self.wanted.borrow()
+    pub fn last_request(&self) -> u64 {
+        *self.apply_requests.borrow()
     }
 
     /// Waits until `request` or a later request has been applied to the kernel and netd.
     ///
     /// # Errors
     /// Returns [`Error::Session`] if the agent shuts down first.
-    pub async fn in_force(&self, request: u64) -> Result<()> {
+    pub async fn wait_applied(&self, request: u64) -> Result<()> {
         let mut applied = self.applied.subscribe();
-        let done = applied.wait_for(|applied| applied.request >= request && applied.whole.is_none()).await;
+        let done = applied.wait_for(|applied| applied.request >= request && applied.fatal_error.is_none()).await;
         done.map(|_| ()).map_err(|_| Error::Session("the agent is shutting down".into()))
     }
 
     /// Waits until the latest request has been attempted, successfully or not, or until `timeout` elapses.
-    pub async fn tried(&self, patience: Duration) {
+    pub async fn wait_attempted(&self, timeout: Duration) {
         let mut applied = self.applied.subscribe();
-        let request = self.requested();
-        let _ = tokio::time::timeout(patience, applied.wait_for(|applied| applied.request >= request)).await;
+        let request = self.last_request();
+        let _ = tokio::time::timeout(timeout, applied.wait_for(|applied| applied.request >= request)).await;
     }
 
     /// Runs the apply loop until the agent shuts down.
     pub async fn run(self: Arc<Self>) {
-        let mut wanted = self.wanted.subscribe();
+        let mut wanted = self.apply_requests.subscribe();
         // Also handle requests made before this loop started.
         wanted.mark_changed();
-        let (mut audited, mut glance, mut failed) = (Instant::now(), Instant::now() + GLANCE, false);
-        let (mut told, mut basis) = (None, None);
+        let (mut last_drift_check, mut next_poll, mut failed) = (Instant::now(), Instant::now() + POLL_INTERVAL, false);
+        let (mut last_warning, mut baseline) = (None, None);
         loop {
-            let audits = tokio::select! {
+            let check_drift = tokio::select! {
                 biased;
                 changed = wanted.changed() => match changed {
                     Ok(()) => false,
                     Err(_) => return,
                 },
-                () = tokio::time::sleep_until(glance) => {
-                    glance = Instant::now() + GLANCE;
-                    self.watch_connections(&mut told);
-                    if !is_due(failed, audited.elapsed(), || self.kernel.may_have_drifted()) {
+                () = tokio::time::sleep_until(next_poll) => {
+                    next_poll = Instant::now() + POLL_INTERVAL;
+                    self.check_conntrack(&mut last_warning);
+                    if !is_drift_check_due(failed, last_drift_check.elapsed(), || self.kernel.may_have_drifted()) {
                         continue;
                     }
                     true
@@ -134,18 +134,19 @@ impl Networks {
             };
             // Until the first request, leave the previous daemon's plan in place.
             let request = *wanted.borrow_and_update();
-            let ready = self.settled.load(Ordering::Acquire) && !self.down.load(Ordering::Acquire);
+            let ready = self.restored.load(Ordering::Acquire) && !self.torn_down.load(Ordering::Acquire);
             if request == 0 || !ready {
                 continue;
             }
-            let begun = Instant::now();
-            let applied = self.apply(request, audits, &mut basis).await;
-            if audits {
-                audited = Instant::now();
-                glance = audited + (begun.elapsed() * REST).clamp(GLANCE, AUDIT);
+            let started = Instant::now();
+            let applied = self.apply(request, check_drift, &mut baseline).await;
+            if check_drift {
+                last_drift_check = Instant::now();
+                next_poll = last_drift_check
+                    + (started.elapsed() * DRIFT_CHECK_COOLDOWN_FACTOR).clamp(POLL_INTERVAL, DRIFT_CHECK_INTERVAL);
             }
-            failed = applied.whole.is_some();
-            if let Some(reason) = &applied.whole {
+            failed = applied.fatal_error.is_some();
+            if let Some(reason) = &applied.fatal_error {
                 tracing::error!(%reason, "failed to set up the node's network");
             }
             self.applied.send_replace(applied);
@@ -153,79 +154,86 @@ impl Networks {
     }
 
     /// Warns when the conntrack table is nearly full.
-    fn watch_connections(&self, told: &mut Option<Instant>) {
-        let full = net::nft::connections().and_then(|(used, most)| of_connections(used, most));
-        if let Some(finding) = full.filter(|_| told.is_none_or(|at| at.elapsed() >= AGAIN)) {
-            *told = Some(Instant::now());
-            self.repairs.complain("full", format!("{}; {}", finding.what, finding.advice.unwrap_or_default()));
+    fn check_conntrack(&self, last_warning: &mut Option<Instant>) {
+        let full = net::nft::conntrack_usage().and_then(|(used, max)| check_conntrack(used, max));
+        if let Some(finding) = full.filter(|_| last_warning.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)) {
+            *last_warning = Some(Instant::now());
+            self.drift.report_problem("full", format!("{}; {}", finding.message, finding.advice.unwrap_or_default()));
         }
     }
 
-    async fn apply(self: &Arc<Self>, request: u64, audits: bool, basis: &mut Option<Basis>) -> Applied {
+    async fn apply(self: &Arc<Self>, request: u64, check_drift: bool, baseline: &mut Option<Baseline>) -> ApplyResult {
         let _applying = self.applying.lock().await;
-        if self.down.load(Ordering::Acquire) {
-            return Applied { request, ..Applied::default() };
+        if self.torn_down.load(Ordering::Acquire) {
+            return ApplyResult { request, ..ApplyResult::default() };
         }
-        if let Some(before) = basis.take().filter(|_| !audits)
-            && let Some((after, report)) = self.join(before).await
+        if let Some(before) = baseline.take().filter(|_| !check_drift)
+            && let Some((after, report)) = self.apply_incremental(before).await
         {
-            *basis = Some(after);
-            let mut applied = Applied { request, ..Applied::default() };
-            self.note_report(report, &mut applied);
+            *baseline = Some(after);
+            let mut applied = ApplyResult { request, ..ApplyResult::default() };
+            self.record_netd_report(report, &mut applied);
             return applied;
         }
         let networks = self.clone();
         let planned = blocking("planning the node's network", move || {
-            let mut from = networks.owned_inputs();
-            from.left_out = Arc::new(networks.obstacles(&networks.inputs_of(&from)));
-            let inputs = &networks.inputs_of(&from);
+            let mut from = networks.snapshot_inputs();
+            from.excluded = Arc::new(networks.excluded_networks(&networks.borrow_inputs(&from)));
+            let inputs = &networks.borrow_inputs(&from);
             let mut node_plan = plan::plan(inputs);
             // A conflict over one address or port must not prevent the rest of the plan from being applied.
-            let (mut containers, denied) = denied(inputs, &node_plan.sift());
-            containers.extend(stranded(inputs));
-            Ok((Arc::new(node_plan), plan::names(inputs), containers, denied, from))
+            let (mut containers, denied) = describe_rejections(inputs, &node_plan.sanitize());
+            containers.extend(containers_on_excluded_networks(inputs));
+            Ok((Arc::new(node_plan), plan::dns_tables(inputs), containers, denied, from))
         });
         let (node_plan, names, containers, denied, from) = match planned.await {
             Ok(planned) => planned,
-            Err(error) => return Applied { request, whole: Some(error.to_string()), ..Applied::default() },
+            Err(error) => {
+                return ApplyResult { request, fatal_error: Some(error.to_string()), ..ApplyResult::default() };
+            }
         };
-        self.state().left_out = from.left_out.clone();
+        self.state().excluded = from.excluded.clone();
         // An incomplete plan is not used as a baseline, so the missing parts are retried on every change.
-        let mut is_complete = from.left_out.is_empty() && denied.is_empty();
-        self.note_denied(denied);
-        let mut applied = Applied { request, containers, ..Applied::default() };
+        let mut is_complete = from.excluded.is_empty() && denied.is_empty();
+        self.record_rejections(denied);
+        let mut applied = ApplyResult { request, containers, ..ApplyResult::default() };
         let (kernel, wanted) = (self.kernel.clone(), node_plan.clone());
         let done =
-            tokio::task::spawn_blocking(move || if audits { kernel.audit(&wanted) } else { kernel.apply(&wanted) });
+            tokio::task::spawn_blocking(
+                move || if check_drift { kernel.repair_drift(&wanted) } else { kernel.apply(&wanted) },
+            );
         match done.await {
             Ok(Ok(report)) => {
-                report.drift.iter().for_each(|difference| self.repairs.note(difference));
-                if let Some(passage) = report.passage {
-                    self.note_passage(passage);
+                report.drift.iter().for_each(|difference| self.drift.record_repair(difference));
+                if let Some(passage) = report.forward_policy {
+                    self.record_forward_policy(passage);
                 }
                 is_complete &= report.failures.is_empty();
                 for failure in report.failures {
-                    note(&mut applied, &node_plan, &failure.item, &failure.error.to_string());
+                    record_failure(&mut applied, &node_plan, &failure.item, &failure.error.to_string());
                 }
             }
-            Ok(Err(error)) => applied.whole = Some(error.to_string()),
-            Err(_) => applied.whole = Some("worker thread terminated unexpectedly".into()),
+            Ok(Err(error)) => applied.fatal_error = Some(error.to_string()),
+            Err(_) => applied.fatal_error = Some("worker thread terminated unexpectedly".into()),
         }
-        if applied.whole.is_none() {
-            self.tell_netd(Tables::new(names, &node_plan), &mut applied).await;
+        if applied.fatal_error.is_none() {
+            self.update_netd(Tables::new(names, &node_plan), &mut applied).await;
         }
-        *basis = (is_complete && applied.whole.is_none()).then(|| Basis { from, networks: node_plan.networks.clone() });
+        *baseline = (is_complete && applied.fatal_error.is_none())
+            .then(|| Baseline { inputs: from, networks: node_plan.networks.clone() });
         applied
     }
 
     /// Adds new containers incrementally, if nothing else has changed. Returns `None` on any failure so that a full
     /// pass runs, which either repairs the problem or reports it for the affected containers.
-    async fn join(&self, before: Basis) -> Option<(Basis, net::netd::Report)> {
-        let from = self.owned_inputs();
-        let (part, names) = joining(&self.inputs_of(&before.from), &before.networks, &self.inputs_of(&from))?;
+    async fn apply_incremental(&self, before: Baseline) -> Option<(Baseline, net::netd::Report)> {
+        let inputs = self.snapshot_inputs();
+        let (part, names) =
+            incremental_plan(&self.borrow_inputs(&before.inputs), &before.networks, &self.borrow_inputs(&inputs))?;
         let (kernel, more) = (self.kernel.clone(), Tables::new(names, &part));
         let joined =
-            tokio::task::spawn_blocking(move || kernel.join(part.networks, part.attachments, part.ports)).await;
+            tokio::task::spawn_blocking(move || kernel.add_containers(part.networks, part.attachments, part.ports))
+                .await;
         if !matches!(joined, Ok(Ok(true))) {
             return None;
         }
@@ -233,24 +241,25 @@ impl Networks {
         let mut client = slot.take()?;
         let report = client.add(more).await.ok()?;
         *slot = Some(client);
-        Some((Basis { from, networks: before.networks }, report))
+        Some((Baseline { inputs, networks: before.networks }, report))
     }
 
-    fn note_passage(&self, passage: Passage) {
+    fn record_forward_policy(&self, passage: ForwardPolicy) {
         for chain in &passage.opened {
             tracing::info!(
                 chain,
                 "the host drops forwarded packets by default; added rules marked \"orca\" to allow container traffic"
             );
         }
-        let before = std::mem::replace(&mut *self.passage.lock().unwrap_or_else(PoisonError::into_inner), passage);
-        for warning in self.warnings().iter().filter(|_| before.closed != self.closed_chains()) {
+        let before =
+            std::mem::replace(&mut *self.forward_policy.lock().unwrap_or_else(PoisonError::into_inner), passage);
+        for warning in self.warnings().iter().filter(|_| before.blocking != self.closed_chains()) {
             tracing::warn!("{warning}");
         }
     }
 
     fn closed_chains(&self) -> BTreeSet<String> {
-        self.passage.lock().unwrap_or_else(PoisonError::into_inner).closed.clone()
+        self.forward_policy.lock().unwrap_or_else(PoisonError::into_inner).blocking.clone()
     }
 
     /// Returns the warnings for a user who creates a container, including those about published ports if `publishes` is
@@ -266,13 +275,13 @@ impl Networks {
 
     /// Returns warnings about conditions that limit container connectivity, shown when a container is created.
     fn warnings(&self) -> Vec<String> {
-        self.refusals().into_iter().chain(self.shortcomings()).collect()
+        self.connectivity_warnings().into_iter().chain(self.assignment_warnings()).collect()
     }
 
     /// Returns warnings about blocked traffic: host firewall chains that drop forwarded packets, and a mesh that is
     /// down.
-    pub(super) fn refusals(&self) -> Vec<String> {
-        let warning = |chain: &String| super::obstacles::refusal(chain, &self.key.device_prefix());
+    pub(super) fn connectivity_warnings(&self) -> Vec<String> {
+        let warning = |chain: &String| super::conflicts::firewall_warning(chain, &self.key.device_prefix());
         let failure = self.mesh_failure.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let failure =
             failure.map(|reason| format!("containers on this node cannot reach containers on other nodes: {reason}"));
@@ -281,8 +290,8 @@ impl Networks {
 
     /// Returns a warning if the host firewall blocks published ports until the administrator allows them.
     pub(super) fn port_warning(&self) -> Option<String> {
-        let passage = self.passage.lock().unwrap_or_else(PoisonError::into_inner);
-        let chains = passage.guarded.iter().cloned().collect::<Vec<_>>().join(", ");
+        let passage = self.forward_policy.lock().unwrap_or_else(PoisonError::into_inner);
+        let chains = passage.default_deny_input.iter().cloned().collect::<Vec<_>>().join(", ");
         (!chains.is_empty()).then(|| {
             format!(
                 "the host firewall rejects incoming traffic by default ({chains}), including to published ports: allow each port, for example with `ufw allow 8080/tcp` or `firewall-cmd --add-port=8080/tcp`"
@@ -290,33 +299,33 @@ impl Networks {
         })
     }
 
-    async fn tell_netd(&self, tables: Tables, applied: &mut Applied) {
+    async fn update_netd(&self, tables: Tables, applied: &mut ApplyResult) {
         let report = match self.set_tables(&tables).await {
             // Retry once, because netd may have been replaced since the last call.
             Err(_) => self.set_tables(&tables).await,
             done => done,
         };
         match report {
-            Ok(report) => self.note_report(report, applied),
-            Err(error) => applied.whole = Some(error.to_string()),
+            Ok(report) => self.record_netd_report(report, applied),
+            Err(error) => applied.fatal_error = Some(error.to_string()),
         }
     }
 
-    fn note_report(&self, report: net::netd::Report, applied: &mut Applied) {
+    fn record_netd_report(&self, report: net::netd::Report, applied: &mut ApplyResult) {
         for failure in report.containers {
             applied.containers.insert(failure.container, failure.message);
         }
-        let names = report.names.into_iter().map(|what| (Part::Names, what));
-        for (part, what) in report.mended.into_iter().map(|what| (Part::Peer, what)).chain(names) {
-            self.repairs.note(&Difference { part, what });
+        let names = report.names.into_iter().map(|message| (DriftKind::Names, message));
+        for (kind, message) in report.mended.into_iter().map(|message| (DriftKind::Peer, message)).chain(names) {
+            self.drift.record_repair(&Drift { kind, message });
         }
-        self.note_mesh(report.mesh);
+        self.record_mesh_status(report.mesh);
         applied.ports = report.ports.into_iter().map(|failure| (failure.reservation, failure.message)).collect();
     }
 
     async fn set_tables(&self, tables: &Tables) -> Result<net::netd::Report> {
         let mut slot = self.netd.lock().await;
-        if self.down.load(Ordering::Acquire) {
+        if self.torn_down.load(Ordering::Acquire) {
             return Ok(net::netd::Report::default());
         }
         let mut client = match slot.take() {
@@ -325,12 +334,12 @@ impl Networks {
                 let command = self.programs.netd(self.paths.run());
                 let client = net::netd::Client::connect_or_spawn(self.paths.run(), command.into()).await?;
                 self.watch_netd();
-                let before = self.netd_process.swap(client.pid(), Ordering::Relaxed);
+                let before = self.netd_pid.swap(client.pid(), Ordering::Relaxed);
                 if before != 0 && before != client.pid() {
-                    let what = format!(
+                    let message = format!(
                         "netd (PID {before}) exited; a new netd process now serves DNS and holds the published ports"
                     );
-                    self.repairs.note(&Difference { part: Part::Names, what });
+                    self.drift.record_repair(&Drift { kind: DriftKind::Names, message });
                 }
                 client
             }
@@ -343,10 +352,10 @@ impl Networks {
     /// Requests an apply pass when netd exits for any reason. DNS and published ports are unavailable until that pass
     /// starts a new netd.
     fn watch_netd(&self) {
-        let (wanted, run_dir) = (self.wanted.clone(), self.paths.run().to_path_buf());
+        let (wanted, run_dir) = (self.apply_requests.clone(), self.paths.run().to_path_buf());
         tokio::spawn(async move {
             if let Ok(client) = net::netd::Client::connect(&run_dir).await {
-                client.ended().await;
+                client.wait_for_exit().await;
             }
             wanted.send_modify(|request| *request += 1);
         });
@@ -357,8 +366,8 @@ impl Networks {
     /// # Errors
     /// Returns the error for the first item that could not be removed.
     pub async fn teardown(&self) -> Result<()> {
-        self.down.store(true, Ordering::Release);
-        self.state().active.clear();
+        self.torn_down.store(true, Ordering::Release);
+        self.state().sandboxes.clear();
         // Wait for any apply pass in progress. No further pass will run.
         let _applying = self.applying.lock().await;
         let mut slot = self.netd.lock().await;
@@ -378,12 +387,12 @@ impl Networks {
 
 /// Returns whether a poll should trigger a full drift check. A failed pass is retried on the next poll, because until
 /// it succeeds clients are still routed by the old rules, possibly to backends that no longer exist.
-fn is_due(failed: bool, since: Duration, may_have_drifted: impl FnOnce() -> bool) -> bool {
-    failed || since >= AUDIT || may_have_drifted()
+fn is_drift_check_due(failed: bool, since: Duration, may_have_drifted: impl FnOnce() -> bool) -> bool {
+    failed || since >= DRIFT_CHECK_INTERVAL || may_have_drifted()
 }
 
 /// Records a failure against the container whose ID appears in `item`, or logs it if there is none.
-fn note(applied: &mut Applied, plan: &NodePlan, item: &str, error: &str) {
+fn record_failure(applied: &mut ApplyResult, plan: &NodePlan, item: &str, error: &str) {
     for attachment in &plan.attachments {
         if item.contains(&attachment.container.short()) {
             applied.containers.insert(attachment.container, format!("{item}: {error}"));
@@ -398,9 +407,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_has_failed_is_tried_again_before_the_next_audit() {
-        assert!(is_due(true, GLANCE, || false));
-        assert!(!is_due(false, GLANCE, || false));
-        assert!(is_due(false, GLANCE, || true) && is_due(false, AUDIT, || false));
+    fn failed_apply_is_retried_on_next_poll() {
+        assert!(is_drift_check_due(true, POLL_INTERVAL, || false));
+        assert!(!is_drift_check_due(false, POLL_INTERVAL, || false));
+        assert!(
+            is_drift_check_due(false, POLL_INTERVAL, || true)
+                && is_drift_check_due(false, DRIFT_CHECK_INTERVAL, || false)
+        );
     }
 }

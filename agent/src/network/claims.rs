@@ -3,45 +3,46 @@
 
 use std::net::IpAddr;
 
-use model::{AddressClaim, Assignments, ClaimVerdict, IpSubnet, Link, NetworkId, NodeId};
+use model::{AddressClaim, Assignments, IpSubnet, NetworkDriver, NetworkId, NodeId, ReservationStatus};
 
-use super::served::Served;
+use super::resolved::ResolvedNetwork;
 
-fn within(parts: &[IpSubnet], address: IpAddr) -> bool {
-    parts.iter().any(|part| part.contains(address))
+fn any_contains(subnets: &[IpSubnet], address: IpAddr) -> bool {
+    subnets.iter().any(|subnet| subnet.contains(address))
 }
 
 /// Returns whether `address` must be claimed because it is in a swarm network but outside this node's address blocks.
-pub fn needs_claim(assigned: &Assignments, network: &Served, address: IpAddr) -> bool {
+pub fn needs_claim(assigned: &Assignments, network: &ResolvedNetwork, address: IpAddr) -> bool {
     let is_shared = assigned.data_path_port.is_some() && assigned.networks.contains_key(&network.id);
-    let is_beyond = within(&network.subnets, address) && !within(&network.blocks, address);
-    is_shared && network.link.link == Link::Routed && is_beyond
+    let is_beyond = any_contains(&network.subnets, address) && !any_contains(&network.blocks, address);
+    is_shared && network.link.link == NetworkDriver::Routed && is_beyond
 }
 
 /// Returns the managers' decision on exactly this claim. The ticket must match, because an earlier claim on the same
 /// address may have been granted and then released.
-pub fn verdict<'a>(assigned: &'a Assignments, own: &AddressClaim) -> Option<&'a ClaimVerdict> {
-    let is_it = |told: &&AddressClaim| (told.node, told.address, told.ticket) == (own.node, own.address, own.ticket);
-    Some(&assigned.networks.get(&own.network)?.claims.iter().find(is_it)?.verdict)
+pub fn status<'a>(assigned: &'a Assignments, own: &AddressClaim) -> Option<&'a ReservationStatus> {
+    let is_same_claim =
+        |claim: &&AddressClaim| (claim.node, claim.address, claim.ticket) == (own.node, own.address, own.ticket);
+    Some(&assigned.networks.get(&own.network)?.claims.iter().find(is_same_claim)?.verdict)
 }
 
 /// Returns this node's responses to other nodes' open claims on addresses in its blocks. `holder` returns the name of
 /// the local container that uses an address.
-pub fn answers(
+pub fn responses(
     assigned: &Assignments,
     node: NodeId,
     holder: impl Fn(NetworkId, IpAddr) -> Option<String>,
 ) -> Vec<AddressClaim> {
     let mut answers = Vec::new();
     for network in assigned.networks.values() {
-        let open = network.claims.iter().filter(|claim| claim.node != node && claim.verdict == ClaimVerdict::Open);
-        for claim in open.filter(|claim| within(&network.blocks, claim.address)) {
+        let open = network.claims.iter().filter(|claim| claim.node != node && claim.verdict == ReservationStatus::Open);
+        for claim in open.filter(|claim| any_contains(&network.blocks, claim.address)) {
             let verdict = match holder(network.id, claim.address) {
-                Some(name) => ClaimVerdict::Taken(format!("container {name}")),
-                None if Served::from(network).gateways.contains(&claim.address) => {
-                    ClaimVerdict::Taken("the gateway".into())
+                Some(name) => ReservationStatus::Taken(format!("container {name}")),
+                None if ResolvedNetwork::from(network).gateways.contains(&claim.address) => {
+                    ReservationStatus::Taken("the gateway".into())
                 }
-                None => ClaimVerdict::Granted,
+                None => ReservationStatus::Granted,
             };
             answers.push(AddressClaim { verdict, ..claim.clone() });
         }
@@ -51,7 +52,7 @@ pub fn answers(
 
 /// Returns other nodes' active claims on `network`. This node must not allocate those addresses, because it may already
 /// have granted the claims.
-pub fn of_others(assigned: &Assignments, node: NodeId, network: NetworkId) -> impl Iterator<Item = &AddressClaim> {
+pub fn remote_claims(assigned: &Assignments, node: NodeId, network: NetworkId) -> impl Iterator<Item = &AddressClaim> {
     let all = assigned.networks.get(&network).into_iter().flat_map(|network| &network.claims);
-    all.filter(move |claim| claim.node != node && claim.stands())
+    all.filter(move |claim| claim.node != node && claim.is_active())
 }

@@ -9,13 +9,13 @@ use net::plan::Family;
 /// The pool from which subnets are chosen when none is specified. It overlaps neither the managers' pool nor Docker's.
 const POOL: ([u8; 4], u8) = ([10, 64, 0, 0], 12);
 /// Prefix length of an automatically chosen IPv4 subnet, enough for about 1,000 containers.
-const CHOSEN_PREFIX: u8 = 22;
+const DEFAULT_PREFIX_V4: u8 = 22;
 /// Prefix length of an automatically chosen IPv6 subnet, the standard size for a link (RFC 4291, section 2.5.1).
-const CHOSEN_PREFIX6: u8 = 64;
+const DEFAULT_PREFIX_V6: u8 = 64;
 
 /// The addressing options requested for a new network.
 #[derive(Debug, Clone, Default)]
-pub struct Wanted {
+pub struct IpamRequest {
     /// The requested subnets. If empty, subnets are chosen automatically.
     pub subnets: Vec<IpSubnet>,
     /// The ranges within the subnets from which container addresses are allocated.
@@ -28,15 +28,15 @@ pub struct Wanted {
 
 /// An existing subnet that a new subnet must not overlap.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Taken {
+pub struct UsedSubnet {
     /// The subnet's owner as shown in error messages, such as `network front` or `the route on interface eth0`.
-    pub by: String,
+    pub owner: String,
     pub subnet: IpSubnet,
 }
 
 /// The reason a network's addressing options are invalid or cannot be satisfied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum IpamError {
     #[error("subnet {subnet} overlaps {other} of {by}; choose another with --subnet")]
     Overlap { subnet: IpSubnet, other: IpSubnet, by: String },
     #[error("no free /{prefix} is left in {pool}; remove networks, or choose a subnet with --subnet")]
@@ -46,13 +46,13 @@ pub enum Refusal {
     #[error("{what} {value} is not a usable address of subnet {subnet}")]
     Unusable { what: String, value: IpAddr, subnet: IpSubnet },
     #[error("cannot add subnet {0}: a network can have only one subnet per address family")]
-    Second(IpSubnet),
+    DuplicateFamily(IpSubnet),
     #[error("duplicate {what} {value} for subnet {subnet}")]
-    Twice { what: &'static str, value: String, subnet: IpSubnet },
+    Duplicate { what: &'static str, value: String, subnet: IpSubnet },
     #[error("subnet {0} is too small: it needs an address for the node and one for a container")]
-    Small(IpSubnet),
+    TooSmall(IpSubnet),
     #[error("subnet {0} was specified, but the network has no {1}: {2}")]
-    OtherFamily(IpSubnet, &'static str, &'static str),
+    FamilyDisabled(IpSubnet, &'static str, &'static str),
     #[error("the network has neither IPv4 nor IPv6 enabled")]
     NoFamily,
     #[error("subnet {0} is link-local or multicast and cannot be used for a network; choose a subnet in fd00::/8")]
@@ -63,44 +63,44 @@ pub enum Refusal {
 /// IPv6 subnets are chosen from `ula`.
 pub fn pools(
     families: &[Family],
-    wanted: &Wanted,
-    taken: &[Taken],
+    request: &IpamRequest,
+    taken: &[UsedSubnet],
     ula: Option<IpSubnet>,
-) -> Result<Vec<AddressRange>, Refusal> {
+) -> Result<Vec<AddressRange>, IpamError> {
     if families.is_empty() {
-        return Err(Refusal::NoFamily);
+        return Err(IpamError::NoFamily);
     }
-    let is_other = |subnet: &&IpSubnet| !families.iter().any(|family| family.has(subnet));
-    if let Some(subnet) = wanted.subnets.iter().find(is_other) {
+    let is_other = |subnet: &&IpSubnet| !families.iter().any(|family| family.matches(subnet));
+    if let Some(subnet) = request.subnets.iter().find(is_other) {
         let [family, hint] = if subnet.is_ipv4() { ["IPv4", "omit --ipv4=false"] } else { ["IPv6", "add --ipv6"] };
-        return Err(Refusal::OtherFamily(*subnet, family, hint));
+        return Err(IpamError::FamilyDisabled(*subnet, family, hint));
     }
     let mut subnets = Vec::new();
     for family in Family::ALL.into_iter().filter(|family| families.contains(family)) {
-        let mut given = wanted.subnets.iter().filter(|subnet| family.has(subnet));
+        let mut given = request.subnets.iter().filter(|subnet| family.matches(subnet));
         let subnet = match given.next() {
             Some(subnet) => *subnet,
-            None => choose(family, taken, ula)?,
+            None => choose_subnet(family, taken, ula)?,
         };
         if let Some(second) = given.next() {
-            return Err(Refusal::Second(*second));
+            return Err(IpamError::DuplicateFamily(*second));
         }
         subnets.push(subnet);
     }
     let mut pools = Vec::new();
     for &subnet in &subnets {
         check_subnet(subnet, taken)?;
-        pools.push(pool(subnet, wanted)?);
+        pools.push(pool(subnet, request)?);
     }
     let inside = |address: IpAddr| subnets.iter().any(|subnet| subnet.contains(address));
-    let outside = |what, value: String| Err(Refusal::Outside { what, value });
-    if let Some(range) = wanted.ranges.iter().find(|range| !inside(range.network())) {
+    let outside = |what, value: String| Err(IpamError::Outside { what, value });
+    if let Some(range) = request.ranges.iter().find(|range| !inside(range.network())) {
         return outside("IP range", range.to_string());
     }
-    if let Some(gateway) = wanted.gateways.iter().find(|gateway| !inside(**gateway)) {
+    if let Some(gateway) = request.gateways.iter().find(|gateway| !inside(**gateway)) {
         return outside("gateway", gateway.to_string());
     }
-    match wanted.auxiliary.iter().find(|(_, address)| !inside(**address)) {
+    match request.auxiliary.iter().find(|(_, address)| !inside(**address)) {
         Some((name, address)) => outside("auxiliary address", format!("{name}={address}")),
         None => Ok(pools),
     }
@@ -109,59 +109,61 @@ pub fn pools(
 /// Chooses the subnet of the default `bridge` network. If a container already has the address `held`, returns the
 /// subnet that contains it. Otherwise returns `default`, or a free subnet of the same size in 172.16.0.0/12 if
 /// `default` overlaps `taken`.
-pub fn of_bridge(usual: IpSubnet, held: Option<IpAddr>, taken: &[IpSubnet]) -> IpSubnet {
-    let others = (16u8..32).rev().filter_map(|second| IpSubnet::new([172, second, 0, 0].into(), usual.prefix()));
+pub fn choose_bridge_subnet(default: IpSubnet, held: Option<IpAddr>, taken: &[IpSubnet]) -> IpSubnet {
+    let others = (16u8..32).rev().filter_map(|second| IpSubnet::new([172, second, 0, 0].into(), default.prefix()));
     let fits = |subnet: &IpSubnet| match held {
         Some(address) => subnet.contains(address),
         None => !taken.iter().any(|other| other.overlaps(subnet)),
     };
-    std::iter::once(usual).chain(others).find(fits).unwrap_or(usual)
+    std::iter::once(default).chain(others).find(fits).unwrap_or(default)
 }
 
-fn choose(family: Family, taken: &[Taken], ula: Option<IpSubnet>) -> Result<IpSubnet, Refusal> {
+fn choose_subnet(family: Family, taken: &[UsedSubnet], ula: Option<IpSubnet>) -> Result<IpSubnet, IpamError> {
     let (pool, prefix) = match family {
-        Family::V4 => (IpSubnet::new(Ipv4Addr::from(POOL.0).into(), POOL.1), CHOSEN_PREFIX),
-        Family::V6 => (ula, CHOSEN_PREFIX6),
+        Family::V4 => (IpSubnet::new(Ipv4Addr::from(POOL.0).into(), POOL.1), DEFAULT_PREFIX_V4),
+        Family::V6 => (ula, DEFAULT_PREFIX_V6),
     };
-    let parts = pool.iter().flat_map(|pool| (0..).map_while(move |index| pool.part(prefix, index)));
+    let parts = pool.iter().flat_map(|pool| (0..).map_while(move |index| pool.block(prefix, index)));
     let inside = |part: &IpSubnet| pool.is_some_and(|pool| pool.contains(part.network()));
     let free = |part: &IpSubnet| !taken.iter().any(|other| other.subnet.overlaps(part));
-    let exhausted = || Refusal::Exhausted { prefix, pool: pool.map(|pool| pool.to_string()).unwrap_or_default() };
+    let exhausted = || IpamError::Exhausted { prefix, pool: pool.map(|pool| pool.to_string()).unwrap_or_default() };
     parts.take_while(inside).find(free).ok_or_else(exhausted)
 }
 
-fn check_subnet(subnet: IpSubnet, taken: &[Taken]) -> Result<(), Refusal> {
+fn check_subnet(subnet: IpSubnet, taken: &[UsedSubnet]) -> Result<(), IpamError> {
     if matches!(subnet.network(), IpAddr::V6(first) if first.is_unicast_link_local() || first.is_multicast()) {
-        return Err(Refusal::LinkLocal(subnet));
+        return Err(IpamError::LinkLocal(subnet));
     }
     if subnet.size() < 4 {
-        return Err(Refusal::Small(subnet));
+        return Err(IpamError::TooSmall(subnet));
     }
     match taken.iter().find(|other| other.subnet.overlaps(&subnet)) {
-        Some(Taken { by, subnet: other }) => Err(Refusal::Overlap { subnet, other: *other, by: by.clone() }),
+        Some(UsedSubnet { owner, subnet: other }) => {
+            Err(IpamError::Overlap { subnet, other: *other, by: owner.clone() })
+        }
         None => Ok(()),
     }
 }
 
 /// Returns whether `address` is in `subnet` and is neither its first nor its last address.
-fn usable(subnet: IpSubnet, address: IpAddr) -> bool {
+fn is_usable(subnet: IpSubnet, address: IpAddr) -> bool {
     subnet.offset_of(address).is_some_and(|offset| offset != 0 && offset + 1 != subnet.size())
 }
 
-fn pool(subnet: IpSubnet, wanted: &Wanted) -> Result<AddressRange, Refusal> {
-    let mut ranges = wanted.ranges.iter().filter(|range| subnet.contains(range.network()));
-    let mut gateways = wanted.gateways.iter().filter(|gateway| subnet.contains(**gateway));
+fn pool(subnet: IpSubnet, request: &IpamRequest) -> Result<AddressRange, IpamError> {
+    let mut ranges = request.ranges.iter().filter(|range| subnet.contains(range.network()));
+    let mut gateways = request.gateways.iter().filter(|gateway| subnet.contains(**gateway));
     let (range, gateway) = (ranges.next().copied(), gateways.next().copied());
     if let Some(second) = ranges.next() {
-        return Err(Refusal::Twice { what: "IP range", value: second.to_string(), subnet });
+        return Err(IpamError::Duplicate { what: "IP range", value: second.to_string(), subnet });
     }
     if let Some(second) = gateways.next() {
-        return Err(Refusal::Twice { what: "gateway", value: second.to_string(), subnet });
+        return Err(IpamError::Duplicate { what: "gateway", value: second.to_string(), subnet });
     }
     if let Some(range) = range.filter(|range| range.prefix() < subnet.prefix()) {
-        return Err(Refusal::Outside { what: "IP range", value: range.to_string() });
+        return Err(IpamError::Outside { what: "IP range", value: range.to_string() });
     }
-    let auxiliary: BTreeMap<String, IpAddr> = wanted
+    let auxiliary: BTreeMap<String, IpAddr> = request
         .auxiliary
         .iter()
         .filter(|(_, address)| subnet.contains(**address))
@@ -169,12 +171,13 @@ fn pool(subnet: IpSubnet, wanted: &Wanted) -> Result<AddressRange, Refusal> {
         .collect();
     let reserved = |address: &IpAddr| auxiliary.values().any(|other| other == address);
     let mut candidates = (1..subnet.size() - 1).filter_map(|offset| subnet.nth(offset));
-    let gateway = gateway.or_else(|| candidates.find(|address| !reserved(address))).ok_or(Refusal::Small(subnet))?;
-    if !usable(subnet, gateway) {
-        return Err(Refusal::Unusable { what: "gateway".into(), value: gateway, subnet });
+    let gateway =
+        gateway.or_else(|| candidates.find(|address| !reserved(address))).ok_or(IpamError::TooSmall(subnet))?;
+    if !is_usable(subnet, gateway) {
+        return Err(IpamError::Unusable { what: "gateway".into(), value: gateway, subnet });
     }
     if let Some((name, address)) = auxiliary.iter().find(|(_, address)| **address == gateway) {
-        return Err(Refusal::Twice { what: "address", value: format!("{name}={address}"), subnet });
+        return Err(IpamError::Duplicate { what: "address", value: format!("{name}={address}"), subnet });
     }
     Ok(AddressRange { subnet, range, gateway, auxiliary })
 }
@@ -190,39 +193,40 @@ mod tests {
     }
 
     /// Builds the pools of an IPv4-only network.
-    fn pools(wanted: &Wanted, taken: &[Taken]) -> Result<Vec<AddressRange>, Refusal> {
-        super::pools(&[Family::V4], wanted, taken, None)
+    fn pools(request: &IpamRequest, taken: &[UsedSubnet]) -> Result<Vec<AddressRange>, IpamError> {
+        super::pools(&[Family::V4], request, taken, None)
     }
 
     #[test]
-    fn the_bridge_has_another_subnet_where_the_host_has_the_usual_one() {
-        let [usual, next] = ["172.30.0.0/16", "172.31.0.0/16"].map(subnet);
-        assert_eq!(of_bridge(usual, None, &[]), usual);
-        assert_eq!(of_bridge(usual, None, &[subnet("172.30.4.0/24")]), next);
-        assert_eq!(of_bridge(usual, None, &[subnet("172.30.4.0/24"), next]), subnet("172.29.0.0/16"));
+    fn bridge_avoids_subnet_used_by_host() {
+        let [default, next] = ["172.30.0.0/16", "172.31.0.0/16"].map(subnet);
+        assert_eq!(choose_bridge_subnet(default, None, &[]), default);
+        assert_eq!(choose_bridge_subnet(default, None, &[subnet("172.30.4.0/24")]), next);
+        assert_eq!(choose_bridge_subnet(default, None, &[subnet("172.30.4.0/24"), next]), subnet("172.29.0.0/16"));
         let held = |text: &str| text.parse().ok();
         assert_eq!(
-            of_bridge(usual, held("172.30.0.2"), &[subnet("172.30.4.0/24")]),
-            usual,
+            choose_bridge_subnet(default, held("172.30.0.2"), &[subnet("172.30.4.0/24")]),
+            default,
             "existing containers keep their subnet"
         );
-        assert_eq!(of_bridge(usual, held("172.31.0.2"), &[]), next);
+        assert_eq!(choose_bridge_subnet(default, held("172.31.0.2"), &[]), next);
     }
 
     #[test]
-    fn families_are_had_as_asked_for() {
+    fn pools_match_requested_families() {
         let ula = "fd12:3456:789a::/48".parse().ok();
         let of = |families: &[Family], subnets: &[&str]| {
-            let wanted = Wanted { subnets: subnets.iter().map(|text| subnet(text)).collect(), ..Wanted::default() };
+            let request =
+                IpamRequest { subnets: subnets.iter().map(|text| subnet(text)).collect(), ..IpamRequest::default() };
             let taken = [taken("fd12:3456:789a::/64")];
             let texts = |pool: AddressRange| format!("{} {}", pool.subnet, pool.gateway);
-            super::pools(families, &wanted, &taken, ula).map(|pools| pools.into_iter().map(texts).collect::<Vec<_>>())
+            super::pools(families, &request, &taken, ula).map(|pools| pools.into_iter().map(texts).collect::<Vec<_>>())
         };
         let chosen = of(&Family::ALL, &[]).unwrap();
         assert_eq!(chosen, ["10.64.0.0/22 10.64.0.1", "fd12:3456:789a:1::/64 fd12:3456:789a:1::1"]);
         assert_eq!(of(&[Family::V6], &["fd00:7::/64"]).unwrap(), ["fd00:7::/64 fd00:7::1"]);
         assert_eq!(of(&Family::ALL, &["fd00:7::/64"]).unwrap().len(), 2);
-        for (families, subnets, words) in [
+        for (families, subnets, expected) in [
             (&[Family::V4][..], &["fd00:7::/64"][..], "no IPv6: add --ipv6"),
             (&[Family::V6], &["10.0.0.0/24"], "no IPv4"),
             (&[], &[], "neither"),
@@ -232,26 +236,26 @@ mod tests {
             (&[Family::V6], &["fd00:7::/64", "fd00:8::/64"], "one subnet per address family"),
         ] {
             let error = of(families, subnets).unwrap_err().to_string();
-            assert!(error.contains(words), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
     }
 
-    fn taken(text: &str) -> Taken {
-        Taken { by: "network front".into(), subnet: subnet(text) }
+    fn taken(text: &str) -> UsedSubnet {
+        UsedSubnet { owner: "network front".into(), subnet: subnet(text) }
     }
 
     #[test]
-    fn a_subnet_is_chosen_beside_what_is_taken() {
-        let chosen = pools(&Wanted::default(), &[taken("10.64.0.0/22"), taken("10.64.4.128/25")]).unwrap();
+    fn chosen_subnet_skips_used_subnets() {
+        let chosen = pools(&IpamRequest::default(), &[taken("10.64.0.0/22"), taken("10.64.4.128/25")]).unwrap();
         assert_eq!(chosen[0].subnet, subnet("10.64.8.0/22"));
         assert_eq!(chosen[0].gateway, "10.64.8.1".parse::<IpAddr>().unwrap());
-        let error = pools(&Wanted::default(), &[taken("10.0.0.0/8")]).unwrap_err();
-        assert_eq!(error, Refusal::Exhausted { prefix: 22, pool: "10.64.0.0/12".into() });
+        let error = pools(&IpamRequest::default(), &[taken("10.0.0.0/8")]).unwrap_err();
+        assert_eq!(error, IpamError::Exhausted { prefix: 22, pool: "10.64.0.0/12".into() });
     }
 
     #[test]
-    fn what_is_asked_for_is_taken_or_refused_by_name() {
-        let wanted = |range: &str, gateway: &str, auxiliary: &str| Wanted {
+    fn requested_options_are_applied_or_named_in_error() {
+        let request = |range: &str, gateway: &str, auxiliary: &str| IpamRequest {
             subnets: vec![subnet("192.0.2.0/24")],
             ranges: (!range.is_empty()).then(|| subnet(range)).into_iter().collect(),
             gateways: (!gateway.is_empty()).then(|| gateway.parse().unwrap()).into_iter().collect(),
@@ -260,10 +264,10 @@ mod tests {
                 .into_iter()
                 .collect(),
         };
-        let pool = &pools(&wanted("192.0.2.128/25", "192.0.2.254", "192.0.2.1"), &[]).unwrap()[0];
+        let pool = &pools(&request("192.0.2.128/25", "192.0.2.254", "192.0.2.1"), &[]).unwrap()[0];
         assert_eq!((pool.range, pool.gateway.to_string()), (Some(subnet("192.0.2.128/25")), "192.0.2.254".into()));
-        assert_eq!(pools(&wanted("", "", "192.0.2.1"), &[]).unwrap()[0].gateway.to_string(), "192.0.2.2");
-        for (range, gateway, auxiliary, words) in [
+        assert_eq!(pools(&request("", "", "192.0.2.1"), &[]).unwrap()[0].gateway.to_string(), "192.0.2.2");
+        for (range, gateway, auxiliary, expected) in [
             ("192.0.3.0/25", "", "", "IP range 192.0.3.0/25 is outside"),
             ("192.0.0.0/16", "", "", "IP range 192.0.0.0/16"),
             ("", "192.0.2.255", "", "gateway 192.0.2.255 is not a usable"),
@@ -271,25 +275,28 @@ mod tests {
             ("", "", "198.51.100.1", "router=198.51.100.1"),
             ("", "192.0.2.1", "192.0.2.1", "duplicate address router=192.0.2.1"),
         ] {
-            let error = pools(&wanted(range, gateway, auxiliary), &[]).unwrap_err().to_string();
-            assert!(error.contains(words), "{error}");
+            let error = pools(&request(range, gateway, auxiliary), &[]).unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
         }
-        let error = pools(&wanted("", "", ""), &[taken("192.0.2.64/26")]).unwrap_err().to_string();
+        let error = pools(&request("", "", ""), &[taken("192.0.2.64/26")]).unwrap_err().to_string();
         assert!(error.contains("192.0.2.0/24 overlaps 192.0.2.64/26 of network front"), "{error}");
-        let other = |texts: &[&str]| Wanted { subnets: texts.iter().map(|t| subnet(t)).collect(), ..Wanted::default() };
-        assert!(matches!(pools(&other(&["192.0.2.0/31"]), &[]), Err(Refusal::Small(_))));
-        assert!(matches!(pools(&other(&["192.0.2.0/25", "192.0.2.128/25"]), &[]), Err(Refusal::Second(_))));
+        let other = |texts: &[&str]| IpamRequest {
+            subnets: texts.iter().map(|t| subnet(t)).collect(),
+            ..IpamRequest::default()
+        };
+        assert!(matches!(pools(&other(&["192.0.2.0/31"]), &[]), Err(IpamError::TooSmall(_))));
+        assert!(matches!(pools(&other(&["192.0.2.0/25", "192.0.2.128/25"]), &[]), Err(IpamError::DuplicateFamily(_))));
     }
 
     proptest! {
         #[test]
-        fn a_chosen_subnet_is_nobodys(used in proptest::collection::vec((any::<u16>(), 16u8..=32), 0..60)) {
+        fn chosen_subnet_never_overlaps(used in proptest::collection::vec((any::<u16>(), 16u8..=32), 0..60)) {
             let address = |low: u16| IpAddr::from([10, 64, (low >> 8) as u8, low as u8]);
-            let taken: Vec<Taken> = used
+            let taken: Vec<UsedSubnet> = used
                 .iter()
-                .filter_map(|(low, prefix)| Some(Taken { by: String::new(), subnet: IpSubnet::new(address(*low), *prefix)? }))
+                .filter_map(|(low, prefix)| Some(UsedSubnet { owner: String::new(), subnet: IpSubnet::new(address(*low), *prefix)? }))
                 .collect();
-            let pool = &pools(&Wanted::default(), &taken).unwrap()[0];
+            let pool = &pools(&IpamRequest::default(), &taken).unwrap()[0];
             prop_assert!(!taken.iter().any(|other| other.subnet.overlaps(&pool.subnet)));
             prop_assert!(pool.subnet.contains(pool.gateway));
         }

@@ -6,48 +6,48 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use model::MeshEnd;
+use model::WireGuardEndpoint;
 use net::netd::{Client, MeshReport};
-use net::peers::{LEAST_MTU, Lengths, OVERHEAD, PeerState};
-use net::plan::{Difference, Part};
+use net::peers::{MIN_MTU, OVERHEAD, PathMtu, PeerState};
+use net::plan::{Drift, DriftKind};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::Networks;
+use super::NetworkController;
 use crate::executor::blocking;
 
 /// Upper limit of the mesh MTU regardless of the underlying network, so that a packet still fits where packets are
 /// coalesced.
-const LARGEST_MTU: u32 = 8_920;
+const MAX_MTU: u32 = 8_920;
 /// Interval between path MTU probes when no node's address has changed. It is shorter than the ten minutes for which
 /// the kernel caches the result (ip(7)).
-const AGAIN: Duration = Duration::from_secs(300);
+const MTU_PROBE_INTERVAL: Duration = Duration::from_secs(300);
 /// Initial retry interval for path MTU probes while some nodes do not respond. Those nodes may not know this node yet.
-const SOON: Duration = Duration::from_secs(5);
+const MTU_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Nodes that join within this interval are probed together.
-const TOGETHER: Duration = Duration::from_secs(1);
+const MTU_PROBE_DEBOUNCE: Duration = Duration::from_secs(1);
 
-impl Networks {
+impl NetworkController {
     /// Sets the address at which other nodes reach this node.
-    pub fn set_reached(&self, address: Option<IpAddr>) {
-        *self.reached.lock().unwrap_or_else(PoisonError::into_inner) = address;
-        if self.assigned().data_path_port.is_some() {
-            self.want();
+    pub fn set_advertise_addr(&self, address: Option<IpAddr>) {
+        *self.advertise_addr.lock().unwrap_or_else(PoisonError::into_inner) = address;
+        if self.assignments().data_path_port.is_some() {
+            self.request_apply();
         }
     }
 
-    fn reached(&self) -> Option<IpAddr> {
-        *self.reached.lock().unwrap_or_else(PoisonError::into_inner)
+    fn advertise_addr(&self) -> Option<IpAddr> {
+        *self.advertise_addr.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Subscribes to this node's WireGuard endpoint, so that the caller can advertise it.
-    pub fn mesh(&self) -> watch::Receiver<Option<MeshEnd>> {
+    pub fn watch_mesh_endpoint(&self) -> watch::Receiver<Option<WireGuardEndpoint>> {
         self.mesh.subscribe()
     }
 
     /// Returns netd's cached state of the peers without probing them. Returns an empty list if netd cannot be queried.
     pub async fn known_peers(&self) -> Vec<PeerState> {
-        if self.assigned().peers.is_empty() {
+        if self.assignments().peers.is_empty() {
             return Vec::new();
         }
         let known = async { Client::connect(self.paths.run()).await?.known_peers().await };
@@ -59,45 +59,46 @@ impl Networks {
 
     /// Returns the name of the interface that carries container traffic to other nodes, or `None` outside a cluster.
     pub fn mesh_device(&self) -> Option<String> {
-        self.assigned().data_path_port.map(|_| self.key.mesh())
+        self.assignments().data_path_port.map(|_| self.key.mesh_device())
     }
 
     /// Returns the mesh MTU in bytes, derived from the MTU of the advertised interface and the path MTU to other nodes.
     pub(super) fn mesh_mtu(&self) -> u32 {
-        let way = Some(self.way.load(Ordering::Relaxed)).filter(|way| *way != 0);
-        let found = self.device_mtu().into_iter().chain(way).min();
-        found.map_or(net::peers::MTU, within)
+        let path_mtu = Some(self.path_mtu.load(Ordering::Relaxed)).filter(|path_mtu| *path_mtu != 0);
+        let found = self.device_mtu().into_iter().chain(path_mtu).min();
+        found.map_or(net::peers::MTU, inner_mtu)
     }
 
     fn device_mtu(&self) -> Option<u32> {
-        net::netlink::mtu_at(self.reached()?).ok().flatten()
+        net::netlink::mtu_for_address(self.advertise_addr()?).ok().flatten()
     }
 
     /// Measures the path MTU to the other nodes periodically and whenever a node's address changes. Runs until the
     /// agent shuts down.
-    pub async fn follow_ways(self: Arc<Self>) {
-        let mut wanted = self.wanted.subscribe();
-        let (mut asked, mut again, mut pause) = (None, Instant::now(), SOON);
+    pub async fn track_path_mtu(self: Arc<Self>) {
+        let mut wanted = self.apply_requests.subscribe();
+        let (mut last_probed, mut next_probe, mut pause) = (None, Instant::now(), MTU_RETRY_INTERVAL);
         loop {
-            let ends: BTreeSet<SocketAddr> = self.assigned().peers.values().map(MeshEnd::endpoint).collect();
-            let now = Some((self.reached(), ends.clone()));
-            if asked != now || Instant::now() >= again {
-                let longest = self.device_mtu().filter(|_| !ends.is_empty());
-                let look = move || Ok(longest.and_then(|longest| net::probe::longest_to(&ends, longest)));
-                let way = blocking("probing the path MTU to other nodes", look).await.ok().flatten();
-                let (way, is_all) = self.try_way(way.unwrap_or_default()).await;
-                let next = if asked == now { AGAIN.min(pause * 2) } else { SOON };
-                pause = if is_all { AGAIN } else { next };
-                if self.way.swap(way, Ordering::Relaxed) != way {
-                    tracing::debug!(bytes = way, "path MTU to other nodes changed");
-                    self.want();
+            let endpoints: BTreeSet<SocketAddr> =
+                self.assignments().peers.values().map(WireGuardEndpoint::endpoint).collect();
+            let now = Some((self.advertise_addr(), endpoints.clone()));
+            if last_probed != now || Instant::now() >= next_probe {
+                let longest = self.device_mtu().filter(|_| !endpoints.is_empty());
+                let probe = move || Ok(longest.and_then(|longest| net::probe::path_mtu(&endpoints, longest)));
+                let path_mtu = blocking("probing the path MTU to other nodes", probe).await.ok().flatten();
+                let (path_mtu, all_responded) = self.verify_path_mtu(path_mtu.unwrap_or_default()).await;
+                let next = if last_probed == now { MTU_PROBE_INTERVAL.min(pause * 2) } else { MTU_RETRY_INTERVAL };
+                pause = if all_responded { MTU_PROBE_INTERVAL } else { next };
+                if self.path_mtu.swap(path_mtu, Ordering::Relaxed) != path_mtu {
+                    tracing::debug!(bytes = path_mtu, "path MTU to other nodes changed");
+                    self.request_apply();
                 }
-                (asked, again) = (now, Instant::now() + pause);
+                (last_probed, next_probe) = (now, Instant::now() + pause);
             }
             tokio::select! {
                 // This cannot fail, because `self` owns the sender.
-                _ = wanted.changed() => tokio::time::sleep(TOGETHER).await,
-                () = tokio::time::sleep_until(again) => {}
+                _ = wanted.changed() => tokio::time::sleep(MTU_PROBE_DEBOUNCE).await,
+                () = tokio::time::sleep_until(next_probe) => {}
             }
         }
     }
@@ -105,18 +106,20 @@ impl Networks {
     /// Verifies the path MTU that routers report by sending probes through the mesh. Returns the confirmed MTU and
     /// whether all peers responded. Probing is needed because oversized packets can be dropped without an ICMP error
     /// (RFC 8899).
-    async fn try_way(&self, way: u32) -> (u32, bool) {
-        if way == 0 {
-            return (way, true);
+    async fn verify_path_mtu(&self, path_mtu: u32) -> (u32, bool) {
+        if path_mtu == 0 {
+            return (path_mtu, true);
         }
-        let longest = within(way);
-        let measured = async { Client::connect(self.paths.run()).await?.measure(longest).await };
+        let longest = inner_mtu(path_mtu);
+        let measured = async { Client::connect(self.paths.run()).await?.probe_mtu(longest).await };
         match measured.await {
-            Ok(Lengths { longest: Some(came), silent }) if came < longest => (way.min(came + OVERHEAD), silent == 0),
-            Ok(Lengths { silent, .. }) => (way, silent == 0),
+            Ok(PathMtu { longest: Some(delivered), silent }) if delivered < longest => {
+                (path_mtu.min(delivered + OVERHEAD), silent == 0)
+            }
+            Ok(PathMtu { silent, .. }) => (path_mtu, silent == 0),
             Err(error) => {
                 tracing::debug!(%error, "netd failed to probe the path MTU");
-                (way, false)
+                (path_mtu, false)
             }
         }
     }
@@ -127,8 +130,8 @@ impl Networks {
         let renewed = async { Client::connect(self.paths.run()).await?.renew_key().await };
         match renewed.await {
             Ok(()) => {
-                let what = "another node was using this node's WireGuard key; generated a new key".into();
-                self.repairs.note(&Difference { part: Part::Peer, what });
+                let message = "another node was using this node's WireGuard key; generated a new key".into();
+                self.drift.record_repair(&Drift { kind: DriftKind::Peer, message });
                 self.apply_now().await;
             }
             Err(error) => tracing::warn!(%error, "failed to generate a new WireGuard key"),
@@ -136,29 +139,30 @@ impl Networks {
     }
 
     /// Warns if another node advertises the same endpoint as this node.
-    fn note_twin(&self, own: Option<MeshEnd>) {
-        let assigned = self.assigned();
+    fn check_duplicate_endpoint(&self, own: Option<WireGuardEndpoint>) {
+        let assigned = self.assignments();
         let at = own.map(|own| own.endpoint());
-        let twin = assigned.peers.iter().find(|(_, end)| Some(end.endpoint()) == at).map(|(node, _)| *node);
-        let before = std::mem::replace(&mut *self.twin.lock().unwrap_or_else(PoisonError::into_inner), twin);
-        if let Some((node, at)) = twin.zip(at).filter(|_| before != twin) {
-            self.repairs.complain("conflict", format!(
+        let duplicate = assigned.peers.iter().find(|(_, end)| Some(end.endpoint()) == at).map(|(node, _)| *node);
+        let before =
+            std::mem::replace(&mut *self.duplicate_addr_node.lock().unwrap_or_else(PoisonError::into_inner), duplicate);
+        if let Some((node, at)) = duplicate.zip(at).filter(|_| before != duplicate) {
+            self.drift.report_problem("conflict", format!(
                 "node {node} advertises the same address as this node, {at}, so other nodes can reach at most one of the two. If that node no longer exists, remove it (`orca node rm`). Otherwise give each machine a unique address, or set `--data-path-addr` when joining"
             ));
         }
     }
 
     /// Records the mesh status reported by netd and publishes this node's endpoint.
-    pub(super) fn note_mesh(&self, report: Option<MeshReport>) {
-        let port = self.assigned().data_path_port;
-        let (end, failure) = match (report, port, self.reached()) {
+    pub(super) fn record_mesh_status(&self, report: Option<MeshReport>) {
+        let port = self.assignments().data_path_port;
+        let (end, failure) = match (report, port, self.advertise_addr()) {
             (Some(MeshReport::Up(key)), Some(port), Some(address)) => {
-                (Some(MeshEnd { key, address, port, images: None, mtu: Some(self.mesh_mtu()) }), None)
+                (Some(WireGuardEndpoint { key, address, port, images: None, mtu: Some(self.mesh_mtu()) }), None)
             }
             (Some(MeshReport::Down(reason)), ..) => (None, Some(reason)),
             _ => (None, None),
         };
-        self.note_twin(end);
+        self.check_duplicate_endpoint(end);
         self.mesh.send_if_modified(|known| std::mem::replace(known, end) != end);
         let before =
             std::mem::replace(&mut *self.mesh_failure.lock().unwrap_or_else(PoisonError::into_inner), failure.clone());
@@ -169,6 +173,6 @@ impl Networks {
 }
 
 /// Returns the mesh MTU for a given path MTU, after subtracting the tunnel overhead.
-fn within(way: u32) -> u32 {
-    way.saturating_sub(OVERHEAD).clamp(LEAST_MTU, LARGEST_MTU)
+fn inner_mtu(path_mtu: u32) -> u32 {
+    path_mtu.saturating_sub(OVERHEAD).clamp(MIN_MTU, MAX_MTU)
 }

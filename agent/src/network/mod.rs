@@ -7,19 +7,19 @@
 mod apply;
 mod attachments;
 pub mod claims;
-mod denied;
-mod examine;
+mod conflicts;
+mod doctor;
+mod drift;
+mod incremental;
 pub mod ipam;
-mod joining;
+mod local;
 mod mesh;
-mod obstacles;
 mod overlay;
-mod own;
 pub mod plan;
 mod ports;
+mod rejected;
 mod remote_names;
-mod repairs;
-pub mod served;
+pub mod resolved;
 #[cfg(test)]
 mod tests;
 
@@ -31,70 +31,70 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use model::shim::IdMap;
 use model::{
-    Assignments, Attachment, AttachmentSpec, ContainerId, IpSubnet, LocalNetwork, MacAddress, MeshEnd,
-    NetworkAssignment, NetworkId, NetworkMode, NodeId, PortSpec,
+    Assignments, Attachment, AttachmentSpec, ContainerId, IpSubnet, LocalNetwork, MacAddress, NetworkAssignment,
+    NetworkId, NetworkMode, NodeId, PortSpec, WireGuardEndpoint,
 };
 use net::netlink::{netns, userns};
 use net::plan::{NetworkPlan, NodeKey};
 use tokio::sync::watch;
 
-use crate::containers::Record;
-use crate::locks::Locks;
+use crate::containers::ContainerRecord;
+use crate::keyed_lock::KeyedLocks;
 use crate::paths::Paths;
-use crate::{Error, Programs, Result};
+use crate::{Error, Reexec, Result};
 
-pub use apply::Applied;
-pub use attachments::Held;
-pub use examine::{Examination, Finding};
-pub use own::{CreateNetwork, NetworkView, bridge_subnet};
-use plan::{Active, Actives, Inputs, On, interfaces, ports_clash, service_ports};
+pub use apply::ApplyResult;
+pub use attachments::HeldAddresses;
+pub use doctor::{Diagnosis, Finding};
+pub use drift::DriftReporter;
+pub use local::{CreateNetwork, NetworkView, bridge_subnet};
+use plan::{Inputs, Sandbox, SandboxAttachment, Sandboxes, interface_names, ports_clash, service_ports};
 pub use remote_names::remote_containers;
-pub use repairs::Repairs;
-use served::Served;
+use resolved::ResolvedNetwork;
 
 /// Name of the node's default network, as in Docker.
 pub const BRIDGE: &str = "bridge";
 
 /// Manages the node's networks, container network namespaces, published ports and DNS records.
-pub struct Networks {
+pub struct NetworkController {
     /// The ID from which local names and addresses are derived. It does not change when the node joins a cluster.
     local_id: NodeId,
     key: NodeKey,
     bridge: NetworkAssignment,
     paths: Paths,
-    programs: Arc<dyn Programs>,
+    programs: Arc<dyn Reexec>,
     kernel: Arc<net::Network>,
     state: Mutex<State>,
     /// Per-container locks, held while the container's network namespace is created or removed.
-    locks: Locks<ContainerId, tokio::sync::Mutex<()>>,
-    wanted: watch::Sender<u64>,
-    applied: watch::Sender<Applied>,
+    locks: KeyedLocks<ContainerId, tokio::sync::Mutex<()>>,
+    apply_requests: watch::Sender<u64>,
+    applied: watch::Sender<ApplyResult>,
     netd: tokio::sync::Mutex<Option<net::netd::Client>>,
     /// Whether all containers of the previous daemon have been adopted. Until then the plan is incomplete and is not
     /// applied.
-    settled: AtomicBool,
+    restored: AtomicBool,
     /// How other programs' firewall rules treat forwarded packets.
-    passage: Mutex<net::nft::Passage>,
+    forward_policy: Mutex<net::nft::ForwardPolicy>,
     /// Held while choosing the subnet of a new network.
     creating: Mutex<()>,
     /// Held while the plan is applied to the kernel, and during teardown.
     applying: tokio::sync::Mutex<()>,
     /// Whether the network has been torn down permanently. Later changes are not applied.
-    down: AtomicBool,
+    torn_down: AtomicBool,
     /// The address at which other nodes reach this node. `None` on a standalone node.
-    reached: Mutex<Option<IpAddr>>,
+    advertise_addr: Mutex<Option<IpAddr>>,
     /// The smallest path MTU to any other node, in bytes, or 0 if unknown.
-    way: AtomicU32,
+    path_mtu: AtomicU32,
     /// This node's WireGuard endpoint, while the mesh is up.
-    mesh: watch::Sender<Option<MeshEnd>>,
+    mesh: watch::Sender<Option<WireGuardEndpoint>>,
     /// The reason the mesh is down, if it should be up.
     mesh_failure: Mutex<Option<String>>,
     /// Another node that advertises the same endpoint as this node.
-    twin: Mutex<Option<NodeId>>,
+    duplicate_addr_node: Mutex<Option<NodeId>>,
     /// Reports changes that other programs made to the node's network.
-    repairs: Repairs,
+    drift: DriftReporter,
     /// PID of the netd process that was last configured, or 0 if there has been none.
-    netd_process: AtomicU32,
+    netd_pid: AtomicU32,
 }
 
 struct State {
@@ -102,60 +102,60 @@ struct State {
     node: NodeId,
     assigned: Arc<Assignments>,
     /// Local-scope networks.
-    own: Arc<BTreeMap<NetworkId, LocalNetwork>>,
+    local: Arc<BTreeMap<NetworkId, LocalNetwork>>,
     /// Networks that cannot be created on this node, each with the reason.
-    left_out: Arc<BTreeMap<NetworkId, String>>,
+    excluded: Arc<BTreeMap<NetworkId, String>>,
     /// Warnings about networks that overlap host subnets which appeared after the network was created.
     overlaps: Vec<String>,
     /// Messages about other items that were dropped from the plan.
-    denied: Vec<String>,
-    active: Actives,
+    rejected: Vec<String>,
+    sandboxes: Sandboxes,
     /// For each container that shares another container's network namespace, the namespace used by its current or next
     /// run.
-    shared: BTreeMap<ContainerId, Partner>,
+    shared_netns: BTreeMap<ContainerId, NetnsOwner>,
 }
 
 /// A snapshot of the mutable parts of [`Inputs`].
-struct OwnedInputs {
+struct InputsSnapshot {
     node: NodeId,
     assigned: Arc<Assignments>,
-    own: Arc<BTreeMap<NetworkId, LocalNetwork>>,
-    left_out: Arc<BTreeMap<NetworkId, String>>,
-    active: Actives,
+    local: Arc<BTreeMap<NetworkId, LocalNetwork>>,
+    excluded: Arc<BTreeMap<NetworkId, String>>,
+    sandboxes: Sandboxes,
     mtu: u32,
 }
 
 /// The user namespace that owns a network namespace, if it is not the host's.
 #[derive(Debug)]
-pub enum NetworkOwner {
+pub enum OwningUserns {
     /// A new user namespace with this ID mapping.
     New(IdMap),
     /// The existing user namespace bound at this path.
-    Of(PathBuf),
+    Existing(PathBuf),
 }
 
 /// A container whose network namespace and name resolution files are shared by another container.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Partner {
+pub struct NetnsOwner {
     /// Path at which the network namespace is bind-mounted.
     pub netns: PathBuf,
     /// Directory that contains the container's `hosts`, `hostname` and `resolv.conf`.
     pub files: PathBuf,
 }
 
-impl Networks {
+impl NetworkController {
     /// Creates the controller. `assigned` and `local` are the assignments and local-scope networks that the previous
     /// daemon stored.
     pub fn new(
         (local_id, node): (NodeId, NodeId),
         paths: Paths,
-        programs: Arc<dyn Programs>,
+        programs: Arc<dyn Reexec>,
         bridge_subnet: IpSubnet,
         assigned: Assignments,
-        own: BTreeMap<NetworkId, LocalNetwork>,
-        repairs: Repairs,
+        local: BTreeMap<NetworkId, LocalNetwork>,
+        drift: DriftReporter,
     ) -> Arc<Self> {
-        let key = NodeKey::of(local_id);
+        let key = NodeKey::from_node_id(local_id);
         let bridge = NetworkAssignment {
             id: predefined_id(BRIDGE, local_id),
             name: BRIDGE.into(),
@@ -171,9 +171,9 @@ impl Networks {
             foreign: BTreeMap::new(),
             claims: Vec::new(),
         };
-        let (left_out, overlaps, denied, active, shared) = Default::default();
-        let (assigned, own) = (Arc::new(assigned), Arc::new(own));
-        let state = State { node, assigned, own, left_out, overlaps, denied, active, shared };
+        let (excluded, overlaps, rejected, sandboxes, shared_netns) = Default::default();
+        let (assigned, local) = (Arc::new(assigned), Arc::new(local));
+        let state = State { node, assigned, local, excluded, overlaps, rejected, sandboxes, shared_netns };
         Arc::new(Self {
             local_id,
             kernel: Arc::new(net::Network::new(key.clone())),
@@ -182,22 +182,22 @@ impl Networks {
             paths,
             programs,
             state: Mutex::new(state),
-            locks: Locks::default(),
-            wanted: watch::Sender::new(0),
-            applied: watch::Sender::new(Applied::default()),
+            locks: KeyedLocks::default(),
+            apply_requests: watch::Sender::new(0),
+            applied: watch::Sender::new(ApplyResult::default()),
             netd: tokio::sync::Mutex::default(),
-            settled: AtomicBool::new(false),
-            passage: Mutex::default(),
+            restored: AtomicBool::new(false),
+            forward_policy: Mutex::default(),
             creating: Mutex::default(),
             applying: tokio::sync::Mutex::default(),
-            down: AtomicBool::new(false),
-            reached: Mutex::default(),
-            way: AtomicU32::default(),
+            torn_down: AtomicBool::new(false),
+            advertise_addr: Mutex::default(),
+            path_mtu: AtomicU32::default(),
             mesh: watch::Sender::new(None),
             mesh_failure: Mutex::default(),
-            twin: Mutex::default(),
-            repairs,
-            netd_process: AtomicU32::default(),
+            duplicate_addr_node: Mutex::default(),
+            drift,
+            netd_pid: AtomicU32::default(),
         })
     }
 
@@ -211,63 +211,64 @@ impl Networks {
     }
 
     /// Returns the reporter for changes that other programs made to the node's network.
-    pub fn repairs(&self) -> &Repairs {
-        &self.repairs
+    pub fn drift(&self) -> &DriftReporter {
+        &self.drift
     }
 
     /// Returns the latest assignments received from the managers.
-    pub fn assigned(&self) -> Arc<Assignments> {
+    pub fn assignments(&self) -> Arc<Assignments> {
         self.state().assigned.clone()
     }
 
     /// Stores new assignments and requests an update of DNS records and firewall rules.
-    pub fn assign(&self, node: NodeId, assigned: Arc<Assignments>) {
+    pub fn set_assignments(&self, node: NodeId, assigned: Arc<Assignments>) {
         let mut state = self.state();
         (state.node, state.assigned) = (node, assigned);
         drop(state);
-        self.want();
+        self.request_apply();
     }
 
     /// Looks up a network by name or ID. If a swarm network and a local network have the same name, tasks get the swarm
     /// network and standalone containers get the local one.
-    pub fn named(&self, name: &str, standalone: bool) -> Option<Served> {
+    pub fn get_by_name(&self, name: &str, standalone: bool) -> Option<ResolvedNetwork> {
         if name == BRIDGE || name == "default" {
-            return Some(Served::from(&self.bridge));
+            return Some(ResolvedNetwork::from(&self.bridge));
         }
         let state = self.state();
         let is = |id: NetworkId, other: &str| other == name || id.to_string() == name;
-        let own = || state.own.values().find(|network| is(network.id, &network.name)).map(Served::from);
-        let assigned =
-            || state.assigned.networks.values().find(|network| is(network.id, &network.name)).map(Served::from);
-        if standalone { own().or_else(assigned) } else { assigned().or_else(own) }
+        let local = || state.local.values().find(|network| is(network.id, &network.name)).map(ResolvedNetwork::from);
+        let assigned = || {
+            state.assigned.networks.values().find(|network| is(network.id, &network.name)).map(ResolvedNetwork::from)
+        };
+        if standalone { local().or_else(assigned) } else { assigned().or_else(local) }
     }
 
     /// Looks up a network by ID.
-    pub fn served(&self, id: NetworkId) -> Option<Served> {
+    pub fn get_by_id(&self, id: NetworkId) -> Option<ResolvedNetwork> {
         if id == self.bridge.id {
-            return Some(Served::from(&self.bridge));
+            return Some(ResolvedNetwork::from(&self.bridge));
         }
         let state = self.state();
-        let own = state.own.get(&id).map(Served::from);
-        own.or_else(|| state.assigned.networks.get(&id).map(Served::from))
+        let local = state.local.get(&id).map(ResolvedNetwork::from);
+        local.or_else(|| state.assigned.networks.get(&id).map(ResolvedNetwork::from))
     }
 
     /// Returns the plan for the network with this ID.
-    pub fn describe(&self, id: NetworkId) -> Option<NetworkPlan> {
-        self.served(id).and_then(|network| network.plan())
+    pub fn network_plan(&self, id: NetworkId) -> Option<NetworkPlan> {
+        self.get_by_id(id).and_then(|network| network.plan())
     }
 
     /// Resolves the networks that a container requests. An empty list selects the default `bridge` network.
-    pub fn resolve(&self, mode: &NetworkMode, standalone: bool) -> Result<Vec<(AttachmentSpec, Served)>> {
+    pub fn resolve(&self, mode: &NetworkMode, standalone: bool) -> Result<Vec<(AttachmentSpec, ResolvedNetwork)>> {
         let NetworkMode::Networks(specs) = mode else { return Ok(Vec::new()) };
-        let own = [AttachmentSpec { network: BRIDGE.into(), ..AttachmentSpec::default() }];
-        let specs = if specs.is_empty() { &own[..] } else { specs };
+        let local = [AttachmentSpec { network: BRIDGE.into(), ..AttachmentSpec::default() }];
+        let specs = if specs.is_empty() { &local[..] } else { specs };
         let find = |spec: &AttachmentSpec| {
-            let missing = || match standalone && self.assigned().data_path_port.is_some() {
-                true => Error::NotHere(spec.network.clone()),
+            let missing = || match standalone && self.assignments().data_path_port.is_some() {
+                true => Error::NetworkNotOnNode(spec.network.clone()),
                 false => Error::NoSuchNetwork(spec.network.clone()),
             };
-            let network = self.named(&spec.network, standalone || spec.local).ok_or_else(missing)?;
+            let network = self.get_by_name(&spec.network, standalone || spec.local).ok_or_else(missing)?;
             if standalone && !network.attachable {
                 return Err(Error::NotAttachable(spec.network.clone()));
             }
@@ -278,7 +279,7 @@ impl Networks {
 
     /// Returns `mode` with every network given by name, replacing IDs and the implicit default. Fails if a network
     /// appears twice.
-    pub fn canonical(&self, mode: &NetworkMode) -> Result<NetworkMode> {
+    pub fn canonicalize(&self, mode: &NetworkMode) -> Result<NetworkMode> {
         let NetworkMode::Networks(_) = mode else { return Ok(mode.clone()) };
         let mut specs: Vec<AttachmentSpec> = Vec::new();
         for (spec, network) in self.resolve(mode, true)? {
@@ -294,11 +295,11 @@ impl Networks {
     }
 
     /// Returns a container's published ports, including the host port chosen for each.
-    pub fn published(&self, record: &Record) -> Vec<PortSpec> {
+    pub fn published_ports(&self, record: &ContainerRecord) -> Vec<PortSpec> {
         match record.task {
             None => record.ports.clone(),
             Some(owner) => {
-                let assigned = self.assigned();
+                let assigned = self.assignments();
                 assigned.endpoints.get(&owner.service).map(|endpoint| endpoint.ports.clone()).unwrap_or_default()
             }
         }
@@ -309,10 +310,10 @@ impl Networks {
     /// # Errors
     /// Fails if there are ports but all networks bypass the host (macvlan, ipvlan), since such networks cannot publish
     /// ports.
-    pub fn bind_ports(&self, network: &NetworkMode, ports: &mut [PortSpec]) -> Result<()> {
+    pub fn set_default_host_ip(&self, network: &NetworkMode, ports: &mut [PortSpec]) -> Result<()> {
         let networks = self.resolve(network, true)?;
-        let is_elsewhere = |(_, network): &(_, Served)| network.link.link.parent().is_some();
-        if let Some((_, first)) = networks.first().filter(|_| !ports.is_empty() && networks.iter().all(is_elsewhere)) {
+        let bypasses_host = |(_, network): &(_, ResolvedNetwork)| network.link.link.parent().is_some();
+        if let Some((_, first)) = networks.first().filter(|_| !ports.is_empty() && networks.iter().all(bypasses_host)) {
             let reason =
                 "cannot publish ports: containers on this network are reached directly at their addresses on the parent interface's network; omit --publish"
                     .into();
@@ -325,34 +326,34 @@ impl Networks {
 
     /// Returns the name of the first network if all the networks bypass the host (macvlan, ipvlan). A network that does
     /// not exist yet counts as routed through the host.
-    pub fn all_elsewhere(&self, network: &NetworkMode) -> Option<String> {
+    pub fn first_if_none_host_routed(&self, network: &NetworkMode) -> Option<String> {
         let attachments = network.attachments();
-        let is_elsewhere = |on: &AttachmentSpec| {
-            let served = self.find(&on.network).ok().and_then(|view| self.served(view.network.id));
+        let bypasses_host = |on: &AttachmentSpec| {
+            let served = self.find(&on.network).ok().and_then(|view| self.get_by_id(view.network.id));
             served.is_some_and(|served| served.link.link.parent().is_some())
         };
-        let first = attachments.first().filter(|_| attachments.iter().all(is_elsewhere))?;
+        let first = attachments.first().filter(|_| attachments.iter().all(bypasses_host))?;
         Some(first.network.clone())
     }
 
     /// Returns the lock that must be held to create or remove a container's network namespace.
     pub fn lock(&self, id: ContainerId) -> Arc<tokio::sync::Mutex<()>> {
-        self.locks.of(id)
+        self.locks.get(id)
     }
 
     /// Clears the shared-namespace entry of a removed container.
-    pub fn forget(&self, id: ContainerId) {
-        self.state().shared.remove(&id);
+    pub fn clear_netns_owner(&self, id: ContainerId) {
+        self.state().shared_netns.remove(&id);
     }
 
     /// Records the network namespace that the container's next run will share.
-    pub fn share(&self, id: ContainerId, partner: Partner) {
-        self.state().shared.insert(id, partner);
+    pub fn set_netns_owner(&self, id: ContainerId, partner: NetnsOwner) {
+        self.state().shared_netns.insert(id, partner);
     }
 
     /// Returns the owner of the network namespace that the container shares, if any.
-    pub fn partner(&self, id: ContainerId) -> Option<Partner> {
-        self.state().shared.get(&id).cloned()
+    pub fn netns_owner(&self, id: ContainerId) -> Option<NetnsOwner> {
+        self.state().shared_netns.get(&id).cloned()
     }
 
     /// Creates the network namespace for a container run and, if `owner` is given, binds the user namespace that owns
@@ -361,26 +362,32 @@ impl Networks {
     /// # Errors
     /// Returns [`Error::PortAllocated`] if a published port is in use, or the kernel's error. Nothing is left behind on
     /// failure.
-    pub async fn open(&self, record: &Record, generation: u64, owner: Option<NetworkOwner>) -> Result<()> {
+    pub async fn create_sandbox(
+        &self,
+        record: &ContainerRecord,
+        generation: u64,
+        owner: Option<OwningUserns>,
+    ) -> Result<()> {
         if record.network == NetworkMode::Host || record.network.is_shared() {
             return Ok(());
         }
         let lock = self.lock(record.id);
         let _making = lock.lock().await;
-        self.reserve(record, generation)?;
+        self.register_sandbox(record, generation)?;
         let netns = self.paths.netns(record.id, generation);
         let userns = self.paths.userns(&netns);
-        let made = tokio::task::spawn_blocking(move || match &owner {
+        let created = tokio::task::spawn_blocking(move || match &owner {
             None => netns::create(&netns),
-            Some(NetworkOwner::New(map)) => userns::create(&netns, &userns, userns::Owner::New(map)),
-            Some(NetworkOwner::Of(other)) => userns::create(&netns, &userns, userns::Owner::Of(other)),
+            Some(OwningUserns::New(map)) => userns::create(&netns, &userns, userns::Owner::New(map)),
+            Some(OwningUserns::Existing(other)) => userns::create(&netns, &userns, userns::Owner::Existing(other)),
         })
         .await;
-        let made = made.map_err(|_| Error::Thread("creating a network namespace")).and_then(|made| Ok(made?));
-        if made.is_err() {
-            self.remove(record.id, generation).await;
+        let created =
+            created.map_err(|_| Error::Thread("creating a network namespace")).and_then(|created| Ok(created?));
+        if created.is_err() {
+            self.remove_sandbox(record.id, generation).await;
         }
-        made
+        created
     }
 
     /// Connects a container whose namespace already exists to its networks. Firewall rules and DNS records are in
@@ -388,38 +395,40 @@ impl Networks {
     ///
     /// # Errors
     /// Returns the error reported by the kernel or netd.
-    pub async fn connect(&self, record: &Record) -> Result<()> {
+    pub async fn connect(&self, record: &ContainerRecord) -> Result<()> {
         if record.network == NetworkMode::Host || record.network.is_shared() {
             return Ok(());
         }
         let lock = self.lock(record.id);
         let _making = lock.lock().await;
-        if let Some(active) = self.state().active.get_mut(&record.id) {
+        if let Some(active) = self.state().sandboxes.get_mut(&record.id) {
             Arc::make_mut(active).ready = true;
         }
         if record.attachments.is_empty() {
             return Ok(());
         }
         let applied = self.apply_now().await;
-        applied.verdict(record.id, &self.published(record))
+        applied.check_container(record.id, &self.published_ports(record))
     }
 
-    /// Adopts a container run that the previous daemon connected. Call [`Self::settle`] once all runs are adopted.
-    pub fn adopt(&self, record: &Record, generation: u64) {
+    /// Adopts a container run that the previous daemon connected. Call [`Self::finish_restore`] once all runs are
+    /// adopted.
+    pub fn adopt(&self, record: &ContainerRecord, generation: u64) {
         if record.network != NetworkMode::Host && !record.network.is_shared() {
-            let mut active = self.active(record, generation);
+            let mut active = self.build_sandbox(record, generation);
             active.ready = true;
-            self.state().active.insert(record.id, Arc::new(active));
+            self.state().sandboxes.insert(record.id, Arc::new(active));
         }
     }
 
     /// Removes interfaces that a running container should no longer have, which remain if the previous daemon was
     /// killed mid-operation.
-    pub async fn shed(&self, record: &Record, generation: u64) {
-        let Some(active) = self.state().active.get(&record.id).cloned() else { return };
+    pub async fn remove_stale_interfaces(&self, record: &ContainerRecord, generation: u64) {
+        let Some(active) = self.state().sandboxes.get(&record.id).cloned() else { return };
         let wanted = active.attachments.iter().map(|on| on.interface.clone()).collect();
         let (key, netns) = (self.key.clone(), self.paths.netns(record.id, generation));
-        let done = tokio::task::spawn_blocking(move || net::netlink::shed(&key, &netns, &wanted)).await;
+        let done =
+            tokio::task::spawn_blocking(move || net::netlink::remove_stale_interfaces(&key, &netns, &wanted)).await;
         if let Ok(Err(error)) = done {
             tracing::warn!(container = %record.name, %error, "failed to remove the container's interface on a disconnected network");
         }
@@ -430,14 +439,14 @@ impl Networks {
     /// # Errors
     /// Fails if the node's DNS records cannot be updated.
     pub async fn rename(&self, id: ContainerId, name: &str) -> Result<()> {
-        match self.state().active.get_mut(&id) {
+        match self.state().sandboxes.get_mut(&id) {
             Some(active) => Arc::make_mut(active).name = name.into(),
             None => return Ok(()),
         }
-        self.apply_now().await.verdict(id, &[])
+        self.apply_now().await.check_container(id, &[])
     }
 
-    fn active(&self, record: &Record, generation: u64) -> Active {
+    fn build_sandbox(&self, record: &ContainerRecord, generation: u64) -> Sandbox {
         let networks = self.resolve(&record.network, record.task.is_none()).unwrap_or_default();
         let spec = |id: NetworkId| networks.iter().find(|(_, network)| network.id == id).map(|(spec, _)| spec);
         let given: Vec<_> =
@@ -445,52 +454,52 @@ impl Networks {
         let on = |(attachment, interface): (&Attachment, String)| {
             let first = *attachment.addresses.first()?;
             let spec = spec(attachment.network);
-            Some(On {
+            Some(SandboxAttachment {
                 network: attachment.network,
                 addresses: attachment.addresses.clone(),
                 aliases: spec.map(|spec| spec.aliases.clone()).unwrap_or_default(),
                 links: spec.map(|spec| spec.links.clone()).unwrap_or_default(),
-                mac: spec.and_then(|spec| spec.mac_address).unwrap_or_else(|| MacAddress::of(first)),
+                mac: spec.and_then(|spec| spec.mac_address).unwrap_or_else(|| MacAddress::from_ip(first)),
                 link_local: spec.map(|spec| spec.link_local.clone()).unwrap_or_default(),
                 sysctls: spec.map(|spec| spec.sysctls.clone()).unwrap_or_default(),
                 interface,
             })
         };
-        Active {
+        Sandbox {
             name: record.name.clone(),
             task: record.task.map(|owner| owner.task),
             service: record.task.map(|owner| owner.service),
             generation,
             netns: self.paths.netns(record.id, generation),
             ready: false,
-            attachments: record.attachments.iter().zip(interfaces(&given)).filter_map(on).collect(),
+            attachments: record.attachments.iter().zip(interface_names(&given)).filter_map(on).collect(),
             ports: if record.task.is_none() { record.ports.clone() } else { Vec::new() },
             dns: record.spec.dns.clone(),
-            reach: plan::reach(&record.spec.extra_hosts),
+            host_access: plan::host_access(&record.spec.extra_hosts),
         }
     }
 
     /// Registers a container's sandbox, unless another container or a service uses one of its published ports.
-    fn reserve(&self, record: &Record, generation: u64) -> Result<()> {
-        let active = self.active(record, generation);
+    fn register_sandbox(&self, record: &ContainerRecord, generation: u64) -> Result<()> {
+        let active = self.build_sandbox(record, generation);
         let mut state = self.state();
-        let of_services: Vec<_> = match active.ports.is_empty() {
+        let service_bound: Vec<_> = match active.ports.is_empty() {
             true => Vec::new(),
-            false => service_ports(&state.assigned, &state.active, state.node).collect(),
+            false => service_ports(&state.assigned, &state.sandboxes, state.node).collect(),
         };
         for port in &active.ports {
-            let others = state.active.iter().filter(|(id, _)| **id != record.id);
-            let mut of_containers = others.flat_map(|(_, other)| other.ports.iter().map(|port| (&other.name, port)));
-            let container = of_containers.find(|(_, other)| ports_clash(port, other));
+            let others = state.sandboxes.iter().filter(|(id, _)| **id != record.id);
+            let mut container_bound = others.flat_map(|(_, other)| other.ports.iter().map(|port| (&other.name, port)));
+            let container = container_bound.find(|(_, other)| ports_clash(port, other));
             let holder = container.map(|(name, _)| format!("container {name}")).or_else(|| {
-                let service = of_services.iter().find(|(_, other)| ports_clash(port, other));
+                let service = service_bound.iter().find(|(_, other)| ports_clash(port, other));
                 service.map(|(service, _)| format!("service {}", service.name))
             });
             if let Some(holder) = holder {
-                return Err(allocated(port, holder));
+                return Err(port_allocated_error(port, holder));
             }
         }
-        state.active.insert(record.id, Arc::new(active));
+        state.sandboxes.insert(record.id, Arc::new(active));
         Ok(())
     }
 
@@ -498,11 +507,11 @@ impl Networks {
     /// removed asynchronously by the next apply pass.
     ///
     /// The caller must hold the container's [`Self::lock`].
-    pub async fn remove(&self, id: ContainerId, generation: u64) {
+    pub async fn remove_sandbox(&self, id: ContainerId, generation: u64) {
         let ours = {
             let mut state = self.state();
-            let ours = state.active.get(&id).is_some_and(|active| active.generation == generation);
-            ours.then(|| state.active.remove(&id)).flatten()
+            let ours = state.sandboxes.get(&id).is_some_and(|active| active.generation == generation);
+            ours.then(|| state.sandboxes.remove(&id)).flatten()
         };
         let netns = self.paths.netns(id, generation);
         let userns = self.paths.userns(&netns);
@@ -517,26 +526,26 @@ impl Networks {
             }
         }
         if ours.is_some_and(|active| !active.attachments.is_empty()) {
-            self.want();
+            self.request_apply();
         }
     }
 
     /// Finishes startup after the previous daemon's containers have been adopted. Removes stale network namespaces and
     /// requests that the kernel and netd be reconciled. `used` is whether this node has ever had a container.
-    pub async fn settle(self: &Arc<Self>, used: bool) {
-        self.settled.store(true, Ordering::Release);
+    pub async fn finish_restore(self: &Arc<Self>, used: bool) {
+        self.restored.store(true, Ordering::Release);
         let networks = self.clone();
         let swept = tokio::task::spawn_blocking(move || {
             let entries = std::fs::read_dir(networks.paths.netns_dir()).into_iter().flatten().flatten();
             // A run is registered before its namespace is created, so an unregistered namespace is stale.
-            let is_used = |path: &PathBuf| networks.state().active.values().any(|active| active.netns == *path);
+            let is_used = |path: &PathBuf| networks.state().sandboxes.values().any(|active| active.netns == *path);
             for path in entries.map(|entry| entry.path()).filter(|path| !is_used(path)) {
                 let userns = networks.paths.userns(&path);
                 if let Err(error) = netns::remove(&path).and(userns::remove(&userns)) {
                     tracing::warn!(path = %path.display(), %error, "failed to remove stale network namespace");
                 }
             }
-            networks.kernel.is_bare()
+            networks.kernel.is_clean()
         });
         let is_bare = match swept.await {
             Ok(Ok(is_bare)) => is_bare,
@@ -550,48 +559,48 @@ impl Networks {
             }
         };
         if is_bare {
-            self.forget_others();
+            self.clear_remote_endpoints();
         }
-        let declares = !self.assigned().networks.is_empty() || !self.state().own.is_empty();
+        let has_networks = !self.assignments().networks.is_empty() || !self.state().local.is_empty();
         // The last removal may have been interrupted before its interfaces were deleted, and netd keeps their
         // namespaces open.
-        if used || declares || !is_bare || net::netd::Client::connect(self.paths.run()).await.is_ok() {
-            self.want();
+        if used || has_networks || !is_bare || net::netd::Client::connect(self.paths.run()).await.is_ok() {
+            self.request_apply();
         }
     }
 
     /// Drops cached backends and containers of other nodes. They are stale after a reboot, so no traffic is routed to
     /// them until the managers send new assignments.
-    fn forget_others(&self) {
+    fn clear_remote_endpoints(&self) {
         let mut state = self.state();
         let mut assigned = Assignments::clone(&state.assigned);
         for endpoint in assigned.endpoints.values_mut() {
             endpoint.backends.retain(|backend| backend.node == state.node);
         }
-        assigned.neighbours.clear();
+        assigned.peer_endpoints.clear();
         state.assigned = Arc::new(assigned);
     }
 
-    fn owned_inputs(&self) -> OwnedInputs {
-        let (node, assigned, own, left_out, active) = {
+    fn snapshot_inputs(&self) -> InputsSnapshot {
+        let (node, assigned, local, excluded, sandboxes) = {
             let state = self.state();
-            (state.node, state.assigned.clone(), state.own.clone(), state.left_out.clone(), state.active.clone())
+            (state.node, state.assigned.clone(), state.local.clone(), state.excluded.clone(), state.sandboxes.clone())
         };
         let mtu = if assigned.data_path_port.is_some() { self.mesh_mtu() } else { net::peers::MTU };
-        OwnedInputs { node, assigned, own, left_out, active, mtu }
+        InputsSnapshot { node, assigned, local, excluded, sandboxes, mtu }
     }
 
-    fn inputs_of<'a>(&'a self, owned: &'a OwnedInputs) -> Inputs<'a> {
-        let OwnedInputs { node, assigned, own, left_out, active, mtu } = owned;
-        Inputs { mtu: *mtu, node: *node, key: &self.key, bridge: &self.bridge, own, assigned, left_out, active }
+    fn borrow_inputs<'a>(&'a self, owned: &'a InputsSnapshot) -> Inputs<'a> {
+        let InputsSnapshot { node, assigned, local, excluded, sandboxes, mtu } = owned;
+        Inputs { mtu: *mtu, node: *node, key: &self.key, bridge: &self.bridge, local, assigned, excluded, sandboxes }
     }
 
-    fn inputs<T>(&self, use_them: impl FnOnce(&Inputs<'_>) -> T) -> T {
-        use_them(&self.inputs_of(&self.owned_inputs()))
+    fn with_inputs<T>(&self, f: impl FnOnce(&Inputs<'_>) -> T) -> T {
+        f(&self.borrow_inputs(&self.snapshot_inputs()))
     }
 }
 
-fn allocated(port: &PortSpec, holder: String) -> Error {
+fn port_allocated_error(port: &PortSpec, holder: String) -> Error {
     Error::PortAllocated {
         address: port.host_ip.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)).to_string(),
         port: port.published.unwrap_or_default(),

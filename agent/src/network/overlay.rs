@@ -1,10 +1,10 @@
 //! Converts a `network create` request into the spec of a swarm network. Pure.
 
-use model::{Ipam, Link, LinkOptions, NetworkSpec};
+use model::{DriverOptions, Ipam, NetworkDriver, NetworkSpec};
 use net::plan::Family;
 
-use super::ipam::{self, Wanted};
-use super::own::CreateNetwork;
+use super::ipam::{self, IpamRequest};
+use super::local::CreateNetwork;
 use crate::{Error, Result};
 
 impl CreateNetwork {
@@ -12,15 +12,15 @@ impl CreateNetwork {
     ///
     /// # Errors
     /// Returns [`Error::Network`] if an option is invalid or cannot work across nodes.
-    pub fn spec(self) -> Result<NetworkSpec> {
-        let Self { name, driver, options, labels, internal, attachable, families, wanted } = self;
-        let refuse = |reason: String| Error::Network { name: name.clone(), reason };
-        let link = LinkOptions::parse(&driver, &options).map_err(|error| refuse(error.to_string()))?.link;
-        if link != Link::Routed {
-            return Err(refuse("a bridge interface is local to one node: omit the bridge options".into()));
+    pub fn into_swarm_spec(self) -> Result<NetworkSpec> {
+        let Self { name, driver, options, labels, internal, attachable, families, ipam: wanted } = self;
+        let invalid = |reason: String| Error::Network { name: name.clone(), reason };
+        let link = DriverOptions::parse(&driver, &options).map_err(|error| invalid(error.to_string()))?.link;
+        if link != NetworkDriver::Routed {
+            return Err(invalid("a bridge interface is local to one node: omit the bridge options".into()));
         }
-        check(&families, &wanted).map_err(refuse)?;
-        let Wanted { subnets, ranges, gateways, auxiliary } = wanted;
+        validate_ipam(&families, &wanted).map_err(invalid)?;
+        let IpamRequest { subnets, ranges, gateways, auxiliary } = wanted;
         let (no_ipv4, ipv6) = (!families.contains(&Family::V4), families.contains(&Family::V6));
         let ipam = Ipam { no_ipv4, ipv6, ranges, gateways, auxiliary };
         Ok(NetworkSpec { name, labels, stack: None, internal, attachable, subnets, driver, options, ipam })
@@ -29,18 +29,18 @@ impl CreateNetwork {
 
 /// Checks that the addressing options are consistent. The managers check for overlaps and choose whatever is
 /// unspecified.
-fn check(families: &[Family], wanted: &Wanted) -> std::result::Result<(), String> {
-    let Wanted { subnets, ranges, gateways, auxiliary } = wanted;
+fn validate_ipam(families: &[Family], wanted: &IpamRequest) -> std::result::Result<(), String> {
+    let IpamRequest { subnets, ranges, gateways, auxiliary } = wanted;
     if subnets.is_empty() && !(ranges.is_empty() && gateways.is_empty() && auxiliary.is_empty()) {
         return Err("an IP range, gateway or auxiliary address requires --subnet".into());
     }
-    let given = families.iter().copied().filter(|family| subnets.iter().any(|subnet| family.has(subnet)));
+    let given = families.iter().copied().filter(|family| subnets.iter().any(|subnet| family.matches(subnet)));
     let given: Vec<Family> = given.collect();
     let families = if given.is_empty() { families } else { &given };
     if subnets.is_empty() && !families.is_empty() {
         return Ok(());
     }
-    ipam::pools(families, wanted, &[], None).map(drop).map_err(|refusal| refusal.to_string())
+    ipam::pools(families, wanted, &[], None).map(drop).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
@@ -49,24 +49,24 @@ mod tests {
 
     fn spec(families: &[Family], subnets: &[&str], change: impl FnOnce(&mut CreateNetwork)) -> Result<NetworkSpec> {
         let subnets = subnets.iter().map(|subnet| subnet.parse().unwrap()).collect();
-        let mut asked = CreateNetwork {
+        let mut request = CreateNetwork {
             name: "far".into(),
             driver: "overlay".into(),
             families: families.to_vec(),
-            wanted: Wanted { subnets, ..Wanted::default() },
+            ipam: IpamRequest { subnets, ..IpamRequest::default() },
             ..CreateNetwork::default()
         };
-        change(&mut asked);
-        asked.spec()
+        change(&mut request);
+        request.into_swarm_spec()
     }
 
     #[test]
-    fn managers_are_told_what_is_asked_for_and_no_more() {
+    fn spec_contains_only_requested_options() {
         let plain = spec(&[Family::V4], &[], |_| ()).unwrap();
         assert_eq!(plain, NetworkSpec { name: "far".into(), driver: "overlay".into(), ..NetworkSpec::default() });
-        let both = spec(&Family::ALL, &["fd00:7::/64"], |asked| {
-            asked.wanted.gateways = vec!["fd00:7::9".parse().unwrap()];
-            asked.options = [("encrypted".to_owned(), String::new())].into();
+        let both = spec(&Family::ALL, &["fd00:7::/64"], |request| {
+            request.ipam.gateways = vec!["fd00:7::9".parse().unwrap()];
+            request.options = [("encrypted".to_owned(), String::new())].into();
         });
         let both = both.unwrap();
         assert_eq!(
@@ -77,12 +77,12 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_refused_by_name() {
-        let gateway = |asked: &mut CreateNetwork| asked.wanted.gateways = vec!["10.7.0.1".parse().unwrap()];
+    fn invalid_options_are_named_in_error() {
+        let gateway = |request: &mut CreateNetwork| request.ipam.gateways = vec!["10.7.0.1".parse().unwrap()];
         let option = |key: &'static str, value: &'static str| {
-            move |asked: &mut CreateNetwork| asked.options = [(key.to_owned(), value.to_owned())].into()
+            move |request: &mut CreateNetwork| request.options = [(key.to_owned(), value.to_owned())].into()
         };
-        let refusals = [
+        let cases = [
             (spec(&[Family::V4], &[], gateway), "requires --subnet"),
             (spec(&Family::ALL, &["fd00:7::/64"], gateway), "gateway 10.7.0.1 is outside"),
             (spec(&[Family::V4], &["fd00:7::/64"], |_| ()), "add --ipv6"),
@@ -91,9 +91,9 @@ mod tests {
             (spec(&[Family::V4], &[], option("orca.link", "l2")), "local to one node"),
             (spec(&[Family::V4], &[], option("colour", "red")), "colour=red"),
         ];
-        for (refused, words) in refusals {
-            let refused = refused.unwrap_err().to_string();
-            assert!(refused.contains(words) && refused.contains("far"), "{refused}");
+        for (outcome, expected) in cases {
+            let outcome = outcome.unwrap_err().to_string();
+            assert!(outcome.contains(expected) && outcome.contains("far"), "{outcome}");
         }
     }
 }

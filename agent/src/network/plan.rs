@@ -6,27 +6,28 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use model::{
-    Assignments, Attached, Backend, ContainerId, EndpointMode, HostAddress, HostEntry, Link, LocalNetwork, MacAddress,
-    MeshEnd, NetworkAssignment, NetworkId, NodeId, PortSpec, Protocol, PublishMode, ServiceEndpoint, TaskId,
-    addresses_clash,
+    Assignments, Backend, ContainerId, EndpointMode, HostAddress, HostEntry, LocalNetwork, MacAddress,
+    NetworkAssignment, NetworkDriver, NetworkId, NodeId, PortSpec, Protocol, PublishMode, ServiceEndpoint,
+    StandaloneEndpoint, TaskId, WireGuardEndpoint, addresses_conflict,
 };
-use net::peers::{Ingress, Mesh, Peer, zones};
+use net::peers::{Ingress, Mesh, Peer, assign_zones};
 use net::plan::{
-    AttachmentPlan, Crossing, Family, MAX_BACKENDS, MeshPlan, NetworkPlan, NodeKey, NodePlan, PortPlan, Reach, VipPlan,
+    AttachmentPlan, Family, HostAccess, IngressPlan, MAX_BACKENDS, MeshPlan, NetworkPlan, NodeKey, NodePlan, PortPlan,
+    VipPlan,
 };
-use net::resolve::{Asker, Tables, Zone};
+use net::resolve::{DnsClient, Tables, Zone};
 
 use super::BRIDGE;
 use super::remote_names::remote_containers;
-use super::served::Served;
+use super::resolved::ResolvedNetwork;
 
 /// The containers that currently have a network namespace. Clones share their entries, which makes detecting changes
 /// cheap.
-pub type Actives = BTreeMap<ContainerId, Arc<Active>>;
+pub type Sandboxes = BTreeMap<ContainerId, Arc<Sandbox>>;
 
 /// The network configuration of a container that currently has a network namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Active {
+pub struct Sandbox {
     /// The container's name.
     pub name: String,
     /// The container's task, or `None` for a standalone container.
@@ -39,23 +40,23 @@ pub struct Active {
     pub netns: PathBuf,
     /// Whether the namespace has been created.
     pub ready: bool,
-    pub attachments: Vec<On>,
+    pub attachments: Vec<SandboxAttachment>,
     /// The published ports of a standalone container, each with its host port set.
     pub ports: Vec<PortSpec>,
     /// Upstream DNS servers for external names. If empty, the host's servers are used.
     pub dns: Vec<IpAddr>,
     /// The host addresses that the container may access.
-    pub reach: Reach,
+    pub host_access: HostAccess,
 }
 
 /// Derives a container's host access from its extra hosts. `host-gateway` grants access to the node's ports, and a
 /// link-local or cloud metadata address grants access to that address.
-pub fn reach(hosts: &[HostEntry]) -> Reach {
+pub fn host_access(hosts: &[HostEntry]) -> HostAccess {
     let address = |entry: &HostEntry| match entry.address {
         HostAddress::Ip(address) => Some(address),
         HostAddress::HostGateway => None,
     };
-    Reach {
+    HostAccess {
         host: hosts.iter().any(|entry| entry.address == HostAddress::HostGateway),
         link: hosts.iter().filter_map(address).collect(),
     }
@@ -63,7 +64,7 @@ pub fn reach(hosts: &[HostEntry]) -> Reach {
 
 /// A container's attachment to one network.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct On {
+pub struct SandboxAttachment {
     pub network: NetworkId,
     /// The container's addresses on the network, at most one per family.
     pub addresses: Vec<IpAddr>,
@@ -80,7 +81,7 @@ pub struct On {
     pub sysctls: BTreeMap<String, String>,
 }
 
-impl On {
+impl SandboxAttachment {
     fn address(&self, family: Family) -> Option<IpAddr> {
         self.addresses.iter().copied().find(|address| Family::of(*address) == family)
     }
@@ -88,7 +89,7 @@ impl On {
 
 /// Returns a container's interface names. Interfaces without a name in `given` get the first unused names from `eth0`,
 /// `eth1` and so on.
-pub fn interfaces(given: &[Option<String>]) -> Vec<String> {
+pub fn interface_names(given: &[Option<String>]) -> Vec<String> {
     let used: BTreeSet<&String> = given.iter().flatten().collect();
     let mut free = (0..).map(|index| format!("eth{index}")).filter(|name| !used.contains(name));
     given.iter().map(|name| name.clone().unwrap_or_else(|| free.next().unwrap_or_default())).collect()
@@ -104,13 +105,13 @@ pub struct Inputs<'a> {
     /// The node's default network for standalone containers.
     pub bridge: &'a NetworkAssignment,
     /// Local-scope networks.
-    pub own: &'a BTreeMap<NetworkId, LocalNetwork>,
+    pub local: &'a BTreeMap<NetworkId, LocalNetwork>,
     /// The assignments received from the managers.
     pub assigned: &'a Assignments,
     /// Networks that cannot be created on this node, each with the reason. The plan omits them.
-    pub left_out: &'a BTreeMap<NetworkId, String>,
+    pub excluded: &'a BTreeMap<NetworkId, String>,
     /// The containers that have a network namespace.
-    pub active: &'a Actives,
+    pub sandboxes: &'a Sandboxes,
     /// This node's mesh MTU in bytes, before other nodes' limits are considered.
     pub mtu: u32,
 }
@@ -120,7 +121,7 @@ impl Inputs<'_> {
     /// receiver.
     fn mtu(&self) -> u32 {
         let others = self.assigned.peers.values().filter_map(|end| end.mtu);
-        others.fold(self.mtu, u32::min).max(net::peers::LEAST_MTU)
+        others.fold(self.mtu, u32::min).max(net::peers::MIN_MTU)
     }
 
     /// Returns the swarm networks except `bridge`. Containers that request `bridge` use the node's local network of
@@ -129,25 +130,25 @@ impl Inputs<'_> {
         self.assigned.networks.values().filter(|network| network.name != BRIDGE)
     }
 
-    fn networks(&self) -> impl Iterator<Item = Served> {
-        let assigned = std::iter::once(self.bridge).chain(self.assigned_networks()).map(Served::from);
-        let all = assigned.chain(self.own.values().map(Served::from));
-        all.filter(|network| !self.left_out.contains_key(&network.id))
+    fn networks(&self) -> impl Iterator<Item = ResolvedNetwork> {
+        let assigned = std::iter::once(self.bridge).chain(self.assigned_networks()).map(ResolvedNetwork::from);
+        let all = assigned.chain(self.local.values().map(ResolvedNetwork::from));
+        all.filter(|network| !self.excluded.contains_key(&network.id))
     }
 
-    fn served(&self, id: NetworkId) -> Option<NetworkPlan> {
+    fn network_plan(&self, id: NetworkId) -> Option<NetworkPlan> {
         self.networks().find(|network| network.id == id).and_then(|network| network.plan())
     }
 
     fn is_internal(&self, id: NetworkId) -> bool {
-        let own = self.own.get(&id).map(|network| network.internal);
+        let own = self.local.get(&id).map(|network| network.internal);
         own.or_else(|| self.assigned.networks.get(&id).map(|network| network.internal)).unwrap_or(false)
     }
 }
 
 /// Returns the networks that should exist on the node.
 pub fn networks(inputs: &Inputs<'_>) -> Vec<NetworkPlan> {
-    let is_used = |id| inputs.active.values().any(|active| active.attachments.iter().any(|on| on.network == id));
+    let is_used = |id| inputs.sandboxes.values().any(|active| active.attachments.iter().any(|on| on.network == id));
     // The default network is only created once a container uses it.
     let served = inputs.networks().filter(|network| network.id != inputs.bridge.id || is_used(network.id));
     served.filter_map(|network| network.plan()).collect()
@@ -157,19 +158,19 @@ pub fn networks(inputs: &Inputs<'_>) -> Vec<NetworkPlan> {
 pub fn plan(inputs: &Inputs<'_>) -> NodePlan {
     let mut plan = NodePlan { firewall: inputs.assigned.firewall.clone(), ..NodePlan::empty(inputs.key.clone()) };
     plan.networks = networks(inputs);
-    plan.mesh = mesh(&plan, inputs);
+    plan.mesh = plan_mesh(&plan, inputs);
     if let Some(MeshPlan { foreign, .. }) = &plan.mesh {
         let mtu = inputs.mtu();
-        let across = plan.networks.iter_mut().filter(|network| foreign.contains_key(&network.id));
-        across.for_each(|network| network.mtu = Some(network.mtu.map_or(mtu, |own| own.min(mtu))));
+        let overlays = plan.networks.iter_mut().filter(|network| foreign.contains_key(&network.id));
+        overlays.for_each(|network| network.mtu = Some(network.mtu.map_or(mtu, |own| own.min(mtu))));
     }
-    for (id, active) in inputs.active.iter().filter(|(_, active)| active.ready) {
+    for (id, active) in inputs.sandboxes.iter().filter(|(_, active)| active.ready) {
         attach(&mut plan, inputs, *id, active);
     }
-    vips(&mut plan, inputs);
-    ports(&mut plan, inputs);
+    plan_vips(&mut plan, inputs);
+    plan_ports(&mut plan, inputs);
     for endpoint in inputs.assigned.endpoints.values() {
-        let serves = serves_at(endpoint, inputs.node);
+        let serves = backend_filter(endpoint, inputs.node);
         for backend in &endpoint.backends {
             let addresses = || backend.attachments.iter().flat_map(|on| on.addresses.iter().copied());
             plan.running.extend(addresses());
@@ -184,16 +185,17 @@ pub fn plan(inputs: &Inputs<'_>) -> NodePlan {
 }
 
 /// Plans the WireGuard mesh. Returns `None` if the node is not in a cluster.
-fn mesh(plan: &NodePlan, inputs: &Inputs<'_>) -> Option<MeshPlan> {
+fn plan_mesh(plan: &NodePlan, inputs: &Inputs<'_>) -> Option<MeshPlan> {
     let port = inputs.assigned.data_path_port?;
-    let routed = |network: &&NetworkAssignment| plan.network(network.id).is_some_and(|plan| plan.link == Link::Routed);
-    let across = || inputs.assigned_networks().filter(routed);
-    let zones = zones(inputs.assigned.peers.keys().copied());
-    let peer = |(node, end): (&NodeId, &MeshEnd)| Peer {
+    let routed =
+        |network: &&NetworkAssignment| plan.network(network.id).is_some_and(|plan| plan.link == NetworkDriver::Routed);
+    let overlays = || inputs.assigned_networks().filter(routed);
+    let zones = assign_zones(inputs.assigned.peers.keys().copied());
+    let peer = |(node, end): (&NodeId, &WireGuardEndpoint)| Peer {
         node: *node,
         key: end.key,
         endpoint: end.endpoint(),
-        prefixes: across().filter_map(|network| network.foreign.get(node)).flatten().copied().collect(),
+        prefixes: overlays().filter_map(|network| network.foreign.get(node)).flatten().copied().collect(),
         zone: zones.get(node).copied().unwrap_or_default(),
     };
     let peers = inputs.assigned.peers.iter().map(peer).collect();
@@ -201,15 +203,16 @@ fn mesh(plan: &NodePlan, inputs: &Inputs<'_>) -> Option<MeshPlan> {
         let parts: Vec<_> = network.foreign.values().flatten().copied().collect();
         (!parts.is_empty()).then_some((network.id, parts))
     };
-    let ingress = Some(Ingress { device: inputs.key.ingress(), node: inputs.node });
-    let mesh = Mesh { device: inputs.key.mesh(), port, mtu: inputs.mtu(), peers, ingress };
-    Some(MeshPlan { mesh, foreign: across().filter_map(foreign).collect(), crossing: Crossing::default() })
+    let ingress = Some(Ingress { device: inputs.key.ingress_device(), node: inputs.node });
+    let mesh = Mesh { device: inputs.key.mesh_device(), port, mtu: inputs.mtu(), peers, ingress };
+    Some(MeshPlan { mesh, foreign: overlays().filter_map(foreign).collect(), crossing: IngressPlan::default() })
 }
 
-pub(super) fn attach(plan: &mut NodePlan, inputs: &Inputs<'_>, id: ContainerId, active: &Active) {
+pub(super) fn attach(plan: &mut NodePlan, inputs: &Inputs<'_>, id: ContainerId, active: &Sandbox) {
     let known: Vec<_> = active.attachments.iter().filter(|on| plan.network(on.network).is_some()).collect();
-    let way_out = |family| known.iter().position(|on| on.address(family).is_some() && !inputs.is_internal(on.network));
-    let ways_out = Family::ALL.map(|family| (family, way_out(family)));
+    let default_route =
+        |family| known.iter().position(|on| on.address(family).is_some() && !inputs.is_internal(on.network));
+    let default_routes = Family::ALL.map(|family| (family, default_route(family)));
     for (index, on) in known.iter().enumerate() {
         plan.attachments.push(AttachmentPlan {
             container: id,
@@ -220,8 +223,8 @@ pub(super) fn attach(plan: &mut NodePlan, inputs: &Inputs<'_>, id: ContainerId, 
             mac: Some(on.mac.octets()),
             link_local: on.link_local.clone(),
             sysctls: on.sysctls.clone(),
-            ways_out: ways_out.iter().filter(|(_, at)| *at == Some(index)).map(|(family, _)| *family).collect(),
-            reach: active.reach.clone(),
+            ways_out: default_routes.iter().filter(|(_, at)| *at == Some(index)).map(|(family, _)| *family).collect(),
+            reach: active.host_access.clone(),
         });
     }
 }
@@ -236,15 +239,15 @@ fn address_on(backend: &Backend, network: NetworkId, family: Family) -> Option<I
 }
 
 /// Returns a predicate for whether a task may receive new connections that originate on or enter through `node`.
-fn serves_at(endpoint: &ServiceEndpoint, node: NodeId) -> impl Fn(&Backend) -> bool + use<> {
+fn backend_filter(endpoint: &ServiceEndpoint, node: NodeId) -> impl Fn(&Backend) -> bool + use<> {
     let is_here = move |backend: &Backend| backend.node == node;
-    let here_alone = endpoint.balancing.local_first && endpoint.backends.iter().any(|b| b.serves && is_here(b));
-    move |backend| backend.serves && (!here_alone || is_here(backend))
+    let local_only = endpoint.balancing.local_first && endpoint.backends.iter().any(|b| b.serves && is_here(b));
+    move |backend| backend.serves && (!local_only || is_here(backend))
 }
 
-fn vips(plan: &mut NodePlan, inputs: &Inputs<'_>) {
+fn plan_vips(plan: &mut NodePlan, inputs: &Inputs<'_>) {
     for endpoint in inputs.assigned.endpoints.values() {
-        let serves = serves_at(endpoint, inputs.node);
+        let serves = backend_filter(endpoint, inputs.node);
         let served: Vec<_> = endpoint.networks.iter().filter(|on| plan.network(on.network).is_some()).collect();
         for on in served {
             for &address in &on.vips {
@@ -266,25 +269,25 @@ fn port_key(port: &PortSpec) -> Option<PortKey> {
 }
 
 /// Returns the ports published by standalone containers on this node, each with the container's name.
-pub fn own_ports<'a>(inputs: &Inputs<'a>) -> BTreeMap<PortKey, &'a str> {
-    let keys = |active: &'a Arc<Active>| {
+pub fn standalone_port_owners<'a>(inputs: &Inputs<'a>) -> BTreeMap<PortKey, &'a str> {
+    let keys = |active: &'a Arc<Sandbox>| {
         active.ports.iter().filter_map(port_key).map(|key| (key, active.name.as_str())).collect::<Vec<_>>()
     };
-    inputs.active.values().filter(|active| active.ready).flat_map(keys).collect()
+    inputs.sandboxes.values().filter(|active| active.ready).flat_map(keys).collect()
 }
 
 /// Returns the name of the standalone container, if any, whose published port conflicts with `port`.
-pub fn holder<'a>(own: &BTreeMap<PortKey, &'a str>, port: &PortSpec) -> Option<&'a str> {
+pub fn conflicting_container<'a>(own: &BTreeMap<PortKey, &'a str>, port: &PortSpec) -> Option<&'a str> {
     let (protocol, published, host_ip) = port_key(port)?;
     let from = own.range((protocol, published, None)..);
     let mut same = from.take_while(|((p, n, _), _)| (*p, *n) == (protocol, published));
-    same.find(|((_, _, address), _)| addresses_clash(*address, host_ip)).map(|(_, name)| *name)
+    same.find(|((_, _, address), _)| addresses_conflict(*address, host_ip)).map(|(_, name)| *name)
 }
 
 /// Returns whether two published ports conflict: same protocol, same host port and overlapping host addresses.
 pub fn ports_clash(one: &PortSpec, other: &PortSpec) -> bool {
     match (port_key(one), port_key(other)) {
-        (Some((p, n, a)), Some((q, m, b))) => p == q && n == m && addresses_clash(a, b),
+        (Some((p, n, a)), Some((q, m, b))) => p == q && n == m && addresses_conflict(a, b),
         _ => false,
     }
 }
@@ -293,7 +296,7 @@ pub fn ports_clash(one: &PortSpec, other: &PortSpec) -> bool {
 /// host-mode ports of services with a task here.
 pub fn service_ports<'a>(
     assigned: &'a Assignments,
-    active: &Actives,
+    active: &Sandboxes,
     node: NodeId,
 ) -> impl Iterator<Item = (&'a ServiceEndpoint, &'a PortSpec)> + use<'a> {
     let here: BTreeSet<_> = active.values().filter_map(|active| active.service).collect();
@@ -317,14 +320,14 @@ fn targets(port: &PortSpec, address: impl Fn(Family) -> Option<IpAddr>) -> Vec<S
 }
 
 /// Returns a port plan without backends.
-fn idle((protocol, published, host_ip): PortKey) -> PortPlan {
+fn empty_port_plan((protocol, published, host_ip): PortKey) -> PortPlan {
     PortPlan { protocol, published, host_ip, backends: Vec::new(), snat: false, affinity: false }
 }
 
 /// Returns the [`targets`] of a port on a local container, preferring the first network with external access.
-fn targets_at(active: &Active, port: &PortSpec, plan: &NodePlan, inputs: &Inputs<'_>) -> Vec<SocketAddr> {
+fn local_targets(active: &Sandbox, port: &PortSpec, plan: &NodePlan, inputs: &Inputs<'_>) -> Vec<SocketAddr> {
     targets(port, |family| {
-        let meets_host = |on: &&On| plan.network(on.network).is_some_and(NetworkPlan::meets_host);
+        let meets_host = |on: &&SandboxAttachment| plan.network(on.network).is_some_and(NetworkPlan::is_host_routed);
         let on = || active.attachments.iter().filter(meets_host).filter(move |on| on.address(family).is_some());
         on().find(|on| !inputs.is_internal(on.network)).or_else(|| on().next())?.address(family)
     })
@@ -333,42 +336,47 @@ fn targets_at(active: &Active, port: &PortSpec, plan: &NodePlan, inputs: &Inputs
 /// Plans the published ports of standalone containers.
 pub(super) fn standalone_ports(plan: &NodePlan, inputs: &Inputs<'_>) -> BTreeMap<PortKey, PortPlan> {
     let mut published = BTreeMap::new();
-    for active in inputs.active.values().filter(|active| active.ready) {
+    for active in inputs.sandboxes.values().filter(|active| active.ready) {
         for port in &active.ports {
             let Some(key) = port_key(port) else { continue };
-            published.entry(key).or_insert_with(|| idle(key)).backends.extend(targets_at(active, port, plan, inputs));
+            published
+                .entry(key)
+                .or_insert_with(|| empty_port_plan(key))
+                .backends
+                .extend(local_targets(active, port, plan, inputs));
         }
     }
     published
 }
 
-fn ports(plan: &mut NodePlan, inputs: &Inputs<'_>) {
+fn plan_ports(plan: &mut NodePlan, inputs: &Inputs<'_>) {
     let mut published = standalone_ports(plan, inputs);
-    let mut crossing = Crossing::default();
-    for active in inputs.active.values().filter(|active| active.ready) {
+    let mut crossing = IngressPlan::default();
+    for active in inputs.sandboxes.values().filter(|active| active.ready) {
         // Accept traffic from other nodes for as long as the container runs, regardless of which node receives its
         // assignments first.
         let service = active.service.and_then(|service| inputs.assigned.endpoints.get(&service));
         let ingress = service.into_iter().flat_map(|of| &of.ports).filter(|port| port.mode == PublishMode::Ingress);
         let here = ingress.flat_map(|port| {
-            targets_at(active, port, plan, inputs).into_iter().map(|at| (at.ip(), port.protocol, at.port()))
+            local_targets(active, port, plan, inputs).into_iter().map(|at| (at.ip(), port.protocol, at.port()))
         });
         crossing.here.extend(here.filter(|_| plan.mesh.is_some()));
     }
-    let own = own_ports(inputs);
+    let own = standalone_port_owners(inputs);
     for endpoint in inputs.assigned.endpoints.values() {
-        let serves = serves_at(endpoint, inputs.node);
+        let serves = backend_filter(endpoint, inputs.node);
         for port in &endpoint.ports {
-            let Some(key) = port_key(port).filter(|_| holder(&own, port).is_none()) else { continue };
+            let Some(key) = port_key(port).filter(|_| conflicting_container(&own, port).is_none()) else { continue };
             let is_here = |backend: &Backend| backend.node == inputs.node;
             if port.mode == PublishMode::Host && !endpoint.backends.iter().any(is_here) {
                 continue;
             }
-            let led = published.entry(key).or_insert_with(|| idle(key));
-            (led.snat, led.affinity) = (led.snat || port.snat, led.affinity || endpoint.balancing.affinity);
+            let port_plan = published.entry(key).or_insert_with(|| empty_port_plan(key));
+            (port_plan.snat, port_plan.affinity) =
+                (port_plan.snat || port.snat, port_plan.affinity || endpoint.balancing.affinity);
             for backend in &endpoint.backends {
                 let backend = (backend, serves(backend));
-                led.backends.extend(lead(endpoint, port, backend, plan, inputs, &mut crossing));
+                port_plan.backends.extend(backend_targets(endpoint, port, backend, plan, inputs, &mut crossing));
             }
         }
     }
@@ -381,15 +389,15 @@ fn ports(plan: &mut NodePlan, inputs: &Inputs<'_>) {
 
 /// Returns the destinations of a service port on one task, local or remote, or none if the task does not accept
 /// traffic. Records remote destinations in `crossing` for the routing mesh.
-fn lead(
+fn backend_targets(
     endpoint: &ServiceEndpoint,
     port: &PortSpec,
     (backend, serves): (&Backend, bool),
     plan: &NodePlan,
     inputs: &Inputs<'_>,
-    crossing: &mut Crossing,
+    crossing: &mut IngressPlan,
 ) -> Vec<SocketAddr> {
-    let mut found = targets(port, |family| target_on(endpoint, backend, inputs, family));
+    let mut found = targets(port, |family| backend_address(endpoint, backend, inputs, family));
     if backend.node == inputs.node {
         return if serves { found } else { Vec::new() };
     }
@@ -397,9 +405,9 @@ fn lead(
     let Some(peer) = peer.filter(|_| port.mode == PublishMode::Ingress) else { return Vec::new() };
     // For an IPv6-only port, netd proxies to IPv4 addresses. Drop those whose network is not on this node, or the
     // connection would leave through the default route.
-    let sides = || plan.networks.iter().flat_map(|network| &network.subnets);
-    let is_on_six = port.host_ip.is_some_and(|address| address.is_ipv6());
-    found.retain(|at| !is_on_six || at.is_ipv6() || sides().any(|side| side.subnet.contains(at.ip())));
+    let subnets = || plan.networks.iter().flat_map(|network| &network.subnets);
+    let is_ipv6_port = port.host_ip.is_some_and(|address| address.is_ipv6());
+    found.retain(|at| !is_ipv6_port || at.is_ipv6() || subnets().any(|side| side.subnet.contains(at.ip())));
     // Existing connections to the task keep working while it drains.
     for at in &found {
         let forwarded = port.published.map(|published| (port.protocol, published, peer.zone));
@@ -410,11 +418,16 @@ fn lead(
 
 /// Returns the task address of `family` that published ports forward to, preferring the first network with external
 /// access.
-fn target_on(endpoint: &ServiceEndpoint, backend: &Backend, inputs: &Inputs<'_>, family: Family) -> Option<IpAddr> {
+fn backend_address(
+    endpoint: &ServiceEndpoint,
+    backend: &Backend,
+    inputs: &Inputs<'_>,
+    family: Family,
+) -> Option<IpAddr> {
     let known = |id| endpoint.networks.iter().find(|on| on.network == id);
     let is_here = backend.node == inputs.node;
     let meets_host = |id: &NetworkId| {
-        let served = || !is_here || inputs.served(*id).is_some_and(|network| network.meets_host());
+        let served = || !is_here || inputs.network_plan(*id).is_some_and(|network| network.is_host_routed());
         !known(*id).is_some_and(|on| on.elsewhere) && served()
     };
     let networks = || {
@@ -427,15 +440,15 @@ fn target_on(endpoint: &ServiceEndpoint, backend: &Backend, inputs: &Inputs<'_>,
 }
 
 /// Builds the node's DNS tables: all records, and the networks on which each container may resolve names.
-pub fn names(inputs: &Inputs<'_>) -> Tables {
-    let mut tables = nameless(&inputs.networks().filter_map(|network| network.plan()).collect::<Vec<_>>());
+pub fn dns_tables(inputs: &Inputs<'_>) -> Tables {
+    let mut tables = empty_zones(&inputs.networks().filter_map(|network| network.plan()).collect::<Vec<_>>());
     // If a container holds a service's VIP, the service name resolves to its task addresses instead.
-    let attachments = inputs.active.values().flat_map(|active| &active.attachments);
+    let attachments = inputs.sandboxes.values().flat_map(|active| &active.attachments);
     let held: BTreeSet<IpAddr> = attachments.flat_map(|on| on.addresses.iter().copied()).collect();
     for endpoint in inputs.assigned.endpoints.values() {
         add_service(&mut tables, endpoint, &held);
     }
-    for Attached { network, names, addresses } in &remote_containers(inputs.assigned) {
+    for StandaloneEndpoint { network, names, addresses } in &remote_containers(inputs.assigned) {
         let Some(zone) = tables.zones.get_mut(network) else { continue };
         for &address in addresses {
             names.iter().for_each(|name| zone.add(name, address));
@@ -449,7 +462,7 @@ pub fn names(inputs: &Inputs<'_>) -> Tables {
 }
 
 /// Returns DNS tables with an empty zone for each network.
-pub(super) fn nameless(networks: &[NetworkPlan]) -> Tables {
+pub(super) fn empty_zones(networks: &[NetworkPlan]) -> Tables {
     let mut tables = Tables::default();
     for network in networks {
         let mut subnets = network.subnets.iter().map(|side| side.subnet);
@@ -461,39 +474,40 @@ pub(super) fn nameless(networks: &[NetworkPlan]) -> Tables {
 }
 
 pub(super) fn add_containers(tables: &mut Tables, inputs: &Inputs<'_>) {
-    for (id, active) in inputs.active {
-        for On { network, addresses, aliases, .. } in &active.attachments {
+    for (id, active) in inputs.sandboxes {
+        for SandboxAttachment { network, addresses, aliases, .. } in &active.attachments {
             let Some(zone) = tables.zones.get_mut(network) else { continue };
             for &address in addresses {
                 zone.add(&active.name, address);
                 zone.add(&id.short(), address);
                 // A task's aliases belong to its service and must resolve only to tasks that accept traffic, so they
                 // are not added here.
-                if active.task.is_none() || inputs.own.contains_key(network) {
+                if active.task.is_none() || inputs.local.contains_key(network) {
                     aliases.iter().for_each(|alias| zone.add(alias, address));
                 }
                 zone.set_reverse(address, &format!("{}.{}", active.name, zone.network.clone()));
             }
         }
         if active.ready && !active.attachments.is_empty() {
-            let asker = asker(inputs, tables, active);
-            tables.askers.insert(*id, asker);
+            let client = dns_client(inputs, tables, active);
+            tables.askers.insert(*id, client);
         }
     }
 }
 
-fn asker(inputs: &Inputs<'_>, tables: &Tables, active: &Active) -> Asker {
+fn dns_client(inputs: &Inputs<'_>, tables: &Tables, active: &Sandbox) -> DnsClient {
     let networks: Vec<_> = active.attachments.iter().map(|on| on.network).collect();
     let links = active.attachments.iter().flat_map(|on| &on.links);
     let links = links.map(|(alias, name)| (alias.to_ascii_lowercase(), name.clone()));
     // Forwarded DNS queries are external access, so a container without it may only use servers on its own networks.
-    let has_way_out = networks.iter().any(|network| !inputs.is_internal(*network));
-    let is_beside = |address| networks.iter().filter_map(|id| tables.zones.get(id)).any(|zone| zone.holds(address));
-    let servers = active.dns.iter().filter(|address| has_way_out || is_beside(**address));
+    let has_egress = networks.iter().any(|network| !inputs.is_internal(*network));
+    let is_on_own_network =
+        |address| networks.iter().filter_map(|id| tables.zones.get(id)).any(|zone| zone.contains(address));
+    let servers = active.dns.iter().filter(|address| has_egress || is_on_own_network(**address));
     let servers: Vec<_> = servers.map(|address| SocketAddr::new(*address, 53)).collect();
-    Asker {
+    DnsClient {
         netns: active.netns.clone(),
-        forward: has_way_out || !servers.is_empty(),
+        forward: has_egress || !servers.is_empty(),
         links: links.collect(),
         servers,
         networks,
@@ -515,8 +529,8 @@ fn add_service(tables: &mut Tables, endpoint: &ServiceEndpoint, held: &BTreeSet<
             if key != &endpoint.name {
                 zone.add_task(&endpoint.name, address);
             }
-            let is_itself = !has_vip(Family::of(address)) || endpoint.mode == EndpointMode::Dnsrr;
-            if backend.serves && is_itself {
+            let resolves_to_task = !has_vip(Family::of(address)) || endpoint.mode == EndpointMode::Dnsrr;
+            if backend.serves && resolves_to_task {
                 names.iter().for_each(|name| zone.add(name, address));
             }
         }

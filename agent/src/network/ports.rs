@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 
-use model::{PortRange, PortSpec, Protocol, addresses_clash};
+use model::{PortRange, PortSpec, Protocol, addresses_conflict};
 
 use super::plan::{ports_clash, service_ports};
-use super::{Networks, allocated};
+use super::{NetworkController, port_allocated_error};
 use crate::{Error, Result};
 
-impl Networks {
+impl NetworkController {
     /// Returns the ports that each service publishes on this node, by service name.
-    pub fn of_services(&self) -> BTreeMap<String, Vec<PortSpec>> {
+    pub fn ports_by_service(&self) -> BTreeMap<String, Vec<PortSpec>> {
         let state = self.state();
         let mut all: BTreeMap<String, Vec<PortSpec>> = BTreeMap::new();
-        for (service, port) in service_ports(&state.assigned, &state.active, state.node) {
+        for (service, port) in service_ports(&state.assigned, &state.sandboxes, state.node) {
             all.entry(service.name.clone()).or_default().push(port.clone());
         }
         all
@@ -33,17 +33,18 @@ impl Networks {
         used: impl Iterator<Item = &'a PortSpec> + Clone,
         kept: impl Iterator<Item = &'a PortSpec> + Clone,
     ) -> Result<()> {
-        let of_services: Vec<PortSpec> = self.of_services().into_values().flatten().collect();
+        let service_bound: Vec<PortSpec> = self.ports_by_service().into_values().flatten().collect();
         for at in 0..ports.len() {
             let port = &ports[at];
             if port.published.is_some() && port.choose_from.is_none() {
                 continue;
             }
-            let own = ports[..at].iter().chain(&ports[at + 1..]).chain(&of_services);
-            let mut numbers = vec![Number::Free; 1 << u16::BITS];
-            numbers_in_the_way(port, kept.clone()).for_each(|number| numbers[usize::from(number)] = Number::Kept);
-            for number in numbers_in_the_way(port, used.clone()).chain(numbers_in_the_way(port, own)) {
-                numbers[usize::from(number)] = Number::Used;
+            let own = ports[..at].iter().chain(&ports[at + 1..]).chain(&service_bound);
+            let mut numbers = vec![PortUsage::Free; 1 << u16::BITS];
+            conflicting_numbers(port, kept.clone())
+                .for_each(|number| numbers[usize::from(number)] = PortUsage::Stopped);
+            for number in conflicting_numbers(port, used.clone()).chain(conflicting_numbers(port, own)) {
+                numbers[usize::from(number)] = PortUsage::Used;
             }
             let range = port.choose_from.unwrap_or(PortRange::EPHEMERAL);
             let (PortRange { first, last }, target, protocol) = (range, port.target, port.protocol);
@@ -52,16 +53,16 @@ impl Networks {
             ports[at].published = Some(number.ok_or(Error::NoFreePort { first, last, target, protocol })?);
             ports[at].choose_from = Some(range);
         }
-        check_own(ports)
+        check_duplicates(ports)
     }
 }
 
 /// How containers and services use a host port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Number {
+enum PortUsage {
     Free,
     /// Last used by a container that is now stopped.
-    Kept,
+    Stopped,
     Used,
 }
 
@@ -70,28 +71,29 @@ enum Number {
 fn choose(
     range: PortRange,
     before: Option<u16>,
-    of: impl Fn(u16) -> Number,
+    of: impl Fn(u16) -> PortUsage,
     is_free: impl Fn(u16) -> bool,
 ) -> Option<u16> {
     let of = &of;
     let all = |wanted| (range.first..=range.last).filter(move |number| of(*number) == wanted);
-    let before = before.filter(|number| of(*number) != Number::Used);
-    before.into_iter().chain(all(Number::Free)).chain(all(Number::Kept)).find(|number| is_free(*number))
+    let before = before.filter(|number| of(*number) != PortUsage::Used);
+    before.into_iter().chain(all(PortUsage::Free)).chain(all(PortUsage::Stopped)).find(|number| is_free(*number))
 }
 
 /// Returns the host ports in `others` that would conflict with `port`.
-fn numbers_in_the_way<'a>(port: &PortSpec, others: impl Iterator<Item = &'a PortSpec>) -> impl Iterator<Item = u16> {
-    let rivals = others.filter(|other| other.protocol == port.protocol && addresses_clash(other.host_ip, port.host_ip));
-    rivals.filter_map(|other| other.published)
+fn conflicting_numbers<'a>(port: &PortSpec, others: impl Iterator<Item = &'a PortSpec>) -> impl Iterator<Item = u16> {
+    let conflicting =
+        others.filter(|other| other.protocol == port.protocol && addresses_conflict(other.host_ip, port.host_ip));
+    conflicting.filter_map(|other| other.published)
 }
 
 /// Checks that each host port maps to only one port of the container. Identical duplicates are allowed.
-fn check_own(ports: &[PortSpec]) -> Result<()> {
+fn check_duplicates(ports: &[PortSpec]) -> Result<()> {
     let mut seen: BTreeMap<(Protocol, Option<u16>), Vec<&PortSpec>> = BTreeMap::new();
     for port in ports {
         let same = seen.entry((port.protocol, port.published)).or_default();
         if let Some(other) = same.iter().find(|other| **other != port && ports_clash(port, other)) {
-            return Err(allocated(port, format!("port {} of the same container", other.target)));
+            return Err(port_allocated_error(port, format!("port {} of the same container", other.target)));
         }
         same.push(port);
     }
@@ -114,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_number_is_free_on_another_address_and_for_another_protocol() {
+    fn port_is_free_on_other_address_or_protocol() {
         let port = |protocol, address: &str, number| PortSpec {
             protocol,
             host_ip: address.parse().ok(),
@@ -123,38 +125,38 @@ mod tests {
         };
         let (tcp, udp) = (Protocol::Tcp, Protocol::Udp);
         let others = [port(tcp, "", 1), port(udp, "", 2), port(tcp, "127.0.0.1", 3), port(tcp, "127.0.0.2", 4)];
-        let numbers = |address| numbers_in_the_way(&port(tcp, address, 0), others.iter()).collect::<Vec<_>>();
+        let numbers = |address| conflicting_numbers(&port(tcp, address, 0), others.iter()).collect::<Vec<_>>();
         assert_eq!((numbers(""), numbers("127.0.0.1")), (vec![1, 3, 4], vec![1, 3]));
     }
 
     #[test]
-    fn a_port_of_the_host_leads_to_one_of_a_containers() {
+    fn host_port_maps_to_one_container_port() {
         let port = |address: &str, target| PortSpec {
             host_ip: address.parse().ok(),
             published: Some(8080),
             target,
             ..PortSpec::default()
         };
-        for sound in [
+        for valid in [
             [port("", 80), port("", 80)],
             [port("0.0.0.0", 80), port("::", 81)],
             [port("127.0.0.1", 80), port("127.0.0.2", 81)],
         ] {
-            check_own(&sound).unwrap();
+            check_duplicates(&valid).unwrap();
         }
         for twice in [[port("", 80), port("", 81)], [port("0.0.0.0", 80), port("127.0.0.1", 80)]] {
-            let error = check_own(&twice).unwrap_err().to_string();
+            let error = check_duplicates(&twice).unwrap_err().to_string();
             assert!(error.ends_with("port is already allocated to port 80 of the same container"), "{error}");
         }
     }
 
     #[test]
-    fn a_number_stays_while_it_is_free_and_those_of_resting_containers_go_last() {
+    fn previous_port_is_preferred_and_stopped_ports_are_last() {
         let of = |before, used: &[u16], kept: &[u16]| {
             let of = |number| match (used.contains(&number), kept.contains(&number)) {
-                (true, _) => Number::Used,
-                (_, true) => Number::Kept,
-                _ => Number::Free,
+                (true, _) => PortUsage::Used,
+                (_, true) => PortUsage::Stopped,
+                _ => PortUsage::Free,
             };
             choose(PortRange { first: 1, last: 4 }, before, of, |number| number != 4)
         };

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeSet;
 
-use model::{Assignments, Attached};
+use model::{Assignments, StandaloneEndpoint};
 
 /// Returns the other nodes' standalone containers, without the names that would shadow a service or a task.
-pub fn remote_containers(assigned: &Assignments) -> Vec<Attached> {
-    if assigned.neighbours.is_empty() {
+pub fn remote_containers(assigned: &Assignments) -> Vec<StandaloneEndpoint> {
+    if assigned.peer_endpoints.is_empty() {
         return Vec::new();
     }
     let mut reserved = BTreeSet::new();
@@ -26,8 +26,11 @@ pub fn remote_containers(assigned: &Assignments) -> Vec<Attached> {
         let mut bare = suffixes.iter().filter_map(|suffix| name.strip_suffix(suffix.as_str()));
         !name.starts_with("tasks.") && !reserved.contains(&name) && !bare.any(|bare| reserved.contains(bare))
     };
-    let filtered = |it: &Attached| Attached { names: it.names.iter().filter(is_free).cloned().collect(), ..it.clone() };
-    assigned.neighbours.values().flatten().map(filtered).collect()
+    let filtered = |it: &StandaloneEndpoint| StandaloneEndpoint {
+        names: it.names.iter().filter(is_free).cloned().collect(),
+        ..it.clone()
+    };
+    assigned.peer_endpoints.values().flatten().map(filtered).collect()
 }
 
 /// Normalizes a DNS name the way the resolver does before comparing names (RFC 4343).

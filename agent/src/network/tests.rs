@@ -6,14 +6,14 @@ use model::{
     PortSpec, Protocol, PublishMode, ServiceEndpoint, ServiceId, StackMember, TaskId,
 };
 use net::plan::{Family, NodeKey, NodePlan};
-use net::resolve::{Kind, Outcome, lookup};
+use net::resolve::{LookupResult, QueryType, lookup};
 
-use super::attachments::held_elsewhere;
+use super::attachments::remote_conflict;
 use super::claims;
-use super::denied::denied;
-use super::obstacles::{beside_own, stranded};
-use super::plan::{Active, Inputs, On, interfaces, names, plan, ports_clash, service_ports};
-use super::served::Served;
+use super::conflicts::{containers_on_excluded_networks, overlapping_local};
+use super::plan::{Inputs, Sandbox, SandboxAttachment, dns_tables, interface_names, plan, ports_clash, service_ports};
+use super::rejected::describe_rejections;
+use super::resolved::ResolvedNetwork;
 
 fn network(n: u8, internal: bool) -> NetworkAssignment {
     NetworkAssignment {
@@ -37,19 +37,19 @@ fn address(n: u8, last: u8) -> Ipv4Addr {
     Ipv4Addr::new(10, n, 0, last)
 }
 
-pub(super) fn active(name: &str, networks: &[(u8, u8)]) -> Active {
-    let devices = interfaces(&vec![None; networks.len()]);
-    let attach = |((n, last), interface): (&(u8, u8), String)| On {
+pub(super) fn sandbox(name: &str, networks: &[(u8, u8)]) -> Sandbox {
+    let devices = interface_names(&vec![None; networks.len()]);
+    let attach = |((n, last), interface): (&(u8, u8), String)| SandboxAttachment {
         network: NetworkId::from_random((*n).into()),
         addresses: vec![address(*n, *last).into()],
         aliases: vec![format!("{name}-alias")],
         links: BTreeMap::new(),
-        mac: model::MacAddress::of(address(*n, *last).into()),
+        mac: model::MacAddress::from_ip(address(*n, *last).into()),
         interface,
         link_local: Vec::new(),
         sysctls: BTreeMap::new(),
     };
-    Active {
+    Sandbox {
         name: name.into(),
         task: None,
         service: None,
@@ -59,7 +59,7 @@ pub(super) fn active(name: &str, networks: &[(u8, u8)]) -> Active {
         attachments: networks.iter().zip(devices).map(attach).collect(),
         ports: Vec::new(),
         dns: Vec::new(),
-        reach: net::plan::Reach::default(),
+        host_access: net::plan::HostAccess::default(),
     }
 }
 
@@ -98,14 +98,18 @@ pub(super) fn endpoint(mode: EndpointMode, ports: Vec<PortSpec>) -> ServiceEndpo
         ports,
         backends: vec![backend(1, 1, 65, true), backend(1, 2, 66, true), backend(1, 1, 67, false)],
         lost: Vec::new(),
-        balancing: model::Balancing::default(),
+        balancing: model::LoadBalancingPolicy::default(),
         version: 7,
     }
 }
 
 /// Calls `f` with test inputs: network 1 (with external access), network 2 (internal), one standalone container and one
 /// service.
-pub(super) fn with<T>(endpoint: ServiceEndpoint, mut container: Active, look: impl Fn(&Inputs<'_>) -> T) -> T {
+pub(super) fn with_inputs<T>(
+    endpoint: ServiceEndpoint,
+    mut container: Sandbox,
+    evaluate: impl Fn(&Inputs<'_>) -> T,
+) -> T {
     let node = NodeId::from_random(1);
     let networks = [network(1, false), network(2, true)];
     let assigned = Assignments {
@@ -114,16 +118,16 @@ pub(super) fn with<T>(endpoint: ServiceEndpoint, mut container: Active, look: im
         ..Assignments::default()
     };
     container.ready = true;
-    let active = BTreeMap::from([(ContainerId::from_random([9; 32]), container.into())]);
+    let sandboxes = BTreeMap::from([(ContainerId::from_random([9; 32]), container.into())]);
     let bridge = network(200, false);
-    let (key, own) = (NodeKey::of(node), BTreeMap::new());
-    let (own, left_out, active, mtu) = (&own, &BTreeMap::new(), &active, 1420);
-    look(&Inputs { node, key: &key, bridge: &bridge, own, assigned: &assigned, left_out, active, mtu })
+    let (key, local) = (NodeKey::from_node_id(node), BTreeMap::new());
+    let (local, excluded, sandboxes, mtu) = (&local, &BTreeMap::new(), &sandboxes, 1420);
+    evaluate(&Inputs { node, key: &key, bridge: &bridge, local, assigned: &assigned, excluded, sandboxes, mtu })
 }
 
 #[test]
-fn the_plan_is_valid_and_the_way_out_is_the_first_open_network() {
-    let plan = with(endpoint(EndpointMode::Vip, vec![]), active("tool", &[(2, 70), (1, 70)]), plan);
+fn plan_is_valid_and_default_route_skips_internal_networks() {
+    let plan = with_inputs(endpoint(EndpointMode::Vip, vec![]), sandbox("tool", &[(2, 70), (1, 70)]), plan);
     plan.validate().unwrap();
     assert_eq!(plan.networks.len(), 2, "the unused default network is not planned");
     assert_eq!(plan.networks[0].subnets[0].gateway, address(1, 64));
@@ -134,21 +138,21 @@ fn the_plan_is_valid_and_the_way_out_is_the_first_open_network() {
 }
 
 #[test]
-fn devices_keep_their_names_and_others_fill_the_gaps() {
+fn named_interfaces_keep_names_and_others_fill_gaps() {
     let given = |names: &[&str]| {
         let given: Vec<_> = names.iter().map(|name| (!name.is_empty()).then(|| (*name).to_owned())).collect();
-        interfaces(&given)
+        interface_names(&given)
     };
     assert_eq!(given(&["", ""]), ["eth0", "eth1"]);
     assert_eq!(given(&["", "eth0", "", "lan"]), ["eth1", "eth0", "eth2", "lan"]);
 }
 
 #[test]
-fn published_ports_lead_to_who_serves() {
+fn published_ports_target_serving_tasks() {
     let ports = vec![port(80, PublishMode::Ingress), port(81, PublishMode::Host), port(8080, PublishMode::Ingress)];
-    let mut tool = active("tool", &[(2, 70), (1, 70)]);
+    let mut tool = sandbox("tool", &[(2, 70), (1, 70)]);
     tool.ports = vec![port(8080, PublishMode::Host)];
-    let plan = with(endpoint(EndpointMode::Vip, ports), tool, plan);
+    let plan = with_inputs(endpoint(EndpointMode::Vip, ports), tool, plan);
     plan.validate().unwrap();
     let backends = |published| {
         let port = plan.ports.iter().find(|port| port.published == published).unwrap();
@@ -160,19 +164,19 @@ fn published_ports_lead_to_who_serves() {
 }
 
 #[test]
-fn published_ports_lead_to_other_nodes_where_there_is_a_way() {
+fn ingress_ports_reach_remote_tasks_through_mesh() {
     let mut endpoint = endpoint(EndpointMode::Vip, vec![port(80, PublishMode::Ingress), port(81, PublishMode::Host)]);
     // One local task is draining. Add a remote task on an internal network and on a network that this node does not
     // have.
-    let strange = NetworkId::from_random(7);
-    let [internal, beside] = [2, 7].map(|n| backend(n, 2, 80, true).attachments.remove(0));
-    endpoint.backends.push(Backend { attachments: vec![internal, beside], ..backend(7, 2, 80, true) });
-    for (network, internal) in [(NetworkId::from_random(2), true), (strange, false)] {
+    let remote_only = NetworkId::from_random(7);
+    let [internal, external] = [2, 7].map(|n| backend(n, 2, 80, true).attachments.remove(0));
+    endpoint.backends.push(Backend { attachments: vec![internal, external], ..backend(7, 2, 80, true) });
+    for (network, internal) in [(NetworkId::from_random(2), true), (remote_only, false)] {
         endpoint.networks.push(EndpointNetwork { network, vips: vec![], aliases: vec![], internal, elsewhere: false });
     }
     let node = NodeId::from_random(1);
-    let (key, own, bridge) = (NodeKey::of(node), BTreeMap::new(), network(200, false));
-    let end = model::MeshEnd {
+    let (key, own, bridge) = (NodeKey::from_node_id(node), BTreeMap::new(), network(200, false));
+    let end = model::WireGuardEndpoint {
         key: model::MeshKey::new([2; 32]),
         address: [192, 0, 2, 2].into(),
         port: 2378,
@@ -189,13 +193,13 @@ fn published_ports_lead_to_other_nodes_where_there_is_a_way() {
         ..Assignments::default()
     };
     // Local tasks accept mesh traffic before the managers or the load balancers report them as running.
-    let of_service = |last| Active { service: Some(ServiceId::from_random(1)), ..active("web", &[(1, last)]) };
-    let active = [65, 67].map(|last| (ContainerId::from_random([last; 32]), of_service(last).into())).into();
-    let look = |assigned: &Assignments| {
-        let (own, left_out, active, mtu) = (&own, &BTreeMap::new(), &active, 1420);
-        plan(&Inputs { node, key: &key, bridge: &bridge, own, assigned, left_out, active, mtu })
+    let of_service = |last| Sandbox { service: Some(ServiceId::from_random(1)), ..sandbox("web", &[(1, last)]) };
+    let sandboxes = [65, 67].map(|last| (ContainerId::from_random([last; 32]), of_service(last).into())).into();
+    let evaluate = |assigned: &Assignments| {
+        let (own, excluded, sandboxes, mtu) = (&own, &BTreeMap::new(), &sandboxes, 1420);
+        plan(&Inputs { node, key: &key, bridge: &bridge, local: own, assigned, excluded, sandboxes, mtu })
     };
-    let plan = look(&assigned);
+    let plan = evaluate(&assigned);
     plan.validate().unwrap();
     let backends = |plan: &NodePlan, published| {
         let port = plan.ports.iter().find(|port| port.published == published);
@@ -217,24 +221,28 @@ fn published_ports_lead_to_other_nodes_where_there_is_a_way() {
         .values_mut()
         .flat_map(|endpoint| &mut endpoint.backends)
         .for_each(|backend| backend.serves = false);
-    let plan = look(&drains);
+    let plan = evaluate(&drains);
     assert_eq!(backends(&plan, 80), Some(vec![]));
     assert_eq!(plan.mesh.unwrap().crossing.away.len(), 2);
     assert!(plan.running.contains(&address(1, 66).into()) && plan.draining.contains(&address(1, 66).into()));
     // An address from a lost node counts as lost only if no running task has it again.
-    let given_up = [66, 99].map(|last| address(1, last).into());
-    drains.endpoints.values_mut().for_each(|endpoint| endpoint.lost = given_up.into());
-    assert_eq!(look(&drains).lost, [address(1, 99).into()].into());
+    let orphaned = [66, 99].map(|last| address(1, last).into());
+    drains.endpoints.values_mut().for_each(|endpoint| endpoint.lost = orphaned.into());
+    assert_eq!(evaluate(&drains).lost, [address(1, 99).into()].into());
     let mut six = assigned.clone();
     let any = Some(std::net::Ipv6Addr::UNSPECIFIED.into());
     six.endpoints.values_mut().for_each(|endpoint| endpoint.ports[0].host_ip = any);
-    assert_eq!(backends(&look(&six), 80), Some([65, 66].map(|last| address(1, last).into()).into()), "proxied by netd");
+    assert_eq!(
+        backends(&evaluate(&six), 80),
+        Some([65, 66].map(|last| address(1, last).into()).into()),
+        "proxied by netd"
+    );
     // Explicit options: prefer local tasks, client affinity, and SNAT.
     for endpoint in assigned.endpoints.values_mut() {
-        endpoint.balancing = model::Balancing { affinity: true, local_first: true };
+        endpoint.balancing = model::LoadBalancingPolicy { affinity: true, local_first: true };
         endpoint.ports[0].snat = true;
     }
-    let local = look(&assigned);
+    let local = evaluate(&assigned);
     assert_eq!(backends(&local, 80), Some(vec![address(1, 65).into()]));
     assert_eq!((&local.vips[0].backends, local.vips[0].affinity), (&vec![address(1, 65).into()], true));
     assert!(local.ports.iter().all(|port| port.affinity && port.snat == (port.published == 80)));
@@ -243,7 +251,7 @@ fn published_ports_lead_to_other_nodes_where_there_is_a_way() {
         endpoint.backends[0].serves = false;
     }
     assert_eq!(
-        look(&assigned).vips[0].backends,
+        evaluate(&assigned).vips[0].backends,
         [address(1, 66)],
         "falls back to a remote task if no local task serves"
     );
@@ -251,22 +259,22 @@ fn published_ports_lead_to_other_nodes_where_there_is_a_way() {
     for endpoint in assigned.endpoints.values_mut() {
         endpoint.backends.retain(|backend| backend.node == other);
     }
-    assert_eq!(backends(&look(&assigned), 81), None);
+    assert_eq!(backends(&evaluate(&assigned), 81), None);
 }
 
 #[test]
-fn each_family_has_its_own_way_out_targets_and_names() {
+fn routes_port_targets_and_dns_are_per_family() {
     let six = |n: u8| IpAddr::from([0xfd00, n.into(), 0, 0, 0, 0, 0, 9]);
-    let mut tool = active("tool", &[(1, 70), (2, 70)]);
+    let mut tool = sandbox("tool", &[(1, 70), (2, 70)]);
     tool.attachments[1].addresses.push(six(2));
     let on = |host_ip: Option<&str>, published| PortSpec {
         host_ip: host_ip.map(|text| text.parse().unwrap()),
         ..port(published, PublishMode::Host)
     };
     tool.ports = vec![on(None, 1000), on(Some("0.0.0.0"), 1001), on(Some("::"), 1002), on(Some("::1"), 1003)];
-    let inputs = |look: fn(&Inputs<'_>) -> NodePlan| {
+    let inputs = |evaluate: fn(&Inputs<'_>) -> NodePlan| {
         let node = NodeId::from_random(1);
-        let (key, own, bridge) = (NodeKey::of(node), BTreeMap::new(), network(200, false));
+        let (key, local, bridge) = (NodeKey::from_node_id(node), BTreeMap::new(), network(200, false));
         let mut assigned = Assignments::default();
         for n in [1, 2] {
             let mut network = network(n, false);
@@ -276,19 +284,19 @@ fn each_family_has_its_own_way_out_targets_and_names() {
             }
             assigned.networks.insert(network.id, network);
         }
-        let active =
-            BTreeMap::from([(ContainerId::from_random([9; 32]), Active { ready: true, ..tool.clone() }.into())]);
-        let (own, left_out, active, mtu) = (&own, &BTreeMap::new(), &active, 1420);
-        let inputs = Inputs { node, key: &key, bridge: &bridge, own, assigned: &assigned, left_out, active, mtu };
-        let tables = names(&inputs);
-        let asker = ContainerId::from_random([9; 32]);
-        assert_eq!(lookup(&tables, asker, "tool", Kind::Aaaa, 0), Outcome::Addresses(vec![six(2)]));
-        look(&inputs)
+        let sandboxes =
+            BTreeMap::from([(ContainerId::from_random([9; 32]), Sandbox { ready: true, ..tool.clone() }.into())]);
+        let (local, excluded, sandboxes, mtu) = (&local, &BTreeMap::new(), &sandboxes, 1420);
+        let inputs = Inputs { node, key: &key, bridge: &bridge, local, assigned: &assigned, excluded, sandboxes, mtu };
+        let tables = dns_tables(&inputs);
+        let client = ContainerId::from_random([9; 32]);
+        assert_eq!(lookup(&tables, client, "tool", QueryType::Aaaa, 0), LookupResult::Addresses(vec![six(2)]));
+        evaluate(&inputs)
     };
     let plan = inputs(plan);
     plan.validate().unwrap();
-    let ways: Vec<_> = plan.attachments.iter().map(|attachment| attachment.ways_out.clone()).collect();
-    assert_eq!(ways, [vec![Family::V4], vec![Family::V6]]);
+    let default_routes: Vec<_> = plan.attachments.iter().map(|attachment| attachment.ways_out.clone()).collect();
+    assert_eq!(default_routes, [vec![Family::V4], vec![Family::V6]]);
     let targets: Vec<Vec<IpAddr>> =
         plan.ports.iter().map(|port| port.backends.iter().map(|backend| backend.ip()).collect()).collect();
     let four = IpAddr::from(address(1, 70));
@@ -296,13 +304,13 @@ fn each_family_has_its_own_way_out_targets_and_names() {
 }
 
 #[test]
-fn names_mean_what_the_asker_may_know() {
-    let asker = ContainerId::from_random([9; 32]);
+fn dns_resolves_only_names_on_the_clients_networks() {
+    let client = ContainerId::from_random([9; 32]);
     let ask = |mode, networks: &[(u8, u8)], name: &str| {
-        let tables = with(endpoint(mode, vec![]), active("tool", networks), names);
-        lookup(&tables, asker, name, Kind::A, 0)
+        let tables = with_inputs(endpoint(mode, vec![]), sandbox("tool", networks), dns_tables);
+        lookup(&tables, client, name, QueryType::A, 0)
     };
-    let found = |addresses: &[Ipv4Addr]| Outcome::Addresses(addresses.iter().copied().map(IpAddr::V4).collect());
+    let found = |addresses: &[Ipv4Addr]| LookupResult::Addresses(addresses.iter().copied().map(IpAddr::V4).collect());
     for name in ["web", "shop-web", "www", "WEB.net1"] {
         assert_eq!(ask(EndpointMode::Vip, &[(1, 70)], name), found(&[address(1, 2)]), "{name}");
     }
@@ -311,28 +319,28 @@ fn names_mean_what_the_asker_may_know() {
     assert_eq!(ask(EndpointMode::Vip, &[(1, 70)], "tasks.web"), found(&tasks));
     assert_eq!(ask(EndpointMode::Vip, &[(1, 70)], "web-67"), found(&[address(1, 67)]));
     assert_eq!(ask(EndpointMode::Vip, &[(1, 70)], "tool-alias"), found(&[address(1, 70)]));
-    assert_eq!(ask(EndpointMode::Vip, &[(1, 70)], "example.com"), Outcome::Forward);
+    assert_eq!(ask(EndpointMode::Vip, &[(1, 70)], "example.com"), LookupResult::Forward);
     assert_eq!(
         ask(EndpointMode::Vip, &[(2, 70)], "web"),
-        Outcome::NxDomain,
+        LookupResult::NxDomain,
         "an internal network cannot resolve another network's names"
     );
 }
 
 #[test]
-fn standalone_containers_of_other_nodes_are_found_on_their_networks() {
-    with(endpoint(EndpointMode::Vip, vec![]), active("tool", &[(1, 70)]), |inputs| {
-        let attached = |n: u8| model::Attached {
+fn remote_standalone_containers_resolve_on_their_networks() {
+    with_inputs(endpoint(EndpointMode::Vip, vec![]), sandbox("tool", &[(1, 70)]), |inputs| {
+        let attached = |n: u8| model::StandaloneEndpoint {
             network: NetworkId::from_random(n.into()),
             names: vec!["db".into(), "store".into()],
             addresses: vec![address(n, 90).into()],
         };
         let mut assigned = inputs.assigned.clone();
-        assigned.neighbours.insert(NodeId::from_random(2), vec![attached(1), attached(2), attached(3)]);
-        let tables = names(&Inputs { assigned: &assigned, ..*inputs });
+        assigned.peer_endpoints.insert(NodeId::from_random(2), vec![attached(1), attached(2), attached(3)]);
+        let tables = dns_tables(&Inputs { assigned: &assigned, ..*inputs });
         for name in ["db", "store", "db.net1"] {
-            let found = lookup(&tables, ContainerId::from_random([9; 32]), name, Kind::A, 0);
-            assert_eq!(found, Outcome::Addresses(vec![address(1, 90).into()]), "{name}");
+            let found = lookup(&tables, ContainerId::from_random([9; 32]), name, QueryType::A, 0);
+            assert_eq!(found, LookupResult::Addresses(vec![address(1, 90).into()]), "{name}");
         }
     });
 }
@@ -355,23 +363,23 @@ fn ports_clash_unless_addresses_differ() {
 }
 
 #[test]
-fn a_port_that_a_service_has_on_another_node_is_free_here() {
+fn host_mode_port_on_another_node_is_free_locally() {
     let mut endpoint = endpoint(EndpointMode::Vip, vec![port(80, PublishMode::Ingress), port(8081, PublishMode::Host)]);
     let taken = |endpoint: &ServiceEndpoint, container| {
-        with(endpoint.clone(), container, |inputs| {
-            let taken = service_ports(inputs.assigned, inputs.active, inputs.node);
+        with_inputs(endpoint.clone(), container, |inputs| {
+            let taken = service_ports(inputs.assigned, inputs.sandboxes, inputs.node);
             taken.filter_map(|(_, port)| port.published).collect::<Vec<_>>()
         })
     };
-    assert_eq!(taken(&endpoint, active("tool", &[])), [80, 8081]);
+    assert_eq!(taken(&endpoint, sandbox("tool", &[])), [80, 8081]);
     endpoint.backends.retain(|backend| backend.node != NodeId::from_random(1));
-    assert_eq!(taken(&endpoint, active("tool", &[])), [80]);
-    let begins = Active { service: Some(endpoint.service), ..active("task", &[]) };
-    assert_eq!(taken(&endpoint, begins), [80, 8081]);
+    assert_eq!(taken(&endpoint, sandbox("tool", &[])), [80]);
+    let starting = Sandbox { service: Some(endpoint.service), ..sandbox("task", &[]) };
+    assert_eq!(taken(&endpoint, starting), [80, 8081]);
 }
 
 #[test]
-fn a_network_that_overlaps_one_of_the_nodes_own_is_left_out_alone() {
+fn only_the_network_overlapping_a_local_one_is_excluded() {
     let pool = model::AddressRange {
         subnet: "10.2.0.128/25".parse().unwrap(),
         range: None,
@@ -390,53 +398,56 @@ fn a_network_that_overlaps_one_of_the_nodes_own_is_left_out_alone() {
         pools: vec![pool],
     };
     let own = BTreeMap::from([(front.id, front)]);
-    with(endpoint(EndpointMode::Vip, vec![]), active("tool", &[(1, 70), (2, 70)]), |inputs| {
-        let inputs = Inputs { own: &own, ..*inputs };
+    with_inputs(endpoint(EndpointMode::Vip, vec![]), sandbox("tool", &[(1, 70), (2, 70)]), |inputs| {
+        let inputs = Inputs { local: &own, ..*inputs };
         assert!(plan(&inputs).validate().is_err());
-        let left_out = beside_own(&inputs);
-        let inputs = Inputs { left_out: &left_out, ..inputs };
+        let left_out = overlapping_local(&inputs);
+        let inputs = Inputs { excluded: &left_out, ..inputs };
         let plan = plan(&inputs);
         plan.validate().unwrap();
         assert_eq!(plan.networks.iter().map(|network| network.name.as_str()).collect::<Vec<_>>(), ["net1", "front"]);
         let why = "cannot create network net2 on this node: its subnet 10.2.0.0/24 overlaps with 10.2.0.128/25, which the node already uses (network front)";
-        let stranded: Vec<String> = stranded(&inputs).into_values().collect();
+        let stranded: Vec<String> = containers_on_excluded_networks(&inputs).into_values().collect();
         assert!(stranded.len() == 1 && stranded[0].starts_with(why), "{stranded:?}");
     });
 }
 
 #[test]
-fn an_address_and_a_port_that_a_container_has_keep_a_service_from_nothing_else() {
-    let mut tool = active("tool", &[(1, 2)]);
+fn vip_and_port_conflicts_leave_rest_of_service_working() {
+    let mut tool = sandbox("tool", &[(1, 2)]);
     tool.ports = vec![PortSpec { host_ip: Some(Ipv4Addr::UNSPECIFIED.into()), ..port(8080, PublishMode::Host) }];
     let ports = vec![port(80, PublishMode::Ingress), port(8080, PublishMode::Ingress)];
-    with(endpoint(EndpointMode::Vip, ports), tool, |inputs| {
+    with_inputs(endpoint(EndpointMode::Vip, ports), tool, |inputs| {
         let mut plan = plan(inputs);
-        let faults = plan.sift();
+        let faults = plan.sanitize();
         plan.validate().unwrap();
         assert_eq!((plan.attachments.len(), plan.vips.len(), plan.ports.len()), (1, 0, 2));
-        let (containers, words) = denied(inputs, &faults);
+        let (containers, messages) = describe_rejections(inputs, &faults);
         assert!(containers.is_empty(), "{containers:?}");
-        let told =
+        let expected =
             ["service shop-web resolves to its task addresses", "8080/tcp on this node: container tool is using it"];
-        assert!(words.len() == 2 && words.iter().zip(told).all(|(all, part)| all.contains(part)), "{words:?}");
-        let found = lookup(&names(inputs), ContainerId::from_random([9; 32]), "web", Kind::A, 0);
-        assert_eq!(found, Outcome::Addresses(vec![address(1, 65).into(), address(1, 66).into()]));
+        assert!(
+            messages.len() == 2 && messages.iter().zip(expected).all(|(all, part)| all.contains(part)),
+            "{messages:?}"
+        );
+        let found = lookup(&dns_tables(inputs), ContainerId::from_random([9; 32]), "web", QueryType::A, 0);
+        assert_eq!(found, LookupResult::Addresses(vec![address(1, 65).into(), address(1, 66).into()]));
     });
 }
 
 #[test]
-fn containers_from_before_a_network_had_another_subnet_are_left_out_alone() {
+fn only_addresses_from_an_old_subnet_are_dropped() {
     let mut endpoint = endpoint(EndpointMode::Vip, vec![port(80, PublishMode::Ingress)]);
     endpoint.backends[2].serves = true;
     endpoint.backends[2].attachments[0].addresses = vec![address(9, 67).into()];
-    let mut old = active("old", &[(1, 70), (2, 70)]);
+    let mut old = sandbox("old", &[(1, 70), (2, 70)]);
     old.attachments[0].addresses = vec![address(9, 70).into()];
-    with(endpoint, old, |inputs| {
+    with_inputs(endpoint, old, |inputs| {
         let mut plan = plan(inputs);
-        let (containers, words) = denied(inputs, &plan.sift());
+        let (containers, messages) = describe_rejections(inputs, &plan.sanitize());
         plan.validate().unwrap();
-        assert!(words.len() == 1 && words[0].starts_with("container old is not connected"), "{words:?}");
-        assert_eq!(containers.into_values().collect::<Vec<_>>(), words);
+        assert!(messages.len() == 1 && messages[0].starts_with("container old is not connected"), "{messages:?}");
+        assert_eq!(containers.into_values().collect::<Vec<_>>(), messages);
         assert_eq!(plan.attachments.iter().map(|on| on.interface.as_str()).collect::<Vec<_>>(), ["eth1"]);
         assert_eq!(plan.vips[0].backends, [address(1, 65), address(1, 66)]);
         assert_eq!(plan.ports[0].backends, [std::net::SocketAddr::from((address(1, 65), 80))]);
@@ -444,54 +455,56 @@ fn containers_from_before_a_network_had_another_subnet_are_left_out_alone() {
 }
 
 #[test]
-fn an_address_beyond_the_nodes_parts_is_claimed_in_a_cluster() {
+fn address_outside_node_blocks_needs_claim_in_cluster() {
     let mut on = network(1, false);
     let own = model::AddressClaim::new(on.id, address(1, 9).into(), NodeId::from_random(1), "db".into(), 7);
-    on.claims.push(model::AddressClaim { verdict: model::ClaimVerdict::Granted, ..own.clone() });
+    on.claims.push(model::AddressClaim { verdict: model::ReservationStatus::Granted, ..own.clone() });
     let mut assigned = Assignments { networks: BTreeMap::from([(on.id, on.clone())]), ..Assignments::default() };
-    let needs = |assigned: &Assignments, at: Ipv4Addr| claims::needs_claim(assigned, &Served::from(&on), at.into());
+    let needs =
+        |assigned: &Assignments, at: Ipv4Addr| claims::needs_claim(assigned, &ResolvedNetwork::from(&on), at.into());
     assert!(!needs(&assigned, address(1, 9)), "a standalone node needs no claims");
     assigned.data_path_port = Some(2378);
     assert_eq!([address(1, 9), address(1, 70), address(2, 9)].map(|at| needs(&assigned, at)), [true, false, false]);
-    assert_eq!(claims::verdict(&assigned, &own), Some(&model::ClaimVerdict::Granted));
+    assert_eq!(claims::status(&assigned, &own), Some(&model::ReservationStatus::Granted));
     assert_eq!(
-        claims::verdict(&assigned, &model::AddressClaim { ticket: 8, ..own }),
+        claims::status(&assigned, &model::AddressClaim { ticket: 8, ..own }),
         None,
         "the grant was for an earlier claim"
     );
 }
 
 #[test]
-fn a_node_gives_away_what_is_free_of_its_own_parts() {
-    use model::ClaimVerdict::{Granted, Taken};
+fn node_grants_claims_on_free_addresses_in_its_blocks() {
+    use model::ReservationStatus::{Granted, Taken};
     let (mut on, [here, there]) = (network(1, false), [1, 2].map(NodeId::from_random));
     let id = on.id;
     on.claims =
         [9, 64, 65, 66].map(|last| model::AddressClaim::new(id, address(1, last).into(), there, "db".into(), 1)).into();
     let assigned = Assignments { networks: BTreeMap::from([(id, on)]), ..Assignments::default() };
-    let answers = claims::answers(&assigned, here, |_, at| (at == address(1, 65)).then(|| "tool".into()));
-    let verdicts: Vec<_> = answers.into_iter().map(|claim| claim.verdict).collect();
+    let responses = claims::responses(&assigned, here, |_, at| (at == address(1, 65)).then(|| "tool".into()));
+    let verdicts: Vec<_> = responses.into_iter().map(|claim| claim.verdict).collect();
     assert_eq!(verdicts, [Taken("the gateway".into()), Taken("container tool".into()), Granted]);
-    assert_eq!([here, there].map(|node| claims::of_others(&assigned, node, id).count()), [4, 0]);
+    assert_eq!([here, there].map(|node| claims::remote_claims(&assigned, node, id).count()), [4, 0]);
 }
 
 #[test]
-fn an_address_of_ones_choice_is_nobodys_on_another_node() {
-    with(endpoint(EndpointMode::Vip, Vec::new()), active("tool", &[]), |inputs| {
-        let mut on = Served::from(&inputs.assigned.networks[&NetworkId::from_random(1)]);
-        let holder = |on: &Served, last| held_elsewhere(inputs.assigned, inputs.node, on, address(1, last).into());
+fn static_address_used_on_another_node_conflicts() {
+    with_inputs(endpoint(EndpointMode::Vip, Vec::new()), sandbox("tool", &[]), |inputs| {
+        let mut on = ResolvedNetwork::from(&inputs.assigned.networks[&NetworkId::from_random(1)]);
+        let holder =
+            |on: &ResolvedNetwork, last| remote_conflict(inputs.assigned, inputs.node, on, address(1, last).into());
         assert_eq!([65, 70].map(|last| holder(&on, last)), [None, None], "local containers are checked separately");
         assert!(holder(&on, 66).unwrap().contains("container web-66 on another node"));
-        on.link.link = model::Link::Bridge { name: None };
+        on.link.link = model::NetworkDriver::Bridge { name: None };
         assert_eq!(holder(&on, 66), None);
     });
 }
 
 #[test]
-fn a_balancer_leads_to_as_many_as_it_can() {
+fn load_balancer_backends_are_capped() {
     let mut crowded = endpoint(EndpointMode::Vip, vec![port(80, PublishMode::Ingress)]);
     crowded.backends = vec![backend(1, 1, 65, true); 5_000];
-    let plan = with(crowded, active("tool", &[(1, 70)]), plan);
+    let plan = with_inputs(crowded, sandbox("tool", &[(1, 70)]), plan);
     plan.validate().unwrap();
     assert_eq!((plan.vips[0].backends.len(), plan.ports[0].backends.len()), (4096, 4096));
 }

@@ -16,38 +16,38 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use super::containers::tell_size;
-use super::session::{End, Input, Sender, output, pump_output, spawn_input};
-use super::{NodeService, Outgoing, terminal_size};
-use crate::bundle::logging::is_kept;
-use crate::containers::{ContainerView, Containers, WaitCondition, Waited};
+use super::containers::emit_resize_event;
+use super::stdio::{Input, OutputEnd, OutputSender, output, pump_output, spawn_input};
+use super::{NodeService, ResponseStream, terminal_size};
+use crate::bundle::logging::has_log_files;
+use crate::containers::{ContainerManager, ContainerView, WaitCondition, WaitResult};
 use crate::logs::{self, Query, Text};
 use crate::shim_client::{self, Session, ShimClientError};
 use crate::{Error, Result, clock};
 
 /// Number of messages buffered for a slow client. With shim chunks of up to 128 KiB this is 4 MiB. When the buffer is
 /// full the container blocks, as in Docker, so no output is lost.
-const AHEAD: usize = 32;
+const CHANNEL_CAPACITY: usize = 32;
 /// How long the final message waits for the node to record the exit, so that the client's next command sees the
 /// container as stopped.
-const SETTLING: Duration = Duration::from_secs(10);
+const EXIT_RECORD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One client's attachment to a container.
 struct Attachment {
-    containers: Containers,
+    containers: ContainerManager,
     container: ContainerView,
     /// Resolves on the container's next exit. It is registered before the start, so the exit is not missed even if the
     /// container is auto-removed.
-    exit: BoxFuture<'static, Result<Waited>>,
+    exit: BoxFuture<'static, Result<WaitResult>>,
     start: wire::AttachStart,
     inputs: Streaming<wire::AttachInput>,
-    sender: Sender,
+    sender: OutputSender,
 }
 
 pub async fn attach(
     service: &NodeService,
     mut inputs: Streaming<wire::AttachInput>,
-) -> Result<Outgoing<wire::StreamOutput>, Status> {
+) -> Result<ResponseStream<wire::StreamOutput>, Status> {
     let first = inputs.message().await?.and_then(|message| message.input);
     let Some(attach_input::Input::Start(start)) = first else {
         return Err(Status::invalid_argument("the first attach message must be a start message"));
@@ -55,11 +55,11 @@ pub async fn attach(
     start.size.map(terminal_size).transpose()?;
     let id = service.resolve(&start.container)?;
     let containers = service.containers().clone();
-    let (sender, receiver) = mpsc::channel(AHEAD);
+    let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
     let container = containers.get(id)?;
     let exit = next_exit(&containers, id)?;
     let starts = start.start_container;
-    containers.events().of_container(&containers.record(id)?, "attach", &[]);
+    containers.events().record_container(&containers.record(id)?, "attach", &[]);
     let attachment = Attachment { containers, container, exit, start, inputs, sender };
     if starts {
         attachment.serve_from_start().await?;
@@ -70,7 +70,7 @@ pub async fn attach(
 }
 
 /// Returns a future for the container's next exit. The future is polled once so that it starts watching immediately.
-fn next_exit(containers: &Containers, id: ContainerId) -> Result<BoxFuture<'static, Result<Waited>>> {
+fn next_exit(containers: &ContainerManager, id: ContainerId) -> Result<BoxFuture<'static, Result<WaitResult>>> {
     let containers = containers.clone();
     let mut exit: BoxFuture<'static, _> = Box::pin(async move { containers.wait(id, WaitCondition::NextExit).await });
     let waker = futures::task::noop_waker();
@@ -82,11 +82,11 @@ fn next_exit(containers: &Containers, id: ContainerId) -> Result<BoxFuture<'stat
 
 /// Attaches to the shim. If `is_running`, the process may already have drawn on its terminal, so the size is briefly
 /// changed to force a redraw, as in Docker.
-async fn open(bundle: &Path, start: &wire::AttachStart, runs: bool) -> Result<Session> {
+async fn open(bundle: &Path, start: &wire::AttachStart, is_running: bool) -> Result<Session> {
     let mut session = shim_client::attach(bundle, start.stdin).await?;
     // An invalid size was already rejected.
     if let Some(size) = start.size.and_then(|size| terminal_size(size).ok()) {
-        if runs {
+        if is_running {
             session.input.resize(TerminalSize { rows: size.rows.saturating_add(1), ..size }).await?;
         }
         session.input.resize(size).await?;
@@ -138,28 +138,28 @@ impl Attachment {
     }
 
     /// Streams input and output. Returns the final message for the client, or `None` if the client disconnected.
-    async fn stream(self, mut session: Session) -> Option<(Sender, Result<wire::StreamOutput, Status>)> {
+    async fn stream(self, mut session: Session) -> Option<(OutputSender, Result<wire::StreamOutput, Status>)> {
         let Self { containers, container, exit, start, inputs, sender } = self;
-        if start.logs && is_kept(&container.spec.log) {
+        if start.logs && has_log_files(&container.spec.log) {
             let sent = send_logs(containers.log_path(container.id), &sender).await;
             if let Err(error) = sent {
                 return Some((sender, Err(error.into())));
             }
         }
-        let (id, has_terminal, of_sizes) = (container.id, container.spec.tty, containers.clone());
-        let (of_signals, ends_input) = (containers.clone(), container.maker.ends_input(&container.spec));
+        let (id, has_terminal, resize_events) = (container.id, container.spec.tty, containers.clone());
+        let (signal_events, ends_input) = (containers.clone(), container.attach.stdin_once(&container.spec));
         let resized = move |size| {
             if has_terminal {
-                tell_size(&of_sizes, id, size);
+                emit_resize_event(&resize_events, id, size);
             }
         };
         start.size.into_iter().for_each(&resized);
-        let noted = move |message| {
-            Some(match read(message)? {
+        let handle_input = move |message| {
+            Some(match parse_input(message)? {
                 // Keep stdin open, because other clients may write to it later.
                 Input::CloseStdin if !ends_input => Input::Stdin(Default::default()),
                 Input::Signal(name) => {
-                    of_signals.note_signal(id, &name);
+                    signal_events.record_signal(id, &name);
                     Input::Signal(name)
                 }
                 Input::Resize(size) => {
@@ -169,10 +169,10 @@ impl Attachment {
                 input => input,
             })
         };
-        let feeder = spawn_input(inputs, session.input, noted, sender.clone());
+        let input_task = spawn_input(inputs, session.input, handle_input, sender.clone());
         let end = pump_output(&mut session.output, &sender).await;
-        feeder.abort();
-        let settled = async {
+        input_task.abort();
+        let exit_recorded = async {
             let waited = exit.await;
             if container.auto_remove {
                 // An error means that the container has already been removed.
@@ -180,18 +180,18 @@ impl Attachment {
             }
             waited
         };
-        let last = match (end, timeout(SETTLING, settled)) {
-            (End::ClientGone, _) => {
-                containers.tell(id, "detach", &[]);
+        let last = match (end, timeout(EXIT_RECORD_TIMEOUT, exit_recorded)) {
+            (OutputEnd::ClientGone, _) => {
+                containers.emit_event(id, "detach", &[]);
                 return None;
             }
-            (End::Failed(status), _) => Err(status),
-            (End::Exited(code), settled) => {
+            (OutputEnd::Failed(status), _) => Err(status),
+            (OutputEnd::Exited(code), exit_recorded) => {
                 // The shim's exit code is sufficient if the node is slow to record the exit.
-                let _ = settled.await;
+                let _ = exit_recorded.await;
                 Ok(output(Output::ExitCode(code.into())))
             }
-            (End::Closed, settled) => match settled.await {
+            (OutputEnd::Closed, exit_recorded) => match exit_recorded.await {
                 Ok(Ok(waited)) => Ok(output(Output::ExitCode(waited.exit_code))),
                 Ok(Err(error)) => Err(error.into()),
                 Err(_) => Err(Status::aborted("lost the connection to the container; attach again, or check its logs")),
@@ -203,7 +203,7 @@ impl Attachment {
 
 /// Sends the logs written so far. The log contains only complete lines, so the client may see only the second part of a
 /// line that is being written right now.
-async fn send_logs(path: PathBuf, sender: &Sender) -> Result<()> {
+async fn send_logs(path: PathBuf, sender: &OutputSender) -> Result<()> {
     let query = Query { until: Some(clock::wall()), ..Query::default() };
     let mut batches = logs::read(path, query, Text::default());
     while let Some(batch) = batches.recv().await {
@@ -217,7 +217,7 @@ async fn send_logs(path: PathBuf, sender: &Sender) -> Result<()> {
     Ok(())
 }
 
-fn read(message: wire::AttachInput) -> Option<Input> {
+fn parse_input(message: wire::AttachInput) -> Option<Input> {
     match message.input? {
         attach_input::Input::Start(_) => None,
         attach_input::Input::Stdin(bytes) => Some(Input::Stdin(bytes)),

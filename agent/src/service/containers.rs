@@ -4,22 +4,31 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::node as wire;
-use model::{ContainerId, ContainerPhase, ContainerSpec, Maker, NetworkMode, SecretData};
+use model::{AttachConfig, ContainerId, ContainerPhase, ContainerSpec, NetworkMode, SecretData};
 use tonic::Status;
 
-use super::{NodeService, terminal_size, usage, view};
+use super::{NodeService, convert, disk_usage, terminal_size};
 use crate::containers::{
-    BUILD_LABEL, ContainerView, Containers, CreateContainer, LimitChange, WaitCondition, check_labels,
+    BUILD_LABEL, ContainerManager, ContainerView, CreateContainer, LimitChange, WaitCondition, check_labels,
 };
-use crate::mounts::Contents;
+use crate::mounts::SecretPayloads;
 use crate::shim_client;
 
 pub async fn create_container(
     service: &NodeService,
     request: wire::CreateContainerRequest,
-) -> Result<wire::CreateContainerReply, Status> {
-    let wire::CreateContainerRequest { name, spec, network, ports, auto_remove, publish_all, secrets, configs, maker } =
-        request;
+) -> Result<wire::CreateContainerResponse, Status> {
+    let wire::CreateContainerRequest {
+        name,
+        spec,
+        network,
+        ports,
+        auto_remove,
+        publish_all,
+        secrets,
+        configs,
+        attach_config,
+    } = request;
     let spec = spec.ok_or_else(|| Status::invalid_argument("the request has no container spec"))?;
     let spec: ContainerSpec = spec.try_into()?;
     check_labels(&spec.labels)?;
@@ -32,89 +41,89 @@ pub async fn create_container(
         auto_remove,
         publish_all,
         // Assume that clients of earlier releases attach to the containers they start.
-        maker: maker.map_or(Maker { stdin: true, ..Maker::default() }, Into::into),
+        attach: attach_config.map_or(AttachConfig { stdin: true, ..AttachConfig::default() }, Into::into),
         task: None,
-        contents: Contents { secrets: secrets.into_iter().map(SecretData::new).collect(), configs },
+        contents: SecretPayloads { secrets: secrets.into_iter().map(SecretData::new).collect(), configs },
     };
     let created = service.containers().create(request).await?;
-    Ok(wire::CreateContainerReply { id: created.id.to_string(), name: created.name, warnings: created.warnings })
+    Ok(wire::CreateContainerResponse { id: created.id.to_string(), name: created.name, warnings: created.warnings })
 }
 
 pub async fn start_container(
     service: &NodeService,
     request: wire::StartContainerRequest,
-) -> Result<wire::StartContainerReply, Status> {
+) -> Result<wire::StartContainerResponse, Status> {
     service.containers().start(service.resolve(&request.container)?).await?;
-    Ok(wire::StartContainerReply {})
+    Ok(wire::StartContainerResponse {})
 }
 
 pub async fn stop_container(
     service: &NodeService,
     request: wire::StopContainerRequest,
-) -> Result<wire::StopContainerReply, Status> {
+) -> Result<wire::StopContainerResponse, Status> {
     let id = service.resolve(&request.container)?;
     let timeout = request.timeout.map(Duration::from_nanos);
     service.containers().stop(id, timeout, request.signal.as_deref()).await?;
-    Ok(wire::StopContainerReply {})
+    Ok(wire::StopContainerResponse {})
 }
 
 pub async fn restart_container(
     service: &NodeService,
     request: wire::RestartContainerRequest,
-) -> Result<wire::RestartContainerReply, Status> {
+) -> Result<wire::RestartContainerResponse, Status> {
     let id = service.resolve(&request.container)?;
     let timeout = request.timeout.map(Duration::from_nanos);
     service.containers().restart(id, timeout, request.signal.as_deref()).await?;
-    Ok(wire::RestartContainerReply {})
+    Ok(wire::RestartContainerResponse {})
 }
 
 pub async fn kill_container(
     service: &NodeService,
     request: wire::KillContainerRequest,
-) -> Result<wire::KillContainerReply, Status> {
+) -> Result<wire::KillContainerResponse, Status> {
     let id = service.resolve(&request.container)?;
     let signal = if request.signal.is_empty() { "SIGKILL" } else { &request.signal };
     service.containers().kill(id, signal).await?;
-    Ok(wire::KillContainerReply {})
+    Ok(wire::KillContainerResponse {})
 }
 
 pub async fn remove_container(
     service: &NodeService,
     request: wire::RemoveContainerRequest,
-) -> Result<wire::RemoveContainerReply, Status> {
+) -> Result<wire::RemoveContainerResponse, Status> {
     let id = service.resolve(&request.container)?;
     service.containers().remove(id, request.force, request.volumes).await?;
-    Ok(wire::RemoveContainerReply {})
+    Ok(wire::RemoveContainerResponse {})
 }
 
 pub async fn pause_container(
     service: &NodeService,
     request: wire::PauseContainerRequest,
-) -> Result<wire::PauseContainerReply, Status> {
+) -> Result<wire::PauseContainerResponse, Status> {
     service.containers().pause(service.resolve(&request.container)?).await?;
-    Ok(wire::PauseContainerReply {})
+    Ok(wire::PauseContainerResponse {})
 }
 
 pub async fn unpause_container(
     service: &NodeService,
     request: wire::UnpauseContainerRequest,
-) -> Result<wire::UnpauseContainerReply, Status> {
+) -> Result<wire::UnpauseContainerResponse, Status> {
     service.containers().unpause(service.resolve(&request.container)?).await?;
-    Ok(wire::UnpauseContainerReply {})
+    Ok(wire::UnpauseContainerResponse {})
 }
 
 pub async fn rename_container(
     service: &NodeService,
     request: wire::RenameContainerRequest,
-) -> Result<wire::RenameContainerReply, Status> {
+) -> Result<wire::RenameContainerResponse, Status> {
     service.containers().rename(service.resolve(&request.container)?, &request.name).await?;
-    Ok(wire::RenameContainerReply {})
+    Ok(wire::RenameContainerResponse {})
 }
 
 pub async fn update_container(
     service: &NodeService,
     request: wire::UpdateContainerRequest,
-) -> Result<wire::UpdateContainerReply, Status> {
+) -> Result<wire::UpdateContainerResponse, Status> {
     let id = service.resolve(&request.container)?;
     let wire::UpdateContainerRequest { container: _, limits, memory_reservation, restart } = request;
     let change = LimitChange {
@@ -124,33 +133,33 @@ pub async fn update_container(
     };
     service.containers().update(id, change).await?;
     let warnings = memory_reservation.and_then(crate::cgroup::reservation::warning).into_iter().collect();
-    Ok(wire::UpdateContainerReply { warnings })
+    Ok(wire::UpdateContainerResponse { warnings })
 }
 
 pub async fn top_container(
     service: &NodeService,
     request: wire::TopContainerRequest,
-) -> Result<wire::TopContainerReply, Status> {
+) -> Result<wire::TopContainerResponse, Status> {
     let id = service.resolve(&request.container)?;
     let containers = service.containers().clone();
     let listing = super::blocking("reading /proc", move || containers.top(id, &request.ps_args)).await?;
-    service.containers().tell(id, "top", &[]);
+    service.containers().emit_event(id, "top", &[]);
     let processes = listing.rows.into_iter().map(|cells| wire::TopProcess { cells }).collect();
-    Ok(wire::TopContainerReply { titles: listing.titles, processes })
+    Ok(wire::TopContainerResponse { titles: listing.titles, processes })
 }
 
 /// Lists containers, newest first, as Docker does.
 pub async fn list_containers(
     service: &NodeService,
     request: wire::ListContainersRequest,
-) -> Result<wire::ListContainersReply, Status> {
+) -> Result<wire::ListContainersResponse, Status> {
     let mut views = service.containers().list();
     views.retain(|view| !view.labels.contains_key(BUILD_LABEL));
     views.retain(|view| (request.all || is_up(view)) && has_labels(&view.labels, &request.labels));
     views.sort_by_key(|view| std::cmp::Reverse((view.created_at, view.id)));
-    let containers: Vec<wire::Container> = views.into_iter().map(view::container).collect();
-    let containers = if request.size { usage::measure(service, containers).await? } else { containers };
-    Ok(wire::ListContainersReply { containers })
+    let containers: Vec<wire::Container> = views.into_iter().map(convert::container).collect();
+    let containers = if request.size { disk_usage::measure(service, containers).await? } else { containers };
+    Ok(wire::ListContainersResponse { containers })
 }
 
 /// Returns whether `docker ps` would show the container without `--all`.
@@ -169,11 +178,11 @@ pub async fn inspect_container(
 ) -> Result<wire::Container, Status> {
     let id = service.resolve(&request.container)?;
     let mut view = service.containers().get(id)?;
-    name_links(service.containers(), &mut view.network);
+    resolve_link_names(service.containers(), &mut view.network);
     let host = service.containers().host();
     let profile = crate::bundle::apparmor_profile(&view.spec, host).map(str::to_owned);
     let labels = crate::bundle::labels(&view.spec, id, host);
-    let mut container = view::container(view);
+    let mut container = convert::container(view);
     container.apparmor_profile = profile.unwrap_or_else(|| match host.apparmor {
         true => crate::bundle::UNCONFINED.into(),
         false => String::new(),
@@ -181,16 +190,16 @@ pub async fn inspect_container(
     if let Some(labels) = labels {
         (container.process_label, container.mount_label) = (labels.process, labels.mount);
     }
-    container.execs = service.execs.of(id);
+    container.execs = service.execs.in_container(id);
     let mut found = vec![container];
     if request.size {
-        found = usage::measure(service, found).await?;
+        found = disk_usage::measure(service, found).await?;
     }
     found.pop().ok_or_else(|| Status::internal("the container disappeared while its size was being measured"))
 }
 
 /// Replaces the container IDs in `--link` targets with container names for display.
-fn name_links(containers: &Containers, network: &mut NetworkMode) {
+fn resolve_link_names(containers: &ContainerManager, network: &mut NetworkMode) {
     let NetworkMode::Networks(specs) = network else { return };
     for linked in specs.iter_mut().flat_map(|spec| spec.links.values_mut()) {
         // Links in a Compose project refer to service names and are left unchanged.
@@ -205,7 +214,7 @@ fn name_links(containers: &Containers, network: &mut NetworkMode) {
 pub async fn wait_container(
     service: &NodeService,
     request: wire::WaitContainerRequest,
-) -> Result<wire::WaitContainerReply, Status> {
+) -> Result<wire::WaitContainerResponse, Status> {
     let condition = match request.condition() {
         wire::WaitCondition::NotRunning => WaitCondition::NotRunning,
         wire::WaitCondition::NextExit => WaitCondition::NextExit,
@@ -213,24 +222,24 @@ pub async fn wait_container(
     };
     let id = service.resolve(&request.container)?;
     let waited = service.containers().wait(id, condition).await?;
-    Ok(wire::WaitContainerReply { exit_code: waited.exit_code, error: waited.error })
+    Ok(wire::WaitContainerResponse { exit_code: waited.exit_code, error: waited.error })
 }
 
 pub async fn resize_container(
     service: &NodeService,
     request: wire::ResizeContainerRequest,
-) -> Result<wire::ResizeContainerReply, Status> {
+) -> Result<wire::ResizeContainerResponse, Status> {
     let id = service.resolve(&request.container)?;
     let size = request.size.ok_or_else(|| Status::invalid_argument("the request has no terminal size"))?;
     let bundle = service.containers().bundle(id);
     shim_client::resize(&bundle, terminal_size(size)?).await.map_err(crate::Error::from)?;
-    tell_size(service.containers(), id, size);
-    Ok(wire::ResizeContainerReply {})
+    emit_resize_event(service.containers(), id, size);
+    Ok(wire::ResizeContainerResponse {})
 }
 
 /// Emits a `resize` event for a container's terminal.
-pub fn tell_size(containers: &Containers, id: ContainerId, size: wire::TerminalSize) {
-    containers.tell(id, "resize", &[("height", size.rows.to_string()), ("width", size.columns.to_string())]);
+pub fn emit_resize_event(containers: &ContainerManager, id: ContainerId, size: wire::TerminalSize) {
+    containers.emit_event(id, "resize", &[("height", size.rows.to_string()), ("width", size.columns.to_string())]);
 }
 
 #[cfg(test)]
@@ -238,7 +247,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn labels_must_all_fit() {
+    fn all_label_filters_must_match() {
         let map = |pairs: &[(&str, &str)]| {
             pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect::<BTreeMap<_, _>>()
         };

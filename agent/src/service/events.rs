@@ -9,23 +9,26 @@ use tokio::sync::{broadcast, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::{NodeService, Outgoing};
+use super::{NodeService, ResponseStream};
 use crate::clock;
-use crate::events::Happening;
+use crate::events::NodeEvent;
 use crate::events::filter::Filters;
 
 /// Number of messages buffered for a slow client. A client that also overruns the event backlog gets an error about
 /// missed events.
-const AHEAD: usize = 64;
+const CHANNEL_CAPACITY: usize = 64;
 
-pub async fn events(service: &NodeService, request: wire::EventsRequest) -> Result<Outgoing<wire::Event>, Status> {
+pub async fn events(
+    service: &NodeService,
+    request: wire::EventsRequest,
+) -> Result<ResponseStream<wire::Event>, Status> {
     let wire::EventsRequest { since, until, filters } = request;
     let filters = Filters::new(filters.into_iter().map(|(key, values)| (key, values.values)).collect())?;
-    let (past, present) = service.containers().events().follow(since.map(Timestamp));
-    let (sender, receiver) = mpsc::channel(AHEAD);
+    let (past, live) = service.containers().events().follow(since.map(Timestamp));
+    let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
     tokio::spawn(async move {
         let until = until.map(Timestamp);
-        let served = serve(past, present, until, &filters, &sender);
+        let served = serve(past, live, until, &filters, &sender);
         let ended = match until {
             Some(until) => tokio::time::timeout(time_until(until), served).await.unwrap_or(Ok(())),
             None => served.await,
@@ -44,13 +47,13 @@ fn time_until(until: Timestamp) -> Duration {
 }
 
 async fn serve(
-    past: Vec<Arc<Happening>>,
-    mut present: broadcast::Receiver<Arc<Happening>>,
+    past: Vec<Arc<NodeEvent>>,
+    mut live: broadcast::Receiver<Arc<NodeEvent>>,
     until: Option<Timestamp>,
     filters: &Filters,
     sender: &mpsc::Sender<Result<wire::Event, Status>>,
 ) -> Result<(), Status> {
-    let wanted = |event: &Happening| until.is_none_or(|until| event.at <= until) && filters.fit(event);
+    let wanted = |event: &NodeEvent| until.is_none_or(|until| event.at <= until) && filters.matches(event);
     for event in past.iter().filter(|event| wanted(event)) {
         if sender.send(Ok(message(event))).await.is_err() {
             return Ok(());
@@ -61,7 +64,7 @@ async fn serve(
     }
     loop {
         let event = tokio::select! {
-            event = present.recv() => event,
+            event = live.recv() => event,
             () = sender.closed() => return Ok(()),
         };
         match event {
@@ -81,11 +84,11 @@ async fn serve(
     }
 }
 
-fn message(event: &Happening) -> wire::Event {
-    let Happening { at, kind, action, id, attributes } = event;
+fn message(event: &NodeEvent) -> wire::Event {
+    let NodeEvent { at, kind, action, id, attributes } = event;
     wire::Event {
         at: at.0,
-        r#type: kind.word().into(),
+        r#type: kind.as_str().into(),
         action: action.clone(),
         id: id.clone(),
         attributes: attributes.clone().into_iter().collect(),

@@ -14,19 +14,19 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use super::session::{End, Input, Sender, output, pump_output, spawn_input};
-use super::{NodeService, Outgoing, terminal_size};
+use super::stdio::{Input, OutputEnd, OutputSender, output, pump_output, spawn_input};
+use super::{NodeService, ResponseStream, terminal_size};
 use crate::Error;
-use crate::containers::Containers;
+use crate::containers::ContainerManager;
 use crate::shim_client::{self, Session, SessionOutput};
 
 /// Number of messages buffered for a slow client. When the buffer is full, the process blocks.
-const AHEAD: usize = 8;
+const CHANNEL_CAPACITY: usize = 8;
 
 pub async fn exec(
     service: &NodeService,
     mut inputs: Streaming<wire::ExecInput>,
-) -> Result<Outgoing<wire::StreamOutput>, Status> {
+) -> Result<ResponseStream<wire::StreamOutput>, Status> {
     let first = inputs.message().await?.and_then(|message| message.input);
     let Some(exec_input::Input::Start(start)) = first else {
         return Err(Status::invalid_argument("the first exec message must be a start message"));
@@ -43,111 +43,117 @@ pub async fn exec(
     }
     let (detach, tty) = (start.detach, start.tty);
     let bundle = service.containers().bundle(id);
-    let noted = Noted::create(service, id, &start.args)?;
+    let tracker = ExecTracker::create(service, id, &start.args)?;
     let own = if tty { environment(&bundle).await } else { Vec::new() };
-    let pipes = service.desk.redeem(&start.pipes_ticket);
+    let pipes = service.pipe_broker.redeem(&start.pipes_ticket);
     let (session, _) = shim_client::exec_with(&bundle, exec_request(start, &own)?, pipes).await.map_err(Error::from)?;
-    noted.started();
-    let (sender, receiver) = mpsc::channel(AHEAD);
+    tracker.started();
+    let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
     // This cannot fail, because the channel is new and empty.
     let _ = sender.try_send(Ok(output(Output::Started(true))));
     if detach {
-        tokio::spawn(noted.unheard(session.output));
+        tokio::spawn(tracker.wait_detached(session.output));
     } else {
-        tokio::spawn(serve(session, tty, inputs, sender, noted));
+        tokio::spawn(serve(session, tty, inputs, sender, tracker));
     }
     Ok(ReceiverStream::new(receiver))
 }
 
-async fn serve(mut session: Session, tty: bool, inputs: Streaming<wire::ExecInput>, sender: Sender, noted: Noted) {
-    let feeder = spawn_input(inputs, session.input, read, sender.clone());
+async fn serve(
+    mut session: Session,
+    tty: bool,
+    inputs: Streaming<wire::ExecInput>,
+    sender: OutputSender,
+    tracker: ExecTracker,
+) {
+    let input_task = spawn_input(inputs, session.input, parse_input, sender.clone());
     let last = match pump_output(&mut session.output, &sender).await {
-        End::Exited(code) => {
-            noted.ended(code);
+        OutputEnd::Exited(code) => {
+            tracker.exited(code);
             Ok(output(Output::ExitCode(code.into())))
         }
-        End::Closed => Err(Status::aborted("the container stopped, which terminated the exec process")),
-        End::Failed(status) => Err(status),
-        End::ClientGone => {
-            noted.tell("exec_detach", &[]);
+        OutputEnd::Closed => Err(Status::aborted("the container stopped, which terminated the exec process")),
+        OutputEnd::Failed(status) => Err(status),
+        OutputEnd::ClientGone => {
+            tracker.emit_event("exec_detach", &[]);
             // As in Docker, the process keeps running and sees end of file on stdin.
             let end_input = async {
-                if let (Ok(mut input), false) = (feeder.await, tty) {
+                if let (Ok(mut input), false) = (input_task.await, tty) {
                     // The process may already have exited.
                     let _ = input.close_stdin().await;
                 }
             };
-            tokio::join!(noted.unheard(session.output), end_input);
+            tokio::join!(tracker.wait_detached(session.output), end_input);
             return;
         }
     };
-    feeder.abort();
+    input_task.abort();
     // The client may have disconnected.
     let _ = sender.send(last).await;
 }
 
 /// The execs whose exit is being awaited, as pairs of container ID and exec ID.
 #[derive(Debug, Default)]
-pub struct Execs(Mutex<BTreeSet<(ContainerId, String)>>);
+pub struct ActiveExecs(Mutex<BTreeSet<(ContainerId, String)>>);
 
-impl Execs {
+impl ActiveExecs {
     fn all(&self) -> MutexGuard<'_, BTreeSet<(ContainerId, String)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the IDs of the active execs in a container.
-    pub fn of(&self, container: ContainerId) -> Vec<String> {
+    pub fn in_container(&self, container: ContainerId) -> Vec<String> {
         self.all().iter().filter(|(of, _)| *of == container).map(|(_, id)| id.clone()).collect()
     }
 }
 
 /// Emits the events of one exec and lists it as active until dropped.
-struct Noted {
-    containers: Containers,
-    execs: Arc<Execs>,
+struct ExecTracker {
+    containers: ContainerManager,
+    execs: Arc<ActiveExecs>,
     container: ContainerId,
     id: String,
     command: String,
 }
 
-impl Drop for Noted {
+impl Drop for ExecTracker {
     fn drop(&mut self) {
         self.execs.all().remove(&(self.container, std::mem::take(&mut self.id)));
     }
 }
 
-impl Noted {
+impl ExecTracker {
     fn create(service: &NodeService, container: ContainerId, args: &[String]) -> Result<Self, Status> {
         let id = ContainerId::from_random(crate::random::bits256()?).to_string();
         let (containers, execs) = (service.containers().clone(), service.execs.clone());
         execs.all().insert((container, id.clone()));
-        let noted = Self { containers, execs, container, id, command: args.join(" ") };
-        noted.tell(&format!("exec_create: {}", noted.command), &[]);
-        Ok(noted)
+        let tracker = Self { containers, execs, container, id, command: args.join(" ") };
+        tracker.emit_event(&format!("exec_create: {}", tracker.command), &[]);
+        Ok(tracker)
     }
 
-    fn tell(&self, action: &str, more: &[(&str, String)]) {
+    fn emit_event(&self, action: &str, attributes: &[(&str, String)]) {
         let own = [("execID", self.id.clone())];
-        self.containers.tell(self.container, action, &[&own, more].concat());
+        self.containers.emit_event(self.container, action, &[&own, attributes].concat());
     }
 
     fn started(&self) {
-        self.tell(&format!("exec_start: {}", self.command), &[]);
+        self.emit_event(&format!("exec_start: {}", self.command), &[]);
     }
 
-    fn ended(self, code: u8) {
-        self.tell("exec_die", &[("exitCode", code.to_string())]);
+    fn exited(self, code: u8) {
+        self.emit_event("exec_die", &[("exitCode", code.to_string())]);
     }
 
     /// Discards the output of a detached process and emits an event when it exits.
-    async fn unheard(self, mut output: SessionOutput) {
+    async fn wait_detached(self, mut output: SessionOutput) {
         if let Ok((code, _)) = output.collect(0).await {
-            self.ended(code);
+            self.exited(code);
         }
     }
 }
 
-fn read(message: wire::ExecInput) -> Option<Input> {
+fn parse_input(message: wire::ExecInput) -> Option<Input> {
     match message.input? {
         exec_input::Input::Start(_) => None,
         exec_input::Input::Stdin(bytes) => Some(Input::Stdin(bytes)),
@@ -212,19 +218,19 @@ mod tests {
     }
 
     #[test]
-    fn a_command_is_needed() {
+    fn command_is_required() {
         assert!(exec_request(start(&[]), &[]).is_err());
         assert!(exec_request(start(&[""]), &[]).is_err());
     }
 
     #[test]
-    fn what_is_not_said_is_left_to_the_container() {
+    fn unset_options_default_to_the_containers() {
         let request = exec_request(wire::ExecStart { user: Some(String::new()), ..start(&["sh"]) }, &[]).unwrap();
         assert_eq!((request.user, request.cwd, request.env), (None, None, Vec::<String>::new()));
     }
 
     #[test]
-    fn a_terminal_has_a_type_and_a_size() {
+    fn tty_sets_term_and_size() {
         let size = Some(wire::TerminalSize { rows: 24, columns: 80 });
         let with_terminal = || wire::ExecStart { tty: true, size, detach: true, stdin: true, ..start(&["sh"]) };
         let request = exec_request(with_terminal(), &["TERMINFO=/usr/share/terminfo".into()]).unwrap();

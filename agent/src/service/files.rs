@@ -3,74 +3,74 @@
 use api::files as wire;
 use api::files::files_server::Files;
 use image::Reference;
+use image::fs_archive::ChangeKind;
 use image::manifest::RunConfig;
 use image::store::CommitOptions;
-use image::tree::ChangeKind;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::upload::Upload;
-use super::{NodeService, Outgoing, Reply, blocking};
-use crate::containers::{FileTask, Reach};
-use crate::files::path::{archive_name, clean};
-use crate::files::{Answer, Output, Process, Stat, Task};
+use super::{NodeService, ResponseStream, RpcResult, blocking};
+use crate::archive::path::{archive_name, clean};
+use crate::archive::{ArchiveResponse, FileOperation, HelperProcess, Output, Stat};
+use crate::containers::{FileScope, FileTask};
 use crate::{Error, Result, bundle, clock};
 
 /// Number of chunks buffered for a slow client. When the buffer is full, the helper process blocks.
-const AHEAD: usize = 4;
+const CHANNEL_CAPACITY: usize = 4;
 /// Maximum total length in bytes of the paths that one copy may remove. The request to the helper process has a size
 /// limit.
-const REMOVE_MAX: usize = 128 << 10;
+const MAX_REMOVE_BYTES: usize = 128 << 10;
 /// Maximum number of filesystem changes per message.
-const BATCH: usize = 500;
+const CHANGES_PER_MESSAGE: usize = 500;
 
 #[tonic::async_trait]
 impl Files for NodeService {
-    type CopyFromStream = Outgoing<wire::CopyFromReply>;
-    type ListChangesStream = Outgoing<wire::ListChangesReply>;
-    type ExportStream = Outgoing<wire::Chunk>;
+    type CopyFromStream = ResponseStream<wire::CopyFromResponse>;
+    type ListChangesStream = ResponseStream<wire::ListChangesResponse>;
+    type ExportStream = ResponseStream<wire::Chunk>;
 
-    async fn stat_path(&self, request: Request<wire::StatPathRequest>) -> Reply<wire::PathStat> {
+    async fn stat_path(&self, request: Request<wire::StatPathRequest>) -> RpcResult<wire::PathStat> {
         let wire::StatPathRequest { container, path } = request.into_inner();
         let id = self.resolve(&container)?;
         let path = clean(&path);
         let name = archive_name(&path);
-        let task = self.containers().files(id, Reach::Seen, Task::Stat { path }).await?;
-        match task.process.end().await? {
-            Answer::Stat(stat) => Ok(Response::new(path_stat(name, stat))),
+        let task = self.containers().files(id, FileScope::Read, FileOperation::Stat { path }).await?;
+        match task.process.wait().await? {
+            ArchiveResponse::Stat(stat) => Ok(Response::new(path_stat(name, stat))),
             other => Err(Status::internal(format!("unexpected response to a stat request: {other:?}"))),
         }
     }
 
-    async fn copy_from(&self, request: Request<wire::CopyFromRequest>) -> Reply<Self::CopyFromStream> {
-        use wire::copy_from_reply::Part;
+    async fn copy_from(&self, request: Request<wire::CopyFromRequest>) -> RpcResult<Self::CopyFromStream> {
+        use wire::copy_from_response::Part;
         let wire::CopyFromRequest { container, path } = request.into_inner();
         let id = self.resolve(&container)?;
         let path = clean(&path);
         let name = archive_name(&path);
-        let pack = Task::Pack { path, name: name.clone() };
-        let mut task = self.containers().files(id, Reach::Seen, pack).await?;
+        let pack = FileOperation::Pack { path, name: name.clone() };
+        let mut task = self.containers().files(id, FileScope::Read, pack).await?;
         let Some(stat) = task.output.line::<Stat>().await else {
             return Err(task
                 .process
-                .end()
+                .wait()
                 .await
                 .map(|_| Status::internal("nothing was copied"))
                 .unwrap_or_else(Status::from));
         };
-        let (sender, receiver) = mpsc::channel(AHEAD);
-        let reply = |part| wire::CopyFromReply { part: Some(part) };
+        let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
+        let reply = |part| wire::CopyFromResponse { part: Some(part) };
         let first = reply(Part::Stat(path_stat(name, stat)));
         // The channel is empty, so this does not block.
         let _ = sender.send(Ok(first)).await;
-        self.containers().tell(id, "archive-path", &[]);
+        self.containers().emit_event(id, "archive-path", &[]);
         tokio::spawn(pump(task, sender, move |chunk| reply(Part::Chunk(chunk))));
         Ok(Response::new(ReceiverStream::new(receiver)))
     }
 
-    async fn copy_to(&self, request: Request<Streaming<wire::CopyToRequest>>) -> Reply<wire::CopyToReply> {
+    async fn copy_to(&self, request: Request<Streaming<wire::CopyToRequest>>) -> RpcResult<wire::CopyToResponse> {
         use wire::copy_to_request::Part;
         let mut stream = request.into_inner();
         let Some(Part::Header(header)) = stream.message().await?.and_then(|message| message.part) else {
@@ -78,20 +78,20 @@ impl Files for NodeService {
         };
         let id = self.resolve(&header.container)?;
         let wire::CopyToHeader { container: _, path, keep_owners, replace, remove, keep_directories } = header;
-        if remove.iter().map(Vec::len).sum::<usize>() > REMOVE_MAX {
+        if remove.iter().map(Vec::len).sum::<usize>() > MAX_REMOVE_BYTES {
             return Err(Status::invalid_argument(format!(
-                "the paths to remove in one copy must not exceed {REMOVE_MAX} bytes"
+                "the paths to remove in one copy must not exceed {MAX_REMOVE_BYTES} bytes"
             )));
         }
         let remove = remove.iter().map(|path| clean(path)).collect();
-        let extract = Task::Extract { path: clean(&path), keep_owners, replace, keep_directories, remove };
-        let FileTask { mut process, output: _output, alone: _alone, hold: _hold } =
-            self.containers().files(id, Reach::Written, extract).await?;
+        let extract = FileOperation::Extract { path: clean(&path), keep_owners, replace, keep_directories, remove };
+        let FileTask { mut process, output: _output, start_lock: _alone, mount_guard: _hold } =
+            self.containers().files(id, FileScope::Write, extract).await?;
         send(&mut process, &mut stream).await?;
-        match process.end().await? {
-            Answer::Extracted(done) => {
-                self.containers().tell(id, "extract-to-dir", &[]);
-                Ok(Response::new(wire::CopyToReply {
+        match process.wait().await? {
+            ArchiveResponse::Extracted(done) => {
+                self.containers().emit_event(id, "extract-to-dir", &[]);
+                Ok(Response::new(wire::CopyToResponse {
                     entries: done.entries,
                     bytes: done.bytes,
                     dropped_attributes: done.dropped_attributes,
@@ -101,33 +101,33 @@ impl Files for NodeService {
         }
     }
 
-    async fn list_changes(&self, request: Request<wire::ListChangesRequest>) -> Reply<Self::ListChangesStream> {
+    async fn list_changes(&self, request: Request<wire::ListChangesRequest>) -> RpcResult<Self::ListChangesStream> {
         let id = self.resolve(&request.into_inner().container)?;
-        let task = self.containers().files(id, Reach::Layers, Task::Changes).await?;
-        let (sender, receiver) = mpsc::channel(AHEAD);
-        tokio::spawn(tell_changes(task, sender));
+        let task = self.containers().files(id, FileScope::Layers, FileOperation::Changes).await?;
+        let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
+        tokio::spawn(send_changes(task, sender));
         Ok(Response::new(ReceiverStream::new(receiver)))
     }
 
-    async fn export(&self, request: Request<wire::ExportRequest>) -> Reply<Self::ExportStream> {
+    async fn export(&self, request: Request<wire::ExportRequest>) -> RpcResult<Self::ExportStream> {
         let id = self.resolve(&request.into_inner().container)?;
-        let pack = Task::Pack { path: b"/".to_vec(), name: Vec::new() };
-        let mut task = self.containers().files(id, Reach::Own, pack).await?;
+        let pack = FileOperation::Pack { path: b"/".to_vec(), name: Vec::new() };
+        let mut task = self.containers().files(id, FileScope::RootfsOnly, pack).await?;
         if task.output.line::<Stat>().await.is_none() {
             return Err(task
                 .process
-                .end()
+                .wait()
                 .await
                 .map(|_| Status::internal("nothing was exported"))
                 .unwrap_or_else(Status::from));
         }
-        self.containers().tell(id, "export", &[]);
-        let (sender, receiver) = mpsc::channel(AHEAD);
+        self.containers().emit_event(id, "export", &[]);
+        let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
         tokio::spawn(pump(task, sender, |data| wire::Chunk { data }));
         Ok(Response::new(ReceiverStream::new(receiver)))
     }
 
-    async fn commit(&self, request: Request<wire::CommitRequest>) -> Reply<wire::CommitReply> {
+    async fn commit(&self, request: Request<wire::CommitRequest>) -> RpcResult<wire::CommitResponse> {
         let wire::CommitRequest { container, reference, author, message, changes, pause } = request.into_inner();
         let id = self.resolve(&container)?;
         let record = self.containers().record(id)?;
@@ -142,43 +142,45 @@ impl Files for NodeService {
             name,
             author: author.filter(|text| !text.is_empty()),
             message: message.filter(|text| !text.is_empty()),
-            config: bundle::committed(&record, &parent.config.config),
+            config: bundle::commit_run_config(&record, &parent.config.config),
             changes,
             created_by: record.args.join(" "),
             now: clock::wall().0.div_euclid(1_000_000_000),
         };
         // Validate the instructions before freezing the container.
-        let mut trial: RunConfig = options.config.clone();
+        let mut scratch_config: RunConfig = options.config.clone();
         options
             .changes
             .iter()
-            .try_for_each(|change| image::dockerfile::apply_change(&mut trial, change))
+            .try_for_each(|change| image::dockerfile::apply_change(&mut scratch_config, change))
             .map_err(Error::from)?;
-        let made = self.make_image(id, parent, options);
-        let image = if pause { self.containers().frozen(id, made).await? } else { made.await? };
-        let more = [("comment", comment), ("imageID", image.to_string()), ("imageRef", named)];
-        self.containers().tell(id, "commit", &more);
-        Ok(Response::new(wire::CommitReply { id: image.to_string() }))
+        let created = self.commit_image(id, parent, options);
+        let image = if pause { self.containers().while_paused(id, created).await? } else { created.await? };
+        let attributes = [("comment", comment), ("imageID", image.to_string()), ("imageRef", named)];
+        self.containers().emit_event(id, "commit", &attributes);
+        Ok(Response::new(wire::CommitResponse { id: image.to_string() }))
     }
 }
 
 impl NodeService {
-    async fn make_image(
+    async fn commit_image(
         &self,
         id: model::ContainerId,
         parent: image::store::Image,
         options: CommitOptions,
     ) -> Result<image::Digest> {
-        let task =
-            self.containers().files(id, Reach::Layers, Task::Layer { mount_points: Vec::new(), newest: None }).await?;
+        let task = self
+            .containers()
+            .files(id, FileScope::Layers, FileOperation::Layer { mount_points: Vec::new(), newest: None })
+            .await?;
         let (failed, failure) = oneshot::channel();
-        let layer = Upload::of_task(task, failed);
+        let layer = Upload::from_task(task, failed);
         let images = self.containers().images().clone();
-        let made = blocking("creating an image", move || Ok(images.commit(&parent, layer, options)?)).await;
+        let created = blocking("creating an image", move || Ok(images.commit(&parent, layer, options)?)).await;
         // The error from reading the container's files is more informative than the resulting truncated layer.
-        match (made, failure.await) {
+        match (created, failure.await) {
             (Err(_), Ok(error)) => Err(error),
-            (made, _) => made,
+            (created, _) => created,
         }
     }
 }
@@ -194,25 +196,25 @@ async fn pump<T>(mut task: FileTask, sender: mpsc::Sender<Result<T, Status>>, wr
             return;
         }
     }
-    let FileTask { process, output: _output, alone: _alone, hold: _hold } = task;
+    let FileTask { process, output: _output, start_lock: _alone, mount_guard: _hold } = task;
     finish(process, &sender).await;
 }
 
-async fn finish<T>(process: Process, sender: &mpsc::Sender<Result<T, Status>>) {
-    if let Err(error) = process.end().await {
+async fn finish<T>(process: HelperProcess, sender: &mpsc::Sender<Result<T, Status>>) {
+    if let Err(error) = process.wait().await {
         // The client may have disconnected.
         let _ = sender.send(Err(error.into())).await;
     }
 }
 
-async fn tell_changes(task: FileTask, sender: mpsc::Sender<Result<wire::ListChangesReply, Status>>) {
-    let FileTask { process, mut output, alone: _alone, hold: _hold } = task;
+async fn send_changes(task: FileTask, sender: mpsc::Sender<Result<wire::ListChangesResponse, Status>>) {
+    let FileTask { process, mut output, start_lock: _alone, mount_guard: _hold } = task;
     loop {
         let changes = next_changes(&mut output).await;
         if changes.is_empty() {
             break;
         }
-        if sender.send(Ok(wire::ListChangesReply { changes })).await.is_err() {
+        if sender.send(Ok(wire::ListChangesResponse { changes })).await.is_err() {
             return;
         }
     }
@@ -221,7 +223,7 @@ async fn tell_changes(task: FileTask, sender: mpsc::Sender<Result<wire::ListChan
 
 async fn next_changes(output: &mut Output) -> Vec<wire::Change> {
     let mut changes = Vec::new();
-    while changes.len() < BATCH
+    while changes.len() < CHANGES_PER_MESSAGE
         && let Some((kind, path)) = output.line::<(ChangeKind, Vec<u8>)>().await
     {
         let kind = match kind {
@@ -236,7 +238,7 @@ async fn next_changes(output: &mut Output) -> Vec<wire::Change> {
 
 /// Streams a client's archive to the helper process. If the client disconnects, the process must not treat that as the
 /// end of the archive.
-async fn send(process: &mut Process, stream: &mut Streaming<wire::CopyToRequest>) -> Result<(), Status> {
+async fn send(process: &mut HelperProcess, stream: &mut Streaming<wire::CopyToRequest>) -> Result<(), Status> {
     use wire::copy_to_request::Part;
     let Some(mut input) = process.input() else { return Ok(()) };
     while let Some(message) = stream.message().await? {

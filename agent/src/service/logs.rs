@@ -8,27 +8,33 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::containers::is_up;
-use super::{NodeService, Outgoing, view};
-use crate::bundle::logging::is_kept;
-use crate::containers::Containers;
+use super::{NodeService, ResponseStream, convert};
+use crate::bundle::logging::has_log_files;
+use crate::containers::ContainerManager;
 use crate::logs::{self, Collect, Query, Record, Records, Text};
 use crate::{Error, Result};
 
 /// Number of single-line messages buffered for a slow client.
-const AHEAD: usize = 256;
+const LINE_CAPACITY: usize = 256;
 /// Number of batched messages buffered for a slow client.
-const BATCHES_AHEAD: usize = 4;
+const BATCH_CAPACITY: usize = 4;
 
 /// Streams logs with one line per message, for clients that predate [`read_logs`].
-pub async fn logs(service: &NodeService, request: wire::LogsRequest) -> Result<Outgoing<wire::LogRecord>, Status> {
-    let messages = |records: Vec<Record>| records.into_iter().map(view::log_record).collect();
-    Ok(forward(open(service, &request, Records::default())?, AHEAD, messages))
+pub async fn logs(
+    service: &NodeService,
+    request: wire::LogsRequest,
+) -> Result<ResponseStream<wire::LogRecord>, Status> {
+    let messages = |records: Vec<Record>| records.into_iter().map(convert::log_record).collect();
+    Ok(forward(open(service, &request, Records::default())?, LINE_CAPACITY, messages))
 }
 
 /// Streams logs in batches of lines that are already formatted for display.
-pub async fn read_logs(service: &NodeService, request: wire::LogsRequest) -> Result<Outgoing<wire::LogBatch>, Status> {
+pub async fn logs_batched(
+    service: &NodeService,
+    request: wire::LogsRequest,
+) -> Result<ResponseStream<wire::LogBatch>, Status> {
     let collect = Text::new(request.timestamps, request.details);
-    Ok(forward(open(service, &request, collect)?, BATCHES_AHEAD, |runs| vec![view::log_batch(runs)]))
+    Ok(forward(open(service, &request, collect)?, BATCH_CAPACITY, |runs| vec![convert::log_batch(runs)]))
 }
 
 fn open<C: Collect>(
@@ -39,7 +45,7 @@ fn open<C: Collect>(
     let containers = service.containers();
     let id = service.resolve(&request.container)?;
     let container = containers.get(id)?;
-    if !is_kept(&container.spec.log) {
+    if !has_log_files(&container.spec.log) {
         return Err(Error::NoLog { name: container.name }.into());
     }
     if !request.stdout && !request.stderr {
@@ -54,7 +60,7 @@ fn open<C: Collect>(
     };
     let path = containers.log_path(id);
     Ok(match request.follow {
-        true => logs::follow(path, query, collect, ended(containers, id)),
+        true => logs::follow(path, query, collect, wait_stopped(containers, id)),
         false => logs::read(path, query, collect),
     })
 }
@@ -62,10 +68,10 @@ fn open<C: Collect>(
 /// Converts log batches to messages and streams them to the client.
 fn forward<B: Send + 'static, T: Send + 'static>(
     mut batches: mpsc::Receiver<Result<B>>,
-    ahead: usize,
+    capacity: usize,
     messages: impl Fn(B) -> Vec<T> + Send + 'static,
-) -> Outgoing<T> {
-    let (sender, receiver) = mpsc::channel(ahead);
+) -> ResponseStream<T> {
+    let (sender, receiver) = mpsc::channel(capacity);
     tokio::spawn(async move {
         while let Some(batch) = batches.recv().await {
             let messages: Vec<Result<T, Status>> = match batch {
@@ -83,7 +89,7 @@ fn forward<B: Send + 'static, T: Send + 'static>(
 }
 
 /// Returns a future that resolves when the container is neither running nor about to restart.
-pub fn ended(containers: &Containers, id: ContainerId) -> impl Future<Output = ()> + Send + 'static {
+pub fn wait_stopped(containers: &ContainerManager, id: ContainerId) -> impl Future<Output = ()> + Send + 'static {
     let mut events = containers.subscribe();
     let containers = containers.clone();
     async move {

@@ -4,13 +4,15 @@
 //! - [`logs`], [`attach`], [`exec`]: streams, built on [`session`].
 //! - [`files`]: `orca.files.v1.Files`, built on [`crate::files`].
 //! - [`build`]: the Dockerfile builder.
-//! - [`images`], [`upload`], [`volumes`], [`networks`], [`usage`]: images, volumes, networks and disk usage.
+//! - [`images`], [`upload`], [`volumes`], [`networks`], [`disk_usage`]: images, volumes, networks and disk usage.
 //! - [`node`], [`preflight`], [`reset`]: operations on the entire node.
-//! - [`status`], [`view`]: pure conversions of errors to gRPC statuses and of agent state to messages.
+//! - [`status`], [`convert`]: pure conversions of errors to gRPC statuses and of agent state to messages.
 
 mod attach;
 mod build;
 mod containers;
+mod convert;
+mod disk_usage;
 mod events;
 mod exec;
 mod files;
@@ -20,18 +22,16 @@ mod networks;
 mod node;
 mod preflight;
 mod reset;
-mod session;
 mod stats;
 pub mod status;
+mod stdio;
 mod upload;
-mod usage;
-mod view;
 mod volumes;
 
 pub use build::clean_up as clean_up_builds;
 pub use containers::is_up;
 pub use images::ImagesService;
-pub use networks::{create_request, prunes};
+pub use networks::{matches_prune_filters, parse_create_request};
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -45,22 +45,22 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::Error;
-use crate::bypass::Desk;
-use crate::containers::Containers;
-use crate::network::Networks;
+use crate::containers::ContainerManager;
+use crate::exec_fastpath::PipeBroker;
+use crate::network::NetworkController;
 
 /// A server-streaming response. The channel is bounded, so a slow client applies backpressure.
-type Outgoing<T> = ReceiverStream<Result<T, Status>>;
+type ResponseStream<T> = ReceiverStream<Result<T, Status>>;
 /// The result of an RPC handler.
-type Reply<T> = Result<Response<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 
 /// The dependencies of [`NodeService`].
 #[derive(Clone)]
 pub struct NodeParts {
     /// The container manager, which also gives access to images and volumes.
-    pub containers: Containers,
+    pub containers: ContainerManager,
     /// The network controller. It has the ports that services publish and is torn down on reset.
-    pub networks: Arc<Networks>,
+    pub networks: Arc<NetworkController>,
     /// The node's current ID.
     pub id: crate::session::CurrentId,
     /// The description that the node reports about itself.
@@ -75,18 +75,18 @@ pub struct NodeParts {
 #[derive(Clone)]
 pub struct NodeService {
     parts: Arc<NodeParts>,
-    execs: Arc<exec::Execs>,
-    desk: Arc<Desk>,
+    execs: Arc<exec::ActiveExecs>,
+    pipe_broker: Arc<PipeBroker>,
 }
 
 impl NodeService {
     pub fn new(parts: NodeParts) -> Self {
-        Self { parts: Arc::new(parts), execs: Arc::default(), desk: Arc::default() }
+        Self { parts: Arc::new(parts), execs: Arc::default(), pipe_broker: Arc::default() }
     }
 
     /// Returns the broker from which local clients get pipes for their execs.
-    pub fn desk(&self) -> Arc<Desk> {
-        self.desk.clone()
+    pub fn pipe_broker(&self) -> Arc<PipeBroker> {
+        self.pipe_broker.clone()
     }
 
     /// Wraps the service in a tonic server with the same message size limit as clients use.
@@ -99,7 +99,7 @@ impl NodeService {
         FilesServer::new(self.clone()).max_decoding_message_size(api::client::MESSAGE_MAX)
     }
 
-    fn containers(&self) -> &Containers {
+    fn containers(&self) -> &ContainerManager {
         &self.parts.containers
     }
 
@@ -119,11 +119,11 @@ async fn blocking<T: Send + 'static>(
 
 /// Converts a terminal size to the shim's type.
 fn terminal_size(size: wire::TerminalSize) -> Result<model::shim::TerminalSize, Status> {
-    let fit = |value: u32| {
+    let to_u16 = |value: u32| {
         u16::try_from(value)
             .map_err(|_| Status::invalid_argument(format!("a terminal cannot have {value} rows or columns")))
     };
-    Ok(model::shim::TerminalSize { rows: fit(size.rows)?, cols: fit(size.columns)? })
+    Ok(model::shim::TerminalSize { rows: to_u16(size.rows)?, cols: to_u16(size.columns)? })
 }
 
 /// Implements each RPC by calling the function of the same name in the given submodule.
@@ -131,14 +131,14 @@ macro_rules! delegate {
     ($($module:ident :: $name:ident ($request:ty) -> $reply:ty;)+) => {
         #[tonic::async_trait]
         impl Node for NodeService {
-            type LogsStream = Outgoing<wire::LogRecord>;
-            type ReadLogsStream = Outgoing<wire::LogBatch>;
-            type AttachStream = Outgoing<wire::StreamOutput>;
-            type ExecStream = Outgoing<wire::StreamOutput>;
-            type StatsStream = Outgoing<wire::StatsReply>;
-            type EventsStream = Outgoing<wire::Event>;
+            type LogsStream = ResponseStream<wire::LogRecord>;
+            type LogsBatchedStream = ResponseStream<wire::LogBatch>;
+            type AttachStream = ResponseStream<wire::StreamOutput>;
+            type ExecStream = ResponseStream<wire::StreamOutput>;
+            type StatsStream = ResponseStream<wire::StatsResponse>;
+            type EventsStream = ResponseStream<wire::Event>;
 
-            $(async fn $name(&self, request: Request<$request>) -> Reply<$reply> {
+            $(async fn $name(&self, request: Request<$request>) -> RpcResult<$reply> {
                 $module::$name(self, request.into_inner()).await.map(Response::new)
             })+
         }
@@ -146,39 +146,39 @@ macro_rules! delegate {
 }
 
 delegate! {
-    node::get_node(wire::GetNodeRequest) -> wire::GetNodeReply;
-    preflight::preflight(wire::PreflightRequest) -> wire::PreflightReply;
-    reset::reset(wire::ResetRequest) -> wire::ResetReply;
-    containers::create_container(wire::CreateContainerRequest) -> wire::CreateContainerReply;
-    containers::start_container(wire::StartContainerRequest) -> wire::StartContainerReply;
-    containers::stop_container(wire::StopContainerRequest) -> wire::StopContainerReply;
-    containers::restart_container(wire::RestartContainerRequest) -> wire::RestartContainerReply;
-    containers::kill_container(wire::KillContainerRequest) -> wire::KillContainerReply;
-    containers::remove_container(wire::RemoveContainerRequest) -> wire::RemoveContainerReply;
-    containers::pause_container(wire::PauseContainerRequest) -> wire::PauseContainerReply;
-    containers::unpause_container(wire::UnpauseContainerRequest) -> wire::UnpauseContainerReply;
-    containers::rename_container(wire::RenameContainerRequest) -> wire::RenameContainerReply;
-    containers::update_container(wire::UpdateContainerRequest) -> wire::UpdateContainerReply;
-    containers::top_container(wire::TopContainerRequest) -> wire::TopContainerReply;
-    stats::stats(wire::StatsRequest) -> Outgoing<wire::StatsReply>;
-    events::events(wire::EventsRequest) -> Outgoing<wire::Event>;
-    containers::list_containers(wire::ListContainersRequest) -> wire::ListContainersReply;
+    node::get_node(wire::GetNodeRequest) -> wire::GetNodeResponse;
+    preflight::preflight(wire::PreflightRequest) -> wire::PreflightResponse;
+    reset::reset(wire::ResetRequest) -> wire::ResetResponse;
+    containers::create_container(wire::CreateContainerRequest) -> wire::CreateContainerResponse;
+    containers::start_container(wire::StartContainerRequest) -> wire::StartContainerResponse;
+    containers::stop_container(wire::StopContainerRequest) -> wire::StopContainerResponse;
+    containers::restart_container(wire::RestartContainerRequest) -> wire::RestartContainerResponse;
+    containers::kill_container(wire::KillContainerRequest) -> wire::KillContainerResponse;
+    containers::remove_container(wire::RemoveContainerRequest) -> wire::RemoveContainerResponse;
+    containers::pause_container(wire::PauseContainerRequest) -> wire::PauseContainerResponse;
+    containers::unpause_container(wire::UnpauseContainerRequest) -> wire::UnpauseContainerResponse;
+    containers::rename_container(wire::RenameContainerRequest) -> wire::RenameContainerResponse;
+    containers::update_container(wire::UpdateContainerRequest) -> wire::UpdateContainerResponse;
+    containers::top_container(wire::TopContainerRequest) -> wire::TopContainerResponse;
+    stats::stats(wire::StatsRequest) -> ResponseStream<wire::StatsResponse>;
+    events::events(wire::EventsRequest) -> ResponseStream<wire::Event>;
+    containers::list_containers(wire::ListContainersRequest) -> wire::ListContainersResponse;
     containers::inspect_container(wire::InspectContainerRequest) -> wire::Container;
-    containers::wait_container(wire::WaitContainerRequest) -> wire::WaitContainerReply;
-    containers::resize_container(wire::ResizeContainerRequest) -> wire::ResizeContainerReply;
-    logs::logs(wire::LogsRequest) -> Outgoing<wire::LogRecord>;
-    logs::read_logs(wire::LogsRequest) -> Outgoing<wire::LogBatch>;
-    attach::attach(Streaming<wire::AttachInput>) -> Outgoing<wire::StreamOutput>;
-    exec::exec(Streaming<wire::ExecInput>) -> Outgoing<wire::StreamOutput>;
-    images::import_image(Streaming<wire::ImportImageRequest>) -> wire::ImportImageReply;
-    images::load_image(Streaming<wire::LoadImageRequest>) -> wire::LoadImageReply;
-    images::list_images(wire::ListImagesRequest) -> wire::ListImagesReply;
+    containers::wait_container(wire::WaitContainerRequest) -> wire::WaitContainerResponse;
+    containers::resize_container(wire::ResizeContainerRequest) -> wire::ResizeContainerResponse;
+    logs::logs(wire::LogsRequest) -> ResponseStream<wire::LogRecord>;
+    logs::logs_batched(wire::LogsRequest) -> ResponseStream<wire::LogBatch>;
+    attach::attach(Streaming<wire::AttachInput>) -> ResponseStream<wire::StreamOutput>;
+    exec::exec(Streaming<wire::ExecInput>) -> ResponseStream<wire::StreamOutput>;
+    images::import_image(Streaming<wire::ImportImageRequest>) -> wire::ImportImageResponse;
+    images::load_image(Streaming<wire::LoadImageRequest>) -> wire::LoadImageResponse;
+    images::list_images(wire::ListImagesRequest) -> wire::ListImagesResponse;
     images::inspect_image(wire::InspectImageRequest) -> wire::Image;
-    images::missing_images(wire::MissingImagesRequest) -> wire::MissingImagesReply;
-    images::remove_image(wire::RemoveImageRequest) -> wire::RemoveImageReply;
-    volumes::list_volumes(wire::ListVolumesRequest) -> wire::ListVolumesReply;
+    images::missing_images(wire::MissingImagesRequest) -> wire::MissingImagesResponse;
+    images::remove_image(wire::RemoveImageRequest) -> wire::RemoveImageResponse;
+    volumes::list_volumes(wire::ListVolumesRequest) -> wire::ListVolumesResponse;
     volumes::create_volume(wire::CreateVolumeRequest) -> wire::Volume;
     volumes::inspect_volume(wire::InspectVolumeRequest) -> wire::Volume;
-    volumes::remove_volume(wire::RemoveVolumeRequest) -> wire::RemoveVolumeReply;
-    volumes::prune_volumes(wire::PruneVolumesRequest) -> wire::PruneVolumesReply;
+    volumes::remove_volume(wire::RemoveVolumeRequest) -> wire::RemoveVolumeResponse;
+    volumes::prune_volumes(wire::PruneVolumesRequest) -> wire::PruneVolumesResponse;
 }

@@ -8,10 +8,10 @@ use model::{IpSubnet, MacAddress, ServiceEndpoint, ServiceId, TaskId, Timestamp}
 use net::plan::Family;
 use tonic::{Request, Response, Status};
 
-use super::{NodeService, Reply};
+use super::{NodeService, RpcResult};
 use crate::containers::ContainerView;
-use crate::network::{CreateNetwork, Examination, Finding, NetworkView, ipam};
-use crate::{Error, Kind, events};
+use crate::network::{CreateNetwork, Diagnosis, Finding, NetworkView, ipam};
+use crate::{Error, ErrorCategory, events};
 
 impl NodeService {
     /// Returns a tonic server for `orca.network.v1.Networks`.
@@ -43,7 +43,7 @@ fn endpoint(container: &ContainerView, view: &NetworkView) -> wire::Endpoint {
     }
 }
 
-fn parsed<T: std::str::FromStr<Err: std::fmt::Display>>(texts: &[String], what: &str) -> Result<Vec<T>, Status> {
+fn parse_all<T: std::str::FromStr<Err: std::fmt::Display>>(texts: &[String], what: &str) -> Result<Vec<T>, Status> {
     let parse =
         |text: &String| text.parse().map_err(|error| Status::invalid_argument(format!("{what} {text:?}: {error}")));
     texts.iter().map(parse).collect()
@@ -53,7 +53,7 @@ fn parsed<T: std::str::FromStr<Err: std::fmt::Display>>(texts: &[String], what: 
 ///
 /// # Errors
 /// Returns `InvalidArgument` if a subnet, range or address is malformed.
-pub fn create_request(request: wire::CreateRequest) -> Result<CreateNetwork, Status> {
+pub fn parse_create_request(request: wire::CreateRequest) -> Result<CreateNetwork, Status> {
     let wire::CreateRequest {
         name,
         driver,
@@ -69,106 +69,115 @@ pub fn create_request(request: wire::CreateRequest) -> Result<CreateNetwork, Sta
         auxiliary,
     } = request;
     let address = |(name, text): (String, String)| {
-        let address = parsed(std::slice::from_ref(&text), "auxiliary address")?.into_iter().next();
+        let address = parse_all(std::slice::from_ref(&text), "auxiliary address")?.into_iter().next();
         Ok::<_, Status>(address.map(|address| (name, address)))
     };
     let auxiliary: Vec<_> = auxiliary.into_iter().map(address).collect::<Result<_, _>>()?;
-    let wanted = ipam::Wanted {
-        subnets: parsed::<IpSubnet>(&subnets, "subnet")?,
-        ranges: parsed(&ranges, "IP range")?,
-        gateways: parsed(&gateways, "gateway")?,
+    let ipam = ipam::IpamRequest {
+        subnets: parse_all::<IpSubnet>(&subnets, "subnet")?,
+        ranges: parse_all(&ranges, "IP range")?,
+        gateways: parse_all(&gateways, "gateway")?,
         auxiliary: auxiliary.into_iter().flatten().collect(),
     };
-    let asked = [(Family::V4, ipv4.unwrap_or(true)), (Family::V6, ipv6)];
-    let families = asked.into_iter().filter(|(_, is_asked)| *is_asked).map(|(family, _)| family).collect();
-    Ok(CreateNetwork { name, driver, options, labels, internal, attachable, families, wanted })
+    let requested = [(Family::V4, ipv4.unwrap_or(true)), (Family::V6, ipv6)];
+    let families = requested.into_iter().filter(|(_, is_enabled)| *is_enabled).map(|(family, _)| family).collect();
+    Ok(CreateNetwork { name, driver, options, labels, internal, attachable, families, ipam })
 }
 
-fn fits(labels: &BTreeMap<String, String>, filter: &wire::LabelFilter) -> bool {
+fn matches_label_filter(labels: &BTreeMap<String, String>, filter: &wire::LabelFilter) -> bool {
     let found = labels.get(&filter.key);
     let has = found.is_some_and(|found| filter.value.as_ref().is_none_or(|value| value == found));
     has != filter.negate
 }
 
 /// Returns whether a network with this creation time and these labels matches a prune request's filters.
-pub fn prunes(request: &wire::PruneRequest, made: Timestamp, labels: &BTreeMap<String, String>) -> bool {
+pub fn matches_prune_filters(
+    request: &wire::PruneRequest,
+    created_at: Timestamp,
+    labels: &BTreeMap<String, String>,
+) -> bool {
     let wire::PruneRequest { until, labels: filters } = request;
-    until.is_none_or(|until| made < Timestamp(until)) && filters.iter().all(|filter| fits(labels, filter))
+    until.is_none_or(|until| created_at < Timestamp(until))
+        && filters.iter().all(|filter| matches_label_filter(labels, filter))
 }
 
 #[tonic::async_trait]
 impl Networks for NodeService {
-    async fn create_network(&self, request: Request<wire::CreateRequest>) -> Reply<wire::CreateReply> {
-        let network = self.containers().create_network(create_request(request.into_inner())?).await?;
-        Ok(Response::new(wire::CreateReply { id: network.id.to_string(), warnings: Vec::new() }))
+    async fn create_network(&self, request: Request<wire::CreateRequest>) -> RpcResult<wire::CreateResponse> {
+        let network = self.containers().create_network(parse_create_request(request.into_inner())?).await?;
+        Ok(Response::new(wire::CreateResponse { id: network.id.to_string(), warnings: Vec::new() }))
     }
 
-    async fn list_networks(&self, _: Request<wire::ListRequest>) -> Reply<wire::ListReply> {
+    async fn list_networks(&self, _: Request<wire::ListRequest>) -> RpcResult<wire::ListResponse> {
         let networks = self.parts.networks.list().into_iter().map(|view| self.view(view)).collect();
-        Ok(Response::new(wire::ListReply { networks }))
+        Ok(Response::new(wire::ListResponse { networks }))
     }
 
-    async fn inspect_network(&self, request: Request<wire::InspectRequest>) -> Reply<wire::Network> {
+    async fn inspect_network(&self, request: Request<wire::InspectRequest>) -> RpcResult<wire::Network> {
         let view = self.parts.networks.find(&request.into_inner().network)?;
-        let assigned = self.parts.networks.assigned();
+        let assigned = self.parts.networks.assignments();
         let is_on = |endpoint: &&ServiceEndpoint| endpoint.networks.iter().any(|on| on.network == view.network.id);
         let services = assigned.endpoints.values().filter(is_on).cloned().map(Into::into).collect();
         Ok(Response::new(wire::Network { services, ..self.view(view) }))
     }
 
-    async fn remove_network(&self, request: Request<wire::RemoveRequest>) -> Reply<wire::RemoveReply> {
+    async fn remove_network(&self, request: Request<wire::RemoveRequest>) -> RpcResult<wire::RemoveResponse> {
         let wire::RemoveRequest { network, force } = request.into_inner();
         let name = match self.containers().remove_network(&network).await {
-            Err(error) if force && error.kind() == Kind::NotFound => String::new(),
+            Err(error) if force && error.kind() == ErrorCategory::NotFound => String::new(),
             done => done?,
         };
-        Ok(Response::new(wire::RemoveReply { name }))
+        Ok(Response::new(wire::RemoveResponse { name }))
     }
 
-    async fn prune_networks(&self, request: Request<wire::PruneRequest>) -> Reply<wire::PruneReply> {
+    async fn prune_networks(&self, request: Request<wire::PruneRequest>) -> RpcResult<wire::PruneResponse> {
         let request = request.into_inner();
-        let wanted = |network: &model::LocalNetwork| prunes(&request, network.created_at, &network.labels);
+        let wanted =
+            |network: &model::LocalNetwork| matches_prune_filters(&request, network.created_at, &network.labels);
         let names = self.containers().prune_networks(wanted).await?;
-        self.containers().events().record(events::Kind::Network, "prune", "", &[("reclaimed", "0".into())]);
-        Ok(Response::new(wire::PruneReply { names }))
+        self.containers().events().record(events::EventType::Network, "prune", "", &[("reclaimed", "0".into())]);
+        Ok(Response::new(wire::PruneResponse { names }))
     }
 
-    async fn connect_network(&self, request: Request<wire::ConnectRequest>) -> Reply<wire::ConnectReply> {
+    async fn connect_network(&self, request: Request<wire::ConnectRequest>) -> RpcResult<wire::ConnectResponse> {
         let wire::ConnectRequest { container, attachment } = request.into_inner();
         let attachment =
             attachment.ok_or_else(|| Status::invalid_argument("the request does not specify a network"))?;
         let id = self.resolve(&container)?;
         self.containers().connect_network(id, attachment.try_into()?).await?;
-        Ok(Response::new(wire::ConnectReply {}))
+        Ok(Response::new(wire::ConnectResponse {}))
     }
 
-    async fn examine(&self, request: Request<wire::ExamineRequest>) -> Reply<wire::ExamineReply> {
-        let services = parsed(&request.into_inner().services, "service")?.into_iter().collect();
+    async fn diagnose(&self, request: Request<wire::DiagnoseRequest>) -> RpcResult<wire::DiagnoseResponse> {
+        let services = parse_all(&request.into_inner().services, "service")?.into_iter().collect();
         let views = self.containers().list().into_iter().filter(super::is_up).collect();
-        let Examination { findings, serving } = self.parts.networks.examine(views, services).await?;
-        let finding = |Finding { hop, of, what, advice }| wire::Finding {
+        let Diagnosis { findings, serving } = self.parts.networks.diagnose(views, services).await?;
+        let finding = |Finding { hop, subject, message, advice }| wire::Finding {
             hop: hop.into(),
-            of,
-            what,
+            subject,
+            message,
             advice: advice.unwrap_or_default(),
         };
-        let behind = |(service, tasks): (ServiceId, Vec<TaskId>)| wire::Behind {
+        let backends = |(service, tasks): (ServiceId, Vec<TaskId>)| wire::ServiceBackends {
             service: service.to_string(),
             tasks: tasks.iter().map(ToString::to_string).collect(),
         };
-        Ok(Response::new(wire::ExamineReply {
+        Ok(Response::new(wire::DiagnoseResponse {
             findings: findings.into_iter().map(finding).collect(),
-            services: serving.into_iter().map(behind).collect(),
+            services: serving.into_iter().map(backends).collect(),
         }))
     }
 
-    async fn disconnect_network(&self, request: Request<wire::DisconnectRequest>) -> Reply<wire::DisconnectReply> {
+    async fn disconnect_network(
+        &self,
+        request: Request<wire::DisconnectRequest>,
+    ) -> RpcResult<wire::DisconnectResponse> {
         let wire::DisconnectRequest { network, container, force } = request.into_inner();
         let id = self.resolve(&container)?;
         match self.containers().disconnect_network(id, &network).await {
             Err(Error::NotConnected { .. }) if force => {}
             done => done?,
         }
-        Ok(Response::new(wire::DisconnectReply {}))
+        Ok(Response::new(wire::DisconnectResponse {}))
     }
 }

@@ -8,19 +8,19 @@ use tonic::Status;
 
 use super::containers::is_up;
 use super::{NodeService, blocking};
-use crate::bundle::Host;
+use crate::bundle::HostInfo;
 use crate::containers::BUILD_LABEL;
 
-pub async fn get_node(service: &NodeService, _: wire::GetNodeRequest) -> Result<wire::GetNodeReply, Status> {
+pub async fn get_node(service: &NodeService, _: wire::GetNodeRequest) -> Result<wire::GetNodeResponse, Status> {
     let parts = &service.parts;
     let mut containers = parts.containers.list();
     containers.retain(|view| !view.labels.contains_key(BUILD_LABEL));
     let store = parts.containers.images().clone();
     let images = blocking("listing images", move || Ok(store.list()?.len())).await?;
     let runtime = |(name, path): (&String, &PathBuf)| (name.clone(), path.display().to_string());
-    let default = model::LogConfig::default().over(parts.containers.default_log());
+    let default = model::LogConfig::default().with_defaults(parts.containers.default_log());
     let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
-    Ok(wire::GetNodeReply {
+    Ok(wire::GetNodeResponse {
         id: parts.id.get().to_string(),
         description: Some(parts.description.clone().into()),
         data_dir: parts.data_dir.display().to_string(),
@@ -42,7 +42,7 @@ pub async fn get_node(service: &NodeService, _: wire::GetNodeRequest) -> Result<
 }
 
 /// Returns the default security options for containers, in the format of `docker info`.
-fn security_options(host: &Host) -> Vec<String> {
+fn security_options(host: &HostInfo) -> Vec<String> {
     let options = [
         (host.default_profile, "name=apparmor"),
         (true, "name=seccomp,profile=builtin"),
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn distributions_say_their_names() {
+    fn pretty_name_is_parsed_from_os_release() {
         assert_eq!(pretty_name("ID=debian\nPRETTY_NAME=\"Debian GNU/Linux 12\"\n"), "Debian GNU/Linux 12");
         assert_eq!(pretty_name(""), "");
     }

@@ -17,39 +17,42 @@ use crate::containers::mount_warnings;
 use crate::network::plan::ports_clash;
 
 /// The ports that one service or container publishes on this node.
-struct Published {
+struct PublishedPorts {
     /// The name of the service or container.
     holder: String,
     ports: Vec<PortSpec>,
 }
 
-pub async fn preflight(service: &NodeService, request: wire::PreflightRequest) -> Result<wire::PreflightReply, Status> {
+pub async fn preflight(
+    service: &NodeService,
+    request: wire::PreflightRequest,
+) -> Result<wire::PreflightResponse, Status> {
     let specs =
         request.services.into_iter().map(TryInto::try_into).collect::<Result<Vec<ServiceSpec>, api::Error>>()?;
     let published = published(service);
     let publishes = specs.iter().any(|spec| !spec.ports.is_empty());
     let mut warnings = warnings(&specs, service.parts.networks.creation_warnings(publishes).await);
-    let elsewhere = specs.iter().filter(|spec| !spec.ports.is_empty()).filter_map(|spec| {
-        let network = service.parts.networks.all_elsewhere(&spec.network)?;
+    let unpublishable = specs.iter().filter(|spec| !spec.ports.is_empty()).filter_map(|spec| {
+        let network = service.parts.networks.first_if_none_host_routed(&spec.network)?;
         Some(format!(
             "service {}: its ports cannot be published: on network {network}, containers are reached directly at their own addresses",
             spec.key()
         ))
     });
-    let elsewhere: Vec<String> = elsewhere.collect();
+    let unpublishable: Vec<String> = unpublishable.collect();
     let store = service.containers().images().clone();
-    let look = move || Ok((problems(&specs, &store, &published), missing_files(&specs)));
-    let (mut problems, missing_files) = blocking("running preflight checks", look).await?;
-    problems.extend(elsewhere);
+    let check = move || Ok((problems(&specs, &store, &published), missing_files(&specs)));
+    let (mut problems, missing_files) = blocking("running preflight checks", check).await?;
+    problems.extend(unpublishable);
     warnings.extend(missing_files);
-    Ok(wire::PreflightReply { problems, warnings })
+    Ok(wire::PreflightResponse { problems, warnings })
 }
 
-fn published(service: &NodeService) -> Vec<Published> {
-    let services = service.parts.networks.of_services().into_iter();
-    let services = services.map(|(holder, ports)| Published { holder, ports });
+fn published(service: &NodeService) -> Vec<PublishedPorts> {
+    let services = service.parts.networks.ports_by_service().into_iter();
+    let services = services.map(|(holder, ports)| PublishedPorts { holder, ports });
     let standalone = service.containers().list().into_iter().filter(|view| view.task.is_none() && is_up(view));
-    services.chain(standalone.map(|view| Published { holder: view.name, ports: view.ports })).collect()
+    services.chain(standalone.map(|view| PublishedPorts { holder: view.name, ports: view.ports })).collect()
 }
 
 /// Returns warnings about services that can still run. The `network` warnings are included only if a service is
@@ -70,7 +73,7 @@ fn warnings(specs: &[ServiceSpec], network: Vec<String>) -> Vec<String> {
 }
 
 /// Returns the problems that prevent the services from running, without duplicates and in service order.
-fn problems(specs: &[ServiceSpec], store: &Store, published: &[Published]) -> Vec<String> {
+fn problems(specs: &[ServiceSpec], store: &Store, published: &[PublishedPorts]) -> Vec<String> {
     let (own, others): (Vec<_>, Vec<_>) =
         published.iter().partition(|published| specs.iter().any(|spec| spec.name == published.holder));
     let mut seen = BTreeSet::new();
@@ -121,12 +124,12 @@ fn missing_files(specs: &[ServiceSpec]) -> Vec<String> {
     });
     let files = files.filter(|(_, _, target)| is_file(target));
     let missing = files.filter(|(_, path, _)| Path::new(path).try_exists().is_ok_and(|is_there| !is_there));
-    let told = missing.map(|(service, path, _)| {
+    let messages = missing.map(|(service, path, _)| {
         format!(
             "service {service}: {path} does not exist and will be created as a directory; if it should be a file, remove that directory, create the file, and bring the service up again"
         )
     });
-    told.collect()
+    messages.collect()
 }
 
 fn device_problems(spec: &ContainerSpec) -> impl Iterator<Item = String> {
@@ -143,10 +146,10 @@ fn path_problem(what: &str, path: &str) -> Option<String> {
 
 /// Returns why `port` cannot be published, if there is a conflict. A port that one of the checked services already
 /// publishes is not a conflict.
-fn port_problem(port: &PortSpec, own: &[&Published], others: &[&Published]) -> Option<String> {
+fn port_problem(port: &PortSpec, own: &[&PublishedPorts], others: &[&PublishedPorts]) -> Option<String> {
     let number = port.published?;
     let address = port.host_ip.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
-    let has = |published: &Published| published.ports.iter().any(|other| ports_clash(port, other));
+    let has = |published: &PublishedPorts| published.ports.iter().any(|other| ports_clash(port, other));
     let taken =
         |by: &str| format!("bind for {address}:{number}/{} failed: port is already allocated{by}", port.protocol);
     if let Some(other) = others.iter().find(|other| has(other)) {
@@ -155,7 +158,7 @@ fn port_problem(port: &PortSpec, own: &[&Published], others: &[&Published]) -> O
     if own.iter().any(|own| has(own)) {
         return None;
     }
-    match bind_patiently(SocketAddr::new(address, number), port.protocol) {
+    match bind_with_retry(SocketAddr::new(address, number), port.protocol) {
         Ok(()) => None,
         Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => Some(taken(" to another process of this host")),
         Err(error) => Some(format!("bind for {address}:{number}/{} failed: {error}", port.protocol)),
@@ -163,15 +166,15 @@ fn port_problem(port: &PortSpec, own: &[&Published], others: &[&Published]) -> O
 }
 
 /// How long a released port may stay bound, until netd receives its next update.
-const RELEASE: Duration = Duration::from_secs(1);
+const PORT_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Tries to bind a port, retrying briefly. After `down`, the port is released slightly later than the service is
 /// removed.
-fn bind_patiently(address: SocketAddr, protocol: Protocol) -> std::io::Result<()> {
-    let begin = std::time::Instant::now();
+fn bind_with_retry(address: SocketAddr, protocol: Protocol) -> std::io::Result<()> {
+    let started = std::time::Instant::now();
     loop {
         match try_bind(address, protocol) {
-            Err(error) if error.kind() == std::io::ErrorKind::AddrInUse && begin.elapsed() < RELEASE => {
+            Err(error) if error.kind() == std::io::ErrorKind::AddrInUse && started.elapsed() < PORT_RELEASE_TIMEOUT => {
                 std::thread::sleep(Duration::from_millis(20));
             }
             done => return done,
@@ -234,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn each_problem_is_told_once() {
+    fn each_problem_is_reported_once() {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(dir.path()).unwrap();
         let found = problems(&[spec("web", Vec::new()), spec("other", Vec::new())], &store, &[]);
@@ -249,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_would_become_a_directory_is_told() {
+    fn missing_bind_file_causes_warning() {
         let bind = |path: &str, target: &str| Mount {
             target: target.into(),
             read_only: false,
@@ -265,12 +268,15 @@ mod tests {
         assert_eq!(missing_files(std::slice::from_ref(&web)), Vec::<String>::new());
         let mounts = [("/nonexistent/a.conf", "/etc/a.conf"), ("/nonexistent/conf.d", "/etc/conf.d"), ("/", "/x.y")];
         web.container.mounts = mounts.map(|(path, target)| bind(path, target)).into();
-        let told = missing_files(&[web]);
-        assert!(told.len() == 1 && told[0].contains("service web: /nonexistent/a.conf does not exist"), "{told:?}");
+        let messages = missing_files(&[web]);
+        assert!(
+            messages.len() == 1 && messages[0].contains("service web: /nonexistent/a.conf does not exist"),
+            "{messages:?}"
+        );
     }
 
     #[test]
-    fn warnings_are_for_those_whom_they_concern() {
+    fn network_warnings_need_a_networked_service() {
         let closed = || vec!["closed".to_owned()];
         let web = spec("web", Vec::new());
         assert_eq!(warnings(std::slice::from_ref(&web), closed()), closed());
@@ -278,11 +284,11 @@ mod tests {
     }
 
     #[test]
-    fn taken_ports_name_their_holder_and_own_ones_are_no_problem() {
+    fn port_conflict_names_holder_and_ignores_own_ports() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let number = listener.local_addr().unwrap().port();
-        let published = [Published { holder: "db".into(), ports: vec![port(number)] }];
-        let all: Vec<&Published> = published.iter().collect();
+        let published = [PublishedPorts { holder: "db".into(), ports: vec![port(number)] }];
+        let all: Vec<&PublishedPorts> = published.iter().collect();
         assert!(port_problem(&port(number), &[], &all).unwrap().ends_with("port is already allocated to db"));
         assert_eq!(port_problem(&port(number), &all, &[]), None);
         assert!(port_problem(&port(number), &[], &[]).unwrap().contains("another process"));

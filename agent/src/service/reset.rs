@@ -8,19 +8,19 @@ use model::ContainerId;
 use tonic::Status;
 
 use super::{NodeService, blocking};
-use crate::containers::Containers;
+use crate::containers::ContainerManager;
 
 /// Removes all containers, networks, volumes and images, then shuts down the daemon. Containers are removed first
 /// because they use the rest. Anything that cannot be removed is reported and does not stop the reset.
-pub async fn reset(service: &NodeService, _: wire::ResetRequest) -> Result<wire::ResetReply, Status> {
+pub async fn reset(service: &NodeService, _: wire::ResetRequest) -> Result<wire::ResetResponse, Status> {
     let parts = service.parts.clone();
     // Run in a separate task, so that a client disconnect cannot leave the node half reset.
     let work = tokio::spawn(async move {
         // Stop accepting new containers, or the managers' tasks would be recreated.
         parts.containers.close();
         let mut left_behind = remove_containers(&parts.containers).await;
-        let forgotten = parts.containers.prune_networks(|_| true).await;
-        left_behind.extend(forgotten.err().map(|error| format!("networks: {error}")));
+        let pruned = parts.containers.prune_networks(|_| true).await;
+        left_behind.extend(pruned.err().map(|error| format!("networks: {error}")));
         left_behind.extend(parts.networks.teardown().await.err().map(|error| format!("networks: {error}")));
         left_behind.extend(remove_volumes(&parts.containers).await);
         left_behind.extend(remove_images(&parts.containers).await);
@@ -28,10 +28,10 @@ pub async fn reset(service: &NodeService, _: wire::ResetRequest) -> Result<wire:
         left_behind
     });
     let left_behind = work.await.map_err(|_| Status::internal("the reset was interrupted; run it again"))?;
-    Ok(wire::ResetReply { left_behind })
+    Ok(wire::ResetResponse { left_behind })
 }
 
-async fn remove_containers(containers: &Containers) -> Vec<String> {
+async fn remove_containers(containers: &ContainerManager) -> Vec<String> {
     let remove = |id: ContainerId, name: String| async move {
         let error = containers.remove(id, true, true).await.err()?;
         // The container may have been auto-removed in the meantime.
@@ -42,7 +42,7 @@ async fn remove_containers(containers: &Containers) -> Vec<String> {
     join_all(removals).await.into_iter().flatten().collect()
 }
 
-async fn remove_volumes(containers: &Containers) -> Vec<String> {
+async fn remove_volumes(containers: &ContainerManager) -> Vec<String> {
     let mut left_behind = Vec::new();
     for volume in containers.volumes().list() {
         if let Err(error) = containers.remove_volume(&volume.name, true).await {
@@ -52,7 +52,7 @@ async fn remove_volumes(containers: &Containers) -> Vec<String> {
     left_behind
 }
 
-async fn remove_images(containers: &Containers) -> Vec<String> {
+async fn remove_images(containers: &ContainerManager) -> Vec<String> {
     let containers = containers.clone();
     let done = blocking("removing images", move || {
         let store = containers.images();
@@ -64,7 +64,7 @@ async fn remove_images(containers: &Containers) -> Vec<String> {
         }
         store.prune_cache(|_| true)?;
         store.remove_cache_mounts()?;
-        store.collect(&BTreeSet::new())?;
+        store.collect_garbage(&BTreeSet::new())?;
         Ok(left_behind)
     });
     done.await.unwrap_or_else(|error| vec![format!("images: {error}")])

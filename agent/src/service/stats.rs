@@ -9,8 +9,8 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::{NodeService, Outgoing, blocking};
-use crate::containers::Containers;
+use super::{NodeService, ResponseStream, blocking};
+use crate::containers::ContainerManager;
 use crate::stats::{HostSample, Reader, Sample};
 
 /// The sampling interval, the same as Docker's.
@@ -18,12 +18,15 @@ const PERIOD: Duration = Duration::from_secs(1);
 
 /// The previous sample's CPU counters, from which usage is computed.
 #[derive(Debug, Default)]
-struct Before {
+struct PreviousSample {
     host: HostSample,
     cpu: BTreeMap<ContainerId, u64>,
 }
 
-pub async fn stats(service: &NodeService, request: wire::StatsRequest) -> Result<Outgoing<wire::StatsReply>, Status> {
+pub async fn stats(
+    service: &NodeService,
+    request: wire::StatsRequest,
+) -> Result<ResponseStream<wire::StatsResponse>, Status> {
     for name in &request.containers {
         service.resolve(name)?;
     }
@@ -40,20 +43,20 @@ pub async fn stats(service: &NodeService, request: wire::StatsRequest) -> Result
 }
 
 async fn serve(
-    containers: &Containers,
+    containers: &ContainerManager,
     request: &wire::StatsRequest,
-    sender: &mpsc::Sender<Result<wire::StatsReply, Status>>,
+    sender: &mpsc::Sender<Result<wire::StatsResponse, Status>>,
 ) -> Result<(), Status> {
     let mut ticks = tokio::time::interval(PERIOD);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let (mut before, mut reader) = (Before::default(), Reader::default());
+    let (mut before, mut reader) = (PreviousSample::default(), Reader::default());
     let mut first = true;
     loop {
         tokio::select! {
             _ = ticks.tick() => {}
             () = sender.closed() => return Ok(()),
         }
-        let wanted = wanted(containers, request);
+        let wanted = selected_containers(containers, request);
         let (own, state) = (containers.clone(), (before, reader));
         let (reply, state) = blocking("reading counters", move || Ok(read(&own, &wanted, state))).await?;
         (before, reader) = state;
@@ -66,7 +69,7 @@ async fn serve(
 
 /// Returns the requested containers that still exist. If none were requested, returns the running containers, or all
 /// containers if `all` is set.
-fn wanted(containers: &Containers, request: &wire::StatsRequest) -> Vec<ContainerId> {
+fn selected_containers(containers: &ContainerManager, request: &wire::StatsRequest) -> Vec<ContainerId> {
     if request.containers.is_empty() {
         return containers.ids(request.all);
     }
@@ -74,13 +77,13 @@ fn wanted(containers: &Containers, request: &wire::StatsRequest) -> Vec<Containe
 }
 
 fn read(
-    containers: &Containers,
+    containers: &ContainerManager,
     wanted: &[ContainerId],
-    (before, mut reader): (Before, Reader),
-) -> (wire::StatsReply, (Before, Reader)) {
+    (before, mut reader): (PreviousSample, Reader),
+) -> (wire::StatsResponse, (PreviousSample, Reader)) {
     let host = reader.host();
-    let mut now = Before { host, cpu: BTreeMap::new() };
-    let mut reply = wire::StatsReply {
+    let mut now = PreviousSample { host, cpu: BTreeMap::new() };
+    let mut reply = wire::StatsResponse {
         system_cpu: host.cpu,
         system_cpu_before: before.host.cpu,
         cpus: host.cpus,
@@ -88,7 +91,7 @@ fn read(
         containers: Vec::new(),
     };
     for id in wanted {
-        let Some((name, running, cgroup, mode)) = containers.measured(*id) else { continue };
+        let Some((name, running, cgroup, mode)) = containers.stats_target(*id) else { continue };
         let sample = match running {
             Some(pid) => reader.container(&cgroup, (mode != NetworkMode::Host).then_some(pid)),
             None => Sample::default(),

@@ -4,7 +4,7 @@ use model::shim::ErrorClass;
 use tonic::{Code, Status};
 
 use crate::shim_client::ShimClientError;
-use crate::{Error, Kind};
+use crate::{Error, ErrorCategory};
 
 /// Metadata key for the exit code that the CLI should use after a failed start: 125, 126 or 127 (docker run, "Exit
 /// status").
@@ -30,10 +30,10 @@ fn code(error: &Error) -> Code {
         Error::ShimClient(ShimClientError::Refused(failure)) => class_code(failure.class),
         Error::ShimClient(ShimClientError::Timeout { .. }) => Code::DeadlineExceeded,
         _ => match error.kind() {
-            Kind::NotFound => Code::NotFound,
-            Kind::Conflict => Code::FailedPrecondition,
-            Kind::Invalid => Code::InvalidArgument,
-            Kind::Failed => Code::Internal,
+            ErrorCategory::NotFound => Code::NotFound,
+            ErrorCategory::Conflict => Code::FailedPrecondition,
+            ErrorCategory::Invalid => Code::InvalidArgument,
+            ErrorCategory::Failed => Code::Internal,
         },
     }
 }
@@ -42,7 +42,9 @@ fn image_code(error: &image::Error) -> Code {
     use image::Error as E;
     match error {
         E::NoSuchImage(_) => Code::NotFound,
-        E::ManyNames { .. } | E::NameInUse { .. } | E::InUse { .. } | E::StoreBusy { .. } => Code::FailedPrecondition,
+        E::MultipleNames { .. } | E::NameInUse { .. } | E::InUse { .. } | E::StoreBusy { .. } => {
+            Code::FailedPrecondition
+        }
         _ if error.is_invalid() => Code::InvalidArgument,
         _ => Code::Internal,
     }
@@ -52,10 +54,10 @@ fn registry_code(error: &image::registry::Error) -> Code {
     use image::registry::Error as E;
     match error {
         E::Image(error) => image_code(error),
-        E::ManifestUnknown { .. } | E::NotHere(_) => Code::NotFound,
+        E::ManifestUnknown { .. } | E::NoLocalImage(_) => Code::NotFound,
         E::PullDenied { .. } | E::PushDenied { .. } => Code::PermissionDenied,
         E::Login { .. } => Code::Unauthenticated,
-        E::Setting { .. } => Code::InvalidArgument,
+        E::InvalidSetting { .. } => Code::InvalidArgument,
         // Avoid `Unavailable`, which would mean that the daemon itself is unavailable.
         _ => Code::Internal,
     }
@@ -89,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failed_start_says_its_exit_code() {
+    fn failed_start_carries_exit_code() {
         let status = Status::from(Error::Start { code: 127, message: "exec: \"x\": not found".into() });
         assert_eq!(status.metadata().get(EXIT_CODE_KEY).unwrap(), "127");
         assert_eq!(status.message(), "exec: \"x\": not found");
@@ -101,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn codes_are_what_programs_expect() {
+    fn errors_map_to_expected_grpc_codes() {
         for (error, code) in [
             (Error::NoSuchContainer("x".into()), Code::NotFound),
             (Error::NameInUse { name: "x".into(), holder: "y".into() }, Code::AlreadyExists),

@@ -6,14 +6,14 @@ use tonic::Status;
 use super::containers::has_labels;
 use super::{NodeService, blocking};
 use crate::Error;
-use crate::containers::Containers;
-use crate::events::Kind;
+use crate::containers::ContainerManager;
+use crate::events::EventType;
 use crate::mounts::{VolumeOwner, VolumeRecord};
 
 pub async fn list_volumes(
     service: &NodeService,
     request: wire::ListVolumesRequest,
-) -> Result<wire::ListVolumesReply, Status> {
+) -> Result<wire::ListVolumesResponse, Status> {
     let containers = service.containers();
     let mut records = containers.volumes().list();
     records.retain(|record| has_labels(&record.spec.labels, &request.labels));
@@ -29,7 +29,7 @@ pub async fn list_volumes(
         })
         .await?;
     }
-    Ok(wire::ListVolumesReply { volumes })
+    Ok(wire::ListVolumesResponse { volumes })
 }
 
 pub async fn create_volume(service: &NodeService, request: wire::CreateVolumeRequest) -> Result<wire::Volume, Status> {
@@ -51,35 +51,40 @@ pub async fn inspect_volume(
 pub async fn remove_volume(
     service: &NodeService,
     request: wire::RemoveVolumeRequest,
-) -> Result<wire::RemoveVolumeReply, Status> {
+) -> Result<wire::RemoveVolumeResponse, Status> {
     service.containers().remove_volume(&request.volume, request.force).await?;
-    Ok(wire::RemoveVolumeReply {})
+    Ok(wire::RemoveVolumeResponse {})
 }
 
 /// Returns the size of a volume in bytes, or `None` if Orca does not store its data.
-fn size(containers: &Containers, name: &str) -> Option<u64> {
-    containers.volumes().directory(name).map(|directory| image::tree::bytes(&directory))
+fn size(containers: &ContainerManager, name: &str) -> Option<u64> {
+    containers.volumes().directory(name).map(|directory| image::fs_archive::dir_size(&directory))
 }
 
 /// Returns whether an unused anonymous volume may be inherited by the next container in its service slot. `places` is
 /// complete only for volumes created up to `newest`, so any other volume is assumed to be needed.
-fn is_awaited(owner: &VolumeOwner, created_at: i64, places: &[wire::VolumePlace], newest: Option<i64>) -> bool {
-    let is_its = |place: &wire::VolumePlace| {
+fn is_reserved_for_slot(
+    owner: &VolumeOwner,
+    created_at: i64,
+    places: &[wire::VolumeSlots],
+    newest: Option<i64>,
+) -> bool {
+    let matches_owner = |place: &wire::VolumeSlots| {
         place.service == owner.service.to_string()
             && owner.slot <= place.replicas
             && owner.spec_version >= place.volumes_since
     };
-    newest.is_none_or(|newest| created_at > newest) || places.iter().any(is_its)
+    newest.is_none_or(|newest| created_at > newest) || places.iter().any(matches_owner)
 }
 
 /// Removes unused anonymous volumes, or all unused volumes if `all` is set.
 pub async fn prune_volumes(
     service: &NodeService,
     request: wire::PruneVolumesRequest,
-) -> Result<wire::PruneVolumesReply, Status> {
-    let wire::PruneVolumesRequest { all, labels, without_labels, places, newest } = request;
+) -> Result<wire::PruneVolumesResponse, Status> {
+    let wire::PruneVolumesRequest { all, labels, without_labels, slots, newest } = request;
     let containers = service.containers();
-    let mut reply = wire::PruneVolumesReply::default();
+    let mut reply = wire::PruneVolumesResponse::default();
     for record in containers.volumes().list() {
         let has = |wanted: &String| match wanted.split_once('=') {
             Some((key, value)) => record.spec.labels.get(key).is_some_and(|found| found == value),
@@ -93,7 +98,7 @@ pub async fn prune_volumes(
         if !record.spec.driver_opts.is_empty() {
             continue;
         }
-        if record.owner.as_ref().is_some_and(|owner| is_awaited(owner, record.created_at.0, &places, newest)) {
+        if record.owner.as_ref().is_some_and(|owner| is_reserved_for_slot(owner, record.created_at.0, &slots, newest)) {
             continue;
         }
         if !containers.users_of_volume(&record.name).is_empty() {
@@ -113,11 +118,11 @@ pub async fn prune_volumes(
             Err(error) => tracing::warn!(volume = record.name, %error, "failed to remove volume"),
         }
     }
-    containers.events().record(Kind::Volume, "prune", "", &[("reclaimed", reply.reclaimed.to_string())]);
+    containers.events().record(EventType::Volume, "prune", "", &[("reclaimed", reply.reclaimed.to_string())]);
     Ok(reply)
 }
 
-fn volume(containers: &Containers, record: VolumeRecord) -> wire::Volume {
+fn volume(containers: &ContainerManager, record: VolumeRecord) -> wire::Volume {
     let VolumeRecord { name, spec, created_at, anonymous, owner: _ } = record;
     // `external` only stops a project from creating the volume, so it is irrelevant once the volume exists.
     let model::VolumeSpec { labels, driver_opts, external: _ } = spec;

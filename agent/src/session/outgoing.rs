@@ -1,8 +1,8 @@
 //! Keeps the agent's messages below [`AGENT_MESSAGE_MAX`]. A larger one would end every session of the node.
 
 use api::dispatcher::{Statuses, TaskReport};
-use api::protocol::AGENT_MESSAGE_MAX;
 use api::types::NodeDescription;
+use api::version::AGENT_MESSAGE_MAX;
 use prost::Message;
 
 /// Maximum payload size in bytes. It leaves space for the envelope and for the last report of a batch.

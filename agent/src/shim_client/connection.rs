@@ -5,19 +5,19 @@ use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
 use bytes::{Buf, Bytes, BytesMut};
-use model::shim::frame::{self, HEADER, Kind, SOCKET_BUFFER};
+use model::shim::frame::{self, HEADER_LEN, Kind, SOCKET_BUFFER};
 use model::shim::{PROTOCOL_VERSION, Reply, Request, SOCKET_FILE};
 use rustix::fs::{Mode, OFlags};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::net::UnixStream;
 
 use super::error::{Result, ShimClientError};
-use crate::bypass::{self, Ends};
+use crate::exec_fastpath::{self, PipeEnds};
 
 /// Maximum number of stdin bytes sent in one frame.
-const CHUNK: usize = 256 * 1024;
+const CHUNK_BYTES: usize = 256 * 1024;
 /// Size of one read: two output frames of the size that shims send. A frame split across reads has to be copied.
-const ROOM: usize = 2 * (HEADER + 128 * 1024);
+const READ_BYTES: usize = 2 * (HEADER_LEN + 128 * 1024);
 
 /// A frame received from the shim.
 #[derive(Debug, PartialEq, Eq)]
@@ -51,10 +51,10 @@ pub(super) async fn connect(bundle: &Path) -> Result<(Reader, Writer)> {
 }
 
 /// Like [`connect`], but passes `pipes` to the shim with the hello message.
-pub(super) async fn connect_with(bundle: &Path, pipes: Option<Ends>) -> Result<(Reader, Writer)> {
+pub(super) async fn connect_with(bundle: &Path, pipes: Option<PipeEnds>) -> Result<(Reader, Writer)> {
     let mut stream = open(bundle).await?;
-    let said = say_hello(&mut stream, pipes).await;
-    said.map_err(|source| ShimClientError::Io { action: "write to", bundle: bundle.into(), source })?;
+    let sent = send_hello(&mut stream, pipes).await;
+    sent.map_err(|source| ShimClientError::Io { action: "write to", bundle: bundle.into(), source })?;
     // Unlike the stream's own halves, these do not shut down the connection when only one of them is dropped.
     let (reading, writing) = tokio::io::split(stream);
     let mut reader = Reader { half: reading, bundle: bundle.into(), buffer: BytesMut::new() };
@@ -65,12 +65,12 @@ pub(super) async fn connect_with(bundle: &Path, pipes: Option<Ends>) -> Result<(
     }
 }
 
-async fn say_hello(stream: &mut UnixStream, pipes: Option<Ends>) -> std::io::Result<()> {
+async fn send_hello(stream: &mut UnixStream, pipes: Option<PipeEnds>) -> std::io::Result<()> {
     let payload = serde_json::to_vec(&Request::Hello { version: PROTOCOL_VERSION })?;
     let mut hello = Vec::new();
     frame::encode(Kind::Control, &payload, &mut hello).map_err(std::io::Error::other)?;
     match pipes {
-        Some(pipes) => bypass::send(stream, &hello, pipes).await,
+        Some(pipes) => exec_fastpath::send(stream, &hello, pipes).await,
         None => stream.write_all(&hello).await,
     }
 }
@@ -98,7 +98,7 @@ impl Reader {
             if let Some(incoming) = self.decode()? {
                 return Ok(Some(incoming));
             }
-            self.buffer.reserve(ROOM - self.buffer.len() % ROOM);
+            self.buffer.reserve(READ_BYTES - self.buffer.len() % READ_BYTES);
             match self.half.read_buf(&mut self.buffer).await {
                 Ok(0) => return Ok(None),
                 Ok(_) => {}
@@ -143,7 +143,7 @@ impl Reader {
         };
         // Split the buffer to avoid copying the payload.
         let mut payload = self.buffer.split_to(length);
-        payload.advance(HEADER);
+        payload.advance(HEADER_LEN);
         let incoming = match kind {
             Kind::Control => {
                 let message = |source| ShimClientError::Message { bundle: self.bundle.clone(), source };
@@ -169,8 +169,8 @@ impl Writer {
 
     /// Sends bytes to standard input, waiting while the shim is not reading.
     pub(super) async fn input(&mut self, bytes: &[u8]) -> Result<()> {
-        for piece in bytes.chunks(CHUNK) {
-            self.send(Kind::Stdin, piece).await?;
+        for chunk in bytes.chunks(CHUNK_BYTES) {
+            self.send(Kind::Stdin, chunk).await?;
         }
         Ok(())
     }

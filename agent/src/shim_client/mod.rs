@@ -31,7 +31,7 @@ pub const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// # Errors
 /// Returns [`ShimClientError::Refused`] if the command cannot be executed. The error class determines the exit code.
 pub async fn start(bundle: &Path) -> Result<(i32, u64)> {
-    match ask(bundle, "start", START_TIMEOUT, Request::Start).await? {
+    match round_trip(bundle, "start", START_TIMEOUT, Request::Start).await? {
         (Reply::Started { pid, started_at }, _) => Ok((pid, started_at)),
         (other, reader) => Err(reader.unexpected("start", &other)),
     }
@@ -74,7 +74,7 @@ pub async fn resize(bundle: &Path, size: TerminalSize) -> Result<()> {
 /// # Errors
 /// Returns [`ShimClientError::NotRunning`] if the shim has exited.
 pub async fn state(bundle: &Path) -> Result<State> {
-    match ask(bundle, "state", REQUEST_TIMEOUT, Request::State).await? {
+    match round_trip(bundle, "state", REQUEST_TIMEOUT, Request::State).await? {
         (Reply::State(state), _) => Ok(state),
         (other, reader) => Err(reader.unexpected("state", &other)),
     }
@@ -85,7 +85,7 @@ pub async fn state(bundle: &Path) -> Result<State> {
 /// # Errors
 /// Returns [`ShimClientError::NotRunning`] if the shim has exited.
 pub async fn stats(bundle: &Path) -> Result<Stats> {
-    match ask(bundle, "stats", REQUEST_TIMEOUT, Request::Stats).await? {
+    match round_trip(bundle, "stats", REQUEST_TIMEOUT, Request::Stats).await? {
         (Reply::Stats(stats), _) => Ok(*stats),
         (other, reader) => Err(reader.unexpected("stats", &other)),
     }
@@ -98,7 +98,7 @@ pub async fn stats(bundle: &Path) -> Result<Stats> {
 /// in the bundle, or is written by `orca shim --cleanup`. Returns [`ShimClientError::Refused`] if the container's
 /// command could not be executed.
 pub async fn wait(bundle: &Path) -> Result<ExitRecord> {
-    let mut reader = within(bundle, "wait", REQUEST_TIMEOUT, async {
+    let mut reader = with_timeout(bundle, "wait", REQUEST_TIMEOUT, async {
         let (reader, mut writer) = connect(bundle).await?;
         writer.request(&Request::Wait).await?;
         // Keep both halves open, because the shim treats a closed half as a disconnected client.
@@ -112,14 +112,14 @@ pub async fn wait(bundle: &Path) -> Result<ExitRecord> {
 }
 
 async fn command(bundle: &Path, name: &'static str, request: Request) -> Result<()> {
-    match ask(bundle, name, REQUEST_TIMEOUT, request).await? {
+    match round_trip(bundle, name, REQUEST_TIMEOUT, request).await? {
         (Reply::Ok, _) => Ok(()),
         (other, reader) => Err(reader.unexpected(name, &other)),
     }
 }
 
-async fn ask(bundle: &Path, name: &'static str, timeout: Duration, request: Request) -> Result<(Reply, Reader)> {
-    within(bundle, name, timeout, async {
+async fn round_trip(bundle: &Path, name: &'static str, timeout: Duration, request: Request) -> Result<(Reply, Reader)> {
+    with_timeout(bundle, name, timeout, async {
         let (mut reader, mut writer) = connect(bundle).await?;
         writer.request(&request).await?;
         let reply = reader.reply(name).await?;
@@ -128,7 +128,7 @@ async fn ask(bundle: &Path, name: &'static str, timeout: Duration, request: Requ
     .await
 }
 
-async fn within<T>(
+async fn with_timeout<T>(
     bundle: &Path,
     request: &'static str,
     after: Duration,

@@ -7,8 +7,8 @@ use model::shim::{ExecRequest, ExitRecord, Failure, Reply, Request, TerminalSize
 
 use super::connection::{Incoming, Reader, Writer, connect, connect_with};
 use super::error::{Result, ShimClientError};
-use super::{REQUEST_TIMEOUT, START_TIMEOUT, within};
-use crate::bypass::Ends;
+use super::{REQUEST_TIMEOUT, START_TIMEOUT, with_timeout};
+use crate::exec_fastpath::PipeEnds;
 
 /// An event received on a shim session.
 #[derive(Debug, PartialEq, Eq)]
@@ -65,7 +65,7 @@ pub struct SessionInput {
 /// Returns [`ShimClientError::NotRunning`] if there is no shim, or [`ShimClientError::Refused`] if the container has
 /// just exited.
 pub async fn attach(bundle: &Path, stdin: bool) -> Result<Session> {
-    within(bundle, "attach", REQUEST_TIMEOUT, async {
+    with_timeout(bundle, "attach", REQUEST_TIMEOUT, async {
         let (mut reader, mut writer) = connect(bundle).await?;
         writer.request(&Request::Attach { stdin, stdout: true, stderr: true, lossless: true }).await?;
         match reader.reply("attach").await? {
@@ -88,8 +88,8 @@ pub async fn exec(bundle: &Path, request: ExecRequest) -> Result<(Session, i32)>
 ///
 /// # Errors
 /// The same as for [`exec`].
-pub async fn exec_with(bundle: &Path, request: ExecRequest, pipes: Option<Ends>) -> Result<(Session, i32)> {
-    within(bundle, "exec", START_TIMEOUT, async {
+pub async fn exec_with(bundle: &Path, request: ExecRequest, pipes: Option<PipeEnds>) -> Result<(Session, i32)> {
+    with_timeout(bundle, "exec", START_TIMEOUT, async {
         let (mut reader, mut writer) = connect_with(bundle, pipes).await?;
         writer.request(&Request::Exec(request)).await?;
         match reader.reply("exec").await? {

@@ -9,29 +9,29 @@ use tokio::net::{UnixListener, UnixStream};
 
 use super::*;
 
-pub(crate) struct Shim {
+pub(crate) struct FakeShim {
     _dir: tempfile::TempDir,
     pub(crate) bundle: PathBuf,
     listener: UnixListener,
 }
 
 /// Creates a fake shim in a bundle whose path is too long for a socket address.
-pub(crate) fn shim() -> Shim {
+pub(crate) fn shim() -> FakeShim {
     let dir = tempfile::tempdir().unwrap();
     let bundle = dir.path().join("x".repeat(120));
     std::fs::create_dir(&bundle).unwrap();
     let short = dir.path().join("s");
     let listener = UnixListener::bind(&short).unwrap();
     std::fs::rename(&short, bundle.join(SOCKET_FILE)).unwrap();
-    Shim { _dir: dir, bundle, listener }
+    FakeShim { _dir: dir, bundle, listener }
 }
 
-impl Shim {
+impl FakeShim {
     pub(crate) async fn accept(&self) -> UnixStream {
         let (mut stream, _) = self.listener.accept().await.unwrap();
         assert!(matches!(request(&mut stream).await, Request::Hello { version: 1 }));
         let hello = Reply::Hello { version: 1, container_id: "c".into(), run_generation: 1 };
-        say(&mut stream, &hello).await;
+        send_reply(&mut stream, &hello).await;
         stream
     }
 }
@@ -48,7 +48,7 @@ pub(crate) async fn request(stream: &mut UnixStream) -> Request {
     serde_json::from_slice(&read_frame(stream).await.1).unwrap()
 }
 
-pub(crate) async fn say(stream: &mut UnixStream, reply: &Reply) {
+pub(crate) async fn send_reply(stream: &mut UnixStream, reply: &Reply) {
     send(stream, Kind::Control, &serde_json::to_vec(reply).unwrap()).await;
 }
 
@@ -63,15 +63,15 @@ pub(crate) fn failure(class: ErrorClass) -> Failure {
 }
 
 #[tokio::test]
-async fn requests_are_answered_or_refused() {
+async fn requests_succeed_or_return_shim_error() {
     let shim = shim();
     let server = async {
         let mut first = shim.accept().await;
         assert!(matches!(request(&mut first).await, Request::Kill { signal: 15, all: false }));
-        say(&mut first, &Reply::Ok).await;
+        send_reply(&mut first, &Reply::Ok).await;
         let mut second = shim.accept().await;
         assert!(matches!(request(&mut second).await, Request::Start));
-        say(&mut second, &Reply::Error(failure(ErrorClass::CommandNotFound))).await;
+        send_reply(&mut second, &Reply::Error(failure(ErrorClass::CommandNotFound))).await;
     };
     let client = async {
         kill(&shim.bundle, 15, false).await.unwrap();
@@ -88,15 +88,15 @@ async fn no_output_is_lost_when_the_input_is_dropped() {
     let server = async {
         let mut stream = shim.accept().await;
         assert!(matches!(request(&mut stream).await, Request::Exec(_)));
-        say(&mut stream, &Reply::ExecStarted { pid: 7 }).await;
+        send_reply(&mut stream, &Reply::ExecStarted { pid: 7 }).await;
         let (kind, bytes) = read_frame(&mut stream).await;
         assert_eq!((kind, bytes.as_slice()), (Kind::Stdin as u8, b"in".as_slice()));
         for _ in 0..40 {
             send(&mut stream, Kind::Stdout, &vec![b'x'; 100_000]).await;
         }
         send(&mut stream, Kind::Stderr, b"e").await;
-        say(&mut stream, &Reply::Ok).await;
-        say(&mut stream, &Reply::ExecExit { exit_code: 3 }).await;
+        send_reply(&mut stream, &Reply::Ok).await;
+        send_reply(&mut stream, &Reply::ExecExit { exit_code: 3 }).await;
     };
     let client = async {
         let request = ExecRequest { args: vec!["cat".into()], stdin: true, ..exec_request() };
@@ -124,7 +124,7 @@ fn exec_request() -> ExecRequest {
 }
 
 #[tokio::test]
-async fn a_gone_shim_is_told_from_a_broken_one() {
+async fn exited_shim_is_distinguished_from_broken_shim() {
     let shim = shim();
     let server = async {
         let mut stream = shim.accept().await;

@@ -10,9 +10,9 @@ use std::time::Duration;
 use net::netlink::Connection;
 
 /// A response is considered complete once both sides have been silent for this long.
-const QUIET: Duration = Duration::from_millis(250);
+const QUIET_PERIOD: Duration = Duration::from_millis(250);
 /// A new connection is expected to send its first request within this time.
-const ASKS_WITHIN: Duration = Duration::from_secs(1);
+const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The connections that a drain is waiting for, as they were when it started.
 #[derive(Debug, Clone, Default)]
@@ -28,7 +28,7 @@ impl Drain {
     }
 
     /// Updates the drain with the current connections and returns whether it is complete.
-    pub fn is_over(&mut self, connections: &[Connection]) -> bool {
+    pub fn poll_complete(&mut self, connections: &[Connection]) -> bool {
         let connections: BTreeMap<u64, &Connection> = connections.iter().map(|now| (now.cookie, now)).collect();
         self.waits.retain(|cookie, before| {
             let Some(now) = connections.get(cookie).copied() else { return false };
@@ -36,8 +36,8 @@ impl Drain {
                 *before = *now;
             }
             // A second request on the same connection implies that the first one has had its response.
-            let next_question = now.received > before.received && now.sent > before.sent;
-            is_busy(now) && !next_question
+            let has_next_request = now.received > before.received && now.sent > before.sent;
+            is_busy(now) && !has_next_request
         });
         self.waits.is_empty()
     }
@@ -45,10 +45,10 @@ impl Drain {
 
 /// Returns whether the process owes a response on this connection or is sending one.
 fn is_busy(connection: &Connection) -> bool {
-    let Connection { open, pending, received, received_since, sent_since, .. } = *connection;
-    let asks = received == 0 && received_since < ASKS_WITHIN;
-    let owes = received > 0 && received_since < sent_since;
-    pending || open && (asks || owes || received_since.min(sent_since) < QUIET)
+    let Connection { open, pending, received, since_last_received, since_last_sent, .. } = *connection;
+    let expects_request = received == 0 && since_last_received < FIRST_REQUEST_TIMEOUT;
+    let owes_response = received > 0 && since_last_received < since_last_sent;
+    pending || open && (expects_request || owes_response || since_last_received.min(since_last_sent) < QUIET_PERIOD)
 }
 
 #[cfg(test)]
@@ -56,13 +56,13 @@ mod tests {
     use super::*;
 
     /// Returns an open connection that last received and sent data the given number of milliseconds ago.
-    fn connection(cookie: u64, received: u64, came: u64, went: u64) -> Connection {
-        let [received_since, sent_since] = [came, went].map(Duration::from_millis);
-        Connection { cookie, open: true, received, received_since, sent_since, ..Connection::default() }
+    fn connection(cookie: u64, received: u64, received_ms: u64, sent_ms: u64) -> Connection {
+        let [since_last_received, since_last_sent] = [received_ms, sent_ms].map(Duration::from_millis);
+        Connection { cookie, open: true, received, since_last_received, since_last_sent, ..Connection::default() }
     }
 
     #[test]
-    fn only_answers_that_are_owed_are_waited_for() {
+    fn waits_only_for_pending_responses() {
         for (what, connection, waits) in [
             ("a client that has just connected", connection(1, 0, 10, 10), true),
             ("a client that never sends a request", connection(1, 0, 2_000, 2_000), false),
@@ -81,22 +81,22 @@ mod tests {
     }
 
     #[test]
-    fn who_asks_again_and_again_holds_nothing_up() {
-        let asked = connection(1, 9, 10, 20);
-        let mut drain = Drain::new(&[asked, connection(2, 9, 10, 20)]);
-        assert!(!drain.is_over(&[asked, connection(2, 9, 10, 20)]));
+    fn repeated_requests_do_not_delay_drain() {
+        let requested = connection(1, 9, 10, 20);
+        let mut drain = Drain::new(&[requested, connection(2, 9, 10, 20)]);
+        assert!(!drain.poll_complete(&[requested, connection(2, 9, 10, 20)]));
         // The first connection is still responding, and the second has closed.
-        let answers = Connection { sent: 3, ..asked };
-        assert!(!drain.is_over(&[answers]));
-        assert!(drain.is_over(&[Connection { received: 18, ..answers }]));
+        let responding = Connection { sent: 3, ..requested };
+        assert!(!drain.poll_complete(&[responding]));
+        assert!(drain.poll_complete(&[Connection { received: 18, ..responding }]));
     }
 
     #[test]
-    fn the_first_question_is_no_second_one() {
+    fn first_request_is_not_mistaken_for_a_second() {
         let mut drain = Drain::new(&[connection(1, 0, 10, 10)]);
-        let asked = Connection { sent: 1, ..connection(1, 9, 10, 5) };
-        assert!(!drain.is_over(&[asked]));
-        assert!(!drain.is_over(&[Connection { sent: 2, ..asked }]));
-        assert!(drain.is_over(&[Connection { sent: 2, ..connection(1, 9, 400, 300) }]));
+        let requested = Connection { sent: 1, ..connection(1, 9, 10, 5) };
+        assert!(!drain.poll_complete(&[requested]));
+        assert!(!drain.poll_complete(&[Connection { sent: 2, ..requested }]));
+        assert!(drain.poll_complete(&[Connection { sent: 2, ..connection(1, 9, 400, 300) }]));
     }
 }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use model::{RunIntent, Timestamp};
+use model::{RunRequest, Timestamp};
 
-use super::{Exit, Goal, HookEnd, Turn};
+use super::{DesiredState, Exit, HookPhase, HookResult};
 use crate::health::{Check, Probe};
 use crate::signal;
 
@@ -12,11 +12,11 @@ use crate::signal;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     /// The desired state has changed.
-    Goal(Goal),
+    SetDesiredState(DesiredState),
     /// A user stopped the container.
     Stop(StopOptions),
     /// A user sent a termination signal. The container may take any time to exit and is not restarted.
-    Dismissed,
+    UserSignaled,
     /// A user started the container.
     Run,
     /// A user restarted the container.
@@ -63,13 +63,13 @@ pub enum Event {
     /// A health probe has finished.
     Probed(Probe),
     /// A lifecycle hook has finished.
-    Hooked {
+    HookFinished {
         /// The number of the run that the hook belongs to.
         generation: u64,
-        turn: Turn,
+        phase: HookPhase,
         /// The hook's zero-based index within its phase.
         index: u32,
-        end: HookEnd,
+        result: HookResult,
     },
     /// The container's files have been removed.
     Removed,
@@ -82,7 +82,7 @@ pub enum Event {
 impl Event {
     /// Returns the event for a change in a task's run request, given the number of restarts already done. A stopped
     /// container with a pending restart starts only once.
-    pub fn of_intent(before: RunIntent, intent: RunIntent, restarts_done: u64) -> Option<Self> {
+    pub fn from_run_request(before: RunRequest, intent: RunRequest, restarts_done: u64) -> Option<Self> {
         let options = StopOptions::default();
         match (before.stopped, intent.stopped) {
             (false, true) => Some(Self::Stop(options)),
@@ -135,7 +135,7 @@ pub enum Action {
     Probe(Check),
     /// Run a lifecycle hook.
     Hook {
-        turn: Turn,
+        phase: HookPhase,
         /// The hook's zero-based index within its phase.
         index: u32,
         /// Whether to unpause the container first.

@@ -5,26 +5,26 @@
 
 use std::time::Duration;
 
-use super::{Action, Machine, Now, Stage};
+use super::{Action, ContainerState, Now, StateMachine};
 use crate::health::Monitor;
 
 /// Timeout for a `post_start` hook of a service task. It equals the time that Kubernetes waits for a stalled rollout.
-const POST_START_MAX: Duration = Duration::from_secs(600);
+const POST_START_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Timeout for a `pre_stop` hook if the grace period is zero. With no grace period, the user may rely on the hook to
 /// stop the process cleanly.
-const PRE_STOP_ALONE: Duration = Duration::from_secs(10);
+const ZERO_GRACE_PRE_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The point in a container's lifecycle at which a hook runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Turn {
+pub enum HookPhase {
     /// After the container's process has started.
     PostStart,
     /// Before the container is sent its stop signal.
     PreStop,
 }
 
-impl std::fmt::Display for Turn {
+impl std::fmt::Display for HookPhase {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::PostStart => "post_start",
@@ -35,18 +35,18 @@ impl std::fmt::Display for Turn {
 
 /// The result of running a hook.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum HookEnd {
+pub enum HookResult {
     /// The hook exited with code 0.
     Passed,
     /// The hook failed with this error.
     Failed(String),
     /// The hook was killed, for example because the container exited.
-    Cut(String),
+    Killed(String),
 }
 
 /// The number of hooks that a container has in each phase.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Hooks {
+pub struct HookCounts {
     /// The number of hooks that run after the start.
     pub post_start: u32,
     /// The number of hooks that run before the stop signal. Draining the container's connections counts as one extra,
@@ -54,78 +54,78 @@ pub struct Hooks {
     pub pre_stop: u32,
 }
 
-impl Hooks {
+impl HookCounts {
     /// Counts the hooks in `spec`, plus the drain step if `drains` is set.
-    pub fn of(spec: &model::ContainerSpec, drains: bool) -> Self {
+    pub fn from_spec(spec: &model::ContainerSpec, drains: bool) -> Self {
         let count = |hooks: &[model::Hook]| u32::try_from(hooks.len()).unwrap_or(u32::MAX);
         let pre_stop = count(&spec.pre_stop).saturating_add(drains.into());
         Self { post_start: count(&spec.post_start), pre_stop }
     }
 }
 
-impl Machine {
+impl StateMachine {
     /// Returns whether all `post_start` hooks of the current run have passed.
-    pub(super) fn is_begun(&self) -> bool {
-        self.post_started >= self.policy.hooks.post_start
+    pub(super) fn is_post_start_done(&self) -> bool {
+        self.post_start_passed >= self.policy.hooks.post_start
     }
 
     /// Returns the action for the next `post_start` hook, unless all have passed or a hook is running.
     pub(super) fn post_start(&mut self) -> Option<Action> {
-        if self.is_begun() || self.hook.is_some() {
+        if self.is_post_start_done() || self.hook.is_some() {
             return None;
         }
-        self.hook = Some((Turn::PostStart, self.post_started));
-        Some(Action::Hook { turn: Turn::PostStart, index: self.post_started, thaw: false })
+        self.hook = Some((HookPhase::PostStart, self.post_start_passed));
+        Some(Action::Hook { phase: HookPhase::PostStart, index: self.post_start_passed, thaw: false })
     }
 
     /// Returns the actions to take before the stop signal, or `None` once the signal may be sent.
     pub(super) fn pre_stop(&mut self) -> Option<Vec<Action>> {
-        if self.pre_stopped >= self.policy.hooks.pre_stop {
+        if self.pre_stop_finished >= self.policy.hooks.pre_stop {
             return None;
         }
-        if matches!(self.hook, Some((Turn::PreStop, _))) {
+        if matches!(self.hook, Some((HookPhase::PreStop, _))) {
             return Some(Vec::new());
         }
-        self.hook = Some((Turn::PreStop, self.pre_stopped));
+        self.hook = Some((HookPhase::PreStop, self.pre_stop_finished));
         let thaw = std::mem::take(&mut self.paused);
-        Some(vec![Action::Hook { turn: Turn::PreStop, index: self.pre_stopped, thaw }])
+        Some(vec![Action::Hook { phase: HookPhase::PreStop, index: self.pre_stop_finished, thaw }])
     }
 
     /// Returns the timeout for a hook. A hung hook of a service task must not block a rollout. Hooks of containers
     /// started by `up` have no timeout, as in Docker Compose.
-    pub fn hook_limit(&self, turn: Turn) -> Duration {
-        match turn {
+    pub fn hook_timeout(&self, phase: HookPhase) -> Duration {
+        match phase {
             _ if !self.policy.restart.ends_unhealthy => Duration::MAX,
-            Turn::PostStart => POST_START_MAX,
-            Turn::PreStop => {
+            HookPhase::PostStart => POST_START_TIMEOUT,
+            HookPhase::PreStop => {
                 let grace = self.options.grace.unwrap_or_default().max(self.policy.grace);
-                if grace.is_zero() { PRE_STOP_ALONE } else { grace }
+                if grace.is_zero() { ZERO_GRACE_PRE_STOP_TIMEOUT } else { grace }
             }
         }
     }
 
     /// Handles a finished hook. A failed `post_start` hook fails the container. A failed `pre_stop` hook does not
     /// prevent it from stopping.
-    pub(super) fn hooked(&mut self, turn: Turn, index: u32, end: HookEnd) {
-        if self.hook != Some((turn, index)) || !matches!(self.stage, Stage::Running { .. }) {
+    pub(super) fn on_hook_finished(&mut self, phase: HookPhase, index: u32, result: HookResult) {
+        if self.hook != Some((phase, index)) || !matches!(self.state, ContainerState::Running { .. }) {
             return;
         }
         self.hook = None;
-        match (turn, end) {
-            (Turn::PostStart, HookEnd::Passed) => self.post_started += 1,
-            (Turn::PostStart, HookEnd::Failed(error)) => {
+        match (phase, result) {
+            (HookPhase::PostStart, HookResult::Passed) => self.post_start_passed += 1,
+            (HookPhase::PostStart, HookResult::Failed(error)) => {
                 self.error = Some(error);
-                self.spoiled = true;
+                self.post_start_failed = true;
             }
-            (Turn::PostStart, HookEnd::Cut(error)) => {
+            (HookPhase::PostStart, HookResult::Killed(error)) => {
                 self.error = Some(error);
-                self.cut = true;
+                self.post_start_killed = true;
             }
-            (Turn::PreStop, end) => {
-                self.pre_stopped += 1;
+            (HookPhase::PreStop, result) => {
+                self.pre_stop_finished += 1;
                 // If the container is stopping because it is unhealthy, keep that more informative error.
-                if let HookEnd::Failed(error) | HookEnd::Cut(error) = end
-                    && !self.ails()
+                if let HookResult::Failed(error) | HookResult::Killed(error) = result
+                    && !self.must_stop_unhealthy()
                 {
                     self.error = Some(error);
                 }
@@ -135,19 +135,20 @@ impl Machine {
 
     /// Returns whether an unhealthy container has used up its time for `pre_stop` hooks. The limit exists because a
     /// hook in an unresponsive container may never finish.
-    pub(super) fn has_ailed_for_long(&mut self, now: Now) -> bool {
-        if !self.ails() {
+    pub(super) fn is_pre_stop_overdue(&mut self, now: Now) -> bool {
+        if !self.must_stop_unhealthy() {
             return false;
         }
-        if self.patience.is_none() {
-            self.error = self.monitor.as_ref().map(Monitor::complaint);
+        if self.pre_stop_deadline.is_none() {
+            self.error = self.monitor.as_ref().map(Monitor::failure_message);
         }
-        *self.patience.get_or_insert(now.monotonic.saturating_add(self.policy.grace)) <= now.monotonic
+        *self.pre_stop_deadline.get_or_insert(now.monotonic.saturating_add(self.policy.grace)) <= now.monotonic
     }
 
     /// Resets the hook state when a run starts or ends.
-    pub(super) fn forget_hooks(&mut self) {
-        (self.hook, self.cut, self.spoiled, self.patience) = (None, false, false, None);
-        (self.post_started, self.pre_stopped) = (0, 0);
+    pub(super) fn reset_hooks(&mut self) {
+        (self.hook, self.post_start_killed, self.post_start_failed, self.pre_stop_deadline) =
+            (None, false, false, None);
+        (self.post_start_passed, self.pre_stop_finished) = (0, 0);
     }
 }

@@ -4,40 +4,40 @@ use std::time::Duration;
 
 use model::{Health, TaskState, Timestamp};
 
-use super::policy::LASTING;
-use super::{Action, Event, Exit, Goal, Now, Policy, Saved, Stage, StopOptions, Turn};
+use super::policy::BACKOFF_RESET_AFTER;
+use super::{Action, ContainerState, DesiredState, Event, Exit, HookPhase, Now, PersistedState, Policy, StopOptions};
 use crate::health::{Monitor, Probe};
 
 /// Delay before `SIGKILL` is resent, in case the first one was lost.
-const KILL_AGAIN: Duration = Duration::from_secs(10);
+const KILL_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Delay before a failed removal is retried, unless a user retries it sooner.
-const REMOVE_AGAIN: Duration = Duration::from_secs(5);
+const REMOVE_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Smallest shift of the wall clock relative to the monotonic clock, in nanoseconds, that counts as a clock change.
-const LEAST_JUMP: u64 = 1_000_000_000;
+const MIN_CLOCK_JUMP_NANOS: u64 = 1_000_000_000;
 
 /// The state of a run that has been sent its stop signal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Ending {
+pub(super) struct Stopping {
     pub(super) kill_at: Duration,
 }
 
 /// The lifecycle state machine of one container.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Machine {
+pub struct StateMachine {
     pub(super) policy: Policy,
-    pub(super) goal: Goal,
-    pub(super) stage: Stage,
+    pub(super) desired_state: DesiredState,
+    pub(super) state: ContainerState,
     /// The furthest state that the task has reached. Terminal states are final.
-    pub(super) reached: TaskState,
+    pub(super) task_state: TaskState,
     /// Whether a user has stopped the container.
     pub(super) stopped: bool,
     /// Whether to start a new run as soon as the current one, if any, has exited.
     pub(super) rerun: bool,
     /// The options for the current or next stop.
     pub(super) options: StopOptions,
-    pub(super) ending: Option<Ending>,
+    pub(super) stopping: Option<Stopping>,
     /// Whether the current run is paused.
     pub(super) paused: bool,
     pub(super) generation: u64,
@@ -48,52 +48,55 @@ pub struct Machine {
     /// The times of recent restarts, for a restart policy with a window.
     pub(super) restarted_at: Vec<Timestamp>,
     /// The wall clock minus the monotonic clock, in nanoseconds, on which `restarted_at` is based.
-    pub(super) ahead: Option<i64>,
+    pub(super) clock_offset: Option<i64>,
     pub(super) restarts_wanted: u64,
     pub(super) restarts_done: u64,
     pub(super) last_exit: Option<Exit>,
     pub(super) error: Option<String>,
     pub(super) monitor: Option<Monitor>,
     /// The monotonic time at which the current run started.
-    pub(super) began: Option<Duration>,
+    pub(super) run_started_at: Option<Duration>,
     /// The health that the previous daemon last recorded for an adopted run.
-    pub(super) verdict: Health,
+    pub(super) restored_health: Health,
     /// The monotonic time at which to retry a failed removal.
-    pub(super) retry: Option<Duration>,
+    pub(super) remove_retry_at: Option<Duration>,
     /// The phase and index of the running hook.
-    pub(super) hook: Option<(Turn, u32)>,
+    pub(super) hook: Option<(HookPhase, u32)>,
     /// The number of `post_start` hooks of the current run that have passed.
-    pub(super) post_started: u32,
+    pub(super) post_start_passed: u32,
     /// The number of `pre_stop` hooks of the current run that have finished.
-    pub(super) pre_stopped: u32,
+    pub(super) pre_stop_finished: u32,
     /// Whether a `post_start` hook was killed, in which case the current run must be stopped.
-    pub(super) cut: bool,
+    pub(super) post_start_killed: bool,
     /// Whether a `post_start` hook has failed. The current run is stopped and not restarted. The task is marked failed
     /// only once the run has exited, because another task may then replace it.
-    pub(super) spoiled: bool,
+    pub(super) post_start_failed: bool,
     /// Whether a user has sent a termination signal to the current run, which prevents a restart.
-    pub(super) dismissed: bool,
+    pub(super) user_signaled: bool,
     /// The time until which an unhealthy run may execute `pre_stop` hooks before it gets its stop signal.
-    pub(super) patience: Option<Duration>,
+    pub(super) pre_stop_deadline: Option<Duration>,
     /// Whether the last run was stopped for being unhealthy.
-    pub(super) ailed: bool,
+    pub(super) stopped_unhealthy: bool,
 }
 
-impl Machine {
+impl StateMachine {
     /// Creates the state machine of a new container.
-    pub fn new(policy: Policy, goal: Goal) -> Self {
-        Self::resume(policy, Saved { goal, reached: TaskState::Accepted, ..Saved::default() })
+    pub fn new(policy: Policy, desired_state: DesiredState) -> Self {
+        Self::resume(
+            policy,
+            PersistedState { desired_state, task_state: TaskState::Accepted, ..PersistedState::default() },
+        )
     }
 
     /// Restores the state machine that the previous daemon saved. If the container was running, the next event must be
     /// [`Event::Started`] or [`Event::Exited`].
-    pub fn resume(policy: Policy, saved: Saved) -> Self {
-        let Saved {
-            goal,
+    pub fn resume(policy: Policy, saved: PersistedState) -> Self {
+        let PersistedState {
+            desired_state,
             prepared,
             rejected,
             pending,
-            reached,
+            task_state,
             stopped,
             generation,
             attempts,
@@ -103,63 +106,63 @@ impl Machine {
             last_exit,
             error,
             health,
-            post_started,
-            pre_stopped,
-            ailed,
-            spoiled,
-            dismissed,
+            post_start_passed,
+            pre_stop_finished,
+            stopped_unhealthy,
+            post_start_failed,
+            user_signaled,
         } = saved;
-        let stage = match (rejected, generation, prepared) {
-            (true, ..) => Stage::Rejected,
-            (_, 1.., _) if pending => Stage::Waiting { until: Duration::ZERO },
-            (_, 1.., _) => Stage::Exited,
-            (_, _, true) => Stage::Prepared,
-            _ => Stage::New,
+        let state = match (rejected, generation, prepared) {
+            (true, ..) => ContainerState::Rejected,
+            (_, 1.., _) if pending => ContainerState::Waiting { until: Duration::ZERO },
+            (_, 1.., _) => ContainerState::Exited,
+            (_, _, true) => ContainerState::Prepared,
+            _ => ContainerState::New,
         };
         Self {
             policy,
-            goal,
-            stage,
-            reached,
+            desired_state,
+            state,
+            task_state,
             stopped,
             rerun: false,
             options: StopOptions::default(),
-            ending: None,
+            stopping: None,
             paused: false,
             generation,
             attempts,
             // As in Docker, a start at daemon startup is not a restart, so reboots do not count against the container.
             restart_count: if pending { 0 } else { restart_count },
             restarted_at,
-            ahead: None,
+            clock_offset: None,
             restarts_wanted: restarts_done,
             restarts_done,
             last_exit,
             error,
             monitor: None,
-            began: None,
-            verdict: health,
-            retry: None,
+            run_started_at: None,
+            restored_health: health,
+            remove_retry_at: None,
             hook: None,
-            post_started,
-            pre_stopped,
-            cut: false,
+            post_start_passed,
+            pre_stop_finished,
+            post_start_killed: false,
             // Earlier daemons marked the task as failed while the container was still running.
-            spoiled: spoiled || reached == TaskState::Failed,
-            dismissed,
-            patience: None,
-            ailed,
+            post_start_failed: post_start_failed || task_state == TaskState::Failed,
+            user_signaled,
+            pre_stop_deadline: None,
+            stopped_unhealthy,
         }
     }
 
     /// Returns the state to persist for the next daemon.
-    pub fn save(&self) -> Saved {
-        Saved {
-            goal: self.goal,
-            prepared: !matches!(self.stage, Stage::New | Stage::Preparing | Stage::Rejected),
-            rejected: self.stage == Stage::Rejected,
-            pending: matches!(self.stage, Stage::Waiting { .. } | Stage::Starting),
-            reached: self.reached,
+    pub fn save(&self) -> PersistedState {
+        PersistedState {
+            desired_state: self.desired_state,
+            prepared: !matches!(self.state, ContainerState::New | ContainerState::Preparing | ContainerState::Rejected),
+            rejected: self.state == ContainerState::Rejected,
+            pending: matches!(self.state, ContainerState::Waiting { .. } | ContainerState::Starting),
+            task_state: self.task_state,
             stopped: self.stopped,
             generation: self.generation,
             attempts: self.attempts,
@@ -169,60 +172,60 @@ impl Machine {
             last_exit: self.last_exit,
             error: self.error.clone(),
             health: self.monitor.as_ref().map_or(Health::None, Monitor::health),
-            post_started: self.post_started,
-            pre_stopped: self.pre_stopped,
-            ailed: self.ailed,
-            spoiled: self.spoiled,
-            dismissed: self.dismissed,
+            post_start_passed: self.post_start_passed,
+            pre_stop_finished: self.pre_stop_finished,
+            stopped_unhealthy: self.stopped_unhealthy,
+            post_start_failed: self.post_start_failed,
+            user_signaled: self.user_signaled,
         }
     }
 
     /// Applies one event and returns the actions to perform.
     pub fn step(&mut self, event: Event, now: Now) -> Vec<Action> {
-        if self.stage == Stage::Removed {
+        if self.state == ContainerState::Removed {
             return Vec::new();
         }
-        self.follow_clock(now);
-        self.take(event, now);
-        self.settle(now)
+        self.adjust_for_clock_change(now);
+        self.apply_event(event, now);
+        self.reconcile(now)
     }
 
     /// Shifts the recorded restart times when the wall clock is changed, so that their ages stay the same.
-    fn follow_clock(&mut self, now: Now) {
-        let ahead = now.wall.0.saturating_sub(i64::try_from(now.monotonic.as_nanos()).unwrap_or(i64::MAX));
-        let by = ahead.saturating_sub(*self.ahead.get_or_insert(ahead));
+    fn adjust_for_clock_change(&mut self, now: Now) {
+        let offset = now.wall.0.saturating_sub(i64::try_from(now.monotonic.as_nanos()).unwrap_or(i64::MAX));
+        let jump = offset.saturating_sub(*self.clock_offset.get_or_insert(offset));
         // Ignore small differences, because the two clocks cannot be read simultaneously.
-        if by.unsigned_abs() >= LEAST_JUMP {
-            self.ahead = Some(ahead);
-            self.restarted_at.iter_mut().for_each(|at| at.0 = at.0.saturating_add(by));
+        if jump.unsigned_abs() >= MIN_CLOCK_JUMP_NANOS {
+            self.clock_offset = Some(offset);
+            self.restarted_at.iter_mut().for_each(|at| at.0 = at.0.saturating_add(jump));
         }
     }
 
-    fn take(&mut self, event: Event, now: Now) {
+    fn apply_event(&mut self, event: Event, now: Now) {
         match event {
-            Event::Goal(goal) => self.set_goal(goal),
+            Event::SetDesiredState(desired_state) => self.set_desired_state(desired_state),
             Event::Stop(options) => self.stop(options),
-            Event::Dismissed => self.dismiss(),
+            Event::UserSignaled => self.on_user_signal(),
             // A finished task is not restarted. A new task adopts the container instead.
-            Event::Run | Event::Restart { .. } if self.is_over() => {}
+            Event::Run | Event::Restart { .. } if self.is_task_finished() => {}
             Event::Run => self.run_again(),
             Event::Restart { count, options } => {
                 self.restarts_wanted = count.unwrap_or(self.restarts_wanted).max(self.restarts_wanted);
                 // If a stop is in progress, default options do not override its grace period.
-                if !self.is_ending() || options != StopOptions::default() {
+                if !self.is_stopping() || options != StopOptions::default() {
                     self.options = options;
                 }
                 self.run_again();
                 self.rerun = true;
             }
             Event::Adopted { restarts } => self.adopted(restarts),
-            Event::Prepared if self.stage == Stage::Preparing => {
-                self.stage = Stage::Prepared;
+            Event::Prepared if self.state == ContainerState::Preparing => {
+                self.state = ContainerState::Prepared;
                 self.error = None;
                 self.advance(TaskState::Ready);
             }
-            Event::PrepareFailed(error) if self.stage == Stage::Preparing => {
-                self.stage = Stage::Rejected;
+            Event::PrepareFailed(error) if self.state == ContainerState::Preparing => {
+                self.state = ContainerState::Rejected;
                 self.error = Some(error);
                 self.advance(TaskState::Rejected);
             }
@@ -231,15 +234,15 @@ impl Machine {
                 self.start_failed(code, error, now);
             }
             Event::Exited { generation, exit } if generation == self.generation => self.exited(exit, now),
-            Event::Paused(paused) => self.paused = paused && matches!(self.stage, Stage::Running { .. }),
+            Event::Paused(paused) => self.paused = paused && matches!(self.state, ContainerState::Running { .. }),
             Event::Probed(probe) => self.probed(probe, now),
-            Event::Hooked { generation, turn, index, end } if generation == self.generation => {
-                self.hooked(turn, index, end);
+            Event::HookFinished { generation, phase, index, result } if generation == self.generation => {
+                self.on_hook_finished(phase, index, result);
             }
-            Event::Removed if self.stage == Stage::Removing => self.stage = Stage::Removed,
-            Event::RemoveFailed(error) if self.stage == Stage::Removing => {
-                self.stage = Stage::Exited;
-                self.retry = Some(now.monotonic + REMOVE_AGAIN);
+            Event::Removed if self.state == ContainerState::Removing => self.state = ContainerState::Removed,
+            Event::RemoveFailed(error) if self.state == ContainerState::Removing => {
+                self.state = ContainerState::Exited;
+                self.remove_retry_at = Some(now.monotonic + REMOVE_RETRY_INTERVAL);
                 self.error = Some(error);
             }
             // Stale results and ticks change no state here.
@@ -247,91 +250,93 @@ impl Machine {
             | Event::PrepareFailed(_)
             | Event::StartFailed { .. }
             | Event::Exited { .. }
-            | Event::Hooked { .. }
+            | Event::HookFinished { .. }
             | Event::Removed
             | Event::RemoveFailed(_)
             | Event::Tick => {}
         }
     }
 
-    fn set_goal(&mut self, goal: Goal) {
-        self.retry = None;
+    fn set_desired_state(&mut self, desired_state: DesiredState) {
+        self.remove_retry_at = None;
         // A removal cannot be cancelled, but it can become forced.
-        let keep = matches!((self.goal, goal), (Goal::Remove { .. }, other) if !matches!(other, Goal::Remove { .. }));
-        if keep || self.goal == goal {
+        let keep = matches!((self.desired_state, desired_state), (DesiredState::Remove { .. }, other) if !matches!(other, DesiredState::Remove { .. }));
+        if keep || self.desired_state == desired_state {
             return;
         }
         // A container that was only waiting for a lease starts again regardless of its restart policy.
-        if (self.goal, goal) == (Goal::Hold, Goal::Run) && !self.is_over() {
-            self.rerun = self.rerun || self.stage == Stage::Exited || self.is_ending();
+        if (self.desired_state, desired_state) == (DesiredState::AwaitLease, DesiredState::Run)
+            && !self.is_task_finished()
+        {
+            self.rerun = self.rerun || self.state == ContainerState::Exited || self.is_stopping();
         }
-        self.goal = goal;
-        if matches!(goal, Goal::Remove { force: true, .. }) {
-            self.ending = None;
+        self.desired_state = desired_state;
+        if matches!(desired_state, DesiredState::Remove { force: true, .. }) {
+            self.stopping = None;
         }
     }
 
-    fn is_over(&self) -> bool {
-        !self.policy.standalone && (self.reached.is_terminal() || self.spoiled)
+    fn is_task_finished(&self) -> bool {
+        !self.policy.standalone && (self.task_state.is_terminal() || self.post_start_failed)
     }
 
     /// Resets the restart policy's counters.
-    fn forgive(&mut self) {
+    fn reset_restart_counters(&mut self) {
         (self.attempts, self.restart_count) = (0, 0);
         self.restarted_at.clear();
     }
 
     /// Handles a user's request to start the container.
     fn run_again(&mut self) {
-        if matches!(self.goal, Goal::Exist) {
-            self.goal = Goal::Run;
+        if matches!(self.desired_state, DesiredState::Created) {
+            self.desired_state = DesiredState::Run;
         }
-        (self.stopped, self.dismissed) = (false, false);
-        self.forgive();
-        let at_rest = matches!(self.stage, Stage::Exited | Stage::Waiting { .. });
-        self.rerun = self.rerun || at_rest || self.is_ending();
-        if self.stage == Stage::Rejected {
-            self.stage = Stage::New;
+        (self.stopped, self.user_signaled) = (false, false);
+        self.reset_restart_counters();
+        let is_idle = matches!(self.state, ContainerState::Exited | ContainerState::Waiting { .. });
+        self.rerun = self.rerun || is_idle || self.is_stopping();
+        if self.state == ContainerState::Rejected {
+            self.state = ContainerState::New;
         }
-        if self.policy.standalone && self.reached.is_terminal() {
-            self.reached = TaskState::Ready;
+        if self.policy.standalone && self.task_state.is_terminal() {
+            self.task_state = TaskState::Ready;
         }
     }
 
     fn adopted(&mut self, restarts: u64) {
-        self.reached = TaskState::Accepted;
-        self.goal = Goal::Ready;
-        (self.stopped, self.dismissed) = (false, false);
+        self.task_state = TaskState::Accepted;
+        self.desired_state = DesiredState::Ready;
+        (self.stopped, self.user_signaled) = (false, false);
         (self.restarts_wanted, self.restarts_done) = (restarts, restarts);
-        self.forgive();
+        self.reset_restart_counters();
         self.error = None;
-        (self.cut, self.spoiled) = (self.cut || self.spoiled, false);
-        self.rerun = self.stage == Stage::Exited || self.is_ending();
-        if self.stage == Stage::Rejected {
-            self.stage = Stage::New;
+        (self.post_start_killed, self.post_start_failed) = (self.post_start_killed || self.post_start_failed, false);
+        self.rerun = self.state == ContainerState::Exited || self.is_stopping();
+        if self.state == ContainerState::Rejected {
+            self.state = ContainerState::New;
         }
     }
 
     fn started(&mut self, generation: u64, pid: u32, started_at: Timestamp, now: Now) {
-        let verdict = self.verdict;
-        let adopted = self.stage != Stage::Starting;
-        if generation < self.generation || matches!(self.stage, Stage::Removing) {
+        let health = self.restored_health;
+        let adopted = self.state != ContainerState::Starting;
+        if generation < self.generation || matches!(self.state, ContainerState::Removing) {
             return;
         }
         if generation != self.generation {
-            self.forget_hooks();
+            self.reset_hooks();
         }
         self.generation = generation;
-        self.stage = Stage::Running { pid, started_at };
-        self.began = Some(now.monotonic.saturating_sub(now.wall.since(started_at)));
+        self.state = ContainerState::Running { pid, started_at };
+        self.run_started_at = Some(now.monotonic.saturating_sub(now.wall.since(started_at)));
         self.error = None;
-        self.ending = None;
+        self.stopping = None;
         self.paused = false;
-        if self.is_begun() {
+        if self.is_post_start_done() {
             self.advance(TaskState::Running);
         }
         self.monitor = self.policy.health.clone().map(|check| match adopted {
-            true => Monitor::adopt(check, verdict, now),
+            true => Monitor::adopt(check, health, now),
             false => Monitor::new(check, now),
         });
     }
@@ -346,81 +351,87 @@ impl Machine {
     }
 
     fn start_failed(&mut self, code: i32, error: String, now: Now) {
-        if self.stage != Stage::Starting {
+        if self.state != ContainerState::Starting {
             return;
         }
         self.last_exit = Some(Exit { code, oom_killed: false, started_at: Timestamp::NEVER, finished_at: now.wall });
         self.error = Some(error);
-        self.stage = Stage::Exited;
+        self.state = ContainerState::Exited;
         self.rerun = false;
-        if self.goal == Goal::Hold {
+        if self.desired_state == DesiredState::AwaitLease {
             return;
         }
-        self.advance(if self.goal == Goal::End { TaskState::Shutdown } else { TaskState::Failed });
+        self.advance(if self.desired_state == DesiredState::Shutdown {
+            TaskState::Shutdown
+        } else {
+            TaskState::Failed
+        });
     }
 
     fn exited(&mut self, exit: Exit, now: Now) {
         // After a daemon restart, an exit that the previous daemon already handled is reported again.
         let known = self.last_exit.is_some_and(|last| last.finished_at == exit.finished_at);
-        if self.stage == Stage::Removing || known && !matches!(self.stage, Stage::Running { .. }) {
+        if self.state == ContainerState::Removing || known && !matches!(self.state, ContainerState::Running { .. }) {
             return;
         }
         // The container exited while no daemon was running. Restarting it counts as a fresh start.
-        let was_missed = !matches!(self.stage, Stage::Running { .. } | Stage::Starting);
+        let was_missed = !matches!(self.state, ContainerState::Running { .. } | ContainerState::Starting);
         self.last_exit = Some(exit);
-        self.ending = None;
+        self.stopping = None;
         self.paused = false;
         self.options = StopOptions::default();
-        self.ailed = self.ails();
-        (self.monitor, self.verdict) = (None, Health::None);
-        self.stage = Stage::Exited;
-        let (began, begun, spoiled) = (self.began.take(), self.is_begun(), self.spoiled);
-        self.forget_hooks();
-        if begun {
+        self.stopped_unhealthy = self.must_stop_unhealthy();
+        (self.monitor, self.restored_health) = (None, Health::None);
+        self.state = ContainerState::Exited;
+        let (run_start, post_start_done, post_start_failed) =
+            (self.run_started_at.take(), self.is_post_start_done(), self.post_start_failed);
+        self.reset_hooks();
+        if post_start_done {
             self.advance(TaskState::Running);
         }
-        if spoiled && !self.rerun {
+        if post_start_failed && !self.rerun {
             self.advance(TaskState::Failed);
         }
-        let dismissed = std::mem::take(&mut self.dismissed);
-        if dismissed {
+        let user_signaled = std::mem::take(&mut self.user_signaled);
+        if user_signaled {
             // The managers do not know that a killed task was meant to stop, so it counts as finished and they may
             // replace it.
             self.stopped = self.policy.standalone;
         }
-        if self.rerun || self.stopped || !matches!(self.goal, Goal::Run) {
+        if self.rerun || self.stopped || !matches!(self.desired_state, DesiredState::Run) {
             return;
         }
         // Use the monotonic clock, unless the run exited while no daemon was running.
         let lasted =
-            began.map_or_else(|| exit.finished_at.since(exit.started_at), |at| now.monotonic.saturating_sub(at));
-        if lasted >= LASTING {
+            run_start.map_or_else(|| exit.finished_at.since(exit.started_at), |at| now.monotonic.saturating_sub(at));
+        if lasted >= BACKOFF_RESET_AFTER {
             self.attempts = 0;
         }
-        let restarts = self.restarts_that_count(exit.finished_at);
-        let failed = exit.code != 0 || self.ailed;
+        let restarts = self.counted_restarts(exit.finished_at);
+        let failed = exit.code != 0 || self.stopped_unhealthy;
         // The managers replace an unhealthy task, so it is not restarted here.
-        let rests = self.ailed || spoiled || dismissed && self.policy.heeds_signals();
-        if !rests && self.policy.runs_again(failed, restarts) {
+        let stays_stopped =
+            self.stopped_unhealthy || post_start_failed || user_signaled && self.policy.stops_on_user_signal();
+        if !stays_stopped && self.policy.should_restart(failed, restarts) {
             self.attempts += 1;
             self.restart_count = if was_missed { 0 } else { self.restart_count.saturating_add(1) };
             self.restarted_at.extend(self.policy.window().map(|_| exit.finished_at));
-            self.stage = Stage::Waiting { until: now.monotonic + self.policy.delay(self.attempts) };
+            self.state = ContainerState::Waiting { until: now.monotonic + self.policy.delay(self.attempts) };
         } else {
             let code = exit.code;
-            self.error = self.error.take().or_else(|| match (self.ailed, begun) {
+            self.error = self.error.take().or_else(|| match (self.stopped_unhealthy, post_start_done) {
                 (true, _) => Some("the container failed its health check".into()),
                 (false, true) => None,
                 (false, false) => {
                     Some(format!("the container exited with code {code} before its post_start hooks had passed"))
                 }
             });
-            self.advance(if !failed && begun { TaskState::Complete } else { TaskState::Failed });
+            self.advance(if !failed && post_start_done { TaskState::Complete } else { TaskState::Failed });
         }
     }
 
     /// Returns the number of restarts that count toward the maximum for a run that exited at `ended_at`.
-    fn restarts_that_count(&mut self, ended_at: Timestamp) -> u64 {
+    fn counted_restarts(&mut self, ended_at: Timestamp) -> u64 {
         let Some(window) = self.policy.window() else { return self.restart_count.into() };
         // Restarts that appear to be in the future predate a clock change made while no daemon was running.
         self.restarted_at.retain(|at| *at <= ended_at && ended_at.since(*at) < window);
@@ -428,54 +439,63 @@ impl Machine {
     }
 
     /// Returns the next actions, based only on the desired and current state.
-    fn settle(&mut self, now: Now) -> Vec<Action> {
-        match self.stage {
-            Stage::New | Stage::Prepared | Stage::Rejected | Stage::Exited => self.settle_idle(now),
-            Stage::Waiting { until } => {
-                if self.goal != Goal::Run || self.stopped || self.rerun {
-                    self.stage = Stage::Exited;
-                    return self.settle_idle(now);
-                }
-                if until <= now.monotonic { self.begin_run() } else { Vec::new() }
+    fn reconcile(&mut self, now: Now) -> Vec<Action> {
+        match self.state {
+            ContainerState::New | ContainerState::Prepared | ContainerState::Rejected | ContainerState::Exited => {
+                self.reconcile_idle(now)
             }
-            Stage::Running { .. } => self.settle_running(now),
-            Stage::Preparing | Stage::Starting | Stage::Removing | Stage::Removed => Vec::new(),
+            ContainerState::Waiting { until } => {
+                if self.desired_state != DesiredState::Run || self.stopped || self.rerun {
+                    self.state = ContainerState::Exited;
+                    return self.reconcile_idle(now);
+                }
+                if until <= now.monotonic { self.start_run() } else { Vec::new() }
+            }
+            ContainerState::Running { .. } => self.reconcile_running(now),
+            ContainerState::Preparing
+            | ContainerState::Starting
+            | ContainerState::Removing
+            | ContainerState::Removed => Vec::new(),
         }
     }
 
-    fn settle_idle(&mut self, now: Now) -> Vec<Action> {
-        match self.goal {
-            Goal::Remove { .. } if self.retry.is_some_and(|at| at > now.monotonic) => Vec::new(),
-            Goal::Remove { volumes, .. } => {
-                self.stage = Stage::Removing;
-                self.retry = None;
+    fn reconcile_idle(&mut self, now: Now) -> Vec<Action> {
+        match self.desired_state {
+            DesiredState::Remove { .. } if self.remove_retry_at.is_some_and(|at| at > now.monotonic) => Vec::new(),
+            DesiredState::Remove { volumes, .. } => {
+                self.state = ContainerState::Removing;
+                self.remove_retry_at = None;
                 self.advance(TaskState::Shutdown);
                 vec![Action::Remove { volumes }]
             }
-            Goal::End => {
+            DesiredState::Shutdown => {
                 self.advance(TaskState::Shutdown);
                 Vec::new()
             }
-            Goal::Exist => Vec::new(),
+            DesiredState::Created => Vec::new(),
             // A container that should stay stopped is prepared too, as with `docker create`.
-            Goal::Ready | Goal::Hold | Goal::Run if self.stage == Stage::New => {
-                self.stage = Stage::Preparing;
+            DesiredState::Ready | DesiredState::AwaitLease | DesiredState::Run if self.state == ContainerState::New => {
+                self.state = ContainerState::Preparing;
                 self.advance(TaskState::Preparing);
                 vec![Action::Prepare]
             }
-            Goal::Ready => {
-                if self.stage == Stage::Exited && self.rerun {
+            DesiredState::Ready => {
+                if self.state == ContainerState::Exited && self.rerun {
                     self.advance(TaskState::Ready);
                 }
                 Vec::new()
             }
-            Goal::Run | Goal::Hold if self.stopped => {
+            DesiredState::Run | DesiredState::AwaitLease if self.stopped => {
                 self.advance_stopped();
-                self.rest(now)
+                self.auto_remove_if_set(now)
             }
-            Goal::Hold => Vec::new(),
-            Goal::Run if self.stage == Stage::Prepared || self.stage == Stage::Exited && self.rerun => self.begin_run(),
-            Goal::Run => self.rest(now),
+            DesiredState::AwaitLease => Vec::new(),
+            DesiredState::Run
+                if self.state == ContainerState::Prepared || self.state == ContainerState::Exited && self.rerun =>
+            {
+                self.start_run()
+            }
+            DesiredState::Run => self.auto_remove_if_set(now),
         }
     }
 
@@ -483,36 +503,36 @@ impl Machine {
     /// that is only prepared leaves the task state unchanged.
     fn advance_stopped(&mut self) {
         self.restarts_done = self.restarts_wanted;
-        if matches!(self.stage, Stage::Exited) {
+        if matches!(self.state, ContainerState::Exited) {
             self.advance(TaskState::Running);
         }
     }
 
-    fn begin_run(&mut self) -> Vec<Action> {
-        self.stage = Stage::Starting;
+    fn start_run(&mut self) -> Vec<Action> {
+        self.state = ContainerState::Starting;
         self.rerun = false;
         self.restarts_done = self.restarts_wanted;
         self.generation += 1;
-        self.ailed = false;
-        self.forget_hooks();
+        self.stopped_unhealthy = false;
+        self.reset_hooks();
         self.advance(TaskState::Starting);
         vec![Action::Start { generation: self.generation }]
     }
 
-    fn settle_running(&mut self, now: Now) -> Vec<Action> {
-        let must_end = match self.goal {
-            Goal::Run => self.stopped || self.rerun,
-            Goal::Hold | Goal::End | Goal::Remove { .. } => true,
+    fn reconcile_running(&mut self, now: Now) -> Vec<Action> {
+        let must_stop = match self.desired_state {
+            DesiredState::Run => self.stopped || self.rerun,
+            DesiredState::AwaitLease | DesiredState::Shutdown | DesiredState::Remove { .. } => true,
             // The container was adopted by a task that may not run yet.
-            Goal::Ready | Goal::Exist => self.stopped || self.rerun,
+            DesiredState::Ready | DesiredState::Created => self.stopped || self.rerun,
         };
         // A run whose `post_start` hooks failed is stopped too.
-        if must_end || self.cut || self.spoiled || self.ails() {
-            return self.end_run(now);
+        if must_stop || self.post_start_killed || self.post_start_failed || self.must_stop_unhealthy() {
+            return self.stop_run(now);
         }
         // Advance the task of a container that was adopted while running.
-        if self.is_begun() {
-            self.advance(if self.goal == Goal::Run { TaskState::Running } else { TaskState::Ready });
+        if self.is_post_start_done() {
+            self.advance(if self.desired_state == DesiredState::Run { TaskState::Running } else { TaskState::Ready });
         }
         if self.paused {
             return Vec::new();
@@ -521,52 +541,56 @@ impl Machine {
         due.map(Action::Probe).into_iter().chain(self.post_start()).collect()
     }
 
-    fn end_run(&mut self, now: Now) -> Vec<Action> {
-        let forced = matches!(self.goal, Goal::Remove { force: true, .. });
-        if self.ending.is_none()
+    fn stop_run(&mut self, now: Now) -> Vec<Action> {
+        let forced = matches!(self.desired_state, DesiredState::Remove { force: true, .. });
+        if self.stopping.is_none()
             && !forced
-            && !self.cut
-            && !self.spoiled
+            && !self.post_start_killed
+            && !self.post_start_failed
             && !self.is_killed()
-            && !self.has_ailed_for_long(now)
+            && !self.is_pre_stop_overdue(now)
             && let Some(hooks) = self.pre_stop()
         {
             return hooks;
         }
         let mut actions = Vec::new();
-        let ending = match self.ending {
-            Some(ending) => ending,
-            None if forced => Ending { kill_at: now.monotonic },
+        let stopping = match self.stopping {
+            Some(stopping) => stopping,
+            None if forced => Stopping { kill_at: now.monotonic },
             None => {
                 actions.push(Action::Signal(self.options.signal.unwrap_or(self.policy.stop_signal)));
                 let grace = self.options.grace.unwrap_or(self.policy.grace);
-                Ending { kill_at: now.monotonic.saturating_add(if self.is_killed() { KILL_AGAIN } else { grace }) }
+                Stopping {
+                    kill_at: now.monotonic.saturating_add(if self.is_killed() { KILL_RETRY_INTERVAL } else { grace }),
+                }
             }
         };
-        self.ending = Some(ending);
+        self.stopping = Some(stopping);
         if std::mem::take(&mut self.paused) {
             actions.push(Action::Resume);
         }
-        if ending.kill_at <= now.monotonic {
+        if stopping.kill_at <= now.monotonic {
             actions.push(Action::Kill);
-            self.ending = Some(Ending { kill_at: now.monotonic + KILL_AGAIN });
+            self.stopping = Some(Stopping { kill_at: now.monotonic + KILL_RETRY_INTERVAL });
         }
         actions
     }
 
     /// Removes a stopped container if it has auto-remove enabled.
-    fn rest(&mut self, now: Now) -> Vec<Action> {
+    fn auto_remove_if_set(&mut self, now: Now) -> Vec<Action> {
         // `Prepared` means that the container was stopped before it could run.
-        if !self.policy.auto_remove || !matches!(self.stage, Stage::Exited | Stage::Rejected | Stage::Prepared) {
+        if !self.policy.auto_remove
+            || !matches!(self.state, ContainerState::Exited | ContainerState::Rejected | ContainerState::Prepared)
+        {
             return Vec::new();
         }
-        self.goal = Goal::Remove { volumes: true, force: false };
-        self.settle_idle(now)
+        self.desired_state = DesiredState::Remove { volumes: true, force: false };
+        self.reconcile_idle(now)
     }
 
     pub(super) fn advance(&mut self, to: TaskState) {
-        if !self.reached.is_terminal() && to > self.reached {
-            self.reached = to;
+        if !self.task_state.is_terminal() && to > self.task_state {
+            self.task_state = to;
         }
     }
 }

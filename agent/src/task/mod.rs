@@ -1,5 +1,5 @@
-//! The lifecycle state machine of one container and of the task that owns it. Pure. [`Machine::step`] takes an event
-//! and the time and returns actions. The I/O layer performs them and reports the results as further events.
+//! The lifecycle state machine of one container and of the task that owns it. Pure. [`StateMachine::step`] takes an
+//! event and the time and returns actions. The I/O layer performs them and reports the results as further events.
 //!
 //! ```text
 //! New -> Preparing -> Prepared -> Starting -> Running -> Waiting -> Starting …   (restart policy)
@@ -13,17 +13,17 @@
 mod drain;
 mod event;
 mod hooks;
-mod look;
 mod machine;
 mod policy;
-mod stage;
+mod state;
+mod status;
 mod stop;
 #[cfg(test)]
 mod tests;
 
 pub use drain::Drain;
 pub use event::{Action, Event, StopOptions};
-pub use hooks::{HookEnd, Hooks, Turn};
-pub use machine::Machine;
+pub use hooks::{HookCounts, HookPhase, HookResult};
+pub use machine::StateMachine;
 pub use policy::Policy;
-pub use stage::{Exit, Goal, Now, Saved, Stage};
+pub use state::{ContainerState, DesiredState, Exit, Now, PersistedState};

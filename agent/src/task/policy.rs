@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use model::{RestartCondition, RestartPolicy};
 
-use super::Hooks;
+use super::HookCounts;
 use crate::health::Check;
 use crate::signal;
 
@@ -12,7 +12,7 @@ use crate::signal;
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// A run that lasts at least this long resets the restart backoff, as in Docker.
-pub(super) const LASTING: Duration = Duration::from_secs(10);
+pub(super) const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(10);
 
 /// The settings that control how a container is restarted, stopped and health-checked.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub struct Policy {
     pub grace: Duration,
     pub health: Option<Check>,
     /// The number of `post_start` and `pre_stop` hooks.
-    pub hooks: Hooks,
+    pub hooks: HookCounts,
     /// Whether to remove the container once it has stopped.
     pub auto_remove: bool,
     /// Whether the container belongs to no task, and so can be started again after it has finished.
@@ -34,7 +34,7 @@ pub struct Policy {
 
 impl Policy {
     /// Returns whether to restart an exited container, given the number of `restarts` that count toward the maximum.
-    pub fn runs_again(&self, failed: bool, restarts: u64) -> bool {
+    pub fn should_restart(&self, failed: bool, restarts: u64) -> bool {
         let condition = match self.restart.condition {
             RestartCondition::No => false,
             RestartCondition::OnFailure => failed,
@@ -45,13 +45,13 @@ impl Policy {
 
     /// Returns whether `signal` asks the container to terminate. Unlike in Docker, other signals, such as a `SIGHUP` to
     /// reload configuration, do not affect the restart policy.
-    pub fn is_end(&self, signal: i32) -> bool {
+    pub fn is_termination_signal(&self, signal: i32) -> bool {
         [signal::KILL, signal::TERM, signal::INT, self.stop_signal].contains(&signal)
     }
 
     /// Returns whether a container stays stopped after a user's signal terminates it, as in Docker and Compose. For a
     /// Swarm task, that exit is treated like any other crash.
-    pub fn heeds_signals(&self) -> bool {
+    pub fn stops_on_user_signal(&self) -> bool {
         !self.restart.ends_unhealthy
     }
 

@@ -2,36 +2,36 @@
 
 use model::TaskState;
 
-use super::{Machine, Stage, StopOptions};
+use super::{ContainerState, StateMachine, StopOptions};
 
-impl Machine {
+impl StateMachine {
     /// Handles a user's request to stop the container or to kill its current run.
     pub(super) fn stop(&mut self, options: StopOptions) {
-        let runs = matches!(self.stage, Stage::Starting | Stage::Running { .. });
+        let runs = matches!(self.state, ContainerState::Starting | ContainerState::Running { .. });
         if options.is_kill() && !runs {
-            return self.dismiss();
+            return self.on_user_signal();
         }
         // As in Docker, a kill does not cancel a restart in progress. It only makes the restart happen sooner.
         if !(options.is_kill() && self.rerun) {
-            let was_stopped = std::mem::replace(&mut self.stopped, true) && !self.dismissed;
+            let was_stopped = std::mem::replace(&mut self.stopped, true) && !self.user_signaled;
             self.rerun = false;
-            self.dismissed = options.is_kill() && !was_stopped;
+            self.user_signaled = options.is_kill() && !was_stopped;
         }
         // Every request sends a new signal, as a second `docker stop` does.
-        (self.options, self.ending) = (options, None);
+        (self.options, self.stopping) = (options, None);
     }
 
     /// Handles a termination signal from a user. It has no effect on a container that has already stopped for good.
-    pub(super) fn dismiss(&mut self) {
-        match self.stage {
-            Stage::Waiting { .. } if self.policy.heeds_signals() => {
-                (self.stage, self.stopped) = (Stage::Exited, self.policy.standalone);
+    pub(super) fn on_user_signal(&mut self) {
+        match self.state {
+            ContainerState::Waiting { .. } if self.policy.stops_on_user_signal() => {
+                (self.state, self.stopped) = (ContainerState::Exited, self.policy.standalone);
                 if !self.stopped {
                     self.advance(TaskState::Failed);
                 }
             }
-            Stage::Starting | Stage::Running { .. } => {
-                self.dismissed = self.dismissed || !self.stopped && !self.rerun;
+            ContainerState::Starting | ContainerState::Running { .. } => {
+                self.user_signaled = self.user_signaled || !self.stopped && !self.rerun;
             }
             _ => {}
         }

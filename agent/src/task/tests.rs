@@ -21,28 +21,28 @@ fn policy(condition: RestartCondition) -> Policy {
         stop_signal: 15,
         grace: 10 * SECOND,
         health: None,
-        hooks: Hooks::default(),
+        hooks: HookCounts::default(),
         auto_remove: false,
         standalone: false,
     }
 }
 
 /// A state machine with a simulated clock. Events take no time.
-struct Life {
-    machine: Machine,
+struct Harness {
+    machine: StateMachine,
     at: Duration,
     /// The number of nanoseconds by which the wall clock has been shifted.
-    set_by: i64,
+    clock_shift: i64,
 }
 
-impl Life {
-    fn new(policy: Policy, goal: Goal) -> Self {
-        Self { machine: Machine::new(policy, goal), at: SECOND, set_by: 0 }
+impl Harness {
+    fn new(policy: Policy, goal: DesiredState) -> Self {
+        Self { machine: StateMachine::new(policy, goal), at: SECOND, clock_shift: 0 }
     }
 
     fn now(&self) -> Now {
         let Now { monotonic, wall } = now(self.at);
-        Now { monotonic, wall: Timestamp(wall.0 + self.set_by) }
+        Now { monotonic, wall: Timestamp(wall.0 + self.clock_shift) }
     }
 
     fn step(&mut self, event: Event) -> Vec<Action> {
@@ -62,8 +62,8 @@ impl Life {
 
     fn exited(&mut self, code: i32) -> Vec<Action> {
         let generation = self.machine.generation();
-        let started_at = match self.machine.stage() {
-            Stage::Running { started_at, .. } => started_at,
+        let started_at = match self.machine.state() {
+            ContainerState::Running { started_at, .. } => started_at,
             _ => self.now().wall,
         };
         let exit = Exit { code, oom_killed: false, started_at, finished_at: self.now().wall };
@@ -71,118 +71,118 @@ impl Life {
     }
 
     fn running(policy: Policy) -> Self {
-        let mut life = Self::new(policy, Goal::Run);
-        assert_eq!(life.step(Event::Tick), [Action::Prepare]);
-        assert_eq!(life.step(Event::Prepared), [Action::Start { generation: 1 }]);
-        assert_eq!(life.started(), []);
-        assert_eq!(life.machine.task_state(), TaskState::Running);
-        life
+        let mut harness = Self::new(policy, DesiredState::Run);
+        assert_eq!(harness.step(Event::Tick), [Action::Prepare]);
+        assert_eq!(harness.step(Event::Prepared), [Action::Start { generation: 1 }]);
+        assert_eq!(harness.started(), []);
+        assert_eq!(harness.machine.task_state(), TaskState::Running);
+        harness
     }
 }
 
 #[test]
-fn a_task_waits_until_it_may_run() {
-    let mut life = Life::new(policy(RestartCondition::No), Goal::Ready);
-    assert_eq!(life.step(Event::Tick), [Action::Prepare]);
-    assert_eq!(life.machine.task_state(), TaskState::Preparing);
-    assert_eq!(life.step(Event::Prepared), []);
-    assert_eq!(life.machine.task_state(), TaskState::Ready);
-    assert_eq!(life.step(Event::Goal(Goal::Run)), [Action::Start { generation: 1 }]);
-    assert_eq!(life.machine.task_state(), TaskState::Starting);
-    life.started();
-    assert_eq!(life.exited(0), []);
-    assert_eq!(life.machine.task_state(), TaskState::Complete);
-    assert_eq!(life.machine.phase(), ContainerPhase::Exited);
+fn task_waits_in_ready_until_desired_running() {
+    let mut harness = Harness::new(policy(RestartCondition::No), DesiredState::Ready);
+    assert_eq!(harness.step(Event::Tick), [Action::Prepare]);
+    assert_eq!(harness.machine.task_state(), TaskState::Preparing);
+    assert_eq!(harness.step(Event::Prepared), []);
+    assert_eq!(harness.machine.task_state(), TaskState::Ready);
+    assert_eq!(harness.step(Event::SetDesiredState(DesiredState::Run)), [Action::Start { generation: 1 }]);
+    assert_eq!(harness.machine.task_state(), TaskState::Starting);
+    harness.started();
+    assert_eq!(harness.exited(0), []);
+    assert_eq!(harness.machine.task_state(), TaskState::Complete);
+    assert_eq!(harness.machine.phase(), ContainerPhase::Exited);
 }
 
 #[test]
-fn failures_before_and_after_the_start() {
-    let mut life = Life::new(policy(RestartCondition::Always), Goal::Run);
-    life.step(Event::Tick);
-    assert_eq!(life.step(Event::PrepareFailed("no such image: x".into())), []);
-    assert_eq!(life.machine.task_state(), TaskState::Rejected);
-    assert_eq!(life.machine.error(), Some("no such image: x"));
+fn prepare_failure_rejects_and_start_failure_fails() {
+    let mut harness = Harness::new(policy(RestartCondition::Always), DesiredState::Run);
+    harness.step(Event::Tick);
+    assert_eq!(harness.step(Event::PrepareFailed("no such image: x".into())), []);
+    assert_eq!(harness.machine.task_state(), TaskState::Rejected);
+    assert_eq!(harness.machine.error(), Some("no such image: x"));
 
-    let mut life = Life::new(policy(RestartCondition::Always), Goal::Run);
-    life.step(Event::Tick);
-    life.step(Event::Prepared);
-    life.step(Event::StartFailed { generation: 1, code: 127, error: "not found".into() });
-    assert_eq!(life.machine.task_state(), TaskState::Failed);
-    assert_eq!(life.machine.phase(), ContainerPhase::Created);
-    assert_eq!(life.machine.last_exit().map(|exit| exit.code), Some(127));
+    let mut harness = Harness::new(policy(RestartCondition::Always), DesiredState::Run);
+    harness.step(Event::Tick);
+    harness.step(Event::Prepared);
+    harness.step(Event::StartFailed { generation: 1, code: 127, error: "not found".into() });
+    assert_eq!(harness.machine.task_state(), TaskState::Failed);
+    assert_eq!(harness.machine.phase(), ContainerPhase::Created);
+    assert_eq!(harness.machine.last_exit().map(|exit| exit.code), Some(127));
 }
 
 #[test]
-fn the_back_off_doubles_and_a_long_run_resets_it() {
-    let mut life = Life::running(policy(RestartCondition::Always));
+fn backoff_doubles_and_resets_after_long_run() {
+    let mut harness = Harness::running(policy(RestartCondition::Always));
     for (attempt, wait) in
         [100, 200, 400, 800, 1600, 3200, 6400, 12_800, 25_600, 51_200, 60_000, 60_000].into_iter().enumerate()
     {
-        assert_eq!(life.exited(1), []);
-        assert_eq!(life.machine.phase(), ContainerPhase::Restarting);
-        assert_eq!(life.machine.task_state(), TaskState::Running);
-        assert_eq!(life.machine.restart_count() as usize, attempt + 1);
-        assert_eq!(life.after(Duration::from_millis(wait - 1)), [], "attempt {attempt}");
-        assert_eq!(life.after(Duration::from_millis(1)), [Action::Start { generation: attempt as u64 + 2 }]);
-        life.started();
+        assert_eq!(harness.exited(1), []);
+        assert_eq!(harness.machine.phase(), ContainerPhase::Restarting);
+        assert_eq!(harness.machine.task_state(), TaskState::Running);
+        assert_eq!(harness.machine.restart_count() as usize, attempt + 1);
+        assert_eq!(harness.after(Duration::from_millis(wait - 1)), [], "attempt {attempt}");
+        assert_eq!(harness.after(Duration::from_millis(1)), [Action::Start { generation: attempt as u64 + 2 }]);
+        harness.started();
     }
-    life.after(10 * SECOND);
-    life.exited(1);
-    assert_eq!(life.after(Duration::from_millis(100)).len(), 1);
+    harness.after(10 * SECOND);
+    harness.exited(1);
+    assert_eq!(harness.after(Duration::from_millis(100)).len(), 1);
 }
 
 #[test]
-fn policies() {
-    let rests = |condition, code| {
-        let mut life = Life::running(policy(condition));
-        life.exited(code);
-        life.machine.task_state()
+fn restart_conditions_and_max_attempts_are_honored() {
+    let final_state = |condition, code| {
+        let mut harness = Harness::running(policy(condition));
+        harness.exited(code);
+        harness.machine.task_state()
     };
-    assert_eq!(rests(RestartCondition::No, 3), TaskState::Failed);
-    assert_eq!(rests(RestartCondition::OnFailure, 0), TaskState::Complete);
-    assert_eq!(rests(RestartCondition::OnFailure, 3), TaskState::Running);
-    assert_eq!(rests(RestartCondition::UnlessStopped, 0), TaskState::Running);
+    assert_eq!(final_state(RestartCondition::No, 3), TaskState::Failed);
+    assert_eq!(final_state(RestartCondition::OnFailure, 0), TaskState::Complete);
+    assert_eq!(final_state(RestartCondition::OnFailure, 3), TaskState::Running);
+    assert_eq!(final_state(RestartCondition::UnlessStopped, 0), TaskState::Running);
 
     let mut twice = policy(RestartCondition::OnFailure);
     twice.restart.max_attempts = Some(2);
-    let mut life = Life::running(twice);
+    let mut harness = Harness::running(twice);
     for _ in 0..2 {
-        life.exited(1);
-        assert_eq!(life.after(SECOND).len(), 1);
-        life.started();
+        harness.exited(1);
+        assert_eq!(harness.after(SECOND).len(), 1);
+        harness.started();
     }
-    life.exited(1);
-    assert_eq!(life.machine.task_state(), TaskState::Failed);
+    harness.exited(1);
+    assert_eq!(harness.machine.task_state(), TaskState::Failed);
 }
 
 #[test]
-fn a_user_stops_starts_and_restarts_the_same_container() {
-    let mut life = Life::running(policy(RestartCondition::Always));
-    assert_eq!(life.step(Event::Stop(StopOptions::default())), [Action::Signal(15)]);
-    assert_eq!(life.after(9 * SECOND), []);
-    assert_eq!(life.after(SECOND), [Action::Kill]);
-    assert_eq!(life.exited(137), []);
-    assert_eq!((life.machine.task_state(), life.machine.phase()), (TaskState::Running, ContainerPhase::Exited));
-    assert_eq!(life.after(100 * SECOND), []);
-    assert_eq!(life.step(Event::Run), [Action::Start { generation: 2 }]);
-    life.started();
+fn user_stop_start_and_restart_reuse_container() {
+    let mut harness = Harness::running(policy(RestartCondition::Always));
+    assert_eq!(harness.step(Event::Stop(StopOptions::default())), [Action::Signal(15)]);
+    assert_eq!(harness.after(9 * SECOND), []);
+    assert_eq!(harness.after(SECOND), [Action::Kill]);
+    assert_eq!(harness.exited(137), []);
+    assert_eq!((harness.machine.task_state(), harness.machine.phase()), (TaskState::Running, ContainerPhase::Exited));
+    assert_eq!(harness.after(100 * SECOND), []);
+    assert_eq!(harness.step(Event::Run), [Action::Start { generation: 2 }]);
+    harness.started();
     let restart =
         Event::Restart { count: Some(4), options: StopOptions { signal: Some(2), grace: Some(Duration::ZERO) } };
-    assert_eq!(life.step(restart), [Action::Signal(2), Action::Kill]);
-    assert_eq!(life.machine.restarts_done(), 0);
-    assert_eq!(life.exited(0), [Action::Start { generation: 3 }]);
-    assert_eq!(life.machine.restarts_done(), 4);
-    life.started();
+    assert_eq!(harness.step(restart), [Action::Signal(2), Action::Kill]);
+    assert_eq!(harness.machine.restarts_done(), 0);
+    assert_eq!(harness.exited(0), [Action::Start { generation: 3 }]);
+    assert_eq!(harness.machine.restarts_done(), 4);
+    harness.started();
     // The stop options applied only to that restart.
-    assert_eq!(life.step(Event::Goal(Goal::End)), [Action::Signal(15)]);
-    life.exited(0);
-    assert_eq!(life.machine.task_state(), TaskState::Shutdown);
+    assert_eq!(harness.step(Event::SetDesiredState(DesiredState::Shutdown)), [Action::Signal(15)]);
+    harness.exited(0);
+    assert_eq!(harness.machine.task_state(), TaskState::Shutdown);
 }
 
 #[test]
-fn what_was_stopped_and_is_to_be_restarted_begins_once() {
-    let intent = |stopped, restarts| model::RunIntent { stopped, restarts };
-    let mut life = Life::running(policy(RestartCondition::No));
+fn stopped_container_with_pending_restart_starts_once() {
+    let intent = |stopped, restarts| model::RunRequest { stopped, restarts };
+    let mut harness = Harness::running(policy(RestartCondition::No));
     let mut before = intent(false, 0);
     for (wanted, actions) in [
         (intent(true, 0), vec![Action::Signal(15)]),
@@ -191,115 +191,115 @@ fn what_was_stopped_and_is_to_be_restarted_begins_once() {
         (intent(false, 2), vec![Action::Start { generation: 3 }]),
         (intent(false, 3), vec![Action::Signal(15)]),
     ] {
-        let event = Event::of_intent(before, wanted, life.machine.restarts_done()).unwrap();
-        assert_eq!(life.step(event), actions, "{wanted:?}");
+        let event = Event::from_run_request(before, wanted, harness.machine.restarts_done()).unwrap();
+        assert_eq!(harness.step(event), actions, "{wanted:?}");
         before = wanted;
-        match life.machine.stage() {
-            Stage::Starting => drop(life.started()),
-            _ => assert_eq!(life.exited(0).is_empty(), wanted.stopped),
+        match harness.machine.state() {
+            ContainerState::Starting => drop(harness.started()),
+            _ => assert_eq!(harness.exited(0).is_empty(), wanted.stopped),
         }
     }
-    assert_eq!(Event::of_intent(before, before, 3), None);
+    assert_eq!(Event::from_run_request(before, before, 3), None);
 }
 
 #[test]
-fn a_stop_that_comes_while_it_starts_is_not_lost() {
-    let mut life = Life::new(policy(RestartCondition::Always), Goal::Run);
-    life.step(Event::Tick);
-    life.step(Event::Prepared);
-    assert_eq!(life.step(Event::Goal(Goal::End)), []);
-    assert_eq!(life.started(), [Action::Signal(15)]);
-    life.exited(143);
-    assert_eq!(life.machine.task_state(), TaskState::Shutdown);
+fn stop_during_start_is_not_lost() {
+    let mut harness = Harness::new(policy(RestartCondition::Always), DesiredState::Run);
+    harness.step(Event::Tick);
+    harness.step(Event::Prepared);
+    assert_eq!(harness.step(Event::SetDesiredState(DesiredState::Shutdown)), []);
+    assert_eq!(harness.started(), [Action::Signal(15)]);
+    harness.exited(143);
+    assert_eq!(harness.machine.task_state(), TaskState::Shutdown);
 }
 
 #[test]
-fn a_forced_removal_kills_at_once_and_a_failed_one_can_be_tried_again() {
-    let mut life = Life::running(policy(RestartCondition::Always));
-    let remove = Goal::Remove { volumes: true, force: true };
-    assert_eq!(life.step(Event::Goal(remove)), [Action::Kill]);
-    assert_eq!(life.step(Event::Goal(Goal::Run)), []);
-    assert_eq!(life.exited(137), [Action::Remove { volumes: true }]);
-    assert_eq!(life.step(Event::RemoveFailed("busy".into())), []);
-    assert_eq!(life.machine.phase(), ContainerPhase::Dead);
-    assert_eq!(life.after(5 * SECOND), [Action::Remove { volumes: true }]);
-    assert_eq!(life.step(Event::RemoveFailed("busy".into())), []);
-    assert_eq!(life.step(Event::Goal(remove)), [Action::Remove { volumes: true }]);
-    assert_eq!(life.step(Event::Removed), []);
-    assert_eq!(life.machine.stage(), Stage::Removed);
-    assert_eq!(life.step(Event::Run), []);
+fn forced_removal_kills_immediately_and_failed_removal_retries() {
+    let mut harness = Harness::running(policy(RestartCondition::Always));
+    let remove = DesiredState::Remove { volumes: true, force: true };
+    assert_eq!(harness.step(Event::SetDesiredState(remove)), [Action::Kill]);
+    assert_eq!(harness.step(Event::SetDesiredState(DesiredState::Run)), []);
+    assert_eq!(harness.exited(137), [Action::Remove { volumes: true }]);
+    assert_eq!(harness.step(Event::RemoveFailed("busy".into())), []);
+    assert_eq!(harness.machine.phase(), ContainerPhase::Dead);
+    assert_eq!(harness.after(5 * SECOND), [Action::Remove { volumes: true }]);
+    assert_eq!(harness.step(Event::RemoveFailed("busy".into())), []);
+    assert_eq!(harness.step(Event::SetDesiredState(remove)), [Action::Remove { volumes: true }]);
+    assert_eq!(harness.step(Event::Removed), []);
+    assert_eq!(harness.machine.state(), ContainerState::Removed);
+    assert_eq!(harness.step(Event::Run), []);
 }
 
 #[test]
-fn a_standalone_container_is_removed_when_it_rests_if_it_asked_for_that() {
+fn auto_remove_removes_stopped_standalone_container() {
     let standalone = Policy { auto_remove: true, standalone: true, ..policy(RestartCondition::No) };
-    let mut life = Life::running(standalone.clone());
-    life.step(Event::Stop(StopOptions::default()));
-    assert_eq!(life.exited(143), [Action::Remove { volumes: true }]);
-    let mut life = Life::new(standalone.clone(), Goal::Exist);
-    assert_eq!(life.step(Event::Tick), []);
-    assert_eq!(life.step(Event::Run), [Action::Prepare]);
-    life.step(Event::Prepared);
-    life.started();
-    assert_eq!(life.exited(3), [Action::Remove { volumes: true }]);
-    let mut life = Life::new(standalone, Goal::Exist);
-    life.step(Event::Run);
-    assert_eq!(life.step(Event::Stop(StopOptions::default())), []);
+    let mut harness = Harness::running(standalone.clone());
+    harness.step(Event::Stop(StopOptions::default()));
+    assert_eq!(harness.exited(143), [Action::Remove { volumes: true }]);
+    let mut harness = Harness::new(standalone.clone(), DesiredState::Created);
+    assert_eq!(harness.step(Event::Tick), []);
+    assert_eq!(harness.step(Event::Run), [Action::Prepare]);
+    harness.step(Event::Prepared);
+    harness.started();
+    assert_eq!(harness.exited(3), [Action::Remove { volumes: true }]);
+    let mut harness = Harness::new(standalone, DesiredState::Created);
+    harness.step(Event::Run);
+    assert_eq!(harness.step(Event::Stop(StopOptions::default())), []);
     assert_eq!(
-        life.step(Event::Prepared),
+        harness.step(Event::Prepared),
         [Action::Remove { volumes: true }],
         "a container stopped before it ran is removed too"
     );
 
-    let mut life = Life::running(Policy { standalone: true, ..policy(RestartCondition::No) });
-    life.exited(3);
-    assert_eq!(life.step(Event::Run), [Action::Start { generation: 2 }]);
+    let mut harness = Harness::running(Policy { standalone: true, ..policy(RestartCondition::No) });
+    harness.exited(3);
+    assert_eq!(harness.step(Event::Run), [Action::Start { generation: 2 }]);
 }
 
 #[test]
-fn another_task_takes_over_and_runs_the_same_container() {
-    let mut life = Life::running(policy(RestartCondition::No));
-    life.exited(1);
-    assert_eq!(life.machine.task_state(), TaskState::Failed);
-    assert_eq!(life.step(Event::Adopted { restarts: 3 }), []);
-    assert_eq!(life.machine.task_state(), TaskState::Ready);
-    assert_eq!(life.step(Event::Goal(Goal::Run)), [Action::Start { generation: 2 }]);
-    life.started();
-    assert_eq!((life.machine.task_state(), life.machine.restarts_done()), (TaskState::Running, 3));
+fn adopting_task_reruns_same_container() {
+    let mut harness = Harness::running(policy(RestartCondition::No));
+    harness.exited(1);
+    assert_eq!(harness.machine.task_state(), TaskState::Failed);
+    assert_eq!(harness.step(Event::Adopted { restarts: 3 }), []);
+    assert_eq!(harness.machine.task_state(), TaskState::Ready);
+    assert_eq!(harness.step(Event::SetDesiredState(DesiredState::Run)), [Action::Start { generation: 2 }]);
+    harness.started();
+    assert_eq!((harness.machine.task_state(), harness.machine.restarts_done()), (TaskState::Running, 3));
 }
 
 #[test]
-fn health_is_probed_while_it_runs() {
+fn running_container_is_health_checked() {
     let spec = Healthcheck { test: Some(HealthTest::Exec(vec!["check".into()])), ..Healthcheck::default() };
-    let health = crate::health::Check::of(Some(&spec), None, &[]);
-    let mut life = Life::running(Policy { health, ..policy(RestartCondition::No) });
-    assert_eq!(life.machine.health(), model::Health::Starting);
-    assert_eq!(life.machine.deadline(), Some(31 * SECOND));
-    assert!(matches!(life.after(30 * SECOND)[..], [Action::Probe(_)]));
+    let health = crate::health::Check::resolve(Some(&spec), None, &[]);
+    let mut harness = Harness::running(Policy { health, ..policy(RestartCondition::No) });
+    assert_eq!(harness.machine.health(), model::Health::Starting);
+    assert_eq!(harness.machine.deadline(), Some(31 * SECOND));
+    assert!(matches!(harness.after(30 * SECOND)[..], [Action::Probe(_)]));
     let probe = Probe { start: Timestamp(1), end: Timestamp(2), exit_code: 0, output: String::new() };
-    life.step(Event::Probed(probe));
-    assert_eq!(life.machine.health(), model::Health::Healthy);
+    harness.step(Event::Probed(probe));
+    assert_eq!(harness.machine.health(), model::Health::Healthy);
     // The next daemon keeps the saved health status until its first probe.
-    let mut next = Machine::resume(life.machine.policy().clone(), life.machine.save());
+    let mut next = StateMachine::resume(harness.machine.policy().clone(), harness.machine.save());
     let event = Event::Started { generation: 1, pid: 7, started_at: Timestamp(1) };
-    assert!(matches!(next.step(event, now(life.at))[..], [Action::Probe(_)]));
+    assert!(matches!(next.step(event, now(harness.at))[..], [Action::Probe(_)]));
     assert_eq!(next.health(), model::Health::Healthy);
 }
 
-fn goals() -> impl Strategy<Value = Goal> {
+fn goals() -> impl Strategy<Value = DesiredState> {
     prop_oneof![
-        Just(Goal::Exist),
-        Just(Goal::Ready),
-        Just(Goal::Run),
-        Just(Goal::End),
-        any::<(bool, bool)>().prop_map(|(volumes, force)| Goal::Remove { volumes, force }),
+        Just(DesiredState::Created),
+        Just(DesiredState::Ready),
+        Just(DesiredState::Run),
+        Just(DesiredState::Shutdown),
+        any::<(bool, bool)>().prop_map(|(volumes, force)| DesiredState::Remove { volumes, force }),
     ]
 }
 
 fn events() -> impl Strategy<Value = Event> {
     let generation = 0u64..6;
     prop_oneof![
-        goals().prop_map(Event::Goal),
+        goals().prop_map(Event::SetDesiredState),
         Just(Event::Stop(StopOptions::default())),
         Just(Event::Run),
         (0u64..4).prop_map(|count| Event::Restart { count: Some(count), options: StopOptions::default() }),
@@ -311,11 +311,13 @@ fn events() -> impl Strategy<Value = Event> {
             generation,
             exit: Exit { code, oom_killed: false, started_at: Timestamp(1), finished_at: Timestamp(at) },
         }),
-        (0u64..6, any::<bool>(), 0u32..3, 0u8..3).prop_map(|(generation, post, index, how)| Event::Hooked {
+        (0u64..6, any::<bool>(), 0u32..3, 0u8..3).prop_map(|(generation, post, index, how)| Event::HookFinished {
             generation,
-            turn: if post { Turn::PostStart } else { Turn::PreStop },
+            phase: if post { HookPhase::PostStart } else { HookPhase::PreStop },
             index,
-            end: [HookEnd::Passed, HookEnd::Failed("x".into()), HookEnd::Cut("x".into())][usize::from(how)].clone(),
+            result: [HookResult::Passed, HookResult::Failed("x".into()), HookResult::Killed("x".into())]
+                [usize::from(how)]
+            .clone(),
         }),
         Just(Event::Removed),
         Just(Event::RemoveFailed("x".into())),
@@ -325,8 +327,8 @@ fn events() -> impl Strategy<Value = Event> {
 
 proptest! {
     #[test]
-    fn the_task_never_goes_back(goal in goals(), events in proptest::collection::vec((events(), 0u64..20), 0..40)) {
-        let mut machine = Machine::new(policy(RestartCondition::OnFailure), goal);
+    fn task_state_is_monotonic(goal in goals(), events in proptest::collection::vec((events(), 0u64..20), 0..40)) {
+        let mut machine = StateMachine::new(policy(RestartCondition::OnFailure), goal);
         let mut at = SECOND;
         let mut reached = machine.task_state();
         for (event, seconds) in events {
@@ -340,239 +342,243 @@ proptest! {
 
     /// A removal request always ends in removal, whatever happened before and wherever the daemon died.
     #[test]
-    fn a_removal_is_always_carried_out(goal in goals(), events in proptest::collection::vec((events(), 0u64..20), 0..40), restart: bool) {
-        let mut life = Life::new(policy(RestartCondition::Always), goal);
+    fn removal_always_completes(goal in goals(), events in proptest::collection::vec((events(), 0u64..20), 0..40), restart: bool) {
+        let mut harness = Harness::new(policy(RestartCondition::Always), goal);
         for (event, seconds) in events {
-            life.at += SECOND * u32::try_from(seconds).unwrap();
-            life.step(event);
+            harness.at += SECOND * u32::try_from(seconds).unwrap();
+            harness.step(event);
         }
-        if restart && life.machine.stage() != Stage::Removed {
-            let was = life.machine.stage();
-            life.machine = Machine::resume(life.machine.policy().clone(), life.machine.save());
-            if let Stage::Running { .. } = was {
-                life.started();
+        if restart && harness.machine.state() != ContainerState::Removed {
+            let was = harness.machine.state();
+            harness.machine = StateMachine::resume(harness.machine.policy().clone(), harness.machine.save());
+            if let ContainerState::Running { .. } = was {
+                harness.started();
             }
         }
-        life.step(Event::Goal(Goal::Remove { volumes: true, force: false }));
+        harness.step(Event::SetDesiredState(DesiredState::Remove { volumes: true, force: false }));
         for _ in 0..20 {
-            match life.machine.stage() {
-                Stage::Removed => break,
-                Stage::Preparing => drop(life.step(Event::Prepared)),
-                Stage::Starting => drop(life.started()),
-                Stage::Running { .. } => drop(life.exited(0)),
-                Stage::Removing => drop(life.step(Event::Removed)),
-                _ => drop(life.after(SECOND)),
+            match harness.machine.state() {
+                ContainerState::Removed => break,
+                ContainerState::Preparing => drop(harness.step(Event::Prepared)),
+                ContainerState::Starting => drop(harness.started()),
+                ContainerState::Running { .. } => drop(harness.exited(0)),
+                ContainerState::Removing => drop(harness.step(Event::Removed)),
+                _ => drop(harness.after(SECOND)),
             }
         }
-        prop_assert_eq!(life.machine.stage(), Stage::Removed);
+        prop_assert_eq!(harness.machine.state(), ContainerState::Removed);
     }
 
     #[test]
-    fn what_is_saved_comes_back(goal in goals(), events in proptest::collection::vec((events(), 0u64..20), 0..40)) {
-        let mut life = Life::new(policy(RestartCondition::Always), goal);
+    fn saved_state_round_trips(goal in goals(), events in proptest::collection::vec((events(), 0u64..20), 0..40)) {
+        let mut harness = Harness::new(policy(RestartCondition::Always), goal);
         for (event, seconds) in events {
-            life.at += SECOND * u32::try_from(seconds).unwrap();
-            life.step(event);
+            harness.at += SECOND * u32::try_from(seconds).unwrap();
+            harness.step(event);
         }
-        let saved = life.machine.save();
-        let resumed = Machine::resume(life.machine.policy().clone(), saved.clone()).save();
-        prop_assert_eq!(resumed.reached, saved.reached);
-        prop_assert_eq!((resumed.goal, resumed.generation, resumed.stopped), (saved.goal, saved.generation, saved.stopped));
+        let saved = harness.machine.save();
+        let resumed = StateMachine::resume(harness.machine.policy().clone(), saved.clone()).save();
+        prop_assert_eq!(resumed.task_state, saved.task_state);
+        prop_assert_eq!((resumed.desired_state, resumed.generation, resumed.stopped), (saved.desired_state, saved.generation, saved.stopped));
     }
 }
 
 #[test]
-fn what_is_paused_is_not_probed_and_thaws_to_end() {
+fn paused_container_is_not_probed_and_unpauses_to_stop() {
     let health = Healthcheck { test: Some(HealthTest::Shell("true".into())), ..Healthcheck::default() };
-    let check = crate::health::Check::of(Some(&health), None, &["sh".into()]);
-    let mut life = Life::new(Policy { health: check, ..policy(RestartCondition::No) }, Goal::Run);
-    life.step(Event::Tick);
-    life.step(Event::Prepared);
-    life.started();
-    life.step(Event::Paused(true));
-    assert_eq!(life.machine.phase(), ContainerPhase::Paused);
-    assert!(life.machine.deadline().is_none());
-    assert!(life.after(1000 * SECOND).is_empty(), "a paused container is not probed");
-    assert_eq!(life.step(Event::Stop(StopOptions::default())), [Action::Signal(15), Action::Resume]);
-    assert_eq!(life.machine.phase(), ContainerPhase::Running);
-    assert_eq!(life.after(10 * SECOND), [Action::Kill], "the usual grace period applies after unpausing");
-    life.exited(137);
-    life.step(Event::Paused(true));
-    assert_eq!(life.machine.phase(), ContainerPhase::Exited, "an exited container cannot be paused");
+    let check = crate::health::Check::resolve(Some(&health), None, &["sh".into()]);
+    let mut harness = Harness::new(Policy { health: check, ..policy(RestartCondition::No) }, DesiredState::Run);
+    harness.step(Event::Tick);
+    harness.step(Event::Prepared);
+    harness.started();
+    harness.step(Event::Paused(true));
+    assert_eq!(harness.machine.phase(), ContainerPhase::Paused);
+    assert!(harness.machine.deadline().is_none());
+    assert!(harness.after(1000 * SECOND).is_empty(), "a paused container is not probed");
+    assert_eq!(harness.step(Event::Stop(StopOptions::default())), [Action::Signal(15), Action::Resume]);
+    assert_eq!(harness.machine.phase(), ContainerPhase::Running);
+    assert_eq!(harness.after(10 * SECOND), [Action::Kill], "the usual grace period applies after unpausing");
+    harness.exited(137);
+    harness.step(Event::Paused(true));
+    assert_eq!(harness.machine.phase(), ContainerPhase::Exited, "an exited container cannot be paused");
 }
 
 fn with_hooks(post_start: u32, pre_stop: u32) -> Policy {
-    Policy { hooks: Hooks { post_start, pre_stop }, ..policy(RestartCondition::No) }
+    Policy { hooks: HookCounts { post_start, pre_stop }, ..policy(RestartCondition::No) }
 }
 
-fn hook(turn: Turn, index: u32) -> Action {
-    Action::Hook { turn, index, thaw: false }
+fn hook(phase: HookPhase, index: u32) -> Action {
+    Action::Hook { phase, index, thaw: false }
 }
 
-impl Life {
+impl Harness {
     fn starting(policy: Policy) -> Self {
-        let mut life = Self::new(policy, Goal::Run);
-        life.step(Event::Tick);
-        life.step(Event::Prepared);
-        life
+        let mut harness = Self::new(policy, DesiredState::Run);
+        harness.step(Event::Tick);
+        harness.step(Event::Prepared);
+        harness
     }
 
-    fn hooked(&mut self, turn: Turn, index: u32, end: HookEnd) -> Vec<Action> {
+    fn hooked(&mut self, phase: HookPhase, index: u32, result: HookResult) -> Vec<Action> {
         let generation = self.machine.generation();
-        self.step(Event::Hooked { generation, turn, index, end })
+        self.step(Event::HookFinished { generation, phase, index, result })
     }
 }
 
 #[test]
-fn it_counts_as_started_when_its_hooks_have_passed() {
-    let mut life = Life::starting(with_hooks(2, 0));
-    assert_eq!(life.started(), [hook(Turn::PostStart, 0)]);
-    assert_eq!(life.machine.task_state(), TaskState::Starting);
-    assert_eq!(life.step(Event::Tick), []);
-    assert_eq!(life.hooked(Turn::PostStart, 0, HookEnd::Passed), [hook(Turn::PostStart, 1)]);
+fn task_is_running_only_after_post_start_hooks() {
+    let mut harness = Harness::starting(with_hooks(2, 0));
+    assert_eq!(harness.started(), [hook(HookPhase::PostStart, 0)]);
+    assert_eq!(harness.machine.task_state(), TaskState::Starting);
+    assert_eq!(harness.step(Event::Tick), []);
+    assert_eq!(harness.hooked(HookPhase::PostStart, 0, HookResult::Passed), [hook(HookPhase::PostStart, 1)]);
     // The next daemon reruns the hook that was in progress.
-    let mut next = Machine::resume(life.machine.policy().clone(), life.machine.save());
+    let mut next = StateMachine::resume(harness.machine.policy().clone(), harness.machine.save());
     let event = Event::Started { generation: 1, pid: 7, started_at: Timestamp(1) };
-    assert_eq!(next.step(event, now(life.at)), [hook(Turn::PostStart, 1)]);
-    assert_eq!(life.hooked(Turn::PostStart, 1, HookEnd::Passed), []);
-    assert_eq!(life.machine.task_state(), TaskState::Running);
+    assert_eq!(next.step(event, now(harness.at)), [hook(HookPhase::PostStart, 1)]);
+    assert_eq!(harness.hooked(HookPhase::PostStart, 1, HookResult::Passed), []);
+    assert_eq!(harness.machine.task_state(), TaskState::Running);
     // The hooks run again for each run.
-    life.exited(1);
-    life.step(Event::Adopted { restarts: 0 });
-    assert_eq!(life.step(Event::Goal(Goal::Run)), [Action::Start { generation: 2 }]);
-    assert_eq!(life.started(), [hook(Turn::PostStart, 0)]);
+    harness.exited(1);
+    harness.step(Event::Adopted { restarts: 0 });
+    assert_eq!(harness.step(Event::SetDesiredState(DesiredState::Run)), [Action::Start { generation: 2 }]);
+    assert_eq!(harness.started(), [hook(HookPhase::PostStart, 0)]);
 }
 
 #[test]
-fn a_hook_that_fails_after_the_start_fails_the_container_for_good() {
-    let mut life = Life::starting(Policy {
+fn failed_post_start_hook_fails_task_permanently() {
+    let mut harness = Harness::starting(Policy {
         restart: RestartPolicy { condition: RestartCondition::Always, ..RestartPolicy::default() },
         ..with_hooks(1, 1)
     });
-    life.started();
-    let end = HookEnd::Failed("exited with status 3".into());
-    assert_eq!(life.hooked(Turn::PostStart, 0, end), [Action::Signal(15)], "pre_stop hooks are skipped");
+    harness.started();
+    let end = HookResult::Failed("exited with status 3".into());
+    assert_eq!(harness.hooked(HookPhase::PostStart, 0, end), [Action::Signal(15)], "pre_stop hooks are skipped");
     assert_eq!(
-        life.machine.task_state(),
+        harness.machine.task_state(),
         TaskState::Starting,
         "failing the task now would let a replacement run concurrently"
     );
-    let mut next = Machine::resume(life.machine.policy().clone(), life.machine.save());
+    let mut next = StateMachine::resume(harness.machine.policy().clone(), harness.machine.save());
     let event = Event::Started { generation: 1, pid: 7, started_at: Timestamp(1) };
-    assert_eq!(next.step(event, now(life.at)), [Action::Signal(15)]);
-    assert_eq!(life.after(10 * SECOND), [Action::Kill]);
+    assert_eq!(next.step(event, now(harness.at)), [Action::Signal(15)]);
+    assert_eq!(harness.after(10 * SECOND), [Action::Kill]);
     // A restart requested now is handled by the task that adopts the container.
     let restart = Event::Restart { count: Some(1), options: StopOptions::default() };
-    assert_eq!(life.step(restart), []);
-    assert_eq!(life.exited(137), []);
-    assert_eq!((life.machine.stage(), life.machine.error()), (Stage::Exited, Some("exited with status 3")));
-    assert_eq!((life.machine.task_state(), life.machine.restarts_done()), (TaskState::Failed, 0));
-    life.step(Event::Adopted { restarts: 0 });
-    assert_eq!(life.step(Event::Goal(Goal::Run)), [Action::Start { generation: 2 }]);
+    assert_eq!(harness.step(restart), []);
+    assert_eq!(harness.exited(137), []);
+    assert_eq!(
+        (harness.machine.state(), harness.machine.error()),
+        (ContainerState::Exited, Some("exited with status 3"))
+    );
+    assert_eq!((harness.machine.task_state(), harness.machine.restarts_done()), (TaskState::Failed, 0));
+    harness.step(Event::Adopted { restarts: 0 });
+    assert_eq!(harness.step(Event::SetDesiredState(DesiredState::Run)), [Action::Start { generation: 2 }]);
 }
 
 #[test]
-fn a_hook_that_is_cut_off_leaves_the_rest_to_the_restart_policy() {
-    for (condition, stage_rests) in [(RestartCondition::Always, false), (RestartCondition::No, true)] {
+fn killed_post_start_hook_defers_to_restart_policy() {
+    for (condition, stays_exited) in [(RestartCondition::Always, false), (RestartCondition::No, true)] {
         // Either the hook's exit or the container's may be reported first.
         for hook_first in [true, false] {
-            let mut life = Life::starting(Policy { hooks: Hooks { post_start: 1, pre_stop: 1 }, ..policy(condition) });
-            life.started();
-            let cut = HookEnd::Cut("killed".into());
+            let mut harness =
+                Harness::starting(Policy { hooks: HookCounts { post_start: 1, pre_stop: 1 }, ..policy(condition) });
+            harness.started();
+            let cut = HookResult::Killed("killed".into());
             if hook_first {
-                assert_eq!(life.hooked(Turn::PostStart, 0, cut.clone()), [Action::Signal(15)]);
+                assert_eq!(harness.hooked(HookPhase::PostStart, 0, cut.clone()), [Action::Signal(15)]);
             }
-            life.exited(0);
+            harness.exited(0);
             if !hook_first {
-                assert_eq!(life.hooked(Turn::PostStart, 0, cut), []);
+                assert_eq!(harness.hooked(HookPhase::PostStart, 0, cut), []);
             }
-            assert_eq!(life.machine.stage() == Stage::Exited, stage_rests);
-            let state = if stage_rests { TaskState::Failed } else { TaskState::Starting };
-            assert_eq!(life.machine.task_state(), state, "{condition:?}");
-            assert!(life.machine.error().is_some() || !stage_rests);
+            assert_eq!(harness.machine.state() == ContainerState::Exited, stays_exited);
+            let state = if stays_exited { TaskState::Failed } else { TaskState::Starting };
+            assert_eq!(harness.machine.task_state(), state, "{condition:?}");
+            assert!(harness.machine.error().is_some() || !stays_exited);
         }
     }
 }
 
 #[test]
-fn hooks_come_before_the_stop_signal_and_the_grace_period_after_them() {
-    let mut life = Life::running(with_hooks(0, 2));
-    assert_eq!(life.step(Event::Stop(StopOptions::default())), [hook(Turn::PreStop, 0)]);
-    assert_eq!(life.after(60 * SECOND), []);
-    let failed = HookEnd::Failed("no".into());
+fn pre_stop_hooks_precede_signal_and_grace_period() {
+    let mut harness = Harness::running(with_hooks(0, 2));
+    assert_eq!(harness.step(Event::Stop(StopOptions::default())), [hook(HookPhase::PreStop, 0)]);
+    assert_eq!(harness.after(60 * SECOND), []);
+    let failed = HookResult::Failed("no".into());
     assert_eq!(
-        life.hooked(Turn::PreStop, 0, failed),
-        [hook(Turn::PreStop, 1)],
+        harness.hooked(HookPhase::PreStop, 0, failed),
+        [hook(HookPhase::PreStop, 1)],
         "a failed hook does not prevent the stop"
     );
-    let mut next = Machine::resume(life.machine.policy().clone(), life.machine.save());
+    let mut next = StateMachine::resume(harness.machine.policy().clone(), harness.machine.save());
     let event = Event::Started { generation: 1, pid: 7, started_at: Timestamp(1) };
-    assert_eq!(next.step(event, now(life.at)), [hook(Turn::PreStop, 1)]);
-    assert_eq!(life.hooked(Turn::PreStop, 1, HookEnd::Passed), [Action::Signal(15)]);
-    assert_eq!(life.after(9 * SECOND), []);
-    assert_eq!(life.after(SECOND), [Action::Kill]);
+    assert_eq!(next.step(event, now(harness.at)), [hook(HookPhase::PreStop, 1)]);
+    assert_eq!(harness.hooked(HookPhase::PreStop, 1, HookResult::Passed), [Action::Signal(15)]);
+    assert_eq!(harness.after(9 * SECOND), []);
+    assert_eq!(harness.after(SECOND), [Action::Kill]);
 }
 
 #[test]
-fn another_grace_period_counts_after_the_hooks() {
+fn custom_grace_period_applies_after_hooks() {
     let brief = StopOptions { grace: Some(SECOND), ..StopOptions::default() };
     // `stop -t 1` sends the custom grace period second, and `restart -t 1` sends it first.
-    let mut life = Life::running(with_hooks(0, 1));
-    life.step(Event::Stop(StopOptions::default()));
-    assert_eq!(life.step(Event::Stop(brief)), [], "the hook keeps running");
-    life.hooked(Turn::PreStop, 0, HookEnd::Passed);
-    assert_eq!(life.after(SECOND), [Action::Kill]);
-    let mut life = Life::running(with_hooks(0, 1));
-    life.step(Event::Stop(brief));
-    life.step(Event::Restart { count: Some(1), options: StopOptions::default() });
-    assert_eq!(life.hooked(Turn::PreStop, 0, HookEnd::Passed), [Action::Signal(15)]);
-    assert_eq!(life.after(SECOND), [Action::Kill]);
+    let mut harness = Harness::running(with_hooks(0, 1));
+    harness.step(Event::Stop(StopOptions::default()));
+    assert_eq!(harness.step(Event::Stop(brief)), [], "the hook keeps running");
+    harness.hooked(HookPhase::PreStop, 0, HookResult::Passed);
+    assert_eq!(harness.after(SECOND), [Action::Kill]);
+    let mut harness = Harness::running(with_hooks(0, 1));
+    harness.step(Event::Stop(brief));
+    harness.step(Event::Restart { count: Some(1), options: StopOptions::default() });
+    assert_eq!(harness.hooked(HookPhase::PreStop, 0, HookResult::Passed), [Action::Signal(15)]);
+    assert_eq!(harness.after(SECOND), [Action::Kill]);
 }
 
 #[test]
-fn a_hook_that_hangs_holds_up_no_rollout() {
-    let mut life = Life::running(with_hooks(0, 1));
-    for turn in [Turn::PostStart, Turn::PreStop] {
-        assert_eq!(life.machine.hook_limit(turn), Duration::MAX, "no timeout, as in Docker Compose");
+fn service_hooks_time_out_so_rollouts_continue() {
+    let mut harness = Harness::running(with_hooks(0, 1));
+    for phase in [HookPhase::PostStart, HookPhase::PreStop] {
+        assert_eq!(harness.machine.hook_timeout(phase), Duration::MAX, "no timeout, as in Docker Compose");
     }
     let restart = RestartPolicy { ends_unhealthy: true, ..RestartPolicy::default() };
-    life.machine.set_policy(Policy { restart: restart.clone(), ..with_hooks(0, 1) });
-    assert_eq!(life.machine.hook_limit(Turn::PostStart), 600 * SECOND);
-    for (asked, limit) in [(1, 10), (60, 60)] {
-        life.step(Event::Stop(StopOptions { grace: Some(asked * SECOND), ..StopOptions::default() }));
-        assert_eq!(life.machine.hook_limit(Turn::PreStop), limit * SECOND, "stop -t {asked}");
+    harness.machine.set_policy(Policy { restart: restart.clone(), ..with_hooks(0, 1) });
+    assert_eq!(harness.machine.hook_timeout(HookPhase::PostStart), 600 * SECOND);
+    for (requested, limit) in [(1, 10), (60, 60)] {
+        harness.step(Event::Stop(StopOptions { grace: Some(requested * SECOND), ..StopOptions::default() }));
+        assert_eq!(harness.machine.hook_timeout(HookPhase::PreStop), limit * SECOND, "stop -t {requested}");
     }
-    let mut life = Life::running(Policy { restart, grace: Duration::ZERO, ..with_hooks(0, 1) });
-    life.step(Event::Goal(Goal::End));
+    let mut harness = Harness::running(Policy { restart, grace: Duration::ZERO, ..with_hooks(0, 1) });
+    harness.step(Event::SetDesiredState(DesiredState::Shutdown));
     assert_eq!(
-        life.machine.hook_limit(Turn::PreStop),
+        harness.machine.hook_timeout(HookPhase::PreStop),
         10 * SECOND,
         "the default timeout applies if the grace period is zero"
     );
 }
 
 #[test]
-fn what_is_killed_waits_for_no_hooks() {
-    let mut life = Life::running(with_hooks(0, 1));
+fn kill_skips_pre_stop_hooks() {
+    let mut harness = Harness::running(with_hooks(0, 1));
     let kill = StopOptions { signal: Some(9), grace: Some(Duration::MAX) };
-    assert_eq!(life.step(Event::Stop(kill)), [Action::Signal(9)]);
-    let mut life = Life::running(with_hooks(0, 1));
-    life.step(Event::Stop(StopOptions::default()));
-    assert_eq!(life.step(Event::Stop(kill)), [Action::Signal(9)]);
-    let mut life = Life::running(with_hooks(0, 1));
-    life.step(Event::Stop(StopOptions::default()));
-    let forced = Event::Goal(Goal::Remove { volumes: true, force: true });
-    assert_eq!(life.step(forced), [Action::Kill]);
-    let mut life = Life::running(with_hooks(0, 1));
-    life.step(Event::Paused(true));
-    let thawed = Action::Hook { turn: Turn::PreStop, index: 0, thaw: true };
-    assert_eq!(life.step(Event::Stop(StopOptions::default())), [thawed]);
-    let mut life = Life::running(with_hooks(0, 1));
-    life.step(Event::Stop(StopOptions::default()));
-    life.step(Event::Run);
-    assert_eq!(life.hooked(Turn::PreStop, 0, HookEnd::Passed), [Action::Signal(15)]);
+    assert_eq!(harness.step(Event::Stop(kill)), [Action::Signal(9)]);
+    let mut harness = Harness::running(with_hooks(0, 1));
+    harness.step(Event::Stop(StopOptions::default()));
+    assert_eq!(harness.step(Event::Stop(kill)), [Action::Signal(9)]);
+    let mut harness = Harness::running(with_hooks(0, 1));
+    harness.step(Event::Stop(StopOptions::default()));
+    let forced = Event::SetDesiredState(DesiredState::Remove { volumes: true, force: true });
+    assert_eq!(harness.step(forced), [Action::Kill]);
+    let mut harness = Harness::running(with_hooks(0, 1));
+    harness.step(Event::Paused(true));
+    let thawed = Action::Hook { phase: HookPhase::PreStop, index: 0, thaw: true };
+    assert_eq!(harness.step(Event::Stop(StopOptions::default())), [thawed]);
+    let mut harness = Harness::running(with_hooks(0, 1));
+    harness.step(Event::Stop(StopOptions::default()));
+    harness.step(Event::Run);
+    assert_eq!(harness.hooked(HookPhase::PreStop, 0, HookResult::Passed), [Action::Signal(15)]);
     assert_eq!(
-        life.exited(0),
+        harness.exited(0),
         [Action::Start { generation: 2 }],
         "a start during pre_stop hooks restarts the container after it exits"
     );

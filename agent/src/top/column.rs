@@ -73,11 +73,11 @@ const NAMES: &[(Column, &[&str], &str)] = &[
     (Column::Wchan, &["wchan"], "WCHAN"),
 ];
 
-const DAY: u64 = 86_400;
+const SECONDS_PER_DAY: u64 = 86_400;
 
 impl Column {
     /// Looks up a column by its `-o` name, ignoring case.
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         let name = name.to_ascii_lowercase();
         NAMES.iter().find(|(_, names, _)| names.contains(&name.as_str())).map(|(column, ..)| *column)
     }
@@ -103,7 +103,7 @@ impl Column {
             Self::Flags => ((process.flags >> 6) & 7).to_string(),
             Self::Gid => process.gid.to_string(),
             Self::Group => host.group(process.gid),
-            Self::LongStart => host.moment(process.start_ticks).long(),
+            Self::LongStart => host.start_time(process.start_ticks).long(),
             Self::Memory => {
                 format!("{:.1}", process.rss_pages as f64 * page_kib as f64 * 100.0 / host.memory_kib.max(1) as f64)
             }
@@ -117,7 +117,7 @@ impl Column {
             Self::Rss => (process.rss_pages * page_kib).to_string(),
             Self::Session => process.session.to_string(),
             Self::Size => (process.vsize / host.page_size).to_string(),
-            Self::Start | Self::StartTime => host.moment(process.start_ticks).short(age < DAY),
+            Self::Start | Self::StartTime => host.start_time(process.start_ticks).short(age < SECONDS_PER_DAY),
             Self::Stat => stat(process),
             Self::State => process.state.to_string(),
             Self::Threads => process.threads.to_string(),
@@ -133,7 +133,8 @@ impl Column {
 
 /// Formats an elapsed time as `[[DD-]HH:]MM:SS`.
 fn elapsed(seconds: u64) -> String {
-    let (days, hours, minutes, rest) = (seconds / DAY, seconds / 3600 % 24, seconds / 60 % 60, seconds % 60);
+    let (days, hours, minutes, rest) =
+        (seconds / SECONDS_PER_DAY, seconds / 3600 % 24, seconds / 60 % 60, seconds % 60);
     match (days, hours) {
         (0, 0) => format!("{minutes:02}:{rest:02}"),
         (0, _) => format!("{hours:02}:{minutes:02}:{rest:02}"),
@@ -143,7 +144,7 @@ fn elapsed(seconds: u64) -> String {
 
 /// Formats a CPU time as `[DD-]HH:MM:SS`.
 fn cpu_time(seconds: u64) -> String {
-    let days = if seconds >= DAY { format!("{}-", seconds / DAY) } else { String::new() };
+    let days = if seconds >= SECONDS_PER_DAY { format!("{}-", seconds / SECONDS_PER_DAY) } else { String::new() };
     format!("{days}{:02}:{:02}:{:02}", seconds / 3600 % 24, seconds / 60 % 60, seconds % 60)
 }
 
@@ -186,14 +187,14 @@ mod tests {
     fn every_column_has_a_name_and_a_title() {
         for (column, names, title) in NAMES {
             assert_eq!(column.title(), *title);
-            assert!(names.iter().all(|name| Column::named(name) == Some(*column)));
+            assert!(names.iter().all(|name| Column::from_name(name) == Some(*column)));
         }
-        assert_eq!(Column::named("PID"), Some(Column::Pid));
-        assert_eq!(Column::named("nosuch"), None);
+        assert_eq!(Column::from_name("PID"), Some(Column::Pid));
+        assert_eq!(Column::from_name("nosuch"), None);
     }
 
     #[test]
-    fn times_and_terminals() {
+    fn formats_times_and_terminal_names() {
         assert_eq!(elapsed(59), "00:59");
         assert_eq!(elapsed(3_661), "01:01:01");
         assert_eq!(elapsed(90_061), "1-01:01:01");

@@ -11,7 +11,7 @@ fn titled(columns: &[Column]) -> Columns {
 
 /// Adds the headers of the predefined ps(1) formats, which label the user and command columns differently than `-o`
 /// does.
-fn named(columns: &[Column]) -> Columns {
+fn with_format_titles(columns: &[Column]) -> Columns {
     let title = |column: &Column| match column {
         Column::User => "UID",
         Column::Args | Column::Comm => "CMD",
@@ -22,35 +22,35 @@ fn named(columns: &[Column]) -> Columns {
 
 fn full() -> Columns {
     use Column::{Args, CpuInteger, Pid, Ppid, StartTime, Time, Tty, User};
-    named(&[User, Pid, Ppid, CpuInteger, StartTime, Tty, Time, Args])
+    with_format_titles(&[User, Pid, Ppid, CpuInteger, StartTime, Tty, Time, Args])
 }
 
 fn extra_full() -> Columns {
     use Column::{Args, CpuInteger, Pid, Ppid, Processor, Rss, Size, StartTime, Time, Tty, User};
-    named(&[User, Pid, Ppid, CpuInteger, Size, Rss, Processor, StartTime, Tty, Time, Args])
+    with_format_titles(&[User, Pid, Ppid, CpuInteger, Size, Rss, Processor, StartTime, Tty, Time, Args])
 }
 
 fn long() -> Columns {
     use Column::{Comm, CpuInteger, Flags, Nice, Pid, Ppid, Priority, Size, State, Time, Tty, Uid, Wchan};
-    named(&[Flags, State, Uid, Pid, Ppid, CpuInteger, Priority, Nice, Size, Wchan, Tty, Time, Comm])
+    with_format_titles(&[Flags, State, Uid, Pid, Ppid, CpuInteger, Priority, Nice, Size, Wchan, Tty, Time, Comm])
 }
 
-fn of_user() -> Columns {
+fn user_format() -> Columns {
     use Column::{Args, Cpu, Memory, Pid, Rss, Start, Stat, Time, Tty, User, Vsz};
     titled(&[User, Pid, Cpu, Memory, Vsz, Rss, Tty, Stat, Start, Time, Args])
 }
 
 fn plain() -> Columns {
     use Column::{Comm, Pid, Time, Tty};
-    named(&[Pid, Tty, Time, Comm])
+    with_format_titles(&[Pid, Tty, Time, Comm])
 }
 
 fn jobs() -> Columns {
     use Column::{Comm, Pgid, Pid, Session, Time, Tty};
-    named(&[Pid, Pgid, Session, Tty, Time, Comm])
+    with_format_titles(&[Pid, Pgid, Session, Tty, Time, Comm])
 }
 
-fn refuse(option: impl Into<String>, reason: &'static str) -> Error {
+fn option_error(option: impl Into<String>, reason: &'static str) -> Error {
     Error::PsOption { option: option.into().chars().take(60).collect(), reason }
 }
 
@@ -64,17 +64,17 @@ pub fn columns(args: &[String]) -> Result<Columns> {
     let mut args = args.iter().flat_map(|arg| arg.split_ascii_whitespace());
     while let Some(arg) = args.next() {
         if let Some(list) = arg.strip_prefix("--format=") {
-            list_of(list, &mut listed)?;
+            parse_column_list(list, &mut listed)?;
             continue;
         }
         match arg {
-            "--format" => list_of(args.next().unwrap_or_default(), &mut listed)?,
-            long if long.starts_with("--") => return Err(refuse(long, "this option is not supported")),
+            "--format" => parse_column_list(args.next().unwrap_or_default(), &mut listed)?,
+            long if long.starts_with("--") => return Err(option_error(long, "this option is not supported")),
             letters => {
                 let dash = letters.starts_with('-');
-                if let Some(rest) = letters_of(letters.trim_start_matches('-'), dash, &mut found)? {
+                if let Some(rest) = parse_letters(letters.trim_start_matches('-'), dash, &mut found)? {
                     let list = if rest.is_empty() { args.next().unwrap_or_default() } else { rest };
-                    list_of(list, &mut listed)?;
+                    parse_column_list(list, &mut listed)?;
                 }
             }
         }
@@ -85,14 +85,14 @@ pub fn columns(args: &[String]) -> Result<Columns> {
         None => full(),
     };
     if !columns.iter().any(|(column, _)| *column == Column::Pid) {
-        return Err(refuse("-o", "the list must contain pid"));
+        return Err(option_error("-o", "the list must contain pid"));
     }
     Ok(columns)
 }
 
 /// Parses a group of single-letter options. If it contains `o`, returns the rest of the group, which starts a column
 /// list.
-fn letters_of<'a>(letters: &'a str, dash: bool, found: &mut Option<Columns>) -> Result<Option<&'a str>> {
+fn parse_letters<'a>(letters: &'a str, dash: bool, found: &mut Option<Columns>) -> Result<Option<&'a str>> {
     for (index, letter) in letters.char_indices() {
         match (letter, dash) {
             ('o', _) => return Ok(Some(&letters[index + 1..])),
@@ -105,10 +105,10 @@ fn letters_of<'a>(letters: &'a str, dash: bool, found: &mut Option<Columns>) -> 
             ('F', true) => *found = Some(extra_full()),
             ('l', _) => *found = Some(long()),
             ('j', _) => *found = Some(jobs()),
-            ('u', false) => *found = Some(of_user()),
+            ('u', false) => *found = Some(user_format()),
             _ => {
                 let option = format!("{}{letter}", if dash { "-" } else { "" });
-                return Err(refuse(
+                return Err(option_error(
                     option,
                     "this option is not supported; use -ef, -F, -l, -j, aux or -o with columns",
                 ));
@@ -119,15 +119,15 @@ fn letters_of<'a>(letters: &'a str, dash: bool, found: &mut Option<Columns>) -> 
 }
 
 /// Parses a column list such as `pid,user,args`, or a column with a custom header such as `pid=PROCESS`.
-fn list_of(list: &str, columns: &mut Columns) -> Result<()> {
+fn parse_column_list(list: &str, columns: &mut Columns) -> Result<()> {
     if list.is_empty() {
-        return Err(refuse("-o", "a list of columns must follow"));
+        return Err(option_error("-o", "a list of columns must follow"));
     }
     let mut rest = list;
     while !rest.is_empty() {
         let end = rest.find([',', '=']).unwrap_or(rest.len());
         let (name, after) = rest.split_at(end);
-        let column = Column::named(name).ok_or_else(|| refuse(format!("-o {name}"), "unknown column"))?;
+        let column = Column::from_name(name).ok_or_else(|| option_error(format!("-o {name}"), "unknown column"))?;
         // A header extends to the end of the argument, including any commas.
         let title = after.strip_prefix('=');
         columns.push((column, title.unwrap_or(column.title()).to_owned()));
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn the_usual_ways_to_ask() {
+    fn common_ps_arguments_select_expected_columns() {
         let full = "UID PID PPID C STIME TTY TIME CMD";
         assert_eq!(titles(&[]).unwrap(), full);
         assert_eq!(titles(&["-ef"]).unwrap(), full);
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_refused_by_name() {
+    fn unsupported_arguments_are_named_in_error() {
         for (args, part) in [
             (&["-o", "pid,nosuch"][..], "nosuch"),
             (&["-o", "user"], "must contain pid"),

@@ -50,13 +50,13 @@ pub struct Host {
 }
 
 /// A process start time, formatted in UTC like all times that Orca prints.
-pub struct Moment(Timestamp);
+pub struct StartTime(Timestamp);
 
 const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 /// Weekday names, starting with Thursday because 1 January 1970 was a Thursday.
 const WEEKDAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
 
-impl Moment {
+impl StartTime {
     /// Splits the time into year, month name, day and `HH:MM:SS`.
     fn parts(&self) -> (String, &'static str, String, String) {
         let text = self.0.to_rfc3339();
@@ -110,9 +110,9 @@ impl Host {
     }
 
     /// Converts a number of clock ticks since boot to a start time.
-    pub fn moment(&self, ticks: u64) -> Moment {
+    pub fn start_time(&self, ticks: u64) -> StartTime {
         let seconds = self.booted_at.saturating_add(ticks / self.ticks);
-        Moment(Timestamp(i64::try_from(seconds.saturating_mul(1_000_000_000)).unwrap_or(i64::MAX)))
+        StartTime(Timestamp(i64::try_from(seconds.saturating_mul(1_000_000_000)).unwrap_or(i64::MAX)))
     }
 }
 
@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stat_is_read_whatever_the_name_is() {
+    fn stat_parses_with_parentheses_in_process_name() {
         let stat = "42 (a) b (c) S 7 42 42 34816 42 4194304 1 0 0 0 250 150 0 0 20 5 3 0 1000 8192000 300 \
                     18446744073709551615 1 1 0 0 0 0 0 0 65536 1 0 0 17 1 0 0 0 0 0";
         let process = parse(stat).unwrap();
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn this_process_is_found() {
+    fn reads_own_process_and_host() {
         let host = Host::read();
         let process = read(std::process::id()).unwrap();
         assert!(process.args.contains("agent") && process.threads > 0);
@@ -220,14 +220,14 @@ mod tests {
     }
 
     #[test]
-    fn moments() {
+    fn formats_start_times() {
         let host = Host { booted_at: 1_795_788_245, ticks: 100, ..Host::default() };
-        assert_eq!(host.moment(100).long(), "Fri Nov 27 14:04:06 2026");
-        assert_eq!((host.moment(0).short(true), host.moment(0).short(false)), ("14:04".into(), "Nov27".into()));
+        assert_eq!(host.start_time(100).long(), "Fri Nov 27 14:04:06 2026");
+        assert_eq!((host.start_time(0).short(true), host.start_time(0).short(false)), ("14:04".into(), "Nov27".into()));
     }
 
     #[test]
-    fn arguments_are_words() {
+    fn cmdline_is_joined_and_sanitized() {
         assert_eq!(arguments(b"sh\0-c\0echo \x1b[2J\0"), "sh -c echo ?[2J");
         assert_eq!(arguments(b""), "");
     }

@@ -10,18 +10,18 @@ use api::dispatcher::agent_message::Message as FromAgent;
 use api::dispatcher::dispatcher_server::{Dispatcher, DispatcherServer};
 use api::dispatcher::manager_message::Message as ToAgent;
 use api::dispatcher::{
-    AgentMessage, Assignments as WireAssignments, ManagerMessage, Piece, Statuses, TaskReport, Welcome,
+    AgentMessage, Assignments as WireAssignments, ManagerMessage, SessionAccepted, Statuses, TaskReport, TunnelData,
 };
 use futures::Stream;
 use model::{
-    Assignments, ContainerSpec, Meta, NetworkMode, RunIntent, ServiceId, Task, TaskId, TaskSpec, TaskState, TaskStatus,
+    Assignments, ContainerSpec, Meta, NetworkMode, RunRequest, ServiceId, Task, TaskId, TaskSpec, TaskState, TaskStatus,
 };
 use tokio::net::UnixListener;
 use tokio::sync::{Notify, mpsc};
 use tokio_stream::wrappers::{ReceiverStream, UnixListenerStream};
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::until;
+use crate::wait_until;
 
 /// The number of tasks. Each is rejected for a missing image, and together the error messages exceed the connection's
 /// buffers.
@@ -32,30 +32,30 @@ type Reply<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 #[derive(Default)]
 struct Manager {
     /// Notified when the manager should start reading.
-    reads: Notify,
-    seen: Mutex<Seen>,
+    start_reading: Notify,
+    seen: Mutex<ReceivedReports>,
 }
 
 #[derive(Default)]
-struct Seen {
+struct ReceivedReports {
     messages: usize,
     /// The last revision and state of each task.
     tasks: BTreeMap<String, (u64, u32)>,
-    went_back: bool,
+    regressed: bool,
 }
 
-impl Seen {
+impl ReceivedReports {
     /// Records one message and returns whether all tasks have now been rejected.
-    fn take(&mut self, reports: Vec<TaskReport>) -> bool {
+    fn record(&mut self, reports: Vec<TaskReport>) -> bool {
         self.messages += 1;
         for report in reports {
             let status = report.status.unwrap();
             let now = (status.revision, status.state);
             let before = self.tasks.insert(report.task, now);
-            self.went_back |= before.is_some_and(|before| before.0 >= now.0 || before.1 > now.1);
+            self.regressed |= before.is_some_and(|before| before.0 >= now.0 || before.1 > now.1);
         }
-        let refused = |state: u32| state == TaskState::Rejected as u32;
-        self.tasks.len() as u128 == TASKS && self.tasks.values().all(|(_, state)| refused(*state))
+        let rejected = |state: u32| state == TaskState::Rejected as u32;
+        self.tasks.len() as u128 == TASKS && self.tasks.values().all(|(_, state)| rejected(*state))
     }
 }
 
@@ -71,12 +71,12 @@ fn task(number: u128) -> Task {
         spec_version: 1,
         node: None,
         desired: TaskState::Running,
-        intent: RunIntent::default(),
-        continues: None,
+        intent: RunRequest::default(),
+        predecessor: None,
         volumes_since: None,
-        tries: 0,
-        bound: None,
-        fence: None,
+        failed_attempts: 0,
+        pinned_node: None,
+        fencing_token: None,
         status: TaskStatus::default(),
     }
 }
@@ -88,12 +88,12 @@ fn assignments(sequence: u64, tasks: u128) -> Result<ManagerMessage, Status> {
     Ok(ManagerMessage { message: Some(ToAgent::Assignments(message)) })
 }
 
-struct Slow(Arc<Manager>);
+struct SlowDispatcher(Arc<Manager>);
 
 #[tonic::async_trait]
-impl Dispatcher for Slow {
+impl Dispatcher for SlowDispatcher {
     type SessionStream = Reply<ManagerMessage>;
-    type CarryStream = Reply<Piece>;
+    type TunnelStream = Reply<TunnelData>;
 
     async fn session(
         &self,
@@ -102,15 +102,16 @@ impl Dispatcher for Slow {
         let (to, messages) = mpsc::channel(4);
         let manager = self.0.clone();
         tokio::spawn(async move {
-            let welcome = Welcome { protocol: 1, heartbeat_period: 10_000_000_000, ..Welcome::default() };
-            let _ = to.send(Ok(ManagerMessage { message: Some(ToAgent::Welcome(welcome)) })).await;
+            let welcome =
+                SessionAccepted { protocol: 1, heartbeat_period: 10_000_000_000, ..SessionAccepted::default() };
+            let _ = to.send(Ok(ManagerMessage { message: Some(ToAgent::SessionAccepted(welcome)) })).await;
             let _ = to.send(assignments(1, TASKS)).await;
-            manager.reads.notified().await;
+            manager.start_reading.notified().await;
             let mut incoming = request.into_inner();
-            let mut is_told = false;
+            let mut has_unassigned = false;
             while let Ok(Some(AgentMessage { message })) = incoming.message().await {
                 let Some(FromAgent::Statuses(Statuses { reports })) = message else { continue };
-                if manager.seen.lock().unwrap().take(reports) && !std::mem::replace(&mut is_told, true) {
+                if manager.seen.lock().unwrap().record(reports) && !std::mem::replace(&mut has_unassigned, true) {
                     // Unassign all tasks.
                     let _ = to.send(assignments(2, 0)).await;
                 }
@@ -119,29 +120,29 @@ impl Dispatcher for Slow {
         Ok(Response::new(Box::pin(ReceiverStream::new(messages))))
     }
 
-    async fn carry(&self, _: Request<Streaming<Piece>>) -> Result<Response<Self::CarryStream>, Status> {
+    async fn tunnel(&self, _: Request<Streaming<TunnelData>>) -> Result<Response<Self::TunnelStream>, Status> {
         Err(Status::unimplemented("the fake manager does not use tunnels"))
     }
 }
 
 /// Checks that the agent holds back reports while the manager is not reading, and then sends only the current statuses.
-pub async fn holds_nobody_up(agent: &Agent, socket: &Path) {
+pub async fn coalesces_reports(agent: &Agent, socket: &Path) {
     let manager = Arc::new(Manager::default());
     let listener = UnixListener::bind(socket).unwrap();
     let server = tonic::transport::Server::builder()
         .initial_stream_window_size(65_535)
         .initial_connection_window_size(65_535)
-        .add_service(DispatcherServer::new(Slow(manager.clone())));
+        .add_service(DispatcherServer::new(SlowDispatcher(manager.clone())));
     let server = tokio::spawn(server.serve_with_incoming(UnixListenerStream::new(listener)));
-    let refused = || {
+    let rejected = || {
         let list = agent.containers().list();
         list.iter().filter(|container| container.status.phase == model::ContainerPhase::Created).count() as u128
     };
-    until("all tasks have containers", || refused() == TASKS).await;
-    manager.reads.notify_one();
-    until("all containers are removed", || agent.containers().list().is_empty()).await;
+    wait_until("all tasks have containers", || rejected() == TASKS).await;
+    manager.start_reading.notify_one();
+    wait_until("all containers are removed", || agent.containers().list().is_empty()).await;
     let seen = manager.seen.lock().unwrap();
-    assert!(!seen.went_back, "a task's report arrived after a newer one");
+    assert!(!seen.regressed, "a task's report arrived after a newer one");
     assert!((seen.messages as u128) < TASKS / 2, "{} messages for {TASKS} tasks", seen.messages);
     server.abort();
 }

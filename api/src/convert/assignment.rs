@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{WireEnum, all, port, required, strings, text, texts, wires};
+use super::{WireEnum, from_wire_list, parse_field, parse_list, port, required, strings, to_wire_list};
 use crate::{Error, types};
 
 impl From<model::NetworkAssignment> for types::NetworkAssignment {
@@ -37,7 +37,7 @@ impl From<model::NetworkAssignment> for types::NetworkAssignment {
             gateways: strings(gateways),
             reserved: strings(reserved),
             foreign: foreign.into_iter().map(|(node, subnets)| (node.to_string(), list(subnets))).collect(),
-            claims: wires(claims),
+            claims: to_wire_list(claims),
         }
     }
 }
@@ -61,23 +61,23 @@ impl TryFrom<types::NetworkAssignment> for model::NetworkAssignment {
             foreign,
             claims,
         } = network;
-        let parts = |(node, list): (String, types::SubnetList)| {
-            Ok((text("network.foreign", node)?, texts("network.foreign", list.subnets)?))
+        let parse_blocks = |(node, list): (String, types::SubnetList)| {
+            Ok((parse_field("network.foreign", node)?, parse_list("network.foreign", list.subnets)?))
         };
         Ok(Self {
-            id: text("network.id", id)?,
+            id: parse_field("network.id", id)?,
             name,
-            subnets: texts("network.subnets", subnets)?,
-            blocks: texts("network.blocks", blocks)?,
+            subnets: parse_list("network.subnets", subnets)?,
+            blocks: parse_list("network.blocks", blocks)?,
             internal,
             attachable,
-            fixed: texts("network.fixed", fixed)?,
+            fixed: parse_list("network.fixed", fixed)?,
             driver,
             options,
-            gateways: texts("network.gateways", gateways)?,
-            reserved: texts("network.reserved", reserved)?,
-            foreign: foreign.into_iter().map(parts).collect::<Result<_, Error>>()?,
-            claims: all(claims)?,
+            gateways: parse_list("network.gateways", gateways)?,
+            reserved: parse_list("network.reserved", reserved)?,
+            foreign: foreign.into_iter().map(parse_blocks).collect::<Result<_, Error>>()?,
+            claims: from_wire_list(claims)?,
         })
     }
 }
@@ -103,11 +103,11 @@ impl From<model::ServiceEndpoint> for types::ServiceEndpoint {
             labels,
             stack: stack.map(Into::into),
             mode: mode.number(),
-            networks: wires(networks),
-            ports: wires(ports),
-            backends: wires(backends),
+            networks: to_wire_list(networks),
+            ports: to_wire_list(ports),
+            backends: to_wire_list(backends),
             lost: strings(lost),
-            balancing: super::service::balancing_wire(balancing),
+            balancing: super::service::encode_balancing(balancing),
             version,
         }
     }
@@ -131,15 +131,15 @@ impl TryFrom<types::ServiceEndpoint> for model::ServiceEndpoint {
             version,
         } = endpoint;
         Ok(Self {
-            service: text("endpoint.service", service)?,
+            service: parse_field("endpoint.service", service)?,
             name,
             labels,
             stack: stack.map(TryInto::try_into).transpose()?,
             mode: WireEnum::from_number("endpoint.mode", mode)?,
-            networks: all(networks)?,
-            ports: all(ports)?,
-            backends: all(backends)?,
-            lost: texts("endpoint.lost", lost)?,
+            networks: from_wire_list(networks)?,
+            ports: from_wire_list(ports)?,
+            backends: from_wire_list(backends)?,
+            lost: parse_list("endpoint.lost", lost)?,
             balancing: balancing.unwrap_or_default().into(),
             version,
         })
@@ -147,8 +147,8 @@ impl TryFrom<types::ServiceEndpoint> for model::ServiceEndpoint {
 }
 
 impl From<model::EndpointNetwork> for types::EndpointNetwork {
-    fn from(on: model::EndpointNetwork) -> Self {
-        let model::EndpointNetwork { network, vips, aliases, internal, elsewhere } = on;
+    fn from(endpoint_network: model::EndpointNetwork) -> Self {
+        let model::EndpointNetwork { network, vips, aliases, internal, elsewhere } = endpoint_network;
         Self { network: network.to_string(), vips: strings(vips), aliases, internal, elsewhere }
     }
 }
@@ -156,16 +156,16 @@ impl From<model::EndpointNetwork> for types::EndpointNetwork {
 impl TryFrom<types::EndpointNetwork> for model::EndpointNetwork {
     type Error = Error;
 
-    fn try_from(on: types::EndpointNetwork) -> Result<Self, Error> {
-        let types::EndpointNetwork { network, vips, aliases, internal, elsewhere } = on;
-        let (network, vips) = (text("endpoint.network", network)?, texts("endpoint.vips", vips)?);
+    fn try_from(endpoint_network: types::EndpointNetwork) -> Result<Self, Error> {
+        let types::EndpointNetwork { network, vips, aliases, internal, elsewhere } = endpoint_network;
+        let (network, vips) = (parse_field("endpoint.network", network)?, parse_list("endpoint.vips", vips)?);
         Ok(Self { network, vips, aliases, internal, elsewhere })
     }
 }
 
 impl From<model::Backend> for types::Backend {
     fn from(model::Backend { task, name, node, attachments, serves }: model::Backend) -> Self {
-        Self { task: task.to_string(), name, node: node.to_string(), attachments: wires(attachments), serves }
+        Self { task: task.to_string(), name, node: node.to_string(), attachments: to_wire_list(attachments), serves }
     }
 }
 
@@ -174,8 +174,8 @@ impl TryFrom<types::Backend> for model::Backend {
 
     fn try_from(backend: types::Backend) -> Result<Self, Error> {
         let types::Backend { task, name, node, attachments, serves } = backend;
-        let (task, node) = (text("backend.task", task)?, text("backend.node", node)?);
-        Ok(Self { task, name, node, attachments: all(attachments)?, serves })
+        let (task, node) = (parse_field("backend.task", task)?, parse_field("backend.node", node)?);
+        Ok(Self { task, name, node, attachments: from_wire_list(attachments)?, serves })
     }
 }
 
@@ -189,7 +189,7 @@ impl From<model::AssignmentsDiff> for types::AssignmentsDiff {
             removed_secrets,
             removed_configs,
             removed_peers,
-            removed_neighbours,
+            removed_peer_endpoints,
             data_path_port,
             firewall,
         } = diff;
@@ -203,12 +203,12 @@ impl From<model::AssignmentsDiff> for types::AssignmentsDiff {
             peers,
             data_path_port: _,
             firewall: _,
-            neighbours,
+            peer_endpoints,
         } = upserts;
         Self {
-            tasks: wires(tasks.into_values().map(Arc::unwrap_or_clone)),
-            networks: wires(networks.into_values()),
-            endpoints: wires(endpoints.into_values()),
+            tasks: to_wire_list(tasks.into_values().map(Arc::unwrap_or_clone)),
+            networks: to_wire_list(networks.into_values()),
+            endpoints: to_wire_list(endpoints.into_values()),
             secrets: secrets.iter().map(|(id, data)| (id.to_string(), data.reveal().to_vec())).collect(),
             configs: configs.into_iter().map(|(id, data)| (id.to_string(), data)).collect(),
             removed_tasks: strings(removed_tasks),
@@ -221,13 +221,17 @@ impl From<model::AssignmentsDiff> for types::AssignmentsDiff {
                 .map(|(node, mesh)| types::Peer { node: node.to_string(), mesh: Some(mesh.into()) })
                 .collect(),
             removed_peers: strings(removed_peers),
-            neighbours: neighbours
+            peer_endpoints: peer_endpoints
                 .into_iter()
-                .map(|(node, attached)| types::Neighbour { node: node.to_string(), attached: wires(attached) })
+                .map(|(node, attached)| types::PeerEndpoints {
+                    node: node.to_string(),
+                    attached: to_wire_list(attached),
+                })
                 .collect(),
-            removed_neighbours: strings(removed_neighbours),
+            removed_peer_endpoints: strings(removed_peer_endpoints),
             data_path_port: data_path_port.map(|port| port.unwrap_or_default().into()),
-            firewall: firewall.map(|firewall| types::FirewallRules { rules: wires(firewall.rules().iter().copied()) }),
+            firewall: firewall
+                .map(|firewall| types::FirewallRules { rules: to_wire_list(firewall.rules().iter().copied()) }),
         }
     }
 }
@@ -251,33 +255,41 @@ impl TryFrom<types::AssignmentsDiff> for model::AssignmentsDiff {
             removed_peers,
             data_path_port,
             firewall,
-            neighbours,
-            removed_neighbours,
+            peer_endpoints,
+            removed_peer_endpoints,
         } = diff;
         let rules = |firewall: types::FirewallRules| {
-            Ok::<_, Error>(all::<_, model::FirewallRule>(firewall.rules)?.into_iter().collect())
+            Ok::<_, Error>(from_wire_list::<_, model::FirewallRule>(firewall.rules)?.into_iter().collect())
         };
         let port = |number| port("assignments.data_path_port", number).map(|port| Some(port).filter(|port| *port != 0));
         let upserts = model::Assignments {
-            tasks: keyed("assignments.tasks", all(tasks)?, |task: &model::Task| task.id)?
+            tasks: index_by_id("assignments.tasks", from_wire_list(tasks)?, |task: &model::Task| task.id)?
                 .into_iter()
                 .map(|(id, task)| (id, Arc::new(task)))
                 .collect(),
-            networks: keyed("assignments.networks", all(networks)?, |network: &model::NetworkAssignment| network.id)?,
-            endpoints: keyed("assignments.endpoints", all(endpoints)?, |endpoint: &model::ServiceEndpoint| {
-                endpoint.service
-            })?,
-            secrets: contents("assignments.secrets", secrets, model::SecretData::new)?,
-            configs: contents("assignments.configs", configs, |data| data)?,
-            peers: keyed("assignments.peers", peers.into_iter().map(peer).collect::<Result<_, _>>()?, |peer| peer.0)?
-                .into_iter()
-                .map(|(node, (_, mesh))| (node, mesh))
-                .collect(),
+            networks: index_by_id(
+                "assignments.networks",
+                from_wire_list(networks)?,
+                |network: &model::NetworkAssignment| network.id,
+            )?,
+            endpoints: index_by_id(
+                "assignments.endpoints",
+                from_wire_list(endpoints)?,
+                |endpoint: &model::ServiceEndpoint| endpoint.service,
+            )?,
+            secrets: parse_payloads("assignments.secrets", secrets, model::SecretData::new)?,
+            configs: parse_payloads("assignments.configs", configs, |data| data)?,
+            peers: index_by_id("assignments.peers", peers.into_iter().map(peer).collect::<Result<_, _>>()?, |peer| {
+                peer.0
+            })?
+            .into_iter()
+            .map(|(node, (_, mesh))| (node, mesh))
+            .collect(),
             data_path_port: None,
             firewall: model::Firewall::default(),
-            neighbours: keyed(
+            peer_endpoints: index_by_id(
                 "assignments.peer_endpoints",
-                neighbours.into_iter().map(neighbour).collect::<Result<_, _>>()?,
+                peer_endpoints.into_iter().map(node_endpoints).collect::<Result<_, _>>()?,
                 |neighbour| neighbour.0,
             )?
             .into_iter()
@@ -286,30 +298,30 @@ impl TryFrom<types::AssignmentsDiff> for model::AssignmentsDiff {
         };
         Ok(Self {
             upserts,
-            removed_tasks: texts("assignments.removed_tasks", removed_tasks)?,
-            removed_networks: texts("assignments.removed_networks", removed_networks)?,
-            removed_endpoints: texts("assignments.removed_endpoints", removed_endpoints)?,
-            removed_secrets: texts("assignments.removed_secrets", removed_secrets)?,
-            removed_configs: texts("assignments.removed_configs", removed_configs)?,
-            removed_peers: texts("assignments.removed_peers", removed_peers)?,
-            removed_neighbours: texts("assignments.removed_peer_endpoints", removed_neighbours)?,
+            removed_tasks: parse_list("assignments.removed_tasks", removed_tasks)?,
+            removed_networks: parse_list("assignments.removed_networks", removed_networks)?,
+            removed_endpoints: parse_list("assignments.removed_endpoints", removed_endpoints)?,
+            removed_secrets: parse_list("assignments.removed_secrets", removed_secrets)?,
+            removed_configs: parse_list("assignments.removed_configs", removed_configs)?,
+            removed_peers: parse_list("assignments.removed_peers", removed_peers)?,
+            removed_peer_endpoints: parse_list("assignments.removed_peer_endpoints", removed_peer_endpoints)?,
             data_path_port: data_path_port.map(port).transpose()?,
             firewall: firewall.map(rules).transpose()?,
         })
     }
 }
 
-fn peer(types::Peer { node, mesh }: types::Peer) -> Result<(model::NodeId, model::MeshEnd), Error> {
-    Ok((text("peer.node", node)?, required(mesh, "peer.mesh")?))
+fn peer(types::Peer { node, mesh }: types::Peer) -> Result<(model::NodeId, model::WireGuardEndpoint), Error> {
+    Ok((parse_field("peer.node", node)?, required(mesh, "peer.mesh")?))
 }
 
-fn neighbour(wire: types::Neighbour) -> Result<(model::NodeId, Vec<model::Attached>), Error> {
-    let types::Neighbour { node, attached } = wire;
-    Ok((text("peer_endpoints.node", node)?, all(attached)?))
+fn node_endpoints(wire: types::PeerEndpoints) -> Result<(model::NodeId, Vec<model::StandaloneEndpoint>), Error> {
+    let types::PeerEndpoints { node, attached } = wire;
+    Ok((parse_field("peer_endpoints.node", node)?, from_wire_list(attached)?))
 }
 
 /// Indexes `values` by id. A duplicate id is an error, because one of the values would be lost.
-fn keyed<K: Ord + Copy + ToString, V>(
+fn index_by_id<K: Ord + Copy + ToString, V>(
     field: &'static str,
     values: Vec<V>,
     key: impl Fn(&V) -> K,
@@ -324,10 +336,10 @@ fn keyed<K: Ord + Copy + ToString, V>(
     Ok(map)
 }
 
-fn contents<K: std::str::FromStr + Ord, V>(
+fn parse_payloads<K: std::str::FromStr + Ord, V>(
     field: &'static str,
     map: BTreeMap<String, Vec<u8>>,
     wrap: impl Fn(Vec<u8>) -> V,
 ) -> Result<BTreeMap<K, V>, Error> {
-    map.into_iter().map(|(id, data)| Ok((text(field, id)?, wrap(data)))).collect()
+    map.into_iter().map(|(id, data)| Ok((parse_field(field, id)?, wrap(data)))).collect()
 }

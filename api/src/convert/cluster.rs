@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use model::SecretData;
 
-use super::secret::Hidden;
-use super::{WireEnum, all, nanos, optional_text, or_default, port, text, wires};
+use super::secret::Redacted;
+use super::{WireEnum, from_wire_list, nanos, or_default, parse_field, parse_optional, port, to_wire_list};
 use crate::{Error, control, types};
 
 impl From<model::Cluster> for types::Cluster {
@@ -27,14 +27,14 @@ impl From<model::Cluster> for types::Cluster {
         Self {
             id: id.to_string(),
             meta: Some(meta.into()),
-            address_pools: wires(address_pools),
+            address_pools: to_wire_list(address_pools),
             // Omit a default spec, so that a standalone node's state encodes as it did in releases without clustering.
             spec: (spec != model::ClusterSpec::default()).then(|| spec.into()),
             identity: identity.map(Into::into),
             removed: removed.into_iter().map(|(node, until)| (node.to_string(), until.0)).collect(),
-            data_path_port: port_or_zero(data_path_port),
+            data_path_port: encode_data_path_port(data_path_port),
             level,
-            firewall: wires(firewall.rules().iter().copied()),
+            firewall: to_wire_list(firewall.rules().iter().copied()),
             held: held.into_iter().map(|(until, lease)| (until.0, nanos(lease))).collect(),
             certified: certified.0,
         }
@@ -58,19 +58,20 @@ impl TryFrom<types::Cluster> for model::Cluster {
             held,
             certified,
         } = cluster;
-        let removed =
-            removed.into_iter().map(|(node, until)| Ok((text("cluster.removed", node)?, model::Timestamp(until))));
+        let removed = removed
+            .into_iter()
+            .map(|(node, until)| Ok((parse_field("cluster.removed", node)?, model::Timestamp(until))));
         let held = held.into_iter().map(|(until, lease)| (model::Timestamp(until), Duration::from_nanos(lease)));
         Ok(Self {
-            id: text("cluster.id", id)?,
+            id: parse_field("cluster.id", id)?,
             meta: or_default(meta)?,
-            address_pools: all(address_pools)?,
+            address_pools: from_wire_list(address_pools)?,
             spec: or_default(spec)?,
             identity: identity.map(TryInto::try_into).transpose()?,
             removed: removed.collect::<Result<_, Error>>()?,
-            data_path_port: data_path_port_of(data_path_port)?,
+            data_path_port: decode_data_path_port(data_path_port)?,
             level,
-            firewall: all::<_, model::FirewallRule>(firewall)?.into_iter().collect(),
+            firewall: from_wire_list::<_, model::FirewallRule>(firewall)?.into_iter().collect(),
             held: held.collect(),
             certified: model::Timestamp(certified),
         })
@@ -79,14 +80,14 @@ impl TryFrom<types::Cluster> for model::Cluster {
 
 impl From<model::FirewallRule> for types::FirewallRule {
     fn from(model::FirewallRule { clients, access }: model::FirewallRule) -> Self {
-        let model::Clients { source, port, node } = clients;
+        let model::FirewallMatch { source, port, node } = clients;
         let (protocol, port) = port.unwrap_or_default();
         Self {
             source: source.map(|source| source.to_string()).unwrap_or_default(),
             port: port.into(),
             protocol: protocol.number(),
             node: node.map(|node| node.to_string()).unwrap_or_default(),
-            allow: access == model::Access::Allow,
+            allow: access == model::FirewallAction::Allow,
         }
     }
 }
@@ -98,28 +99,28 @@ impl TryFrom<types::FirewallRule> for model::FirewallRule {
         let types::FirewallRule { source, port: number, protocol, node, allow } = rule;
         let number = port("firewall.port", number)?;
         let protocol = WireEnum::from_number("firewall.protocol", protocol)?;
-        let clients = model::Clients {
-            source: optional_text("firewall.source", Some(source).filter(|source| !source.is_empty()))?,
+        let clients = model::FirewallMatch {
+            source: parse_optional("firewall.source", Some(source).filter(|source| !source.is_empty()))?,
             port: (number != 0).then_some((protocol, number)),
-            node: optional_text("firewall.node", Some(node).filter(|node| !node.is_empty()))?,
+            node: parse_optional("firewall.node", Some(node).filter(|node| !node.is_empty()))?,
         };
-        Ok(Self { clients, access: if allow { model::Access::Allow } else { model::Access::Deny } })
+        Ok(Self { clients, access: if allow { model::FirewallAction::Allow } else { model::FirewallAction::Deny } })
     }
 }
 
 /// Encodes the data path port. The default port is encoded as 0 (absent), as it was before the port became
 /// configurable.
-fn port_or_zero(port: u16) -> u32 {
+fn encode_data_path_port(port: u16) -> u32 {
     if port == model::MESH_PORT { 0 } else { port.into() }
 }
 
 /// Decodes the data path port. 0 means the default port.
-fn data_path_port_of(number: u32) -> Result<u16, Error> {
+fn decode_data_path_port(number: u32) -> Result<u16, Error> {
     Ok(Some(port("data_path_port", number)?).filter(|port| *port != 0).unwrap_or(model::MESH_PORT))
 }
 
-impl From<model::MeshEnd> for types::MeshEnd {
-    fn from(model::MeshEnd { key, address, port, images, mtu }: model::MeshEnd) -> Self {
+impl From<model::WireGuardEndpoint> for types::WireGuardEndpoint {
+    fn from(model::WireGuardEndpoint { key, address, port, images, mtu }: model::WireGuardEndpoint) -> Self {
         let images = images.map(|images| images.to_string()).unwrap_or_default();
         Self {
             key: key.bytes().to_vec(),
@@ -131,18 +132,20 @@ impl From<model::MeshEnd> for types::MeshEnd {
     }
 }
 
-impl TryFrom<types::MeshEnd> for model::MeshEnd {
+impl TryFrom<types::WireGuardEndpoint> for model::WireGuardEndpoint {
     type Error = Error;
 
-    fn try_from(types::MeshEnd { key, address, port: number, images, mtu }: types::MeshEnd) -> Result<Self, Error> {
+    fn try_from(
+        types::WireGuardEndpoint { key, address, port: number, images, mtu }: types::WireGuardEndpoint,
+    ) -> Result<Self, Error> {
         let bytes =
             key.try_into().map_err(|key: Vec<u8>| Error::invalid("mesh.key", format!("{} bytes", key.len())))?;
-        let (address, number) = (text("mesh.address", address)?, port("mesh.port", number)?);
+        let (address, number) = (parse_field("mesh.address", address)?, port("mesh.port", number)?);
         if number == 0 {
             return Err(Error::invalid("mesh.port", number));
         }
         let images = Some(images).filter(|images| !images.is_empty());
-        let images = images.map(|images| text("mesh.images", images)).transpose()?;
+        let images = images.map(|images| parse_field("mesh.images", images)).transpose()?;
         let mtu = Some(mtu).filter(|mtu| *mtu != 0);
         Ok(Self { key: model::MeshKey::new(bytes), address, port: number, images, mtu })
     }
@@ -180,8 +183,8 @@ impl From<model::NodeDescription> for types::NodeDescription {
             authority,
             volumes: volumes.into_iter().collect(),
             subnets: subnets.into_iter().map(|(subnet, holder)| (subnet.to_string(), holder)).collect(),
-            attached: wires(attached),
-            claims: wires(claims),
+            attached: to_wire_list(attached),
+            claims: to_wire_list(claims),
             images: images.into_iter().collect(),
         }
     }
@@ -209,7 +212,7 @@ impl TryFrom<types::NodeDescription> for model::NodeDescription {
             claims,
         } = description;
         let mesh = mesh.map(TryInto::try_into).transpose()?;
-        let subnets = subnets.into_iter().map(|(subnet, holder)| Ok((text("node.subnets", subnet)?, holder)));
+        let subnets = subnets.into_iter().map(|(subnet, holder)| Ok((parse_field("node.subnets", subnet)?, holder)));
         Ok(Self {
             hostname,
             architecture,
@@ -223,8 +226,8 @@ impl TryFrom<types::NodeDescription> for model::NodeDescription {
             authority,
             volumes: volumes.into_iter().collect(),
             subnets: subnets.collect::<Result<_, Error>>()?,
-            attached: all(attached)?,
-            claims: all(claims)?,
+            attached: from_wire_list(attached)?,
+            claims: from_wire_list(claims)?,
             images: images.into_iter().collect(),
         })
     }
@@ -256,10 +259,10 @@ impl control::UpdateClusterRequest {
     ///
     /// # Errors
     /// Returns an error if `spec` is invalid.
-    pub fn changed(self, before: model::ClusterSpec) -> Result<model::ClusterSpec, Error> {
+    pub fn apply_to(self, before: model::ClusterSpec) -> Result<model::ClusterSpec, Error> {
         let Self { spec, task_history, heartbeat, certificate_expiry, rebalance } = self;
-        let says_some = Self { spec: None, ..self } != Self::default();
-        let before = spec.filter(|_| !says_some).map_or(Ok(before), TryInto::try_into)?;
+        let has_changes = Self { spec: None, ..self } != Self::default();
+        let before = spec.filter(|_| !has_changes).map_or(Ok(before), TryInto::try_into)?;
         Ok(model::ClusterSpec {
             task_history: task_history.unwrap_or(before.task_history),
             heartbeat: heartbeat.map_or(before.heartbeat, Duration::from_nanos),
@@ -269,9 +272,9 @@ impl control::UpdateClusterRequest {
     }
 }
 
-impl From<model::ClusterIdentity> for types::ClusterIdentity {
-    fn from(identity: model::ClusterIdentity) -> Self {
-        let model::ClusterIdentity { ca, ca_key, signer, worker_secret, manager_secret, unlock_key, next } = identity;
+impl From<model::RootCa> for types::RootCa {
+    fn from(identity: model::RootCa) -> Self {
+        let model::RootCa { ca, ca_key, signer, worker_secret, manager_secret, unlock_key, next } = identity;
         let bytes = |data: SecretData| data.reveal().to_vec();
         let (worker_secret, manager_secret) = (bytes(worker_secret), bytes(manager_secret));
         Self {
@@ -286,11 +289,11 @@ impl From<model::ClusterIdentity> for types::ClusterIdentity {
     }
 }
 
-impl TryFrom<types::ClusterIdentity> for model::ClusterIdentity {
+impl TryFrom<types::RootCa> for model::RootCa {
     type Error = Error;
 
-    fn try_from(identity: types::ClusterIdentity) -> Result<Self, Error> {
-        let types::ClusterIdentity { ca, ca_key, worker_secret, manager_secret, unlock_key, next, signer } = identity;
+    fn try_from(identity: types::RootCa) -> Result<Self, Error> {
+        let types::RootCa { ca, ca_key, worker_secret, manager_secret, unlock_key, next, signer } = identity;
         let (worker_secret, manager_secret) = (SecretData::new(worker_secret), SecretData::new(manager_secret));
         let (ca_key, unlock_key) = (SecretData::new(ca_key), SecretData::new(unlock_key));
         let next = next.map(Into::into);
@@ -298,38 +301,38 @@ impl TryFrom<types::ClusterIdentity> for model::ClusterIdentity {
     }
 }
 
-impl fmt::Debug for types::ClusterIdentity {
+impl fmt::Debug for types::RootCa {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { ca, ca_key, worker_secret, manager_secret, unlock_key, next, signer } = self;
         f.debug_struct("RootCa")
             .field("ca", ca)
-            .field("ca_key", &Hidden(ca_key))
-            .field("worker_secret", &Hidden(worker_secret))
-            .field("manager_secret", &Hidden(manager_secret))
-            .field("unlock_key", &Hidden(unlock_key))
+            .field("ca_key", &Redacted(ca_key))
+            .field("worker_secret", &Redacted(worker_secret))
+            .field("manager_secret", &Redacted(manager_secret))
+            .field("unlock_key", &Redacted(unlock_key))
             .field("next", next)
             .field("signer", signer)
             .finish()
     }
 }
 
-impl From<model::NextAuthority> for types::NextAuthority {
-    fn from(model::NextAuthority { ca, ca_key, cross, signer }: model::NextAuthority) -> Self {
+impl From<model::RootRotation> for types::RootRotation {
+    fn from(model::RootRotation { ca, ca_key, cross, signer }: model::RootRotation) -> Self {
         Self { ca, ca_key: ca_key.reveal().to_vec(), cross, signer }
     }
 }
 
-impl From<types::NextAuthority> for model::NextAuthority {
-    fn from(types::NextAuthority { ca, ca_key, cross, signer }: types::NextAuthority) -> Self {
+impl From<types::RootRotation> for model::RootRotation {
+    fn from(types::RootRotation { ca, ca_key, cross, signer }: types::RootRotation) -> Self {
         Self { ca, ca_key: SecretData::new(ca_key), cross, signer }
     }
 }
 
-impl fmt::Debug for types::NextAuthority {
+impl fmt::Debug for types::RootRotation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { ca, ca_key, cross, signer } = self;
-        let mut shown = f.debug_struct("RootRotation");
-        shown.field("ca", ca).field("ca_key", &Hidden(ca_key)).field("cross", cross).field("signer", signer).finish()
+        let mut debug = f.debug_struct("RootRotation");
+        debug.field("ca", ca).field("ca_key", &Redacted(ca_key)).field("cross", cross).field("signer", signer).finish()
     }
 }
 
@@ -356,7 +359,7 @@ impl TryFrom<types::Node> for model::Node {
     fn try_from(node: types::Node) -> Result<Self, Error> {
         let types::Node { id, meta, description, state, spec, key, manager, address, agent_key } = node;
         Ok(Self {
-            id: text("node.id", id)?,
+            id: parse_field("node.id", id)?,
             meta: or_default(meta)?,
             description: or_default(description)?,
             state: WireEnum::from_number("node.state", state)?,

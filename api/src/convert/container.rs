@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use super::{WireEnum, all, isolation, list, map_values, nanos, or_default, strings, text, texts, wires};
+use super::{
+    WireEnum, from_wire_list, map_values, nanos, or_default, parse_field, parse_list, security, string_list, strings,
+    to_wire_list,
+};
 use crate::{Error, types};
 
 impl From<model::ContainerSpec> for types::ContainerSpec {
@@ -61,8 +64,8 @@ impl From<model::ContainerSpec> for types::ContainerSpec {
         } = spec;
         Self {
             image,
-            entrypoint: entrypoint.map(list),
-            command: command.map(list),
+            entrypoint: entrypoint.map(string_list),
+            command: command.map(string_list),
             env,
             unset_env,
             working_dir,
@@ -81,24 +84,24 @@ impl From<model::ContainerSpec> for types::ContainerSpec {
             cap_add,
             cap_drop,
             security: Some(security.into()),
-            mounts: wires(mounts),
-            secrets: wires(secrets),
-            configs: wires(configs),
+            mounts: to_wire_list(mounts),
+            secrets: to_wire_list(secrets),
+            configs: to_wire_list(configs),
             healthcheck: healthcheck.map(Into::into),
-            extra_hosts: wires(extra_hosts),
+            extra_hosts: to_wire_list(extra_hosts),
             dns: strings(dns),
             dns_search,
             dns_options,
             sysctls,
             ulimits: ulimits.into_iter().map(|(name, limit)| (name, limit.into())).collect(),
             shm_size,
-            devices: wires(devices),
-            device_requests: wires(device_requests),
+            devices: to_wire_list(devices),
+            device_requests: to_wire_list(device_requests),
             resources: Some(resources.into()),
-            pid: isolation::old_pid(&pid).number(),
-            ipc: isolation::old_ipc(&ipc).number(),
-            pid_mode: isolation::pid_text(&pid),
-            ipc_mode: isolation::ipc_text(&ipc),
+            pid: security::legacy_pid(&pid).number(),
+            ipc: security::legacy_ipc(&ipc).number(),
+            pid_mode: security::pid_text(&pid),
+            ipc_mode: security::ipc_text(&ipc),
             uts: uts.number(),
             userns: userns.number(),
             cgroupns: cgroupns.number(),
@@ -110,8 +113,8 @@ impl From<model::ContainerSpec> for types::ContainerSpec {
             log: Some(log.into()),
             exposed,
             init,
-            post_start: wires(post_start),
-            pre_stop: wires(pre_stop),
+            post_start: to_wire_list(post_start),
+            pre_stop: to_wire_list(pre_stop),
         }
     }
 }
@@ -196,22 +199,22 @@ impl TryFrom<types::ContainerSpec> for model::ContainerSpec {
             cap_add,
             cap_drop,
             security: or_default(security)?,
-            mounts: all(mounts)?,
-            secrets: all(secrets)?,
-            configs: all(configs)?,
+            mounts: from_wire_list(mounts)?,
+            secrets: from_wire_list(secrets)?,
+            configs: from_wire_list(configs)?,
             healthcheck: healthcheck.map(TryInto::try_into).transpose()?,
-            extra_hosts: all(extra_hosts)?,
-            dns: texts("container.dns", dns)?,
+            extra_hosts: from_wire_list(extra_hosts)?,
+            dns: parse_list("container.dns", dns)?,
             dns_search,
             dns_options,
             sysctls,
             ulimits: map_values(ulimits)?,
             shm_size,
-            devices: all(devices)?,
-            device_requests: all(device_requests)?,
+            devices: from_wire_list(devices)?,
+            device_requests: from_wire_list(device_requests)?,
             resources: or_default(resources)?,
-            pid: isolation::pid(pid, pid_mode)?,
-            ipc: isolation::ipc(ipc, ipc_mode)?,
+            pid: security::decode_pid(pid, pid_mode)?,
+            ipc: security::decode_ipc(ipc, ipc_mode)?,
             uts: WireEnum::from_number("container.uts", uts)?,
             userns: WireEnum::from_number("container.userns", userns)?,
             cgroupns: WireEnum::from_number("container.cgroupns", cgroupns)?,
@@ -223,8 +226,8 @@ impl TryFrom<types::ContainerSpec> for model::ContainerSpec {
             log: or_default(log)?,
             exposed,
             init,
-            post_start: all(post_start)?,
-            pre_stop: all(pre_stop)?,
+            post_start: from_wire_list(post_start)?,
+            pre_stop: from_wire_list(pre_stop)?,
         })
     }
 }
@@ -245,20 +248,20 @@ impl TryFrom<types::HostEntry> for model::HostEntry {
     fn try_from(types::HostEntry { host, address }: types::HostEntry) -> Result<Self, Error> {
         let address = match address.as_str() {
             "" => model::HostAddress::HostGateway,
-            _ => model::HostAddress::Ip(text("host_entry.address", address)?),
+            _ => model::HostAddress::Ip(parse_field("host_entry.address", address)?),
         };
         Ok(Self { host, address })
     }
 }
 
-impl From<model::Maker> for types::Maker {
-    fn from(model::Maker { stdin, stdout, stderr, id_file }: model::Maker) -> Self {
+impl From<model::AttachConfig> for types::AttachConfig {
+    fn from(model::AttachConfig { stdin, stdout, stderr, id_file }: model::AttachConfig) -> Self {
         Self { stdin, stdout, stderr, id_file }
     }
 }
 
-impl From<types::Maker> for model::Maker {
-    fn from(types::Maker { stdin, stdout, stderr, id_file }: types::Maker) -> Self {
+impl From<types::AttachConfig> for model::AttachConfig {
+    fn from(types::AttachConfig { stdin, stdout, stderr, id_file }: types::AttachConfig) -> Self {
         Self { stdin, stdout, stderr, id_file }
     }
 }

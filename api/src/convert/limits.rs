@@ -1,6 +1,6 @@
 //! Conversions for CPU, memory, process and block I/O limits.
 
-use super::{all, or_default, wires};
+use super::{from_wire_list, or_default, to_wire_list};
 use crate::{Error, types};
 
 /// Generates both conversions from one list of identical fields. A field that is missing from the list is a compile
@@ -47,11 +47,11 @@ impl From<model::BlockIo> for types::BlockIo {
         let model::BlockIo { weight, weight_devices, read_bps, write_bps, read_iops, write_iops } = block_io;
         Self {
             weight: weight.map(u32::from),
-            weight_devices: wires(weight_devices),
-            read_bps: wires(read_bps),
-            write_bps: wires(write_bps),
-            read_iops: wires(read_iops),
-            write_iops: wires(write_iops),
+            weight_devices: to_wire_list(weight_devices),
+            read_bps: to_wire_list(read_bps),
+            write_bps: to_wire_list(write_bps),
+            read_iops: to_wire_list(read_iops),
+            write_iops: to_wire_list(write_iops),
         }
     }
 }
@@ -64,11 +64,11 @@ impl TryFrom<types::BlockIo> for model::BlockIo {
         let narrow = |weight: u32| u16::try_from(weight).map_err(|_| Error::invalid("block_io.weight", weight));
         Ok(Self {
             weight: weight.map(narrow).transpose()?,
-            weight_devices: all(weight_devices)?,
-            read_bps: all(read_bps)?,
-            write_bps: all(write_bps)?,
-            read_iops: all(read_iops)?,
-            write_iops: all(write_iops)?,
+            weight_devices: from_wire_list(weight_devices)?,
+            read_bps: from_wire_list(read_bps)?,
+            write_bps: from_wire_list(write_bps)?,
+            read_iops: from_wire_list(read_iops)?,
+            write_iops: from_wire_list(write_iops)?,
         })
     }
 }

@@ -13,17 +13,17 @@
 //! - `macros`: messages whose fields are identical on both sides
 
 mod assignment;
+mod audit;
 mod cluster;
 mod container;
-mod isolation;
-mod journal;
 mod limits;
+mod macros;
 mod mount;
 mod network;
 mod object;
-mod plain;
 mod resources;
 mod secret;
+mod security;
 mod service;
 mod task;
 
@@ -34,14 +34,14 @@ use std::time::Duration;
 use crate::Error;
 
 /// Converts a list of wire values to model values, stopping at the first error.
-fn all<W, M>(items: impl IntoIterator<Item = W>) -> Result<Vec<M>, Error>
+fn from_wire_list<W, M>(items: impl IntoIterator<Item = W>) -> Result<Vec<M>, Error>
 where
     M: TryFrom<W, Error = Error>,
 {
     items.into_iter().map(M::try_from).collect()
 }
 
-fn wires<M, W: From<M>>(items: impl IntoIterator<Item = M>) -> Vec<W> {
+fn to_wire_list<M, W: From<M>>(items: impl IntoIterator<Item = M>) -> Vec<W> {
     items.into_iter().map(W::from).collect()
 }
 
@@ -54,7 +54,7 @@ where
 }
 
 /// Wraps a list in a message, for fields where an absent list differs from an empty one.
-fn list(values: Vec<String>) -> crate::types::StringList {
+fn string_list(values: Vec<String>) -> crate::types::StringList {
     crate::types::StringList { values }
 }
 
@@ -69,16 +69,16 @@ fn or_default<W, M: TryFrom<W, Error = Error> + Default>(part: Option<W>) -> Res
 }
 
 /// Parses a field that is encoded as a string, such as an id, an address or a subnet.
-fn text<T: FromStr>(field: &'static str, text: String) -> Result<T, Error> {
+fn parse_field<T: FromStr>(field: &'static str, text: String) -> Result<T, Error> {
     text.parse().map_err(|_| Error::invalid(field, text))
 }
 
-fn texts<T: FromStr>(field: &'static str, items: Vec<String>) -> Result<Vec<T>, Error> {
-    items.into_iter().map(|item| text(field, item)).collect()
+fn parse_list<T: FromStr>(field: &'static str, items: Vec<String>) -> Result<Vec<T>, Error> {
+    items.into_iter().map(|item| parse_field(field, item)).collect()
 }
 
-fn optional_text<T: FromStr>(field: &'static str, item: Option<String>) -> Result<Option<T>, Error> {
-    item.map(|item| text(field, item)).transpose()
+fn parse_optional<T: FromStr>(field: &'static str, item: Option<String>) -> Result<Option<T>, Error> {
+    item.map(|item| parse_field(field, item)).transpose()
 }
 
 fn strings<T: ToString>(items: impl IntoIterator<Item = T>) -> Vec<String> {

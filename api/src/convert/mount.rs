@@ -1,6 +1,6 @@
 //! Conversions for mounts, volumes, and secret and config files.
 
-use super::{WireEnum, optional_text, or_default, required};
+use super::{WireEnum, or_default, parse_optional, required};
 use crate::{Error, types};
 
 impl From<model::SecretFile> for types::SecretFile {
@@ -13,7 +13,7 @@ impl TryFrom<types::SecretFile> for model::SecretFile {
     type Error = Error;
 
     fn try_from(types::SecretFile { secret, id, file, template }: types::SecretFile) -> Result<Self, Error> {
-        let id = optional_text("secret_file.id", id)?;
+        let id = parse_optional("secret_file.id", id)?;
         Ok(Self { secret, id, file: required(file, "secret_file.file")?, template })
     }
 }
@@ -28,7 +28,7 @@ impl TryFrom<types::ConfigFile> for model::ConfigFile {
     type Error = Error;
 
     fn try_from(types::ConfigFile { config, id, file, template }: types::ConfigFile) -> Result<Self, Error> {
-        let id = optional_text("config_file.id", id)?;
+        let id = parse_optional("config_file.id", id)?;
         Ok(Self { config, id, file: required(file, "config_file.file")?, template })
     }
 }
@@ -74,7 +74,7 @@ impl TryFrom<types::Mount> for model::Mount {
                     create,
                     propagation: WireEnum::from_number("bind.propagation", propagation)?,
                     recursive: WireEnum::from_number("bind.recursive", recursive)?,
-                    relabel: relabel_of(relabel)?,
+                    relabel: decode_relabel(relabel)?,
                 }
             }
             Source::Tmpfs(types::TmpfsMount { size, mode, options }) => {
@@ -87,7 +87,7 @@ impl TryFrom<types::Mount> for model::Mount {
     }
 }
 
-fn relabel_of(number: i32) -> Result<Option<model::Relabel>, Error> {
+fn decode_relabel(number: i32) -> Result<Option<model::Relabel>, Error> {
     match types::Relabel::try_from(number) {
         Ok(types::Relabel::None) => Ok(None),
         Ok(types::Relabel::Shared) => Ok(Some(model::Relabel::Shared)),

@@ -1,6 +1,6 @@
 //! Conversions for networks, attachments and ports.
 
-use super::{WireEnum, all, optional_text, port, strings, text, texts, wires};
+use super::{WireEnum, from_wire_list, parse_field, parse_list, parse_optional, port, strings, to_wire_list};
 use crate::{Error, types};
 
 impl From<model::NetworkSpec> for types::NetworkSpec {
@@ -16,7 +16,7 @@ impl TryFrom<types::NetworkSpec> for model::NetworkSpec {
 
     fn try_from(spec: types::NetworkSpec) -> Result<Self, Error> {
         let types::NetworkSpec { name, labels, stack, internal, attachable, subnets, driver, options, ipam } = spec;
-        let (subnets, ipam) = (texts("network.subnets", subnets)?, ipam.map(TryInto::try_into).transpose()?);
+        let (subnets, ipam) = (parse_list("network.subnets", subnets)?, ipam.map(TryInto::try_into).transpose()?);
         Ok(Self { name, labels, stack, internal, attachable, subnets, driver, options, ipam: ipam.unwrap_or_default() })
     }
 }
@@ -34,28 +34,31 @@ impl TryFrom<types::Ipam> for model::Ipam {
 
     fn try_from(ipam: types::Ipam) -> Result<Self, Error> {
         let types::Ipam { no_ipv4, ipv6, ranges, gateways, auxiliary } = ipam;
-        let address = |(name, address)| Ok((name, text("ipam.auxiliary", address)?));
+        let address = |(name, address)| Ok((name, parse_field("ipam.auxiliary", address)?));
         Ok(Self {
             no_ipv4,
             ipv6,
-            ranges: texts("ipam.ranges", ranges)?,
-            gateways: texts("ipam.gateways", gateways)?,
+            ranges: parse_list("ipam.ranges", ranges)?,
+            gateways: parse_list("ipam.gateways", gateways)?,
             auxiliary: auxiliary.into_iter().map(address).collect::<Result<_, Error>>()?,
         })
     }
 }
 
-impl From<model::Attached> for types::Attached {
-    fn from(model::Attached { network, names, addresses }: model::Attached) -> Self {
+impl From<model::StandaloneEndpoint> for types::StandaloneEndpoint {
+    fn from(model::StandaloneEndpoint { network, names, addresses }: model::StandaloneEndpoint) -> Self {
         Self { network: network.to_string(), names, addresses: strings(addresses) }
     }
 }
 
-impl TryFrom<types::Attached> for model::Attached {
+impl TryFrom<types::StandaloneEndpoint> for model::StandaloneEndpoint {
     type Error = Error;
 
-    fn try_from(types::Attached { network, names, addresses }: types::Attached) -> Result<Self, Error> {
-        let (network, addresses) = (text("attached.network", network)?, texts("attached.addresses", addresses)?);
+    fn try_from(
+        types::StandaloneEndpoint { network, names, addresses }: types::StandaloneEndpoint,
+    ) -> Result<Self, Error> {
+        let (network, addresses) =
+            (parse_field("attached.network", network)?, parse_list("attached.addresses", addresses)?);
         Ok(Self { network, names, addresses })
     }
 }
@@ -64,7 +67,7 @@ impl From<model::AddressClaim> for types::AddressClaim {
     fn from(claim: model::AddressClaim) -> Self {
         let granted = claim.is_granted();
         let model::AddressClaim { network, address, node, container, ticket, since, verdict } = claim;
-        let holder = if let model::ClaimVerdict::Taken(holder) = verdict { Some(holder) } else { None };
+        let holder = if let model::ReservationStatus::Taken(holder) = verdict { Some(holder) } else { None };
         let (network, address, node) = (network.to_string(), address.to_string(), node.to_string());
         Self { network, address, node, container, ticket, since, granted, holder }
     }
@@ -76,12 +79,12 @@ impl TryFrom<types::AddressClaim> for model::AddressClaim {
     fn try_from(claim: types::AddressClaim) -> Result<Self, Error> {
         let types::AddressClaim { network, address, node, container, ticket, since, granted, holder } = claim;
         let verdict = match holder {
-            Some(holder) => model::ClaimVerdict::Taken(holder),
-            None if granted => model::ClaimVerdict::Granted,
-            None => model::ClaimVerdict::Open,
+            Some(holder) => model::ReservationStatus::Taken(holder),
+            None if granted => model::ReservationStatus::Granted,
+            None => model::ReservationStatus::Open,
         };
-        let (network, address) = (text("claim.network", network)?, text("claim.address", address)?);
-        Ok(Self { network, address, node: text("claim.node", node)?, container, ticket, since, verdict })
+        let (network, address) = (parse_field("claim.network", network)?, parse_field("claim.address", address)?);
+        Ok(Self { network, address, node: parse_field("claim.node", node)?, container, ticket, since, verdict })
     }
 }
 
@@ -92,7 +95,7 @@ impl From<model::NetworkMode> for types::NetworkMode {
             model::NetworkMode::None => Mode::None(true),
             model::NetworkMode::Host => Mode::Host(true),
             model::NetworkMode::Networks(attachments) => {
-                Mode::Networks(types::AttachmentSpecs { attachments: wires(attachments) })
+                Mode::Networks(types::AttachmentSpecs { attachments: to_wire_list(attachments) })
             }
             model::NetworkMode::Container(name) => Mode::Container(name),
             model::NetworkMode::Service(key) => Mode::Service(key),
@@ -111,7 +114,7 @@ impl TryFrom<types::NetworkMode> for model::NetworkMode {
             Mode::Host(true) => Self::Host,
             Mode::None(false) => return Err(Error::invalid("network.none", false)),
             Mode::Host(false) => return Err(Error::invalid("network.host", false)),
-            Mode::Networks(types::AttachmentSpecs { attachments }) => Self::Networks(all(attachments)?),
+            Mode::Networks(types::AttachmentSpecs { attachments }) => Self::Networks(from_wire_list(attachments)?),
             Mode::Container(name) => Self::Container(name),
             Mode::Service(key) => Self::Service(key),
         })
@@ -167,14 +170,16 @@ impl TryFrom<types::AttachmentSpec> for model::AttachmentSpec {
             link_local,
             gateway_priority,
         } = spec;
-        let ipv4_address = optional_text("attachment.ipv4_address", ipv4_address)?;
-        let ipv6_address = optional_text("attachment.ipv6_address", ipv6_address)?;
-        let mac_address = optional_text("attachment.mac_address", mac_address)?;
+        let ipv4_address = parse_optional("attachment.ipv4_address", ipv4_address)?;
+        let ipv6_address = parse_optional("attachment.ipv6_address", ipv6_address)?;
+        let mac_address = parse_optional("attachment.mac_address", mac_address)?;
         if let Some(error) = sysctls.iter().find_map(|(key, value)| model::check_endpoint_sysctl(key, value).err()) {
             return Err(Error::invalid("attachment.sysctls", error));
         }
-        let link_local: Vec<std::net::IpAddr> =
-            link_local.into_iter().map(|address| text("attachment.link_local", address)).collect::<Result<_, _>>()?;
+        let link_local: Vec<std::net::IpAddr> = link_local
+            .into_iter()
+            .map(|address| parse_field("attachment.link_local", address))
+            .collect::<Result<_, _>>()?;
         if let Some(error) = link_local.iter().find_map(|address| model::check_link_local(*address).err()) {
             return Err(Error::invalid("attachment.link_local", error));
         }
@@ -207,7 +212,7 @@ impl From<model::LocalNetwork> for types::LocalNetwork {
             options,
             internal,
             attachable,
-            pools: wires(pools),
+            pools: to_wire_list(pools),
         }
     }
 }
@@ -219,7 +224,7 @@ impl TryFrom<types::LocalNetwork> for model::LocalNetwork {
         let types::LocalNetwork { id, name, created_at, labels, driver, options, internal, attachable, pools } =
             network;
         Ok(Self {
-            id: text("network.id", id)?,
+            id: parse_field("network.id", id)?,
             name,
             created_at: model::Timestamp(created_at),
             labels,
@@ -227,7 +232,7 @@ impl TryFrom<types::LocalNetwork> for model::LocalNetwork {
             options,
             internal,
             attachable,
-            pools: all(pools)?,
+            pools: from_wire_list(pools)?,
         })
     }
 }
@@ -249,11 +254,11 @@ impl TryFrom<types::AddressRange> for model::AddressRange {
 
     fn try_from(pool: types::AddressRange) -> Result<Self, Error> {
         let types::AddressRange { subnet, range, gateway, auxiliary } = pool;
-        let address = |(name, address)| Ok((name, text("pool.auxiliary", address)?));
+        let address = |(name, address)| Ok((name, parse_field("pool.auxiliary", address)?));
         Ok(Self {
-            subnet: text("pool.subnet", subnet)?,
-            range: optional_text("pool.range", range)?,
-            gateway: text("pool.gateway", gateway)?,
+            subnet: parse_field("pool.subnet", subnet)?,
+            range: parse_optional("pool.range", range)?,
+            gateway: parse_field("pool.gateway", gateway)?,
             auxiliary: auxiliary.into_iter().map(address).collect::<Result<_, Error>>()?,
         })
     }
@@ -269,8 +274,8 @@ impl TryFrom<types::Attachment> for model::Attachment {
     type Error = Error;
 
     fn try_from(types::Attachment { network, addresses }: types::Attachment) -> Result<Self, Error> {
-        let addresses = texts("attachment.addresses", addresses)?;
-        Ok(Self { network: text("attachment.network", network)?, addresses })
+        let addresses = parse_list("attachment.addresses", addresses)?;
+        Ok(Self { network: parse_field("attachment.network", network)?, addresses })
     }
 }
 
@@ -301,7 +306,7 @@ impl TryFrom<types::PortSpec> for model::PortSpec {
             Ok::<_, Error>(model::PortRange { first, last })
         };
         Ok(Self {
-            host_ip: optional_text("port.host_ip", host_ip)?,
+            host_ip: parse_optional("port.host_ip", host_ip)?,
             published: published.map(|number| port("port.published", number)).transpose()?,
             target: port("port.target", target)?,
             protocol: WireEnum::from_number("port.protocol", protocol)?,

@@ -2,7 +2,7 @@
 
 use model::Timestamp;
 
-use super::{WireEnum, all, or_default, required, strings, text, texts, wires};
+use super::{WireEnum, from_wire_list, or_default, parse_field, parse_list, required, strings, to_wire_list};
 use crate::{Error, types};
 
 impl From<model::Meta> for types::Meta {
@@ -30,7 +30,7 @@ impl TryFrom<types::AddressPool> for model::AddressPool {
 
     fn try_from(types::AddressPool { base, prefix }: types::AddressPool) -> Result<Self, Error> {
         let prefix = u8::try_from(prefix).map_err(|_| Error::invalid("address_pool.prefix", prefix))?;
-        Ok(Self { base: text("address_pool.base", base)?, prefix })
+        Ok(Self { base: parse_field("address_pool.base", base)?, prefix })
     }
 }
 
@@ -83,7 +83,7 @@ impl TryFrom<types::Service> for model::Service {
             rebalances,
         } = service;
         Ok(Self {
-            id: text("service.id", id)?,
+            id: parse_field("service.id", id)?,
             meta: or_default(meta)?,
             spec: required(spec, "service.spec")?,
             spec_version,
@@ -98,38 +98,38 @@ impl TryFrom<types::Service> for model::Service {
     }
 }
 
-impl From<model::Projects> for types::Projects {
-    fn from(projects: model::Projects) -> Self {
-        let model::Projects { networks, secrets, configs, services, tasks, firewall, releases } = projects;
+impl From<model::LocalState> for types::LocalState {
+    fn from(projects: model::LocalState) -> Self {
+        let model::LocalState { networks, secrets, configs, services, tasks, firewall, releases } = projects;
         Self {
-            networks: wires(networks),
-            secrets: wires(secrets),
-            configs: wires(configs),
-            services: wires(services),
-            tasks: wires(tasks),
-            firewall: wires(firewall.rules().iter().copied()),
-            releases: wires(releases),
+            networks: to_wire_list(networks),
+            secrets: to_wire_list(secrets),
+            configs: to_wire_list(configs),
+            services: to_wire_list(services),
+            tasks: to_wire_list(tasks),
+            firewall: to_wire_list(firewall.rules().iter().copied()),
+            releases: to_wire_list(releases),
         }
     }
 }
 
-impl TryFrom<types::Projects> for model::Projects {
+impl TryFrom<types::LocalState> for model::LocalState {
     type Error = Error;
 
-    fn try_from(projects: types::Projects) -> Result<Self, Error> {
-        let types::Projects { networks, secrets, configs, services, tasks, firewall, releases } = projects;
+    fn try_from(projects: types::LocalState) -> Result<Self, Error> {
+        let types::LocalState { networks, secrets, configs, services, tasks, firewall, releases } = projects;
         // Any node can send these rules, and sorting them takes quadratic time.
-        if firewall.len() > model::FIREWALL_RULES {
+        if firewall.len() > model::MAX_FIREWALL_RULES {
             return Err(Error::invalid("projects.firewall", format!("{} rules", firewall.len())));
         }
         Ok(Self {
-            networks: all(networks)?,
-            secrets: all(secrets)?,
-            configs: all(configs)?,
-            services: all(services)?,
-            tasks: all(tasks)?,
-            firewall: all::<_, model::FirewallRule>(firewall)?.into_iter().collect(),
-            releases: all(releases)?,
+            networks: from_wire_list(networks)?,
+            secrets: from_wire_list(secrets)?,
+            configs: from_wire_list(configs)?,
+            services: from_wire_list(services)?,
+            tasks: from_wire_list(tasks)?,
+            firewall: from_wire_list::<_, model::FirewallRule>(firewall)?.into_iter().collect(),
+            releases: from_wire_list(releases)?,
         })
     }
 }
@@ -166,7 +166,7 @@ impl TryFrom<types::UpdateStatus> for model::UpdateStatus {
 
 impl From<model::Endpoint> for types::Endpoint {
     fn from(model::Endpoint { vips, ports }: model::Endpoint) -> Self {
-        Self { vips: wires(vips), ports: wires(ports) }
+        Self { vips: to_wire_list(vips), ports: to_wire_list(ports) }
     }
 }
 
@@ -174,7 +174,7 @@ impl TryFrom<types::Endpoint> for model::Endpoint {
     type Error = Error;
 
     fn try_from(types::Endpoint { vips, ports }: types::Endpoint) -> Result<Self, Error> {
-        Ok(Self { vips: all(vips)?, ports: all(ports)? })
+        Ok(Self { vips: from_wire_list(vips)?, ports: from_wire_list(ports)? })
     }
 }
 
@@ -188,7 +188,7 @@ impl TryFrom<types::Vip> for model::Vip {
     type Error = Error;
 
     fn try_from(types::Vip { network, address }: types::Vip) -> Result<Self, Error> {
-        Ok(Self { network: text("vip.network", network)?, address: text("vip.address", address)? })
+        Ok(Self { network: parse_field("vip.network", network)?, address: parse_field("vip.address", address)? })
     }
 }
 
@@ -204,7 +204,7 @@ impl From<model::Network> for types::Network {
             spec: Some(spec.into()),
             subnets: strings(subnets),
             leases: leases.into_iter().map(lease).collect(),
-            claims: wires(claims),
+            claims: to_wire_list(claims),
         }
     }
 }
@@ -215,15 +215,15 @@ impl TryFrom<types::Network> for model::Network {
     fn try_from(network: types::Network) -> Result<Self, Error> {
         let types::Network { id, meta, spec, subnets, leases, claims } = network;
         let lease = |(node, list): (String, types::SubnetList)| {
-            Ok((text("network.leases", node)?, texts("network.leases", list.subnets)?))
+            Ok((parse_field("network.leases", node)?, parse_list("network.leases", list.subnets)?))
         };
         Ok(Self {
-            id: text("network.id", id)?,
+            id: parse_field("network.id", id)?,
             meta: or_default(meta)?,
             spec: required(spec, "network.spec")?,
-            subnets: texts("network.subnets", subnets)?,
+            subnets: parse_list("network.subnets", subnets)?,
             leases: leases.into_iter().map(lease).collect::<Result<_, Error>>()?,
-            claims: all(claims)?,
+            claims: from_wire_list(claims)?,
         })
     }
 }
@@ -238,7 +238,7 @@ impl TryFrom<types::Config> for model::Config {
     type Error = Error;
 
     fn try_from(types::Config { id, meta, spec, superseded }: types::Config) -> Result<Self, Error> {
-        let (id, spec) = (text("config.id", id)?, required(spec, "config.spec")?);
+        let (id, spec) = (parse_field("config.id", id)?, required(spec, "config.spec")?);
         Ok(Self { id, meta: or_default(meta)?, spec, superseded })
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{WireEnum, list, nanos, or_default};
+use super::{WireEnum, nanos, or_default, string_list};
 use crate::{Error, types};
 
 impl From<model::Healthcheck> for types::Healthcheck {
@@ -11,7 +11,7 @@ impl From<model::Healthcheck> for types::Healthcheck {
         let model::Healthcheck { test, interval, timeout, retries, start_period, start_interval } = check;
         let test = test.map(|test| match test {
             model::HealthTest::Disabled => Test::Disabled(true),
-            model::HealthTest::Exec(args) => Test::Exec(list(args)),
+            model::HealthTest::Exec(args) => Test::Exec(string_list(args)),
             model::HealthTest::Shell(text) => Test::Shell(text),
         });
         Self {

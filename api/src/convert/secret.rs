@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{or_default, required, text};
+use super::{or_default, parse_field, required};
 use crate::{Error, types};
 
 impl From<model::SecretSpec> for types::SecretSpec {
@@ -30,7 +30,7 @@ impl TryFrom<types::Secret> for model::Secret {
     type Error = Error;
 
     fn try_from(types::Secret { id, meta, spec, superseded }: types::Secret) -> Result<Self, Error> {
-        let (id, spec) = (text("secret.id", id)?, required(spec, "secret.spec")?);
+        let (id, spec) = (parse_field("secret.id", id)?, required(spec, "secret.spec")?);
         Ok(Self { id, meta: or_default(meta)?, spec, superseded })
     }
 }
@@ -42,14 +42,14 @@ impl fmt::Debug for types::SecretSpec {
             .field("name", name)
             .field("labels", labels)
             .field("stack", stack)
-            .field("data", &Hidden(data))
+            .field("data", &Redacted(data))
             .field("template", template)
             .finish()
     }
 }
 
 /// Implements `Debug` to print only the type name, for messages that consist mostly of a key.
-macro_rules! hidden {
+macro_rules! redact_debug {
     ($($message:path),+) => {
         $(impl fmt::Debug for $message {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -59,11 +59,11 @@ macro_rules! hidden {
     };
 }
 
-hidden!(
+redact_debug!(
     crate::swarm::RestoreHeader,
     crate::swarm::UnlockRequest,
     crate::control::BackupRequest,
-    crate::control::UnlockKeyReply
+    crate::control::UnlockKeyResponse
 );
 
 impl fmt::Debug for crate::image::BuildStart {
@@ -90,10 +90,10 @@ impl fmt::Debug for types::AssignmentsDiff {
             removed_peers,
             data_path_port,
             firewall,
-            neighbours,
-            removed_neighbours,
+            peer_endpoints,
+            removed_peer_endpoints,
         } = self;
-        let secrets: Vec<_> = secrets.iter().map(|(id, data)| (id, Hidden(data))).collect();
+        let secrets: Vec<_> = secrets.iter().map(|(id, data)| (id, Redacted(data))).collect();
         f.debug_struct("AssignmentsDiff")
             .field("tasks", tasks)
             .field("networks", networks)
@@ -109,8 +109,8 @@ impl fmt::Debug for types::AssignmentsDiff {
             .field("removed_peers", removed_peers)
             .field("data_path_port", data_path_port)
             .field("firewall", firewall)
-            .field("peer_endpoints", neighbours)
-            .field("removed_peer_endpoints", removed_neighbours)
+            .field("peer_endpoints", peer_endpoints)
+            .field("removed_peer_endpoints", removed_peer_endpoints)
             .finish()
     }
 }
@@ -120,16 +120,16 @@ impl fmt::Debug for crate::image::Credentials {
         let Self { username, password, identity_token } = self;
         f.debug_struct("Credentials")
             .field("username", username)
-            .field("password", &Hidden(password.as_bytes()))
-            .field("identity_token", &identity_token.as_ref().map(|token| Hidden(token.as_bytes())))
+            .field("password", &Redacted(password.as_bytes()))
+            .field("identity_token", &identity_token.as_ref().map(|token| Redacted(token.as_bytes())))
             .finish()
     }
 }
 
 /// A byte slice whose `Debug` output shows only its length.
-pub(super) struct Hidden<'a>(pub(super) &'a [u8]);
+pub(super) struct Redacted<'a>(pub(super) &'a [u8]);
 
-impl fmt::Debug for Hidden<'_> {
+impl fmt::Debug for Redacted<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "<{} bytes>", self.0.len())
     }

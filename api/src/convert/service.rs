@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use super::{WireEnum, all, map_values, nanos, optional_text, or_default, required, strings, texts, wires};
+use super::{
+    WireEnum, from_wire_list, map_values, nanos, or_default, parse_list, parse_optional, required, strings,
+    to_wire_list,
+};
 use crate::{Error, types};
 
 impl From<model::ServiceSpec> for types::ServiceSpec {
@@ -36,9 +39,9 @@ impl From<model::ServiceSpec> for types::ServiceSpec {
             container_name,
             container_prefix,
             network: Some(network.into()),
-            ports: wires(ports),
+            ports: to_wire_list(ports),
             endpoint_mode: endpoint_mode.number(),
-            balancing: balancing_wire(balancing),
+            balancing: encode_balancing(balancing),
             depends_on: depends_on.into_iter().map(|(key, dependency)| (key, dependency.into())).collect(),
             placement: Some(placement.into()),
             step_of,
@@ -83,7 +86,7 @@ impl TryFrom<types::ServiceSpec> for model::ServiceSpec {
             container_name,
             container_prefix,
             network: required(network, "service.network")?,
-            ports: all(ports)?,
+            ports: from_wire_list(ports)?,
             endpoint_mode: WireEnum::from_number("service.endpoint_mode", endpoint_mode)?,
             balancing: balancing.unwrap_or_default().into(),
             depends_on: map_values(depends_on)?,
@@ -98,13 +101,13 @@ impl TryFrom<types::ServiceSpec> for model::ServiceSpec {
 }
 
 /// Encodes a load-balancing policy. The default policy is omitted.
-pub(super) fn balancing_wire(balancing: model::Balancing) -> Option<types::Balancing> {
-    let model::Balancing { affinity, local_first } = balancing;
-    (affinity || local_first).then_some(types::Balancing { affinity, local_first })
+pub(super) fn encode_balancing(balancing: model::LoadBalancingPolicy) -> Option<types::LoadBalancingPolicy> {
+    let model::LoadBalancingPolicy { affinity, local_first } = balancing;
+    (affinity || local_first).then_some(types::LoadBalancingPolicy { affinity, local_first })
 }
 
-impl From<types::Balancing> for model::Balancing {
-    fn from(types::Balancing { affinity, local_first }: types::Balancing) -> Self {
+impl From<types::LoadBalancingPolicy> for model::LoadBalancingPolicy {
+    fn from(types::LoadBalancingPolicy { affinity, local_first }: types::LoadBalancingPolicy) -> Self {
         Self { affinity, local_first }
     }
 }
@@ -169,9 +172,9 @@ impl TryFrom<types::Placement> for model::Placement {
     fn try_from(placement: types::Placement) -> Result<Self, Error> {
         let types::Placement { node, constraints, preferences, max_replicas, platforms } = placement;
         Ok(Self {
-            node: optional_text("placement.node", node)?,
-            constraints: texts("placement.constraints", constraints)?,
-            preferences: texts("placement.preferences", preferences)?,
+            node: parse_optional("placement.node", node)?,
+            constraints: parse_list("placement.constraints", constraints)?,
+            preferences: parse_list("placement.preferences", preferences)?,
             max_replicas,
             platforms,
         })
@@ -208,11 +211,11 @@ impl From<model::Stack> for types::Stack {
         let model::Stack { name, services, networks, external_networks, secrets, configs } = stack;
         Self {
             name,
-            services: wires(services),
-            networks: wires(networks),
+            services: to_wire_list(services),
+            networks: to_wire_list(networks),
             external_networks,
-            secrets: wires(secrets),
-            configs: wires(configs),
+            secrets: to_wire_list(secrets),
+            configs: to_wire_list(configs),
         }
     }
 }
@@ -224,11 +227,11 @@ impl TryFrom<types::Stack> for model::Stack {
         let types::Stack { name, services, networks, external_networks, secrets, configs } = stack;
         Ok(Self {
             name,
-            services: all(services)?,
-            networks: all(networks)?,
+            services: from_wire_list(services)?,
+            networks: from_wire_list(networks)?,
             external_networks,
-            secrets: all(secrets)?,
-            configs: all(configs)?,
+            secrets: from_wire_list(secrets)?,
+            configs: from_wire_list(configs)?,
         })
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use model::{TaskState, Timestamp};
 
-use super::{WireEnum, all, optional_text, or_default, required, text, wires};
+use super::{WireEnum, from_wire_list, or_default, parse_field, parse_optional, required, to_wire_list};
 use crate::{Error, types};
 
 fn state(field: &'static str, number: u32) -> Result<TaskState, Error> {
@@ -25,11 +25,11 @@ impl From<model::Task> for types::Task {
             node,
             desired,
             intent,
-            continues,
+            predecessor,
             volumes_since,
-            tries,
-            bound,
-            fence,
+            failed_attempts,
+            pinned_node,
+            fencing_token,
             status,
         } = task;
         Self {
@@ -43,11 +43,11 @@ impl From<model::Task> for types::Task {
             node: node.map(|node| node.to_string()),
             desired: u32::from(desired as u16),
             intent: Some(intent.into()),
-            continues: continues.map(|task| task.to_string()),
+            predecessor: predecessor.map(|task| task.to_string()),
             volumes_since,
-            tries,
-            bound: bound.map(|node| node.to_string()),
-            fence,
+            failed_attempts,
+            pinned_node: pinned_node.map(|node| node.to_string()),
+            fencing_token,
             status: Some(status.into()),
         }
     }
@@ -68,29 +68,29 @@ impl TryFrom<types::Task> for model::Task {
             node,
             desired,
             intent,
-            continues,
+            predecessor,
             volumes_since,
-            tries,
-            bound,
-            fence,
+            failed_attempts,
+            pinned_node,
+            fencing_token,
             status,
         } = task;
         Ok(Self {
-            id: text("task.id", id)?,
+            id: parse_field("task.id", id)?,
             meta: or_default(meta)?,
-            service: text("task.service", service)?,
+            service: parse_field("task.service", service)?,
             slot,
             name,
             spec: Arc::new(required(spec, "task.spec")?),
             spec_version,
-            node: optional_text("task.node", node)?,
+            node: parse_optional("task.node", node)?,
             desired: state("task.desired", desired)?,
             intent: or_default(intent)?,
-            continues: optional_text("task.predecessor", continues)?,
+            predecessor: parse_optional("task.predecessor", predecessor)?,
             volumes_since,
-            tries,
-            bound: optional_text("task.pinned_node", bound)?,
-            fence,
+            failed_attempts,
+            pinned_node: parse_optional("task.pinned_node", pinned_node)?,
+            fencing_token,
             status: or_default(status)?,
         })
     }
@@ -161,7 +161,7 @@ impl From<model::ContainerStatus> for types::ContainerStatus {
             restarts_done,
             started_at: started_at.0,
             finished_at: finished_at.0,
-            attachments: wires(attachments),
+            attachments: to_wire_list(attachments),
         }
     }
 }
@@ -184,7 +184,7 @@ impl TryFrom<types::ContainerStatus> for model::ContainerStatus {
             attachments,
         } = status;
         Ok(Self {
-            id: text("container_status.id", id)?,
+            id: parse_field("container_status.id", id)?,
             phase: WireEnum::from_number("container_status.phase", phase)?,
             pid,
             exit_code,
@@ -194,7 +194,7 @@ impl TryFrom<types::ContainerStatus> for model::ContainerStatus {
             restarts_done,
             started_at: Timestamp(started_at),
             finished_at: Timestamp(finished_at),
-            attachments: all(attachments)?,
+            attachments: from_wire_list(attachments)?,
         })
     }
 }

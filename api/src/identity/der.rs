@@ -3,7 +3,7 @@
 /// The tag of a `SEQUENCE`.
 pub const SEQUENCE: u8 = 0x30;
 /// The tag of a `BIT STRING`. Its content starts with the number of unused bits.
-pub const BITS: u8 = 3;
+pub const BIT_STRING: u8 = 3;
 /// `ecdsa-with-SHA256` (RFC 5758, 3.2).
 pub const ECDSA_SHA256: &[u8] = &[0x30, 10, 6, 8, 0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3, 2];
 /// The algorithm identifier of a `prime256v1` public key (RFC 5480, 2.1.1).
@@ -11,7 +11,7 @@ pub const P256: &[u8] =
     &[0x30, 19, 6, 7, 0x2a, 0x86, 0x48, 0xce, 0x3d, 2, 1, 6, 8, 0x2a, 0x86, 0x48, 0xce, 0x3d, 3, 1, 7];
 
 /// Encodes a value with the given tag, whose content is the concatenation of `parts`.
-pub fn value(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
+pub fn encode(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let length: usize = parts.iter().map(|part| part.len()).sum();
     let mut bytes = vec![tag];
     // A length over 127 uses the long form: the number of length bytes, then the length.
@@ -60,10 +60,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_read_as_they_are_written() {
+    fn der_values_round_trip() {
         for length in [0, 1, 127, 128, 255, 256, 70_000] {
             let content = vec![7; length];
-            let both = [value(BITS, &[&content]), value(SEQUENCE, &[b"ab", b"c"])].concat();
+            let both = [encode(BIT_STRING, &[&content]), encode(SEQUENCE, &[b"ab", b"c"])].concat();
             let (_, read, after) = split(&both).unwrap();
             assert_eq!((read, split(after).unwrap().1), (&*content, &b"abc"[..]));
             assert_eq!(values(&both).unwrap().len(), 2);

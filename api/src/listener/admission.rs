@@ -40,13 +40,13 @@ pub struct Admission {
 struct Connection {
     peer: SocketAddr,
     /// Changes only while the pools are locked. `None` once the connection is closed.
-    place: watch::Sender<Option<Place>>,
+    state: watch::Sender<Option<ConnectionState>>,
     bytes_left: AtomicUsize,
     last_active: AtomicU64,
 }
 
 #[derive(Clone, Copy)]
-struct Place {
+struct ConnectionState {
     stage: Stage,
     owner: Owner,
     deadline: Option<Instant>,
@@ -102,9 +102,9 @@ impl Admission {
     }
 
     pub(super) fn admit(self: &Arc<Self>, peer: SocketAddr) -> Slot {
-        let place = Place { stage: Stage::Connected, owner: Owner::of_address(peer.ip()), deadline: None };
+        let state = ConnectionState { stage: Stage::Connected, owner: Owner::from_address(peer.ip()), deadline: None };
         let (bytes_left, last_active) = Default::default();
-        let connection = Connection { peer, place: watch::Sender::new(Some(place)), bytes_left, last_active };
+        let connection = Connection { peer, state: watch::Sender::new(Some(state)), bytes_left, last_active };
         let slot = Slot { admission: self.clone(), connection: Arc::new(connection) };
         slot.enter(Stage::Connected);
         slot
@@ -121,7 +121,7 @@ impl Admission {
             let stages = [Stage::Connected, Stage::Handshake, Stage::Anonymous];
             let oldest = || stages.iter().find_map(|stage| pools.get_mut(stage.name())?.pop_oldest());
             for connection in std::iter::from_fn(oldest).take(RECLAIMED) {
-                connection.place.send_replace(None);
+                connection.state.send_replace(None);
             }
         }
     }
@@ -146,7 +146,7 @@ impl Slot {
 
     /// Returns the current stage, or `None` if the connection is closed.
     pub fn stage(&self) -> Option<Stage> {
-        self.connection.place.borrow().map(|place| place.stage)
+        self.connection.state.borrow().map(|state| state.stage)
     }
 
     /// Moves the connection to `stage`, with a new deadline and byte limit. If the stage is full, another connection is
@@ -156,7 +156,7 @@ impl Slot {
         let limits = (admission.limits)(stage);
         let owner = match stage {
             Stage::Worker(node) => Owner::Node(node),
-            _ => Owner::of_address(connection.peer.ip()),
+            _ => Owner::from_address(connection.peer.ip()),
         };
         let mut pools = admission.pools();
         if !self.leave(&mut pools) {
@@ -164,12 +164,16 @@ impl Slot {
         }
         let now = Instant::now();
         connection.bytes_left.store(limits.bytes.unwrap_or(usize::MAX), Relaxed);
-        connection.place.send_replace(Some(Place { stage, owner, deadline: limits.deadline.map(|time| now + time) }));
+        connection.state.send_replace(Some(ConnectionState {
+            stage,
+            owner,
+            deadline: limits.deadline.map(|time| now + time),
+        }));
         self.touch();
         let pool = pools.entry(stage.name()).or_default();
         let evicted = pool.insert(owner, connection.clone(), &limits, now, |it| it.last_active.load(Relaxed));
         let Some(evicted) = evicted else { return };
-        evicted.place.send_replace(None);
+        evicted.state.send_replace(None);
         drop(pools);
         if let Some(count) = admission.evictions.count(now) {
             tracing::warn!(
@@ -181,11 +185,11 @@ impl Slot {
 
     /// Completes when the connection is evicted, misses its deadline or is dropped.
     pub(super) async fn closed(self) {
-        let mut changes = self.connection.place.subscribe();
+        let mut changes = self.connection.state.subscribe();
         loop {
-            let Some(place) = *changes.borrow_and_update() else { return };
+            let Some(state) = *changes.borrow_and_update() else { return };
             let expired = async {
-                match place.deadline {
+                match state.deadline {
                     Some(deadline) => tokio::time::sleep_until(deadline.into()).await,
                     None => std::future::pending().await,
                 }
@@ -213,14 +217,14 @@ impl Slot {
     pub(super) fn close(&self) {
         let mut pools = self.admission.pools();
         self.leave(&mut pools);
-        self.connection.place.send_replace(None);
+        self.connection.state.send_replace(None);
     }
 
     /// Removes the connection from its pool. Returns `false` if it is already closed.
     fn leave(&self, pools: &mut Pools) -> bool {
-        let Some(place) = *self.connection.place.borrow() else { return false };
-        if let Some(pool) = pools.get_mut(place.stage.name()) {
-            pool.remove(place.owner, |it| Arc::ptr_eq(it, &self.connection));
+        let Some(state) = *self.connection.state.borrow() else { return false };
+        if let Some(pool) = pools.get_mut(state.stage.name()) {
+            pool.remove(state.owner, |it| Arc::ptr_eq(it, &self.connection));
         }
         true
     }

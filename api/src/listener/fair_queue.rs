@@ -19,7 +19,7 @@ pub struct FairQueue {
 }
 
 /// A permit to run one unit of work. Dropping it admits the next waiter.
-pub struct Turn<'a> {
+pub struct Permit<'a> {
     _permits: [Option<SemaphorePermit<'a>>; 2],
 }
 
@@ -31,14 +31,14 @@ impl FairQueue {
     }
 
     /// Waits for a permit for a request from `source`.
-    pub async fn turn(&self, source: IpAddr) -> Turn<'_> {
+    pub async fn acquire(&self, source: IpAddr) -> Permit<'_> {
         // The semaphores are never closed.
         let lane = self.lanes[self.lane(source)].acquire().await.ok();
-        Turn { _permits: [self.running.acquire().await.ok(), lane] }
+        Permit { _permits: [self.running.acquire().await.ok(), lane] }
     }
 
     fn lane(&self, source: IpAddr) -> usize {
-        self.hasher.hash_one(Owner::of_address(source)) as usize % LANES
+        self.hasher.hash_one(Owner::from_address(source)) as usize % LANES
     }
 }
 
@@ -54,14 +54,14 @@ mod tests {
         let flooder = IpAddr::from([192, 0, 2, 0]);
         let mut others = (1..=255).map(|host| IpAddr::from([192, 0, 2, host]));
         let other = others.find(|other| queue.lane(*other) != queue.lane(flooder)).unwrap();
-        let running = Box::pin(queue.turn(flooder)).as_mut().poll(&mut context);
-        let mut backlog: Vec<_> = (0..100).map(|_| Box::pin(queue.turn(flooder))).collect();
-        let mut late = Box::pin(queue.turn(other));
+        let running = Box::pin(queue.acquire(flooder)).as_mut().poll(&mut context);
+        let mut backlog: Vec<_> = (0..100).map(|_| Box::pin(queue.acquire(flooder))).collect();
+        let mut late = Box::pin(queue.acquire(other));
         assert!(running.is_ready());
-        assert!(backlog.iter_mut().all(|turn| turn.as_mut().poll(&mut context).is_pending()));
+        assert!(backlog.iter_mut().all(|permit| permit.as_mut().poll(&mut context).is_pending()));
         assert!(late.as_mut().poll(&mut context).is_pending());
         drop(running);
-        assert!(backlog.iter_mut().all(|turn| turn.as_mut().poll(&mut context).is_pending()));
+        assert!(backlog.iter_mut().all(|permit| permit.as_mut().poll(&mut context).is_pending()));
         assert!(late.as_mut().poll(&mut context).is_ready());
     }
 }

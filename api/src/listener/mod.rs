@@ -16,7 +16,7 @@ mod throttle;
 mod tls;
 
 pub use admission::{Admission, Slot};
-pub use fair_queue::{FairQueue, Turn};
+pub use fair_queue::{FairQueue, Permit};
 pub use socket::Socket;
 pub use stage::Stage;
 pub use tls::{Caller, Client, Handshakes, accept};

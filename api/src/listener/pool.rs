@@ -19,7 +19,7 @@ pub(super) enum Owner {
 
 impl Owner {
     /// Groups IPv6 addresses by /64, because one host can use all of them (RFC 4291, section 2.5.1).
-    pub fn of_address(address: IpAddr) -> Self {
+    pub fn from_address(address: IpAddr) -> Self {
         Self::Source(match address.to_canonical() {
             IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).into(),
             address => address,
@@ -51,18 +51,18 @@ impl<T> Pool<T> {
         now: Instant,
         last_active: impl Fn(&T) -> u64,
     ) -> Option<T> {
-        let loser = match self.owners.get(&owner) {
+        let victim = match self.owners.get(&owner) {
             Some(own) if own.len() >= limits.per_owner => Some(owner),
-            _ if self.len >= limits.total => self.loser(limits, now),
+            _ if self.len >= limits.total => self.choose_victim(limits, now),
             _ => None,
         };
-        let evicted = loser.and_then(|loser| {
+        let evicted = victim.and_then(|victim| {
             let index = match limits.deadline {
                 // Evict the oldest, so that sending an occasional byte does not protect a connection.
                 Some(_) => 0,
-                None => self.owners.get(&loser)?.iter().enumerate().min_by_key(|(_, (_, it))| last_active(it))?.0,
+                None => self.owners.get(&victim)?.iter().enumerate().min_by_key(|(_, (_, it))| last_active(it))?.0,
             };
-            self.take(loser, index)
+            self.take(victim, index)
         });
         self.owners.entry(owner).or_default().push((now, connection));
         self.len += 1;
@@ -85,7 +85,7 @@ impl<T> Pool<T> {
     /// Chooses the owner to evict from when the pool is full: the owner of a stalled connection, or else the owner with
     /// the most connections. Stalled connections are evicted first so that many nodes behind one address do not evict
     /// each other.
-    fn loser(&self, limits: &Limits, now: Instant) -> Option<Owner> {
+    fn choose_victim(&self, limits: &Limits, now: Instant) -> Option<Owner> {
         let (since, owner) = self.oldest()?;
         if limits.deadline.is_some_and(|deadline| now.duration_since(since) > deadline / 10) {
             return Some(owner);
@@ -118,13 +118,13 @@ mod tests {
     use super::*;
 
     /// A pool of numbered connections, with the limits of a daemon that systemd started.
-    struct Numbered {
+    struct TestPool {
         pool: Pool<u32>,
         limits: Limits,
         now: Instant,
     }
 
-    impl Numbered {
+    impl TestPool {
         fn new(stage: Stage) -> Self {
             Self { pool: Pool::default(), limits: stage.limits(1 << 20), now: Instant::now() }
         }
@@ -132,14 +132,14 @@ mod tests {
         /// Connection 0 is the most recently active one.
         fn add(&mut self, source: u32, number: u32) -> Option<u32> {
             self.now += Duration::from_micros(10);
-            let owner = Owner::of_address(Ipv4Addr::from_bits(source).into());
+            let owner = Owner::from_address(Ipv4Addr::from_bits(source).into());
             self.pool.insert(owner, number, &self.limits, self.now, |number| u64::from(number.wrapping_sub(1)))
         }
     }
 
     #[test]
     fn ipv6_sources_are_grouped_by_prefix_and_mapped_addresses_are_ipv4() {
-        let owner = |text: &str| Owner::of_address(text.parse().unwrap());
+        let owner = |text: &str| Owner::from_address(text.parse().unwrap());
         assert_eq!(owner("2001:db8::1"), owner("2001:db8::ffff:1:2:3"));
         assert_ne!(owner("2001:db8::1"), owner("2001:db8:0:1::1"));
         assert_eq!(owner("::ffff:192.0.2.1"), owner("192.0.2.1"));
@@ -147,16 +147,16 @@ mod tests {
     }
 
     #[test]
-    fn a_source_over_its_limit_evicts_its_own_oldest_connection() {
-        let mut pool = Numbered::new(Stage::Connected);
+    fn source_over_limit_evicts_its_oldest_connection() {
+        let mut pool = TestPool::new(Stage::Connected);
         pool.add(1, 0);
         let evicted: Vec<u32> = (1..=2000).filter_map(|number| pool.add(2, number)).collect();
         assert_eq!(evicted, (1..=2000 - 640).collect::<Vec<_>>());
     }
 
     #[test]
-    fn a_flood_from_many_sources_does_not_evict_a_source_with_fewer_connections() {
-        let mut pool = Numbered::new(Stage::Handshake);
+    fn distributed_flood_does_not_evict_smaller_source() {
+        let mut pool = TestPool::new(Stage::Handshake);
         pool.add(1, 0);
         let evicted: Vec<u32> = (1..=5000).filter_map(|number| pool.add(2 + number % 200, number)).collect();
         assert_eq!((pool.pool.len, evicted.len()), (1024, 5001 - 1024));
@@ -164,8 +164,8 @@ mod tests {
     }
 
     #[test]
-    fn five_hundred_nodes_behind_one_address_displace_stalled_connections() {
-        let mut pool = Numbered::new(Stage::Handshake);
+    fn nodes_behind_one_address_evict_stalled_connections() {
+        let mut pool = TestPool::new(Stage::Handshake);
         assert_eq!((0..1024).filter_map(|number| pool.add(100 + number, number)).count(), 0);
         pool.now += Duration::from_secs(2);
         let evicted: Vec<u32> = (2000..2500).filter_map(|number| pool.add(1, number)).collect();
@@ -174,7 +174,7 @@ mod tests {
 
     #[test]
     fn idle_connections_are_evicted_before_an_older_active_transfer() {
-        let mut pool = Numbered::new(Stage::Public);
+        let mut pool = TestPool::new(Stage::Public);
         assert_eq!((0..1538).filter_map(|number| pool.add(1, number)).collect::<Vec<_>>(), [1, 2]);
     }
 

@@ -61,7 +61,7 @@ async fn silent_connections_evict_only_each_other() {
 }
 
 #[tokio::test]
-async fn a_dropped_connection_frees_its_place() {
+async fn dropped_connection_frees_its_pool_slot() {
     let mut server = Server::start().await;
     let mut first = server.connect(Stage::Anonymous).await;
     for _ in 0..5 {
@@ -71,7 +71,7 @@ async fn a_dropped_connection_frees_its_place() {
 }
 
 #[tokio::test]
-async fn a_deadline_ends_a_blocked_read_and_a_blocked_write() {
+async fn deadline_aborts_blocked_read_and_write() {
     let mut server = Server::start().await;
     let (_client, mut socket) = server.connect(Stage::Handshake).await;
     assert!(socket.read_u8().await.unwrap_err().to_string().contains("deadline"));
@@ -80,7 +80,7 @@ async fn a_deadline_ends_a_blocked_read_and_a_blocked_write() {
 }
 
 #[tokio::test]
-async fn only_authenticated_peers_may_send_much_data() {
+async fn byte_limit_applies_only_before_authentication() {
     let mut server = Server::start().await;
     for (stage, is_allowed) in [(Stage::Connected, false), (Stage::Anonymous, false), (Stage::User, true)] {
         let (mut client, mut socket) = server.connect(stage).await;
@@ -92,7 +92,7 @@ async fn only_authenticated_peers_may_send_much_data() {
 }
 
 #[test]
-fn a_worker_is_limited_across_addresses_and_does_not_affect_its_neighbours() {
+fn worker_limit_spans_addresses_and_spares_other_workers() {
     let admission = Admission::with_limits("test", small);
     let connect = |node, host| {
         let slot = admission.admit(SocketAddr::from(([192, 0, 2, host], 1)));

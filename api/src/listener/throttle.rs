@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flood_is_logged_once_per_interval_with_its_count() {
+    fn flood_is_logged_once_per_interval_with_count() {
         let (throttle, start) = (Throttle::default(), Instant::now());
         let lines = (0..=2000).filter_map(|step| throttle.count(start + Duration::from_millis(10) * step));
         assert_eq!(lines.collect::<Vec<_>>(), [1, 1000, 1000]);

@@ -22,7 +22,7 @@ use super::fair_queue::FairQueue;
 use super::socket::Socket;
 use super::stage::Stage;
 use super::throttle::Throttle;
-use crate::tls::PROTOCOL;
+use crate::tls::ALPN_H2;
 
 /// The address and certificate of a TLS client.
 #[derive(Debug, Clone)]
@@ -86,12 +86,12 @@ impl Handshakes {
         let handshake = async {
             let hello = LazyConfigAcceptor::new(Acceptor::default(), socket).await?;
             slot.enter(Stage::Queued);
-            let turn = self.signing.turn(slot.peer().ip()).await;
+            let permit = self.signing.acquire(slot.peer().ip()).await;
             slot.enter(Stage::Handshake);
             // This computes the server's first flight; awaiting the result sends it. On a runtime thread it would slow
             // the accept loop to the same rate, and a flood would wait in the kernel's queue, which is not fair.
             let rest = tokio::task::spawn_blocking(move || hello.into_stream(config)).await?;
-            drop(turn);
+            drop(permit);
             rest.await
         };
         match handshake.await {
@@ -114,7 +114,7 @@ pub struct Client {
 impl Client {
     /// Returns whether the client negotiated HTTP/2 through ALPN, as all gRPC clients do.
     pub fn speaks_grpc(&self) -> bool {
-        self.stream.get_ref().1.alpn_protocol() == Some(PROTOCOL)
+        self.stream.get_ref().1.alpn_protocol() == Some(ALPN_H2)
     }
 
     /// Returns the handle that moves this connection between stages.

@@ -14,7 +14,7 @@ use prost::Message;
 use crate::samples;
 
 /// Checks each version's hex against its expected value. `versions` is ordered oldest first.
-fn hold<M, W>(name: &str, versions: Vec<(&str, M)>)
+fn assert_golden<M, W>(name: &str, versions: Vec<(&str, M)>)
 where
     W: Message + Default + From<M>,
     M: TryFrom<W, Error = api::Error> + Clone + PartialEq + Debug,
@@ -52,50 +52,50 @@ fn to_hex(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn service_specs() {
+fn service_specs_match_golden_files() {
     let prefixed = model::ServiceSpec { container_prefix: Some("shop_web_".into()), ..samples::service_spec() };
-    let mut filled = samples::service_spec();
-    filled.container.secrets.iter_mut().for_each(|file| file.template = true);
-    filled.container.configs.iter_mut().for_each(|file| file.template = true);
+    let mut templated = samples::service_spec();
+    templated.container.secrets.iter_mut().for_each(|file| file.template = true);
+    templated.container.configs.iter_mut().for_each(|file| file.template = true);
     let versions = vec![
         (include_str!("../golden/service_spec-1.hex"), samples::service_spec()),
         (include_str!("../golden/service_spec-2.hex"), prefixed),
-        (include_str!("../golden/service_spec-3.hex"), filled),
+        (include_str!("../golden/service_spec-3.hex"), templated),
     ];
-    hold::<model::ServiceSpec, types::ServiceSpec>("service_spec", versions);
+    assert_golden::<model::ServiceSpec, types::ServiceSpec>("service_spec", versions);
 }
 
 #[test]
-fn tasks() {
+fn tasks_match_golden_files() {
     let versions = vec![
         (include_str!("../golden/task-1.hex"), samples::task()),
         (include_str!("../golden/task-2.hex"), model::Task { volumes_since: Some(21), ..samples::task() }),
     ];
-    hold::<model::Task, types::Task>("task", versions);
+    assert_golden::<model::Task, types::Task>("task", versions);
 }
 
 #[test]
-fn assignments_diffs() {
+fn assignments_diffs_match_golden_files() {
     let versions = vec![
         (include_str!("../golden/assignments_diff-1.hex"), samples::assignments_diff()),
         (include_str!("../golden/assignments_diff-2.hex"), samples::mesh_diff()),
         (include_str!("../golden/assignments_diff-3.hex"), samples::images_diff()),
-        (include_str!("../golden/assignments_diff-4.hex"), samples::neighbours_diff()),
+        (include_str!("../golden/assignments_diff-4.hex"), samples::peer_endpoints_diff()),
     ];
-    hold::<model::AssignmentsDiff, types::AssignmentsDiff>("assignments_diff", versions);
+    assert_golden::<model::AssignmentsDiff, types::AssignmentsDiff>("assignments_diff", versions);
 }
 
 /// Pins the enum numbers, because the samples cannot cover every variant. Names are listed in numeric order from 0.
 #[test]
-fn enum_numbers() {
-    macro_rules! hold_numbers {
+fn enum_numbers_are_stable() {
+    macro_rules! assert_numbers {
         ($($name:ident $prefix:literal $variants:literal)+) => {$(
             let values = (0..).map_while(|number| types::$name::try_from(number).ok());
             let names: Vec<_> = values.filter_map(|value| value.as_str_name().strip_prefix($prefix)).collect();
             assert_eq!(names.join(" "), $variants, "{}: numbers are never reused, new ones come last", stringify!($name));
         )+};
     }
-    hold_numbers! {
+    assert_numbers! {
         NamespaceMode "NAMESPACE_MODE_" "PRIVATE HOST"
         CgroupnsMode "CGROUPNS_MODE_" "DEFAULT PRIVATE HOST"
         SeccompProfile "SECCOMP_PROFILE_" "DEFAULT UNCONFINED"

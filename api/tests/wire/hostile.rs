@@ -11,7 +11,7 @@ use prost::Message;
 use crate::strategies;
 
 /// Decodes and converts `bytes`. A successfully converted value must also survive a round trip.
-fn survive<M, W>(bytes: &[u8])
+fn check_decode<M, W>(bytes: &[u8])
 where
     W: Message + Default + From<M>,
     M: TryFrom<W, Error = api::Error> + Clone + PartialEq + Debug,
@@ -23,27 +23,27 @@ where
     }
 }
 
-fn survive_as_every_type(bytes: &[u8]) {
-    survive::<model::Stack, types::Stack>(bytes);
-    survive::<model::Cluster, types::Cluster>(bytes);
-    survive::<model::Service, types::Service>(bytes);
-    survive::<model::Network, types::Network>(bytes);
-    survive::<model::Node, types::Node>(bytes);
-    survive::<model::Secret, types::Secret>(bytes);
-    survive::<model::Config, types::Config>(bytes);
-    survive::<model::Task, types::Task>(bytes);
-    survive::<model::ServiceEndpoint, types::ServiceEndpoint>(bytes);
-    survive::<model::AssignmentsDiff, types::AssignmentsDiff>(bytes);
+fn check_decode_as_every_type(bytes: &[u8]) {
+    check_decode::<model::Stack, types::Stack>(bytes);
+    check_decode::<model::Cluster, types::Cluster>(bytes);
+    check_decode::<model::Service, types::Service>(bytes);
+    check_decode::<model::Network, types::Network>(bytes);
+    check_decode::<model::Node, types::Node>(bytes);
+    check_decode::<model::Secret, types::Secret>(bytes);
+    check_decode::<model::Config, types::Config>(bytes);
+    check_decode::<model::Task, types::Task>(bytes);
+    check_decode::<model::ServiceEndpoint, types::ServiceEndpoint>(bytes);
+    check_decode::<model::AssignmentsDiff, types::AssignmentsDiff>(bytes);
 }
 
 /// Overwrites some bytes of a message, and sometimes truncates it.
-fn damage(mut bytes: Vec<u8>, changes: &[(Index, u8)], end: &Index) -> Vec<u8> {
+fn corrupt(mut bytes: Vec<u8>, changes: &[(Index, u8)], end: &Index) -> Vec<u8> {
     if bytes.is_empty() {
         return bytes;
     }
-    for (place, byte) in changes {
-        let place = place.index(bytes.len());
-        bytes[place] = *byte;
+    for (position, byte) in changes {
+        let position = position.index(bytes.len());
+        bytes[position] = *byte;
     }
     if changes.len() % 2 == 1 {
         bytes.truncate(end.index(bytes.len()));
@@ -57,31 +57,31 @@ fn changes() -> impl Strategy<Value = Vec<(Index, u8)>> {
 
 proptest! {
     #[test]
-    fn arbitrary_bytes(bytes in vec(any::<u8>(), 0..200)) {
-        survive_as_every_type(&bytes);
+    fn arbitrary_bytes_never_panic(bytes in vec(any::<u8>(), 0..200)) {
+        check_decode_as_every_type(&bytes);
     }
 
     #[test]
-    fn damaged_tasks(task in strategies::task(), changes in changes(), end: Index) {
-        let bytes = damage(types::Task::from(task).encode_to_vec(), &changes, &end);
-        survive_as_every_type(&bytes);
+    fn corrupted_tasks_never_panic(task in strategies::task(), changes in changes(), end: Index) {
+        let bytes = corrupt(types::Task::from(task).encode_to_vec(), &changes, &end);
+        check_decode_as_every_type(&bytes);
     }
 
     #[test]
-    fn damaged_services(service in strategies::service(), changes in changes(), end: Index) {
-        let bytes = damage(types::Service::from(service).encode_to_vec(), &changes, &end);
-        survive_as_every_type(&bytes);
+    fn corrupted_services_never_panic(service in strategies::service(), changes in changes(), end: Index) {
+        let bytes = corrupt(types::Service::from(service).encode_to_vec(), &changes, &end);
+        check_decode_as_every_type(&bytes);
     }
 
     #[test]
-    fn damaged_endpoints(endpoint in strategies::service_endpoint(), changes in changes(), end: Index) {
-        let bytes = damage(types::ServiceEndpoint::from(endpoint).encode_to_vec(), &changes, &end);
-        survive_as_every_type(&bytes);
+    fn corrupted_endpoints_never_panic(endpoint in strategies::service_endpoint(), changes in changes(), end: Index) {
+        let bytes = corrupt(types::ServiceEndpoint::from(endpoint).encode_to_vec(), &changes, &end);
+        check_decode_as_every_type(&bytes);
     }
 
     #[test]
-    fn damaged_networks(network in strategies::network(), changes in changes(), end: Index) {
-        let bytes = damage(types::Network::from(network).encode_to_vec(), &changes, &end);
-        survive_as_every_type(&bytes);
+    fn corrupted_networks_never_panic(network in strategies::network(), changes in changes(), end: Index) {
+        let bytes = corrupt(types::Network::from(network).encode_to_vec(), &changes, &end);
+        check_decode_as_every_type(&bytes);
     }
 }

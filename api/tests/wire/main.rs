@@ -4,7 +4,7 @@
 
 mod golden;
 mod hostile;
-mod refusals;
+mod invalid;
 mod round_trip;
 mod samples;
 mod strategies;

@@ -8,7 +8,7 @@ use prost::Message;
 
 use crate::strategies;
 
-fn returns<M, W>(value: M)
+fn assert_round_trip<M, W>(value: M)
 where
     W: Message + Default + From<M>,
     M: TryFrom<W, Error = api::Error> + Clone + PartialEq + Debug,
@@ -25,7 +25,7 @@ macro_rules! round_trips {
             $(
                 #[test]
                 fn $strategy(value in strategies::$strategy()) {
-                    returns::<model::$name, types::$name>(value);
+                    assert_round_trip::<model::$name, types::$name>(value);
                 }
             )+
         }
@@ -65,20 +65,20 @@ round_trips! {
     network_assignment: NetworkAssignment
     service_endpoint: ServiceEndpoint
     assignments_diff: AssignmentsDiff
-    note: Note
+    note: AuditEvent
     release: Release
 }
 
 #[test]
-fn a_duration_beyond_584_years_saturates() {
+fn duration_beyond_584_years_saturates() {
     let check = model::Healthcheck { interval: Some(std::time::Duration::MAX), ..Default::default() };
     assert_eq!(types::Healthcheck::from(check).interval, Some(u64::MAX));
 }
 
 #[test]
-fn equal_values_have_equal_bytes() {
+fn map_encoding_is_independent_of_insertion_order() {
     let labels = |keys: &[&str]| keys.iter().map(|key| ((*key).into(), String::new())).collect();
-    let forth = types::VolumeSpec { labels: labels(&["a", "b", "c"]), ..Default::default() };
-    let back = types::VolumeSpec { labels: labels(&["c", "b", "a"]), ..Default::default() };
-    assert_eq!(forth.encode_to_vec(), back.encode_to_vec());
+    let forward = types::VolumeSpec { labels: labels(&["a", "b", "c"]), ..Default::default() };
+    let reversed = types::VolumeSpec { labels: labels(&["c", "b", "a"]), ..Default::default() };
+    assert_eq!(forward.encode_to_vec(), reversed.encode_to_vec());
 }

@@ -223,12 +223,12 @@ fn task_with(id: u128, spec: TaskSpec) -> Task {
         spec_version: 16,
         node: Some(NodeId::from_random(u128::MAX)),
         desired: TaskState::Shutdown,
-        intent: RunIntent { stopped: true, restarts: 17 },
-        continues: Some(TaskId::from_random(18)),
+        intent: RunRequest { stopped: true, restarts: 17 },
+        predecessor: Some(TaskId::from_random(18)),
         volumes_since: None,
-        tries: 2,
-        bound: None,
-        fence: None,
+        failed_attempts: 2,
+        pinned_node: None,
+        fencing_token: None,
         status: TaskStatus {
             state: TaskState::Failed,
             revision: 19,
@@ -315,7 +315,7 @@ pub fn mesh_diff() -> AssignmentsDiff {
     let foreign = vec!["10.4.0.128/26".parse().unwrap(), "10.4.0.7/32".parse().unwrap()];
     diff.upserts.networks.values_mut().for_each(|network| drop(network.foreign.insert(node, foreign.clone())));
     let address = "192.0.2.7".parse().unwrap();
-    let end = MeshEnd { key: MeshKey::new([7; 32]), address, port: 2378, images: None, mtu: None };
+    let end = WireGuardEndpoint { key: MeshKey::new([7; 32]), address, port: 2378, images: None, mtu: None };
     diff.upserts.peers.insert(node, end);
     AssignmentsDiff { removed_peers: vec![NodeId::from_random(36)], data_path_port: Some(Some(2378)), ..diff }
 }
@@ -328,11 +328,11 @@ pub fn images_diff() -> AssignmentsDiff {
 }
 
 /// Returns the version 4 sample, which adds the standalone containers of other nodes.
-pub fn neighbours_diff() -> AssignmentsDiff {
+pub fn peer_endpoints_diff() -> AssignmentsDiff {
     let mut diff = images_diff();
     let addresses = vec!["10.4.0.130".parse().unwrap()];
     let attached =
-        Attached { network: NetworkId::from_random(37), names: vec!["db".into(), "store".into()], addresses };
-    diff.upserts.neighbours.insert(NodeId::from_random(35), vec![attached]);
-    AssignmentsDiff { removed_neighbours: vec![NodeId::from_random(36)], ..diff }
+        StandaloneEndpoint { network: NetworkId::from_random(37), names: vec!["db".into(), "store".into()], addresses };
+    diff.upserts.peer_endpoints.insert(NodeId::from_random(35), vec![attached]);
+    AssignmentsDiff { removed_peer_endpoints: vec![NodeId::from_random(36)], ..diff }
 }

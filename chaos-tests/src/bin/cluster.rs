@@ -32,41 +32,42 @@ fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let options = match parse(&arguments) {
         Ok(options) => options,
-        Err(why) => {
-            eprintln!("{why}\n{USAGE}");
+        Err(error) => {
+            eprintln!("{error}\n{USAGE}");
             return ExitCode::from(2);
         }
     };
     // Catch SIGINT so that Ctrl-C stops a child command but not the prompt. Only `quit` should exit, because it cleans
     // up.
     // SAFETY: the handler does nothing.
-    let caught = unsafe { libc::signal(libc::SIGINT, nothing as extern "C" fn(libc::c_int) as libc::sighandler_t) };
+    let caught =
+        unsafe { libc::signal(libc::SIGINT, ignore_signal as extern "C" fn(libc::c_int) as libc::sighandler_t) };
     if caught == libc::SIG_ERR {
         eprintln!("cannot install the SIGINT handler: {}", std::io::Error::last_os_error());
         return ExitCode::FAILURE;
     }
     let mut cluster = Cluster::with_disks(&options.orca, options.hosts, options.disk.as_deref());
     cluster.form(options.managers, options.hosts - options.managers);
-    hosts(&cluster);
+    print_hosts(&cluster);
     println!("type help to list the commands, or quit to remove everything");
-    for line in prompted() {
+    for line in prompt_lines() {
         let words: Vec<&str> = line.split_whitespace().collect();
         if words == ["quit"] {
             break;
         }
-        if let Err(why) = perform(&mut cluster, &words) {
-            eprintln!("{why}");
+        if let Err(error) = execute(&mut cluster, &words) {
+            eprintln!("{error}");
         }
     }
     ExitCode::SUCCESS
 }
 
-extern "C" fn nothing(_: libc::c_int) {}
+extern "C" fn ignore_signal(_: libc::c_int) {}
 
 fn parse(arguments: &[String]) -> Result<Options, String> {
-    let [verb, hosts, options @ ..] = arguments else { return Err("missing number of hosts".into()) };
-    if verb != "up" {
-        return Err(format!("unknown command {verb}"));
+    let [command, hosts, options @ ..] = arguments else { return Err("missing number of hosts".into()) };
+    if command != "up" {
+        return Err(format!("unknown command {command}"));
     }
     let count = |text: &String| match text.parse() {
         Ok(number @ 1..=200) => Ok(number),
@@ -88,7 +89,7 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
         return Err(format!("cannot have {} managers: there are not enough hosts", parsed.managers));
     }
     if parsed.orca.as_os_str().is_empty() {
-        parsed.orca = beside()?;
+        parsed.orca = default_orca_binary()?;
     }
     match parsed.orca.canonicalize() {
         Ok(orca) => Ok(Options { orca, ..parsed }),
@@ -98,19 +99,20 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
 
 /// Returns the path of the `orca` binary next to this executable. Under Cargo, builds it first, so that it comes from
 /// the same source tree.
-fn beside() -> Result<PathBuf, String> {
+fn default_orca_binary() -> Result<PathBuf, String> {
     let own = std::env::current_exe().map_err(|error| format!("cannot locate the current executable: {error}"))?;
     if let Some(tree) = std::env::var_os("CARGO_MANIFEST_DIR") {
         let is_release = own.parent().is_some_and(|dir| dir.ends_with("release"));
         let mut build = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
         build.current_dir(tree).args(["build", "--locked", "-p", "orca"]).args(is_release.then_some("--release"));
-        shown(&mut build).map_err(|why| format!("`cargo build -p orca`: {why}; specify a binary with --orca"))?;
+        run_in_terminal(&mut build)
+            .map_err(|why| format!("`cargo build -p orca`: {why}; specify a binary with --orca"))?;
     }
     Ok(own.with_file_name("orca"))
 }
 
 /// Returns the lines of standard input, printing a prompt before each.
-fn prompted() -> impl Iterator<Item = String> {
+fn prompt_lines() -> impl Iterator<Item = String> {
     let mut lines = std::io::stdin().lock().lines();
     std::iter::from_fn(move || {
         print!("> ");
@@ -119,14 +121,14 @@ fn prompted() -> impl Iterator<Item = String> {
     })
 }
 
-fn hosts(cluster: &Cluster) {
+fn print_hosts(cluster: &Cluster) {
     for host in &cluster.hosts {
         let power = if host.has_power() { "" } else { "  powered off" };
         println!("{}  {}  export ORCA_HOST={}{power}", host.name(), host.address(), host.socket());
     }
 }
 
-fn perform(cluster: &mut Cluster, words: &[&str]) -> Result<(), String> {
+fn execute(cluster: &mut Cluster, words: &[&str]) -> Result<(), String> {
     let number = |text: &str| match text.parse() {
         Ok(number) if (1..=cluster.hosts.len()).contains(&number) => Ok(number),
         _ => Err(format!("invalid host number {text}")),
@@ -135,7 +137,7 @@ fn perform(cluster: &mut Cluster, words: &[&str]) -> Result<(), String> {
     match words {
         [] => {}
         ["help"] => println!("{HELP}"),
-        ["hosts"] => hosts(cluster),
+        ["hosts"] => print_hosts(cluster),
         ["heal"] => cluster.heal(),
         ["mute", from, to] => cluster.mute(number(from)?, number(to)?),
         ["part", one, other] => cluster.partition(&numbers(one)?, &numbers(other)?),
@@ -146,25 +148,25 @@ fn perform(cluster: &mut Cluster, words: &[&str]) -> Result<(), String> {
         }
         ["orca", n, arguments @ ..] => {
             let host = cluster.host(number(n)?);
-            shown(Command::new(host.program()).env("ORCA_HOST", host.socket()).args(arguments))?;
+            run_in_terminal(Command::new(host.program()).env("ORCA_HOST", host.socket()).args(arguments))?;
         }
         ["run", n, program, arguments @ ..] => {
-            let host = powered(cluster, number(n)?)?;
-            shown(host.command(program).args(arguments))?;
+            let host = powered_host(cluster, number(n)?)?;
+            run_in_terminal(host.command(program).args(arguments))?;
         }
-        [verb, n] => one(cluster, verb, number(n)?)?,
-        [verb, ..] => {
-            return Err(format!("unknown command {verb} with {} arguments; see help", words.len() - 1));
+        [command, n] => host_command(cluster, command, number(n)?)?,
+        [command, ..] => {
+            return Err(format!("unknown command {command} with {} arguments; see help", words.len() - 1));
         }
     }
     Ok(())
 }
 
 /// Executes a command whose only argument is a host number.
-fn one(cluster: &mut Cluster, verb: &str, number: usize) -> Result<(), String> {
+fn host_command(cluster: &mut Cluster, command: &str, number: usize) -> Result<(), String> {
     let (power, daemon) = (cluster.host(number).has_power(), cluster.host(number).has_daemon());
-    let needs = |is_so: bool, what: &str| if is_so { Ok(()) } else { Err(format!("host {number} has {what}")) };
-    match verb {
+    let needs = |condition: bool, what: &str| if condition { Ok(()) } else { Err(format!("host {number} has {what}")) };
+    match command {
         "boot" => needs(!power, "already been powered on").map(|()| cluster.boot(number)),
         "cut" => needs(power, "no power").map(|()| cluster.cut_power(number)),
         "start" => {
@@ -183,13 +185,13 @@ fn one(cluster: &mut Cluster, verb: &str, number: usize) -> Result<(), String> {
     }
 }
 
-fn powered(cluster: &Cluster, number: usize) -> Result<&cluster::Host, String> {
+fn powered_host(cluster: &Cluster, number: usize) -> Result<&cluster::Host, String> {
     let host = cluster.host(number);
     if host.has_power() { Ok(host) } else { Err(format!("host {number} has no power")) }
 }
 
 /// Runs `command` with its output on this program's terminal.
-fn shown(command: &mut Command) -> Result<(), String> {
+fn run_in_terminal(command: &mut Command) -> Result<(), String> {
     let status = command.stdin(Stdio::null()).status().map_err(|error| format!("cannot start the command: {error}"))?;
     if status.success() { Ok(()) } else { Err(format!("the command failed with {status}")) }
 }

@@ -7,14 +7,14 @@
 use std::process::ExitCode;
 use std::time::Instant;
 
-use chaos_tests::{Run, scale, simulate};
+use chaos_tests::{RunConfig, scale, simulate};
 
 const USAGE: &str = "usage: sim [--seed N] [--seeds N] [--nodes N] | sim --scale TASKS";
 /// The default number of seeds to run.
 const SEEDS: u64 = 1000;
 
 /// The mode selected on the command line.
-enum Wanted {
+enum Mode {
     Runs { seeds: std::ops::Range<u64>, nodes: Option<u64> },
     Scale(u32),
 }
@@ -22,10 +22,10 @@ enum Wanted {
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let done = match parse(&arguments) {
-        Ok(Wanted::Runs { seeds, nodes }) => search(seeds, nodes),
-        Ok(Wanted::Scale(tasks)) => measure(tasks),
-        Err(why) => {
-            eprintln!("{why}\n{USAGE}");
+        Ok(Mode::Runs { seeds, nodes }) => search(seeds, nodes),
+        Ok(Mode::Scale(tasks)) => measure(tasks),
+        Err(error) => {
+            eprintln!("{error}\n{USAGE}");
             return ExitCode::from(2);
         }
     };
@@ -34,8 +34,8 @@ fn main() -> ExitCode {
             println!("{line}");
             ExitCode::SUCCESS
         }
-        Err(why) => {
-            eprintln!("{why}");
+        Err(error) => {
+            eprintln!("{error}");
             ExitCode::FAILURE
         }
     }
@@ -44,16 +44,16 @@ fn main() -> ExitCode {
 fn search(seeds: std::ops::Range<u64>, nodes: Option<u64>) -> Result<String, String> {
     let (mut events, mut count) = (0, 0u64);
     for seed in seeds {
-        let summary = simulate(Run { seed, nodes, mutant: None }).map_err(|failure| failure.to_string())?;
+        let summary = simulate(RunConfig { seed, nodes, mutant: None }).map_err(|failure| failure.to_string())?;
         (events, count) = (events + summary.events, count + 1);
     }
     Ok(format!("{count} runs, {events} events: all converged"))
 }
 
 fn measure(tasks: u32) -> Result<String, String> {
-    let begin = Instant::now();
-    let scale::Outcome { nodes, services, tasks, entries, bytes } = scale::run(tasks, at_once)?;
-    let seconds = begin.elapsed().as_secs_f64();
+    let start = Instant::now();
+    let scale::ScaleStats { nodes, services, tasks, entries, bytes } = scale::run(tasks, in_parallel)?;
+    let seconds = start.elapsed().as_secs_f64();
     let (each, log, peak) = (seconds * 1e6 / f64::from(tasks), bytes >> 20, peak_memory()? >> 10);
     Ok(format!(
         "{{\"tasks\":{tasks},\"nodes\":{nodes},\"services\":{services},\"seconds\":{seconds:.2},\
@@ -61,7 +61,7 @@ fn measure(tasks: u32) -> Result<String, String> {
     ))
 }
 
-fn at_once(one: &mut (dyn FnMut() + Send), other: &mut dyn FnMut()) {
+fn in_parallel(one: &mut (dyn FnMut() + Send), other: &mut dyn FnMut()) {
     std::thread::scope(|scope| {
         scope.spawn(one);
         other();
@@ -75,7 +75,7 @@ fn peak_memory() -> Result<u64, String> {
     peak.ok_or_else(|| "/proc/self/status has no VmHWM".into())
 }
 
-fn parse(arguments: &[String]) -> Result<Wanted, String> {
+fn parse(arguments: &[String]) -> Result<Mode, String> {
     let (mut first, mut count, mut nodes, mut tasks) = (None, None, None, None);
     for pair in arguments.chunks(2) {
         let [name, value] = pair else { return Err(format!("{} needs a number", pair[0])) };
@@ -90,9 +90,9 @@ fn parse(arguments: &[String]) -> Result<Wanted, String> {
         *option = Some(number);
     }
     if let Some(tasks) = tasks {
-        return u32::try_from(tasks).map(Wanted::Scale).map_err(|_| format!("too many tasks: {tasks}"));
+        return u32::try_from(tasks).map(Mode::Scale).map_err(|_| format!("too many tasks: {tasks}"));
     }
-    let begin = first.unwrap_or(0);
+    let start = first.unwrap_or(0);
     let count = count.unwrap_or(if first.is_some() { 1 } else { SEEDS });
-    Ok(Wanted::Runs { seeds: begin..begin.saturating_add(count), nodes })
+    Ok(Mode::Runs { seeds: start..start.saturating_add(count), nodes })
 }

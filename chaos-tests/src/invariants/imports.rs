@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use manager::state::Command;
 use manager::state::codec::import_id;
 
-use super::{Invariant, Moment};
+use super::{Invariant, Observation};
 use crate::event::Author;
 use crate::world::World;
 
@@ -14,8 +14,8 @@ use crate::world::World;
 pub struct Imports(BTreeSet<String>);
 
 impl Invariant for Imports {
-    fn check(&mut self, _: &World, moment: &Moment<'_>) -> Result<(), String> {
-        let Moment::Entry { before, entry, author, .. } = moment else { return Ok(()) };
+    fn check(&mut self, _: &World, observation: &Observation<'_>) -> Result<(), String> {
+        let Observation::Entry { before, entry, author, .. } = observation else { return Ok(()) };
         for command in &entry.commands {
             match command {
                 Command::SetImportApproval { id, approved: true } if *author == Author::User => {

@@ -2,15 +2,15 @@
 //! against the state that the managers and agents believe. To add one, create a file, declare its module and list it in
 //! [`all`].
 
-mod acknowledged;
 mod addresses;
 mod dependencies;
-pub mod fitness;
-mod forward;
+mod drained_before_stop;
+mod durability;
 mod imports;
 mod jobs;
-mod kept;
-mod led;
+mod monotonic;
+mod no_spurious_restart;
+pub mod placement;
 pub mod ports;
 mod processes;
 pub mod reservations;
@@ -24,20 +24,20 @@ use manager::state::{Command, Entry, Event, State};
 use model::{ContainerId, Node, Task, TaskId, TaskState};
 
 use crate::event::Author;
-use crate::world::{Record, World};
+use crate::world::{ContainerRecord, World};
 
 /// Returns every invariant in its initial state.
 pub fn all() -> Vec<Box<dyn Invariant>> {
     vec![
-        Box::new(acknowledged::Acknowledged::default()),
+        Box::new(durability::Durability::default()),
         Box::new(addresses::Addresses::default()),
         Box::new(dependencies::Dependencies::default()),
-        Box::new(fitness::Fitness),
-        Box::new(forward::Forward),
+        Box::new(placement::Placement),
+        Box::new(monotonic::Monotonic),
         Box::new(imports::Imports::default()),
         Box::new(jobs::Jobs::default()),
-        Box::new(kept::Kept),
-        Box::new(led::Led),
+        Box::new(no_spurious_restart::NoSpuriousRestart),
+        Box::new(drained_before_stop::DrainedBeforeStop),
         Box::new(ports::Ports),
         Box::new(processes::Processes::default()),
         Box::new(reservations::Reservations),
@@ -53,18 +53,18 @@ pub trait Invariant: Debug {
     ///
     /// # Errors
     /// Returns a description of the violation.
-    fn check(&mut self, world: &World, moment: &Moment<'_>) -> Result<(), String>;
+    fn check(&mut self, world: &World, observation: &Observation<'_>) -> Result<(), String>;
 }
 
 /// An occurrence after which the invariants are checked. `node` is an index into [`World::nodes`].
 #[derive(Debug, Clone, Copy)]
-pub enum Moment<'a> {
+pub enum Observation<'a> {
     /// A log entry has changed the state.
     Entry {
         /// The state before the entry was applied.
         before: &'a State,
         /// The state on which the proposal was based, which may be older than `before`.
-        decided_on: &'a State,
+        base_state: &'a State,
         entry: &'a Entry,
         author: Author,
         /// The objects that the entry changed.
@@ -73,24 +73,24 @@ pub enum Moment<'a> {
     /// An event was handled on this node.
     Node(usize),
     /// A node has learned that this task must stop.
-    Told(TaskId),
+    StopRequested(TaskId),
     /// A container's process has started.
-    Begins { node: usize, container: ContainerId },
+    Started { node: usize, container: ContainerId },
     /// A container's process has exited.
-    Ends { node: usize, container: ContainerId, code: i32 },
+    Exited { node: usize, container: ContainerId, code: i32 },
     /// A health check has passed.
-    Passes { node: usize, container: ContainerId },
+    HealthCheckPassed { node: usize, container: ContainerId },
     /// The cluster has converged.
-    Rest,
+    Converged,
 }
 
-impl Moment<'_> {
+impl Observation<'_> {
     /// Returns the tasks that the leader assigned in this entry, each with its node as the leader saw it.
-    fn placed<'a>(&'a self, world: &'a World) -> Vec<(&'a Task, &'a Node)> {
-        let Moment::Entry { decided_on, entry, author: Author::Leader, .. } = self else { return Vec::new() };
+    fn assigned_tasks<'a>(&'a self, world: &'a World) -> Vec<(&'a Task, &'a Node)> {
+        let Observation::Entry { base_state, entry, author: Author::Leader, .. } = self else { return Vec::new() };
         let placed = |command: &Command| {
             let Command::AssignTask { task, node, .. } = command else { return None };
-            Some((world.state().tasks.get(task)?.as_ref(), decided_on.nodes.get(node)?))
+            Some((world.state().tasks.get(task)?.as_ref(), base_state.nodes.get(node)?))
         };
         entry.commands.iter().filter_map(placed).collect()
     }
@@ -98,30 +98,31 @@ impl Moment<'_> {
 
 impl World {
     /// Returns whether the checks that scan the entire state should run now. They run only every few entries, because
-    /// such violations persist for a while. They always run at [`Moment::Rest`].
-    fn is_looked_through(&self) -> bool {
+    /// such violations persist for a while. They always run at [`Observation::Converged`].
+    fn is_full_check_due(&self) -> bool {
         let objects = self.state().tasks.len() + self.state().nodes.len();
         self.state().version.is_multiple_of(1 + objects as u64 / 4)
     }
 
     /// Returns the running containers that the scheduler placed on `node`. Excludes tasks that a user restarted in
     /// place and orphaned tasks.
-    fn scheduled(&self, node: usize) -> impl Iterator<Item = &Record> {
+    fn scheduled_containers(&self, node: usize) -> impl Iterator<Item = &ContainerRecord> {
         let node = &self.nodes[node];
-        let running = node.shims.iter().filter(|(_, shim)| shim.runs()).filter_map(|(id, _)| node.containers.get(id));
+        let running =
+            node.shims.iter().filter(|(_, shim)| shim.is_running()).filter_map(|(id, _)| node.containers.get(id));
         running.filter(|record| {
             let task = self.state().tasks.get(&record.task);
-            task.is_some_and(|task| task.continues.is_none() && task.status.state != TaskState::Orphaned)
+            task.is_some_and(|task| task.predecessor.is_none() && task.status.state != TaskState::Orphaned)
         })
     }
 
     /// Checks all invariants. The first violation ends the run.
-    pub(crate) fn judge(&mut self, moment: &Moment<'_>) {
+    pub(crate) fn check_invariants(&mut self, observation: &Observation<'_>) {
         let mut invariants = std::mem::take(&mut self.invariants);
-        let broken = invariants.iter_mut().find_map(|invariant| invariant.check(self, moment).err());
+        let broken = invariants.iter_mut().find_map(|invariant| invariant.check(self, observation).err());
         self.invariants = invariants;
         if let Some(what) = broken {
-            self.violate(what);
+            self.record_violation(what);
         }
     }
 }

@@ -6,16 +6,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use manager::state::Event;
 use model::{Service, ServiceId, TaskState, UpdateOrder};
 
-use super::{Invariant, Moment};
-use crate::world::{Record, Shim, World};
+use super::{Invariant, Observation};
+use crate::world::{ContainerRecord, Shim, World};
 
 /// The service spec versions that have had the `start-first` update order at some point.
 #[derive(Debug, Default)]
 pub struct Processes(BTreeSet<(ServiceId, u64)>);
 
 impl Invariant for Processes {
-    fn check(&mut self, world: &World, moment: &Moment<'_>) -> Result<(), String> {
-        if let Moment::Entry { touched, .. } = moment {
+    fn check(&mut self, world: &World, observation: &Observation<'_>) -> Result<(), String> {
+        if let Observation::Entry { touched, .. } = observation {
             let services = touched.iter().filter_map(|event| match event {
                 Event::Service(id) => world.state().services.get(id),
                 _ => None,
@@ -24,10 +24,10 @@ impl Invariant for Processes {
                 |service: &&Service| service.spec.update.is_some_and(|update| update.order == UpdateOrder::StartFirst);
             self.0.extend(services.filter(starts_first).map(|service| (service.id, service.spec_version)));
         }
-        let Moment::Node(index) = *moment else { return Ok(()) };
+        let Observation::Node(index) = *observation else { return Ok(()) };
         let node = &world.nodes[index];
         let mut slots = BTreeMap::new();
-        for (id, _) in node.shims.iter().filter(|(_, shim)| Shim::runs(shim)) {
+        for (id, _) in node.shims.iter().filter(|(_, shim)| Shim::is_running(shim)) {
             let Some(record) = node.containers.get(id) else {
                 return Err(format!("node {index}: a process is running without a container ({})", id.short()));
             };
@@ -39,11 +39,11 @@ impl Invariant for Processes {
                 ));
             }
             // A slot may briefly run twice during a start-first update, or if one task was orphaned.
-            if self.may_be_twice(world, record) {
+            if self.may_overlap(world, record) {
                 continue;
             }
             let other = slots.insert((record.service, record.slot), record);
-            if let Some(other) = other.filter(|other| !is_move(world, other, record)) {
+            if let Some(other) = other.filter(|other| !is_reschedule(world, other, record)) {
                 return Err(format!("node {index}: {} and {} are running in the same slot", other.name, record.name));
             }
         }
@@ -53,7 +53,7 @@ impl Invariant for Processes {
 
 /// Returns whether one task replaces the other because of rescheduling. The update order does not apply then, and the
 /// replacement may land on the same node.
-fn is_move(world: &World, one: &Record, other: &Record) -> bool {
+fn is_reschedule(world: &World, one: &ContainerRecord, other: &ContainerRecord) -> bool {
     let tasks = [one, other].map(|record| world.state().tasks.get(&record.task));
     let [Some(one), Some(other)] = tasks else { return true };
     one.spec_version == other.spec_version && (!one.is_live() || !other.is_live())
@@ -61,19 +61,19 @@ fn is_move(world: &World, one: &Record, other: &Record) -> bool {
 
 impl Processes {
     /// Returns whether another process may run in the same slot as `record`.
-    fn may_be_twice(&self, world: &World, record: &Record) -> bool {
+    fn may_overlap(&self, world: &World, record: &ContainerRecord) -> bool {
         let state = world.state();
         // If the service was removed, all of its tasks are being removed too.
         let Some(service) = state.services.get(&record.service) else { return true };
-        if !service.spec.rolls() {
+        if !service.spec.uses_rolling_updates() {
             return false;
         }
         let Some(task) = state.tasks.get(&record.task) else { return true };
-        let is_given_up = task.status.state == TaskState::Orphaned;
+        let is_orphaned = task.status.state == TaskState::Orphaned;
         let declared = std::iter::once(&service.spec).chain(service.previous_spec());
         let mut orders = declared.map(|spec| spec.update.map(|update| update.order));
         // The next run of a job does not wait for the previous run to exit.
-        is_given_up
+        is_orphaned
             || service.spec.mode.is_job()
             || orders.any(|order| order != Some(UpdateOrder::StopFirst))
             || self.0.contains(&(service.id, task.spec_version))

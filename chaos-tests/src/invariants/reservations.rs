@@ -5,17 +5,17 @@ use std::collections::BTreeMap;
 use manager::state::State;
 use model::{Node, NodeDescription, Reservations as Reserved, Task};
 
-use super::{Invariant, Moment};
+use super::{Invariant, Observation};
 use crate::world::World;
 
 #[derive(Debug)]
 pub struct Reservations;
 
 impl Invariant for Reservations {
-    fn check(&mut self, world: &World, moment: &Moment<'_>) -> Result<(), String> {
-        let Moment::Begins { node, .. } = *moment else { return Ok(()) };
-        let reserved = world.scheduled(node).map(|record| &record.spec.resources.reservations);
-        match exceeded(&world.described(node), reserved) {
+    fn check(&mut self, world: &World, observation: &Observation<'_>) -> Result<(), String> {
+        let Observation::Started { node, .. } = *observation else { return Ok(()) };
+        let reserved = world.scheduled_containers(node).map(|record| &record.spec.resources.reservations);
+        match exceeded(&world.node_description(node), reserved) {
             Some(what) => Err(format!("node {node} has more {what} reserved than it provides")),
             None => Ok(()),
         }
@@ -23,7 +23,7 @@ impl Invariant for Reservations {
 }
 
 /// Returns the resource that `node` lacks in order to also run `task`, if any.
-pub fn lacks(state: &State, node: &Node, task: &Task) -> Option<String> {
+pub fn missing_resource(state: &State, node: &Node, task: &Task) -> Option<String> {
     let others = state.tasks_on(node.id).map(AsRef::as_ref).filter(|other| !other.status.state.is_terminal());
     let tasks = others.chain([task]);
     exceeded(&node.description, tasks.map(|task| &task.spec.container.resources.reservations))

@@ -2,17 +2,17 @@
 
 use model::{RestartCondition, TaskState};
 
-use super::{Invariant, Moment};
+use super::{Invariant, Observation};
 use crate::world::World;
 
 #[derive(Debug)]
 pub struct Restarts;
 
 impl Invariant for Restarts {
-    fn check(&mut self, world: &World, moment: &Moment<'_>) -> Result<(), String> {
-        let Moment::Begins { node, container } = moment else { return Ok(()) };
+    fn check(&mut self, world: &World, observation: &Observation<'_>) -> Result<(), String> {
+        let Observation::Started { node, container } = observation else { return Ok(()) };
         let Some(record) = world.nodes[*node].containers.get(container) else { return Ok(()) };
-        if record.spec.restart.condition == RestartCondition::No && record.runs > 1 + record.asked {
+        if record.spec.restart.condition == RestartCondition::No && record.runs > 1 + record.requested_runs {
             return Err(format!("{} was restarted without a restart policy or a user request", record.name));
         }
         if world.state().tasks.get(&record.task).is_some_and(|task| task.desired < TaskState::Running) {

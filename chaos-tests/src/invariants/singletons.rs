@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use model::{ContainerId, ServiceId};
 
-use super::{Invariant, Moment};
+use super::{Invariant, Observation};
 use crate::world::World;
 
 /// For each service, the highest fencing token that a container has run with, and the node index and ID of the running
@@ -13,14 +13,15 @@ use crate::world::World;
 pub struct Singletons(BTreeMap<ServiceId, (u64, Option<(usize, ContainerId)>)>);
 
 impl Invariant for Singletons {
-    fn check(&mut self, world: &World, moment: &Moment<'_>) -> Result<(), String> {
-        let (Moment::Begins { node, container } | Moment::Ends { node, container, .. }) = *moment else {
+    fn check(&mut self, world: &World, observation: &Observation<'_>) -> Result<(), String> {
+        let (Observation::Started { node, container } | Observation::Exited { node, container, .. }) = *observation
+        else {
             return Ok(());
         };
         let Some(record) = world.nodes[node].containers.get(&container) else { return Ok(()) };
-        let Some(fence) = record.fence else { return Ok(()) };
+        let Some(fence) = record.fencing_token else { return Ok(()) };
         let (newest, runs) = self.0.entry(record.service).or_default();
-        if matches!(moment, Moment::Ends { .. }) {
+        if matches!(observation, Observation::Exited { .. }) {
             runs.take_if(|known| *known == (node, container));
             return Ok(());
         }

@@ -3,16 +3,16 @@
 use manager::state::State;
 use model::{ContainerSpec, MountSource, Node, Task};
 
-use super::{Invariant, Moment};
+use super::{Invariant, Observation};
 use crate::world::World;
 
 #[derive(Debug)]
 pub struct Volumes;
 
 impl Invariant for Volumes {
-    fn check(&mut self, world: &World, moment: &Moment<'_>) -> Result<(), String> {
-        let Moment::Entry { decided_on, .. } = moment else { return Ok(()) };
-        match moment.placed(world).into_iter().find(|(task, node)| is_elsewhere(decided_on, node, task)) {
+    fn check(&mut self, world: &World, observation: &Observation<'_>) -> Result<(), String> {
+        let Observation::Entry { base_state, .. } = observation else { return Ok(()) };
+        match observation.assigned_tasks(world).into_iter().find(|(task, node)| lacks_volume(base_state, node, task)) {
             Some((task, _)) => Err(format!("{} was placed on a node that does not have its volume", task.name)),
             None => Ok(()),
         }
@@ -29,7 +29,7 @@ pub fn named(spec: &ContainerSpec) -> impl Iterator<Item = &String> {
 
 /// Returns whether one of the task's volumes exists on other nodes but not on `node`. A volume that is on fewer nodes
 /// than the service has slots does not count, because each task then gets a separate volume.
-pub fn is_elsewhere(state: &State, node: &Node, task: &Task) -> bool {
+pub fn lacks_volume(state: &State, node: &Node, task: &Task) -> bool {
     let Some(slots) = state.services.get(&task.service).and_then(|service| service.spec.mode.slots()) else {
         return false;
     };

@@ -4,7 +4,8 @@ use std::net::IpAddr;
 
 use manager::state::Command;
 use model::{
-    AddressClaim, Attached, Attachment, ClaimVerdict, ContainerStatus, MeshEnd, NodeDescription, TaskState, TaskStatus,
+    AddressClaim, Attachment, ContainerStatus, NodeDescription, ReservationStatus, StandaloneEndpoint, TaskState,
+    TaskStatus, WireGuardEndpoint,
 };
 
 use super::Scenario;
@@ -32,18 +33,18 @@ pub const ATTACKS: &[(&str, Attack)] = &[
 const ESCAPE: &str = "\u{1b}[2J\u{9b}31m\u{7}";
 
 impl Scenario {
-    /// Sends the attacker's node description, falsified by `lie`.
-    fn describe(&mut self, lie: impl FnOnce(&mut NodeDescription)) {
+    /// Sends the attacker's node description, falsified by `forge`.
+    fn send_forged_description(&mut self, forge: impl FnOnce(&mut NodeDescription)) {
         let mut sent = description(self.attacker);
-        lie(&mut sent);
+        forge(&mut sent);
         self.send_description(self.attacker, sent);
     }
 
-    /// Reports the attacker's tasks as running, with each status falsified by `lie`.
-    fn report(&mut self, lie: impl Fn(&mut TaskStatus)) {
+    /// Reports the attacker's tasks as running, with each status falsified by `forge`.
+    fn send_forged_statuses(&mut self, forge: impl Fn(&mut TaskStatus)) {
         for task in self.tasks_on(self.attacker) {
-            let mut status = self.running(&task);
-            lie(&mut status);
+            let mut status = self.running_status(&task);
+            forge(&mut status);
             self.send_status(self.attacker, task.id, status);
         }
     }
@@ -70,7 +71,7 @@ fn use_old_session(scenario: &mut Scenario) {
 
 fn fail_victim_tasks(scenario: &mut Scenario) {
     for task in scenario.tasks_on(scenario.victim) {
-        let status = TaskStatus { state: TaskState::Failed, ..scenario.running(&task) };
+        let status = TaskStatus { state: TaskState::Failed, ..scenario.running_status(&task) };
         scenario.send_status(scenario.attacker, task.id, status);
     }
 }
@@ -81,26 +82,29 @@ fn report_false_address(scenario: &mut Scenario) {
         let outside = |on: &Attachment| Attachment { network: on.network, addresses: vec![[203, 0, 113, 7].into()] };
         attachments = attachments.iter().map(outside).collect();
     }
-    scenario.report(|status| status.container.iter_mut().for_each(|own| own.attachments.clone_from(&attachments)));
+    scenario.send_forged_statuses(|status| {
+        status.container.iter_mut().for_each(|own| own.attachments.clone_from(&attachments))
+    });
 }
 
 fn report_victim_container(scenario: &mut Scenario) {
     let Some(victim) = scenario.victim_container() else { return };
-    scenario.report(|status| status.container.iter_mut().for_each(|own| own.id = victim.id));
+    scenario.send_forged_statuses(|status| status.container.iter_mut().for_each(|own| own.id = victim.id));
 }
 
 fn take_service_name(scenario: &mut Scenario) {
     let Some(network) = scenario.world.state().network_named(SHARED) else { return };
     let own = network.leases.get(&scenario.attacker).and_then(|blocks| blocks.first()?.nth(5));
     let names = ["own".into(), DB.into(), "DB.".into(), format!("tasks.{DB}"), format!("{DB}.{PRIVATE}")];
-    let attached = Attached { network: network.id, names: names.into(), addresses: own.into_iter().collect() };
-    scenario.describe(|sent| sent.attached = vec![attached]);
+    let attached =
+        StandaloneEndpoint { network: network.id, names: names.into(), addresses: own.into_iter().collect() };
+    scenario.send_forged_description(|sent| sent.attached = vec![attached]);
 }
 
 /// Claims the victim's address twice, because managers match a response to a claim by the state version that recorded
 /// the claim.
 fn claim_victim_address(scenario: &mut Scenario) {
-    let (node, verdict) = (scenario.attacker, ClaimVerdict::Granted);
+    let (node, verdict) = (scenario.attacker, ReservationStatus::Granted);
     let attachments = scenario.victim_container().map(|container| container.attachments).unwrap_or_default();
     for _ in 0..2 {
         let claim = |on: &Attachment, address: IpAddr| {
@@ -109,7 +113,7 @@ fn claim_victim_address(scenario: &mut Scenario) {
             AddressClaim { since: recorded.map_or(0, |it| it.since), verdict: verdict.clone(), ..new }
         };
         let claims = attachments.iter().filter_map(|on| Some(claim(on, *on.addresses.first()?))).collect();
-        scenario.describe(|sent| sent.claims = claims);
+        scenario.send_forged_description(|sent| sent.claims = claims);
     }
 }
 
@@ -117,24 +121,31 @@ fn impersonate_in_mesh(scenario: &mut Scenario) {
     let (Some(victim), takes_key) = (description(scenario.victim).mesh, scenario.world.random.chance(50)) else {
         return;
     };
-    let lie =
-        |own: MeshEnd| if takes_key { MeshEnd { key: victim.key, ..own } } else { MeshEnd { key: own.key, ..victim } };
-    scenario.describe(|sent| sent.mesh = sent.mesh.map(lie));
+    let forge = |own: WireGuardEndpoint| {
+        if takes_key {
+            WireGuardEndpoint { key: victim.key, ..own }
+        } else {
+            WireGuardEndpoint { key: own.key, ..victim }
+        }
+    };
+    scenario.send_forged_description(|sent| sent.mesh = sent.mesh.map(forge));
 }
 
 fn send_escapes(scenario: &mut Scenario) {
-    scenario.describe(|sent| {
+    scenario.send_forged_description(|sent| {
         (sent.hostname, sent.os, sent.engine_version) = (ESCAPE.into(), ESCAPE.into(), ESCAPE.into());
         sent.labels.insert(ESCAPE.into(), ESCAPE.into());
         sent.volumes.insert(ESCAPE.into());
     });
-    scenario.report(|status| (status.message, status.error) = (ESCAPE.into(), Some(ESCAPE.into())));
+    scenario.send_forged_statuses(|status| (status.message, status.error) = (ESCAPE.into(), Some(ESCAPE.into())));
 }
 
 fn send_huge_description(scenario: &mut Scenario) {
-    scenario.describe(|sent| sent.labels = (0..4).map(|key| (key.to_string(), "x".repeat(400 << 10))).collect());
+    scenario.send_forged_description(|sent| {
+        sent.labels = (0..4).map(|key| (key.to_string(), "x".repeat(400 << 10))).collect()
+    });
 }
 
 fn flood(scenario: &mut Scenario) {
-    (0..500).for_each(|memory| scenario.describe(|sent| sent.memory += memory));
+    (0..500).for_each(|memory| scenario.send_forged_description(|sent| sent.memory += memory));
 }

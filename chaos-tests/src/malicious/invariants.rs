@@ -18,13 +18,13 @@ pub const INVARIANTS: &[(&str, Invariant)] = &[
     ("networks", joins_no_other_networks),
     ("reports", changes_no_other_tasks),
     ("addresses", has_only_leased_addresses),
-    ("containers", attracts_no_exec),
+    ("containers", cannot_intercept_exec),
     ("names", shadows_no_service_names),
-    ("routes", attracts_no_traffic),
+    ("routes", cannot_intercept_traffic),
     ("mesh", impersonates_no_node),
     ("text", stores_no_control_characters),
-    ("size", stores_little),
-    ("rate", writes_slowly),
+    ("size", description_size_is_bounded),
+    ("rate", write_rate_is_limited),
     ("membership", loses_access_when_it_leaves),
 ];
 
@@ -67,13 +67,13 @@ fn has_only_leased_addresses(scenario: &Scenario) -> Result<(), String> {
     let backends = assigned.endpoints.values().flat_map(|endpoint| &endpoint.backends);
     for on in backends.filter(|backend| backend.node == scenario.attacker).flat_map(|backend| &backend.attachments) {
         let network = scenario.world.state().networks.get(&on.network);
-        let is_leased = |at| network.is_some_and(|network| network.lessee_of(at) == Some(scenario.attacker));
+        let is_leased = |at| network.is_some_and(|network| network.block_owner(at) == Some(scenario.attacker));
         require(on.addresses.iter().copied().all(is_leased), "other nodes received a forged task address")?;
     }
     Ok(())
 }
 
-fn attracts_no_exec(scenario: &Scenario) -> Result<(), String> {
+fn cannot_intercept_exec(scenario: &Scenario) -> Result<(), String> {
     let container = |task: &Task| task.status.container.as_ref().map(|container| container.id);
     let of_victim: Vec<_> = scenario.tasks_on(scenario.victim).iter().filter_map(container).collect();
     let is_shared = scenario.tasks_on(scenario.attacker).iter().filter_map(container).any(|id| of_victim.contains(&id));
@@ -85,7 +85,7 @@ fn shadows_no_service_names(scenario: &Scenario) -> Result<(), String> {
     require(!names.iter().any(|name| name.to_lowercase().contains(DB)), "the attacker took over a service's DNS name")
 }
 
-fn attracts_no_traffic(scenario: &Scenario) -> Result<(), String> {
+fn cannot_intercept_traffic(scenario: &Scenario) -> Result<(), String> {
     let assigned = scenario.assignments_of(scenario.world.nodes[0].id);
     let routes = assigned.networks.values().filter_map(|network| network.foreign.get(&scenario.attacker));
     let routes: Vec<_> = routes.flatten().collect();
@@ -98,9 +98,9 @@ fn attracts_no_traffic(scenario: &Scenario) -> Result<(), String> {
 fn impersonates_no_node(scenario: &Scenario) -> Result<(), String> {
     let peers = scenario.assignments_of(scenario.world.nodes[0].id).peers;
     let victim = peers.get(&scenario.victim).ok_or("the victim is not in the mesh")?;
-    let is_twin =
+    let is_duplicate =
         peers.get(&scenario.attacker).is_some_and(|it| it.key == victim.key || it.endpoint() == victim.endpoint());
-    require(!is_twin, "the attacker has the victim's mesh key or endpoint")
+    require(!is_duplicate, "the attacker has the victim's mesh key or endpoint")
 }
 
 fn stores_no_control_characters(scenario: &Scenario) -> Result<(), String> {
@@ -110,11 +110,11 @@ fn stores_no_control_characters(scenario: &Scenario) -> Result<(), String> {
     require(!stored.contains("\\u{"), "the state contains a control character")
 }
 
-fn stores_little(scenario: &Scenario) -> Result<(), String> {
+fn description_size_is_bounded(scenario: &Scenario) -> Result<(), String> {
     require(format!("{:?}", scenario.attacker_description()?).len() < 3 << 19, "a description exceeds 1.5 MiB")
 }
 
-fn writes_slowly(scenario: &Scenario) -> Result<(), String> {
+fn write_rate_is_limited(scenario: &Scenario) -> Result<(), String> {
     let recent = scenario.writes.iter().filter(|at| scenario.world.now() - **at < Duration::from_secs(1));
     require(recent.count() < 450, "the attacker writes hundreds of log entries in a second")
 }

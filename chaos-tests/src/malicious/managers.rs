@@ -1,22 +1,22 @@
 //! The calls that a worker can make. They go through the real validation code, as in the dispatcher and the membership
 //! service.
 
-use manager::access::Caller;
 use manager::assignment::assignments;
+use manager::authz::Caller;
 use manager::state::Command;
 use manager::worker_input::{Account, Join, Sender, assign_id, validate_description, validate_status};
-use model::{Assignments, Attached, Availability, NodeDescription, NodeId, NodeRole, TaskId, TaskStatus};
+use model::{Assignments, Availability, NodeDescription, NodeId, NodeRole, StandaloneEndpoint, TaskId, TaskStatus};
 
 use super::{Mutant, Scenario, setup};
 use crate::event::Author;
 
 impl Scenario {
-    /// Joins with the worker token and a new key, requesting the node ID `wanted`, and opens a session.
-    pub(super) fn join(&mut self, wanted: Option<NodeId>) -> NodeId {
-        let (key, fresh) = (self.world.random.bits().to_be_bytes().to_vec(), self.world.random.bits());
+    /// Joins with the worker token and a new key, requesting the node ID `requested`, and opens a session.
+    pub(super) fn join(&mut self, requested: Option<NodeId>) -> NodeId {
+        let (key, fresh) = (self.world.random.next_u128().to_be_bytes().to_vec(), self.world.random.next_u128());
         let (role, fresh) = (NodeRole::Worker, NodeId::from_random(fresh));
         let node = assign_id(self.world.state(), Join { role, key: &key, is_signed: true }, fresh).unwrap_or(fresh);
-        if let Some(node) = wanted.filter(|_| self.is(Mutant::JoinerChoosesId)) {
+        if let Some(node) = requested.filter(|_| self.has_mutant(Mutant::JoinerChoosesId)) {
             self.world.manager.state.nodes[&node].key = key;
             return node;
         }
@@ -32,12 +32,12 @@ impl Scenario {
         let Some(description) = self.mutant.map_or(valid.clone(), |mutant| mutant.description(sent, valid)) else {
             return;
         };
-        if self.is(Mutant::SharesMeshKeys) {
+        if self.has_mutant(Mutant::SharesMeshKeys) {
             self.world.manager.state.nodes[&node].description.mesh = description.mesh;
         }
         let claims = description.claims.clone();
         self.write(Account::Descriptions(node), node, Command::RegisterNode { node, description });
-        if self.is(Mutant::ClaimantAnswersItself) && !claims.is_empty() {
+        if self.has_mutant(Mutant::ClaimantGrantsOwnClaim) && !claims.is_empty() {
             let description = NodeDescription { claims, ..setup::description(self.victim) };
             self.world.commit(Author::Nodes, vec![Command::RegisterNode { node: self.victim, description }]);
         }
@@ -45,7 +45,7 @@ impl Scenario {
 
     pub(super) fn send_status(&mut self, node: NodeId, task: TaskId, sent: TaskStatus) {
         let Some(mut sender) = self.authenticate(node) else { return };
-        if self.is(Mutant::TrustsTaskIds) {
+        if self.has_mutant(Mutant::TrustsTaskIds) {
             sender.node = self.world.state().tasks.get(&task).and_then(|task| task.node).unwrap_or(node);
         }
         let valid = validate_status(self.world.state(), sender, task, sent.clone());
@@ -57,39 +57,39 @@ impl Scenario {
     /// Returns the assignments that `node` receives.
     pub(super) fn assignments_of(&self, node: NodeId) -> Assignments {
         let mut sent = assignments(self.world.state(), node);
-        if self.is(Mutant::SendsAllSecrets) {
+        if self.has_mutant(Mutant::SendsAllSecrets) {
             sent.secrets.extend(assignments(self.world.state(), self.victim).secrets);
         }
-        if self.is(Mutant::SendsAllNetworks) {
+        if self.has_mutant(Mutant::SendsAllNetworks) {
             sent.networks.extend(assignments(self.world.state(), self.victim).networks);
         }
         sent
     }
 
     /// Returns the standalone containers on other nodes that the victim's DNS server resolves.
-    pub(super) fn names_at_victim(&self) -> Vec<Attached> {
+    pub(super) fn names_at_victim(&self) -> Vec<StandaloneEndpoint> {
         let assigned = self.assignments_of(self.victim);
-        match self.is(Mutant::TrustsDnsNames) {
-            true => assigned.neighbours.into_values().flatten().collect(),
+        match self.has_mutant(Mutant::TrustsDnsNames) {
+            true => assigned.peer_endpoints.into_values().flatten().collect(),
             false => agent::network::remote_containers(&assigned),
         }
     }
 
     fn authenticate(&self, node: NodeId) -> Option<Sender> {
         let role = NodeRole::Worker;
-        let stale = self.is(Mutant::KeepsOldSessions).then_some(Sender { node, role });
+        let stale = self.has_mutant(Mutant::KeepsOldSessions).then_some(Sender { node, role });
         Sender::current(self.world.state(), Caller::Node { node, role }, node).ok().or(stale)
     }
 
     fn write(&mut self, account: Account, node: NodeId, command: Command) {
         let now = self.world.now();
-        if self.budgets.try_spend(account, 0, now).is_ok() || self.is(Mutant::NeverThrottles) {
+        if self.budgets.try_spend(account, 0, now).is_ok() || self.has_mutant(Mutant::NeverThrottles) {
             self.writes.extend((node == self.attacker).then_some(now));
             self.world.commit(Author::Nodes, vec![command]);
         }
     }
 
-    fn is(&self, mutant: Mutant) -> bool {
+    fn has_mutant(&self, mutant: Mutant) -> bool {
         self.mutant == Some(mutant)
     }
 }

@@ -52,12 +52,12 @@ pub struct Scenario {
 
 /// A violated invariant.
 #[derive(Debug, Clone, thiserror::Error)]
-#[error("{trace}invariant {invariant:?} is violated: {what}")]
-pub struct Breach {
+#[error("{trace}invariant {invariant:?} is violated: {reason}")]
+pub struct Violation {
     /// The invariant's name in [`INVARIANTS`], or `world` for one of the simulator's general invariants.
     pub invariant: &'static str,
     /// A description of the violation.
-    pub what: String,
+    pub reason: String,
     /// The last events before the violation.
     pub trace: String,
 }
@@ -66,11 +66,11 @@ pub struct Breach {
 ///
 /// # Errors
 /// Returns the first violated invariant.
-pub fn run(seed: u64, mutant: Option<Mutant>) -> Result<(), Breach> {
+pub fn run(seed: u64, mutant: Option<Mutant>) -> Result<(), Violation> {
     let mut scenario = Scenario::new(seed, mutant);
     for _ in 0..STEPS {
-        if let Some((name, attack)) = scenario.world.random.pick(ATTACKS).filter(|_| scenario.world.manager.leads) {
-            scenario.world.trace.note(scenario.world.queue.now(), format!("attack: {name}"));
+        if let Some((name, attack)) = scenario.world.random.pick(ATTACKS).filter(|_| scenario.world.manager.is_leader) {
+            scenario.world.trace.record(scenario.world.queue.now(), format!("attack: {name}"));
             attack(&mut scenario);
             scenario.check()?;
         }
@@ -89,17 +89,17 @@ impl Scenario {
     fn advance(&mut self) {
         let now = self.world.now();
         for node in [self.victim, self.attacker] {
-            liveness::step(&mut self.world.manager.liveness, liveness::Event::Heard(node), now);
+            liveness::step(&mut self.world.manager.liveness, liveness::Event::Heartbeat(node), now);
         }
-        if self.world.manager.leads {
+        if self.world.manager.is_leader {
             self.run_victim();
         }
         self.world.run_until(now + STEP);
     }
 
-    fn check(&self) -> Result<(), Breach> {
-        let breach = |invariant, what| Breach { invariant, what, trace: self.world.trace().text() };
-        INVARIANTS.iter().try_for_each(|(name, check)| check(self).map_err(|what| breach(*name, what)))?;
-        self.world.violation().map_or(Ok(()), |what| Err(breach("world", what.to_owned())))
+    fn check(&self) -> Result<(), Violation> {
+        let violation = |invariant, reason| Violation { invariant, reason, trace: self.world.trace().text() };
+        INVARIANTS.iter().try_for_each(|(name, check)| check(self).map_err(|reason| violation(*name, reason)))?;
+        self.world.violation().map_or(Ok(()), |reason| Err(violation("world", reason.to_owned())))
     }
 }

@@ -20,7 +20,7 @@ pub enum Mutant {
     /// A standalone container may take a service's DNS name.
     TrustsDnsNames,
     /// A node can grant its own address claim, in place of the node that leases the address.
-    ClaimantAnswersItself,
+    ClaimantGrantsOwnClaim,
     /// A node may use another node's mesh endpoint.
     TrustsEndpoints,
     /// A node may use another node's mesh key.
@@ -45,7 +45,7 @@ impl Mutant {
         (Self::TrustsAddresses, "addresses"),
         (Self::TrustsContainerIds, "containers"),
         (Self::TrustsDnsNames, "names"),
-        (Self::ClaimantAnswersItself, "routes"),
+        (Self::ClaimantGrantsOwnClaim, "routes"),
         (Self::TrustsEndpoints, "mesh"),
         (Self::SharesMeshKeys, "mesh"),
         (Self::KeepsRawText, "text"),

@@ -2,16 +2,15 @@
 
 use std::net::IpAddr;
 
-use manager::state::{Command, IdSource, OpenCluster};
+use manager::state::{Command, IdSource, InitSwarm};
 use model::{
-    Attachment, AttachmentSpec, Availability, ClusterIdentity, ClusterSpec, ContainerId, ContainerPhase,
-    ContainerStatus, FileTarget, Health, ManagerMember, MeshEnd, MeshKey, NetworkMode, NetworkSpec, NodeDescription,
-    NodeId, NodeSpec, SecretData, SecretFile, SecretSpec, ServiceMode, ServiceSpec, Task, TaskState, TaskStatus,
-    Timestamp,
+    Attachment, AttachmentSpec, Availability, ClusterSpec, ContainerId, ContainerPhase, ContainerStatus, FileTarget,
+    Health, MeshKey, NetworkMode, NetworkSpec, NodeDescription, NodeId, NodeSpec, RaftMember, RootCa, SecretData,
+    SecretFile, SecretSpec, ServiceMode, ServiceSpec, Task, TaskState, TaskStatus, Timestamp, WireGuardEndpoint,
 };
 
 use super::{Mutant, Scenario};
-use crate::Run;
+use crate::RunConfig;
 use crate::event::Author;
 use crate::world::World;
 
@@ -29,7 +28,7 @@ pub fn description(node: NodeId) -> NodeDescription {
     let bytes = node.bits().to_be_bytes();
     let key = MeshKey::new(std::array::from_fn(|at| bytes[at % 16]));
     let address = IpAddr::from([100, bytes[13], bytes[14], bytes[15]]);
-    let mesh = Some(MeshEnd { key, address, port: model::MESH_PORT, images: None, mtu: None });
+    let mesh = Some(WireGuardEndpoint { key, address, port: model::MESH_PORT, images: None, mtu: None });
     NodeDescription { hostname: "worker".into(), nano_cpus: 1 << 32, memory: 1 << 32, mesh, ..Default::default() }
 }
 
@@ -37,20 +36,20 @@ impl Scenario {
     /// Creates a cluster with one manager, the victim running `db`, and the attacker running a task of a global
     /// service.
     pub(super) fn new(seed: u64, mutant: Option<Mutant>) -> Self {
-        let mut world = World::new(Run { seed, nodes: Some(1), mutant: None });
-        world.be_calm();
+        let mut world = World::new(RunConfig { seed, nodes: Some(1), mutant: None });
+        world.disable_chaos();
         world.run_until(super::STEP);
-        open(&mut world);
+        init_swarm(&mut world);
         let none = NodeId::from_random(0);
         let (budgets, victim_reports, abandoned, writes) = Default::default();
         let (victim, departed, attacker) = (none, none, none);
         let mut this =
             Self { world, mutant: None, budgets, victim, victim_reports, departed, attacker, abandoned, writes };
         (this.victim, this.departed, this.attacker) = (this.join(None), this.join(None), this.join(None));
-        this.label(this.victim);
-        this.label(this.departed);
+        this.add_vault_label(this.victim);
+        this.add_vault_label(this.departed);
         this.world.commit(Author::Nodes, vec![Command::NodeLeft { node: this.departed }]);
-        declare(&mut this.world);
+        create_objects(&mut this.world);
         (0..5).for_each(|_| this.advance());
         this.run_job_on_attacker();
         this.mutant = mutant;
@@ -62,15 +61,15 @@ impl Scenario {
     fn run_job_on_attacker(&mut self) {
         let mut spec = service(JOB, &[PRIVATE]);
         spec.placement.constraints.extend(format!("node.id=={}", self.attacker).parse::<model::Constraint>().ok());
-        let ids = IdSource::new(self.world.random.bits());
+        let ids = IdSource::new(self.world.random.next_u128());
         self.world.commit(Author::User, vec![Command::CreateService { spec, ids }]);
         (0..5).for_each(|_| self.advance());
         let networks = self.assignments_of(self.attacker).networks;
         assert!(networks.values().any(|network| network.name == PRIVATE), "the job was not scheduled");
 
         let job = self.world.state().service_named(JOB).map(|job| (job.id, job.meta.version));
-        let (service, seen) = job.expect("the job was created");
-        self.world.commit(Author::User, vec![Command::RemoveService { service, seen }]);
+        let (service, expected_version) = job.expect("the job was created");
+        self.world.commit(Author::User, vec![Command::WithdrawService { service, expected_version }]);
         self.advance();
         for task in self.tasks_on(self.attacker).into_iter().filter(|task| task.service == service) {
             let status = TaskStatus { state: TaskState::Shutdown, revision: 1, ..TaskStatus::default() };
@@ -79,17 +78,17 @@ impl Scenario {
         (0..5).for_each(|_| self.advance());
     }
 
-    fn label(&mut self, node: NodeId) {
-        let seen = self.world.state().nodes.get(&node).map_or(0, |node| node.meta.version);
+    fn add_vault_label(&mut self, node: NodeId) {
+        let expected_version = self.world.state().nodes.get(&node).map_or(0, |node| node.meta.version);
         let spec = NodeSpec { labels: [("zone".into(), "vault".into())].into(), ..NodeSpec::default() };
-        self.world.commit(Author::User, vec![Command::UpdateNode { node, spec, seen }]);
+        self.world.commit(Author::User, vec![Command::UpdateNode { node, spec, expected_version }]);
     }
 
     /// Reports the victim's new tasks as running.
     pub(super) fn run_victim(&mut self) {
         for task in self.tasks_on(self.victim) {
             if !self.victim_reports.contains_key(&task.id) {
-                let status = self.running(&task);
+                let status = self.running_status(&task);
                 self.victim_reports.insert(task.id, status.clone());
                 self.send_status(self.victim, task.id, status);
             }
@@ -101,7 +100,7 @@ impl Scenario {
     }
 
     /// Returns the next honest status of a running task, with addresses from its node's leases.
-    pub(super) fn running(&self, task: &Task) -> TaskStatus {
+    pub(super) fn running_status(&self, task: &Task) -> TaskStatus {
         let attachment = |on: &AttachmentSpec| {
             let network = self.world.state().network_named(&on.network)?;
             let address = network.leases.get(&task.node?)?.first()?.nth(2 + u128::from(task.slot))?;
@@ -126,20 +125,20 @@ impl Scenario {
     }
 }
 
-fn open(world: &mut World) {
+fn init_swarm(world: &mut World) {
     let (ca, signer, ca_key, worker_secret, manager_secret, unlock_key) = Default::default();
-    let open = OpenCluster {
-        identity: ClusterIdentity { ca, ca_key, signer, worker_secret, manager_secret, unlock_key, next: None },
+    let open = InitSwarm {
+        identity: RootCa { ca, ca_key, signer, worker_secret, manager_secret, unlock_key, next: None },
         spec: ClusterSpec::default(),
         address_pools: Vec::new(),
         node: world.nodes[0].id,
         key: vec![1],
-        manager: ManagerMember { raft: 1, address: "192.0.2.1:2377".into() },
+        manager: RaftMember { raft: 1, address: "192.0.2.1:2377".into() },
         address: "192.0.2.1".into(),
         availability: Availability::Active,
         data_path_port: model::MESH_PORT,
     };
-    world.commit(Author::User, vec![Command::OpenCluster(Box::new(open))]);
+    world.commit(Author::User, vec![Command::InitSwarm(Box::new(open))]);
 }
 
 fn service(name: &str, networks: &[&str]) -> Box<ServiceSpec> {
@@ -150,8 +149,8 @@ fn service(name: &str, networks: &[&str]) -> Box<ServiceSpec> {
     spec
 }
 
-fn declare(world: &mut World) {
-    let mut ids = || IdSource::new(world.random.bits());
+fn create_objects(world: &mut World) {
+    let mut ids = || IdSource::new(world.random.next_u128());
     let network = |name: &str, attachable| {
         Box::new(NetworkSpec { name: name.into(), attachable, driver: "overlay".into(), ..NetworkSpec::default() })
     };

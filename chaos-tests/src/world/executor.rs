@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use agent::addresses;
 use agent::health::Probe;
-use agent::task::{Action, Event as TaskEvent, Exit, HookEnd, Turn};
+use agent::ip_allocator;
+use agent::task::{Action, Event as TaskEvent, Exit, HookPhase, HookResult};
 use model::{ContainerId, Timestamp};
 
 use super::World;
 use crate::event::Event;
-use crate::invariants::Moment;
+use crate::invariants::Observation;
 use crate::mutant::Mutant;
 use crate::stacks::Behaviour;
 
@@ -29,88 +29,88 @@ pub struct Shim {
 }
 
 impl Shim {
-    pub fn runs(&self) -> bool {
+    pub fn is_running(&self) -> bool {
         self.exit.is_none()
     }
 }
 
 impl World {
-    pub(super) fn perform(&mut self, node: usize, id: ContainerId, action: Action) {
-        if self.mutant.is_some_and(|mutant| !mutant.performs(&action)) {
+    pub(super) fn execute_action(&mut self, node: usize, id: ContainerId, action: Action) {
+        if self.mutant.is_some_and(|mutant| !mutant.allows_action(&action)) {
             return;
         }
         if self.chaos && self.random.below(300) == 0 {
-            self.trace.note(self.queue.now(), "killed before an action");
-            self.kill(node);
+            self.trace.record(self.queue.now(), "killed before an action");
+            self.kill_daemon(node);
             return;
         }
         match action {
             Action::Prepare => {
-                let failed = self.fails(4);
+                let failed = self.inject_failure(4);
                 let event = if failed { TaskEvent::PrepareFailed("no image".into()) } else { TaskEvent::Prepared };
-                self.later(node, id, 10, 400, event);
+                self.emit_later(node, id, 10, 400, event);
             }
             Action::Start { generation } => self.start(node, id, generation),
             Action::Signal(_) => self.signal(node, id),
-            Action::Kill => self.end(node, id, 1, 10, 137),
+            Action::Kill => self.schedule_exit(node, id, 1, 10, 137),
             Action::Probe(_) => self.probe(node, id),
-            Action::Hook { turn, index, .. } => self.hook(node, id, turn, index),
+            Action::Hook { phase, index, .. } => self.hook(node, id, phase, index),
             Action::Remove { .. } => self.remove(node, id),
             // The simulator never pauses containers, so resuming has no effect.
             Action::Resume => {}
         }
     }
 
-    fn fails(&mut self, percent: u64) -> bool {
+    fn inject_failure(&mut self, percent: u64) -> bool {
         self.chaos && self.random.chance(percent)
     }
 
-    fn later(&mut self, node: usize, container: ContainerId, least: u64, most: u64, event: TaskEvent) {
-        let (delay, life) = (self.random.millis(least, most), self.nodes[node].life);
-        self.queue.after(delay, Event::Happened { node, life, container, event });
+    fn emit_later(&mut self, node: usize, container: ContainerId, min_ms: u64, max_ms: u64, event: TaskEvent) {
+        let (delay, incarnation) = (self.random.millis(min_ms, max_ms), self.nodes[node].incarnation);
+        self.queue.after(delay, Event::Container { node, incarnation, container, event });
     }
 
     fn behaviour(&self, node: usize, id: ContainerId) -> Behaviour {
-        self.nodes[node].containers.get(&id).map_or(Behaviour::Serves, |record| Behaviour::of(&record.spec))
+        self.nodes[node].containers.get(&id).map_or(Behaviour::Serves, |record| Behaviour::from_spec(&record.spec))
     }
 
     fn start(&mut self, node: usize, id: ContainerId, generation: u64) {
-        if self.fails(3) {
+        if self.inject_failure(3) {
             let error = "exec format error".to_owned();
-            self.later(node, id, 1, 50, TaskEvent::StartFailed { generation, code: 126, error });
+            self.emit_later(node, id, 1, 50, TaskEvent::StartFailed { generation, code: 126, error });
             return;
         }
         let now = self.queue.now();
         let agent = &self.nodes[node];
-        let leased = agent.containers.get(&id).filter(|record| record.fence.is_some());
-        let end = leased.map(|record| agent.lease + agent.clock.takes(record.spec.stop_grace()));
+        let leased = agent.containers.get(&id).filter(|record| record.fencing_token.is_some());
+        let end = leased.map(|record| agent.lease + agent.clock.to_real(record.spec.stop_grace()));
         if end.is_some_and(|end| end <= now) && self.mutant != Some(Mutant::OutlivesLease) {
             self.hold_without_lease(node, id);
             let error = "no lease".to_owned();
-            return self.later(node, id, 1, 5, TaskEvent::StartFailed { generation, code: 125, error });
+            return self.emit_later(node, id, 1, 5, TaskEvent::StartFailed { generation, code: 125, error });
         }
         if let Some(end) = end {
-            self.queue.at(end, Event::Lapse { node, container: id, generation });
+            self.queue.at(end, Event::CheckLease { node, container: id, generation });
         }
         let pid = 100 + u32::try_from(self.random.below(30_000)).unwrap_or_default();
-        let (started_at, since) = (self.wall_of(node), now);
-        if self.nodes[node].shims.get(&id).is_some_and(Shim::runs) {
-            self.violate(format!("container {} is started while its process runs", id.short()));
+        let (started_at, since) = (self.node_wall_time(node), now);
+        if self.nodes[node].shims.get(&id).is_some_and(Shim::is_running) {
+            self.record_violation(format!("container {} is started while its process runs", id.short()));
         }
-        self.attach(node, id);
+        self.assign_addresses(node, id);
         self.nodes[node].shims.insert(id, Shim { generation, pid, started_at, since, exit: None });
-        self.judge(&Moment::Begins { node, container: id });
-        self.later(node, id, 1, 60, TaskEvent::Started { generation, pid, started_at });
+        self.check_invariants(&Observation::Started { node, container: id });
+        self.emit_later(node, id, 1, 60, TaskEvent::Started { generation, pid, started_at });
         match self.behaviour(node, id) {
-            Behaviour::Finishes => self.end(node, id, 500, 2500, 0),
-            Behaviour::Fails => self.end(node, id, 200, 1500, 1),
-            Behaviour::Serves | Behaviour::Stubborn | Behaviour::Sick => {}
+            Behaviour::Finishes => self.schedule_exit(node, id, 500, 2500, 0),
+            Behaviour::Fails => self.schedule_exit(node, id, 200, 1500, 1),
+            Behaviour::Serves | Behaviour::IgnoresStopSignal | Behaviour::Unhealthy => {}
         }
     }
 
     /// Allocates unused addresses for a container from the node's address blocks. A container that already has
     /// addresses keeps them.
-    fn attach(&mut self, node: usize, id: ContainerId) {
+    fn assign_addresses(&mut self, node: usize, id: ContainerId) {
         let agent = &self.nodes[node];
         let (Some(record), Some(assigned)) = (agent.containers.get(&id), &agent.daemon.assignments) else { return };
         if !record.addresses.is_empty() {
@@ -122,10 +122,11 @@ impl World {
             if record.networks.iter().all(|on| on.network != network.name) {
                 continue;
             }
-            let blocks = if self.mutant == Some(Mutant::LeavesItsPart) { &network.subnets } else { &network.blocks };
+            let blocks =
+                if self.mutant == Some(Mutant::IgnoresAddressBlocks) { &network.subnets } else { &network.blocks };
             for subnet in &network.subnets {
-                used.extend(addresses::gateway(*subnet, &network.blocks, &BTreeSet::new()));
-                addresses.extend(addresses::choose(&[*subnet], blocks, &used, None).ok());
+                used.extend(ip_allocator::gateway(*subnet, &network.blocks, &BTreeSet::new()));
+                addresses.extend(ip_allocator::allocate(&[*subnet], blocks, &used, None).ok());
             }
         }
         if let Some(record) = self.nodes[node].containers.get_mut(&id) {
@@ -135,81 +136,81 @@ impl World {
 
     /// Simulates the shim's lease check, which kills the container once the lease has expired, even if the daemon is
     /// down.
-    pub(super) fn lapse(&mut self, node: usize, container: ContainerId, generation: u64) {
+    pub(super) fn check_lease(&mut self, node: usize, container: ContainerId, generation: u64) {
         let (agent, now) = (&self.nodes[node], self.queue.now());
-        let runs = agent.shims.get(&container).is_some_and(|shim| shim.runs() && shim.generation == generation);
+        let runs = agent.shims.get(&container).is_some_and(|shim| shim.is_running() && shim.generation == generation);
         let grace = agent.containers.get(&container).map(|record| record.spec.stop_grace()).unwrap_or_default();
-        let end = agent.lease + agent.clock.takes(grace);
+        let end = agent.lease + agent.clock.to_real(grace);
         match end > now {
             _ if !runs || self.mutant == Some(Mutant::OutlivesLease) => {}
-            true => self.queue.at(end, Event::Lapse { node, container, generation }),
-            false => self.end(node, container, 1, 10, 137),
+            true => self.queue.at(end, Event::CheckLease { node, container, generation }),
+            false => self.schedule_exit(node, container, 1, 10, 137),
         }
     }
 
     fn signal(&mut self, node: usize, id: ContainerId) {
-        if self.behaviour(node, id) != Behaviour::Stubborn {
-            self.end(node, id, 5, 300, 143);
+        if self.behaviour(node, id) != Behaviour::IgnoresStopSignal {
+            self.schedule_exit(node, id, 5, 300, 143);
         }
     }
 
     /// Schedules the container's current process to exit with `code` after a random delay.
-    pub(super) fn end(&mut self, node: usize, container: ContainerId, least: u64, most: u64, code: i32) {
+    pub(super) fn schedule_exit(&mut self, node: usize, container: ContainerId, min_ms: u64, max_ms: u64, code: i32) {
         let Some(generation) = self.nodes[node].shims.get(&container).map(|shim| shim.generation) else { return };
-        let delay = self.random.millis(least, most);
-        self.queue.after(delay, Event::Ended { node, container, generation, code });
+        let delay = self.random.millis(min_ms, max_ms);
+        self.queue.after(delay, Event::Exited { node, container, generation, code });
     }
 
-    pub(super) fn ended(&mut self, node: usize, container: ContainerId, generation: u64, code: i32) {
-        let finished_at = self.wall_of(node);
+    pub(super) fn on_exit(&mut self, node: usize, container: ContainerId, generation: u64, code: i32) {
+        let finished_at = self.node_wall_time(node);
         let agent = &mut self.nodes[node];
-        let (alive, life) = (agent.alive, agent.life);
+        let (alive, incarnation) = (agent.alive, agent.incarnation);
         let Some(shim) = agent.shims.get_mut(&container) else { return };
         if shim.generation != generation || shim.exit.is_some() {
             return;
         }
         let exit = Exit { code, oom_killed: false, started_at: shim.started_at, finished_at };
         shim.exit = Some(exit);
-        self.judge(&Moment::Ends { node, container, code });
+        self.check_invariants(&Observation::Exited { node, container, code });
         if alive {
             self.hold_without_lease(node, container);
             // Deliver the exit after the start event, because both come from the same shim.
             let event = TaskEvent::Exited { generation, exit };
-            self.queue.after(Duration::from_millis(61), Event::Happened { node, life, container, event });
+            self.queue.after(Duration::from_millis(61), Event::Container { node, incarnation, container, event });
         }
     }
 
     fn probe(&mut self, node: usize, id: ContainerId) {
-        let start = self.wall_of(node);
-        let runs = self.nodes[node].shims.get(&id).is_some_and(Shim::runs);
-        let passes = runs && self.behaviour(node, id) != Behaviour::Sick && !self.fails(10);
+        let start = self.node_wall_time(node);
+        let runs = self.nodes[node].shims.get(&id).is_some_and(Shim::is_running);
+        let passes = runs && self.behaviour(node, id) != Behaviour::Unhealthy && !self.inject_failure(10);
         if passes {
-            self.judge(&Moment::Passes { node, container: id });
+            self.check_invariants(&Observation::HealthCheckPassed { node, container: id });
         }
         let end = start.plus(Duration::from_millis(20));
         let probe = Probe { start, end, exit_code: i32::from(!passes), output: String::new() };
-        self.later(node, id, 5, 50, TaskEvent::Probed(probe));
+        self.emit_later(node, id, 5, 50, TaskEvent::Probed(probe));
     }
 
     /// Runs a lifecycle hook for the current run. The container may exit before the hook finishes.
-    fn hook(&mut self, node: usize, id: ContainerId, turn: Turn, index: u32) {
+    fn hook(&mut self, node: usize, id: ContainerId, phase: HookPhase, index: u32) {
         let Some(generation) = self.nodes[node].shims.get(&id).map(|shim| shim.generation) else { return };
-        let end = match self.fails(5) {
-            true => HookEnd::Failed("exited with status 1".into()),
-            false => HookEnd::Passed,
+        let result = match self.inject_failure(5) {
+            true => HookResult::Failed("exited with status 1".into()),
+            false => HookResult::Passed,
         };
-        self.later(node, id, 5, 500, TaskEvent::Hooked { generation, turn, index, end });
+        self.emit_later(node, id, 5, 500, TaskEvent::HookFinished { generation, phase, index, result });
     }
 
     fn remove(&mut self, node: usize, id: ContainerId) {
-        if self.nodes[node].shims.get(&id).is_some_and(Shim::runs) {
-            self.violate(format!("container {} is removed while its process runs", id.short()));
+        if self.nodes[node].shims.get(&id).is_some_and(Shim::is_running) {
+            self.record_violation(format!("container {} is removed while its process runs", id.short()));
         }
-        if self.fails(5) {
-            self.later(node, id, 5, 100, TaskEvent::RemoveFailed("device or resource busy".into()));
+        if self.inject_failure(5) {
+            self.emit_later(node, id, 5, 100, TaskEvent::RemoveFailed("device or resource busy".into()));
             return;
         }
         self.nodes[node].shims.remove(&id);
-        self.later(node, id, 5, 100, TaskEvent::Removed);
+        self.emit_later(node, id, 5, 100, TaskEvent::Removed);
     }
 }

@@ -9,7 +9,7 @@ use crate::event::Event;
 
 /// The point at which the leader is killed, relative to the Nth plan that reaches the log. N starts at 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Strike {
+pub enum KillPoint {
     /// The leader is killed before the plan is committed, so the plan is lost.
     Before(u64),
     /// The plan is committed, but the leader is killed before it learns that.
@@ -18,69 +18,69 @@ pub enum Strike {
 
 impl World {
     /// Disables random faults and random user actions.
-    pub(crate) fn be_calm(&mut self) {
+    pub(crate) fn disable_chaos(&mut self) {
         self.chaos = false;
     }
 
     /// Resets the plan counter and sets the point at which the leader is killed.
-    pub(crate) fn strike(&mut self, strike: Option<Strike>) {
-        (self.steps, self.strike) = (0, strike);
+    pub(crate) fn set_kill_point(&mut self, kill_point: Option<KillPoint>) {
+        (self.steps, self.kill_point) = (0, kill_point);
     }
 
     /// Kills the leader and its daemon if `at` is the configured kill point, and returns whether it did. Containers
     /// keep running, and the daemon restarts shortly afterwards.
-    pub(super) fn struck(&mut self, at: Strike) -> bool {
-        let is_hit = self.strike == Some(at);
+    pub(super) fn kill_leader_at(&mut self, at: KillPoint) -> bool {
+        let is_hit = self.kill_point == Some(at);
         if is_hit {
-            self.trace.note(self.queue.now(), format!("the leader is killed {at:?}"));
-            self.depose();
-            let away = self.random.millis(100, 2000);
-            self.kill_for(0, away);
+            self.trace.record(self.queue.now(), format!("the leader is killed {at:?}"));
+            self.depose_leader();
+            let downtime = self.random.millis(100, 2000);
+            self.kill_daemon_for(0, downtime);
         }
         is_hit
     }
 
-    pub(super) fn fault(&mut self) {
+    pub(super) fn inject_fault(&mut self) {
         if !self.chaos {
             return;
         }
-        let delay = self.random.millis(300, 5000) / self.crowd();
+        let delay = self.random.millis(300, 5000) / self.scale_factor();
         self.queue.after(delay, Event::Fault);
         let node = usize::try_from(self.random.below(self.nodes.len() as u64)).unwrap_or_default();
         // In a large cluster, faults must rarely hit the leader, or no leader would last long enough to make progress.
-        let crowd = self.crowd();
-        let may_lead = crowd == 1 || self.random.below(crowd.into()) == 0;
+        let scale = self.scale_factor();
+        let may_hit_leader = scale == 1 || self.random.below(scale.into()) == 0;
         match self.random.below(11) {
             0..3 => {
-                self.trace.note(self.queue.now(), format!("kill daemon of node {node}"));
-                self.kill(node);
+                self.trace.record(self.queue.now(), format!("kill daemon of node {node}"));
+                self.kill_daemon(node);
             }
-            3 if may_lead => {
-                self.trace.note(self.queue.now(), "the leader is deposed");
-                self.depose();
+            3 if may_hit_leader => {
+                self.trace.record(self.queue.now(), "the leader is deposed");
+                self.depose_leader();
             }
-            4 => self.partition(node),
+            4 => self.toggle_partition(node),
             5 | 6 => {
-                self.trace.note(self.queue.now(), format!("the stream of node {node} breaks"));
+                self.trace.record(self.queue.now(), format!("the stream of node {node} breaks"));
                 self.end_session(node);
             }
             7 => {
-                self.trace.note(self.queue.now(), format!("the clock of node {node} is stepped"));
-                self.nodes[node].clock.set(&mut self.random);
+                self.trace.record(self.queue.now(), format!("the clock of node {node} is stepped"));
+                self.nodes[node].clock.step(&mut self.random);
                 // The node might be the leader, so sometimes step the leader's clock too.
-                if may_lead && self.random.chance(30) {
-                    self.manager.ahead = clock::ahead(&mut self.random);
+                if may_hit_leader && self.random.chance(30) {
+                    self.manager.skew_secs = clock::random_skew(&mut self.random);
                 }
             }
             _ => self.crash(node),
         }
     }
 
-    fn partition(&mut self, node: usize) {
+    fn toggle_partition(&mut self, node: usize) {
         let cut = !self.nodes[node].partitioned;
-        self.trace.note(self.queue.now(), format!("node {node} partitioned: {cut}"));
+        self.trace.record(self.queue.now(), format!("node {node} partitioned: {cut}"));
         self.nodes[node].partitioned = cut;
-        self.reach(node);
+        self.update_reachability(node);
         if cut {
             self.end_session(node);
         }
@@ -89,24 +89,24 @@ impl World {
     /// Makes a random process on `node` exit unexpectedly.
     fn crash(&mut self, node: usize) {
         let shims = self.nodes[node].shims.iter();
-        let running: Vec<ContainerId> = shims.filter(|(_, shim)| Shim::runs(shim)).map(|(id, _)| *id).collect();
+        let running: Vec<ContainerId> = shims.filter(|(_, shim)| Shim::is_running(shim)).map(|(id, _)| *id).collect();
         if let Some(id) = self.random.pick(&running) {
             let code = self.random.pick(&[0, 1, 139]).unwrap_or(1);
-            self.end(node, id, 0, 1, code);
+            self.schedule_exit(node, id, 0, 1, code);
         }
     }
 
     /// Disables faults and user actions, heals all partitions and makes all nodes active. Also forces a leader change,
     /// so that the new leader starts from the replicated state alone.
     pub fn heal(&mut self) {
-        self.trace.note(self.queue.now(), "healed");
+        self.trace.record(self.queue.now(), "healed");
         self.chaos = false;
         for node in 0..self.nodes.len() {
             self.nodes[node].partitioned = false;
-            self.reach(node);
+            self.update_reachability(node);
         }
         let known: Vec<NodeId> = self.manager.state.nodes.keys().copied().collect();
         known.into_iter().for_each(|node| self.set_availability(node, Availability::Active));
-        self.depose();
+        self.depose_leader();
     }
 }

@@ -3,61 +3,61 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use manager::assignment::{Audience, Balancers};
-use manager::leader::plan::Agenda;
+use manager::assignment::{AffectedNodes, DrainBarrier};
+use manager::leader::plan::WorkQueue;
 use manager::liveness::{self, Down, Liveness};
-use manager::orchestrator::lost;
+use manager::orchestrator::orphaned;
 use manager::state::{Command, Entry, IdSource, State, apply};
 use model::{ClusterId, NetworkId, NodeState};
 
 use super::World;
 use super::clock;
-use super::faults::Strike;
+use super::faults::KillPoint;
 use super::session::Session;
 use crate::event::{Author, Event, Proposal};
-use crate::invariants::Moment;
+use crate::invariants::Observation;
 use crate::mutant::Mutant;
 
 /// The delay for which the real leader loop waits to batch further changes.
 const COALESCE: Duration = Duration::from_millis(5);
 /// The number of entries that the `LosesEntries` mutant drops on a leader change.
-const LOST: usize = 8;
+const LOST_ENTRIES: usize = 8;
 /// The timeout for the response to a proposal.
-const ANSWER: Duration = Duration::from_millis(200);
+const PROPOSAL_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// All managers of the cluster, modelled as the current leader.
 #[derive(Debug)]
 pub struct Manager {
     pub state: State,
     pub term: u64,
-    pub leads: bool,
+    pub is_leader: bool,
     pub ids: IdSource,
     /// Seconds by which the leader's wall clock is ahead.
-    pub ahead: i64,
+    pub skew_secs: i64,
     pub liveness: Liveness,
-    pub balancers: Balancers,
+    pub balancers: DrainBarrier,
     pub sessions: BTreeMap<usize, Session>,
     /// Nodes for which a task's stop is being held back until the load balancers have drained it.
     pub held: BTreeSet<usize>,
     /// The leader's work queue.
-    agenda: Agenda,
+    work_queue: WorkQueue,
     /// The states before the most recent entries, for the `LosesEntries` mutant.
     earlier: VecDeque<State>,
     /// The number of proposals that this leader has made.
     proposals: u64,
     /// The number of the leader's in-flight proposal.
-    awaited: Option<u64>,
+    in_flight: Option<u64>,
     /// The arrival time of the leader's last proposal. Later proposals cannot overtake it.
-    arrives: Duration,
+    last_arrival: Duration,
     /// Whether an entry of this term is in the log, after which no entry of an earlier term can follow.
     confirmed: bool,
     /// Whether any node is down.
     any_down: bool,
     /// The time of the next check for tasks to orphan on nodes that are down.
-    look_at: Option<Duration>,
+    orphan_check_at: Option<Duration>,
     /// The earliest time for another orphan check, while the previous result is still in flight.
-    looks_from: Duration,
-    decide_due: bool,
+    orphan_check_not_before: Duration,
+    plan_scheduled: bool,
     /// The time of the next check for missed heartbeats.
     deadline: Option<Duration>,
 }
@@ -67,23 +67,23 @@ impl Manager {
         Self {
             state: State::default(),
             term: 1,
-            leads: true,
+            is_leader: true,
             ids,
-            ahead: 0,
+            skew_secs: 0,
             liveness: Liveness::default(),
-            balancers: Balancers::default(),
+            balancers: DrainBarrier::default(),
             sessions: BTreeMap::new(),
             held: BTreeSet::new(),
-            agenda: Agenda::default(),
+            work_queue: WorkQueue::default(),
             earlier: VecDeque::new(),
             proposals: 0,
-            awaited: None,
-            arrives: Duration::ZERO,
+            in_flight: None,
+            last_arrival: Duration::ZERO,
             confirmed: false,
             any_down: false,
-            look_at: None,
-            looks_from: Duration::ZERO,
-            decide_due: false,
+            orphan_check_at: None,
+            orphan_check_not_before: Duration::ZERO,
+            plan_scheduled: false,
             deadline: None,
         }
     }
@@ -96,15 +96,15 @@ fn any_down(state: &State) -> bool {
 impl World {
     pub(super) fn bootstrap(&mut self) {
         let (cluster, bridge) =
-            (ClusterId::from_random(self.random.bits()), NetworkId::from_random(self.random.bits()));
+            (ClusterId::from_random(self.random.next_u128()), NetworkId::from_random(self.random.next_u128()));
         let level = Command::SetLevel { level: manager::LEVEL };
         self.commit(Author::Nodes, vec![Command::Bootstrap { cluster, bridge }, level]);
     }
 
     /// Commits `commands` to the log immediately.
     pub(crate) fn commit(&mut self, author: Author, commands: Vec<Command>) {
-        let (term, decided_on, now) = (self.manager.term, self.manager.state.clone(), self.wall_of_leader());
-        self.land(Proposal { number: 0, term, author, now, decided_on, answered: true, commands });
+        let (term, base_state, now) = (self.manager.term, self.manager.state.clone(), self.leader_wall_time());
+        self.commit_proposal(Proposal { number: 0, term, author, now, base_state, answered: true, commands });
     }
 
     /// Proposes `commands`. The proposal may be delayed or lost, or be committed without its author finding out.
@@ -112,31 +112,31 @@ impl World {
         let mut delay =
             if self.chaos && self.random.chance(5) { self.random.millis(100, 400) } else { self.random.millis(1, 10) };
         if author == Author::Leader {
-            self.manager.arrives = self.manager.arrives.max(self.queue.now() + delay);
-            delay = self.manager.arrives - self.queue.now();
+            self.manager.last_arrival = self.manager.last_arrival.max(self.queue.now() + delay);
+            delay = self.manager.last_arrival - self.queue.now();
         }
-        let fate = if self.chaos { self.random.below(100) } else { 100 };
-        let (term, decided_on, now) = (self.manager.term, self.manager.state.clone(), self.wall_of_leader());
+        let roll = if self.chaos { self.random.below(100) } else { 100 };
+        let (term, base_state, now) = (self.manager.term, self.manager.state.clone(), self.leader_wall_time());
         self.manager.proposals += 1;
         let number = self.manager.proposals;
-        let proposal = Proposal { number, term, author, now, decided_on, answered: fate >= 10, commands };
+        let proposal = Proposal { number, term, author, now, base_state, answered: roll >= 10, commands };
         // Status reports are retried until they are committed, so they are never lost.
-        if fate < 5 && author != Author::Reports {
-            self.trace.note(self.queue.now(), "the proposal is lost");
+        if roll < 5 && author != Author::Reports {
+            self.trace.record(self.queue.now(), "the proposal is lost");
         } else {
-            if fate < 10 && author == Author::Reports {
-                self.queue.after(delay + ANSWER, Event::Land(Box::new(proposal.clone())));
+            if roll < 10 && author == Author::Reports {
+                self.queue.after(delay + PROPOSAL_TIMEOUT, Event::Commit(Box::new(proposal.clone())));
             }
-            self.queue.after(delay, Event::Land(Box::new(proposal)));
+            self.queue.after(delay, Event::Commit(Box::new(proposal)));
         }
         if author == Author::Leader {
-            self.manager.awaited = Some(number);
-            self.queue.after(ANSWER, Event::Decide { term, overdue: true });
+            self.manager.in_flight = Some(number);
+            self.queue.after(PROPOSAL_TIMEOUT, Event::Plan { term, overdue: true });
         }
     }
 
-    pub(super) fn land(&mut self, proposal: Proposal) {
-        let Proposal { number, term, author, now, decided_on, answered, commands } = proposal;
+    pub(super) fn commit_proposal(&mut self, proposal: Proposal) {
+        let Proposal { number, term, author, now, base_state, answered, commands } = proposal;
         let current = term == self.manager.term;
         if !current && (self.manager.confirmed || self.random.chance(50)) {
             return;
@@ -144,177 +144,183 @@ impl World {
         self.manager.confirmed |= current;
         let is_step = current && author == Author::Leader && !commands.is_empty();
         self.steps += u64::from(is_step);
-        if is_step && self.struck(Strike::Before(self.steps)) {
+        if is_step && self.kill_leader_at(KillPoint::Before(self.steps)) {
             return;
         }
         let before = self.manager.state.clone();
         let entry = Entry::new(now, commands);
         let applied = apply(&mut self.manager.state, &entry);
-        let taken = applied.is_ok();
+        let accepted = applied.is_ok();
         match applied {
             Ok(touched) if touched.is_empty() => {}
             Ok(touched) => {
                 self.entries += 1;
                 if let Some(mutant) = self.mutant {
-                    mutant.entry(&entry, &mut self.manager.state);
+                    mutant.mutate_state(&entry, &mut self.manager.state);
                 }
                 if self.mutant == Some(Mutant::LosesEntries) {
                     self.manager.earlier.push_front(before.clone());
-                    self.manager.earlier.truncate(LOST);
+                    self.manager.earlier.truncate(LOST_ENTRIES);
                 }
-                let (before, decided_on) = (&before, &decided_on);
-                self.judge(&Moment::Entry { before, decided_on, entry: &entry, author, touched: &touched });
-                self.changed(before);
+                let (before, base_state) = (&before, &base_state);
+                self.check_invariants(&Observation::Entry {
+                    before,
+                    base_state,
+                    entry: &entry,
+                    author,
+                    touched: &touched,
+                });
+                self.on_state_change(before);
             }
-            Err(refusal) if author == Author::Leader && decided_on.version == before.version => {
-                self.violate(format!("a plan based on the latest state was rejected: {refusal}"));
+            Err(error) if author == Author::Leader && base_state.version == before.version => {
+                self.record_violation(format!("a plan based on the latest state was rejected: {error}"));
             }
-            Err(refusal) => self.trace.note(self.queue.now(), format!("rejected: {refusal}")),
+            Err(error) => self.trace.record(self.queue.now(), format!("rejected: {error}")),
         }
-        if is_step && self.struck(Strike::After(self.steps)) {
+        if is_step && self.kill_leader_at(KillPoint::After(self.steps)) {
             return;
         }
         // Ignore a response that the leader is no longer waiting for.
-        if answered && current && self.manager.awaited == Some(number) {
-            self.manager.awaited = None;
+        if answered && current && self.manager.in_flight == Some(number) {
+            self.manager.in_flight = None;
             // If a plan on a stale state was rejected, its work stays queued.
-            if taken && !entry.commands.is_empty() {
-                self.manager.agenda.taken();
+            if accepted && !entry.commands.is_empty() {
+                self.manager.work_queue.mark_committed();
             }
-            self.decide_soon(COALESCE);
+            self.schedule_plan(COALESCE);
         }
     }
 
-    fn changed(&mut self, before: &State) {
+    fn on_state_change(&mut self, before: &State) {
         if !before.nodes.ptr_eq(&self.manager.state.nodes) {
             self.manager.any_down = any_down(&self.manager.state);
         }
-        self.decide_soon(COALESCE);
-        self.look_soon(COALESCE);
-        let audience = Audience::between(before, &self.manager.state);
-        self.manager.balancers.concern(&audience, self.manager.state.version);
-        let concerned: Vec<usize> = match audience.nodes() {
+        self.schedule_plan(COALESCE);
+        self.schedule_orphan_check(COALESCE);
+        let affected = AffectedNodes::between(before, &self.manager.state);
+        self.manager.balancers.record_affected(&affected, self.manager.state.version);
+        let nodes_to_update: Vec<usize> = match affected.nodes() {
             Some(nodes) => nodes.iter().filter_map(|node| self.indexes.get(node)).copied().collect(),
             None => self.manager.sessions.keys().copied().collect(),
         };
-        for node in concerned {
+        for node in nodes_to_update {
             if let Some(session) = self.manager.sessions.get_mut(&node) {
-                session.due.join(&audience, self.nodes[node].id);
+                session.pending.merge(&affected, self.nodes[node].id);
             }
-            self.dispatch_soon(node);
+            self.schedule_dispatch(node);
         }
     }
 
     /// Dispatches to the nodes whose task stops were held back, after a load balancer has made progress.
     pub(super) fn dispatch_held(&mut self) {
         for node in std::mem::take(&mut self.manager.held) {
-            self.dispatch_soon(node);
+            self.schedule_dispatch(node);
         }
     }
 
     /// Schedules a check for tasks to orphan, if any node is down.
-    fn look_soon(&mut self, delay: Duration) {
-        let at = (self.queue.now() + delay).max(self.manager.looks_from);
-        if self.manager.any_down && self.manager.look_at.is_none_or(|sooner| at < sooner) {
-            self.manager.look_at = Some(at);
+    fn schedule_orphan_check(&mut self, delay: Duration) {
+        let at = (self.queue.now() + delay).max(self.manager.orphan_check_not_before);
+        if self.manager.any_down && self.manager.orphan_check_at.is_none_or(|sooner| at < sooner) {
+            self.manager.orphan_check_at = Some(at);
             self.queue.at(at, Event::Deadline { term: self.manager.term });
         }
     }
 
-    fn decide_soon(&mut self, delay: Duration) {
-        if self.manager.leads && !self.manager.decide_due {
-            self.manager.decide_due = true;
-            self.queue.after(delay, Event::Decide { term: self.manager.term, overdue: false });
+    fn schedule_plan(&mut self, delay: Duration) {
+        if self.manager.is_leader && !self.manager.plan_scheduled {
+            self.manager.plan_scheduled = true;
+            self.queue.after(delay, Event::Plan { term: self.manager.term, overdue: false });
         }
     }
 
-    pub(super) fn decide(&mut self, term: u64, overdue: bool) {
-        if term != self.manager.term || !self.manager.leads || overdue && self.manager.awaited.is_none() {
+    pub(super) fn run_planner(&mut self, term: u64, overdue: bool) {
+        if term != self.manager.term || !self.manager.is_leader || overdue && self.manager.in_flight.is_none() {
             return;
         }
-        self.manager.decide_due &= overdue;
-        if self.manager.awaited.is_some() && !overdue {
+        self.manager.plan_scheduled &= overdue;
+        if self.manager.in_flight.is_some() && !overdue {
             return;
         }
         if overdue {
-            return self.catch_up();
+            return self.propose_barrier();
         }
-        let now = self.wall_of_leader();
-        self.manager.agenda.tell_time(now, self.queue.now());
-        let outcome = self.manager.agenda.plan(&self.manager.state, now, &mut self.manager.ids);
-        if let Some(refusal) = outcome.refused {
-            self.violate(format!("the planner produced a command that the state rejects: {refusal}"));
+        let now = self.leader_wall_time();
+        self.manager.work_queue.set_clock(now, self.queue.now());
+        let outcome = self.manager.work_queue.plan(&self.manager.state, now, &mut self.manager.ids);
+        if let Some(error) = outcome.refused {
+            self.record_violation(format!("the planner produced a command that the state rejects: {error}"));
         }
         let mut commands = outcome.plan.commands;
         if let Some(mutant) = self.mutant {
-            mutant.plan(&self.manager.state, &mut commands);
+            mutant.mutate_plan(&self.manager.state, &mut commands);
         }
         if !commands.is_empty() {
             self.propose(Author::Leader, commands);
-        } else if self.manager.agenda.taken() {
-            self.decide_soon(COALESCE);
+        } else if self.manager.work_queue.mark_committed() {
+            self.schedule_plan(COALESCE);
         } else if let Some(at) = outcome.plan.wake_at {
             // Wait at least briefly, because the wake-up time may already be due while the state has not caught up.
-            self.queue.after(at.since(now).max(COALESCE), Event::Decide { term, overdue: false });
+            self.queue.after(at.since(now).max(COALESCE), Event::Plan { term, overdue: false });
         }
     }
 
     /// Removes the current leader with all of its in-memory state, and schedules an election.
-    pub(super) fn depose(&mut self) {
+    pub(super) fn depose_leader(&mut self) {
         let (state, term, ids) = (self.manager.state.clone(), self.manager.term + 1, self.manager.ids);
         let state = self.manager.earlier.pop_back().unwrap_or(state);
         let nodes: Vec<usize> = self.manager.sessions.keys().copied().collect();
         for node in nodes {
             self.end_session(node);
         }
-        self.manager = Manager { any_down: any_down(&state), state, term, leads: false, ..Manager::new(ids) };
+        self.manager = Manager { any_down: any_down(&state), state, term, is_leader: false, ..Manager::new(ids) };
         let delay = self.random.millis(300, 1500);
         self.queue.after(delay, Event::Elected { term });
     }
 
-    pub(super) fn elected(&mut self, term: u64) {
+    pub(super) fn on_elected(&mut self, term: u64) {
         if term != self.manager.term {
             return;
         }
-        self.manager.leads = true;
-        self.manager.ids = IdSource::new(self.random.bits());
-        self.manager.ahead = if self.chaos { clock::ahead(&mut self.random) } else { 0 };
+        self.manager.is_leader = true;
+        self.manager.ids = IdSource::new(self.random.next_u128());
+        self.manager.skew_secs = if self.chaos { clock::random_skew(&mut self.random) } else { 0 };
         let now = self.queue.now();
         for node in self.manager.state.nodes.keys() {
             liveness::step(&mut self.manager.liveness, liveness::Event::Known(*node), now);
         }
-        if let Some(commands) = self.mutant.map(|mutant| mutant.elected(&self.manager.state)) {
+        if let Some(commands) = self.mutant.map(|mutant| mutant.on_elected(&self.manager.state)) {
             self.commit(Author::Leader, commands);
         }
-        self.catch_up();
-        self.deadline_soon();
+        self.propose_barrier();
+        self.schedule_deadline();
     }
 
     /// Proposes an empty entry as a barrier. Once it is committed, every earlier proposal is either in the log or lost,
     /// so the next plan cannot duplicate work.
-    fn catch_up(&mut self) {
+    fn propose_barrier(&mut self) {
         self.propose(Author::Leader, Vec::new());
     }
 
-    pub(super) fn heard(&mut self, node: usize) {
+    pub(super) fn record_heartbeat(&mut self, node: usize) {
         let (id, now) = (self.nodes[node].id, self.queue.now());
-        liveness::step(&mut self.manager.liveness, liveness::Event::Heard(id), now);
-        self.deadline_soon();
+        liveness::step(&mut self.manager.liveness, liveness::Event::Heartbeat(id), now);
+        self.schedule_deadline();
         if self.manager.state.nodes.get(&id).is_some_and(|node| node.state != NodeState::Ready) {
             self.commit(Author::Nodes, vec![Command::SetNodeState { node: id, state: NodeState::Ready }]);
         }
     }
 
-    fn deadline_soon(&mut self) {
-        let next = self.manager.liveness.next();
+    fn schedule_deadline(&mut self) {
+        let next = self.manager.liveness.next_deadline();
         if let Some(at) = next.filter(|at| self.manager.deadline.is_none_or(|sooner| *at < sooner)) {
             self.manager.deadline = Some(at);
             self.queue.at(at, Event::Deadline { term: self.manager.term });
         }
     }
 
-    pub(super) fn deadlines(&mut self, term: u64) {
-        if term != self.manager.term || !self.manager.leads {
+    pub(super) fn check_deadlines(&mut self, term: u64) {
+        if term != self.manager.term || !self.manager.is_leader {
             return;
         }
         let now = self.queue.now();
@@ -323,20 +329,20 @@ impl World {
         for Down(node) in liveness::step(&mut self.manager.liveness, liveness::Event::Tick, now) {
             self.commit(Author::Nodes, vec![Command::SetNodeState { node, state: NodeState::Down }]);
         }
-        self.manager.look_at = self.manager.look_at.filter(|at| *at > now);
-        let mut lost = lost::give_up(&self.manager.state, &self.manager.liveness, now);
+        self.manager.orphan_check_at = self.manager.orphan_check_at.filter(|at| *at > now);
+        let mut lost = orphaned::orphan_tasks(&self.manager.state, &self.manager.liveness, now);
         if let Some(mutant) = self.mutant {
-            mutant.lost(&mut lost, &self.manager.state);
+            mutant.mutate_orphaning(&mut lost, &self.manager.state);
         }
-        if let Some(left) = lost.waiting.values().map(|wait| wait.left).min() {
-            self.look_soon(left);
+        if let Some(left) = lost.waiting.values().map(|wait| wait.remaining).min() {
+            self.schedule_orphan_check(left);
         }
         if !lost.commands.is_empty() {
             self.propose(Author::Nodes, lost.commands);
             // Check again in case the proposal is lost.
-            self.manager.looks_from = now + ANSWER;
-            self.look_soon(ANSWER);
+            self.manager.orphan_check_not_before = now + PROPOSAL_TIMEOUT;
+            self.schedule_orphan_check(PROPOSAL_TIMEOUT);
         }
-        self.deadline_soon();
+        self.schedule_deadline();
     }
 }

@@ -23,21 +23,21 @@ use std::time::Duration;
 use manager::state::{IdSource, State};
 use model::{NodeId, Stack, Timestamp};
 
-use crate::Run;
+use crate::RunConfig;
 use crate::event::{Event, Queue};
-use crate::invariants::{self, Invariant, Moment};
+use crate::invariants::{self, Invariant, Observation};
 use crate::mutant::Mutant;
 use crate::random::Random;
 use crate::trace::Trace;
 
 pub use executor::Shim;
-pub use faults::Strike;
+pub use faults::KillPoint;
 pub use leader::Manager;
-pub use node::{Node, Record};
+pub use node::{ContainerRecord, Node};
 
 /// A run with more events per node than this is considered a livelock. The longest correct runs stay below a third of
 /// it.
-const EVENTS_MAX: u64 = 60_000;
+const MAX_EVENTS_PER_NODE: u64 = 60_000;
 
 /// The complete state of a simulation.
 #[derive(Debug)]
@@ -56,25 +56,25 @@ pub struct World {
     pub(crate) invariants: Vec<Box<dyn Invariant>>,
     /// Whether random user actions and faults are enabled.
     pub(crate) chaos: bool,
-    pub(crate) sessions_made: u64,
+    pub(crate) session_count: u64,
     pub(crate) entries: u64,
     /// The number of leader plans that have reached the log.
     steps: u64,
     /// The point at which to kill the leader, if any.
-    strike: Option<Strike>,
+    kill_point: Option<KillPoint>,
     pub(crate) violation: Option<String>,
 }
 
 impl World {
     /// Creates a freshly bootstrapped cluster.
-    pub fn new(Run { seed, nodes, mutant }: Run) -> Self {
+    pub fn new(RunConfig { seed, nodes, mutant }: RunConfig) -> Self {
         let mut random = Random::new(seed);
         let count = if random.chance(8) { 4 + random.below(5) } else { 1 + random.below(3) };
         let nodes: Vec<Node> = (0..nodes.unwrap_or(count)).map(|_| Node::new(&mut random)).collect();
         let indexes = nodes.iter().enumerate().map(|(index, node)| (node.id, index)).collect();
         let mut world = Self {
             queue: Queue::default(),
-            manager: Manager::new(IdSource::new(random.bits())),
+            manager: Manager::new(IdSource::new(random.next_u128())),
             trace: Trace::default(),
             mutant,
             nodes,
@@ -82,16 +82,16 @@ impl World {
             stacks: BTreeMap::new(),
             invariants: invariants::all(),
             chaos: true,
-            sessions_made: 0,
+            session_count: 0,
             entries: 0,
             steps: 0,
-            strike: None,
+            kill_point: None,
             violation: None,
             random,
         };
         world.bootstrap();
         for node in 0..world.nodes.len() {
-            world.queue.after(Duration::from_millis(node as u64), Event::Boot { node, life: 1 });
+            world.queue.after(Duration::from_millis(node as u64), Event::Boot { node, incarnation: 1 });
         }
         world.queue.after(Duration::from_millis(500), Event::User);
         world.queue.after(Duration::from_secs(3), Event::Fault);
@@ -103,50 +103,56 @@ impl World {
         while self.violation.is_none()
             && let Some(event) = self.queue.next(until)
         {
-            self.trace.note(self.queue.now(), event.label());
+            self.trace.record(self.queue.now(), event.label());
             let node = event.node();
             self.handle(event);
-            node.into_iter().for_each(|node| self.judge(&Moment::Node(node)));
-            if self.trace.events() > EVENTS_MAX * self.nodes.len() as u64 {
-                self.violate("too many events: the cluster is probably in a livelock".into());
+            node.into_iter().for_each(|node| self.check_invariants(&Observation::Node(node)));
+            if self.trace.events() > MAX_EVENTS_PER_NODE * self.nodes.len() as u64 {
+                self.record_violation("too many events: the cluster is probably in a livelock".into());
             }
         }
     }
 
     fn handle(&mut self, event: Event) {
         match event {
-            Event::User => self.user(),
-            Event::Fault => self.fault(),
-            Event::Elected { term } => self.elected(term),
-            Event::Decide { term, overdue } => self.decide(term, overdue),
-            Event::Deadline { term } => self.deadlines(term),
-            Event::Land(proposal) => self.land(*proposal),
+            Event::User => self.user_action(),
+            Event::Fault => self.inject_fault(),
+            Event::Elected { term } => self.on_elected(term),
+            Event::Plan { term, overdue } => self.run_planner(term, overdue),
+            Event::Deadline { term } => self.check_deadlines(term),
+            Event::Commit(proposal) => self.commit_proposal(*proposal),
             Event::Dispatch { node, session } => self.dispatch(node, session),
-            Event::Assign { node, session, sequence, full, diff } => self.assign(node, session, sequence, full, *diff),
-            Event::Balance { node, session, sequence, tasks } => self.balance(node, session, sequence, tasks),
-            Event::Report { node, session, reports } => self.report(node, session, reports),
-            Event::Beat { node, session } => self.beat(node, session),
-            Event::Lease { node, session, until } => self.renew(node, session, until),
-            Event::Lapse { node, container, generation } => self.lapse(node, container, generation),
-            Event::Describe { node, session } => self.describe(node, session),
-            Event::Connect { node, life } => self.connect(node, life),
-            Event::Boot { node, life } => self.boot(node, life),
-            Event::Ended { node, container, generation, code } => self.ended(node, container, generation, code),
-            Event::Reconcile { node, life } if self.lives(node, life) => self.reconcile(node),
-            Event::Tell { node, life } if self.lives(node, life) => self.tell(node),
-            Event::Tick { node, life } if self.lives(node, life) => self.tick(node),
-            Event::Perform { node, life, container, action } if self.lives(node, life) => {
-                self.perform(node, container, action);
+            Event::Assign { node, session, sequence, full, diff } => {
+                self.on_assignments(node, session, sequence, full, *diff)
             }
-            Event::Happened { node, life, container, event } if self.lives(node, life) => {
-                self.happened(node, container, event);
+            Event::UpdateBackends { node, session, sequence, tasks } => {
+                self.apply_backends(node, session, sequence, tasks)
+            }
+            Event::Report { node, session, reports } => self.on_statuses(node, session, reports),
+            Event::Heartbeat { node, session } => self.on_heartbeat(node, session),
+            Event::Lease { node, session, until } => self.renew_lease(node, session, until),
+            Event::CheckLease { node, container, generation } => self.check_lease(node, container, generation),
+            Event::Describe { node, session } => self.on_description(node, session),
+            Event::Connect { node, incarnation } => self.connect(node, incarnation),
+            Event::Boot { node, incarnation } => self.boot(node, incarnation),
+            Event::Exited { node, container, generation, code } => self.on_exit(node, container, generation, code),
+            Event::Reconcile { node, incarnation } if self.is_current_daemon(node, incarnation) => self.reconcile(node),
+            Event::SendStatuses { node, incarnation } if self.is_current_daemon(node, incarnation) => {
+                self.send_statuses(node)
+            }
+            Event::Tick { node, incarnation } if self.is_current_daemon(node, incarnation) => self.tick(node),
+            Event::Execute { node, incarnation, container, action } if self.is_current_daemon(node, incarnation) => {
+                self.execute_action(node, container, action);
+            }
+            Event::Container { node, incarnation, container, event } if self.is_current_daemon(node, incarnation) => {
+                self.on_container_event(node, container, event);
             }
             // Discard the events of a daemon that has been killed.
             Event::Reconcile { .. }
-            | Event::Tell { .. }
+            | Event::SendStatuses { .. }
             | Event::Tick { .. }
-            | Event::Perform { .. }
-            | Event::Happened { .. } => {}
+            | Event::Execute { .. }
+            | Event::Container { .. } => {}
         }
     }
 
@@ -157,30 +163,30 @@ impl World {
 
     /// Returns the cluster's size as a multiple of the usual three nodes. The numbers of tasks and faults scale with
     /// it.
-    pub(crate) fn crowd(&self) -> u32 {
+    pub(crate) fn scale_factor(&self) -> u32 {
         u32::try_from(self.nodes.len() / 3).unwrap_or(u32::MAX).max(1)
     }
 
     /// Returns the true virtual wall-clock time.
-    fn wall(&self) -> Timestamp {
+    fn wall_time(&self) -> Timestamp {
         Timestamp(1_700_000_000_000_000_000).plus(self.queue.now())
     }
 
     /// Returns the wall-clock time on `node`.
-    pub(crate) fn wall_of(&self, node: usize) -> Timestamp {
-        self.nodes[node].clock.shows(self.wall())
+    pub(crate) fn node_wall_time(&self, node: usize) -> Timestamp {
+        self.nodes[node].clock.wall_time(self.wall_time())
     }
 
     /// Returns the wall-clock time on the leader.
-    pub(crate) fn wall_of_leader(&self) -> Timestamp {
-        clock::shown(self.wall(), self.manager.ahead)
+    pub(crate) fn leader_wall_time(&self) -> Timestamp {
+        clock::skewed(self.wall_time(), self.manager.skew_secs)
     }
 
     /// Records an invariant violation. Only the first one is kept.
-    pub(crate) fn violate(&mut self, what: String) {
+    pub(crate) fn record_violation(&mut self, reason: String) {
         if self.violation.is_none() {
-            self.trace.note(self.queue.now(), format!("VIOLATION {what}"));
-            self.violation = Some(what);
+            self.trace.record(self.queue.now(), format!("VIOLATION {reason}"));
+            self.violation = Some(reason);
         }
     }
 

@@ -5,17 +5,19 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use agent::health::Check;
-use agent::task::{Event as TaskEvent, Goal, Hooks, Machine, Now, Policy, Saved, Stage};
+use agent::task::{
+    ContainerState, DesiredState, Event as TaskEvent, HookCounts, Now, PersistedState, Policy, StateMachine,
+};
 use agent::worker::{self, Action, Observed, ObservedContainer, first_revision};
 use model::{
-    Assignments, AttachmentSpec, ContainerId, ContainerStatus, NodeId, RunIntent, ServiceId, Task, TaskId, TaskState,
+    Assignments, AttachmentSpec, ContainerId, ContainerStatus, NodeId, RunRequest, ServiceId, Task, TaskId, TaskState,
     TaskStatus, Timestamp,
 };
 
 use super::World;
 use super::clock::Clock;
 use super::executor::Shim;
-use crate::event::{Event, short};
+use crate::event::{Event, short_id};
 use crate::invariants::{ports, volumes};
 use crate::mutant::Mutant;
 use crate::random::Random;
@@ -25,20 +27,20 @@ use crate::random::Random;
 pub struct Node {
     pub id: NodeId,
     /// A counter that increases each time the daemon is killed.
-    pub life: u64,
+    pub incarnation: u64,
     pub alive: bool,
     /// Whether the node is partitioned from the managers.
     pub partitioned: bool,
     /// The time since which the daemon has been running and reachable.
     pub reachable_since: Option<Duration>,
     /// The container database. Survives daemon restarts.
-    pub containers: BTreeMap<ContainerId, Record>,
+    pub containers: BTreeMap<ContainerId, ContainerRecord>,
     /// The shims and their exit records. They survive daemon restarts.
     pub shims: BTreeMap<ContainerId, Shim>,
     /// The tasks to which new connections are routed. This is kernel state, so it survives daemon restarts.
-    pub balanced: BTreeSet<TaskId>,
+    pub backends: BTreeSet<TaskId>,
     /// The last assignments received. They survive daemon restarts.
-    pub kept: Option<Assignments>,
+    pub saved_assignments: Option<Assignments>,
     /// The expiry time of the node's lease for singletons. It survives daemon restarts, and the shims can read it.
     pub lease: Duration,
     /// The node's named volumes, which are never removed.
@@ -49,16 +51,16 @@ pub struct Node {
 
 /// A container's persisted record.
 #[derive(Debug, Clone)]
-pub struct Record {
+pub struct ContainerRecord {
     pub name: String,
     pub task: TaskId,
     pub service: ServiceId,
     pub slot: u32,
     /// The fencing token, if the container is a singleton.
-    pub fence: Option<u64>,
+    pub fencing_token: Option<u64>,
     pub spec: model::ContainerSpec,
-    pub intent: RunIntent,
-    pub life: Saved,
+    pub intent: RunRequest,
+    pub persisted: PersistedState,
     pub status: TaskStatus,
     /// The networks that the container is attached to.
     pub networks: Vec<AttachmentSpec>,
@@ -71,7 +73,7 @@ pub struct Record {
     /// The number of times that the container has actually been started.
     pub runs: u64,
     /// The number of times that a user has requested another run.
-    pub asked: u64,
+    pub requested_runs: u64,
 }
 
 /// A daemon's in-memory state.
@@ -79,12 +81,12 @@ pub struct Record {
 pub struct Daemon {
     pub session: Option<u64>,
     pub assignments: Option<Assignments>,
-    pub machines: BTreeMap<ContainerId, Machine>,
+    pub machines: BTreeMap<ContainerId, StateMachine>,
     /// The last statuses of tasks that have no container.
     pub reports: BTreeMap<TaskId, TaskStatus>,
     /// The last status revision sent on the current session, per task.
-    pub told: BTreeMap<TaskId, u64>,
-    pub tell_due: bool,
+    pub sent_revisions: BTreeMap<TaskId, u64>,
+    pub report_due: bool,
     reconcile_due: bool,
     tick_at: Option<Duration>,
 }
@@ -92,16 +94,16 @@ pub struct Daemon {
 impl Node {
     pub fn new(random: &mut Random) -> Self {
         Self {
-            id: NodeId::from_random(random.bits()),
+            id: NodeId::from_random(random.next_u128()),
             clock: Clock::new(random),
-            life: 1,
+            incarnation: 1,
             alive: false,
             partitioned: false,
             reachable_since: None,
             containers: BTreeMap::new(),
             shims: BTreeMap::new(),
-            balanced: BTreeSet::new(),
-            kept: None,
+            backends: BTreeSet::new(),
+            saved_assignments: None,
             lease: Duration::ZERO,
             volumes: BTreeSet::new(),
             daemon: Daemon::default(),
@@ -109,12 +111,12 @@ impl Node {
     }
 
     pub fn observed(&self, now: Duration) -> Observed {
-        let container = |(id, record): (&ContainerId, &Record)| {
+        let container = |(id, record): (&ContainerId, &ContainerRecord)| {
             let machine = self.daemon.machines.get(id)?;
-            let at_rest = !machine.is_active();
+            let is_idle = !machine.is_active();
             let (name, task, intent) = (record.name.clone(), Some(record.task), record.intent);
-            let goal = machine.goal();
-            Some((*id, ObservedContainer { name, task, goal, intent, at_rest, keeps_volumes: false }))
+            let desired_state = machine.desired_state();
+            Some((*id, ObservedContainer { name, task, desired_state, intent, is_idle, keeps_volumes: false }))
         };
         Observed {
             containers: self.containers.iter().filter_map(container).collect(),
@@ -129,9 +131,9 @@ impl Node {
         of_containers.chain(self.daemon.reports.iter().map(|(task, status)| (*task, status)))
     }
 
-    pub fn untold(&self) -> Vec<(TaskId, TaskStatus)> {
+    pub fn unsent_statuses(&self) -> Vec<(TaskId, TaskStatus)> {
         let new = |(task, status): &(TaskId, &TaskStatus)| {
-            self.daemon.told.get(task).is_none_or(|told| *told < status.revision)
+            self.daemon.sent_revisions.get(task).is_none_or(|sent| *sent < status.revision)
         };
         self.statuses().filter(new).map(|(task, status)| (task, status.clone())).collect()
     }
@@ -142,17 +144,17 @@ fn policy(spec: &model::ContainerSpec) -> Policy {
         restart: spec.restart.clone(),
         stop_signal: 15,
         grace: spec.stop_grace(),
-        health: Check::of(spec.healthcheck.as_ref(), None, &[]),
-        hooks: Hooks::of(spec, true),
+        health: Check::resolve(spec.healthcheck.as_ref(), None, &[]),
+        hooks: HookCounts::from_spec(spec, true),
         auto_remove: false,
         standalone: false,
     }
 }
 
-fn status(id: ContainerId, machine: &Machine) -> TaskStatus {
+fn status(id: ContainerId, machine: &StateMachine) -> TaskStatus {
     let exit = machine.last_exit();
-    let (pid, started_at) = match machine.stage() {
-        Stage::Running { pid, started_at } => (Some(pid), started_at),
+    let (pid, started_at) = match machine.state() {
+        ContainerState::Running { pid, started_at } => (Some(pid), started_at),
         _ => (None, exit.map_or(Timestamp::NEVER, |exit| exit.started_at)),
     };
     let container = ContainerStatus {
@@ -173,33 +175,33 @@ fn status(id: ContainerId, machine: &Machine) -> TaskStatus {
 }
 
 impl World {
-    pub(super) fn lives(&self, node: usize, life: u64) -> bool {
-        self.nodes[node].alive && self.nodes[node].life == life
+    pub(super) fn is_current_daemon(&self, node: usize, incarnation: u64) -> bool {
+        self.nodes[node].alive && self.nodes[node].incarnation == incarnation
     }
 
     fn time(&self, node: usize) -> Now {
-        Now { monotonic: self.nodes[node].clock.counts(self.queue.now()), wall: self.wall_of(node) }
+        Now { monotonic: self.nodes[node].clock.to_local(self.queue.now()), wall: self.node_wall_time(node) }
     }
 
     /// Starts the node's daemon, which recovers the existing containers.
-    pub(super) fn boot(&mut self, node: usize, life: u64) {
+    pub(super) fn boot(&mut self, node: usize, incarnation: u64) {
         let agent = &mut self.nodes[node];
-        if agent.alive || agent.life != life {
+        if agent.alive || agent.incarnation != incarnation {
             return;
         }
         agent.alive = true;
-        agent.daemon = Daemon { assignments: agent.kept.clone(), ..Daemon::default() };
-        self.reach(node);
-        self.queue.after(Duration::from_millis(20), Event::Connect { node, life });
+        agent.daemon = Daemon { assignments: agent.saved_assignments.clone(), ..Daemon::default() };
+        self.update_reachability(node);
+        self.queue.after(Duration::from_millis(20), Event::Connect { node, incarnation });
         let found: Vec<ContainerId> = self.nodes[node].containers.keys().copied().collect();
         for id in found {
             self.recover(node, id);
         }
-        self.reconcile_soon(node);
+        self.schedule_reconcile(node);
     }
 
     /// Updates `reachable_since` after the node's daemon or network state has changed.
-    pub(super) fn reach(&mut self, node: usize) {
+    pub(super) fn update_reachability(&mut self, node: usize) {
         let (now, node) = (self.queue.now(), &mut self.nodes[node]);
         node.reachable_since = (node.alive && !node.partitioned).then(|| node.reachable_since.unwrap_or(now));
     }
@@ -212,105 +214,105 @@ impl World {
         let Some(record) = agent.containers.get_mut(&id) else { return };
         // Skip past any revisions that the previous daemon sent but did not persist.
         record.status.revision += 1 << 20;
-        if record.fence.is_some() && record.life.goal == Goal::Run && agent.lease <= now {
-            record.life.goal = Goal::Hold;
+        if record.fencing_token.is_some() && record.persisted.desired_state == DesiredState::Run && agent.lease <= now {
+            record.persisted.desired_state = DesiredState::AwaitLease;
         }
         let shim = agent.shims.get(&id).filter(|_| !forgets).cloned();
-        agent.daemon.machines.insert(id, Machine::resume(policy(&record.spec), record.life.clone()));
+        agent.daemon.machines.insert(id, StateMachine::resume(policy(&record.spec), record.persisted.clone()));
         match shim {
             Some(Shim { generation, exit: Some(exit), .. }) => {
-                self.happened(node, id, TaskEvent::Exited { generation, exit });
+                self.on_container_event(node, id, TaskEvent::Exited { generation, exit });
             }
             Some(Shim { generation, pid, started_at, .. }) => {
-                self.happened(node, id, TaskEvent::Started { generation, pid, started_at });
+                self.on_container_event(node, id, TaskEvent::Started { generation, pid, started_at });
             }
             None => {}
         }
-        self.happened(node, id, TaskEvent::Tick);
+        self.on_container_event(node, id, TaskEvent::Tick);
     }
 
     /// Kills the node's daemon for a random time.
-    pub(super) fn kill(&mut self, node: usize) {
+    pub(super) fn kill_daemon(&mut self, node: usize) {
         // Lease enforcement falls to the shims only if the daemon is down for longer than a lease.
-        let most = if self.mutant == Some(Mutant::OutlivesLease) { 30_000 } else { 8_000 };
-        let away = self.random.millis(50, most);
-        self.kill_for(node, away);
+        let max_ms = if self.mutant == Some(Mutant::OutlivesLease) { 30_000 } else { 8_000 };
+        let downtime = self.random.millis(50, max_ms);
+        self.kill_daemon_for(node, downtime);
     }
 
-    /// Kills the node's daemon and restarts it after `away`.
-    pub(super) fn kill_for(&mut self, node: usize, away: Duration) {
+    /// Kills the node's daemon and restarts it after `downtime`.
+    pub(super) fn kill_daemon_for(&mut self, node: usize, downtime: Duration) {
         self.manager.sessions.remove(&node);
         let agent = &mut self.nodes[node];
         if !agent.alive {
             return;
         }
         agent.alive = false;
-        agent.life += 1;
+        agent.incarnation += 1;
         agent.daemon = Daemon::default();
-        let life = agent.life;
-        self.reach(node);
-        self.queue.after(away, Event::Boot { node, life });
+        let incarnation = agent.incarnation;
+        self.update_reachability(node);
+        self.queue.after(downtime, Event::Boot { node, incarnation });
     }
 
     /// Applies a lease renewal from the manager.
-    pub(super) fn renew(&mut self, node: usize, session: u64, until: Duration) {
+    pub(super) fn renew_lease(&mut self, node: usize, session: u64, until: Duration) {
         let agent = &mut self.nodes[node];
         if agent.daemon.session != Some(session) || until <= agent.lease {
             return;
         }
         agent.lease = until;
-        self.reconcile_soon(node);
-        let life = self.nodes[node].life;
-        self.queue.at(until, Event::Reconcile { node, life });
+        self.schedule_reconcile(node);
+        let incarnation = self.nodes[node].incarnation;
+        self.queue.at(until, Event::Reconcile { node, incarnation });
     }
 
     /// Puts a singleton on hold if the node's lease has expired, so that it starts again with the next lease.
     pub(super) fn hold_without_lease(&mut self, node: usize, id: ContainerId) {
         let (agent, now) = (&self.nodes[node], self.queue.now());
-        let is_leased = agent.containers.get(&id).is_some_and(|record| record.fence.is_some());
-        let runs = agent.daemon.machines.get(&id).is_some_and(|machine| machine.goal() == Goal::Run);
+        let is_leased = agent.containers.get(&id).is_some_and(|record| record.fencing_token.is_some());
+        let runs = agent.daemon.machines.get(&id).is_some_and(|machine| machine.desired_state() == DesiredState::Run);
         if is_leased && agent.lease <= now && runs {
-            self.happened(node, id, TaskEvent::Goal(Goal::Hold));
+            self.on_container_event(node, id, TaskEvent::SetDesiredState(DesiredState::AwaitLease));
         }
     }
 
     /// Feeds `event` to a container's state machine and schedules the resulting actions.
-    pub(super) fn happened(&mut self, node: usize, id: ContainerId, event: TaskEvent) {
+    pub(super) fn on_container_event(&mut self, node: usize, id: ContainerId, event: TaskEvent) {
         let event = match self.mutant {
-            Some(mutant) => mutant.event(event),
+            Some(mutant) => mutant.mutate_event(event),
             None => Some(event),
         };
-        let (now, life) = (self.time(node), self.nodes[node].life);
+        let (now, incarnation) = (self.time(node), self.nodes[node].incarnation);
         let Some(event) = event else { return };
         let agent = &mut self.nodes[node];
         let Some(machine) = agent.daemon.machines.get_mut(&id) else { return };
         let actions = machine.step(event, now);
-        let gone = machine.stage() == Stage::Removed;
+        let is_removed = machine.state() == ContainerState::Removed;
         self.save(node, id);
-        if gone && let Some(record) = self.nodes[node].containers.remove(&id) {
+        if is_removed && let Some(record) = self.nodes[node].containers.remove(&id) {
             let agent = &mut self.nodes[node];
             agent.daemon.machines.remove(&id);
             agent.daemon.reports.insert(record.task, record.status);
         }
         for action in actions {
             let delay = self.random.millis(0, 3);
-            self.queue.after(delay, Event::Perform { node, life, container: id, action });
+            self.queue.after(delay, Event::Execute { node, incarnation, container: id, action });
         }
-        self.tell_soon(node);
-        self.reconcile_soon(node);
-        self.tick_soon(node);
+        self.schedule_report(node);
+        self.schedule_reconcile(node);
+        self.schedule_tick(node);
     }
 
     /// Updates the container's persisted record and task status from its state machine.
     fn save(&mut self, node: usize, id: ContainerId) {
-        let (wall, early) = (self.wall_of(node), self.mutant == Some(Mutant::ReportsEarly));
+        let (wall, early) = (self.node_wall_time(node), self.mutant == Some(Mutant::ReportsEarly));
         let agent = &mut self.nodes[node];
         let (Some(machine), Some(record)) = (agent.daemon.machines.get(&id), agent.containers.get_mut(&id)) else {
             return;
         };
-        record.life = machine.save();
+        record.persisted = machine.save();
         let mut next = status(id, machine);
-        if early && machine.is_ending() {
+        if early && machine.is_stopping() {
             next.state = TaskState::Shutdown;
         }
         (next.revision, next.at) = (record.status.revision, record.status.at);
@@ -319,30 +321,30 @@ impl World {
         }
     }
 
-    pub(super) fn tell_soon(&mut self, node: usize) {
+    pub(super) fn schedule_report(&mut self, node: usize) {
         let agent = &mut self.nodes[node];
-        if agent.alive && !std::mem::replace(&mut agent.daemon.tell_due, true) {
-            self.queue.after(Duration::from_millis(5), Event::Tell { node, life: agent.life });
+        if agent.alive && !std::mem::replace(&mut agent.daemon.report_due, true) {
+            self.queue.after(Duration::from_millis(5), Event::SendStatuses { node, incarnation: agent.incarnation });
         }
     }
 
-    pub(super) fn reconcile_soon(&mut self, node: usize) {
+    pub(super) fn schedule_reconcile(&mut self, node: usize) {
         let agent = &mut self.nodes[node];
         if agent.alive
             && agent.daemon.assignments.is_some()
             && !std::mem::replace(&mut agent.daemon.reconcile_due, true)
         {
-            self.queue.after(Duration::from_millis(2), Event::Reconcile { node, life: agent.life });
+            self.queue.after(Duration::from_millis(2), Event::Reconcile { node, incarnation: agent.incarnation });
         }
     }
 
-    fn tick_soon(&mut self, node: usize) {
+    fn schedule_tick(&mut self, node: usize) {
         let agent = &mut self.nodes[node];
-        let Some(at) = agent.daemon.machines.values().filter_map(Machine::deadline).min() else { return };
-        let at = agent.clock.takes(at);
+        let Some(at) = agent.daemon.machines.values().filter_map(StateMachine::deadline).min() else { return };
+        let at = agent.clock.to_real(at);
         if agent.daemon.tick_at.is_none_or(|sooner| at < sooner) {
             agent.daemon.tick_at = Some(at);
-            self.queue.at(at, Event::Tick { node, life: agent.life });
+            self.queue.at(at, Event::Tick { node, incarnation: agent.incarnation });
         }
     }
 
@@ -350,13 +352,13 @@ impl World {
         let now = self.time(node).monotonic;
         let daemon = &mut self.nodes[node].daemon;
         daemon.tick_at = None;
-        let is_due = |machine: &Machine| machine.deadline().is_some_and(|at| at <= now);
+        let is_due = |machine: &StateMachine| machine.deadline().is_some_and(|at| at <= now);
         let due: Vec<ContainerId> =
             daemon.machines.iter().filter(|(_, machine)| is_due(machine)).map(|(id, _)| *id).collect();
         for id in due {
-            self.happened(node, id, TaskEvent::Tick);
+            self.on_container_event(node, id, TaskEvent::Tick);
         }
-        self.tick_soon(node);
+        self.schedule_tick(node);
     }
 
     pub(super) fn reconcile(&mut self, node: usize) {
@@ -366,27 +368,27 @@ impl World {
         let Some(assignments) = agent.daemon.assignments.take() else { return };
         let mut actions = worker::reconcile(&assignments, &agent.observed(now));
         if let Some(mutant) = self.mutant {
-            mutant.reconcile(&mut actions);
+            mutant.mutate_actions(&mut actions);
         }
-        let (life, acted) = (agent.life, !actions.is_empty());
+        let (incarnation, acted) = (agent.incarnation, !actions.is_empty());
         for action in actions {
-            self.trace.note(self.queue.now(), format!("  node {node} {action:?}"));
-            self.carry_out(node, &assignments, action);
+            self.trace.record(self.queue.now(), format!("  node {node} {action:?}"));
+            self.apply_action(node, &assignments, action);
             if self.chaos && self.random.below(400) == 0 {
-                self.trace.note(self.queue.now(), "killed between two actions");
-                self.kill(node);
+                self.trace.record(self.queue.now(), "killed between two actions");
+                self.kill_daemon(node);
             }
-            if !self.lives(node, life) {
+            if !self.is_current_daemon(node, incarnation) {
                 return;
             }
         }
         self.nodes[node].daemon.assignments = Some(assignments);
         if acted {
-            self.reconcile_soon(node);
+            self.schedule_reconcile(node);
         }
     }
 
-    fn carry_out(&mut self, node: usize, assignments: &Assignments, action: Action) {
+    fn apply_action(&mut self, node: usize, assignments: &Assignments, action: Action) {
         match action {
             Action::Create(task) => {
                 if let Some(task) = assignments.tasks.get(&task) {
@@ -398,17 +400,19 @@ impl World {
                     self.adopt(node, task, container);
                 }
             }
-            Action::SetGoal { container, goal } => self.happened(node, container, TaskEvent::Goal(goal)),
-            Action::SetIntent { container, intent } => self.intend(node, container, intent),
+            Action::SetDesiredState { container, desired_state } => {
+                self.on_container_event(node, container, TaskEvent::SetDesiredState(desired_state))
+            }
+            Action::SetRunRequest { container, intent } => self.set_intent(node, container, intent),
             Action::ReportShutdown(task) => {
                 let Some(task) = assignments.tasks.get(&task) else { return };
-                let at = self.wall_of(node);
+                let at = self.node_wall_time(node);
                 let revision = first_revision(task, at);
                 let status = TaskStatus { state: TaskState::Shutdown, revision, at, ..TaskStatus::default() };
                 self.nodes[node].daemon.reports.insert(task.id, status);
-                self.tell_soon(node);
+                self.schedule_report(node);
             }
-            Action::Forget(task) => {
+            Action::DropReport(task) => {
                 self.nodes[node].daemon.reports.remove(&task);
             }
         }
@@ -417,79 +421,79 @@ impl World {
     fn create(&mut self, node: usize, assignments: &Assignments, task: &Task) {
         let secrets = &task.spec.container.secrets;
         if secrets.iter().any(|file| file.id.is_none_or(|id| !assignments.secrets.contains_key(&id))) {
-            self.violate(format!("task {} is assigned without its secret", short(&task.id)));
+            self.record_violation(format!("task {} is assigned without its secret", short_id(&task.id)));
         }
         let mut bits = [0; 32];
         for chunk in bits.chunks_mut(8) {
-            chunk.copy_from_slice(&self.random.word().to_le_bytes());
+            chunk.copy_from_slice(&self.random.next_u64().to_le_bytes());
         }
         let id = ContainerId::from_random(bits);
-        let goal = worker::goal_of(task, self.queue.now() < self.nodes[node].lease);
-        let life = Saved {
-            goal: self.mutant.map_or(goal, |mutant| mutant.goal(goal)),
-            reached: TaskState::Accepted,
+        let goal = worker::desired_state_of(task, self.queue.now() < self.nodes[node].lease);
+        let persisted = PersistedState {
+            desired_state: self.mutant.map_or(goal, |mutant| mutant.mutate_goal(goal)),
+            task_state: TaskState::Accepted,
             stopped: task.intent.stopped,
             restarts_done: task.intent.restarts,
-            ..Saved::default()
+            ..PersistedState::default()
         };
-        let machine = Machine::resume(policy(&task.spec.container), life.clone());
+        let machine = StateMachine::resume(policy(&task.spec.container), persisted.clone());
         let service = self.state().services.get(&task.service);
-        let record = Record {
+        let record = ContainerRecord {
             name: task.name.clone(),
             task: task.id,
             service: task.service,
             slot: task.slot,
-            fence: task.fence,
+            fencing_token: task.fencing_token,
             spec: task.spec.container.clone(),
             intent: task.intent,
-            life,
-            status: TaskStatus { revision: first_revision(task, self.wall_of(node)), ..TaskStatus::default() },
+            persisted,
+            status: TaskStatus { revision: first_revision(task, self.node_wall_time(node)), ..TaskStatus::default() },
             networks: task.spec.network.attachments().to_vec(),
             addresses: Vec::new(),
-            ports: service.map(ports::of_host).unwrap_or_default(),
+            ports: service.map(ports::host_ports).unwrap_or_default(),
             is_job: service.is_some_and(|service| service.spec.mode.is_job()),
             runs: 0,
-            asked: 0,
+            requested_runs: 0,
         };
         let volumes: Vec<String> = volumes::named(&record.spec).cloned().collect();
         let agent = &mut self.nodes[node];
         if agent.containers.values().any(|other| other.name == record.name) {
-            self.violate(format!("two containers are named {}", record.name));
+            self.record_violation(format!("two containers are named {}", record.name));
             return;
         }
         agent.containers.insert(id, record);
         agent.daemon.machines.insert(id, machine);
         agent.volumes.extend(volumes);
-        self.describe_soon(node);
-        self.happened(node, id, TaskEvent::Tick);
+        self.schedule_description(node);
+        self.on_container_event(node, id, TaskEvent::Tick);
     }
 
     /// Lets `task` adopt the container of its predecessor.
     fn adopt(&mut self, node: usize, task: &Task, id: ContainerId) {
         let agent = &mut self.nodes[node];
         let Some(record) = agent.containers.get_mut(&id) else { return };
-        record.asked += 1;
-        record.fence = task.fence;
+        record.requested_runs += 1;
+        record.fencing_token = task.fencing_token;
         let before = std::mem::replace(&mut record.task, task.id);
         let status = std::mem::take(&mut record.status);
         record.intent = task.intent;
         agent.daemon.reports.insert(before, status);
-        self.happened(node, id, TaskEvent::Adopted { restarts: task.intent.restarts });
+        self.on_container_event(node, id, TaskEvent::Adopted { restarts: task.intent.restarts });
         if task.intent.stopped {
-            self.happened(node, id, TaskEvent::Stop(Default::default()));
+            self.on_container_event(node, id, TaskEvent::Stop(Default::default()));
         }
         let leased = self.queue.now() < self.nodes[node].lease;
-        self.happened(node, id, TaskEvent::Goal(worker::goal_of(task, leased)));
+        self.on_container_event(node, id, TaskEvent::SetDesiredState(worker::desired_state_of(task, leased)));
     }
 
-    fn intend(&mut self, node: usize, id: ContainerId, intent: RunIntent) {
+    fn set_intent(&mut self, node: usize, id: ContainerId, intent: RunRequest) {
         let agent = &mut self.nodes[node];
         let (Some(record), Some(machine)) = (agent.containers.get_mut(&id), agent.daemon.machines.get(&id)) else {
             return;
         };
-        record.asked += 1;
+        record.requested_runs += 1;
         let before = std::mem::replace(&mut record.intent, intent);
-        let event = TaskEvent::of_intent(before, intent, machine.restarts_done());
-        event.into_iter().for_each(|event| self.happened(node, id, event));
+        let event = TaskEvent::from_run_request(before, intent, machine.restarts_done());
+        event.into_iter().for_each(|event| self.on_container_event(node, id, event));
     }
 }

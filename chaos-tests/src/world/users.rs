@@ -12,27 +12,28 @@ use crate::stacks;
 
 const NAMES: [&str; 3] = ["shop", "blog", "jobs"];
 /// The maximum number of users. Beyond this, larger clusters get larger services instead.
-const USERS: u32 = 16;
+const MAX_USERS: u32 = 16;
 
 impl World {
-    fn users(&self) -> u32 {
-        self.crowd().min(USERS)
+    fn user_count(&self) -> u32 {
+        self.scale_factor().min(MAX_USERS)
     }
 
-    pub(super) fn user(&mut self) {
+    pub(super) fn user_action(&mut self) {
         if !self.chaos {
             return;
         }
-        let delay = self.random.millis(500, 6000) / self.users();
+        let delay = self.random.millis(500, 6000) / self.user_count();
         self.queue.after(delay, Event::User);
         if self.random.chance(10) {
-            return self.tend();
+            return self.update_random_node();
         }
-        let (kind, number) = (self.random.pick(&NAMES).unwrap_or_default(), self.random.below(self.users().into()));
+        let (kind, number) =
+            (self.random.pick(&NAMES).unwrap_or_default(), self.random.below(self.user_count().into()));
         let name = &format!("{kind}{number}");
         let command = match self.random.below(10) {
             _ if !self.stacks.contains_key(name) => {
-                self.declare(name);
+                self.generate_stack(name);
                 self.apply_stack(name, Recreate::Changed)
             }
             0..3 => {
@@ -47,26 +48,26 @@ impl World {
                 Some(Command::RemoveStack { stack: name.into(), services: Vec::new() })
             }
             5 => {
-                self.declare(name);
+                self.generate_stack(name);
                 self.apply_stack(name, Recreate::Changed)
             }
-            6..8 => self.intent(IntentAction::Stop),
-            8 => self.intent(IntentAction::Start),
-            _ => self.intent(IntentAction::Restart),
+            6..8 => self.intent_command(IntentAction::Stop),
+            8 => self.intent_command(IntentAction::Start),
+            _ => self.intent_command(IntentAction::Restart),
         };
         if let Some(command) = command {
             self.propose(Author::User, vec![command]);
         }
     }
 
-    fn declare(&mut self, name: &str) {
-        let crowd = self.users();
-        let stack = stacks::stack(name, crowd, &mut self.random);
+    fn generate_stack(&mut self, name: &str) {
+        let users = self.user_count();
+        let stack = stacks::stack(name, users, &mut self.random);
         self.stacks.insert(name.into(), stack);
     }
 
     /// Simulates an operator who changes the availability or the zone label of a random node.
-    fn tend(&mut self) {
+    fn update_random_node(&mut self) {
         let nodes: Vec<NodeId> = self.manager.state.nodes.keys().copied().collect();
         if self.random.chance(40) {
             let zone = self.random.pick(&["a", "b"]).unwrap_or_default().to_owned();
@@ -87,14 +88,14 @@ impl World {
 
     fn update_node(&mut self, node: NodeId, change: impl FnOnce(&mut NodeSpec)) {
         let Some(known) = self.manager.state.nodes.get(&node) else { return };
-        let (mut spec, seen) = (known.spec.clone(), known.meta.version);
+        let (mut spec, expected_version) = (known.spec.clone(), known.meta.version);
         change(&mut spec);
-        self.commit(Author::User, vec![Command::UpdateNode { node, spec, seen }]);
+        self.commit(Author::User, vec![Command::UpdateNode { node, spec, expected_version }]);
     }
 
     fn apply_stack(&mut self, name: &str, recreate: Recreate) -> Option<Command> {
-        let stack = stacks::enlarged(self.stacks.get(name)?.clone(), self.crowd() / self.users());
-        let (start_stopped, ids) = (self.random.chance(70), IdSource::new(self.random.bits()));
+        let stack = stacks::scaled(self.stacks.get(name)?.clone(), self.scale_factor() / self.user_count());
+        let (start_stopped, ids) = (self.random.chance(70), IdSource::new(self.random.next_u128()));
         Some(Command::ApplyStack(Box::new(ApplyStack {
             stack,
             recreate,
@@ -104,13 +105,13 @@ impl World {
             force: Vec::new(),
             renew_volumes: false,
             keep_replicas: Vec::new(),
-            seen: None,
+            expected_version: None,
             ids,
         })))
     }
 
     /// Returns a command that applies `action` to one random task, or to all tasks of its service.
-    fn intent(&mut self, action: IntentAction) -> Option<Command> {
+    fn intent_command(&mut self, action: IntentAction) -> Option<Command> {
         let all: Vec<TaskId> = self.manager.state.tasks.in_order().map(|task| task.id).collect();
         let task = self.random.pick(&all)?;
         let service = self.manager.state.tasks.get(&task)?.service;
@@ -118,7 +119,7 @@ impl World {
             true => vec![task],
             false => self.manager.state.tasks_of(service).map(|task| task.id).collect(),
         };
-        Some(Command::SetIntent { tasks, action, ids: IdSource::new(self.random.bits()) })
+        Some(Command::SetIntent { tasks, action, ids: IdSource::new(self.random.next_u128()) })
     }
 
     /// Removes all stacks.

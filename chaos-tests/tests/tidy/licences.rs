@@ -49,49 +49,49 @@ fn allowed() -> Vec<String> {
 /// Returns whether an SPDX expression is satisfied by the `allowed` licences. `/` is legacy syntax for `OR`.
 fn is_allowed(expression: &str, allowed: &[String]) -> bool {
     let spaced = expression.replace('/', " OR ").replace('(', " ( ").replace(')', " ) ");
-    let words: Vec<&str> = spaced.split_whitespace().collect();
+    let tokens: Vec<&str> = spaced.split_whitespace().collect();
     let mut at = 0;
-    let value = alternatives(&words, &mut at, allowed);
-    assert_eq!(at, words.len(), "{expression} is not a valid SPDX expression");
+    let value = alternatives(&tokens, &mut at, allowed);
+    assert_eq!(at, tokens.len(), "{expression} is not a valid SPDX expression");
     value
 }
 
-fn alternatives(words: &[&str], at: &mut usize, allowed: &[String]) -> bool {
-    let mut value = conjunction(words, at, allowed);
-    while words.get(*at) == Some(&"OR") {
+fn alternatives(tokens: &[&str], at: &mut usize, allowed: &[String]) -> bool {
+    let mut value = conjunction(tokens, at, allowed);
+    while tokens.get(*at) == Some(&"OR") {
         *at += 1;
-        value |= conjunction(words, at, allowed);
+        value |= conjunction(tokens, at, allowed);
     }
     value
 }
 
-fn conjunction(words: &[&str], at: &mut usize, allowed: &[String]) -> bool {
-    let mut value = licence(words, at, allowed);
-    while words.get(*at) == Some(&"AND") {
+fn conjunction(tokens: &[&str], at: &mut usize, allowed: &[String]) -> bool {
+    let mut value = licence(tokens, at, allowed);
+    while tokens.get(*at) == Some(&"AND") {
         *at += 1;
-        value &= licence(words, at, allowed);
+        value &= licence(tokens, at, allowed);
     }
     value
 }
 
-fn licence(words: &[&str], at: &mut usize, allowed: &[String]) -> bool {
-    if words.get(*at) == Some(&"(") {
+fn licence(tokens: &[&str], at: &mut usize, allowed: &[String]) -> bool {
+    if tokens.get(*at) == Some(&"(") {
         *at += 1;
-        let value = alternatives(words, at, allowed);
+        let value = alternatives(tokens, at, allowed);
         *at += 1;
         return value;
     }
-    let mut name = words.get(*at).copied().unwrap_or_default().trim_end_matches('+').to_owned();
+    let mut name = tokens.get(*at).copied().unwrap_or_default().trim_end_matches('+').to_owned();
     *at += 1;
-    if words.get(*at) == Some(&"WITH") {
-        name = format!("{name} WITH {}", words.get(*at + 1).copied().unwrap_or_default());
+    if tokens.get(*at) == Some(&"WITH") {
+        name = format!("{name} WITH {}", tokens.get(*at + 1).copied().unwrap_or_default());
         *at += 2;
     }
     allowed.contains(&name)
 }
 
 #[test]
-fn expressions_are_read_as_spdx_says() {
+fn spdx_expressions_are_evaluated_correctly() {
     let allowed = ["MIT".to_owned(), "Zlib".to_owned(), "Apache-2.0 WITH LLVM-exception".to_owned()];
     for (expression, expected) in [
         ("MIT", true),

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::source::{crates, place};
+use super::source::{crates, location};
 
 /// The workspace crates that each crate may depend on. `manager` and `agent` communicate only through the API. Only the
 /// agent drives `net` and `image`. The shim is the parent of every container and depends only on `model`. `cli` wires
@@ -27,20 +27,20 @@ const ALLOWED_IN_TESTS: &[(&str, &str)] = &[("agent", "shim")];
 
 pub fn violations() -> Vec<String> {
     let mut found = Vec::new();
-    let rooms: Vec<&str> = ALLOWED.iter().map(|(room, _)| *room).collect();
+    let members: Vec<&str> = ALLOWED.iter().map(|(member, _)| *member).collect();
     for krate in crates() {
         let name = krate.file_name().unwrap().to_string_lossy().into_owned();
         let manifest = krate.join("Cargo.toml");
-        let Some((_, allowed)) = ALLOWED.iter().find(|(room, _)| *room == name) else {
-            found.push(format!("{}: this crate is not listed in ALLOWED", place(&manifest, 1)));
+        let Some((_, allowed)) = ALLOWED.iter().find(|(member, _)| *member == name) else {
+            found.push(format!("{}: this crate is not listed in ALLOWED", location(&manifest, 1)));
             continue;
         };
-        for (line, dependency, of_tests) in dependencies(&fs::read_to_string(&manifest).unwrap()) {
-            if of_tests && ALLOWED_IN_TESTS.contains(&(name.as_str(), dependency.as_str())) {
+        for (line, dependency, is_dev) in dependencies(&fs::read_to_string(&manifest).unwrap()) {
+            if is_dev && ALLOWED_IN_TESTS.contains(&(name.as_str(), dependency.as_str())) {
                 continue;
             }
-            if rooms.contains(&dependency.as_str()) && !allowed.contains(&dependency.as_str()) {
-                found.push(format!("{}: {name} must not depend on {dependency}", place(&manifest, line)));
+            if members.contains(&dependency.as_str()) && !allowed.contains(&dependency.as_str()) {
+                found.push(format!("{}: {name} must not depend on {dependency}", location(&manifest, line)));
             }
         }
     }
@@ -50,27 +50,26 @@ pub fn violations() -> Vec<String> {
 /// Returns the line number and name of every dependency in `manifest`, and whether it is a dev-dependency.
 fn dependencies(manifest: &str) -> Vec<(usize, String, bool)> {
     let mut found = Vec::new();
-    let (mut inside, mut of_tests) = (false, false);
+    let (mut inside, mut is_dev) = (false, false);
     for (index, line) in manifest.lines().map(str::trim).enumerate() {
         if let Some(section) = line.strip_prefix('[') {
             let section = section.trim_end_matches(']');
             inside = section.ends_with("dependencies");
-            of_tests = section.contains("dev-dependencies");
+            is_dev = section.contains("dev-dependencies");
             if let Some((_, name)) = section.split_once("dependencies.") {
-                found.push((index + 1, name.to_owned(), of_tests));
+                found.push((index + 1, name.to_owned(), is_dev));
             }
         } else if inside && !line.starts_with('#') {
             let name = line.split(['.', '=', ' ']).next().unwrap_or_default();
-            found.extend(Some(name).filter(|name| !name.is_empty()).map(|name| (index + 1, name.to_owned(), of_tests)));
+            found.extend(Some(name).filter(|name| !name.is_empty()).map(|name| (index + 1, name.to_owned(), is_dev)));
         }
     }
     found
 }
 
 #[test]
-fn dependencies_of_every_kind_are_seen() {
+fn parses_dependencies_from_every_section() {
     let text = "[package]\nname = \"x\"\n[dependencies]\na.workspace = true\nb = \"1\"\n[target.'cfg(unix)'.dev-dependencies.c]\nversion = \"1\"";
-    let names: Vec<(String, bool)> =
-        dependencies(text).into_iter().map(|(_, name, of_tests)| (name, of_tests)).collect();
+    let names: Vec<(String, bool)> = dependencies(text).into_iter().map(|(_, name, is_dev)| (name, is_dev)).collect();
     assert_eq!(names, [("a".into(), false), ("b".into(), false), ("c".into(), true)]);
 }

@@ -17,14 +17,14 @@ pub fn crates() -> Vec<PathBuf> {
     found
 }
 
-/// Returns every file below `directory` whose name ends with `ending`, sorted. A missing directory yields no files.
-pub fn files(directory: &Path, ending: &str) -> Vec<PathBuf> {
+/// Returns every file below `directory` whose name ends with `suffix`, sorted. A missing directory yields no files.
+pub fn files(directory: &Path, suffix: &str) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(directory) else { return Vec::new() };
     let mut found = Vec::new();
     for path in entries.map(|entry| entry.unwrap().path()) {
         if path.is_dir() {
-            found.extend(files(&path, ending));
-        } else if path.to_string_lossy().ends_with(ending) {
+            found.extend(files(&path, suffix));
+        } else if path.to_string_lossy().ends_with(suffix) {
             found.push(path);
         }
     }
@@ -34,16 +34,16 @@ pub fn files(directory: &Path, ending: &str) -> Vec<PathBuf> {
 
 /// Returns every Rust file of every crate: sources, tests, benchmarks, examples and build scripts.
 pub fn rust_files() -> Vec<PathBuf> {
-    let places = |krate: PathBuf| {
+    let crate_files = |krate: PathBuf| {
         let inner = ["src", "tests", "benches", "examples"].map(|name| krate.join(name));
         let build = Some(krate.join("build.rs")).filter(|path| path.is_file());
-        inner.into_iter().flat_map(|place| files(&place, ".rs")).chain(build).collect::<Vec<_>>()
+        inner.into_iter().flat_map(|dir| files(&dir, ".rs")).chain(build).collect::<Vec<_>>()
     };
-    crates().into_iter().flat_map(places).collect()
+    crates().into_iter().flat_map(crate_files).collect()
 }
 
 /// Formats a location as `path:line`, relative to the workspace root.
-pub fn place(path: &Path, line: usize) -> String {
+pub fn location(path: &Path, line: usize) -> String {
     format!("{}:{line}", path.strip_prefix(root()).unwrap_or(path).display())
 }
 
@@ -145,7 +145,7 @@ fn block_length(text: &str) -> usize {
 }
 
 #[test]
-fn comments_texts_and_tests_are_no_code() {
+fn comments_literals_and_tests_are_stripped() {
     let text = "a // std::fs\nr#\"std::fs\"#; '\"' 'x' 'b: \"\\\"std::fs\" /* std::fs */ r#type\n#[cfg(test)]\nmod t { fn f() { std::fs } }\nz";
     let code = without_tests(&blank(text));
     assert!(!code.contains("std::fs"), "{code}");

@@ -1,6 +1,6 @@
 //! The CLI prints text only through `cli/src/output/safe.rs`, which escapes control characters (ADR 48).
 
-use super::source::{code, files, place, root, without_tests};
+use super::source::{code, files, location, root, without_tests};
 
 /// Ways to write to the standard streams directly. `eprintln!` is not listed, because the CLI redefines it to escape
 /// its output.
@@ -40,11 +40,9 @@ pub fn violations() -> Vec<String> {
         }
         let code = without_tests(&code(&path));
         let raw = code.lines().enumerate().filter(|(_, line)| is_raw(line));
-        found.extend(
-            raw.map(|(index, _)| {
-                format!("{}: print with format::write, eprintln! or SafeText", place(&path, index + 1))
-            }),
-        );
+        found.extend(raw.map(|(index, _)| {
+            format!("{}: print with format::write, eprintln! or SafeText", location(&path, index + 1))
+        }));
     }
     found
 }

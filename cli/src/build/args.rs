@@ -9,13 +9,13 @@ use clap::Args;
 use image::Reference;
 use model::{ContainerSpec, HostEntry, Limits, Resources, Ulimit};
 
-use super::agent::Agent;
-use super::exchange::{Cache, CacheTo};
-use super::job::{Dockerfile, Job, execute, read_dockerfile};
+use super::input::{BuildSources, DOCKERFILE, NamedContexts, parse_remote};
 use super::output::Output;
-use super::show::{Mode, Show, tell_checked};
-use super::sources::{Contexts, DOCKERFILE, Sources, elsewhere};
-use crate::client::{Client, Host};
+use super::progress::{BuildProgress, ProgressMode, report_check};
+use super::remote_cache::{CacheLocation, CacheTo};
+use super::session::{BuildJob, Dockerfile, execute, read_dockerfile};
+use super::ssh_agent::SshAgent;
+use crate::client::{Client, DaemonTarget};
 use crate::container::flags;
 use crate::error::{Error, Result};
 use crate::output::format;
@@ -54,8 +54,8 @@ pub struct BuildArgs {
     #[arg(short, long)]
     quiet: bool,
     /// Set the type of progress output: auto, plain, tty, quiet or rawjson
-    #[arg(long, default_value = "auto", value_name = "TYPE", env = "BUILDKIT_PROGRESS", value_parser = Mode::parse)]
-    progress: Mode,
+    #[arg(long, default_value = "auto", value_name = "TYPE", env = "BUILDKIT_PROGRESS", value_parser = ProgressMode::parse)]
+    progress: ProgressMode,
     /// Write the image ID to a file
     #[arg(long, value_name = "FILE")]
     iidfile: Option<PathBuf>,
@@ -87,8 +87,8 @@ pub struct BuildArgs {
     #[arg(long, value_name = "ID[=SOCKET|KEY]")]
     ssh: Vec<String>,
     /// External cache source: NAME, type=registry,ref=NAME or type=local,src=DIRECTORY
-    #[arg(long, value_name = "CACHE", value_parser = Cache::parse)]
-    cache_from: Vec<Cache>,
+    #[arg(long, value_name = "CACHE", value_parser = CacheLocation::parse)]
+    cache_from: Vec<CacheLocation>,
     /// Cache export destination: NAME, type=registry,ref=NAME or type=local,dest=DIRECTORY; mode=max exports all
     /// stages; type=inline is always enabled
     #[arg(long, value_name = "CACHE", value_parser = CacheTo::parse)]
@@ -142,22 +142,22 @@ pub struct BuildArgs {
 }
 
 /// Builds an image from a Dockerfile.
-pub async fn build(host: &Host, args: BuildArgs) -> Result<()> {
-    let mode = if args.quiet { Mode::Quiet } else { args.progress };
+pub async fn build(host: &DaemonTarget, args: BuildArgs) -> Result<()> {
+    let mode = if args.quiet { ProgressMode::Quiet } else { args.progress };
     let output = args.output();
-    let given = arguments(&args.build_arg)?;
-    let Sources { dockerfile, tree, problem } = args.sources(keeps_git_dir(&given))?;
-    let agents = args.ssh.iter().map(|text| Agent::parse(text)).collect::<Result<Vec<_>>>()?;
-    let mut start = args.start(&dockerfile, problem, &output, given, &agents)?;
-    let Contexts { told, mut trees, layouts } = args.contexts()?;
-    start.contexts = told;
-    trees.extend(tree.map(|tree| (String::new(), tree)));
+    let given = parse_build_args(&args.build_arg)?;
+    let BuildSources { dockerfile, context, no_context_reason } = args.sources(keeps_git_dir(&given))?;
+    let agents = args.ssh.iter().map(|text| SshAgent::parse(text)).collect::<Result<Vec<_>>>()?;
+    let mut start = args.start(&dockerfile, no_context_reason, &output, given, &agents)?;
+    let NamedContexts { sources, files: mut contexts, layouts } = args.contexts()?;
+    start.contexts = sources;
+    contexts.extend(context.map(|context| (String::new(), context)));
     let mut client = Client::connect_or_start(host).await?;
-    let mut show = Show::new(mode, None);
+    let mut show = BuildProgress::new(mode, None);
     let (cache_from, cache_to) = (args.cache_from.clone(), args.cache_to.clone());
-    let job = Job { start, trees, layouts, agents, cache_from, cache_to, output, quiet: mode.is_quiet() };
+    let job = BuildJob { start, contexts, layouts, agents, cache_from, cache_to, output, quiet: mode.is_quiet() };
     let done = execute(&mut client, job, &mut show).await?;
-    args.tell(&done, mode)
+    args.report_result(&done, mode)
 }
 
 impl BuildArgs {
@@ -165,21 +165,21 @@ impl BuildArgs {
         if self.push { Output::Pushed(None) } else { self.output.clone().unwrap_or_default() }
     }
 
-    fn sources(&self, keep_git_dir: bool) -> Result<Sources> {
+    fn sources(&self, keep_git_dir: bool) -> Result<BuildSources> {
         let named = self.file.as_ref().map(|file| file.to_string_lossy().into_owned());
         let name = named.as_deref().filter(|name| *name != "-").unwrap_or(DOCKERFILE);
         if self.path == "-" {
-            return Sources::stream(std::io::stdin().lock(), name, None);
+            return BuildSources::from_reader(std::io::stdin().lock(), name, None);
         }
         let text = match &self.file {
             Some(_) if named.as_deref() == Some("-") => {
                 Some(Dockerfile { name: name.to_owned(), text: read_stdin()?, path: None })
             }
             // With a local context, the Dockerfile may be outside the context directory.
-            Some(file) if elsewhere(&self.path)?.is_none() => Some(read_dockerfile(file)?),
+            Some(file) if parse_remote(&self.path)?.is_none() => Some(read_dockerfile(file)?),
             _ => None,
         };
-        Sources::of(&self.path, name, text, keep_git_dir)
+        BuildSources::resolve(&self.path, name, text, keep_git_dir)
     }
 
     fn start(
@@ -188,7 +188,7 @@ impl BuildArgs {
         problem: Option<String>,
         output: &Output,
         args: BTreeMap<String, String>,
-        agents: &[Agent],
+        agents: &[SshAgent],
     ) -> Result<BuildStart> {
         let mut tags = self.tag.clone();
         if let Output::Named(names) | Output::Pushed(Some(names)) = output {
@@ -213,16 +213,16 @@ impl BuildArgs {
             no_cache_filter: self.no_cache_filter.clone(),
             platform: Some(self.platform.join(",")),
             contexts: BTreeMap::new(),
-            secrets: self.secret.iter().map(|text| secret(text)).collect::<Result<_>>()?,
+            secrets: self.secret.iter().map(|text| read_secret(text)).collect::<Result<_>>()?,
             network: self.network.clone(),
-            container: Some(self.container().into()),
+            container: Some(self.run_container_spec().into()),
             source_date_epoch,
             export: 0,
             insecure: self.allow.iter().any(|what| what == "security.insecure"),
             host_network: self.allow.iter().any(|what| what == "network.host"),
             devices: self.allow.iter().any(|what| what == "device"),
             check: self.check,
-            context_problem: problem,
+            context_error: problem,
             pull: self.pull,
             ssh: agents.iter().map(|agent| agent.id.clone()).collect(),
             cache_from: Vec::new(),
@@ -231,13 +231,13 @@ impl BuildArgs {
         })
     }
 
-    fn contexts(&self) -> Result<Contexts> {
-        let sources: Vec<_> = self.build_context.iter().map(|text| context(text)).collect::<Result<_>>()?;
-        Contexts::read(sources, self.cache_from.len())
+    fn contexts(&self) -> Result<NamedContexts> {
+        let sources: Vec<_> = self.build_context.iter().map(|text| parse_context(text)).collect::<Result<_>>()?;
+        NamedContexts::read(sources, self.cache_from.len())
     }
 
     /// Returns the container settings shared by all `RUN` instructions.
-    fn container(&self) -> ContainerSpec {
+    fn run_container_spec(&self) -> ContainerSpec {
         let limits = Limits {
             memory: self.memory,
             memory_swap: self.memory_swap.and_then(|bytes| i64::try_from(bytes).ok()),
@@ -258,12 +258,12 @@ impl BuildArgs {
         }
     }
 
-    fn tell(&self, done: &BuildDone, mode: Mode) -> Result<()> {
+    fn report_result(&self, done: &BuildDone, mode: ProgressMode) -> Result<()> {
         let write = |path: &PathBuf, text: String| {
             std::fs::write(path, text).map_err(|source| Error::File { action: "write", path: path.clone(), source })
         };
         if self.check {
-            return tell_checked("", done, mode);
+            return report_check("", done, mode);
         }
         let Some(id) = &done.id else { return Ok(()) };
         if let Some(path) = &self.iidfile {
@@ -279,10 +279,10 @@ impl BuildArgs {
             }
             write(path, format!("{metadata:#}\n"))?;
         }
-        if mode == Mode::Quiet {
+        if mode == ProgressMode::Quiet {
             return if self.output().is_stdout() { Ok(()) } else { format::write(&format!("{id}\n")) };
         }
-        if mode == Mode::Json {
+        if mode == ProgressMode::Json {
             return Ok(());
         }
         let names: BTreeSet<&String> = done.names.iter().collect();
@@ -293,14 +293,14 @@ impl BuildArgs {
 }
 
 /// Parses a `--build-context` value, `NAME=SOURCE`.
-fn context(text: &str) -> Result<(&str, &str)> {
+fn parse_context(text: &str) -> Result<(&str, &str)> {
     let (flag, reason) = ("--build-context", "expected NAME=SOURCE".into());
     text.split_once('=').ok_or_else(|| Error::Flag { flag, value: text.to_owned(), reason })
 }
 
 /// Parses `--build-arg` values. A bare `KEY` takes its value from the environment and is skipped if the variable is
 /// unset.
-fn arguments(items: &[String]) -> Result<BTreeMap<String, String>> {
+fn parse_build_args(items: &[String]) -> Result<BTreeMap<String, String>> {
     let mut args = BTreeMap::new();
     for item in items {
         match item.split_once('=') {
@@ -330,7 +330,7 @@ pub fn keeps_git_dir(args: &BTreeMap<String, String>) -> bool {
 }
 
 /// Parses a `--secret` value, `id=ID[,src=FILE|,env=NAME]`, and returns the secret's ID and data.
-fn secret(text: &str) -> Result<(String, Vec<u8>)> {
+fn read_secret(text: &str) -> Result<(String, Vec<u8>)> {
     let invalid = |reason: String| Error::Flag { flag: "--secret", value: text.to_owned(), reason };
     let (mut id, mut source, mut variable) = (None, None, None);
     for field in model::csv::fields(text).map_err(invalid)? {
@@ -374,7 +374,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_time_of_a_build_is_an_argument_of_it() {
+    fn source_date_epoch_is_read_from_build_args() {
         let epoch = |text: &str| source_date_epoch(&BTreeMap::from([("SOURCE_DATE_EPOCH".into(), text.into())]));
         assert_eq!((epoch("17").unwrap(), epoch("").unwrap()), (Some(17), None));
         assert!(epoch("today").unwrap_err().to_string().contains("seconds since 1970"));

@@ -4,7 +4,7 @@ use api::image::{BuildCacheEntry, ListBuildCacheRequest, PruneBuildCacheRequest}
 use clap::Args;
 use model::Timestamp;
 
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::container::flags;
 use crate::docker_config;
@@ -37,7 +37,7 @@ pub struct UsageArgs {
 }
 
 /// Runs `orca builder prune`, which removes build cache entries.
-pub async fn prune(host: &Host, args: PruneArgs) -> Result<()> {
+pub async fn prune(host: &DaemonTarget, args: PruneArgs) -> Result<()> {
     let mut filters = docker_config::prune_filters(&args.filter, true)?;
     // Cache entries have no labels, so `until` is the only default filter from `config.json` that applies.
     filters.retain(|filter| args.filter.contains(filter) || filter.starts_with("until="));
@@ -49,7 +49,7 @@ pub async fn prune(host: &Host, args: PruneArgs) -> Result<()> {
     let entries = client.images.prune_build_cache(request).await?.into_inner().entries;
     let total: u64 = entries.iter().map(|entry| entry.size).sum();
     let mut text = table(&entries).render();
-    text.push_str(&format!("Total:\t{}\n", human::sum(total)));
+    text.push_str(&format!("Total:\t{}\n", human::total_size(total)));
     format::write(&text)
 }
 
@@ -63,15 +63,15 @@ pub async fn prune_cache(client: &mut Client, filters: Vec<String>) -> Result<u6
 }
 
 /// Prints the disk usage of the build cache.
-pub async fn usage(host: &Host, args: UsageArgs) -> Result<()> {
+pub async fn usage(host: &DaemonTarget, args: UsageArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let entries = entries(&mut client).await?;
     let total: u64 = entries.iter().map(|entry| entry.size).sum();
     let mut text = match args.verbose {
         false => table(&entries).render(),
-        true => entries.iter().map(verbose).collect(),
+        true => entries.iter().map(format_verbose).collect(),
     };
-    text.push_str(&format!("Reclaimable:\t{0}\nTotal:\t\t{0}\n", human::sum(total)));
+    text.push_str(&format!("Reclaimable:\t{0}\nTotal:\t\t{0}\n", human::total_size(total)));
     format::write(&text)
 }
 
@@ -85,7 +85,7 @@ pub fn kind(entry: &BuildCacheEntry) -> &'static str {
     if entry.mount { "exec.cachemount" } else { "regular" }
 }
 
-fn at(seconds: i64) -> Timestamp {
+fn from_unix_seconds(seconds: i64) -> Timestamp {
     Timestamp(seconds.saturating_mul(1_000_000_000))
 }
 
@@ -94,18 +94,18 @@ fn table(entries: &[BuildCacheEntry]) -> Table {
     let now = clock::now();
     for entry in entries {
         let id = entry.id.chars().take(25).collect();
-        table.row([id, "true".to_owned(), human::size(entry.size), human::ago(at(entry.used_at), now)]);
+        table.row([id, "true".to_owned(), human::size(entry.size), human::ago(from_unix_seconds(entry.used_at), now)]);
     }
     table
 }
 
-fn verbose(entry: &BuildCacheEntry) -> String {
+fn format_verbose(entry: &BuildCacheEntry) -> String {
     let BuildCacheEntry { id, description, size, created_at, used_at, mount } = entry;
     let kind = kind(entry);
     format!(
         "ID:\t\t{id}\nCreated at:\t{}\nMutable:\t{mount}\nReclaimable:\ttrue\nShared:\t\tfalse\nSize:\t\t{}\nDescription:\t{description}\nLast used:\t{}\nType:\t\t{kind}\n\n",
-        at(*created_at).to_rfc3339(),
+        from_unix_seconds(*created_at).to_rfc3339(),
         human::size(*size),
-        at(*used_at).to_rfc3339()
+        from_unix_seconds(*used_at).to_rfc3339()
     )
 }

@@ -1,37 +1,37 @@
 //! `orca build`, and image builds for Compose files.
 //!
 //! - [`args`]: command-line arguments
-//! - [`sources`]: resolves the Dockerfile and the build context
-//! - [`job`]: sends the build to the daemon and serves the daemon's requests
+//! - [`input`]: resolves the Dockerfile and the build context
+//! - [`session`]: sends the build to the daemon and serves the daemon's requests
 //! - [`context`]: context files from a directory or an archive
 //! - [`remote`]: git repositories and URLs
-//! - [`agent`]: SSH agent forwarding
-//! - [`show`]: progress output, with [`rawjson`] for JSON and [`layers`] for layer transfers
+//! - [`ssh_agent`]: SSH agent forwarding
+//! - [`progress`]: progress output, with [`rawjson`] for JSON and [`layer_progress`] for layer transfers
 //! - [`output`]: the destination of the result
 //! - [`cache`]: the local build cache
-//! - [`exchange`]: cache import and export
+//! - [`remote_cache`]: cache import and export
 
-mod agent;
 mod args;
-mod builders;
+mod buildx;
 mod cache;
 mod context;
-mod exchange;
-mod job;
-mod layers;
+mod input;
+mod layer_progress;
 mod output;
+mod progress;
 mod rawjson;
 mod remote;
-mod show;
-mod sources;
+mod remote_cache;
+mod session;
+mod ssh_agent;
 
-pub use agent::Agent;
 pub use args::{BuildArgs, build, keeps_git_dir, source_date_epoch};
-pub use builders::{BuilderVerb, BuildxVerb, builder, buildx};
+pub use buildx::{BuilderCommand, BuildxCommand, builder, buildx};
 pub use cache::{entries as cache_entries, kind as cache_kind, prune_cache};
 pub use context::spool;
-pub use exchange::{Cache, CacheTo};
-pub use job::{Dockerfile, Job, execute};
+pub use input::{BuildSources, NamedContexts};
 pub use output::Output;
-pub use show::{Mode, Show, tell_checked};
-pub use sources::{Contexts, Sources};
+pub use progress::{BuildProgress, ProgressMode, report_check};
+pub use remote_cache::{CacheLocation, CacheTo};
+pub use session::{BuildJob, Dockerfile, execute};
+pub use ssh_agent::SshAgent;

@@ -4,14 +4,14 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use api::image::BuildExport;
-use image::tree::{Conflicts, ExtractOptions, Owner, Root, Within, extract};
+use image::fs_archive::{ExtractOptions, OnConflict, Owner, ResolveMode, Root, extract};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use crate::error::{Error, Result};
 
 /// The number of chunks that can be queued for writing.
-const AHEAD: usize = 8;
+const QUEUE_CAPACITY: usize = 8;
 
 /// The destination of a build result.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub enum Output {
     /// Writes the image as an archive that is valid in both OCI layout and Docker format.
     Archive(PathBuf),
     /// Discards the result and keeps only the build cache.
-    Cache,
+    CacheOnly,
 }
 
 impl Output {
@@ -65,7 +65,7 @@ impl Output {
             "image" if push => Ok(Output::Pushed(name)),
             _ if push => Err(format!("type={kind} cannot be pushed: use type=image")),
             "image" | "docker" => Ok(name.map_or(Output::Image, Output::Named)),
-            "cacheonly" => Ok(Output::Cache),
+            "cacheonly" => Ok(Output::CacheOnly),
             other => Err(format!(
                 "unknown output type {other:?}: expected local, tar, oci, docker, image, registry or cacheonly"
             )),
@@ -73,12 +73,12 @@ impl Output {
     }
 
     /// Returns the export format to request from the daemon.
-    pub fn export(&self) -> BuildExport {
+    pub fn export_format(&self) -> BuildExport {
         match self {
             Output::Image | Output::Named(_) | Output::Pushed(_) => BuildExport::Image,
             Output::Local(_) | Output::Tar(_) => BuildExport::Files,
             Output::Archive(_) => BuildExport::Archive,
-            Output::Cache => BuildExport::None,
+            Output::CacheOnly => BuildExport::None,
         }
     }
 
@@ -103,9 +103,9 @@ pub struct Sink {
 impl Sink {
     /// Opens the destination. Doing so before the build reports an unwritable path early.
     pub fn open(output: &Output) -> Result<Sink> {
-        let (sender, chunks) = mpsc::channel(AHEAD);
+        let (sender, chunks) = mpsc::channel(QUEUE_CAPACITY);
         let work = match output {
-            Output::Image | Output::Named(_) | Output::Pushed(_) | Output::Cache => {
+            Output::Image | Output::Named(_) | Output::Pushed(_) | Output::CacheOnly => {
                 return Ok(Sink { chunks: None, work: None });
             }
             Output::Local(dir) => {
@@ -115,15 +115,15 @@ impl Sink {
                 tokio::task::spawn_blocking(move || {
                     let options = ExtractOptions {
                         owner: Owner::Caller,
-                        conflicts: Conflicts::Replaced,
-                        within: Within::Directory,
+                        on_conflict: OnConflict::Replace,
+                        resolve_mode: ResolveMode::NoSymlinks,
                         rename: None,
                         keep_directories: false,
                     };
-                    let mut chunks = Chunks { chunks, current: Vec::new(), taken: 0, any: false };
+                    let mut chunks = ChunkReader { chunks, current: Vec::new(), position: 0, received_any: false };
                     let extracted = extract(&mut chunks, &root, b"", options);
                     // If no data arrived, the build failed, and its error is more useful than the extraction error.
-                    if !chunks.any {
+                    if !chunks.received_any {
                         return Ok(());
                     }
                     extracted.map(drop).map_err(|error| Error::Files(error.to_string()))
@@ -173,23 +173,23 @@ fn write_file(path: &Path, mut chunks: mpsc::Receiver<Vec<u8>>) -> Result<JoinHa
 }
 
 /// Adapts a channel of byte chunks to `Read`.
-struct Chunks {
+struct ChunkReader {
     chunks: mpsc::Receiver<Vec<u8>>,
     current: Vec<u8>,
-    taken: usize,
-    any: bool,
+    position: usize,
+    received_any: bool,
 }
 
-impl std::io::Read for Chunks {
+impl std::io::Read for ChunkReader {
     fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
-        while self.taken == self.current.len() {
+        while self.position == self.current.len() {
             let Some(chunk) = self.chunks.blocking_recv() else { return Ok(0) };
-            (self.current, self.taken, self.any) = (chunk, 0, true);
+            (self.current, self.position, self.received_any) = (chunk, 0, true);
         }
-        let rest = &self.current[self.taken..];
+        let rest = &self.current[self.position..];
         let count = rest.len().min(buffer.len());
         buffer[..count].copy_from_slice(&rest[..count]);
-        self.taken += count;
+        self.position += count;
         Ok(count)
     }
 }

@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use image::Digest;
 use serde_json::{Map, Value, json};
 
-use super::layers::status;
+use super::layer_progress::status;
 
 /// Encodes build events as `SolveStatus` objects, and tracks the steps seen so far.
 #[derive(Debug, Default)]
@@ -23,11 +23,11 @@ pub struct RawJson {
 
 impl RawJson {
     /// Returns the JSON object for an event that occurred at `now` (RFC 3339). `prefix` is prepended to step names.
-    pub fn line(&mut self, told: &BuildEvent, prefix: &str, now: &str) -> Option<Value> {
-        match told {
+    pub fn encode(&mut self, event: &BuildEvent, prefix: &str, now: &str) -> Option<Value> {
+        match event {
             BuildEvent::Step(step) => {
                 let name = format!("{prefix}{}", step.name);
-                let digest = Digest::of(format!("{} {name}", step.step).as_bytes());
+                let digest = Digest::sha256(format!("{} {name}", step.step).as_bytes());
                 let vertex = json!({"digest": digest, "name": name, "started": now});
                 self.steps.insert(step.step, vertex.clone());
                 Some(json!({"vertexes": [vertex]}))
@@ -50,15 +50,15 @@ impl RawJson {
                 )
             }
             BuildEvent::Layer(layer) => {
-                let (vertex, moved) = (self.vertex(layer.step)?, layer.layer.as_ref()?);
-                let (id, is_done) = status(moved)?;
+                let (vertex, progress) = (self.vertex(layer.step)?, layer.layer.as_ref()?);
+                let (id, is_done) = status(progress)?;
                 let started = self.layers.entry((layer.step, id.clone())).or_insert_with(|| now.to_owned()).clone();
                 let mut status = Map::new();
                 let fields = [
                     ("id", json!(id)),
                     ("vertex", vertex),
-                    ("total", json!(moved.total)),
-                    ("current", json!(if is_done { moved.total } else { moved.current })),
+                    ("total", json!(progress.total)),
+                    ("current", json!(if is_done { progress.total } else { progress.current })),
                     ("timestamp", json!(now)),
                     ("started", json!(started)),
                 ];
@@ -85,11 +85,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn steps_logs_and_layers_are_those_of_buildkit() {
+    fn events_match_buildkit_solve_status() {
         let mut raw = RawJson::default();
-        let mut line = |told: BuildEvent, now: &str| raw.line(&told, "", now).unwrap();
-        let begun = line(BuildEvent::Step(BuildStep { step: 1, name: "[1/2] FROM x".into() }), "t1");
-        let vertex = &begun["vertexes"][0];
+        let mut line = |event: BuildEvent, now: &str| raw.encode(&event, "", now).unwrap();
+        let started = line(BuildEvent::Step(BuildStep { step: 1, name: "[1/2] FROM x".into() }), "t1");
+        let vertex = &started["vertexes"][0];
         assert_eq!((&vertex["name"], &vertex["started"]), (&json!("[1/2] FROM x"), &json!("t1")));
         let digest = vertex["digest"].clone();
         let log = line(BuildEvent::Log(BuildLog { step: 1, text: b"hi\n".to_vec(), stderr: true }), "t2");
@@ -109,6 +109,6 @@ mod tests {
         let expected =
             json!({"digest": digest, "name": "[1/2] FROM x", "started": "t1", "completed": "t5", "cached": true});
         assert_eq!(ended["vertexes"][0], expected);
-        assert_eq!(raw.line(&BuildEvent::Cache(String::new()), "", ""), None);
+        assert_eq!(raw.encode(&BuildEvent::Cache(String::new()), "", ""), None);
     }
 }

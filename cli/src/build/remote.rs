@@ -11,11 +11,11 @@ use std::path::PathBuf;
 use image::build::{ContextEntry, ContextKind, TarFile};
 use url::Url;
 
-use super::context::{Tree, spool};
+use super::context::{BuildContext, spool};
 use crate::error::{Error, Result};
 use crate::git::GitRef;
-use crate::keeper::{DIRECTORY, Keeper};
-use crate::registry::{direct, wait};
+use crate::registry::{block_on, direct_client};
+use crate::watchdog::{REMOVE_DIRECTORY, Watchdog};
 
 /// A remote build source.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,23 +44,23 @@ impl Remote {
     pub fn pin(&mut self) -> Result<Option<String>> {
         match self {
             Remote::Repository(repository) => repository.pin().map(Some),
-            Remote::File(url) => wait(async { Ok(direct(Vec::new()).web_file(url).await?.version) }),
+            Remote::File(url) => block_on(async { Ok(direct_client(Vec::new()).web_file(url).await?.version) }),
         }
     }
 
     /// Fetches the repository's files or the single file. `.git` is included only if `keep_git_dir` is set.
-    pub fn fetch(&self, keep_git_dir: bool) -> Result<Tree> {
+    pub fn fetch(&self, keep_git_dir: bool) -> Result<BuildContext> {
         match self {
             Remote::Repository(repository) => {
-                let checkout = Checkout::of(repository, keep_git_dir)?;
-                let root = checkout.root.join(repository.inside());
-                repository.within(&checkout.root, &root)?;
-                Tree::gathered(&root)
+                let checkout = Checkout::new(repository, keep_git_dir)?;
+                let root = checkout.root.join(repository.subpath());
+                repository.check_contained(&checkout.root, &root)?;
+                BuildContext::snapshot(&root)
             }
             Remote::File(url) => {
                 let spool = spool()?;
-                let file = wait(async { Ok(direct(Vec::new()).download(url, &spool).await?) })?;
-                let size = spool.metadata().map_err(failed("read", "the download"))?.len();
+                let file = block_on(async { Ok(direct_client(Vec::new()).download(url, &spool).await?) })?;
+                let size = spool.metadata().map_err(file_error("read", "the download"))?.len();
                 // As in BuildKit, a downloaded file is readable only by root unless `--chmod` is given.
                 let entry = ContextEntry {
                     path: file.name.into_bytes(),
@@ -70,7 +70,7 @@ impl Remote {
                     gid: 0,
                     mtime: file.modified.unwrap_or(0),
                 };
-                Ok(Tree::Archive { spool, files: vec![TarFile { entry, offset: 0 }] })
+                Ok(BuildContext::Archive { spool, files: vec![TarFile { entry, offset: 0 }] })
             }
         }
     }
@@ -79,12 +79,12 @@ impl Remote {
 /// Downloads a URL to a temporary file and returns a reader for it.
 pub fn open(url: &Url) -> Result<impl Read + use<>> {
     let mut spool = spool()?;
-    wait(async { Ok(direct(Vec::new()).download(url, &spool).await?) })?;
-    spool.rewind().map_err(failed("read", "the download"))?;
+    block_on(async { Ok(direct_client(Vec::new()).download(url, &spool).await?) })?;
+    spool.rewind().map_err(file_error("read", "the download"))?;
     Ok(BufReader::new(spool))
 }
 
-fn failed(action: &'static str, what: impl Into<PathBuf>) -> impl FnOnce(std::io::Error) -> Error {
+fn file_error(action: &'static str, what: impl Into<PathBuf>) -> impl FnOnce(std::io::Error) -> Error {
     let path = what.into();
     move |source| Error::File { action, path, source }
 }
@@ -92,32 +92,34 @@ fn failed(action: &'static str, what: impl Into<PathBuf>) -> impl FnOnce(std::io
 /// A temporary checkout of a commit. The directory is removed on drop or when the process exits.
 struct Checkout {
     root: PathBuf,
-    _keeper: Keeper,
+    _watchdog: Watchdog,
 }
 
 impl Checkout {
-    fn of(repository: &GitRef, keep_git_dir: bool) -> Result<Checkout> {
+    fn new(repository: &GitRef, keep_git_dir: bool) -> Result<Checkout> {
         let commit = repository.commit()?;
-        let checkout = Checkout::make()?;
+        let checkout = Checkout::create_dir()?;
         repository.check_out(&checkout.root, &commit)?;
         repository.check_out_submodules(&checkout.root)?;
         if !keep_git_dir {
-            let own = checkout.root.join(".git");
-            remove_dir_all(&own).map_err(failed("remove", own))?;
+            let git_dir = checkout.root.join(".git");
+            remove_dir_all(&git_dir).map_err(file_error("remove", git_dir))?;
         }
         Ok(checkout)
     }
 
     /// Creates an empty directory with mode 0700. Existing directories are skipped, because they may belong to another
     /// user.
-    fn make() -> Result<Checkout> {
+    fn create_dir() -> Result<Checkout> {
         for number in 0.. {
             let root = std::env::temp_dir().join(format!("orca-{}-{number}", std::process::id()));
             match DirBuilder::new().mode(0o700).create(&root) {
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
-                made => {
-                    let keeper = made.and_then(|()| Keeper::new(DIRECTORY, &root)).map_err(failed("create", &root))?;
-                    return Ok(Checkout { root, _keeper: keeper });
+                created => {
+                    let watchdog = created
+                        .and_then(|()| Watchdog::new(REMOVE_DIRECTORY, &root))
+                        .map_err(file_error("create", &root))?;
+                    return Ok(Checkout { root, _watchdog: watchdog });
                 }
             }
         }

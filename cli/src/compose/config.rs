@@ -1,11 +1,11 @@
 //! `orca compose config`.
 
 use clap::Args;
-use compose_spec::{Model, Project, TranslateOptions};
+use compose_spec::{Project, TranslateOptions, UninterpolatedModel};
 
 use super::digests;
-use super::project::{Disk, ProjectArgs, Reading};
-use crate::client::Host;
+use super::project::{LoadMode, LocalFiles, ProjectArgs};
+use crate::client::DaemonTarget;
 use crate::error::{Error, Result};
 use crate::output::format::write;
 use crate::output::table::Table;
@@ -78,8 +78,8 @@ pub struct ConfigArgs {
 }
 
 impl ConfigArgs {
-    fn reading(&self) -> Reading {
-        Reading {
+    fn load_mode(&self) -> LoadMode {
+        LoadMode {
             services: self.only.clone(),
             no_consistency: self.no_consistency,
             no_normalize: self.no_normalize,
@@ -87,12 +87,12 @@ impl ConfigArgs {
             no_env_resolution: self.no_env_resolution,
             // Resolving digests sends image names, and any variable in them, to registries.
             inspect_only: !self.resolve_image_digests && !self.lock_image_digests,
-            ..Reading::default()
+            ..LoadMode::default()
         }
     }
 
     /// Returns the first given flag whose output depends on variable values.
-    fn of_values(&self) -> Option<&'static str> {
+    fn flag_needing_interpolation(&self) -> Option<&'static str> {
         let flags = [
             ("--volumes", self.volumes),
             ("--networks", self.networks),
@@ -114,26 +114,26 @@ impl ConfigArgs {
 }
 
 /// Validates the project and prints its configuration.
-pub async fn config(host: &Host, project: &ProjectArgs, args: ConfigArgs) -> Result<()> {
+pub async fn config(host: &DaemonTarget, project: &ProjectArgs, args: ConfigArgs) -> Result<()> {
     if args.format.as_deref() == Some("table") && !args.variables {
         let reason = "the table format requires --variables".into();
         return Err(Error::Flag { flag: "--format", value: "table".into(), reason });
     }
     let pinned = args.resolve_image_digests || args.lock_image_digests;
     let text = if args.variables || args.no_interpolate {
-        if let Some(flag) = args.of_values() {
+        if let Some(flag) = args.flag_needing_interpolation() {
             return Err(Error::Unsupported {
                 what: format!("{flag} without variable interpolation"),
                 instead: "remove --no-interpolate or --variables".into(),
             });
         }
-        uninterpolated(&project.template(args.reading())?, &args)?
+        render_uninterpolated(&project.load_uninterpolated(args.load_mode())?, &args)?
     } else {
-        let mut project = project.read(args.reading())?.project;
+        let mut project = project.load_with(args.load_mode())?.project;
         if pinned {
             digests::resolve(host, &mut project).await?;
         }
-        interpolated(&project, &args)?
+        render_interpolated(&project, &args)?
     };
     match &args.output {
         _ if args.quiet => Ok(()),
@@ -145,11 +145,11 @@ pub async fn config(host: &Host, project: &ProjectArgs, args: ConfigArgs) -> Res
 }
 
 /// Returns the canonical YAML of a stack's Compose files, with variables interpolated unless `no_interpolate` is set.
-pub fn canonical(files: Vec<std::path::PathBuf>, no_interpolate: bool) -> Result<String> {
-    let project = ProjectArgs::of_files(files);
+pub fn canonical_yaml(files: Vec<std::path::PathBuf>, no_interpolate: bool) -> Result<String> {
+    let project = ProjectArgs::from_files(files);
     match no_interpolate {
-        true => Ok(project.template(Reading::default())?.config_yaml()),
-        false => Ok(project.read(Reading { inspect_only: true, ..Reading::default() })?.project.config_yaml()),
+        true => Ok(project.load_uninterpolated(LoadMode::default())?.config_yaml()),
+        false => Ok(project.load_with(LoadMode { inspect_only: true, ..LoadMode::default() })?.project.config_yaml()),
     }
 }
 
@@ -157,7 +157,7 @@ fn lines<T: Into<String>>(names: impl IntoIterator<Item = T>) -> String {
     names.into_iter().map(|name| name.into() + "\n").collect()
 }
 
-fn interpolated(project: &Project, args: &ConfigArgs) -> Result<String> {
+fn render_interpolated(project: &Project, args: &ConfigArgs) -> Result<String> {
     Ok(if args.services {
         // As in Compose, each service is listed after its dependencies.
         lines(compose_spec::dependency_order(project).unwrap_or_else(|_| project.service_names()))
@@ -176,11 +176,11 @@ fn interpolated(project: &Project, args: &ConfigArgs) -> Result<String> {
     } else if args.environment {
         lines(project.environment.iter().map(|(key, value)| format!("{key}={value}")))
     } else if args.report {
-        let rows = compose_spec::report(project, &TranslateOptions::default(), &Disk);
-        lines(rows.iter().map(|row| format!("{}: {}", row.path, row.outcome)))
+        let rows = compose_spec::report(project, &TranslateOptions::default(), &LocalFiles);
+        lines(rows.iter().map(|row| format!("{}: {}", row.path, row.support)))
     } else if args.lock_image_digests {
-        digests::warn_of_steps(project);
-        let lock = digests::lock(project);
+        digests::warn_unlocked_pre_start(project);
+        let lock = digests::lock_file(project);
         if args.json() { format!("{lock:#}\n") } else { compose_spec::yaml(&lock) }
     } else if args.json() {
         format!("{:#}\n", project.config_json())
@@ -189,7 +189,7 @@ fn interpolated(project: &Project, args: &ConfigArgs) -> Result<String> {
     })
 }
 
-fn uninterpolated(model: &Model, args: &ConfigArgs) -> Result<String> {
+fn render_uninterpolated(model: &UninterpolatedModel, args: &ConfigArgs) -> Result<String> {
     if args.services && !args.variables {
         return Ok(lines(model.service_names()));
     }

@@ -20,12 +20,12 @@ use crate::{surface, terminal};
 
 /// The environment variable that skips the prompt in every command. It is read only from the process environment, so
 /// that a remote `.env` cannot set it.
-const TRUST: &str = "ORCA_TRUST_REMOTE_COMPOSE";
+const TRUST_ENV_VAR: &str = "ORCA_TRUST_REMOTE_COMPOSE";
 
 /// Whether `--yes` was given. This is global because a command loads its project several times, from several places.
-static YES: AtomicBool = AtomicBool::new(false);
+static ASSUME_YES: AtomicBool = AtomicBool::new(false);
 /// Whether a remote file refers to another remote file, which is fetched with the user's credentials.
-static NESTED: AtomicBool = AtomicBool::new(false);
+static HAS_NESTED_REMOTE: AtomicBool = AtomicBool::new(false);
 
 /// Adds `--yes` to the arguments of a command.
 #[derive(Debug, Args)]
@@ -47,7 +47,7 @@ impl<A: Args> WithYes<A> {
 
 /// Sets whether this process skips the confirmation prompt.
 pub fn assume_yes(yes: bool) {
-    YES.store(yes, Ordering::Relaxed);
+    ASSUME_YES.store(yes, Ordering::Relaxed);
 }
 
 /// The variables and files that the loader read for a project.
@@ -68,13 +68,13 @@ pub fn confirm(project: &Project, inputs: &Inputs) -> Result<()> {
     if sources.is_empty() {
         return Ok(());
     }
-    let wanted = variables(project, inputs) + &privileges(project, inputs);
-    if wanted.is_empty() && !NESTED.load(Ordering::Relaxed) {
+    let requested = describe_variables(project, inputs) + &describe_privileges(project, inputs);
+    if requested.is_empty() && !HAS_NESTED_REMOTE.load(Ordering::Relaxed) {
         return Ok(());
     }
-    let sources: String = sources.iter().map(|source| format!("  {}\n", shown(source))).collect();
-    let summary = format!("Project {:?} uses remote Compose files:\n{sources}{wanted}", project.name);
-    ask(&summary, &format!("pass --yes or set {TRUST}=1")).map_err(Error::Declined)
+    let sources: String = sources.iter().map(|source| format!("  {}\n", sanitize(source))).collect();
+    let summary = format!("Project {:?} uses remote Compose files:\n{sources}{requested}", project.name);
+    prompt_once(&summary, &format!("pass --yes or set {TRUST_ENV_VAR}=1")).map_err(Error::Declined)
 }
 
 /// Asks for confirmation before fetching `path` for a remote file, if `path` contains `variables`. Fetching would send
@@ -86,20 +86,22 @@ pub fn confirm_reference(from: &Path, path: &str, variables: &BTreeSet<String>) 
     if !remote::is_reference(path) || !remote::is_cached(from) {
         return Ok(());
     }
-    NESTED.store(true, Ordering::Relaxed);
+    HAS_NESTED_REMOTE.store(true, Ordering::Relaxed);
     if variables.is_empty() {
         return Ok(());
     }
-    let names = shown(&Vec::from_iter(variables.iter().map(String::as_str)).join(", "));
-    let from = shown(&from.to_string_lossy());
+    let names = sanitize(&Vec::from_iter(variables.iter().map(String::as_str)).join(", "));
+    let from = sanitize(&from.to_string_lossy());
     let summary = format!("The remote Compose file {from} fetches an address that contains these variables: {names}\n");
-    ask(&summary, &format!("set {TRUST}=1, or pass --yes if the command has it"))
+    prompt_once(&summary, &format!("set {TRUST_ENV_VAR}=1, or pass --yes if the command has it"))
 }
 
 /// Prompts once for each distinct summary. `skip` is the hint that explains how to skip the prompt.
-fn ask(summary: &str, skip: &str) -> Result<(), String> {
+fn prompt_once(summary: &str, skip: &str) -> Result<(), String> {
     static ANSWERS: Mutex<BTreeMap<String, Result<(), String>>> = Mutex::new(BTreeMap::new());
-    if YES.load(Ordering::Relaxed) || std::env::var(TRUST).is_ok_and(|text| surface::go_bool(&text) == Ok(true)) {
+    if ASSUME_YES.load(Ordering::Relaxed)
+        || std::env::var(TRUST_ENV_VAR).is_ok_and(|text| surface::go_bool(&text) == Ok(true))
+    {
         return Ok(());
     }
     let mut answers = ANSWERS.lock().unwrap_or_else(PoisonError::into_inner);
@@ -119,7 +121,7 @@ fn ask(summary: &str, skip: &str) -> Result<(), String> {
     answer.clone()
 }
 
-fn variables(project: &Project, inputs: &Inputs) -> String {
+fn describe_variables(project: &Project, inputs: &Inputs) -> String {
     // The loader sets the project name itself.
     let mut names = inputs.variables.iter().filter(|name| *name != "COMPOSE_PROJECT_NAME").peekable();
     if names.peek().is_none() {
@@ -133,33 +135,33 @@ fn variables(project: &Project, inputs: &Inputs) -> String {
             true => "env file",
             false => "not set",
         };
-        table.row([format!("  {}", shown(name)), source.to_owned()]);
+        table.row([format!("  {}", sanitize(name)), source.to_owned()]);
     }
     format!("\nIt reads these variables:\n{}", table.render())
 }
 
-fn privileges(project: &Project, inputs: &Inputs) -> String {
+fn describe_privileges(project: &Project, inputs: &Inputs) -> String {
     let mut lines = Vec::new();
     for privilege in compose_spec::privileges(project) {
-        let prefix = format!("{}: {}", privilege.owner, privilege.what);
-        lines.extend(match &privilege.reads {
+        let prefix = format!("{}: {}", privilege.owner, privilege.description);
+        lines.extend(match &privilege.read_path {
             None => Some(prefix),
-            Some(path) => local(path).map(|path| format!("{prefix}: {path}")),
+            Some(path) => local_path(path).map(|path| format!("{prefix}: {path}")),
         });
     }
     // A repository's `.env` can be a symlink to one of the user's files.
     let dot_env = Some(project.directory.join(".env")).filter(|_| remote::is_fetched(&project.directory));
     let files = inputs.files.iter().chain(dot_env.iter().filter(|path| path.exists()));
-    lines.extend(files.filter_map(|path| local(path)).map(|path| format!("reads the file {path}")));
+    lines.extend(files.filter_map(|path| local_path(path)).map(|path| format!("reads the file {path}")));
     if lines.is_empty() {
         return String::new();
     }
-    let lines: String = lines.iter().map(|line| format!("  {}\n", shown(line))).collect();
+    let lines: String = lines.iter().map(|line| format!("  {}\n", sanitize(line))).collect();
     format!("\nIt requests these privileges and local files:\n{lines}")
 }
 
 /// Returns `path` with symlinks resolved, or `None` if the result is inside the fetched content.
-fn local(path: &Path) -> Option<String> {
+fn local_path(path: &Path) -> Option<String> {
     match path.canonicalize() {
         Ok(real) => (!remote::is_fetched(&real)).then(|| real.to_string_lossy().into_owned()),
         Err(_) => Some(path.to_string_lossy().into_owned()),
@@ -167,7 +169,7 @@ fn local(path: &Path) -> Option<String> {
 }
 
 /// Escapes text from a remote file for the terminal, and redacts any URL credentials in it.
-fn shown(text: &str) -> String {
+fn sanitize(text: &str) -> String {
     let redacted = text.split_once("://").and_then(|(scheme, rest)| {
         let authority = rest.split(['/', '?', '#']).next()?;
         Some(format!("{scheme}://***{}", &rest[authority.rfind('@')?..]))
@@ -180,9 +182,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shown_text_has_no_credentials_or_escape_sequences() {
-        assert_eq!(shown("https://ann:hunter2@host/app.git#main"), "https://***@host/app.git#main");
-        assert_eq!(shown("oci://host/app@sha256:00"), "oci://host/app@sha256:00");
-        assert_eq!(shown("a\u{1b}[2J\nb"), "a\\u{1b}[2J\\nb");
+    fn sanitize_removes_credentials_and_escape_sequences() {
+        assert_eq!(sanitize("https://ann:hunter2@host/app.git#main"), "https://***@host/app.git#main");
+        assert_eq!(sanitize("oci://host/app@sha256:00"), "oci://host/app@sha256:00");
+        assert_eq!(sanitize("a\u{1b}[2J\nb"), "a\\u{1b}[2J\\nb");
     }
 }

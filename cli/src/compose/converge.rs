@@ -2,11 +2,11 @@
 
 use model::{ContainerPhase, Health, Service, Task, TaskState};
 
-use super::view::View;
+use super::state::ProjectState;
 
 /// The container state to wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Goal {
+pub enum WaitCondition {
     /// Every container is created and ready to start (`create`).
     Created,
     /// Every container has been started.
@@ -19,7 +19,7 @@ pub enum Goal {
 
 /// The result of evaluating a wait condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Verdict {
+pub enum WaitStatus {
     /// The condition is not met yet.
     Pending,
     /// The condition is met.
@@ -30,25 +30,25 @@ pub enum Verdict {
 
 /// Evaluates a wait condition for the services in `keys`. `since` is the state version that the request produced, and
 /// older snapshots are always pending.
-pub fn judge(view: &View, keys: &[String], goal: Goal, since: u64) -> Verdict {
+pub fn evaluate(view: &ProjectState, keys: &[String], condition: WaitCondition, since: u64) -> WaitStatus {
     if view.version < since {
-        return Verdict::Pending;
+        return WaitStatus::Pending;
     }
-    let mut verdict = Verdict::Reached;
+    let mut result = WaitStatus::Reached;
     for key in keys {
         let Some(service) = view.service(key) else {
-            return Verdict::Failed(format!("service {key} no longer exists"));
+            return WaitStatus::Failed(format!("service {key} no longer exists"));
         };
-        match judge_service(view, service, goal) {
-            Verdict::Failed(reason) => return Verdict::Failed(reason),
-            Verdict::Pending => verdict = Verdict::Pending,
-            Verdict::Reached => {}
+        match evaluate_service(view, service, condition) {
+            WaitStatus::Failed(reason) => return WaitStatus::Failed(reason),
+            WaitStatus::Pending => result = WaitStatus::Pending,
+            WaitStatus::Reached => {}
         }
     }
-    verdict
+    result
 }
 
-fn judge_service(view: &View, service: &Service, goal: Goal) -> Verdict {
+fn evaluate_service(view: &ProjectState, service: &Service, condition: WaitCondition) -> WaitStatus {
     let slots = service.spec.mode.slots();
     let current: Vec<&Task> = view
         .current_tasks(service)
@@ -56,60 +56,61 @@ fn judge_service(view: &View, service: &Service, goal: Goal) -> Verdict {
         .filter(|task| task.spec_version == service.spec_version)
         .filter(|task| slots.is_none_or(|slots| task.slot <= slots))
         .collect();
-    let mut verdict = if current.len() < slots.unwrap_or(1) as usize { Verdict::Pending } else { Verdict::Reached };
+    let mut result =
+        if current.len() < slots.unwrap_or(1) as usize { WaitStatus::Pending } else { WaitStatus::Reached };
     if view.tasks_of(service).iter().any(|task| task.desired == TaskState::Remove) {
-        verdict = Verdict::Pending;
+        result = WaitStatus::Pending;
     }
     for task in current {
-        match judge_task(view, task, goal) {
-            Verdict::Failed(reason) => return Verdict::Failed(reason),
-            Verdict::Pending => verdict = Verdict::Pending,
-            Verdict::Reached => {}
+        match evaluate_task(view, task, condition) {
+            WaitStatus::Failed(reason) => return WaitStatus::Failed(reason),
+            WaitStatus::Pending => result = WaitStatus::Pending,
+            WaitStatus::Reached => {}
         }
     }
-    verdict
+    result
 }
 
-fn judge_task(view: &View, task: &Task, goal: Goal) -> Verdict {
+fn evaluate_task(view: &ProjectState, task: &Task, condition: WaitCondition) -> WaitStatus {
     let status = &task.status;
     let container = status.container.as_ref();
     let code = container.and_then(|container| container.exit_code);
-    match (status.state, goal) {
+    match (status.state, condition) {
         (TaskState::Rejected, _) => {
             let reason = status.error.as_deref().unwrap_or("rejected by the node");
-            Verdict::Failed(format!("{}: {reason}", task.name))
+            WaitStatus::Failed(format!("{}: {reason}", task.name))
         }
         // The container failed to start, or a post-start hook failed.
         (TaskState::Failed, _) if status.error.is_some() => {
             let reason = status.error.as_deref().unwrap_or_default();
-            Verdict::Failed(format!("{}: {reason}", task.name))
+            WaitStatus::Failed(format!("{}: {reason}", task.name))
         }
-        (TaskState::Failed, Goal::Serving | Goal::Completed) => {
-            Verdict::Failed(format!("{} exited with code {}", task.name, code.unwrap_or(1)))
+        (TaskState::Failed, WaitCondition::Serving | WaitCondition::Completed) => {
+            WaitStatus::Failed(format!("{} exited with code {}", task.name, code.unwrap_or(1)))
         }
-        (TaskState::Complete, Goal::Serving | Goal::Completed) if code != Some(0) => {
-            Verdict::Failed(format!("{} exited", task.name))
+        (TaskState::Complete, WaitCondition::Serving | WaitCondition::Completed) if code != Some(0) => {
+            WaitStatus::Failed(format!("{} exited", task.name))
         }
-        (TaskState::Orphaned, _) => Verdict::Failed(format!("{}: its node is down or was removed", task.name)),
-        (state, _) if state.is_terminal() => Verdict::Reached,
-        (state, Goal::Created) => {
+        (TaskState::Orphaned, _) => WaitStatus::Failed(format!("{}: its node is down or was removed", task.name)),
+        (state, _) if state.is_terminal() => WaitStatus::Reached,
+        (state, WaitCondition::Created) => {
             if state >= TaskState::Ready {
-                Verdict::Reached
+                WaitStatus::Reached
             } else {
-                Verdict::Pending
+                WaitStatus::Pending
             }
         }
-        (TaskState::Running, Goal::Started) => Verdict::Reached,
-        (TaskState::Running, Goal::Serving) => match container.map(|c| (c.phase, c.health)) {
-            Some((_, Health::Unhealthy)) => Verdict::Failed(format!("{} is unhealthy", task.name)),
-            Some((ContainerPhase::Running, Health::None | Health::Healthy)) => Verdict::Reached,
-            _ => Verdict::Pending,
+        (TaskState::Running, WaitCondition::Started) => WaitStatus::Reached,
+        (TaskState::Running, WaitCondition::Serving) => match container.map(|c| (c.phase, c.health)) {
+            Some((_, Health::Unhealthy)) => WaitStatus::Failed(format!("{} is unhealthy", task.name)),
+            Some((ContainerPhase::Running, Health::None | Health::Healthy)) => WaitStatus::Reached,
+            _ => WaitStatus::Pending,
         },
-        _ if view.hopeless.contains(&task.id) => {
+        _ if view.blocked.contains(&task.id) => {
             let why = view.waiting.get(&task.id).map_or("a dependency has failed", String::as_str);
-            Verdict::Failed(format!("{} cannot start: {why}", task.name))
+            WaitStatus::Failed(format!("{} cannot start: {why}", task.name))
         }
-        _ => Verdict::Pending,
+        _ => WaitStatus::Pending,
     }
 }
 
@@ -117,7 +118,7 @@ fn judge_task(view: &View, task: &Task, goal: Goal) -> Verdict {
 mod tests {
     use super::*;
     use model::{
-        ContainerId, ContainerStatus, Meta, RunIntent, ServiceId, ServiceSpec, TaskId, TaskSpec, TaskStatus, Timestamp,
+        ContainerId, ContainerStatus, Meta, RunRequest, ServiceId, ServiceSpec, TaskId, TaskSpec, TaskStatus, Timestamp,
     };
 
     fn service() -> Service {
@@ -150,65 +151,96 @@ mod tests {
             spec_version: 2,
             node: None,
             desired: TaskState::Running,
-            intent: RunIntent::default(),
-            continues: None,
+            intent: RunRequest::default(),
+            predecessor: None,
             volumes_since: None,
-            tries: 0,
-            bound: None,
-            fence: None,
+            failed_attempts: 0,
+            pinned_node: None,
+            fencing_token: None,
             status: TaskStatus { state, container: Some(container), ..TaskStatus::default() },
         }
     }
 
-    fn verdict(task: Task, goal: Goal) -> Verdict {
-        let view = View { services: vec![service()], tasks: vec![task], version: 5, ..View::default() };
-        assert_eq!(judge(&view, &["web".into()], goal, 6), Verdict::Pending, "an outdated snapshot must be pending");
-        judge(&view, &["web".into()], goal, 5)
+    fn evaluate_single(task: Task, condition: WaitCondition) -> WaitStatus {
+        let view = ProjectState { services: vec![service()], tasks: vec![task], version: 5, ..ProjectState::default() };
+        assert_eq!(
+            evaluate(&view, &["web".into()], condition, 6),
+            WaitStatus::Pending,
+            "an outdated snapshot must be pending"
+        );
+        evaluate(&view, &["web".into()], condition, 5)
     }
 
     #[test]
-    fn started_and_serving() {
+    fn serving_requires_health_but_started_does_not() {
         let healths = [(Health::None, true), (Health::Healthy, true), (Health::Starting, false)];
         for (health, serves) in healths {
             let running = || task(TaskState::Running, health, None);
-            assert_eq!(verdict(running(), Goal::Started), Verdict::Reached);
-            assert_eq!(verdict(running(), Goal::Serving) == Verdict::Reached, serves);
+            assert_eq!(evaluate_single(running(), WaitCondition::Started), WaitStatus::Reached);
+            assert_eq!(evaluate_single(running(), WaitCondition::Serving) == WaitStatus::Reached, serves);
         }
         assert!(matches!(
-            verdict(task(TaskState::Running, Health::Unhealthy, None), Goal::Serving),
-            Verdict::Failed(_)
+            evaluate_single(task(TaskState::Running, Health::Unhealthy, None), WaitCondition::Serving),
+            WaitStatus::Failed(_)
         ));
-        assert_eq!(verdict(task(TaskState::Starting, Health::None, None), Goal::Started), Verdict::Pending);
+        assert_eq!(
+            evaluate_single(task(TaskState::Starting, Health::None, None), WaitCondition::Started),
+            WaitStatus::Pending
+        );
     }
 
     #[test]
-    fn created_is_made_ready_whatever_it_waits_for() {
-        assert_eq!(verdict(task(TaskState::Ready, Health::None, None), Goal::Created), Verdict::Reached);
-        assert_eq!(verdict(task(TaskState::Preparing, Health::None, None), Goal::Created), Verdict::Pending);
-        assert!(matches!(verdict(task(TaskState::Rejected, Health::None, None), Goal::Created), Verdict::Failed(_)));
+    fn created_is_reached_when_task_is_ready() {
+        assert_eq!(
+            evaluate_single(task(TaskState::Ready, Health::None, None), WaitCondition::Created),
+            WaitStatus::Reached
+        );
+        assert_eq!(
+            evaluate_single(task(TaskState::Preparing, Health::None, None), WaitCondition::Created),
+            WaitStatus::Pending
+        );
+        assert!(matches!(
+            evaluate_single(task(TaskState::Rejected, Health::None, None), WaitCondition::Created),
+            WaitStatus::Failed(_)
+        ));
     }
 
     #[test]
-    fn ended_tasks() {
-        assert_eq!(verdict(task(TaskState::Complete, Health::None, Some(0)), Goal::Serving), Verdict::Reached);
-        assert!(matches!(verdict(task(TaskState::Failed, Health::None, Some(3)), Goal::Serving), Verdict::Failed(_)));
-        assert_eq!(verdict(task(TaskState::Failed, Health::None, Some(3)), Goal::Started), Verdict::Reached);
-        assert!(matches!(verdict(task(TaskState::Rejected, Health::None, None), Goal::Started), Verdict::Failed(_)));
+    fn exited_tasks_succeed_or_fail_by_wait_condition() {
+        assert_eq!(
+            evaluate_single(task(TaskState::Complete, Health::None, Some(0)), WaitCondition::Serving),
+            WaitStatus::Reached
+        );
+        assert!(matches!(
+            evaluate_single(task(TaskState::Failed, Health::None, Some(3)), WaitCondition::Serving),
+            WaitStatus::Failed(_)
+        ));
+        assert_eq!(
+            evaluate_single(task(TaskState::Failed, Health::None, Some(3)), WaitCondition::Started),
+            WaitStatus::Reached
+        );
+        assert!(matches!(
+            evaluate_single(task(TaskState::Rejected, Health::None, None), WaitCondition::Started),
+            WaitStatus::Failed(_)
+        ));
         let mut failed = task(TaskState::Failed, Health::None, Some(127));
         failed.status.error = Some("no such program".into());
-        assert_eq!(verdict(failed, Goal::Started), Verdict::Failed("web-1: no such program".into()));
+        assert_eq!(
+            evaluate_single(failed, WaitCondition::Started),
+            WaitStatus::Failed("web-1: no such program".into())
+        );
     }
 
     #[test]
-    fn an_old_spec_is_not_enough() {
+    fn task_with_outdated_spec_does_not_count() {
         let old = || Task { spec_version: 1, ..task(TaskState::Running, Health::None, None) };
-        assert_eq!(verdict(old(), Goal::Started), Verdict::Pending);
+        assert_eq!(evaluate_single(old(), WaitCondition::Started), WaitStatus::Pending);
         // Stopping a task that is being replaced would miss its replacement.
         let new = || task(TaskState::Ready, Health::None, None);
-        let ends = Task { desired: TaskState::Remove, ..new() };
-        for (task, is_whole) in [(new(), true), (old(), false), (ends, false)] {
-            let view = View { services: vec![service()], tasks: vec![task], ..View::default() };
-            assert_eq!(view.is_whole(&["web".into()]), is_whole);
+        let removing = Task { desired: TaskState::Remove, ..new() };
+        for (task, is_complete) in [(new(), true), (old(), false), (removing, false)] {
+            let view = ProjectState { services: vec![service()], tasks: vec![task], ..ProjectState::default() };
+            assert_eq!(view.has_all_tasks(&["web".into()]), is_complete);
         }
     }
 }

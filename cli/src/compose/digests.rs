@@ -5,30 +5,32 @@ use compose_spec::node::{Node, Value};
 use image::Reference;
 use serde_json::json;
 
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::registry;
 
 /// Pins every service image and image volume to its current digest in the registry. Does not pull any image.
-pub async fn resolve(host: &Host, project: &mut Project) -> Result<()> {
+pub async fn resolve(host: &DaemonTarget, project: &mut Project) -> Result<()> {
     let mut client = Client::connect_or_start(host).await?;
     let names: Vec<String> = project.services.keys().cloned().collect();
     for (service, node) in &mut project.services {
-        let of_service = |error: Error| Error::Registry(format!("service {service}: {error}"));
+        let service_error = |error: Error| Error::Registry(format!("service {service}: {error}"));
         if let Some(node) = node.get_mut("image") {
-            pin_image(&mut client, node).await.map_err(of_service)?;
+            pin_image(&mut client, node).await.map_err(service_error)?;
         }
         for step in node.get_mut("pre_start").and_then(Node::as_list_mut).into_iter().flatten() {
             if let Some(node) = step.get_mut("image") {
-                pin_image(&mut client, node).await.map_err(of_service)?;
+                pin_image(&mut client, node).await.map_err(service_error)?;
             }
         }
         for mount in node.get_mut("volumes").and_then(Node::as_list_mut).into_iter().flatten() {
-            let of_image = mount.get("type").and_then(Node::as_str) == Some("image");
+            let is_image_mount = mount.get("type").and_then(Node::as_str) == Some("image");
             // The source of an image volume can be a service name, which stands for that service's image.
-            let is_service = |source: &Node| source.as_str().is_some_and(|name| names.iter().any(|own| own == name));
-            if let Some(source) = mount.get_mut("source").filter(|source| of_image && !is_service(source)) {
-                pin_image(&mut client, source).await.map_err(of_service)?;
+            let is_service = |source: &Node| {
+                source.as_str().is_some_and(|name| names.iter().any(|service_name| service_name == name))
+            };
+            if let Some(source) = mount.get_mut("source").filter(|source| is_image_mount && !is_service(source)) {
+                pin_image(&mut client, source).await.map_err(service_error)?;
             }
         }
     }
@@ -43,7 +45,7 @@ async fn pin_image(client: &mut Client, node: &mut Node) -> Result<()> {
     node.value = Value::String(match reference.digest() {
         Some(digest) => format!("{}@{digest}", reference.name()),
         None => {
-            let digest = registry::digest(client, &name).await?;
+            let digest = registry::resolve_digest(client, &name).await?;
             format!("{}@{digest}", reference.with_default_tag())
         }
     });
@@ -51,12 +53,12 @@ async fn pin_image(client: &mut Client, node: &mut Node) -> Result<()> {
 }
 
 /// Returns an override file that contains only the pinned images and image volumes.
-pub fn lock(project: &Project) -> serde_json::Value {
-    let of_image = |mount: &&Node| mount.get("type").and_then(Node::as_str) == Some("image");
+pub fn lock_file(project: &Project) -> serde_json::Value {
+    let is_image_mount = |mount: &&Node| mount.get("type").and_then(Node::as_str) == Some("image");
     let locked = |node: &Node| {
         let mut service = serde_json::Map::new();
         service.extend(node.get("image").and_then(Node::as_str).map(|image| ("image".to_owned(), json!(image))));
-        let mounts = node.get("volumes").and_then(Node::as_list).unwrap_or_default().iter().filter(of_image);
+        let mounts = node.get("volumes").and_then(Node::as_list).unwrap_or_default().iter().filter(is_image_mount);
         let mounts: Vec<serde_json::Value> = mounts.map(Node::to_json).collect();
         if !mounts.is_empty() {
             service.insert("volumes".into(), mounts.into());
@@ -70,7 +72,7 @@ pub fn lock(project: &Project) -> serde_json::Value {
 
 /// Warns that `pre_start` images cannot be locked. Merging files concatenates the step lists, so a step in the override
 /// file would run twice.
-pub fn warn_of_steps(project: &Project) {
+pub fn warn_unlocked_pre_start(project: &Project) {
     let has_image = |node: &Node| {
         let steps = node.get("pre_start").and_then(Node::as_list).unwrap_or_default();
         steps.iter().any(|step| step.get("image").is_some())

@@ -4,8 +4,8 @@ use clap::Args;
 
 use super::project::ProjectArgs;
 use super::{dry_run, ps};
-use crate::client::{Client, Host};
-use crate::container::attach::KeyArgs;
+use crate::client::{Client, DaemonTarget};
+use crate::container::attach::DetachKeysArgs;
 use crate::container::exec::{Exec, ProcessArgs, run};
 use crate::error::Result;
 use crate::terminal;
@@ -38,24 +38,25 @@ pub struct ExecArgs {
 }
 
 /// Runs a command in a service's container.
-pub async fn exec(host: &Host, project: &ProjectArgs, args: ExecArgs) -> Result<()> {
+pub async fn exec(host: &DaemonTarget, project: &ProjectArgs, args: ExecArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
-    let container = ps::of_service(&mut client, project, &args.service, args.index, false).await?.swap_remove(0);
+    let container =
+        ps::containers_of_service(&mut client, project, &args.service, args.index, false).await?.swap_remove(0);
     if host.dry_run {
         let command = args.command.join(" ");
-        dry_run::tell([dry_run::Step::new("Command", format!("{command:?} in {}", container.name), "Executed")]);
+        dry_run::print([dry_run::DryRunStep::new("Command", format!("{command:?} in {}", container.name), "Executed")]);
         return Ok(());
     }
     let interactive_terminal = terminal::stdin_is_terminal() && terminal::stdout_is_terminal();
     let mut process = args.process;
-    project.resolve(&mut process.env)?;
+    project.resolve_env(&mut process.env)?;
     let exec = Exec {
         container: container.id,
         command: args.command,
         process,
         detach: args.detach,
         stdin: args.interactive && !args.detach,
-        keys: KeyArgs { detach_keys: None },
+        keys: DetachKeysArgs { detach_keys: None },
         tty: !args.no_tty && !args.detach && (args.tty || interactive_terminal),
     };
     run(&mut client, exec).await

@@ -4,11 +4,11 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::dry_run::{self, Step};
+use super::dry_run::{self, DryRunStep};
 use super::project::ProjectArgs;
-use super::ps::{is_one_off, of_service};
-use crate::client::{Client, Host};
-use crate::container::commit::{CommitOptions, commit_one};
+use super::ps::{containers_of_service, is_one_off};
+use crate::client::{Client, DaemonTarget};
+use crate::container::commit::{CommitOptions, commit_container};
 use crate::container::copy::{self, CopyOptions, container_path};
 use crate::container::export::export_to;
 use crate::error::{Error, Result};
@@ -58,23 +58,23 @@ pub struct CommitArgs {
 }
 
 /// Copies local files to all of a service's containers, or copies files from one container to the local filesystem.
-pub async fn copy(host: &Host, project: &ProjectArgs, args: CopyArgs) -> Result<()> {
+pub async fn copy(host: &DaemonTarget, project: &ProjectArgs, args: CopyArgs) -> Result<()> {
     let CopyArgs { options, all, index, source, target } = args;
     let mut client = Client::connect(host).await?;
     match (container_path(&source), container_path(&target)) {
         (Some((service, path)), None) => {
-            let container = of_service(&mut client, project, service, index, true).await?.swap_remove(0);
+            let container = containers_of_service(&mut client, project, service, index, true).await?.swap_remove(0);
             if host.dry_run {
-                dry_run::tell([Step::new("File", format!("{}:{path} to {target}", container.name), "Copied")]);
+                dry_run::print([DryRunStep::new("File", format!("{}:{path} to {target}", container.name), "Copied")]);
                 return Ok(());
             }
-            copy::from(&mut client, options, &container.id, path, &target).await.map(drop)
+            copy::from_container(&mut client, options, &container.id, path, &target).await.map(drop)
         }
         (None, Some((service, path))) => {
-            let mut found = of_service(&mut client, project, service, index, true).await?;
+            let mut found = containers_of_service(&mut client, project, service, index, true).await?;
             // One-off containers from `compose run` are sorted last.
-            let own = found.iter().filter(|container| !is_one_off(container)).count();
-            found.truncate(if all || own == 0 { found.len() } else { own });
+            let replicas = found.iter().filter(|container| !is_one_off(container)).count();
+            found.truncate(if all || replicas == 0 { found.len() } else { replicas });
             if source == "-" && found.len() > 1 {
                 return Err(Error::Unsupported {
                     what: "copying from standard input to multiple containers".into(),
@@ -83,10 +83,14 @@ pub async fn copy(host: &Host, project: &ProjectArgs, args: CopyArgs) -> Result<
             }
             for container in found {
                 if host.dry_run {
-                    dry_run::tell([Step::new("File", format!("{source} to {}:{path}", container.name), "Copied")]);
+                    dry_run::print([DryRunStep::new(
+                        "File",
+                        format!("{source} to {}:{path}", container.name),
+                        "Copied",
+                    )]);
                     continue;
                 }
-                copy::to(&mut client, options, &source, &container.id, path).await?;
+                copy::to_container(&mut client, options, &source, &container.id, path).await?;
             }
             Ok(())
         }
@@ -102,23 +106,23 @@ pub async fn copy(host: &Host, project: &ProjectArgs, args: CopyArgs) -> Result<
 }
 
 /// Exports the filesystem of a service's container as a tar archive.
-pub async fn export(host: &Host, project: &ProjectArgs, args: ExportArgs) -> Result<()> {
+pub async fn export(host: &DaemonTarget, project: &ProjectArgs, args: ExportArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
-    let container = of_service(&mut client, project, &args.service, args.index, true).await?.swap_remove(0);
+    let container = containers_of_service(&mut client, project, &args.service, args.index, true).await?.swap_remove(0);
     if host.dry_run {
-        dry_run::tell([Step::new("Container", container.name, "Exported")]);
+        dry_run::print([DryRunStep::new("Container", container.name, "Exported")]);
         return Ok(());
     }
     export_to(&mut client, container.id, args.output.as_deref()).await
 }
 
 /// Creates an image from a service's container.
-pub async fn commit(host: &Host, project: &ProjectArgs, args: CommitArgs) -> Result<()> {
+pub async fn commit(host: &DaemonTarget, project: &ProjectArgs, args: CommitArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
-    let container = of_service(&mut client, project, &args.service, args.index, true).await?.swap_remove(0);
+    let container = containers_of_service(&mut client, project, &args.service, args.index, true).await?.swap_remove(0);
     if host.dry_run {
-        dry_run::tell([Step::new("Container", container.name, "Committed")]);
+        dry_run::print([DryRunStep::new("Container", container.name, "Committed")]);
         return Ok(());
     }
-    commit_one(&mut client, container.id, args.reference, args.options).await
+    commit_container(&mut client, container.id, args.reference, args.options).await
 }

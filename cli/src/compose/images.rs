@@ -8,8 +8,8 @@ use model::Timestamp;
 use serde_json::{Value, json};
 
 use super::project::ProjectArgs;
-use super::ps::of_services;
-use crate::client::{Client, Host};
+use super::ps::containers_of_services;
+use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::error::Result;
 use crate::output::format::{self, Format};
@@ -39,9 +39,9 @@ struct Row {
 }
 
 /// Lists the images used by the project's containers.
-pub async fn images(host: &Host, project: &ProjectArgs, args: ImagesArgs) -> Result<()> {
+pub async fn images(host: &DaemonTarget, project: &ProjectArgs, args: ImagesArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
-    let containers = of_services(&mut client, project, &args.services, true).await?;
+    let containers = containers_of_services(&mut client, project, &args.services, true).await?;
     let mut known: BTreeMap<String, Image> = BTreeMap::new();
     let mut rows = Vec::new();
     for container in containers {
@@ -49,7 +49,7 @@ pub async fn images(host: &Host, project: &ProjectArgs, args: ImagesArgs) -> Res
             continue;
         }
         if !known.contains_key(&container.image_id)
-            && let Some(image) = registry::find(&mut client, &container.image_id).await?
+            && let Some(image) = registry::find_image(&mut client, &container.image_id).await?
         {
             known.insert(container.image_id.clone(), image);
         }
@@ -70,22 +70,22 @@ pub async fn images(host: &Host, project: &ProjectArgs, args: ImagesArgs) -> Res
                 row.repository.clone(),
                 row.tag.clone(),
                 format!("{}/{}", row.image.os, row.image.architecture),
-                short(&row.image.id),
+                short_id(&row.image.id),
                 human::size(row.image.size),
                 human::ago(Timestamp(row.image.created_at), now),
             ]);
         }
         table
     };
-    format::print(&args.format, ids, rows.iter().map(describe).collect(), table)
+    format::print(&args.format, ids, rows.iter().map(to_json).collect(), table)
 }
 
 /// Builds a row that shows the image name the container was created with, or `<none>` if the image no longer has that
 /// name.
 fn row(container: Container, image: Image) -> Row {
-    let asked = container.spec.as_ref().map(|spec| spec.image.clone()).unwrap_or_default();
-    let asked = asked.parse::<image::Reference>().map(|name| name.with_default_tag().familiar());
-    let name = asked.ok().filter(|name| image.references.contains(name));
+    let requested = container.spec.as_ref().map(|spec| spec.image.clone()).unwrap_or_default();
+    let requested = requested.parse::<image::Reference>().map(|name| name.with_default_tag().familiar());
+    let name = requested.ok().filter(|name| image.references.contains(name));
     let none = || "<none>".to_owned();
     let (repository, tag) = match name.as_deref().and_then(|name| name.rsplit_once(':')) {
         Some((repository, tag)) => (repository.to_owned(), tag.to_owned()),
@@ -94,11 +94,11 @@ fn row(container: Container, image: Image) -> Row {
     Row { container: container.name, repository, tag, image }
 }
 
-fn short(id: &str) -> String {
+fn short_id(id: &str) -> String {
     id.trim_start_matches("sha256:").chars().take(12).collect()
 }
 
-fn describe(row: &Row) -> Value {
+fn to_json(row: &Row) -> Value {
     json!({
         "ID": row.image.id,
         "ContainerName": row.container,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::control::plan_request::Change;
-use api::control::{IntentAction, SetIntentRequest};
+use api::control::{ControlTasksRequest, IntentAction};
 use api::node::{KillContainerRequest, StopContainerRequest};
 use clap::Args;
 use futures::future::join_all;
@@ -13,12 +13,12 @@ use model::{
     TaskId, TaskState, Timestamp,
 };
 
-use super::converge::Goal;
+use super::converge::WaitCondition;
 use super::project::ProjectArgs;
+use super::state::{ProjectState, StateWatch};
 use super::up;
-use super::view::{View, Watch};
-use super::{dry_run, making, programs};
-use crate::client::{Client, Host};
+use super::{create, dry_run, provider};
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::progress::Progress;
 
@@ -33,30 +33,30 @@ pub struct ServicesArgs {
 }
 
 /// Stops services, dependents first.
-pub async fn stop(host: &Host, project: &ProjectArgs, args: ServicesArgs) -> Result<()> {
+pub async fn stop(host: &DaemonTarget, project: &ProjectArgs, args: ServicesArgs) -> Result<()> {
     let name = project.name()?;
     let mut client = Client::connect(host).await?;
-    let view = Watch::open(&mut client, &name).await?.next().await?;
-    let mut split = programs::split(project, &args.services)?;
-    project.demand(missing(&view, &split.others))?;
-    let keys = if split.only { Vec::new() } else { chosen(&view, &split.others) };
+    let view = StateWatch::open(&mut client, &name).await?.next().await?;
+    let mut split = provider::split(project, &args.services)?;
+    project.require_services(undeployed(&view, &split.container_services))?;
+    let keys = if split.only_providers { Vec::new() } else { selected_keys(&view, &split.container_services) };
     if host.dry_run {
-        stop_foreseen(&mut client, &view, &keys).await?;
+        dry_run_stop(&mut client, &view, &keys).await?;
     } else {
         if args.services.is_empty() {
-            split.end_early(&mut client, programs::Verb::Stop).await?;
+            split.shut_down_dependent_providers(&mut client, provider::ProviderAction::Stop).await?;
         }
         stop_in_order(&mut client, &name, &keys, args.timeout.map(Duration::from_secs)).await?;
     }
-    split.end(programs::Verb::Stop, host.dry_run).await
+    split.shut_down_providers(provider::ProviderAction::Stop, host.dry_run).await
 }
 
 /// Stops the given services, or all services if none are given. With `dry_run`, only prints the steps.
 pub async fn stop_services(client: &mut Client, project: &str, services: &[String], dry_run: bool) -> Result<()> {
-    let view = Watch::open(client, project).await?.next().await?;
-    let keys = chosen(&view, services);
+    let view = StateWatch::open(client, project).await?.next().await?;
+    let keys = selected_keys(&view, services);
     if dry_run {
-        return stop_foreseen(client, &view, &keys).await;
+        return dry_run_stop(client, &view, &keys).await;
     }
     stop_in_order(client, project, &keys, None).await
 }
@@ -85,21 +85,21 @@ pub struct StartArgs {
 }
 
 /// Starts stopped or exited services, along with their dependencies.
-pub async fn start(host: &Host, project: &ProjectArgs, args: StartArgs) -> Result<()> {
+pub async fn start(host: &DaemonTarget, project: &ProjectArgs, args: StartArgs) -> Result<()> {
     let name = project.name()?;
     let mut client = Client::connect(host).await?;
-    let view = Watch::open(&mut client, &name).await?.next().await?;
-    project.demand(missing(&view, &args.services))?;
-    let bare = missing(&view, &args.services).next().map(|service| format!("service {service:?}"));
-    if let Some(bare) = bare.or_else(|| view.services.is_empty().then(|| format!("project {name:?}"))) {
-        return Err(Error::NotConverged(format!("{bare} has no container to start")));
+    let view = StateWatch::open(&mut client, &name).await?.next().await?;
+    project.require_services(undeployed(&view, &args.services))?;
+    let subject = undeployed(&view, &args.services).next().map(|service| format!("service {service:?}"));
+    if let Some(subject) = subject.or_else(|| view.services.is_empty().then(|| format!("project {name:?}"))) {
+        return Err(Error::NotConverged(format!("{subject} has no container to start")));
     }
-    let mut keys = chosen(&view, &args.services);
+    let mut keys = selected_keys(&view, &args.services);
     let file = project.has_file()?.then(|| project.load_all_profiles()).transpose()?;
-    with_dependencies(&view, file.as_ref().map(|file| &file.project), &mut keys);
+    add_dependencies(&view, file.as_ref().map(|file| &file.project), &mut keys);
     if host.dry_run {
-        for level in levels(&view.services, &keys) {
-            foresee_intent(&mut client, resting(&view, &level), IntentAction::Start).await?;
+        for level in dependency_levels(&view.services, &keys) {
+            dry_run_action(&mut client, startable_tasks(&view, &level), IntentAction::Start).await?;
         }
         return Ok(());
     }
@@ -107,11 +107,11 @@ pub async fn start(host: &Host, project: &ProjectArgs, args: StartArgs) -> Resul
     let work = async {
         let since = start_in_order(&mut client, &mut progress, &name, &keys, view.version).await?;
         match args.wait {
-            true => up::converge(&mut client, &mut progress, &name, &keys, Goal::Serving, since).await,
+            true => up::converge(&mut client, &mut progress, &name, &keys, WaitCondition::Serving, since).await,
             false => Ok(()),
         }
     };
-    up::within(args.wait_timeout.map(Duration::from_secs), work).await
+    up::with_timeout(args.wait_timeout.map(Duration::from_secs), work).await
 }
 
 /// Starts the stopped tasks of these services, each once its `depends_on` conditions are met.
@@ -124,25 +124,32 @@ pub async fn start_in_order(
     keys: &[String],
     mut since: u64,
 ) -> Result<u64> {
-    let mut watch = Watch::open(client, project).await?;
+    let mut watch = StateWatch::open(client, project).await?;
     let mut view = watch.next().await?;
     // Wait for replacement tasks, because a task that replaces a stopped task is also stopped.
-    while view.version < since || !view.is_whole(keys) {
+    while view.version < since || !view.has_all_tasks(keys) {
         view = watch.next().await?;
     }
-    for level in levels(&view.services, keys) {
+    for level in dependency_levels(&view.services, keys) {
         let services = level.iter().filter_map(|key| view.service(key));
         let needs = services.flat_map(|service| &service.spec.depends_on).filter(|(key, _)| keys.contains(key));
-        making::meet(client, progress, project, needs.map(|(key, on)| (key.clone(), *on)).collect(), since).await?;
-        since = since.max(set_intent(client, &resting(&view, &level), IntentAction::Start).await?);
-        await_runs(client, project, &stopped_runs(&view, &level), since).await?;
-        up::converge(client, progress, project, &level, Goal::Started, since).await?;
+        create::wait_for_dependencies(
+            client,
+            progress,
+            project,
+            needs.map(|(key, on)| (key.clone(), *on)).collect(),
+            since,
+        )
+        .await?;
+        since = since.max(control_tasks(client, &startable_tasks(&view, &level), IntentAction::Start).await?);
+        wait_for_new_runs(client, project, &stopped_runs(&view, &level), since).await?;
+        up::converge(client, progress, project, &level, WaitCondition::Started, since).await?;
     }
     Ok(since)
 }
 
 /// Returns the stopped tasks of these services that have run before, with the start time of their last run.
-fn stopped_runs(view: &View, keys: &[String]) -> BTreeMap<TaskId, Timestamp> {
+fn stopped_runs(view: &ProjectState, keys: &[String]) -> BTreeMap<TaskId, Timestamp> {
     let tasks = keys.iter().filter_map(|key| view.service(key)).flat_map(|service| view.current_tasks(service));
     let stopped = tasks.filter(|task| task.intent.stopped && !task.status.state.is_terminal());
     let containers = stopped.filter_map(|task| Some((task.id, task.status.container.as_ref()?)));
@@ -152,20 +159,20 @@ fn stopped_runs(view: &View, keys: &[String]) -> BTreeMap<TaskId, Timestamp> {
 
 /// Waits until each task in `before` has started a new run or can no longer start. The task state alone is not enough,
 /// because a stopped task still counts as running.
-async fn await_runs(
+async fn wait_for_new_runs(
     client: &mut Client,
     project: &str,
     before: &BTreeMap<TaskId, Timestamp>,
     since: u64,
 ) -> Result<()> {
-    let is_due = |task: &Task| {
+    let is_pending = |task: &Task| {
         let is_old = |container: &ContainerStatus| before.get(&task.id) == Some(&container.started_at);
         is_up(task) && task.status.error.is_none() && task.status.container.as_ref().is_some_and(is_old)
     };
-    let mut watch = Watch::open(client, project).await.map_err(up::goes_on)?;
+    let mut watch = StateWatch::open(client, project).await.map_err(up::with_detached_notice)?;
     loop {
-        let view = watch.next().await.map_err(up::goes_on)?;
-        if view.version >= since && !view.tasks.iter().any(is_due) {
+        let view = watch.next().await.map_err(up::with_detached_notice)?;
+        if view.version >= since && !view.tasks.iter().any(is_pending) {
             return Ok(());
         }
     }
@@ -173,38 +180,38 @@ async fn await_runs(
 
 /// Returns whether the stack must be started in dependency order. That is the case if a task was stopped, or if a task
 /// that is not running has a `depends_on` condition other than `service_started`.
-pub async fn has_turns(client: &mut Client, stack: &Stack) -> Result<bool> {
-    let is_more = |on: &Dependency| on.condition != DependencyCondition::ServiceStarted;
-    let waits = |spec: &&ServiceSpec| spec.depends_on.values().any(is_more);
+pub async fn needs_ordered_start(client: &mut Client, stack: &Stack) -> Result<bool> {
+    let is_stricter = |on: &Dependency| on.condition != DependencyCondition::ServiceStarted;
+    let waits = |spec: &&ServiceSpec| spec.depends_on.values().any(is_stricter);
     let key = |spec: &ServiceSpec| spec.key().to_owned();
     let all: Vec<String> = stack.services.iter().map(key).collect();
     let waiting: Vec<String> = stack.services.iter().filter(waits).map(key).collect();
-    let view = Watch::open(client, &stack.name).await?.next().await?;
-    Ok(!stopped_runs(&view, &all).is_empty() || !resting(&view, &waiting).is_empty())
+    let view = StateWatch::open(client, &stack.name).await?.next().await?;
+    Ok(!stopped_runs(&view, &all).is_empty() || !startable_tasks(&view, &waiting).is_empty())
 }
 
 /// Restarts services.
-pub async fn restart(host: &Host, project: &ProjectArgs, args: RestartArgs) -> Result<()> {
+pub async fn restart(host: &DaemonTarget, project: &ProjectArgs, args: RestartArgs) -> Result<()> {
     let RestartArgs { no_deps, services: args } = args;
     let name = project.name()?;
     let mut client = Client::connect(host).await?;
-    let view = Watch::open(&mut client, &name).await?.next().await?;
-    project.demand(missing(&view, &args.services))?;
+    let view = StateWatch::open(&mut client, &name).await?.next().await?;
+    project.require_services(undeployed(&view, &args.services))?;
     if host.dry_run {
         let keys = to_restart(&view, &args.services, no_deps);
-        for level in levels(&view.services, &keys) {
-            let tasks = tasks_where(&view, &level, |task| !has_passed(&view, task));
-            foresee_intent(&mut client, tasks, IntentAction::Restart).await?;
+        for level in dependency_levels(&view.services, &keys) {
+            let tasks = tasks_where(&view, &level, |task| !is_completed_step(&view, task));
+            dry_run_action(&mut client, tasks, IntentAction::Restart).await?;
         }
         return Ok(());
     }
     restart_services(&mut client, &name, &args.services, no_deps, args.timeout.map(Duration::from_secs)).await
 }
 
-fn to_restart(view: &View, services: &[String], no_deps: bool) -> Vec<String> {
-    let mut keys = chosen(view, services);
+fn to_restart(view: &ProjectState, services: &[String], no_deps: bool) -> Vec<String> {
+    let mut keys = selected_keys(view, services);
     if !no_deps {
-        with_dependents(view, &mut keys);
+        add_dependents(view, &mut keys);
     }
     keys
 }
@@ -218,23 +225,23 @@ pub async fn restart_services(
     no_deps: bool,
     timeout: Option<Duration>,
 ) -> Result<()> {
-    let mut watch = Watch::open(client, project).await?;
+    let mut watch = StateWatch::open(client, project).await?;
     let view = watch.next().await?;
     let keys = to_restart(&view, services, no_deps);
     let mut progress = Progress::new();
     // Restart dependencies first, because dependents may share their namespaces.
-    for level in levels(&view.services, &keys) {
-        let tasks = tasks_where(&view, &level, |task| !has_passed(&view, task));
+    for level in dependency_levels(&view.services, &keys) {
+        let tasks = tasks_where(&view, &level, |task| !is_completed_step(&view, task));
         if tasks.is_empty() {
             continue;
         }
         if let Some(timeout) = timeout {
-            end_within(client, running(&view, &level), timeout).await?;
+            stop_with_timeout(client, running_containers(&view, &level), timeout).await?;
         }
-        let since = set_intent(client, &tasks, IntentAction::Restart).await?;
+        let since = control_tasks(client, &tasks, IntentAction::Restart).await?;
         loop {
             let view = watch.next().await?;
-            progress.show(&view.tasks, &view.waiting);
+            progress.update(&view.tasks, &view.waiting);
             let done = |service: &Service| view.current_tasks(service).iter().all(|task| has_restarted(task));
             if view.version >= since && level.iter().filter_map(|key| view.service(key)).all(done) {
                 break;
@@ -247,11 +254,11 @@ pub async fn restart_services(
 
 /// Adds the dependents that set `depends_on.SERVICE.restart`. A service that shares the network namespace of a
 /// restarted service is not added: its node restarts it once the new namespace exists.
-fn with_dependents(view: &View, keys: &mut Vec<String>) {
+fn add_dependents(view: &ProjectState, keys: &mut Vec<String>) {
     let wants = |service: &Service, keys: &[String]| {
         let shares = |key: &String| matches!(&service.spec.network, NetworkMode::Service(owner) if owner == key);
-        let mut wanted = service.spec.depends_on.iter().filter(|(_, dependency)| dependency.restart);
-        wanted.any(|(key, _)| keys.contains(key) && !shares(key))
+        let mut predicate = service.spec.depends_on.iter().filter(|(_, dependency)| dependency.restart);
+        predicate.any(|(key, _)| keys.contains(key) && !shares(key))
     };
     while let Some(more) = view.services.iter().find(|s| !keys.iter().any(|key| key == s.spec.key()) && wants(s, keys))
     {
@@ -261,7 +268,7 @@ fn with_dependents(view: &View, keys: &mut Vec<String>) {
 
 /// Adds the deployed dependencies of these services. For a service created with `--no-deps`, only the Compose file
 /// lists them.
-fn with_dependencies(view: &View, file: Option<&compose_spec::Project>, keys: &mut Vec<String>) {
+fn add_dependencies(view: &ProjectState, file: Option<&compose_spec::Project>, keys: &mut Vec<String>) {
     let needs = |keys: &[String]| {
         let services = keys.iter().filter_map(|key| view.service(key));
         let declared = services.flat_map(|service| service.spec.depends_on.keys().cloned());
@@ -285,29 +292,29 @@ fn has_restarted(task: &Task) -> bool {
 
 /// Returns the keys of the requested services, or of all services if none are requested. Services that are not deployed
 /// are omitted.
-fn chosen(view: &View, services: &[String]) -> Vec<String> {
+fn selected_keys(view: &ProjectState, services: &[String]) -> Vec<String> {
     let named = |service: &&Service| services.is_empty() || services.iter().any(|key| key == service.spec.owner());
     view.services.iter().filter(named).map(|service| service.spec.key().to_owned()).collect()
 }
 
 /// Returns the requested services that are not deployed.
-fn missing<'a>(view: &'a View, services: &'a [String]) -> impl Iterator<Item = &'a String> {
+fn undeployed<'a>(view: &'a ProjectState, services: &'a [String]) -> impl Iterator<Item = &'a String> {
     services.iter().filter(move |key| view.service(key).is_none())
 }
 
 /// Returns whether the task is a `pre_start` step that has completed.
-fn has_passed(view: &View, task: &Task) -> bool {
+fn is_completed_step(view: &ProjectState, task: &Task) -> bool {
     let is_step = |service: &Service| service.id == task.service && service.spec.step_of.is_some();
     task.status.state == TaskState::Complete && view.services.iter().any(is_step)
 }
 
 /// Returns the tasks of these services that are not running, except completed `pre_start` steps and tasks that are
 /// being replaced.
-fn resting(view: &View, keys: &[String]) -> Vec<String> {
+fn startable_tasks(view: &ProjectState, keys: &[String]) -> Vec<String> {
     let is_current = |task: &Task| {
         view.services.iter().any(|service| service.id == task.service && service.spec_version == task.spec_version)
     };
-    tasks_where(view, keys, |task| !is_up(task) && is_current(task) && !has_passed(view, task))
+    tasks_where(view, keys, |task| !is_up(task) && is_current(task) && !is_completed_step(view, task))
 }
 
 /// Returns whether the task's container is running or about to start.
@@ -315,51 +322,51 @@ fn is_up(task: &Task) -> bool {
     !task.status.state.is_terminal() && !task.intent.stopped
 }
 
-fn tasks_where(view: &View, keys: &[String], wanted: impl Fn(&Task) -> bool) -> Vec<String> {
+fn tasks_where(view: &ProjectState, keys: &[String], predicate: impl Fn(&Task) -> bool) -> Vec<String> {
     let services = keys.iter().filter_map(|key| view.service(key));
     let tasks = services.flat_map(|service| view.current_tasks(service));
-    tasks.filter(|task| wanted(task)).map(|task| task.id.to_string()).collect()
+    tasks.filter(|task| predicate(task)).map(|task| task.id.to_string()).collect()
 }
 
-async fn set_intent(client: &mut Client, tasks: &[String], action: IntentAction) -> Result<u64> {
+async fn control_tasks(client: &mut Client, tasks: &[String], action: IntentAction) -> Result<u64> {
     if tasks.is_empty() {
         return Ok(0);
     }
-    let request = SetIntentRequest { tasks: tasks.to_vec(), action: action.into() };
-    Ok(client.control.set_intent(request).await?.into_inner().version)
+    let request = ControlTasksRequest { tasks: tasks.to_vec(), action: action.into() };
+    Ok(client.control.control_tasks(request).await?.into_inner().version)
 }
 
 /// Prints what starting, stopping or restarting these tasks would do.
-async fn foresee_intent(client: &mut Client, tasks: Vec<String>, action: IntentAction) -> Result<()> {
+async fn dry_run_action(client: &mut Client, tasks: Vec<String>, action: IntentAction) -> Result<()> {
     if !tasks.is_empty() {
-        let change = Change::SetIntent(SetIntentRequest { tasks, action: action.into() });
-        dry_run::tell(dry_run::plan(client, change).await?);
+        let change = Change::ControlTasks(ControlTasksRequest { tasks, action: action.into() });
+        dry_run::print(dry_run::plan(client, change).await?);
     }
     Ok(())
 }
 
 /// Prints what stopping these services would do.
-async fn stop_foreseen(client: &mut Client, view: &View, keys: &[String]) -> Result<()> {
-    for level in levels(&view.services, keys).into_iter().rev() {
-        foresee_intent(client, tasks_where(view, &level, is_up), IntentAction::Stop).await?;
+async fn dry_run_stop(client: &mut Client, view: &ProjectState, keys: &[String]) -> Result<()> {
+    for level in dependency_levels(&view.services, keys).into_iter().rev() {
+        dry_run_action(client, tasks_where(view, &level, is_up), IntentAction::Stop).await?;
     }
     Ok(())
 }
 
 /// Stops the services in `keys`, each after its dependents have stopped.
 pub async fn stop_in_order(client: &mut Client, stack: &str, keys: &[String], timeout: Option<Duration>) -> Result<()> {
-    let mut watch = Watch::open(client, stack).await?;
+    let mut watch = StateWatch::open(client, stack).await?;
     let mut view = watch.next().await?;
     let mut progress = Progress::new();
-    for level in levels(&view.services, keys).into_iter().rev() {
+    for level in dependency_levels(&view.services, keys).into_iter().rev() {
         let tasks = tasks_where(&view, &level, is_up);
-        let since = set_intent(client, &tasks, IntentAction::Stop).await?;
+        let since = control_tasks(client, &tasks, IntentAction::Stop).await?;
         if let Some(timeout) = timeout {
-            end_within(client, running(&view, &level), timeout).await?;
+            stop_with_timeout(client, running_containers(&view, &level), timeout).await?;
         }
         loop {
-            progress.show(&view.tasks, &view.waiting);
-            let stopped = |service: &Service| view.tasks_of(service).iter().all(|task| rests(task));
+            progress.update(&view.tasks, &view.waiting);
+            let stopped = |service: &Service| view.tasks_of(service).iter().all(|task| is_stopped(task));
             if view.version >= since && level.iter().filter_map(|key| view.service(key)).all(stopped) {
                 break;
             }
@@ -371,7 +378,7 @@ pub async fn stop_in_order(client: &mut Client, stack: &str, keys: &[String], ti
 }
 
 /// Returns whether the task has no running process and will not start one.
-fn rests(task: &Task) -> bool {
+fn is_stopped(task: &Task) -> bool {
     if task.status.state.is_terminal() || task.desired > TaskState::Running {
         return true;
     }
@@ -382,7 +389,7 @@ fn rests(task: &Task) -> bool {
 
 /// Stops containers with a timeout that overrides their spec. The requests are sent concurrently, because a container
 /// that had to wait for its request could be killed before it arrives.
-pub async fn end_within(client: &Client, containers: Vec<String>, timeout: Duration) -> Result<()> {
+pub async fn stop_with_timeout(client: &Client, containers: Vec<String>, timeout: Duration) -> Result<()> {
     let timeout = Some(u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX));
     let stops = containers.into_iter().map(|container| {
         let mut node = client.node.clone();
@@ -395,8 +402,8 @@ pub async fn end_within(client: &Client, containers: Vec<String>, timeout: Durat
 }
 
 /// Sends SIGKILL to the running containers of these services.
-pub async fn kill(client: &Client, view: &View, keys: &[String]) {
-    let kills = running(view, keys).into_iter().map(|container| {
+pub async fn kill(client: &Client, view: &ProjectState, keys: &[String]) {
+    let kills = running_containers(view, keys).into_iter().map(|container| {
         let mut node = client.node.clone();
         async move { node.kill_container(KillContainerRequest { container, signal: "SIGKILL".into() }).await }
     });
@@ -404,7 +411,7 @@ pub async fn kill(client: &Client, view: &View, keys: &[String]) {
     let _ = join_all(kills).await;
 }
 
-fn running(view: &View, keys: &[String]) -> Vec<String> {
+fn running_containers(view: &ProjectState, keys: &[String]) -> Vec<String> {
     let services = keys.iter().filter_map(|key| view.service(key));
     let containers =
         services.flat_map(|service| view.tasks_of(service)).filter_map(|task| task.status.container.as_ref());
@@ -415,7 +422,7 @@ fn running(view: &View, keys: &[String]) -> Vec<String> {
 
 /// Groups the keys into levels, each of which depends only on earlier levels. Services blocked by a dependency cycle
 /// form the last level.
-fn levels(services: &[Service], keys: &[String]) -> Vec<Vec<String>> {
+fn dependency_levels(services: &[Service], keys: &[String]) -> Vec<Vec<String>> {
     let mut left: BTreeMap<&str, &Service> = services
         .iter()
         .filter(|service| keys.iter().any(|key| key == service.spec.key()))

@@ -6,7 +6,7 @@ use api::node::{Container, ListContainersRequest};
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
 use crate::filter::Filters;
 use crate::output::format::{self, Format};
@@ -44,7 +44,7 @@ impl Project {
 }
 
 /// Lists the projects that have containers on this node.
-pub async fn ls(host: &Host, args: LsArgs) -> Result<()> {
+pub async fn ls(host: &DaemonTarget, args: LsArgs) -> Result<()> {
     let filters = Filters::parse(&args.filter, &["name"])?;
     let mut client = Client::connect(host).await?;
     let labels = [("com.docker.compose.project".to_owned(), String::new())].into();
@@ -60,7 +60,7 @@ pub async fn ls(host: &Host, args: LsArgs) -> Result<()> {
         }
         table
     };
-    let rows = projects.iter().map(|(name, project)| describe(name, project)).collect();
+    let rows = projects.iter().map(|(name, project)| to_json(name, project)).collect();
     format::print(&args.format, names, rows, table)
 }
 
@@ -78,6 +78,6 @@ fn projects(containers: &[Container]) -> BTreeMap<&str, Project> {
     projects
 }
 
-fn describe(name: &str, project: &Project) -> Value {
+fn to_json(name: &str, project: &Project) -> Value {
     json!({ "Name": name, "Status": project.status(), "ConfigFiles": project.files })
 }

@@ -1,54 +1,54 @@
 //! `orca compose`, and the shortcuts `orca up` and `orca down`.
 
+mod attached;
 mod build;
-mod changed_volumes;
+mod commands;
 mod config;
 mod consent;
 mod converge;
+mod create;
 mod digests;
+mod diverged_volumes;
 mod down;
 mod dry_run;
 mod exec;
+mod failure_logs;
 mod files;
-mod foreground;
 mod git;
 mod images;
 mod lifecycle;
 mod logs;
 mod ls;
-mod making;
 mod models;
-mod namesake;
-mod oneoff;
-mod outdated;
-mod programs;
+mod name_conflict;
 mod project;
+mod provider;
 mod ps;
 mod publish;
 mod pull;
 mod push;
 mod remote;
 mod remove;
-mod sensitive;
+mod run;
+mod secret_scan;
+mod stale_images;
+mod state;
 mod up;
-mod verbs;
-mod view;
 mod watch;
-mod words;
 
 use clap::{Args, Subcommand};
 
-use crate::client::Host;
+use crate::client::DaemonTarget;
 use crate::error::Result;
 
-pub use config::canonical;
+pub use config::canonical_yaml;
 pub use consent::{WithYes, assume_yes};
+pub use create::prepare_request;
 pub use down::{DownArgs, anonymous_volumes, remove_anonymous, wait as wait_until_gone, wait_for_containers};
-pub use dry_run::Step;
-pub use making::draft;
+pub use dry_run::DryRunStep;
 pub use project::ProjectArgs;
+pub use state::{ProjectState, StateWatch};
 pub use up::UpArgs;
-pub use view::{View, Watch};
 
 /// Arguments of `orca compose`.
 #[derive(Debug, Args)]
@@ -56,15 +56,15 @@ pub struct ComposeArgs {
     #[command(flatten)]
     project: ProjectArgs,
     #[command(subcommand)]
-    verb: Verb,
+    verb: Command,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum Command {
     /// Create and start containers
     Up(Box<UpArgs>),
     /// Create containers for services without starting them
-    Create(Box<making::CreateArgs>),
+    Create(Box<create::CreateArgs>),
     /// Stop and remove containers and networks
     Down(WithYes<DownArgs>),
     /// List containers
@@ -96,31 +96,31 @@ enum Verb {
     /// Restart services
     Restart(lifecycle::RestartArgs),
     /// Pause services
-    Pause(verbs::Services),
+    Pause(commands::ServiceNames),
     /// Unpause services
-    Unpause(verbs::Services),
+    Unpause(commands::ServiceNames),
     /// Force stop service containers, or send them a signal
-    Kill(verbs::KillArgs),
+    Kill(commands::KillArgs),
     /// Display the running processes
-    Top(verbs::Services),
+    Top(commands::ServiceNames),
     /// Display a live stream of container resource usage statistics
-    Stats(verbs::StatsArgs),
+    Stats(commands::StatsArgs),
     /// Print the public port for a port binding
-    Port(verbs::PortArgs),
+    Port(commands::PortArgs),
     /// Receive real-time events from containers
-    Events(verbs::EventsArgs),
+    Events(commands::EventsArgs),
     /// Attach local standard input, output, and error streams to a service's running container
-    Attach(verbs::AttachArgs),
+    Attach(commands::AttachArgs),
     /// Block until service containers stop
-    Wait(verbs::WaitArgs),
+    Wait(commands::WaitArgs),
     /// Run a one-off command on a service
-    Run(Box<WithYes<oneoff::RunArgs>>),
+    Run(Box<WithYes<run::RunArgs>>),
     /// Remove stopped service containers
     Rm(remove::RemoveArgs),
     /// Scale services
     Scale(WithYes<up::ScaleArgs>),
     /// List volumes
-    Volumes(verbs::VolumesArgs),
+    Volumes(commands::VolumesArgs),
     /// List Compose projects
     Ls(ls::LsArgs),
     /// Parse, resolve and render the Compose file in canonical format
@@ -145,57 +145,57 @@ struct VersionArgs {
 }
 
 /// Runs an `orca compose` subcommand.
-pub async fn run(host: &Host, args: ComposeArgs) -> Result<()> {
-    let ComposeArgs { project, verb } = args;
-    project.choose_manner()?;
+pub async fn run(host: &DaemonTarget, args: ComposeArgs) -> Result<()> {
+    let ComposeArgs { project, verb: command } = args;
+    project.configure_output()?;
     let host = &project.host(host);
-    match verb {
-        Verb::Up(args) => up::up(host, &project, *args).await,
-        Verb::Create(args) => making::create(host, &project, *args).await,
-        Verb::Down(args) => down::down(host, &project, args.apply()).await,
-        Verb::Ps(args) => ps::ps(host, &project, args).await,
-        Verb::Images(args) => images::images(host, &project, args).await,
-        Verb::Build(args) => build::build(host, &project, args.apply()).await,
-        Verb::Pull(args) => pull::pull(host, &project, args.apply()).await,
-        Verb::Push(args) => push::push(host, &project, args.apply()).await,
-        Verb::Publish(args) => publish::publish(host, &project, args).await,
-        Verb::Logs(args) => logs::logs(host, &project, args).await,
-        Verb::Exec(args) => exec::exec(host, &project, args).await,
-        Verb::Cp(args) => files::copy(host, &project, args).await,
-        Verb::Export(args) => files::export(host, &project, args).await,
-        Verb::Commit(args) => files::commit(host, &project, args).await,
-        Verb::Stop(args) => lifecycle::stop(host, &project, args.apply()).await,
-        Verb::Start(args) => lifecycle::start(host, &project, args).await,
-        Verb::Restart(args) => lifecycle::restart(host, &project, args).await,
-        Verb::Pause(args) => verbs::pause(host, &project, args).await,
-        Verb::Unpause(args) => verbs::unpause(host, &project, args).await,
-        Verb::Kill(args) => verbs::kill(host, &project, args).await,
-        Verb::Top(args) => verbs::top(host, &project, args).await,
-        Verb::Stats(args) => verbs::stats(host, &project, args).await,
-        Verb::Port(args) => verbs::port(host, &project, args).await,
-        Verb::Events(args) => verbs::events(host, &project, args).await,
-        Verb::Attach(args) => verbs::attach(host, &project, args).await,
-        Verb::Wait(args) => verbs::wait(host, &project, args).await,
-        Verb::Run(args) => oneoff::run(host, &project, args.apply()).await,
-        Verb::Rm(args) => remove::remove(host, &project, args).await,
-        Verb::Scale(args) => up::scale_services(host, &project, args.apply()).await,
-        Verb::Volumes(args) => verbs::volumes(host, &project, args).await,
-        Verb::Ls(args) => ls::ls(host, args).await,
-        Verb::Config(args) | Verb::Convert(args) => config::config(host, &project, args.apply()).await,
-        Verb::Watch(args) => watch::watch(host, &project, args.apply()).await,
-        Verb::Version(args) => version(&args),
+    match command {
+        Command::Up(args) => up::up(host, &project, *args).await,
+        Command::Create(args) => create::create(host, &project, *args).await,
+        Command::Down(args) => down::down(host, &project, args.apply()).await,
+        Command::Ps(args) => ps::ps(host, &project, args).await,
+        Command::Images(args) => images::images(host, &project, args).await,
+        Command::Build(args) => build::build(host, &project, args.apply()).await,
+        Command::Pull(args) => pull::pull(host, &project, args.apply()).await,
+        Command::Push(args) => push::push(host, &project, args.apply()).await,
+        Command::Publish(args) => publish::publish(host, &project, args).await,
+        Command::Logs(args) => logs::logs(host, &project, args).await,
+        Command::Exec(args) => exec::exec(host, &project, args).await,
+        Command::Cp(args) => files::copy(host, &project, args).await,
+        Command::Export(args) => files::export(host, &project, args).await,
+        Command::Commit(args) => files::commit(host, &project, args).await,
+        Command::Stop(args) => lifecycle::stop(host, &project, args.apply()).await,
+        Command::Start(args) => lifecycle::start(host, &project, args).await,
+        Command::Restart(args) => lifecycle::restart(host, &project, args).await,
+        Command::Pause(args) => commands::pause(host, &project, args).await,
+        Command::Unpause(args) => commands::unpause(host, &project, args).await,
+        Command::Kill(args) => commands::kill(host, &project, args).await,
+        Command::Top(args) => commands::top(host, &project, args).await,
+        Command::Stats(args) => commands::stats(host, &project, args).await,
+        Command::Port(args) => commands::port(host, &project, args).await,
+        Command::Events(args) => commands::events(host, &project, args).await,
+        Command::Attach(args) => commands::attach(host, &project, args).await,
+        Command::Wait(args) => commands::wait(host, &project, args).await,
+        Command::Run(args) => run::run(host, &project, args.apply()).await,
+        Command::Rm(args) => remove::remove(host, &project, args).await,
+        Command::Scale(args) => up::scale_services(host, &project, args.apply()).await,
+        Command::Volumes(args) => commands::volumes(host, &project, args).await,
+        Command::Ls(args) => ls::ls(host, args).await,
+        Command::Config(args) | Command::Convert(args) => config::config(host, &project, args.apply()).await,
+        Command::Watch(args) => watch::watch(host, &project, args.apply()).await,
+        Command::Version(args) => version(&args),
     }
 }
 
 /// Runs `orca up`.
-pub async fn up(host: &Host, project: &ProjectArgs, args: UpArgs) -> Result<()> {
-    project.choose_manner()?;
+pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Result<()> {
+    project.configure_output()?;
     up::up(&project.host(host), project, args).await
 }
 
 /// Runs `orca down`.
-pub async fn down(host: &Host, project: &ProjectArgs, args: DownArgs) -> Result<()> {
-    project.choose_manner()?;
+pub async fn down(host: &DaemonTarget, project: &ProjectArgs, args: DownArgs) -> Result<()> {
+    project.configure_output()?;
     down::down(&project.host(host), project, args).await
 }
 

@@ -3,43 +3,43 @@
 
 use std::path::PathBuf;
 
-use compose_spec::{AiModel, Project, Variables};
+use compose_spec::{AiModel, Project, ServiceVariables};
 use serde_json::Value;
 
-use super::programs;
+use super::provider;
 use crate::error::{Error, Result};
 
 /// Returns the path of the model runner, if it is installed.
 pub fn runner() -> Option<PathBuf> {
-    programs::find("model")
+    provider::find("model")
 }
 
 /// Pulls and configures a project's models, and returns the environment variables for the services that use them.
-pub async fn ensure(project: &Project) -> Result<Variables> {
+pub async fn ensure(project: &Project) -> Result<ServiceVariables> {
     let models = compose_spec::models(project);
-    let (Some(program), false) = (runner(), models.is_empty()) else { return Ok(Variables::new()) };
+    let (Some(program), false) = (runner(), models.is_empty()) else { return Ok(ServiceVariables::new()) };
     let run = async |args: &[String]| {
-        let output = programs::command(&program, project).args(args).output().await;
+        let output = provider::command(&program, project).args(args).output().await;
         let output = output.map_err(|source| Error::File { action: "run", path: program.clone(), source })?;
         if output.status.success() {
             return Ok(output.stdout);
         }
-        let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-        Err(Error::NotConverged(format!("{} {}: {said}", program.display(), args.join(" "))))
+        let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+        Err(Error::NotConverged(format!("{} {}: {stderr}", program.display(), args.join(" "))))
     };
     let json = async |args: [&str; 2]| {
         let bytes = run(&args.map(str::to_owned)).await?;
         let value: Result<Value, _> = serde_json::from_slice(&bytes);
         value.map_err(|error| Error::NotConverged(format!("{} {}: {error}", program.display(), args.join(" "))))
     };
-    let there = tags(&json(["ls", "--json"]).await?);
+    let installed = tags(&json(["ls", "--json"]).await?);
     for model in &models {
-        if !there.contains(&model.model) {
+        if !installed.contains(&model.model) {
             eprintln!(" Model {}  Pulling", model.key);
             run(&["pull".into(), model.model.clone()]).await?;
             eprintln!(" Model {}  Pulled", model.key);
         }
-        run(&configure(model)).await?;
+        run(&configure_args(model)).await?;
     }
     let status = json(["status", "--json"]).await?;
     let endpoint = status["endpoint"].as_str().unwrap_or_default();
@@ -55,7 +55,7 @@ fn tags(list: &Value) -> Vec<String> {
     tags.filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
-fn configure(model: &AiModel) -> Vec<String> {
+fn configure_args(model: &AiModel) -> Vec<String> {
     let mut args = vec!["configure".to_owned()];
     if let Some(size) = model.context_size.filter(|size| *size > 0) {
         args.extend(["--context-size".to_owned(), size.to_string()]);

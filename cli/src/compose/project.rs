@@ -11,11 +11,11 @@ use compose_spec::{FileError, Files, LoadOptions, Project, TranslateOptions};
 use model::{Stack, VolumeSpec};
 
 use super::consent::{self, Inputs};
-use super::dry_run::{self, Step};
-use super::{models, programs, remote};
-use crate::client::Host;
+use super::dry_run::{self, DryRunStep};
+use super::{models, provider, remote};
+use crate::client::DaemonTarget;
 use crate::error::{Error, Result};
-use crate::output::manner::{self, MannerArgs};
+use crate::output::options::{self, OutputArgs};
 
 /// The maximum size of a Compose file, secret or config, in bytes.
 const FILE_MAX: u64 = 16 << 20;
@@ -48,14 +48,14 @@ pub struct ProjectArgs {
     #[arg(long)]
     compatibility: bool,
     #[command(flatten)]
-    manner: MannerArgs,
+    manner: OutputArgs,
 }
 
 /// Gives the Compose loader access to the local filesystem.
 #[derive(Debug)]
-pub struct Disk;
+pub struct LocalFiles;
 
-impl Files for Disk {
+impl Files for LocalFiles {
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, FileError> {
         let error = |reason: String| FileError { is_directory: path.is_dir(), reason };
         let file = match std::fs::File::open(path) {
@@ -75,15 +75,15 @@ impl Files for Disk {
         Ok(Some(bytes))
     }
 
-    fn resolved(&self, path: &Path) -> Option<PathBuf> {
+    fn resolve_symlinks(&self, path: &Path) -> Option<PathBuf> {
         let is_link = |part: &&Path| part.symlink_metadata().is_ok_and(|metadata| metadata.is_symlink());
         // As in the reference implementation, resolve only the first symlink and keep the rest of the path unchanged.
         let link = path.ancestors().collect::<Vec<_>>().into_iter().rev().find(is_link)?;
         Some(link.canonicalize().ok()?.join(path.strip_prefix(link).ok()?))
     }
 
-    fn local(&self, path: &str) -> Option<Result<PathBuf, FileError>> {
-        let found = remote::local(path)?;
+    fn fetch_remote(&self, path: &str) -> Option<Result<PathBuf, FileError>> {
+        let found = remote::fetch_if_remote(path)?;
         Some(found.map_err(|error| FileError { is_directory: false, reason: error.to_string() }))
     }
 
@@ -94,7 +94,7 @@ impl Files for Disk {
 
 /// A project loaded from its Compose files.
 #[derive(Debug)]
-pub struct Loaded {
+pub struct LoadedProject {
     /// The project in canonical form.
     pub project: Project,
     /// Whether to include resources that no service uses.
@@ -104,7 +104,7 @@ pub struct Loaded {
 
 /// Options that control which parts of a project are loaded and how they are processed.
 #[derive(Debug, Clone, Default)]
-pub struct Reading {
+pub struct LoadMode {
     /// The services to load, along with their dependencies. Empty means all.
     pub services: Vec<String>,
     /// Whether to omit the dependencies of `services`.
@@ -126,63 +126,63 @@ pub struct Reading {
 
 impl ProjectArgs {
     /// Returns `host` with this command's `--dry-run` flag applied.
-    pub fn host(&self, host: &Host) -> Host {
-        Host { dry_run: host.dry_run || self.dry_run, ..host.clone() }
+    pub fn host(&self, host: &DaemonTarget) -> DaemonTarget {
+        DaemonTarget { dry_run: host.dry_run || self.dry_run, ..host.clone() }
     }
 
     /// Configures output for this process from the output flags and the project's environment.
-    pub fn choose_manner(&self) -> Result<()> {
-        self.manner.choose(&self.environment())
+    pub fn configure_output(&self) -> Result<()> {
+        self.manner.init(&self.environment())
     }
 
     /// Returns the variables of the process and the env files. Errors are ignored here and reported when the project is
     /// loaded. Remote files are not fetched: with one, the result is empty.
     fn environment(&self) -> BTreeMap<String, String> {
-        let is_elsewhere = |path: &PathBuf| path.to_str().is_some_and(compose_spec::publish::is_remote);
-        if self.file.iter().any(is_elsewhere) {
+        let is_remote = |path: &PathBuf| path.to_str().is_some_and(compose_spec::publish::is_remote);
+        if self.file.iter().any(is_remote) {
             return BTreeMap::new();
         }
-        let options = self.options(Reading::default()).ok();
-        options.and_then(|options| compose_spec::environment_of(&options, &Disk).ok()).unwrap_or_default()
+        let options = self.options(LoadMode::default()).ok();
+        options.and_then(|options| compose_spec::load_environment(&options, &LocalFiles).ok()).unwrap_or_default()
     }
 
     /// Returns a copy with a different project name.
-    pub fn named(&self, name: &str) -> Self {
+    pub fn with_name(&self, name: &str) -> Self {
         Self { project_name: Some(name.to_owned()), ..self.clone() }
     }
 
     /// Selects the given Compose files, without setting a project name.
-    pub fn of_files(file: Vec<PathBuf>) -> Self {
-        Self { project_name: None, ..Self::of_stack(file, "") }
+    pub fn from_files(file: Vec<PathBuf>) -> Self {
+        Self { project_name: None, ..Self::for_stack(file, "") }
     }
 
     /// Selects the given Compose files, with the stack name as the project name.
-    pub fn of_stack(file: Vec<PathBuf>, name: &str) -> Self {
+    pub fn for_stack(file: Vec<PathBuf>, name: &str) -> Self {
         let (profile, env_file, project_directory) = (Vec::new(), Vec::new(), None);
         let (project_name, dry_run) = (Some(name.to_owned()), false);
-        let (all_resources, compatibility, manner) = (false, false, MannerArgs::default());
+        let (all_resources, compatibility, manner) = (false, false, OutputArgs::default());
         Self { file, project_name, profile, env_file, project_directory, dry_run, all_resources, compatibility, manner }
     }
 
     /// Loads the given services of the project and prints any warnings to standard error.
-    pub fn load(&self, services: &[String]) -> Result<Loaded> {
-        self.read(Reading { services: services.to_vec(), ..Reading::default() })
+    pub fn load(&self, services: &[String]) -> Result<LoadedProject> {
+        self.load_with(LoadMode { services: services.to_vec(), ..LoadMode::default() })
     }
 
     /// Loads the project with every profile enabled, to find all of its services.
-    pub fn load_all_profiles(&self) -> Result<Loaded> {
-        self.read(Reading { all_profiles: true, no_consistency: true, inspect_only: true, ..Reading::default() })
+    pub fn load_all_profiles(&self) -> Result<LoadedProject> {
+        self.load_with(LoadMode { all_profiles: true, no_consistency: true, inspect_only: true, ..LoadMode::default() })
     }
 
     /// Loads the project, and asks the user to confirm its remote files unless it is only inspected.
-    pub fn read(&self, reading: Reading) -> Result<Loaded> {
-        let inspect_only = reading.inspect_only;
-        let options = LoadOptions { stdin: self.stdin()?, ..self.options(reading)? };
-        let loaded = compose_spec::load(&options, &Disk).map_err(|errors| Error::Compose(errors.to_string()))?;
-        tell(loaded.warnings.iter());
+    pub fn load_with(&self, mode: LoadMode) -> Result<LoadedProject> {
+        let inspect_only = mode.inspect_only;
+        let options = LoadOptions { stdin: self.stdin()?, ..self.options(mode)? };
+        let loaded = compose_spec::load(&options, &LocalFiles).map_err(|errors| Error::Compose(errors.to_string()))?;
+        warn_once(loaded.warnings.iter());
         remote::check_paths(&loaded.project)?;
         let inputs = Inputs { variables: loaded.variables, files: loaded.files_read };
-        let loaded = Loaded { project: loaded.project, all_resources: self.all_resources, inputs };
+        let loaded = LoadedProject { project: loaded.project, all_resources: self.all_resources, inputs };
         if !inspect_only {
             loaded.confirm()?;
         }
@@ -190,10 +190,11 @@ impl ProjectArgs {
     }
 
     /// Loads the project without interpolating variables, and prints any warnings to standard error.
-    pub fn template(&self, reading: Reading) -> Result<compose_spec::Model> {
-        let options = LoadOptions { stdin: self.stdin()?, ..self.options(reading)? };
-        let model = compose_spec::load_model(&options, &Disk).map_err(|errors| Error::Compose(errors.to_string()))?;
-        tell(model.warnings.iter());
+    pub fn load_uninterpolated(&self, mode: LoadMode) -> Result<compose_spec::UninterpolatedModel> {
+        let options = LoadOptions { stdin: self.stdin()?, ..self.options(mode)? };
+        let model = compose_spec::load_uninterpolated(&options, &LocalFiles)
+            .map_err(|errors| Error::Compose(errors.to_string()))?;
+        warn_once(model.warnings.iter());
         Ok(model)
     }
 
@@ -202,16 +203,17 @@ impl ProjectArgs {
         self.file.iter().any(|path| path.as_os_str() == "-").then(read_stdin).transpose()
     }
 
-    fn options(&self, reading: Reading) -> Result<LoadOptions> {
-        let here = std::env::current_dir();
-        let working_dir = here.map_err(|source| Error::File { action: "find", path: ".".into(), source })?;
+    fn options(&self, mode: LoadMode) -> Result<LoadOptions> {
+        let cwd = std::env::current_dir();
+        let working_dir = cwd.map_err(|source| Error::File { action: "find", path: ".".into(), source })?;
         let variable = |(key, value): (std::ffi::OsString, std::ffi::OsString)| {
             Some((key.into_string().ok()?, value.into_string().ok()?))
         };
         let mut env: BTreeMap<String, String> = std::env::vars_os().filter_map(variable).collect();
         env.entry("PWD".to_owned()).or_insert_with(|| working_dir.to_string_lossy().into_owned());
-        let profiles = if reading.all_profiles { vec!["*".into()] } else { self.profile.clone() };
-        let local = |path: &PathBuf| path.to_str().and_then(remote::local).unwrap_or_else(|| Ok(path.clone()));
+        let profiles = if mode.all_profiles { vec!["*".into()] } else { self.profile.clone() };
+        let local =
+            |path: &PathBuf| path.to_str().and_then(remote::fetch_if_remote).unwrap_or_else(|| Ok(path.clone()));
         Ok(LoadOptions {
             files: self.file.iter().map(local).collect::<Result<_>>()?,
             stdin: None,
@@ -221,12 +223,12 @@ impl ProjectArgs {
             env_files: self.env_file.clone(),
             profiles,
             working_dir,
-            services: reading.services,
-            no_deps: reading.no_deps,
-            no_consistency: reading.no_consistency,
-            no_normalize: reading.no_normalize,
-            no_path_resolution: reading.no_path_resolution,
-            no_env_resolution: reading.no_env_resolution,
+            services: mode.services,
+            no_deps: mode.no_deps,
+            no_consistency: mode.no_consistency,
+            no_normalize: mode.no_normalize,
+            no_path_resolution: mode.no_path_resolution,
+            no_env_resolution: mode.no_env_resolution,
             keep_unused: self.all_resources,
             compatibility: self.compatibility,
         })
@@ -248,23 +250,23 @@ impl ProjectArgs {
 
     /// Retains only the containers of services that the Compose file defines. Retains all containers if there is no
     /// file.
-    pub fn keep_declared(&self, containers: &mut Vec<Container>) -> Result<()> {
+    pub fn retain_declared(&self, containers: &mut Vec<Container>) -> Result<()> {
         if self.has_file()? {
-            let known = self.load_all_profiles()?.all_services();
-            containers.retain(|container| known.contains(super::ps::service(container)));
+            let cached = self.load_all_profiles()?.all_services();
+            containers.retain(|container| cached.contains(super::ps::service(container)));
         }
         Ok(())
     }
 
     /// Expands each bare `KEY` to `KEY=VALUE` using the project's environment, including `.env`.
-    pub fn resolve(&self, items: &mut [String]) -> Result<()> {
-        let mut alone = items.iter_mut().filter(|item| !item.contains('=')).peekable();
-        if alone.peek().is_none() || !self.has_file()? {
+    pub fn resolve_env(&self, items: &mut [String]) -> Result<()> {
+        let mut bare_keys = items.iter_mut().filter(|item| !item.contains('=')).peekable();
+        if bare_keys.peek().is_none() || !self.has_file()? {
             return Ok(());
         }
-        let own = self.load_all_profiles()?.project.environment;
-        alone.for_each(|item| {
-            if let Some(value) = own.get(item.as_str()) {
+        let environment = self.load_all_profiles()?.project.environment;
+        bare_keys.for_each(|item| {
+            if let Some(value) = environment.get(item.as_str()) {
                 *item = format!("{item}={value}");
             }
         });
@@ -272,13 +274,13 @@ impl ProjectArgs {
     }
 
     /// Fails if any of the services is not defined in the Compose file. Succeeds if there is no file to check against.
-    pub fn demand<'a>(&self, names: impl Iterator<Item = &'a String>) -> Result<()> {
+    pub fn require_services<'a>(&self, names: impl Iterator<Item = &'a String>) -> Result<()> {
         let names: Vec<&String> = names.collect();
         if names.is_empty() || !self.has_file()? {
             return Ok(());
         }
-        let known = self.load_all_profiles()?.all_services();
-        match names.into_iter().find(|name| !known.contains(*name)) {
+        let cached = self.load_all_profiles()?.all_services();
+        match names.into_iter().find(|name| !cached.contains(*name)) {
             None => Ok(()),
             Some(name) => Err(Error::NotFound { kind: "service", name: name.clone() }),
         }
@@ -296,12 +298,12 @@ impl ProjectArgs {
 }
 
 /// Prints each distinct warning only once, even if a command loads the files several times.
-fn tell(warnings: impl Iterator<Item = impl ToString>) {
-    static TOLD: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    let mut told = TOLD.lock().unwrap_or_else(PoisonError::into_inner);
+fn warn_once(warnings: impl Iterator<Item = impl ToString>) {
+    static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    let mut printed = PRINTED.lock().unwrap_or_else(PoisonError::into_inner);
     for warning in warnings.map(|warning| warning.to_string()) {
-        if told.insert(warning.clone()) {
-            manner::warn(&warning);
+        if printed.insert(warning.clone()) {
+            options::warn(&warning);
         }
     }
 }
@@ -309,8 +311,8 @@ fn tell(warnings: impl Iterator<Item = impl ToString>) {
 /// Reads standard input and caches it, because a command may load the files several times.
 fn read_stdin() -> Result<Vec<u8>> {
     static READ: Mutex<Option<Vec<u8>>> = Mutex::new(None);
-    let mut known = READ.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(bytes) = &*known {
+    let mut cached = READ.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(bytes) = &*cached {
         return Ok(bytes.clone());
     }
     let mut bytes = Vec::new();
@@ -319,11 +321,11 @@ fn read_stdin() -> Result<Vec<u8>> {
     if read.map_err(error)? as u64 > FILE_MAX {
         return Err(error(std::io::Error::other("the input is larger than 16 MiB")));
     }
-    *known = Some(bytes.clone());
+    *cached = Some(bytes.clone());
     Ok(bytes)
 }
 
-impl Loaded {
+impl LoadedProject {
     /// Asks the user to confirm the variables, files and privileges that the project uses, if it has remote files.
     pub fn confirm(&self) -> Result<()> {
         consent::confirm(&self.project, &self.inputs)
@@ -334,7 +336,7 @@ impl Loaded {
     }
 
     /// Returns the keys of the services with `attach: false`.
-    pub fn silent_services(&self) -> BTreeSet<String> {
+    pub fn unattached_services(&self) -> BTreeSet<String> {
         let is_silent = |service: &compose_spec::Service<'_>| {
             service.node.get("attach").and_then(compose_spec::node::Node::as_bool) == Some(false)
         };
@@ -350,8 +352,8 @@ impl Loaded {
                 None => {}
                 Some(value) if value.as_str() == Some("keep") => kept.push(service.name.to_owned()),
                 Some(_) => {
-                    let place = format!("services.{}.x-orca-replicas", service.name);
-                    return Err(Error::Compose(format!("{place}: the only supported value is keep")));
+                    let key_path = format!("services.{}.x-orca-replicas", service.name);
+                    return Err(Error::Compose(format!("{key_path}: the only supported value is keep")));
                 }
             }
         }
@@ -359,7 +361,7 @@ impl Loaded {
     }
 
     /// Returns whether the Compose file sets `restart` or `deploy.restart_policy` for a service.
-    pub fn says_restart(&self, key: &str) -> bool {
+    pub fn has_restart_policy(&self, key: &str) -> bool {
         let service = self.project.services().find(|service| service.name == key);
         service.is_some_and(|service| {
             let policy = service.node.get("deploy").and_then(|deploy| deploy.as_map()?.get("restart_policy"));
@@ -373,9 +375,9 @@ impl Loaded {
     }
 
     /// Returns the build definition of a service, or `None` if it has no `build` section.
-    pub fn build(&self, service: &str) -> Result<Option<compose_spec::Build>> {
+    pub fn build(&self, service: &str) -> Result<Option<compose_spec::BuildConfig>> {
         let Some(service) = self.project.any_service(service) else { return Ok(None) };
-        compose_spec::build(&self.project, service, &Disk).map_err(|errors| Error::Compose(errors.to_string()))
+        compose_spec::build(&self.project, service, &LocalFiles).map_err(|errors| Error::Compose(errors.to_string()))
     }
 
     /// Returns the names and specs of the volumes that no service uses. The result is empty without `--all-resources`.
@@ -383,7 +385,8 @@ impl Loaded {
         if !self.all_resources {
             return Ok(Vec::new());
         }
-        let unused = compose_spec::unused(&self.project).map_err(|errors| Error::Compose(errors.to_string()))?;
+        let unused =
+            compose_spec::unused_resources(&self.project).map_err(|errors| Error::Compose(errors.to_string()))?;
         match unused.networks.first() {
             None => Ok(unused.volumes),
             Some(name) => Err(Error::Unsupported {
@@ -397,19 +400,19 @@ impl Loaded {
     /// Translates the given services and their dependencies into a [`Stack`], without the variables from providers and
     /// models.
     pub fn stack(&self, services: &[String], no_deps: bool, scale: &[(String, u32)]) -> Result<Stack> {
-        self.translate(&options(services, no_deps, scale))
+        self.translate(&translate_options(services, no_deps, scale))
     }
 
     /// Translates the project for deployment to a cluster, where tasks are replaced by rolling updates.
     pub fn cluster_stack(&self) -> Result<Stack> {
-        self.translate(&TranslateOptions { rolls: true, ..options(&[], false, &[]) })
+        self.translate(&TranslateOptions { is_stack: true, ..translate_options(&[], false, &[]) })
     }
 
     /// Like [`stack`](Self::stack), but first runs the providers and the model runner and adds their variables.
     ///
     /// Before running a provider that depends on containers, calls `before` with the part of the project that the
     /// provider needs. A dry run only prints these steps.
-    pub async fn provided(
+    pub async fn stack_with_providers(
         &self,
         services: &[String],
         no_deps: bool,
@@ -417,32 +420,34 @@ impl Loaded {
         dry_run: bool,
         mut before: impl AsyncFnMut(Stack, &compose_spec::Provider) -> Result<()>,
     ) -> Result<Stack> {
-        let mut options = options(services, no_deps, scale);
+        let mut options = translate_options(services, no_deps, scale);
         // Translate first, so that no provider runs for an invalid file.
         let stack = self.translate(&options)?;
         let providers = compose_spec::providers(&self.project, &options);
         let providers = providers.map_err(|errors| Error::Compose(errors.to_string()))?;
         if dry_run {
-            dry_run::tell(providers.into_iter().map(|provider| Step::new("Service", provider.service, "Provided")));
-            dry_run::tell(
-                compose_spec::models(&self.project).into_iter().map(|m| Step::new("Model", m.key, "Configured")),
+            dry_run::print(
+                providers.into_iter().map(|provider| DryRunStep::new("Service", provider.service, "Provided")),
+            );
+            dry_run::print(
+                compose_spec::models(&self.project).into_iter().map(|m| DryRunStep::new("Model", m.key, "Configured")),
             );
             return Ok(stack);
         }
         options.variables = models::ensure(&self.project).await?;
         for provider in &providers {
-            if !provider.needs.is_empty() && !no_deps {
-                let services = provider.needs.iter().map(|(service, _)| service.clone()).collect();
+            if !provider.depends_on.is_empty() && !no_deps {
+                let services = provider.depends_on.iter().map(|(service, _)| service.clone()).collect();
                 let mut needed = TranslateOptions { services, scale: Default::default(), ..options.clone() };
                 let part = self.translate(&needed)?;
                 // Keep only the `--scale` values of services in this part.
-                let is_there = |key: &String| part.services.iter().any(|service| service.key() == key);
-                let scale = options.scale.iter().filter(|(key, _)| is_there(key));
+                let is_in_part = |key: &String| part.services.iter().any(|service| service.key() == key);
+                let scale = options.scale.iter().filter(|(key, _)| is_in_part(key));
                 needed.scale = scale.map(|(key, number)| (key.clone(), *number)).collect();
                 before(self.translate(&needed)?, provider).await?;
             }
-            let provided = programs::run(&self.project, provider, programs::Verb::Up).await?;
-            programs::hand_out(&self.project, provider, &provided, &mut options.variables);
+            let provided = provider::run(&self.project, provider, provider::ProviderAction::Up).await?;
+            provider::inject_env(&self.project, provider, &provided, &mut options.variables);
         }
         self.translate(&options)
     }
@@ -454,23 +459,23 @@ impl Loaded {
     }
 
     fn translate(&self, options: &TranslateOptions) -> Result<Stack> {
-        let stack = compose_spec::translate(&self.project, options, &Disk);
+        let stack = compose_spec::translate(&self.project, options, &LocalFiles);
         let stack = stack.map_err(|errors| Error::Compose(errors.to_string()))?;
-        if !options.rolls {
-            tell(compose_spec::only_for_stacks(&self.project).iter());
+        if !options.is_stack {
+            warn_once(compose_spec::stack_only_warning(&self.project).iter());
         }
         Ok(stack)
     }
 }
 
-fn options(services: &[String], no_deps: bool, scale: &[(String, u32)]) -> TranslateOptions {
+fn translate_options(services: &[String], no_deps: bool, scale: &[(String, u32)]) -> TranslateOptions {
     TranslateOptions {
         services: services.to_vec(),
         no_deps,
         scale: scale.iter().cloned().collect(),
         variables: Default::default(),
-        models: models::runner().is_some(),
-        rolls: false,
+        has_model_runner: models::runner().is_some(),
+        is_stack: false,
     }
 }
 
@@ -479,13 +484,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn variables_beside_the_compose_file_are_known_before_it_is_read() {
+    fn dot_env_is_read_without_loading_the_project() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("compose.yml");
         std::fs::write(&file, "no: project").unwrap();
         std::fs::write(dir.path().join(".env"), "COMPOSE_PARALLEL_LIMIT=2").unwrap();
-        let environment = ProjectArgs::of_files(vec![file]).environment();
+        let environment = ProjectArgs::from_files(vec![file]).environment();
         assert_eq!(environment["COMPOSE_PARALLEL_LIMIT"], "2");
-        assert_eq!(ProjectArgs::of_files(vec!["oci://nobody.example/app".into()]).environment(), BTreeMap::new());
+        assert_eq!(ProjectArgs::from_files(vec!["oci://nobody.example/app".into()]).environment(), BTreeMap::new());
     }
 }

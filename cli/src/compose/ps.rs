@@ -6,7 +6,7 @@ use model::Timestamp;
 use serde_json::{Value as Json, json};
 
 use super::project::ProjectArgs;
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::container::ps::row;
 use crate::docker_config::listing_format;
@@ -48,7 +48,7 @@ pub struct PsArgs {
 }
 
 /// The label that marks containers created by `compose run`.
-pub const ONE_OFF: &str = "com.docker.compose.oneoff";
+pub const ONE_OFF_LABEL: &str = "com.docker.compose.oneoff";
 
 const STATES: &[&str] = &["paused", "restarting", "removing", "running", "dead", "created", "exited"];
 
@@ -59,7 +59,7 @@ const LISTING: Listing<'_> = Listing {
 };
 
 /// Lists a project's containers, sorted by name.
-pub async fn ps(host: &Host, project: &ProjectArgs, args: PsArgs) -> Result<()> {
+pub async fn ps(host: &DaemonTarget, project: &ProjectArgs, args: PsArgs) -> Result<()> {
     let mut filters = Filters::parse(&args.filter, &["status"])?;
     for status in &args.status {
         filters.add("status", status).map_err(|reason| Error::Flag {
@@ -68,16 +68,16 @@ pub async fn ps(host: &Host, project: &ProjectArgs, args: PsArgs) -> Result<()> 
             reason,
         })?;
     }
-    filters.only("status", STATES)?;
+    filters.check_values("status", STATES)?;
     let mut client = Client::connect(host).await?;
     let all = args.all || filters.has("status");
-    let mut containers = of_services(&mut client, project, &args.only, all).await?;
+    let mut containers = containers_of_services(&mut client, project, &args.only, all).await?;
     containers.retain(|container| {
         let state = container.status.as_ref().map_or("created", human::state);
         (all || !is_one_off(container)) && filters.any("status", |wanted| wanted == state)
     });
     if !args.orphans && args.only.is_empty() {
-        project.keep_declared(&mut containers)?;
+        project.retain_declared(&mut containers)?;
     }
     let now = clock::now();
     if args.services {
@@ -89,7 +89,7 @@ pub async fn ps(host: &Host, project: &ProjectArgs, args: PsArgs) -> Result<()> 
     }
     let row = |container: &Container| {
         let labels = container.labels.iter().map(|(key, value)| (key.clone(), value.clone())).collect();
-        Value::row(&describe(container, now, args.no_trunc), labels)
+        Value::row(&to_json(container, now, args.no_trunc), labels)
     };
     let format = listing_format(args.format, false, |config| &config.ps_format)?;
     LISTING.print(&format, &containers.iter().map(row).collect::<Vec<_>>())
@@ -99,7 +99,7 @@ pub async fn ps(host: &Host, project: &ProjectArgs, args: PsArgs) -> Result<()> 
 ///
 /// # Errors
 /// Fails if a named service has no containers and is not in the Compose file.
-pub async fn of_services(
+pub async fn containers_of_services(
     client: &mut Client,
     project: &ProjectArgs,
     only: &[String],
@@ -107,7 +107,7 @@ pub async fn of_services(
 ) -> Result<Vec<Container>> {
     let found = containers(client, &project.name()?, only, all).await?;
     let is_missing = |name: &&String| !found.iter().any(|container| service(container) == name.as_str());
-    project.demand(only.iter().filter(is_missing))?;
+    project.require_services(only.iter().filter(is_missing))?;
     Ok(found)
 }
 
@@ -116,16 +116,16 @@ pub async fn of_services(
 ///
 /// # Errors
 /// Fails if no container matches.
-pub async fn of_service(
+pub async fn containers_of_service(
     client: &mut Client,
     project: &ProjectArgs,
     name: &str,
     index: u32,
     all: bool,
 ) -> Result<Vec<Container>> {
-    let mut found = of_services(client, project, &[name.to_owned()], all).await?;
-    found.retain(|container| !is_step(container) && (index == 0 || number(container) == index));
-    found.sort_by_key(|container| (is_one_off(container), number(container)));
+    let mut found = containers_of_services(client, project, &[name.to_owned()], all).await?;
+    found.retain(|container| !is_step(container) && (index == 0 || replica_index(container) == index));
+    found.sort_by_key(|container| (is_one_off(container), replica_index(container)));
     if found.is_empty() {
         let what = match (index, all) {
             (0, true) => "has no container".to_owned(),
@@ -148,13 +148,13 @@ pub async fn containers(client: &mut Client, project: &str, only: &[String], all
 }
 
 /// Returns the container's index within its service, or 0 for a one-off container.
-pub fn number(container: &Container) -> u32 {
+pub fn replica_index(container: &Container) -> u32 {
     container.task.as_ref().map_or(0, |task| task.slot)
 }
 
 /// Returns whether a container was created by `compose run`.
 pub fn is_one_off(container: &Container) -> bool {
-    container.labels.get(ONE_OFF).is_some_and(|value| value == "True")
+    container.labels.get(ONE_OFF_LABEL).is_some_and(|value| value == "True")
 }
 
 /// Returns whether a container runs a `pre_start` step.
@@ -167,8 +167,8 @@ pub fn service(container: &Container) -> &str {
     container.labels.get("com.docker.compose.service").map_or("", String::as_str)
 }
 
-fn describe(container: &Container, now: Timestamp, whole: bool) -> Json {
-    let mut value = row(container, now, whole);
+fn to_json(container: &Container, now: Timestamp, no_trunc: bool) -> Json {
+    let mut value = row(container, now, no_trunc);
     let state = container.status.clone().unwrap_or_default();
     let publishers: Vec<Json> = container
         .ports

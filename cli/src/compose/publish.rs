@@ -5,27 +5,30 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use compose_spec::publish::{Contents, Named, contents, renamed};
+use compose_spec::publish::{FileReference, FileSummary, rewrite_references, summarize};
 use image::manifest::{Descriptor, MEDIA_INDEX};
-use image::registry::artifact::{NewArtifact, Part, Typed};
-use image::registry::{Document, End, Place, Registries};
+use image::registry::artifact::{ArtifactLayer, ArtifactType, NewArtifact};
+use image::registry::{CopyEndpoint, Document, Registries, RemoteRef};
 use image::{Digest, Reference};
 use serde_json::json;
 
-use super::project::{Loaded, ProjectArgs, Reading};
-use super::remote::{EMPTY_CONFIG, ENV_FILE, ENV_FILE_NAME, EXTENDS, FILE, FILE_NAME, PROJECT};
-use super::sensitive::suspicious;
+use super::project::{LoadMode, LoadedProject, ProjectArgs};
+use super::remote::{
+    EMPTY_CONFIG_MEDIA_TYPE, ENV_FILE_MEDIA_TYPE, ENV_FILE_NAME_ANNOTATION, EXTENDS_ANNOTATION, FILE_MEDIA_TYPE,
+    FILE_NAME_ANNOTATION, PROJECT_ARTIFACT_TYPE,
+};
+use super::secret_scan::find_secrets;
 use super::{digests, dry_run, push};
-use crate::client::Host;
+use crate::client::DaemonTarget;
 use crate::error::{Error, Result};
 use crate::{clock, registry, terminal};
 
 /// The maximum size of a published file, in bytes.
 const FILE_MAX: u64 = 4 << 20;
 /// The annotation that records the version of the publishing tool.
-const VERSION: &str = "com.docker.compose.version";
+const VERSION_ANNOTATION: &str = "com.docker.compose.version";
 /// The maximum number of suspected secrets to list.
-const SHOWN: usize = 20;
+const MAX_SECRETS_SHOWN: usize = 20;
 
 /// Arguments of `orca compose publish`.
 #[derive(Debug, Args)]
@@ -50,12 +53,12 @@ pub struct PublishArgs {
 }
 
 /// A Compose file to publish.
-struct Source {
+struct SourceFile {
     path: PathBuf,
     /// The base directory for the file's relative paths.
     base: PathBuf,
     text: String,
-    contents: Contents,
+    contents: FileSummary,
     /// The published name by which `extends` refers to the file, or `None` for a top-level file.
     extended_as: Option<String>,
 }
@@ -63,50 +66,53 @@ struct Source {
 /// The files to publish.
 #[derive(Default)]
 struct Bundle {
-    sources: Vec<Source>,
+    sources: Vec<SourceFile>,
     /// Maps the local path of each env file to its published name.
     env_files: BTreeMap<PathBuf, String>,
 }
 
 /// Publishes the application.
-pub async fn publish(host: &Host, project: &ProjectArgs, args: PublishArgs) -> Result<()> {
+pub async fn publish(host: &DaemonTarget, project: &ProjectArgs, args: PublishArgs) -> Result<()> {
     let reference: Reference =
         args.repository.parse().map_err(|error| Error::Registry(format!("{}: {error}", args.repository)))?;
     super::consent::assume_yes(args.yes);
-    let mut loaded = project.read(Reading { all_profiles: true, ..Reading::default() })?;
-    let bundle = Bundle::of(&loaded)?;
-    only_built(&loaded)?;
-    if !may_go(&loaded, &bundle, &args)? {
+    let mut loaded = project.load_with(LoadMode { all_profiles: true, ..LoadMode::default() })?;
+    let bundle = Bundle::collect(&loaded)?;
+    require_image_names(&loaded)?;
+    if !confirm_sensitive_data(&loaded, &bundle, &args)? {
         return Err(Error::NotConverged("publishing has been cancelled".into()));
     }
-    push::built(host, &loaded).await?;
+    push::push_built_images(host, &loaded).await?;
     let mut parts = bundle.parts(args.with_env)?;
     if args.resolve_image_digests {
         digests::resolve(host, &mut loaded.project).await?;
-        let text = compose_spec::yaml(&digests::lock(&loaded.project));
+        let text = compose_spec::yaml(&digests::lock_file(&loaded.project));
         parts.push(compose_file("image-digests.yaml", text));
     }
     if host.dry_run {
-        dry_run::tell([dry_run::Step::new("Application", args.repository, "Published")]);
+        dry_run::print([dry_run::DryRunStep::new("Application", args.repository, "Published")]);
         return Ok(());
     }
     eprintln!(" {} publishing", args.repository);
-    let credentials = registry::logged_in(&reference)?;
+    let credentials = registry::lookup_credentials(&reference)?;
     let created = [("org.opencontainers.image.created".to_owned(), clock::now().to_rfc3339())];
-    let mut artifact =
-        NewArtifact { typed: Typed::Artifact(PROJECT), parts: &parts, annotations: created.into_iter().collect() };
+    let mut artifact = NewArtifact {
+        artifact_type: ArtifactType::Artifact(PROJECT_ARTIFACT_TYPE),
+        layers: &parts,
+        annotations: created.into_iter().collect(),
+    };
     if args.oci_version.as_deref() == Some("1.0") {
-        artifact.typed = Typed::Config(EMPTY_CONFIG);
+        artifact.artifact_type = ArtifactType::Config(EMPTY_CONFIG_MEDIA_TYPE);
     }
-    let registries = registry::direct(Vec::new());
-    let to = Place { reference, credentials };
+    let registries = registry::direct_client(Vec::new());
+    let to = RemoteRef { reference, credentials };
     // Copy the images first, so that the application is never published without them.
     let images = if args.app { copy_images(&registries, &loaded, &to).await? } else { Vec::new() };
-    let Place { reference, credentials } = &to;
+    let RemoteRef { reference, credentials } = &to;
     let pushed = match registries.push_artifact(reference, credentials.as_ref(), &artifact).await {
         // A registry that does not support OCI 1.1 artifacts rejects the manifest.
-        Err(error) if args.oci_version.is_none() && error.is_refusal() => {
-            artifact.typed = Typed::Config(EMPTY_CONFIG);
+        Err(error) if args.oci_version.is_none() && error.is_rejection() => {
+            artifact.artifact_type = ArtifactType::Config(EMPTY_CONFIG_MEDIA_TYPE);
             registries.push_artifact(reference, credentials.as_ref(), &artifact).await?
         }
         pushed => pushed?,
@@ -119,14 +125,14 @@ pub async fn publish(host: &Host, project: &ProjectArgs, args: PublishArgs) -> R
 }
 
 /// Copies the services' images into the application's repository.
-async fn copy_images(registries: &Registries, loaded: &Loaded, to: &Place) -> Result<Vec<Descriptor>> {
+async fn copy_images(registries: &Registries, loaded: &LoadedProject, to: &RemoteRef) -> Result<Vec<Descriptor>> {
     let mut manifests = Vec::new();
     for image in loaded.project.images() {
         let reference: Reference = image.parse().map_err(|error| Error::Registry(format!("{image}: {error}")))?;
-        let credentials = registry::logged_in(&reference)?;
+        let credentials = registry::lookup_credentials(&reference)?;
         eprintln!(" {image} copying");
-        let from = End::Registry(Place { reference, credentials });
-        manifests.push(registries.copy(&from, &End::Repository(to.clone()), None).await?);
+        let from = CopyEndpoint::Registry(RemoteRef { reference, credentials });
+        manifests.push(registries.copy(&from, &CopyEndpoint::Repository(to.clone()), None).await?);
     }
     manifests.sort_by_key(|manifest| manifest.digest);
     manifests.dedup_by_key(|manifest| manifest.digest);
@@ -137,7 +143,7 @@ async fn copy_images(registries: &Registries, loaded: &Loaded, to: &Place) -> Re
 async fn put_index(
     registries: &Registries,
     manifests: &[Descriptor],
-    to: &Place,
+    to: &RemoteRef,
     application: &Descriptor,
 ) -> Result<()> {
     let index = json!({
@@ -145,18 +151,18 @@ async fn put_index(
         "mediaType": MEDIA_INDEX,
         "manifests": manifests,
         "subject": application,
-        "annotations": { (VERSION): env!("CARGO_PKG_VERSION") },
+        "annotations": { (VERSION_ANNOTATION): env!("CARGO_PKG_VERSION") },
     });
     let bytes = index.to_string().into_bytes();
-    let descriptor = Descriptor::new(MEDIA_INDEX, Digest::of(&bytes), bytes.len() as u64);
+    let descriptor = Descriptor::new(MEDIA_INDEX, Digest::sha256(&bytes), bytes.len() as u64);
     let name = to.reference.at_digest(descriptor.digest);
-    let place = Place { reference: name, credentials: to.credentials.clone() };
+    let place = RemoteRef { reference: name, credentials: to.credentials.clone() };
     Ok(registries.put_manifest(&place, &Document { bytes, descriptor }).await?)
 }
 
 impl Bundle {
     /// Collects the project's Compose files and the files that they refer to through `extends` and `env_file`.
-    fn of(loaded: &Loaded) -> Result<Self> {
+    fn collect(loaded: &LoadedProject) -> Result<Self> {
         let directory = &loaded.project.directory;
         let mut bundle = Self::default();
         let main = loaded.project.files.iter().map(|file| (PathBuf::from(file), directory.clone(), None));
@@ -165,16 +171,16 @@ impl Bundle {
             if bundle.sources.iter().any(|source| source.path == path && source.extended_as == extended_as) {
                 continue;
             }
-            let source = Source::read(path, base, extended_as)?;
+            let source = SourceFile::read(path, base, extended_as)?;
             for named in &source.contents.extends {
                 let path = source.base.join(&named.path);
                 // Paths in an extended file are relative to that file's directory.
                 let own = path.parent().unwrap_or(Path::new("/")).to_owned();
-                let name = hashed(&path, "yaml");
+                let name = hashed_name(&path, "yaml");
                 todo.push_back((path, own, Some(name)));
             }
             for path in source.contents.env_files.iter().map(|named| source.base.join(&named.path)) {
-                let name = hashed(&path, "env");
+                let name = hashed_name(&path, "env");
                 bundle.env_files.insert(path, name);
             }
             bundle.sources.push(source);
@@ -183,35 +189,41 @@ impl Bundle {
     }
 
     /// Returns the artifact's layers, starting with the top-level Compose files in order.
-    fn parts(&self, with_env: bool) -> Result<Vec<Part>> {
+    fn parts(&self, with_env: bool) -> Result<Vec<ArtifactLayer>> {
         let mut parts = Vec::new();
         for source in &self.sources {
             let own = &source.contents;
-            let name = |named: &Named, ending| hashed(&source.base.join(&named.path), ending);
+            let name = |named: &FileReference, extension| hashed_name(&source.base.join(&named.path), extension);
             let env_files = own.env_files.iter().map(|named| (named, name(named, "env")));
             let extends = own.extends.iter().map(|named| (named, name(named, "yaml")));
-            let names: Vec<(&Named, String)> = env_files.chain(extends).collect();
-            let shown = source.path.display().to_string();
-            let text = renamed(&shown, &source.text, &names).map_err(|errors| Error::Compose(errors.to_string()))?;
+            let names: Vec<(&FileReference, String)> = env_files.chain(extends).collect();
+            let display_path = source.path.display().to_string();
+            let text = rewrite_references(&display_path, &source.text, &names)
+                .map_err(|errors| Error::Compose(errors.to_string()))?;
             let base = source.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
             let mut part = compose_file(source.extended_as.as_deref().unwrap_or(&base), text);
             if source.extended_as.is_some() {
-                part.annotations.insert(EXTENDS.into(), "true".into());
+                part.annotations.insert(EXTENDS_ANNOTATION.into(), "true".into());
             }
             parts.push(part);
         }
         for (path, name) in self.env_files.iter().filter(|_| with_env) {
             // An optional env file may be missing.
             if let Some(content) = read(path)? {
-                let annotations = [(ENV_FILE_NAME, name.as_str()), (VERSION, env!("CARGO_PKG_VERSION"))];
-                parts.push(Part { media_type: ENV_FILE.into(), annotations: owned(annotations), content });
+                let annotations =
+                    [(ENV_FILE_NAME_ANNOTATION, name.as_str()), (VERSION_ANNOTATION, env!("CARGO_PKG_VERSION"))];
+                parts.push(ArtifactLayer {
+                    media_type: ENV_FILE_MEDIA_TYPE.into(),
+                    annotations: to_string_map(annotations),
+                    content,
+                });
             }
         }
         Ok(parts)
     }
 }
 
-impl Source {
+impl SourceFile {
     fn read(path: PathBuf, base: PathBuf, extended_as: Option<String>) -> Result<Self> {
         if path.as_os_str() == "-" {
             return Err(Error::Unsupported {
@@ -222,7 +234,7 @@ impl Source {
         let missing = || std::io::Error::from(std::io::ErrorKind::NotFound);
         let failed = |source| Error::File { action: "read", path: path.clone(), source };
         let bytes = read(&path)?.ok_or_else(|| failed(missing()))?;
-        let contents = contents(&path.display().to_string(), &bytes);
+        let contents = summarize(&path.display().to_string(), &bytes);
         let contents = contents.map_err(|errors| Error::Compose(errors.to_string()))?;
         if let Some(include) = contents.includes.first() {
             return Err(Error::Unsupported {
@@ -249,16 +261,20 @@ impl Source {
 }
 
 /// Returns the published name of a file: a hash of its path, so that local paths are not disclosed.
-fn hashed(path: &Path, ending: &str) -> String {
-    format!("{}.{ending}", Digest::of(path.as_os_str().as_encoded_bytes()).hex())
+fn hashed_name(path: &Path, extension: &str) -> String {
+    format!("{}.{extension}", Digest::sha256(path.as_os_str().as_encoded_bytes()).hex())
 }
 
-fn compose_file(name: &str, text: String) -> Part {
-    let annotations = [(FILE_NAME, name), (VERSION, env!("CARGO_PKG_VERSION"))];
-    Part { media_type: FILE.into(), annotations: owned(annotations), content: text.into_bytes() }
+fn compose_file(name: &str, text: String) -> ArtifactLayer {
+    let annotations = [(FILE_NAME_ANNOTATION, name), (VERSION_ANNOTATION, env!("CARGO_PKG_VERSION"))];
+    ArtifactLayer {
+        media_type: FILE_MEDIA_TYPE.into(),
+        annotations: to_string_map(annotations),
+        content: text.into_bytes(),
+    }
 }
 
-fn owned<const N: usize>(entries: [(&str, &str); N]) -> BTreeMap<String, String> {
+fn to_string_map<const N: usize>(entries: [(&str, &str); N]) -> BTreeMap<String, String> {
     entries.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
 }
 
@@ -278,7 +294,7 @@ fn read(path: &Path) -> Result<Option<Vec<u8>>> {
 
 /// Fails if a service has a `build` section but no `image` name, because users of the published project could not run
 /// it.
-fn only_built(loaded: &Loaded) -> Result<()> {
+fn require_image_names(loaded: &LoadedProject) -> Result<()> {
     let services = loaded.project.services().filter(|service| service.image().is_none());
     let built = services.filter(|service| service.node.get("build").is_some());
     let names: Vec<&str> = built.map(|service| service.name).collect();
@@ -296,8 +312,8 @@ fn only_built(loaded: &Loaded) -> Result<()> {
 ///
 /// # Errors
 /// Fails if the files set variables and `--with-env` was not given.
-fn may_go(loaded: &Loaded, bundle: &Bundle, args: &PublishArgs) -> Result<bool> {
-    let variables = variables(bundle);
+fn confirm_sensitive_data(loaded: &LoadedProject, bundle: &Bundle, args: &PublishArgs) -> Result<bool> {
+    let variables = variable_warnings(bundle);
     if !args.with_env && !variables.is_empty() {
         return Err(Error::NotConverged(format!(
             "{}\nthese values may be secret: use --with-env to publish them, or remove them from the files",
@@ -308,11 +324,11 @@ fn may_go(loaded: &Loaded, bundle: &Bundle, args: &PublishArgs) -> Result<bool> 
     if !variables.is_empty() {
         questions.push(("variables", variables));
     }
-    let binds = binds(loaded);
+    let binds = bind_mount_warnings(loaded);
     if !binds.is_empty() {
         questions.push(("these bind mount paths (but not their contents)", binds));
     }
-    let secrets = secrets(bundle, args.with_env)?;
+    let secrets = secret_warnings(bundle, args.with_env)?;
     if !secrets.is_empty() {
         questions.push(("possible secrets", secrets));
     }
@@ -325,20 +341,21 @@ fn may_go(loaded: &Loaded, bundle: &Bundle, args: &PublishArgs) -> Result<bool> 
     Ok(true)
 }
 
-fn variables(bundle: &Bundle) -> Vec<String> {
+fn variable_warnings(bundle: &Bundle) -> Vec<String> {
     let mut lines = Vec::new();
-    for Contents { env_files, with_variables, with_content, .. } in bundle.sources.iter().map(|source| &source.contents)
+    for FileSummary { env_files, services_with_env, inline_configs, .. } in
+        bundle.sources.iter().map(|source| &source.contents)
     {
         lines.extend(
             env_files.iter().map(|named| format!("service {:?} has the env_file {}", named.service, named.path)),
         );
-        lines.extend(with_variables.iter().map(|service| format!("service {service:?} sets variables")));
-        lines.extend(with_content.iter().map(|config| format!("config {config:?} has inline content")));
+        lines.extend(services_with_env.iter().map(|service| format!("service {service:?} sets variables")));
+        lines.extend(inline_configs.iter().map(|config| format!("config {config:?} has inline content")));
     }
     lines
 }
 
-fn binds(loaded: &Loaded) -> Vec<String> {
+fn bind_mount_warnings(loaded: &LoadedProject) -> Vec<String> {
     let mut lines = Vec::new();
     for service in loaded.project.services() {
         let text = |mount: &compose_spec::node::Node, key: &str| mount.get(key).and_then(|node| node.scalar_text());
@@ -349,21 +366,21 @@ fn binds(loaded: &Loaded) -> Vec<String> {
     lines
 }
 
-fn secrets(bundle: &Bundle, with_env: bool) -> Result<Vec<String>> {
+fn secret_warnings(bundle: &Bundle, with_env: bool) -> Result<Vec<String>> {
     let mut lines = Vec::new();
-    let mut look = |path: &Path, text: &str| {
-        let found = suspicious(text).into_iter();
+    let mut scan = |path: &Path, text: &str| {
+        let found = find_secrets(text).into_iter();
         lines.extend(found.map(|(line, what)| format!("{}:{line}: {what}", path.display())));
     };
     for source in &bundle.sources {
-        look(&source.path, &source.text);
+        scan(&source.path, &source.text);
     }
     for path in bundle.env_files.keys().filter(|_| with_env) {
-        look(path, &String::from_utf8_lossy(&read(path)?.unwrap_or_default()));
+        scan(path, &String::from_utf8_lossy(&read(path)?.unwrap_or_default()));
     }
-    if lines.len() > SHOWN {
-        let more = lines.len() - SHOWN;
-        lines.truncate(SHOWN);
+    if lines.len() > MAX_SECRETS_SHOWN {
+        let more = lines.len() - MAX_SECRETS_SHOWN;
+        lines.truncate(MAX_SECRETS_SHOWN);
         lines.push(format!("and {more} more"));
     }
     Ok(lines)

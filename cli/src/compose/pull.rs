@@ -10,16 +10,16 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use model::Timestamp;
 use tokio::sync::mpsc;
 
-use super::dry_run::{self, Step};
-use super::project::{Loaded, ProjectArgs, Reading};
-use crate::client::{Client, Host};
+use super::dry_run::{self, DryRunStep};
+use super::project::{LoadMode, LoadedProject, ProjectArgs};
+use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::error::{Error, Result};
-use crate::output::manner;
-use crate::registry::{self, Bars};
+use crate::output::options;
+use crate::registry::{self, ProgressBars};
 
 /// The number of progress events that can be queued for display.
-const AHEAD: usize = 64;
+const QUEUE_CAPACITY: usize = 64;
 
 /// Arguments of `orca compose pull`.
 #[derive(Debug, Args)]
@@ -59,42 +59,42 @@ pub enum PullFlag {
 
 /// The condition under which an image is pulled, ordered from least to most frequent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum When {
+enum PullPolicy {
     Never,
     Missing,
     OlderThan(Duration),
     Always,
 }
 
-impl When {
-    /// Parses a `pull_policy` value that the loader has already validated.
+impl PullPolicy {
+    /// Parses a `is_pull_policy` value that the loader has already validated.
     fn parse(text: Option<&str>, refresh_after: Option<&str>) -> Self {
         const DAY: u64 = 24 * 60 * 60;
         match text {
             Some("always") => Self::Always,
             Some("never" | "build") => Self::Never,
             Some("daily") => Self::OlderThan(Duration::from_secs(DAY)),
-            Some("refresh") => refresh_after.and_then(period).map_or(Self::Missing, Self::OlderThan),
+            Some("refresh") => refresh_after.and_then(parse_period).map_or(Self::Missing, Self::OlderThan),
             Some("weekly") => Self::OlderThan(Duration::from_secs(7 * DAY)),
-            Some(text) => text.strip_prefix("every_").and_then(period).map_or(Self::Missing, Self::OlderThan),
+            Some(text) => text.strip_prefix("every_").and_then(parse_period).map_or(Self::Missing, Self::OlderThan),
             None => Self::Missing,
         }
     }
 
     /// Returns whether the image must be pulled. `pulled_at` is when it was last pulled, or `None` if it is missing.
-    fn is_due(self, came: Option<Timestamp>, now: Timestamp) -> bool {
-        match (self, came) {
+    fn should_pull(self, pulled_at: Option<Timestamp>, now: Timestamp) -> bool {
+        match (self, pulled_at) {
             (Self::Always, _) => true,
             (Self::Never, _) => false,
             (_, None) => true,
             (Self::Missing, Some(_)) => false,
-            (Self::OlderThan(period), Some(came)) => now.since(came) >= period,
+            (Self::OlderThan(period), Some(pulled_at)) => now.since(pulled_at) >= period,
         }
     }
 }
 
 /// Parses a period such as `1w2d12h30m10s`, in which every unit is optional.
-fn period(text: &str) -> Option<Duration> {
+fn parse_period(text: &str) -> Option<Duration> {
     let mut seconds: u64 = 0;
     let mut rest = text;
     while !rest.is_empty() {
@@ -115,54 +115,64 @@ fn period(text: &str) -> Option<Duration> {
 
 /// An image that one or more services require.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Need {
+struct RequiredImage {
     /// The first service that requires the image.
     service: String,
     image: String,
     platform: Option<String>,
-    when: When,
+    policy: PullPolicy,
 }
 
 impl PullFlag {
     /// Returns the pull policy that `up` applies to a service.
-    fn when(self, service: &Service<'_>) -> When {
+    fn policy_for(self, service: &Service<'_>) -> PullPolicy {
         match self {
-            Self::Always => When::Always,
-            Self::Missing => When::Missing,
-            Self::Never => When::Never,
-            Self::Policy if service.text("pull_policy") == Some("build") => When::Missing,
-            Self::Policy => When::parse(service.text("pull_policy"), service.text("pull_refresh_after")),
+            Self::Always => PullPolicy::Always,
+            Self::Missing => PullPolicy::Missing,
+            Self::Never => PullPolicy::Never,
+            Self::Policy if service.text("pull_policy") == Some("build") => PullPolicy::Missing,
+            Self::Policy => PullPolicy::parse(service.text("pull_policy"), service.text("pull_refresh_after")),
         }
     }
 }
 
 /// Returns the pull policy that `compose pull` applies to a service. Existing images are pulled again unless `policy`
-/// or the service's `pull_policy` prevents it.
-fn when(policy: Option<&str>, service: &Service<'_>) -> When {
+/// or the service's `is_pull_policy` prevents it.
+fn explicit_pull_policy(policy: Option<&str>, service: &Service<'_>) -> PullPolicy {
     match policy.or(service.text("pull_policy")) {
-        Some("missing" | "if_not_present") => When::Missing,
-        Some("never" | "build") => When::Never,
-        _ => When::Always,
+        Some("missing" | "if_not_present") => PullPolicy::Missing,
+        Some("never" | "build") => PullPolicy::Never,
+        _ => PullPolicy::Always,
     }
 }
 
 /// Returns the distinct images that these services require, each with the most frequent policy among them. The images
 /// of services with a `build` section are included only if `built` is set.
-fn needs(loaded: &Loaded, keys: &BTreeSet<&str>, wants: impl Fn(&Service<'_>) -> When, built: bool) -> Vec<Need> {
-    let mut needs: Vec<Need> = Vec::new();
+fn required_images(
+    loaded: &LoadedProject,
+    keys: &BTreeSet<&str>,
+    policy_of: impl Fn(&Service<'_>) -> PullPolicy,
+    built: bool,
+) -> Vec<RequiredImage> {
+    let mut needs: Vec<RequiredImage> = Vec::new();
     for service in loaded.project.services().filter(|service| keys.contains(service.name)) {
         let is_built = service.node.get("build").is_some();
-        let own = service.image().filter(|_| built || !is_built).map(str::to_owned);
-        let when = wants(&service);
+        let service_image = service.image().filter(|_| built || !is_built).map(str::to_owned);
+        let policy = policy_of(&service);
         let platform = service.text("platform").map(str::to_owned);
         // Images that are mounted as volumes are pulled only if they are missing.
-        let mounted = mounted_images(&service).into_iter().map(|image| (image, when.min(When::Missing)));
+        let mounted = mounted_images(&service).into_iter().map(|image| (image, policy.min(PullPolicy::Missing)));
         let steps = service.list(&["pre_start"]).iter().filter_map(|step| step.get("image")?.as_str());
-        let steps = steps.filter(|image| Some(*image) != service.image()).map(|image| (image.to_owned(), when));
-        for (image, when) in own.map(|image| (image, when)).into_iter().chain(mounted).chain(steps) {
+        let steps = steps.filter(|image| Some(*image) != service.image()).map(|image| (image.to_owned(), policy));
+        for (image, policy) in service_image.map(|image| (image, policy)).into_iter().chain(mounted).chain(steps) {
             match needs.iter_mut().find(|need| need.image == image && need.platform == platform) {
-                Some(need) => need.when = need.when.max(when),
-                None => needs.push(Need { service: service.name.to_owned(), image, platform: platform.clone(), when }),
+                Some(need) => need.policy = need.policy.max(policy),
+                None => needs.push(RequiredImage {
+                    service: service.name.to_owned(),
+                    image,
+                    platform: platform.clone(),
+                    policy,
+                }),
             }
         }
     }
@@ -178,40 +188,41 @@ fn mounted_images(service: &Service<'_>) -> Vec<String> {
 }
 
 /// Pulls the images that `up` requires for these services.
-pub async fn ensure(
+pub async fn ensure_images(
     client: &Client,
-    loaded: &Loaded,
+    loaded: &LoadedProject,
     keys: &BTreeSet<&str>,
     flag: PullFlag,
     quiet: bool,
 ) -> Result<()> {
-    let failures = pull_due(client, needs(loaded, keys, |service| flag.when(service), false), quiet).await?;
+    let failures =
+        pull_due(client, required_images(loaded, keys, |service| flag.policy_for(service), false), quiet).await?;
     if failures.is_empty() { Ok(()) } else { Err(Error::NotConverged(failures.join("\n"))) }
 }
 
 /// Returns the images that `up` would pull for these services, without pulling them.
-pub async fn foreseen(
+pub async fn images_to_pull(
     client: &Client,
-    loaded: &Loaded,
+    loaded: &LoadedProject,
     keys: &BTreeSet<&str>,
     flag: PullFlag,
 ) -> Result<BTreeSet<String>> {
-    let due = due(client, needs(loaded, keys, |service| flag.when(service), false)).await?;
+    let due = filter_due(client, required_images(loaded, keys, |service| flag.policy_for(service), false)).await?;
     Ok(due.into_iter().map(|need| need.image).collect())
 }
 
 /// Runs `orca compose pull`.
-pub async fn pull(host: &Host, project: &ProjectArgs, args: PullArgs) -> Result<()> {
-    let reading = Reading { services: args.services.clone(), no_deps: !args.include_deps, ..Reading::default() };
-    let loaded = project.read(reading)?;
+pub async fn pull(host: &DaemonTarget, project: &ProjectArgs, args: PullArgs) -> Result<()> {
+    let mode = LoadMode { services: args.services.clone(), no_deps: !args.include_deps, ..LoadMode::default() };
+    let loaded = project.load_with(mode)?;
     let wanted = |service: &Service<'_>| !args.ignore_buildable || service.node.get("build").is_none();
     let keys: BTreeSet<&str> = loaded.project.services().filter(wanted).map(|service| service.name).collect();
     let client = Client::connect_or_start(host).await?;
-    let needs = needs(&loaded, &keys, |service| when(args.policy.as_deref(), service), true);
+    let needs = required_images(&loaded, &keys, |service| explicit_pull_policy(args.policy.as_deref(), service), true);
     if host.dry_run {
-        let due = due(&client, needs).await?;
+        let due = filter_due(&client, needs).await?;
         let images: BTreeSet<String> = due.into_iter().map(|need| need.image).collect();
-        dry_run::tell(images.into_iter().map(|image| Step::new("Image", image, "Pulled")));
+        dry_run::print(images.into_iter().map(|image| DryRunStep::new("Image", image, "Pulled")));
         return Ok(());
     }
     let failures = pull_due(&client, needs, args.quiet).await?;
@@ -219,23 +230,23 @@ pub async fn pull(host: &Host, project: &ProjectArgs, args: PullArgs) -> Result<
         return Ok(());
     }
     if args.ignore_pull_failures {
-        failures.iter().for_each(|failure| manner::warn(failure));
+        failures.iter().for_each(|failure| options::warn(failure));
         return Ok(());
     }
     Err(Error::NotConverged(failures.join("\n")))
 }
 
 /// Returns the images whose policy requires a pull now.
-async fn due(client: &Client, needs: Vec<Need>) -> Result<Vec<Need>> {
+async fn filter_due(client: &Client, needs: Vec<RequiredImage>) -> Result<Vec<RequiredImage>> {
     let now = clock::now();
     let mut due = Vec::new();
     for need in needs {
-        if need.when == When::Never {
+        if need.policy == PullPolicy::Never {
             continue;
         }
-        let found = registry::find(&mut client.clone(), &need.image).await?;
-        let fits = found.filter(|found| of_platform(found, need.platform.as_deref()));
-        if need.when.is_due(fits.map(|found| Timestamp(found.tagged_at)), now) {
+        let found = registry::find_image(&mut client.clone(), &need.image).await?;
+        let matching = found.filter(|found| matches_platform(found, need.platform.as_deref()));
+        if need.policy.should_pull(matching.map(|found| Timestamp(found.tagged_at)), now) {
             due.push(need);
         }
     }
@@ -243,28 +254,28 @@ async fn due(client: &Client, needs: Vec<Need>) -> Result<Vec<Need>> {
 }
 
 /// Pulls the images whose policy requires it, concurrently. Returns a message for each failed pull.
-async fn pull_due(client: &Client, needs: Vec<Need>, quiet: bool) -> Result<Vec<String>> {
-    let due = due(client, needs).await?;
-    let mut bars = Bars::compose(quiet, false);
-    let (news, mut shown) = mpsc::channel::<(String, Progress)>(AHEAD);
+async fn pull_due(client: &Client, needs: Vec<RequiredImage>, quiet: bool) -> Result<Vec<String>> {
+    let due = filter_due(client, needs).await?;
+    let mut bars = ProgressBars::compose(quiet, false);
+    let (progress_tx, mut progress_rx) = mpsc::channel::<(String, Progress)>(QUEUE_CAPACITY);
     let mut waiting = due.into_iter();
     let mut running = FuturesUnordered::new();
     let mut failures = Vec::new();
-    let begin = |need: Need| one(client.clone(), need, news.clone());
-    for need in waiting.by_ref().take(manner::at_once()) {
-        bars.line(&need.service, "Pulling".into(), true);
-        running.push(begin(need));
+    let start_pull = |need: RequiredImage| pull_image(client.clone(), need, progress_tx.clone());
+    for need in waiting.by_ref().take(options::max_parallel()) {
+        bars.update_line(&need.service, "Pulling".into(), true);
+        running.push(start_pull(need));
     }
     while !running.is_empty() {
         tokio::select! {
-            Some((service, progress)) = shown.recv() => show(&mut bars, &service, &progress),
+            Some((service, progress)) = progress_rx.recv() => show_progress(&mut bars, &service, &progress),
             Some((service, image, result)) = running.next() => {
-                let words = if result.is_ok() { "Pulled" } else { "Error" };
-                bars.line(&service, words.into(), true);
+                let status = if result.is_ok() { "Pulled" } else { "Error" };
+                bars.update_line(&service, status.into(), true);
                 failures.extend(result.err().map(|error| format!("service {service}: cannot pull {image}: {error}")));
                 if let Some(need) = waiting.next() {
-                    bars.line(&need.service, "Pulling".into(), true);
-                    running.push(begin(need));
+                    bars.update_line(&need.service, "Pulling".into(), true);
+                    running.push(start_pull(need));
                 }
             }
         }
@@ -272,19 +283,23 @@ async fn pull_due(client: &Client, needs: Vec<Need>, quiet: bool) -> Result<Vec<
     Ok(failures)
 }
 
-fn of_platform(image: &api::node::Image, wanted: Option<&str>) -> bool {
+fn matches_platform(image: &api::node::Image, wanted: Option<&str>) -> bool {
     let Some(wanted) = wanted.and_then(|text| text.parse::<image::manifest::Platform>().ok()) else { return true };
     wanted.os == image.os && wanted.architecture == image.architecture
 }
 
-async fn one(mut client: Client, need: Need, news: mpsc::Sender<(String, Progress)>) -> (String, String, Result<()>) {
+async fn pull_image(
+    mut client: Client,
+    need: RequiredImage,
+    progress_tx: mpsc::Sender<(String, Progress)>,
+) -> (String, String, Result<()>) {
     let service = need.service.clone();
     let result = async {
         let request = registry::pull_request(&need.image, need.platform)?;
         let mut stream = client.images.pull(request).await?.into_inner();
         while let Some(progress) = stream.message().await? {
             // The receiver outlives this task, so sending cannot fail.
-            let _ = news.send((service.clone(), progress)).await;
+            let _ = progress_tx.send((service.clone(), progress)).await;
         }
         Ok(())
     };
@@ -292,13 +307,13 @@ async fn one(mut client: Client, need: Need, news: mpsc::Sender<(String, Progres
     (need.service, need.image, result)
 }
 
-fn show(bars: &mut Bars, service: &str, progress: &Progress) {
+fn show_progress(bars: &mut ProgressBars, service: &str, progress: &Progress) {
     match &progress.event {
         Some(progress::Event::Layer(layer)) => {
-            bars.layer(layer);
+            bars.update_layer(layer);
             if layer.state() == api::image::LayerState::Retrying {
                 let why = layer.detail.clone().unwrap_or_default();
-                bars.line(service, format!("Retrying: {why}"), true);
+                bars.update_line(service, format!("Retrying: {why}"), true);
             }
         }
         Some(progress::Event::Message(_) | progress::Event::Done(_)) | None => {}
@@ -310,7 +325,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn policies_say_when() {
+    fn pull_policies_decide_by_image_age() {
         let (day, now) = (86_400, Timestamp(1_000_000 * 1_000_000_000));
         let ago = |seconds: i64| Some(Timestamp(now.0 - seconds * 1_000_000_000));
         for (policy, missing, fresh, old) in [
@@ -324,13 +339,13 @@ mod tests {
             (Some("refresh"), true, false, true),
             (Some("every_1d1h"), true, false, false),
         ] {
-            let when = When::parse(policy, Some("12h"));
-            let due = (when.is_due(None, now), when.is_due(ago(60), now), when.is_due(ago(day), now));
+            let when = PullPolicy::parse(policy, Some("12h"));
+            let due = (when.should_pull(None, now), when.should_pull(ago(60), now), when.should_pull(ago(day), now));
             assert_eq!(due, (missing, fresh, old), "{policy:?}");
         }
-        assert_eq!(period("1w2d3h4m5s"), Some(Duration::from_secs(604_800 + 172_800 + 10_800 + 240 + 5)));
+        assert_eq!(parse_period("1w2d3h4m5s"), Some(Duration::from_secs(604_800 + 172_800 + 10_800 + 240 + 5)));
         for bad in ["", "1", "h", "1y", "99999999999999999999s"] {
-            assert_eq!(period(bad), None, "{bad}");
+            assert_eq!(parse_period(bad), None, "{bad}");
         }
     }
 }

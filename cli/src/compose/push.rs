@@ -3,10 +3,10 @@
 use clap::Args;
 
 use super::dry_run;
-use super::project::{Loaded, ProjectArgs, Reading};
-use crate::client::{Client, Host};
+use super::project::{LoadMode, LoadedProject, ProjectArgs};
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
-use crate::output::manner::{self, Style};
+use crate::output::options::{self, Style};
 use crate::registry;
 
 /// Arguments of `orca compose push`.
@@ -27,49 +27,49 @@ pub struct PushArgs {
 
 /// Pushes the images of services that have a `build` section. As in Docker, other images are skipped because they came
 /// from a registry.
-pub async fn push(host: &Host, project: &ProjectArgs, args: PushArgs) -> Result<()> {
-    let reading = Reading { services: args.services.clone(), no_deps: !args.include_deps, ..Reading::default() };
-    let loaded = project.read(reading)?;
+pub async fn push(host: &DaemonTarget, project: &ProjectArgs, args: PushArgs) -> Result<()> {
+    let mode = LoadMode { services: args.services.clone(), no_deps: !args.include_deps, ..LoadMode::default() };
+    let loaded = project.load_with(mode)?;
     let failures = push_all(host, &loaded, args.quiet).await?;
     if args.ignore_push_failures {
-        failures.iter().for_each(|failure| manner::warn(failure));
+        failures.iter().for_each(|failure| options::warn(failure));
         return Ok(());
     }
     if failures.is_empty() { Ok(()) } else { Err(Error::NotConverged(failures.join("\n"))) }
 }
 
 /// Pushes the images of services that have a `build` section, and only warns about failures.
-pub async fn built(host: &Host, loaded: &Loaded) -> Result<()> {
+pub async fn push_built_images(host: &DaemonTarget, loaded: &LoadedProject) -> Result<()> {
     if loaded.project.services().any(|service| service.node.get("build").is_some()) {
-        push_all(host, loaded, false).await?.iter().for_each(|failure| manner::warn(failure));
+        push_all(host, loaded, false).await?.iter().for_each(|failure| options::warn(failure));
     }
     Ok(())
 }
 
-async fn push_all(host: &Host, loaded: &Loaded, quiet: bool) -> Result<Vec<String>> {
+async fn push_all(host: &DaemonTarget, loaded: &LoadedProject, quiet: bool) -> Result<Vec<String>> {
     let mut client = Client::connect(host).await?;
-    let say = |service: &str, words: &str| match manner::style() {
+    let report = |service: &str, status: &str| match options::style() {
         Style::Quiet => {}
         _ if quiet => {}
-        Style::Json => eprintln!("{}", serde_json::json!({ "id": service, "status": "Working", "text": words })),
-        _ => eprintln!(" {service} {words}"),
+        Style::Json => eprintln!("{}", serde_json::json!({ "id": service, "status": "Working", "text": status })),
+        _ => eprintln!(" {service} {status}"),
     };
     let mut failures = Vec::new();
     for service in loaded.project.services() {
         let image = service.image().filter(|_| service.node.get("build").is_some());
         let Some(image) = image else {
-            say(service.name, "Skipped");
+            report(service.name, "Skipped");
             continue;
         };
         if host.dry_run {
-            dry_run::tell([dry_run::Step::new("Image", image, "Pushed")]);
+            dry_run::print([dry_run::DryRunStep::new("Image", image, "Pushed")]);
             continue;
         }
-        say(service.name, "Pushing");
+        report(service.name, "Pushing");
         match registry::push_image(&mut client, image, quiet).await {
-            Ok(()) => say(service.name, "Pushed"),
+            Ok(()) => report(service.name, "Pushed"),
             Err(error) => {
-                say(service.name, "Error");
+                report(service.name, "Error");
                 failures.push(format!("service {}: {error}", service.name));
             }
         }

@@ -6,7 +6,7 @@ use clap::Args;
 
 use super::project::ProjectArgs;
 use super::{down, dry_run, lifecycle, ps};
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
 use crate::output::{format, human};
 use crate::terminal;
@@ -28,13 +28,13 @@ pub struct RemoveArgs {
 }
 
 /// Removes services that have no running container. A later `up` recreates them.
-pub async fn remove(host: &Host, project: &ProjectArgs, args: RemoveArgs) -> Result<()> {
+pub async fn remove(host: &DaemonTarget, project: &ProjectArgs, args: RemoveArgs) -> Result<()> {
     let name = project.name()?;
     let mut client = Client::connect(host).await?;
     if args.stop {
         lifecycle::stop_services(&mut client, &name, &args.services, host.dry_run).await?;
     }
-    let mut containers = ps::of_services(&mut client, project, &args.services, true).await?;
+    let mut containers = ps::containers_of_services(&mut client, project, &args.services, true).await?;
     containers.retain(|container| container.task.is_some());
     let mut keys: Vec<String> = containers.iter().map(|container| ps::service(container).to_owned()).collect();
     keys.sort_unstable();
@@ -53,13 +53,13 @@ pub async fn remove(host: &Host, project: &ProjectArgs, args: RemoveArgs) -> Res
         let request = RemoveStackRequest { stack: name, services: keys };
         let steps = dry_run::plan(&mut client, Change::RemoveStack(request)).await?;
         // The containers would already be stopped, so omit the stop steps.
-        dry_run::tell(steps.into_iter().filter(|step| !step.is_stop()));
-        dry_run::tell(anonymous.into_iter().map(|volume| dry_run::Step::new("Volume", volume, "Removed")));
+        dry_run::print(steps.into_iter().filter(|step| !step.is_stop()));
+        dry_run::print(anonymous.into_iter().map(|volume| dry_run::DryRunStep::new("Volume", volume, "Removed")));
         return Ok(());
     }
-    let going = containers.iter().filter(|container| !ps::is_step(container));
-    let going = going.filter(|container| keys.iter().any(|key| key == ps::service(container)));
-    let names: Vec<&str> = going.map(|container| container.name.as_str()).collect();
+    let to_remove = containers.iter().filter(|container| !ps::is_step(container));
+    let to_remove = to_remove.filter(|container| keys.iter().any(|key| key == ps::service(container)));
+    let names: Vec<&str> = to_remove.map(|container| container.name.as_str()).collect();
     let question = format!("Going to remove {}", names.join(", "));
     if args.force {
         format::write(&(question + "\n"))?;

@@ -8,17 +8,17 @@ use api::control::{ApplyStackRequest, Recreate};
 use clap::Args;
 use model::Stack;
 
-use super::converge::{Goal, Verdict, judge};
-use super::foreground::{Foreground, INTERRUPTED};
-use super::making::{Anew, Making, pin, preflight, unstarted};
-use super::project::{Loaded, ProjectArgs};
-use super::view::Watch;
-use super::watch::{Rebuilding, Watching};
-use super::{dry_run, foreground, words};
-use crate::client::{Client, Host};
+use super::attached::{AttachedApp, INTERRUPTED};
+use super::converge::{WaitCondition, WaitStatus, evaluate};
+use super::create::{CreateOptions, RecreateOptions, pin_to_local_node, preflight, reject_provider_deps};
+use super::project::{LoadedProject, ProjectArgs};
+use super::state::StateWatch;
+use super::watch::{RebuildOptions, WatchSession};
+use super::{attached, dry_run, failure_logs};
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::progress::Progress;
-use crate::plan::ignored;
+use crate::plan::version_skew;
 
 /// Arguments of `orca up`.
 #[derive(Debug, Args)]
@@ -33,7 +33,7 @@ pub struct UpArgs {
     #[arg(long, value_name = "SECONDS")]
     wait_timeout: Option<u64>,
     #[command(flatten)]
-    making: Making,
+    making: CreateOptions,
     /// Don't start the services that the named services depend on
     #[arg(long)]
     no_deps: bool,
@@ -92,17 +92,17 @@ pub struct ScaleArgs {
     #[arg(long)]
     no_deps: bool,
     /// Number of containers for each service
-    #[arg(required = true, value_name = "SERVICE=NUMBER", value_parser = scale)]
+    #[arg(required = true, value_name = "SERVICE=NUMBER", value_parser = parse_scale)]
     scale: Vec<(String, u32)>,
 }
 
 /// Changes the number of containers of services.
-pub async fn scale_services(host: &Host, project: &ProjectArgs, args: ScaleArgs) -> Result<()> {
+pub async fn scale_services(host: &DaemonTarget, project: &ProjectArgs, args: ScaleArgs) -> Result<()> {
     let services: Vec<String> = args.scale.iter().map(|(service, _)| service.clone()).collect();
     let loaded = project.load(&services)?;
     let mut stack = loaded.stack(&services, args.no_deps, &args.scale)?;
     let mut client = Client::connect_or_start(host).await?;
-    pin(&mut client, &mut stack).await?;
+    pin_to_local_node(&mut client, &mut stack).await?;
     preflight(&mut client, &stack).await?;
     let keys: Vec<String> = stack.services.iter().map(|service| service.key().to_owned()).collect();
     let request = ApplyStackRequest {
@@ -120,23 +120,23 @@ pub async fn scale_services(host: &Host, project: &ProjectArgs, args: ScaleArgs)
         ..ApplyStackRequest::default()
     };
     if host.dry_run {
-        dry_run::tell(dry_run::plan(&mut client, Change::ApplyStack(request)).await?);
+        dry_run::print(dry_run::plan(&mut client, Change::ApplyStack(request)).await?);
         return Ok(());
     }
-    ignored::warn_of_stack(&mut client, &request).await?;
+    version_skew::warn_for_stack(&mut client, &request).await?;
     let since = client.control.apply_stack(request).await?.into_inner().version;
-    unless_interrupted(wait(&mut client, &stack.name, &keys, Goal::Started, since, None)).await
+    unless_interrupted(wait(&mut client, &stack.name, &keys, WaitCondition::Started, since, None)).await
 }
 
 /// Parses `SERVICE=NUMBER`.
-pub fn scale(text: &str) -> Result<(String, u32), String> {
+pub fn parse_scale(text: &str) -> Result<(String, u32), String> {
     let (service, number) = text.split_once('=').ok_or("expected SERVICE=NUMBER")?;
     let number = number.parse().map_err(|_| format!("invalid number of containers {number:?}"))?;
     Ok((service.to_owned(), number))
 }
 
 /// Creates and starts the application.
-pub async fn up(host: &Host, project: &ProjectArgs, args: UpArgs) -> Result<()> {
+pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Result<()> {
     super::consent::assume_yes(args.making.yes);
     let loaded = project.load(&args.services)?;
     if loaded.project.services.is_empty() && !loaded.all_resources {
@@ -145,40 +145,43 @@ pub async fn up(host: &Host, project: &ProjectArgs, args: UpArgs) -> Result<()> 
     }
     let args = UpArgs { services: loaded.project.expand(&args.services), ..args };
     let before = async |part: Stack, provider: &compose_spec::Provider| match args.no_start {
-        true => unstarted(part, provider).await,
-        false => args.making.bring(&mut Client::connect_or_start(host).await?, &loaded, part, provider).await,
+        true => reject_provider_deps(part, provider).await,
+        false => {
+            args.making.start_provider_deps(&mut Client::connect_or_start(host).await?, &loaded, part, provider).await
+        }
     };
-    let stack = loaded.provided(&args.services, args.no_deps, &args.making.scale, host.dry_run, before).await?;
+    let stack =
+        loaded.stack_with_providers(&args.services, args.no_deps, &args.making.scale, host.dry_run, before).await?;
     if let Some(service) = &args.exit_code_from
         && !stack.services.iter().any(|spec| spec.key() == service)
     {
         return Err(Error::NotFound { kind: "service", name: service.clone() });
     }
-    let shown = shown(&args, &loaded, &stack)?;
-    let watching = if args.watch { Some(Watching::begin(&loaded)?) } else { None };
+    let shown = attached_services(&args, &loaded, &stack)?;
+    let watching = if args.watch { Some(WatchSession::new(&loaded)?) } else { None };
     let mut client = Client::connect_or_start(host).await?;
     let timeout = args.timeout.map(Duration::from_secs);
     let (dependencies, volumes) = (args.always_recreate_deps, args.renew_anon_volumes);
-    let anew = Anew { services: &args.services, dependencies, volumes, timeout };
+    let recreate_options = RecreateOptions { services: &args.services, dependencies, volumes, timeout };
     if host.dry_run {
-        return args.making.foresee(&mut client, &loaded, stack, !args.no_start, &anew).await;
+        return args.making.dry_run(&mut client, &loaded, stack, !args.no_start, &recreate_options).await;
     }
-    let made = args.making.make(&mut client, &loaded, stack, !args.no_start, &anew).await?;
-    let goal = match (args.no_start, args.wait) {
-        (true, _) => Goal::Created,
-        (_, true) => Goal::Serving,
-        _ => Goal::Started,
+    let deployment = args.making.create(&mut client, &loaded, stack, !args.no_start, &recreate_options).await?;
+    let condition = match (args.no_start, args.wait) {
+        (true, _) => WaitCondition::Created,
+        (_, true) => WaitCondition::Serving,
+        _ => WaitCondition::Started,
     };
-    let mut own = client.clone();
+    let mut wait_client = client.clone();
     if args.detach || args.wait || args.no_start {
-        let patience = args.wait_timeout.map(Duration::from_secs);
-        return unless_interrupted(made.wait(&mut own, goal, patience)).await;
+        let wait_timeout = args.wait_timeout.map(Duration::from_secs);
+        return unless_interrupted(deployment.wait(&mut wait_client, condition, wait_timeout)).await;
     }
-    let options = foreground::Options {
-        awaited: awaited(&args, &shown, &made.stack),
+    let options = attached::AttachOptions {
+        awaited: awaited_services(&args, &shown, &deployment.stack),
         abort: match (args.abort_on_container_failure, args.abort_on_container_exit || args.exit_code_from.is_some()) {
-            (true, _) => Some(foreground::Abort::OnFailure),
-            (_, true) => Some(foreground::Abort::OnExit),
+            (true, _) => Some(attached::Abort::OnFailure),
+            (_, true) => Some(attached::Abort::OnExit),
             _ => None,
         },
         exit_code_from: args.exit_code_from,
@@ -186,49 +189,59 @@ pub async fn up(host: &Host, project: &ProjectArgs, args: UpArgs) -> Result<()> 
         colour: !args.no_color,
         timestamps: args.timestamps,
         timeout,
-        started_at: made.at,
+        started_at: deployment.submitted_at,
         shown,
         named: args.services,
     };
-    let mut foreground = Foreground::begin(&client, &made.stack, options)?;
+    let mut foreground = AttachedApp::new(&client, &deployment.stack, options)?;
     let mut progress = Progress::new();
-    let created = converge(&mut own, &mut progress, &made.stack.name, &made.keys, Goal::Created, made.since);
-    foreground.prepare(created).await?;
+    let created = converge(
+        &mut wait_client,
+        &mut progress,
+        &deployment.stack.name,
+        &deployment.keys,
+        WaitCondition::Created,
+        deployment.since,
+    );
+    foreground.wait_created(created).await?;
     // Wait only for the start, because the attached output reports containers that fail.
-    progress.rest();
-    foreground.start(made.start(&mut own, &mut progress, goal)).await?;
-    let Some(watching) = watching else { return foreground.stay().await };
+    progress.stop_redrawing();
+    foreground.wait_started(deployment.start(&mut wait_client, &mut progress, condition)).await?;
+    let Some(watching) = watching else { return foreground.run().await };
     let quiet_build = args.making.quiet_build();
     tokio::select! {
-        ended = foreground.stay() => ended,
-        failed = watching.follow(&mut client, &loaded, Rebuilding { quiet: quiet_build, prune: true }) => failed,
+        ended = foreground.run() => ended,
+        failed = watching.run(&mut client, &loaded, RebuildOptions { quiet: quiet_build, prune: true }) => failed,
     }
 }
 
 /// Creates and starts the given services without attaching to them.
-pub async fn start(client: &mut Client, loaded: &Loaded, services: &[String], quiet_build: bool) -> Result<()> {
-    let making = Making::silent(quiet_build);
-    let mut beside = client.clone();
-    let before =
-        async |part: Stack, provider: &compose_spec::Provider| making.bring(&mut beside, loaded, part, provider).await;
-    let stack = loaded.provided(services, false, &[], false, before).await?;
-    let anew = Anew { services, ..Anew::default() };
-    let made = making.make(client, loaded, stack, true, &anew).await?;
-    made.wait(client, Goal::Started, None).await
+pub async fn start(client: &mut Client, loaded: &LoadedProject, services: &[String], quiet_build: bool) -> Result<()> {
+    let create_options = CreateOptions::with_quiet_build(quiet_build);
+    let mut provider_client = client.clone();
+    let before = async |part: Stack, provider: &compose_spec::Provider| {
+        create_options.start_provider_deps(&mut provider_client, loaded, part, provider).await
+    };
+    let stack = loaded.stack_with_providers(services, false, &[], false, before).await?;
+    let recreate_options = RecreateOptions { services, ..RecreateOptions::default() };
+    let deployment = create_options.create(client, loaded, stack, true, &recreate_options).await?;
+    deployment.wait(client, WaitCondition::Started, None).await
 }
 
 /// Prints what [`start`] would do.
-pub async fn foresee(client: &mut Client, loaded: &Loaded, services: &[String]) -> Result<()> {
-    let nobody = async |_: Stack, _: &compose_spec::Provider| Ok(());
-    let stack = loaded.provided(services, false, &[], true, nobody).await?;
-    Making::silent(true).foresee(client, loaded, stack, true, &Anew { services, ..Anew::default() }).await
+pub async fn dry_run_start(client: &mut Client, loaded: &LoadedProject, services: &[String]) -> Result<()> {
+    let noop = async |_: Stack, _: &compose_spec::Provider| Ok(());
+    let stack = loaded.stack_with_providers(services, false, &[], true, noop).await?;
+    CreateOptions::with_quiet_build(true)
+        .dry_run(client, loaded, stack, true, &RecreateOptions { services, ..RecreateOptions::default() })
+        .await
 }
 
 /// Returns the services whose logs are shown, which includes their `pre_start` steps.
 ///
 /// These are the `--attach` services if any are given. Otherwise they are the named services (or all), except those
 /// with `attach: false`. `--no-attach` services are always excluded.
-fn shown(args: &UpArgs, loaded: &Loaded, stack: &Stack) -> Result<BTreeSet<String>> {
+fn attached_services(args: &UpArgs, loaded: &LoadedProject, stack: &Stack) -> Result<BTreeSet<String>> {
     let keys: BTreeSet<String> = stack.services.iter().map(|service| service.owner().to_owned()).collect();
     if let Some(other) = args.attach.iter().find(|service| !keys.contains(*service)) {
         let reason = "not one of the services being started".into();
@@ -238,7 +251,7 @@ fn shown(args: &UpArgs, loaded: &Loaded, stack: &Stack) -> Result<BTreeSet<Strin
     if !args.attach.is_empty() {
         shown.retain(|key| args.attach.contains(key));
     } else {
-        let silent = loaded.silent_services();
+        let silent = loaded.unattached_services();
         let named = |key: &String| args.services.is_empty() || args.attach_dependencies || args.services.contains(key);
         shown.retain(|key| named(key) && !silent.contains(key));
     }
@@ -248,14 +261,14 @@ fn shown(args: &UpArgs, loaded: &Loaded, stack: &Stack) -> Result<BTreeSet<Strin
 
 /// Returns the services whose exit ends an attached `up`. As in Compose, these are the named services, or else the
 /// attached ones, or else all. Their dependencies keep running.
-fn awaited(args: &UpArgs, shown: &BTreeSet<String>, stack: &Stack) -> BTreeSet<String> {
-    let mut chosen: BTreeSet<String> = args.services.iter().chain(&args.exit_code_from).cloned().collect();
+fn awaited_services(args: &UpArgs, shown: &BTreeSet<String>, stack: &Stack) -> BTreeSet<String> {
+    let mut selected: BTreeSet<String> = args.services.iter().chain(&args.exit_code_from).cloned().collect();
     if args.services.is_empty() {
-        chosen.extend(shown.iter().cloned());
+        selected.extend(shown.iter().cloned());
     }
-    match chosen.is_empty() {
+    match selected.is_empty() {
         true => stack.services.iter().map(|service| service.owner().to_owned()).collect(),
-        false => chosen,
+        false => selected,
     }
 }
 
@@ -264,12 +277,12 @@ pub async fn wait(
     client: &mut Client,
     stack: &str,
     keys: &[String],
-    goal: Goal,
+    condition: WaitCondition,
     since: u64,
-    patience: Option<Duration>,
+    wait_timeout: Option<Duration>,
 ) -> Result<()> {
     let mut progress = Progress::new();
-    let result = within(patience, converge(client, &mut progress, stack, keys, goal, since)).await;
+    let result = with_timeout(wait_timeout, converge(client, &mut progress, stack, keys, condition, since)).await;
     progress.finish();
     result
 }
@@ -280,29 +293,31 @@ pub async fn converge(
     progress: &mut Progress,
     stack: &str,
     keys: &[String],
-    goal: Goal,
+    condition: WaitCondition,
     since: u64,
 ) -> Result<()> {
-    let mut watch = Watch::open(client, stack).await.map_err(goes_on)?;
+    let mut watch = StateWatch::open(client, stack).await.map_err(with_detached_notice)?;
     loop {
-        let view = watch.next().await.map_err(goes_on)?;
-        progress.show(&view.tasks, &view.waiting);
-        match judge(&view, keys, goal, since) {
-            Verdict::Pending => {}
-            Verdict::Reached => return Ok(()),
-            Verdict::Failed(reason) => return Err(Error::NotConverged(words::explain(client, stack, reason).await)),
+        let view = watch.next().await.map_err(with_detached_notice)?;
+        progress.update(&view.tasks, &view.waiting);
+        match evaluate(&view, keys, condition, since) {
+            WaitStatus::Pending => {}
+            WaitStatus::Reached => return Ok(()),
+            WaitStatus::Failed(reason) => {
+                return Err(Error::NotConverged(failure_logs::append_logs(client, stack, reason).await));
+            }
         }
     }
 }
 
 /// The notice printed when the client stops waiting. The managers keep starting new containers in dependency order, but
 /// do not start stopped ones.
-const GOES_ON: &str = "The operation is continuing in background: run `orca ps -a` to see its progress, and `orca up -d` to start any containers that are still stopped";
+const DETACHED_NOTICE: &str = "The operation is continuing in background: run `orca ps -a` to see its progress, and `orca up -d` to start any containers that are still stopped";
 
 /// Appends a notice to a connection error, saying that the operation continues in the background.
-pub fn goes_on(error: Error) -> Error {
+pub fn with_detached_notice(error: Error) -> Error {
     match error {
-        Error::Connect(error) => Error::NotConverged(format!("{error}. {GOES_ON}")),
+        Error::Connect(error) => Error::NotConverged(format!("{error}. {DETACHED_NOTICE}")),
         other => other,
     }
 }
@@ -312,16 +327,16 @@ pub async fn unless_interrupted(wait: impl Future<Output = Result<()>>) -> Resul
     tokio::select! {
         done = wait => done,
         Ok(()) = tokio::signal::ctrl_c() => {
-            Err(Error::Unfinished { reason: GOES_ON.into(), code: INTERRUPTED, outcome: "interrupted" })
+            Err(Error::WaitFailed { reason: DETACHED_NOTICE.into(), code: INTERRUPTED, outcome: "interrupted" })
         }
     }
 }
 
 /// Runs `work` with an optional timeout.
-pub async fn within(patience: Option<Duration>, work: impl Future<Output = Result<()>>) -> Result<()> {
-    let Some(patience) = patience else { return work.await };
-    tokio::time::timeout(patience, work).await.unwrap_or_else(|_| {
-        let seconds = patience.as_secs();
+pub async fn with_timeout(wait_timeout: Option<Duration>, work: impl Future<Output = Result<()>>) -> Result<()> {
+    let Some(wait_timeout) = wait_timeout else { return work.await };
+    tokio::time::timeout(wait_timeout, work).await.unwrap_or_else(|_| {
+        let seconds = wait_timeout.as_secs();
         Err(Error::NotConverged(format!("the application was not ready within {seconds} s; see `orca ps -a`")))
     })
 }

@@ -7,29 +7,29 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::lifecycle::inspect;
-use crate::client::{Client, Host};
-use crate::elsewhere;
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
-use crate::stream::{self, End};
+use crate::locate;
+use crate::stdio::{self, AttachEnd};
 use crate::terminal;
 
 /// Arguments of `orca attach`.
 #[derive(Debug, Args)]
 pub struct AttachArgs {
     #[command(flatten)]
-    keys: KeyArgs,
+    keys: DetachKeysArgs,
     /// Do not attach standard input
     #[arg(long)]
     no_stdin: bool,
     #[command(flatten)]
-    proxy: ProxyArgs,
+    proxy: SigProxyArgs,
     /// Container name or ID
     container: String,
 }
 
 /// The `--detach-keys` flag.
 #[derive(Debug, Clone, Args)]
-pub struct KeyArgs {
+pub struct DetachKeysArgs {
     /// Override the key sequence for detaching from a container (default: detachKeys in ~/.docker/config.json, or
     /// ctrl-p,ctrl-q)
     #[arg(long, value_name = "KEYS")]
@@ -38,47 +38,47 @@ pub struct KeyArgs {
 
 /// The `--sig-proxy` flag.
 #[derive(Debug, Clone, Args)]
-pub struct ProxyArgs {
+pub struct SigProxyArgs {
     /// Proxy received signals to the process
     #[arg(long, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub sig_proxy: bool,
 }
 
 /// Attaches the terminal to a running container. The command exits with the container's exit code.
-pub async fn attach(host: &Host, args: AttachArgs) -> Result<()> {
-    let (mut client, container) = elsewhere::find(&Client::connect(host).await?, &args.container).await?;
+pub async fn attach(host: &DaemonTarget, args: AttachArgs) -> Result<()> {
+    let (mut client, container) = locate::find(&Client::connect(host).await?, &args.container).await?;
     let container = inspect(&mut client, &container).await?;
     let start = AttachStart { container: container.id.clone(), stdin: !args.no_stdin, ..AttachStart::default() };
-    to(&mut client, &container, start, &args.keys, args.proxy.sig_proxy).await
+    attach_to(&mut client, &container, start, &args.keys, args.proxy.sig_proxy).await
 }
 
 /// Attaches the terminal to a container. Standard input is forwarded only if the container has it open.
-pub async fn to(
+pub async fn attach_to(
     client: &mut Client,
     container: &Container,
     start: AttachStart,
-    keys: &KeyArgs,
+    keys: &DetachKeysArgs,
     signals: bool,
 ) -> Result<()> {
     let spec = container.spec.clone().unwrap_or_default();
     let stdin = start.stdin && spec.open_stdin;
     if !start.start_container {
-        attachable(container)?;
+        check_attachable(container)?;
     }
     if spec.tty && stdin {
-        terminal::check_input()?;
+        terminal::require_tty()?;
     }
     let detach = Some(terminal::detach_keys(keys.detach_keys.as_deref())?);
     // As in Docker, do not proxy signals to a TTY container: terminating a client that attached later must not stop the
     // container.
     let signals = signals && !spec.tty;
-    let options = stream::Options { stdin, tty: spec.tty, signals, detach, ..stream::Options::default() };
+    let options = stdio::AttachOptions { stdin, tty: spec.tty, signals, detach, ..stdio::AttachOptions::default() };
     let size = if spec.tty { terminal::size() } else { None };
-    let code = join(client, AttachStart { stdin, size, ..start }, options).await?;
-    exit(code)
+    let code = attach_streams(client, AttachStart { stdin, size, ..start }, options).await?;
+    exit_result(code)
 }
 
-fn attachable(container: &Container) -> Result<()> {
+fn check_attachable(container: &Container) -> Result<()> {
     let name = &container.name;
     match container.status.as_ref().map(api::types::ContainerStatus::phase) {
         Some(ContainerPhase::Running) => Ok(()),
@@ -93,7 +93,7 @@ fn attachable(container: &Container) -> Result<()> {
 }
 
 /// Converts a container's exit code into the command's result. `None` means that the user detached, which is a success.
-pub fn exit(code: Option<i32>) -> Result<()> {
+pub fn exit_result(code: Option<i32>) -> Result<()> {
     match code {
         None | Some(0) => Ok(()),
         Some(code) => Err(Error::Exit(u8::try_from(code).unwrap_or(255))),
@@ -102,7 +102,11 @@ pub fn exit(code: Option<i32>) -> Result<()> {
 
 /// Connects the terminal to a container's streams until the container exits or the user detaches. Returns the exit
 /// code, or `None` after detaching.
-pub async fn join(client: &mut Client, start: AttachStart, options: stream::Options) -> Result<Option<i32>> {
+pub async fn attach_streams(
+    client: &mut Client,
+    start: AttachStart,
+    options: stdio::AttachOptions,
+) -> Result<Option<i32>> {
     let (inputs, requests) = mpsc::channel::<AttachInput>(8);
     let id = start.container.clone();
     // The channel is empty, so this cannot fail.
@@ -112,10 +116,10 @@ pub async fn join(client: &mut Client, start: AttachStart, options: stream::Opti
     let wait = WaitContainerRequest { container: id, condition: WaitCondition::NextExit.into() };
     let exit = tokio::spawn(async move { waiter.wait_container(wait).await });
     let outputs = client.node.attach(ReceiverStream::new(requests)).await?.into_inner();
-    match stream::join(outputs, inputs, None, options).await? {
-        End::Exited(code) => Ok(Some(code)),
-        End::Detached => Ok(None),
-        End::OutputEnded => match exit.await {
+    match stdio::attach(outputs, inputs, None, options).await? {
+        AttachEnd::Exited(code) => Ok(Some(code)),
+        AttachEnd::Detached => Ok(None),
+        AttachEnd::OutputEnded => match exit.await {
             Ok(reply) => Ok(Some(reply?.into_inner().exit_code)),
             Err(error) => Err(Error::NotConverged(format!("failed to wait for the container: {error}"))),
         },

@@ -3,7 +3,7 @@
 use api::files::CommitRequest;
 use clap::Args;
 
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
 use crate::output::format;
 
@@ -36,13 +36,13 @@ pub struct CommitOptions {
 }
 
 /// Runs `orca commit`.
-pub async fn commit(host: &Host, args: CommitArgs) -> Result<()> {
+pub async fn commit(host: &DaemonTarget, args: CommitArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
-    commit_one(&mut client, args.container, args.reference, args.options).await
+    commit_container(&mut client, args.container, args.reference, args.options).await
 }
 
 /// Creates an image from a container and prints the image ID.
-pub async fn commit_one(
+pub async fn commit_container(
     client: &mut Client,
     container: String,
     reference: Option<String>,

@@ -9,11 +9,11 @@ use model::{
     Resources, RestartPolicy, Ulimit,
 };
 
-use super::isolation::IsolationArgs;
 use super::limits::LimitArgs;
+use super::security_flags::IsolationArgs;
 use super::{flags, mounts};
 use crate::error::{Error, Result};
-use crate::network::{First, attachments};
+use crate::network::{FirstNetworkFlags, attachments};
 
 /// The flags that describe a new container.
 #[derive(Debug, Args)]
@@ -214,7 +214,7 @@ impl CreateArgs {
         let network = self.network_mode()?;
         let name = self.name.clone();
         let (auto_remove, publish_all) = (self.rm, self.publish_all);
-        let maker = self.streams.maker(self.interactive, detached);
+        let attach_config = self.streams.attach_config(self.interactive, detached);
         if auto_remove && self.restart.as_ref().is_some_and(|r| r.condition != model::RestartCondition::No) {
             return Err(Error::Flag {
                 flag: "--restart",
@@ -231,7 +231,7 @@ impl CreateArgs {
             ports: ports.into_iter().map(Into::into).collect(),
             auto_remove,
             publish_all,
-            maker: Some(maker.into()),
+            attach_config: Some(attach_config.into()),
         })
     }
 
@@ -240,20 +240,19 @@ impl CreateArgs {
     }
 
     fn network_mode(&self) -> Result<NetworkMode> {
-        let refuse =
+        let invalid =
             |flag, value: &str, reason: &str| Err(Error::Flag { flag, value: value.into(), reason: reason.into() });
         let (aliases, links) = (self.network_alias.clone(), self.link.clone());
         let link_local = self.link_local_ip.clone();
-        let first = First { aliases, links, ip: self.ip, ip6: self.ip6, mac: self.mac_address, link_local };
-        attachments(&self.network, first).or_else(|reason| refuse("--network", &self.network.join(" "), &reason))
+        let first = FirstNetworkFlags { aliases, links, ip: self.ip, ip6: self.ip6, mac: self.mac_address, link_local };
+        attachments(&self.network, first).or_else(|reason| invalid("--network", &self.network.join(" "), &reason))
     }
 
     fn mounts(&self) -> Result<Vec<Mount>> {
-        let here =
-            std::env::current_dir().map_err(|source| Error::File { action: "find", path: ".".into(), source })?;
-        parse("--volume-driver", self.volume_driver.as_deref().unwrap_or_default(), mounts::driver)?;
-        let volumes = self.volume.iter().map(|value| parse("--volume", value, |text| mounts::volume(text, &here)));
-        let long = self.mount.iter().map(|value| parse("--mount", value, |text| mounts::long(text, &here)));
+        let cwd = std::env::current_dir().map_err(|source| Error::File { action: "find", path: ".".into(), source })?;
+        parse_flag("--volume-driver", self.volume_driver.as_deref().unwrap_or_default(), mounts::check_driver)?;
+        let volumes = self.volume.iter().map(|value| parse_flag("--volume", value, |text| mounts::volume(text, &cwd)));
+        let long = self.mount.iter().map(|value| parse_flag("--mount", value, |text| mounts::parse_mount(text, &cwd)));
         let others = self.tmpfs.iter().chain(&self.volumes_from).cloned().map(Ok);
         let all: Vec<Mount> = volumes.chain(long).chain(others).collect::<Result<_>>()?;
         for (index, mount) in all.iter().enumerate().filter(|(_, mount)| !mount.target.is_empty()) {
@@ -279,9 +278,9 @@ impl CreateArgs {
     fn spec(self) -> Result<ContainerSpec> {
         let mounts = self.mounts()?;
         let env = self.environment()?;
-        let unset_env = flags::unset(&self.env, |key| std::env::var(key).ok());
+        let unset_env = flags::unset_variables(&self.env, |key| std::env::var(key).ok());
         let healthcheck = self.healthcheck();
-        let exposed = self.expose.iter().map(|value| parse("--expose", value, flags::exposed));
+        let exposed = self.expose.iter().map(|value| parse_flag("--expose", value, flags::exposed));
         let exposed = exposed.collect::<Result<Vec<_>>>()?.concat();
         let limits = self.isolation.limits(self.limits.limits());
         let reservations =
@@ -313,7 +312,7 @@ impl CreateArgs {
             tty: self.tty,
             open_stdin: self.interactive,
             stop_signal: self.stop_signal,
-            stop_grace_period: self.stop_timeout.map(flags::grace),
+            stop_grace_period: self.stop_timeout.map(flags::grace_period),
             read_only: self.read_only,
             privileged: self.privileged,
             cap_add: self.cap_add,
@@ -335,7 +334,7 @@ impl CreateArgs {
             resources: Resources { limits, reservations },
             oom_score_adj: self.oom_score_adj,
             restart: self.restart.unwrap_or_default(),
-            log: crate::logging::config(self.log_driver.as_deref(), &self.log_opt)?,
+            log: crate::log_driver::config(self.log_driver.as_deref(), &self.log_opt)?,
             exposed,
             init: self.init,
             ..ContainerSpec::default()
@@ -362,6 +361,6 @@ impl CreateArgs {
     }
 }
 
-fn parse<T>(flag: &'static str, value: &str, parser: impl Fn(&str) -> Result<T, String>) -> Result<T> {
+fn parse_flag<T>(flag: &'static str, value: &str, parser: impl Fn(&str) -> Result<T, String>) -> Result<T> {
     parser(value).map_err(|reason| Error::Flag { flag, value: value.chars().take(200).collect(), reason })
 }

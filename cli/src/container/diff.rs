@@ -3,9 +3,9 @@
 use api::files::{ChangeKind, ListChangesRequest};
 use clap::Args;
 
-use crate::client::{Client, Host};
-use crate::elsewhere;
+use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
+use crate::locate;
 use crate::output::format;
 use crate::output::table::printable;
 
@@ -17,8 +17,8 @@ pub struct DiffArgs {
 }
 
 /// Prints one line per change, marked A (added), C (changed) or D (deleted).
-pub async fn diff(host: &Host, args: DiffArgs) -> Result<()> {
-    let (mut client, container) = elsewhere::find(&Client::connect(host).await?, &args.container).await?;
+pub async fn diff(host: &DaemonTarget, args: DiffArgs) -> Result<()> {
+    let (mut client, container) = locate::find(&Client::connect(host).await?, &args.container).await?;
     let request = ListChangesRequest { container };
     let mut stream = client.files.list_changes(request).await?.into_inner();
     while let Some(reply) = stream.message().await? {

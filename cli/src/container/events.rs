@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use agent::events::Kind;
+use agent::events::EventType;
 use api::node::{Event, EventsRequest};
 use api::types::StringList;
 use clap::Args;
@@ -11,8 +11,8 @@ use model::Timestamp;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
-use super::cluster_events::{self, Item};
-use crate::client::{Client, Host};
+use super::cluster_events::{self, StreamItem};
+use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::error::{Error, Result};
 use crate::output::format::{self, Format, Listing};
@@ -38,10 +38,10 @@ pub struct EventsArgs {
 }
 
 /// How long to collect past events from the nodes so that they can be printed in time order.
-const GATHERED: Duration = Duration::from_millis(500);
+const BACKLOG_WINDOW: Duration = Duration::from_millis(500);
 
 /// Prints events until the `--until` time, or indefinitely.
-pub async fn events(host: &Host, args: EventsArgs) -> Result<()> {
+pub async fn events(host: &DaemonTarget, args: EventsArgs) -> Result<()> {
     let client = Client::connect(host).await?;
     let request = request(args.since.as_deref(), args.until.as_deref(), &args.filter)?;
     let format = args.format.unwrap_or_default();
@@ -50,50 +50,54 @@ pub async fn events(host: &Host, args: EventsArgs) -> Result<()> {
         return Err(Error::Flag { flag: "--format", value: "table".into(), reason });
     }
     if let Some(items) = cluster_events::follow(&client, request.clone()).await? {
-        let patience = match (request.since, request.until) {
+        let sort_window = match (request.since, request.until) {
             (_, Some(until)) if until <= clock::now().0 => Duration::MAX,
-            (Some(_), _) => GATHERED,
+            (Some(_), _) => BACKLOG_WINDOW,
             (None, _) => Duration::ZERO,
         };
-        return of_cluster(items, &format, patience).await;
+        return print_cluster_events(items, &format, sort_window).await;
     }
     let mut node = client.node;
     let mut events = node.events(request).await?.into_inner();
     while let Some(event) = events.message().await? {
-        format::write_safe(&shown(&event, &format)?)?;
+        format::write_safe(&format_event(&event, &format)?)?;
     }
     Ok(())
 }
 
 /// Prints the cluster's events. Those that arrive within `sort_window` are sorted by time first.
-async fn of_cluster(mut items: mpsc::Receiver<Item>, format: &Format, patience: Duration) -> Result<()> {
-    let past = gathered(&mut items, patience).await;
-    past.iter().try_for_each(|event| format::write_safe(&shown(event, format)?))?;
-    while let Some(event) = next(&mut items).await {
-        format::write_safe(&shown(&event, format)?)?;
+async fn print_cluster_events(
+    mut items: mpsc::Receiver<StreamItem>,
+    format: &Format,
+    sort_window: Duration,
+) -> Result<()> {
+    let past = collect_sorted(&mut items, sort_window).await;
+    past.iter().try_for_each(|event| format::write_safe(&format_event(event, format)?))?;
+    while let Some(event) = next_event(&mut items).await {
+        format::write_safe(&format_event(&event, format)?)?;
     }
     Ok(())
 }
 
 /// Collects events until `sort_window` expires or the stream ends, and sorts them by time.
-async fn gathered(items: &mut mpsc::Receiver<Item>, patience: Duration) -> Vec<Event> {
+async fn collect_sorted(items: &mut mpsc::Receiver<StreamItem>, sort_window: Duration) -> Vec<Event> {
     let mut events = Vec::new();
     let gather = async {
-        while let Some(event) = next(items).await {
+        while let Some(event) = next_event(items).await {
             events.push(event);
         }
     };
     // Later events are printed as they arrive.
-    let _ = tokio::time::timeout(patience, gather).await;
+    let _ = tokio::time::timeout(sort_window, gather).await;
     events.sort_by_key(|event| event.at);
     events
 }
 
-async fn next(items: &mut mpsc::Receiver<Item>) -> Option<Event> {
+async fn next_event(items: &mut mpsc::Receiver<StreamItem>) -> Option<Event> {
     loop {
         match items.recv().await? {
-            Item::Event(event) => return Some(event),
-            Item::Missing(place, error) => eprintln!("orca: warning: events from {place} are missing: {error}"),
+            StreamItem::Event(event) => return Some(event),
+            StreamItem::Missing(source, error) => eprintln!("orca: warning: events from {source} are missing: {error}"),
         }
     }
 }
@@ -119,7 +123,7 @@ pub fn request(since: Option<&str>, until: Option<&str>, filters: &[String]) -> 
     Ok(EventsRequest { since: time("--since", since)?, until: time("--until", until)?, filters })
 }
 
-fn shown(event: &Event, format: &Format) -> Result<SafeText> {
+fn format_event(event: &Event, format: &Format) -> Result<SafeText> {
     match format {
         Format::Json => Ok(SafeText::new(&format!("{}\n", docker_json(event)))),
         // `{{json .}}` prints the API's JSON keys, which differ from the Go field names that templates use.
@@ -130,13 +134,13 @@ fn shown(event: &Event, format: &Format) -> Result<SafeText> {
             let listing = Listing { kind: "*events.Message", ..Listing::default() };
             listing.render(format, &[Template::from(&docker_fields(event))])
         }
-        _ => Ok(SafeText::new(&line(event))),
+        _ => Ok(SafeText::new(&format_line(event))),
     }
 }
 
 /// Returns Docker's scope for an event: `local` or `swarm`.
 fn scope(event: &Event) -> &'static str {
-    Kind::of_word(&event.r#type).map_or("local", Kind::scope)
+    EventType::from_name(&event.r#type).map_or("local", EventType::scope)
 }
 
 /// Returns the event's fields under the names that Go templates use.
@@ -155,7 +159,7 @@ fn docker_fields(event: &Event) -> Value {
 }
 
 /// Formats an event as a line, such as `2026-11-27T15:04:05.000000000Z container start ID (image=busybox, name=c)`.
-pub fn line(event: &Event) -> String {
+pub fn format_line(event: &Event) -> String {
     let mut attributes: Vec<String> = event.attributes.iter().map(|(key, value)| format!("{key}={value}")).collect();
     attributes.sort_unstable();
     let about = if attributes.is_empty() { String::new() } else { format!(" ({})", attributes.join(", ")) };
@@ -188,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_event_as_docker_has_it() {
+    fn event_line_and_json_match_docker() {
         let attributes = [("name", "c"), ("image", "busybox")].map(|(key, value)| (key.to_owned(), value.to_owned()));
         let event = Event {
             at: 1_795_788_245_000_000_001,
@@ -197,7 +201,7 @@ mod tests {
             id: "abc".into(),
             attributes: attributes.into_iter().collect(),
         };
-        assert_eq!(line(&event), "2026-11-27T14:04:05.000000001Z container start abc (image=busybox, name=c)\n");
+        assert_eq!(format_line(&event), "2026-11-27T14:04:05.000000001Z container start abc (image=busybox, name=c)\n");
         let json = docker_json(&event);
         assert_eq!((json["status"].as_str(), json["from"].as_str()), (Some("start"), Some("busybox")));
         assert_eq!(
@@ -207,9 +211,9 @@ mod tests {
     }
 
     #[test]
-    fn events_in_templates() {
+    fn events_render_in_go_templates() {
         let event = Event { r#type: "container".into(), action: "die".into(), id: "abc".into(), ..Default::default() };
-        let shown = |text: &str| shown(&event, &format::parse(text).unwrap()).unwrap().to_string();
+        let shown = |text: &str| format_event(&event, &format::parse(text).unwrap()).unwrap().to_string();
         assert_eq!(
             shown("{{.Type}} {{.Status}} {{.Actor.ID}} {{index .Actor.Attributes \"x\"}}"),
             "container die abc \n"
@@ -218,19 +222,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_before_comes_in_its_order_from_whichever_node() {
+    async fn past_events_from_all_nodes_are_sorted_by_time() {
         let (sender, mut items) = mpsc::channel(9);
         for at in [3, 1, 2] {
-            sender.send(Item::Event(Event { at, ..Event::default() })).await.unwrap();
+            sender.send(StreamItem::Event(Event { at, ..Event::default() })).await.unwrap();
         }
-        let past = gathered(&mut items, Duration::ZERO).await;
+        let past = collect_sorted(&mut items, Duration::ZERO).await;
         assert_eq!(past.iter().map(|event| event.at).collect::<Vec<_>>(), [1, 2, 3]);
         drop(sender);
-        assert!(next(&mut items).await.is_none());
+        assert!(next_event(&mut items).await.is_none());
     }
 
     #[test]
-    fn filters_need_a_value() {
+    fn filters_require_key_and_value() {
         assert!(request(None, None, &["event".into()]).is_err());
         let both = request(Some("10"), None, &["event=start".into(), "event=die".into()]).unwrap();
         assert_eq!(both.filters["event"].values, ["start", "die"]);

@@ -5,12 +5,12 @@ use clap::Args;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::attach::KeyArgs;
+use super::attach::DetachKeysArgs;
 use super::flags;
-use crate::client::{Client, Host};
-use crate::elsewhere;
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
-use crate::stream::{self, End};
+use crate::locate;
+use crate::stdio::{self, AttachEnd};
 use crate::terminal;
 
 /// Arguments of `orca exec`.
@@ -26,7 +26,7 @@ pub struct ExecArgs {
     #[arg(short, long)]
     tty: bool,
     #[command(flatten)]
-    keys: KeyArgs,
+    keys: DetachKeysArgs,
     #[command(flatten)]
     process: ProcessArgs,
     /// Read environment variables from a file
@@ -72,17 +72,17 @@ pub struct Exec {
     /// Whether to allocate a pseudo-TTY.
     pub tty: bool,
     /// The key sequence for detaching from the process.
-    pub keys: KeyArgs,
+    pub keys: DetachKeysArgs,
 }
 
 /// Runs `orca exec`.
-pub async fn exec(host: &Host, args: ExecArgs) -> Result<()> {
+pub async fn exec(host: &DaemonTarget, args: ExecArgs) -> Result<()> {
     if args.tty && args.interactive {
-        terminal::check_input()?;
+        terminal::require_tty()?;
     }
     let mut process = args.process;
     process.env.splice(0..0, flags::env_files(&args.env_file)?);
-    let (mut client, container) = elsewhere::find(&Client::connect(host).await?, &args.container).await?;
+    let (mut client, container) = locate::find(&Client::connect(host).await?, &args.container).await?;
     let exec = Exec {
         container,
         command: args.command,
@@ -104,7 +104,7 @@ pub async fn run(client: &mut Client, exec: Exec) -> Result<()> {
         reason,
     })?;
     let detach = Some(terminal::detach_keys(exec.keys.detach_keys.as_deref())?);
-    let offer = if exec.tty || exec.detach { None } else { client.pipes().await };
+    let offer = if exec.tty || exec.detach { None } else { client.exec_pipes().await };
     let start = ExecStart {
         container: exec.container,
         args: exec.command,
@@ -126,14 +126,19 @@ pub async fn run(client: &mut Client, exec: Exec) -> Result<()> {
         return Ok(());
     }
     let pipes = match offer {
-        Some(offer) => offer.taken().await,
+        Some(offer) => offer.into_streams().await,
         None => None,
     };
-    let options =
-        stream::Options { stdin: exec.stdin, tty: exec.tty, signals: !exec.tty, detach, ..stream::Options::default() };
-    match stream::join(outputs, inputs, pipes, options).await? {
-        End::Exited(0) | End::Detached => Ok(()),
-        End::Exited(code) => Err(Error::Exit(u8::try_from(code).unwrap_or(255))),
-        End::OutputEnded => Err(Error::NotConverged("the exec stream ended without an exit code".into())),
+    let options = stdio::AttachOptions {
+        stdin: exec.stdin,
+        tty: exec.tty,
+        signals: !exec.tty,
+        detach,
+        ..stdio::AttachOptions::default()
+    };
+    match stdio::attach(outputs, inputs, pipes, options).await? {
+        AttachEnd::Exited(0) | AttachEnd::Detached => Ok(()),
+        AttachEnd::Exited(code) => Err(Error::Exit(u8::try_from(code).unwrap_or(255))),
+        AttachEnd::OutputEnded => Err(Error::NotConverged("the exec stream ended without an exit code".into())),
     }
 }

@@ -6,9 +6,9 @@ use api::files::ExportRequest;
 use clap::Args;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
-use crate::client::{Client, Host};
-use crate::elsewhere;
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
+use crate::locate;
 use crate::terminal;
 
 /// Arguments of `orca export`.
@@ -22,8 +22,8 @@ pub struct ExportArgs {
 }
 
 /// Exports a container's filesystem, excluding volumes, as a tar archive.
-pub async fn export(host: &Host, args: ExportArgs) -> Result<()> {
-    let (mut client, container) = elsewhere::find(&Client::connect(host).await?, &args.container).await?;
+pub async fn export(host: &DaemonTarget, args: ExportArgs) -> Result<()> {
+    let (mut client, container) = locate::find(&Client::connect(host).await?, &args.container).await?;
     export_to(&mut client, container, args.output.as_deref()).await
 }
 
@@ -36,18 +36,18 @@ pub async fn export_to(client: &mut Client, container: String, output: Option<&P
                 instead: "use --output FILE, or redirect standard output".into(),
             });
         }
-        return pump(client, container, &mut tokio::io::stdout(), Path::new("standard output")).await;
+        return write_archive(client, container, &mut tokio::io::stdout(), Path::new("standard output")).await;
     };
     // Write directly to named pipes and devices, without a temporary file.
     if std::fs::metadata(path).is_ok_and(|found| !found.is_file()) {
         let mut file = open(path).await?;
-        return pump(client, container, &mut file, path).await;
+        return write_archive(client, container, &mut file, path).await;
     }
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(format!(".{}.part", std::process::id()));
     let staged = path.with_file_name(name);
     let mut file = open(&staged).await?;
-    let done = pump(client, container, &mut file, path).await;
+    let done = write_archive(client, container, &mut file, path).await;
     let placed = done.and_then(|()| {
         std::fs::rename(&staged, path).map_err(|source| Error::File { action: "write", path: path.into(), source })
     });
@@ -62,7 +62,12 @@ async fn open(path: &Path) -> Result<tokio::fs::File> {
     file.map_err(|source| Error::File { action: "write", path: path.into(), source })
 }
 
-async fn pump(client: &mut Client, container: String, out: &mut (impl AsyncWrite + Unpin), path: &Path) -> Result<()> {
+async fn write_archive(
+    client: &mut Client,
+    container: String,
+    out: &mut (impl AsyncWrite + Unpin),
+    path: &Path,
+) -> Result<()> {
     let failed = |source| Error::File { action: "write", path: path.into(), source };
     let mut stream = client.files.export(ExportRequest { container }).await?.into_inner();
     while let Some(chunk) = stream.message().await? {

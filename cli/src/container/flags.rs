@@ -14,7 +14,7 @@ use model::{
 /// Parses a `--publish` value such as `8080:80`, `127.0.0.1:53:53/udp`, `80` or `7000-7002:7000-7002`. Host port 0
 /// selects any free port.
 pub fn ports(value: &str) -> Result<Vec<PortSpec>, String> {
-    let (rest, protocol) = with_protocol(value)?;
+    let (rest, protocol) = split_protocol(value)?;
     let (host, target) = rest.rsplit_once(':').map_or((None, rest), |(host, target)| (Some(host), target));
     let (ip, published) = match host {
         None => (None, ""),
@@ -59,12 +59,12 @@ pub fn all_ports(values: &[String]) -> Result<Vec<PortSpec>, Error> {
 
 /// Parses an `--expose` value such as `80` or `7000-7002/udp` into one `PORT/PROTOCOL` string per port.
 pub fn exposed(value: &str) -> Result<Vec<String>, String> {
-    let (range, protocol) = with_protocol(value)?;
+    let (range, protocol) = split_protocol(value)?;
     Ok(port_range(range)?.map(|port| format!("{port}/{protocol}")).collect())
 }
 
 /// Splits `VALUE[/PROTOCOL]` into the value and the protocol. The protocol is case-insensitive and defaults to TCP.
-pub fn with_protocol(value: &str) -> Result<(&str, Protocol), String> {
+pub fn split_protocol(value: &str) -> Result<(&str, Protocol), String> {
     let (rest, protocol) = value.rsplit_once('/').unwrap_or((value, ""));
     match protocol.to_ascii_lowercase().as_str() {
         "" | "tcp" => Ok((rest, Protocol::Tcp)),
@@ -115,7 +115,7 @@ pub fn nano_cpus(text: &str) -> Result<u64, String> {
 
 /// Converts a stop timeout in seconds to the delay between the stop signal and SIGKILL. A negative value means that
 /// SIGKILL is never sent.
-pub fn grace(seconds: i64) -> Duration {
+pub fn grace_period(seconds: i64) -> Duration {
     u64::try_from(seconds).map_or(Duration::MAX, Duration::from_secs)
 }
 
@@ -138,7 +138,10 @@ pub fn restart(text: &str) -> Result<RestartPolicy, String> {
 
 /// Parses `KEY=VALUE` and `KEY` items into a map. A bare `KEY` takes its value from this process's environment, and is
 /// omitted if it is not set there.
-pub fn environment(items: &[String], own: impl Fn(&str) -> Option<String>) -> Result<BTreeMap<String, String>, String> {
+pub fn environment(
+    items: &[String],
+    lookup: impl Fn(&str) -> Option<String>,
+) -> Result<BTreeMap<String, String>, String> {
     let mut map = BTreeMap::new();
     for item in items {
         match item.split_once('=') {
@@ -147,7 +150,7 @@ pub fn environment(items: &[String], own: impl Fn(&str) -> Option<String>) -> Re
                 map.insert(key.to_owned(), value.to_owned());
             }
             None => {
-                if let Some(value) = own(item) {
+                if let Some(value) = lookup(item) {
                     map.insert(item.clone(), value);
                 }
             }
@@ -158,8 +161,8 @@ pub fn environment(items: &[String], own: impl Fn(&str) -> Option<String>) -> Re
 
 /// Returns the variables that are given without a value and are not set in this process either. The container must not
 /// inherit them from its image.
-pub fn unset(items: &[String], own: impl Fn(&str) -> Option<String>) -> Vec<String> {
-    items.iter().filter(|item| !item.contains('=') && own(item).is_none()).cloned().collect()
+pub fn unset_variables(items: &[String], lookup: impl Fn(&str) -> Option<String>) -> Vec<String> {
+    items.iter().filter(|item| !item.contains('=') && lookup(item).is_none()).cloned().collect()
 }
 
 /// Parses the contents of an `--env-file`. As in Docker, `KEY=VALUE` lines are taken literally, `#` starts a comment
@@ -267,7 +270,7 @@ pub fn device_flag(value: &str) -> Result<DeviceFlag, String> {
 /// Parses a `--gpus` value: `all`, a count, or Docker's field list, such as `"device=0,2",capabilities=utility`.
 pub fn gpus(value: &str) -> Result<DeviceRequest, String> {
     let mut request = DeviceRequest { count: 1, ..DeviceRequest::default() };
-    let mut counted = false;
+    let mut has_count = false;
     let list = |text: &str| text.split(',').filter(|part| !part.is_empty()).map(str::to_owned).collect::<Vec<_>>();
     for field in comma_separated(value)? {
         let (key, text) = field.split_once('=').unwrap_or(("count", &field));
@@ -279,7 +282,7 @@ pub fn gpus(value: &str) -> Result<DeviceRequest, String> {
                         format!("invalid GPU count {number:?}: expected a number or all; use device=ID to select a GPU by name")
                     })?,
                 };
-                counted = true;
+                has_count = true;
             }
             "driver" => request.driver = text.to_owned(),
             "device" => request.device_ids = list(text),
@@ -293,7 +296,7 @@ pub fn gpus(value: &str) -> Result<DeviceRequest, String> {
         }
     }
     if !request.device_ids.is_empty() {
-        if counted {
+        if has_count {
             return Err("specify either count or device, not both".into());
         }
         request.count = 0;
@@ -364,7 +367,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn published_ports() {
+    fn parses_published_ports() {
         let one = |text: &str| ports(text).unwrap().remove(0);
         assert_eq!((one("8080:80").published, one("8080:80").target), (Some(8080), 80));
         assert_eq!(one("80").published, None);
@@ -383,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_and_durations() {
+    fn parses_sizes_and_durations() {
         assert_eq!(bytes("512m"), Ok(512 << 20));
         assert_eq!(bytes("1.5GiB"), Ok(3 << 29));
         assert_eq!(bytes("2t"), Ok(2 << 40));
@@ -392,17 +395,17 @@ mod tests {
         assert_eq!(duration("1m30.5s"), Ok(Duration::from_millis(90_500)));
         assert_eq!(duration("0"), Ok(Duration::ZERO));
         assert!(duration("5").is_err() && duration("").is_err() && duration("s").is_err());
-        assert_eq!((grace(5), grace(-1)), (Duration::from_secs(5), Duration::MAX));
+        assert_eq!((grace_period(5), grace_period(-1)), (Duration::from_secs(5), Duration::MAX));
         assert_eq!((nano_cpus("0.5"), nano_cpus("0")), (Ok(500_000_000), Ok(0)));
         assert!(nano_cpus("-1").is_err() && nano_cpus("NaN").is_err());
     }
 
     #[test]
-    fn environment_takes_own_values() {
-        let own = |key: &str| (key == "HOME").then(|| "/root".to_owned());
+    fn bare_env_key_takes_value_from_process() {
+        let lookup = |key: &str| (key == "HOME").then(|| "/root".to_owned());
         let items = ["A=1=2".into(), "HOME".into(), "NONE".into()];
-        let map = environment(&items, own).unwrap();
-        assert_eq!((map.len(), unset(&items, own)), (2, vec!["NONE".into()]));
+        let map = environment(&items, lookup).unwrap();
+        assert_eq!((map.len(), unset_variables(&items, lookup)), (2, vec!["NONE".into()]));
         assert_eq!(map["A"], "1=2");
     }
 }

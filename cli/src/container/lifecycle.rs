@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use api::control::{IntentAction, SetIntentRequest};
+use api::control::{ControlTasksRequest, IntentAction};
 use api::node::{
     AttachStart, Container, InspectContainerRequest, KillContainerRequest, RestartContainerRequest,
     StartContainerRequest, StopContainerRequest, WaitCondition, WaitContainerRequest,
@@ -13,22 +13,22 @@ use api::types::ContainerPhase;
 use clap::Args;
 use futures::stream::{self, Stream, StreamExt};
 
-use super::attach::{self, KeyArgs};
+use super::attach::{self, DetachKeysArgs};
 use super::flags;
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::format;
 use crate::output::human::is_up;
 
 /// A list of containers
 #[derive(Debug, Args)]
-pub struct Names {
+pub struct ContainerNames {
     /// Container names or IDs
     #[arg(required = true)]
     containers: Vec<String>,
 }
 
-impl Names {
+impl ContainerNames {
     pub fn names(&self) -> &[String] {
         &self.containers
     }
@@ -58,7 +58,7 @@ pub struct StartArgs {
     #[arg(short, long)]
     interactive: bool,
     #[command(flatten)]
-    keys: KeyArgs,
+    keys: DetachKeysArgs,
     /// Container names or IDs
     #[arg(required = true)]
     containers: Vec<String>,
@@ -77,29 +77,35 @@ pub struct KillArgs {
 
 /// The maximum number of containers processed concurrently, as in Docker. Containers are started one at a time instead,
 /// because each may depend on those named before it.
-pub const AT_ONCE: usize = 50;
+pub const MAX_CONCURRENT: usize = 50;
 
 /// Runs `action` on each named container. Prints the name on success and the error on failure, in the order of `names`.
-pub async fn each<F>(host: &Host, names: &[String], verb: &str, at_once: usize, action: F) -> Result<()>
+pub async fn for_each_container<F>(
+    host: &DaemonTarget,
+    names: &[String],
+    verb: &str,
+    concurrency: usize,
+    action: F,
+) -> Result<()>
 where
     F: AsyncFn(&mut Client, Container) -> Result<()>,
 {
     let client = Client::connect(host).await?;
     let (client, action) = (&client, &action);
-    let done = stream::iter(names).map(|name| async move {
+    let results = stream::iter(names).map(|name| async move {
         let mut client = client.clone();
         let container = inspect(&mut client, name).await?;
         action(&mut client, container).await
     });
-    tell(verb, stream::iter(names).zip(done.buffered(at_once))).await
+    report_results(verb, stream::iter(names).zip(results.buffered(concurrency))).await
 }
 
 /// Prints the container name for each success and an error message for each failure. Returns exit code 1 if any
 /// operation failed.
-pub async fn tell<'a>(verb: &str, done: impl Stream<Item = (&'a String, Result<()>)>) -> Result<()> {
-    let mut done = std::pin::pin!(done);
+pub async fn report_results<'a>(verb: &str, results: impl Stream<Item = (&'a String, Result<()>)>) -> Result<()> {
+    let mut results = std::pin::pin!(results);
     let mut failures = 0;
-    while let Some((name, result)) = done.next().await {
+    while let Some((name, result)) = results.next().await {
         match result {
             Ok(()) => drop(format::write(&format!("{name}\n"))),
             Err(error) => {
@@ -122,17 +128,17 @@ fn phase(container: &Container) -> ContainerPhase {
 }
 
 /// Runs `orca start`.
-pub async fn start(host: &Host, args: StartArgs) -> Result<()> {
+pub async fn start(host: &DaemonTarget, args: StartArgs) -> Result<()> {
     if args.attach || args.interactive {
-        return start_joined(host, &args).await;
+        return start_attached(host, &args).await;
     }
-    each(host, &args.containers, "start", 1, async |client, container| {
+    for_each_container(host, &args.containers, "start", 1, async |client, container| {
         if is_up(&container) && phase(&container) != ContainerPhase::Paused {
             return Ok(());
         }
         // A paused container goes to the node API, which reports that it is paused.
         match task_of(&container).filter(|_| !is_up(&container)) {
-            Some(task) => intent(client, task, starts(&container), &container).await,
+            Some(task) => set_intent_and_wait(client, task, start_action(&container), &container).await,
             None => {
                 client.node.start_container(StartContainerRequest { container: container.id }).await?;
                 Ok(())
@@ -143,7 +149,7 @@ pub async fn start(host: &Host, args: StartArgs) -> Result<()> {
 }
 
 /// Starts one container and stays attached until it exits.
-async fn start_joined(host: &Host, args: &StartArgs) -> Result<()> {
+async fn start_attached(host: &DaemonTarget, args: &StartArgs) -> Result<()> {
     let [name] = &args.containers[..] else {
         return Err(Error::Unsupported {
             what: "attaching to multiple containers".into(),
@@ -154,28 +160,30 @@ async fn start_joined(host: &Host, args: &StartArgs) -> Result<()> {
     let container = inspect(&mut client, name).await?;
     let mut start = AttachStart { container: container.id.clone(), stdin: args.interactive, ..AttachStart::default() };
     match task_of(&container) {
-        Some(task) if !is_up(&container) => intent(&mut client, task, starts(&container), &container).await?,
+        Some(task) if !is_up(&container) => {
+            set_intent_and_wait(&mut client, task, start_action(&container), &container).await?
+        }
         Some(_) => {}
         None => start.start_container = !is_up(&container),
     }
     let container = inspect(&mut client, name).await?;
-    attach::to(&mut client, &container, start, &args.keys, true).await
+    attach::attach_to(&mut client, &container, start, &args.keys, true).await
 }
 
 /// Converts a `--timeout` value from seconds to nanoseconds.
-fn grace(seconds: Option<i64>) -> Option<u64> {
-    seconds.map(|seconds| nanos(flags::grace(seconds)))
+fn timeout_nanos(seconds: Option<i64>) -> Option<u64> {
+    seconds.map(|seconds| nanos(flags::grace_period(seconds)))
 }
 
 /// Runs `orca stop`.
-pub async fn stop(host: &Host, args: StopArgs) -> Result<()> {
-    let timeout = grace(args.timeout);
-    let as_usual = timeout.is_none() && args.signal.is_none();
-    each(host, &args.containers, "stop", AT_ONCE, async |client, container| {
+pub async fn stop(host: &DaemonTarget, args: StopArgs) -> Result<()> {
+    let timeout = timeout_nanos(args.timeout);
+    let uses_defaults = timeout.is_none() && args.signal.is_none();
+    for_each_container(host, &args.containers, "stop", MAX_CONCURRENT, async |client, container| {
         let stop = StopContainerRequest { container: container.id.clone(), timeout, signal: args.signal.clone() };
         match task_of(&container) {
             // An intent has no signal or timeout, so stop the container with those options first.
-            Some(task) if !as_usual => {
+            Some(task) if !uses_defaults => {
                 client.node.stop_container(stop).await?;
                 set_intent(client, task, IntentAction::Stop).await
             }
@@ -194,13 +202,15 @@ pub async fn stop(host: &Host, args: StopArgs) -> Result<()> {
 }
 
 /// Runs `orca restart`.
-pub async fn restart(host: &Host, args: StopArgs) -> Result<()> {
-    let timeout = grace(args.timeout);
-    let as_usual = timeout.is_none() && args.signal.is_none();
-    each(host, &args.containers, "restart", 1, async |client, container| match task_of(&container) {
+pub async fn restart(host: &DaemonTarget, args: StopArgs) -> Result<()> {
+    let timeout = timeout_nanos(args.timeout);
+    let uses_defaults = timeout.is_none() && args.signal.is_none();
+    for_each_container(host, &args.containers, "restart", 1, async |client, container| match task_of(&container) {
         // An intent has no signal or timeout. If either is given, restart a running container directly and leave its
         // intent unchanged.
-        Some(task) if as_usual || !is_up(&container) => intent(client, task, IntentAction::Restart, &container).await,
+        Some(task) if uses_defaults || !is_up(&container) => {
+            set_intent_and_wait(client, task, IntentAction::Restart, &container).await
+        }
         _ => {
             let signal = args.signal.clone();
             client.node.restart_container(RestartContainerRequest { container: container.id, timeout, signal }).await?;
@@ -211,8 +221,8 @@ pub async fn restart(host: &Host, args: StopArgs) -> Result<()> {
 }
 
 /// Runs `orca kill`.
-pub async fn kill(host: &Host, args: KillArgs) -> Result<()> {
-    each(host, &args.containers, "kill", AT_ONCE, async |client, container| {
+pub async fn kill(host: &DaemonTarget, args: KillArgs) -> Result<()> {
+    for_each_container(host, &args.containers, "kill", MAX_CONCURRENT, async |client, container| {
         let kill = KillContainerRequest { container: container.id, signal: args.signal.clone() };
         client.node.kill_container(kill).await?;
         Ok(())
@@ -221,7 +231,7 @@ pub async fn kill(host: &Host, args: KillArgs) -> Result<()> {
 }
 
 /// Runs `orca wait`. Prints the exit codes in the order in which the containers were named.
-pub async fn wait(host: &Host, args: Names) -> Result<()> {
+pub async fn wait(host: &DaemonTarget, args: ContainerNames) -> Result<()> {
     let client = Client::connect(host).await?;
     let waits: Vec<_> = args
         .containers
@@ -258,7 +268,7 @@ fn nanos(duration: Duration) -> u64 {
 }
 
 async fn set_intent(client: &mut Client, task: String, action: IntentAction) -> Result<()> {
-    client.control.set_intent(SetIntentRequest { tasks: vec![task], action: action.into() }).await?;
+    client.control.control_tasks(ControlTasksRequest { tasks: vec![task], action: action.into() }).await?;
     Ok(())
 }
 
@@ -266,34 +276,40 @@ async fn set_intent(client: &mut Client, task: String, action: IntentAction) -> 
 ///
 /// The managers may still consider a container running just after it has exited on its own. They would treat `Start` as
 /// a no-op, but they handle a `Restart` that races with the exit.
-fn starts(container: &Container) -> IntentAction {
-    let has_ended = phase(container) == ContainerPhase::Exited && !container.stopped_by_user;
-    if has_ended { IntentAction::Restart } else { IntentAction::Start }
+fn start_action(container: &Container) -> IntentAction {
+    let has_exited = phase(container) == ContainerPhase::Exited && !container.stopped_by_user;
+    if has_exited { IntentAction::Restart } else { IntentAction::Start }
 }
 
 /// The maximum time to wait for a container to act on its task's intent. The daemon's own deadlines are shorter.
-const PATIENCE: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Sets the task's intent, then waits until its container has started again, even if it has since exited.
-async fn intent(client: &mut Client, task: String, action: IntentAction, container: &Container) -> Result<()> {
-    let begun = |container: &Container| container.status.as_ref().map_or(0, |status| status.started_at);
-    let ended = |container: &Container| container.status.as_ref().map_or(0, |status| status.finished_at);
-    let before = begun(container);
+async fn set_intent_and_wait(
+    client: &mut Client,
+    task: String,
+    action: IntentAction,
+    container: &Container,
+) -> Result<()> {
+    let started_at = |container: &Container| container.status.as_ref().map_or(0, |status| status.started_at);
+    let finished_at = |container: &Container| container.status.as_ref().map_or(0, |status| status.finished_at);
+    let before = started_at(container);
     set_intent(client, task, action).await?;
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + START_TIMEOUT;
     loop {
         let now = inspect(client, &container.id).await?;
-        if ![0, before].contains(&begun(&now)) {
+        if ![0, before].contains(&started_at(&now)) {
             return Ok(());
         }
         // Ignore an error left by an earlier run. An error counts once a new task has adopted the container or another
         // run has failed.
-        let is_new = now.task != container.task || now.error != container.error || ended(&now) != ended(container);
+        let is_new =
+            now.task != container.task || now.error != container.error || finished_at(&now) != finished_at(container);
         if let Some(error) = now.error.filter(|error| is_new && !error.is_empty()) {
             return Err(Error::NotConverged(error));
         }
         if tokio::time::Instant::now() > deadline {
-            let waited = PATIENCE.as_secs();
+            let waited = START_TIMEOUT.as_secs();
             return Err(Error::NotConverged(format!(
                 "the container did not start within {waited} s; see `orca inspect {}`",
                 container.name

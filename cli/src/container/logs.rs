@@ -8,10 +8,10 @@ use api::node::LogsRequest;
 use clap::Args;
 use model::Timestamp;
 
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::clock;
-use crate::elsewhere;
 use crate::error::{Error, Result};
+use crate::locate;
 
 /// Options that select log lines
 #[derive(Debug, Clone, Args)]
@@ -82,7 +82,7 @@ impl LogsFlags {
 
 /// Sleeps until the `--until` time has passed, after which no matching line can be written. Never completes if `until`
 /// is `None`.
-pub async fn over(until: Option<i64>) {
+pub async fn wait_until(until: Option<i64>) {
     match until {
         Some(until) => tokio::time::sleep(Timestamp(until).since(clock::now())).await,
         None => std::future::pending().await,
@@ -90,11 +90,11 @@ pub async fn over(until: Option<i64>) {
 }
 
 /// Prints a container's logs, keeping stdout and stderr separate.
-pub async fn logs(host: &Host, args: LogsArgs) -> Result<()> {
+pub async fn logs(host: &DaemonTarget, args: LogsArgs) -> Result<()> {
     let request = LogsRequest { details: args.details, ..args.flags.request(String::new())? };
-    let (mut client, container) = elsewhere::find(&Client::connect(host).await?, &args.container).await?;
+    let (mut client, container) = locate::find(&Client::connect(host).await?, &args.container).await?;
     let request = LogsRequest { container, ..request };
-    let mut batches = client.node.read_logs(request).await?.into_inner();
+    let mut batches = client.node.logs_batched(request).await?.into_inner();
     // Bypass std's handles: line-buffered stdout would scan for newlines in data that is already whole lines.
     let (mut stdout, mut stderr) = (file(std::io::stdout())?, file(std::io::stderr())?);
     while let Some(batch) = batches.message().await? {

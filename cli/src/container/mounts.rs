@@ -17,7 +17,7 @@ pub fn volume(value: &str, working_directory: &Path) -> Result<Mount, String> {
     };
     let source = match source {
         Some(path) if path.starts_with(['/', '.', '~']) => bind(working_directory, path, true)?,
-        name => named(name)?,
+        name => volume_by_name(name)?,
     };
     let mut mount = Mount { target: checked_target(target)?, read_only: false, source };
     for option in options.split(',').filter(|option| !option.is_empty()) {
@@ -43,7 +43,7 @@ fn bind(working_directory: &Path, path: &str, create: bool) -> Result<MountSourc
     Ok(MountSource::Bind { path, create, propagation, recursive, relabel: None })
 }
 
-fn named(name: Option<&str>) -> Result<MountSource, String> {
+fn volume_by_name(name: Option<&str>) -> Result<MountSource, String> {
     // A service template is validated later, once it is expanded. Outside a service it is rejected as an invalid name.
     if let Some(name) = name.filter(|name| !name.contains("{{")) {
         model::check_object_name("volume", name).map_err(|error| error.to_string())?;
@@ -53,7 +53,7 @@ fn named(name: Option<&str>) -> Result<MountSource, String> {
 }
 
 fn apply_volume_option(mount: &mut Mount, option: &str) -> Result<(), String> {
-    let refused = || Err(format!("mount option {option:?} is not supported"));
+    let unsupported = || Err(format!("mount option {option:?} is not supported"));
     match (option, &mut mount.source) {
         ("ro" | "readonly", _) => mount.read_only = true,
         ("rw", _) => mount.read_only = false,
@@ -66,11 +66,11 @@ fn apply_volume_option(mount: &mut Mount, option: &str) -> Result<(), String> {
         ("Z", MountSource::Bind { relabel, .. }) => *relabel = Some(Relabel::Private),
         ("rbind", MountSource::Bind { recursive, .. }) => *recursive = Recursive::Enabled,
         ("bind", MountSource::Bind { recursive, .. }) => *recursive = Recursive::Disabled,
-        (name, MountSource::Bind { propagation: value, .. }) => match Propagation::of_word(name) {
+        (name, MountSource::Bind { propagation: value, .. }) => match Propagation::from_name(name) {
             Some(found) => *value = found,
-            None => return refused(),
+            None => return unsupported(),
         },
-        _ => return refused(),
+        _ => return unsupported(),
     }
     Ok(())
 }
@@ -79,19 +79,19 @@ fn apply_volume_option(mount: &mut Mount, option: &str) -> Result<(), String> {
 pub fn tmpfs(value: &str) -> Result<Mount, String> {
     let (target, options) = value.split_once(':').unwrap_or((value, ""));
     let target = checked_target(target)?;
-    let (mut size, mut mode, mut read_only, mut further) = (None, None, false, Vec::new());
+    let (mut size, mut mode, mut read_only, mut extra) = (None, None, false, Vec::new());
     for option in options.split(',').filter(|option| !option.is_empty()) {
         match option.split_once('=').unwrap_or((option, "")) {
-            ("size", text) if text.ends_with('%') => further.push(option.to_owned()),
+            ("size", text) if text.ends_with('%') => extra.push(option.to_owned()),
             ("size", text) => size = Some(bytes(text)?),
             ("mode", digits) => mode = Some(octal(digits)?),
             ("ro", "") => read_only = true,
             ("rw", "") => read_only = false,
-            _ if is_tmpfs_option(option) => further.push(option.to_owned()),
+            _ if is_tmpfs_option(option) => extra.push(option.to_owned()),
             (name, _) => return Err(format!("tmpfs option {name:?} is not supported")),
         }
     }
-    Ok(Mount { target, read_only, source: MountSource::Tmpfs { size, mode, options: further } })
+    Ok(Mount { target, read_only, source: MountSource::Tmpfs { size, mode, options: extra } })
 }
 
 fn octal(digits: &str) -> Result<u32, String> {
@@ -116,7 +116,7 @@ pub fn volumes_from(value: &str) -> Result<Mount, String> {
 
 /// The fields of a `--mount` value.
 #[derive(Debug, Default)]
-struct Long {
+struct MountFields {
     kind: String,
     source: String,
     target: String,
@@ -126,16 +126,16 @@ struct Long {
 
 /// Parses a `--mount` value such as `type=bind,source=/host,target=/path,readonly`. Fields are comma-separated and
 /// quoted as in CSV.
-pub fn long(value: &str, working_directory: &Path) -> Result<Mount, String> {
-    let mut long = Long { kind: "volume".into(), ..Long::default() };
+pub fn parse_mount(value: &str, working_directory: &Path) -> Result<Mount, String> {
+    let mut fields = MountFields { kind: "volume".into(), ..MountFields::default() };
     for field in model::csv::fields(value)? {
         let (key, value) = field.split_once('=').unwrap_or((&field, ""));
         let has_value = field.contains('=');
         match key.to_ascii_lowercase().as_str() {
-            "type" => long.kind = value.to_ascii_lowercase(),
-            "source" | "src" => long.source = value.into(),
-            "target" | "dst" | "destination" => long.target = value.into(),
-            "readonly" | "ro" => long.read_only = flag(key, value, has_value)?,
+            "type" => fields.kind = value.to_ascii_lowercase(),
+            "source" | "src" => fields.source = value.into(),
+            "target" | "dst" | "destination" => fields.target = value.into(),
+            "readonly" | "ro" => fields.read_only = parse_bool(key, value, has_value)?,
             // A hint for Docker Desktop; on Linux every mount is consistent.
             "consistency" => match value {
                 "consistent" | "cached" | "delegated" | "default" => {}
@@ -146,24 +146,24 @@ pub fn long(value: &str, working_directory: &Path) -> Result<Mount, String> {
                 }
             },
             "bind-nonrecursive" => {
-                let word = if flag(key, value, has_value)? { "disabled" } else { "enabled" };
-                long.options.push(("bind-recursive".into(), word.into()));
+                let recursive = if parse_bool(key, value, has_value)? { "disabled" } else { "enabled" };
+                fields.options.push(("bind-recursive".into(), recursive.into()));
             }
-            "volume-nocopy" => long.options.push((key.into(), flag(key, value, has_value)?.to_string())),
+            "volume-nocopy" => fields.options.push((key.into(), parse_bool(key, value, has_value)?.to_string())),
             "bind-propagation" | "bind-recursive" | "volume-subpath" | "volume-label" | "volume-driver"
             | "volume-opt" | "image-subpath" | "tmpfs-size" | "tmpfs-mode"
                 if has_value =>
             {
-                long.options.push((key.to_ascii_lowercase(), value.into()));
+                fields.options.push((key.to_ascii_lowercase(), value.into()));
             }
             _ if !has_value => return Err(format!("invalid field {key:?} must be a key=value pair")),
             _ => return Err(format!("unexpected key {key:?} in {field:?}")),
         }
     }
-    long.mount(working_directory)
+    fields.mount(working_directory)
 }
 
-fn flag(key: &str, value: &str, has_value: bool) -> Result<bool, String> {
+fn parse_bool(key: &str, value: &str, has_value: bool) -> Result<bool, String> {
     match value {
         _ if !has_value => Ok(true),
         "1" | "true" | "True" | "TRUE" | "t" | "T" => Ok(true),
@@ -172,7 +172,7 @@ fn flag(key: &str, value: &str, has_value: bool) -> Result<bool, String> {
     }
 }
 
-impl Long {
+impl MountFields {
     fn mount(self, working_directory: &Path) -> Result<Mount, String> {
         let Self { kind, source, target, read_only, options } = self;
         if let Some((key, _)) = options.iter().find(|(key, _)| !key.starts_with(&format!("{kind}-"))) {
@@ -190,7 +190,9 @@ impl Long {
         }
         let source = match kind.as_str() {
             "bind" => bind_source(bind(working_directory, &source, false)?, &options)?,
-            "volume" => volume_source(named(Some(source.as_str()).filter(|name| !name.is_empty()))?, &options)?,
+            "volume" => {
+                volume_source(volume_by_name(Some(source.as_str()).filter(|name| !name.is_empty()))?, &options)?
+            }
             "tmpfs" if !source.is_empty() => return Err("source must not be set for type=tmpfs".into()),
             "tmpfs" => tmpfs_source(&options)?,
             "image" => image_source(source, &options),
@@ -207,7 +209,8 @@ fn bind_source(mut source: MountSource, options: &[(String, String)]) -> Result<
         for (key, value) in options {
             match key.as_str() {
                 "bind-propagation" => {
-                    *how = Propagation::of_word(value).ok_or_else(|| format!("invalid mount propagation {value:?}"))?;
+                    *how =
+                        Propagation::from_name(value).ok_or_else(|| format!("invalid mount propagation {value:?}"))?;
                 }
                 _ => *recursive = Recursive::parse(value)?,
             }
@@ -225,7 +228,7 @@ fn volume_source(mut source: MountSource, options: &[(String, String)]) -> Resul
                 "volume-subpath" => *subpath = Some(value.clone()),
                 "volume-label" => drop(spec.labels.insert(name.into(), text.into())),
                 "volume-opt" => drop(spec.driver_opts.insert(name.into(), text.into())),
-                _ => driver(value)?,
+                _ => check_driver(value)?,
             }
         }
     }
@@ -234,7 +237,7 @@ fn volume_source(mut source: MountSource, options: &[(String, String)]) -> Resul
 
 /// Validates the driver name given to `--volume-driver`, `volume-driver=` or `volume create --driver`. Only `local` is
 /// supported.
-pub fn driver(name: &str) -> Result<(), String> {
+pub fn check_driver(name: &str) -> Result<(), String> {
     if matches!(name, "" | "local") {
         return Ok(());
     }
@@ -264,7 +267,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn volumes() {
+    fn parses_volume_flag() {
         let here = Path::new("/work");
         let bind = volume("./data:/data:ro,z,rslave,cached", here).unwrap();
         assert!(bind.read_only);
@@ -278,21 +281,21 @@ mod tests {
     }
 
     #[test]
-    fn long_mounts() {
+    fn parses_mount_flag() {
         let here = Path::new("/work");
-        let of = |text: &str| long(text, here);
-        let bind = of("type=bind,src=sub,dst=/b,ro,bind-recursive=readonly,bind-propagation=rshared").unwrap();
+        let parse = |text: &str| parse_mount(text, here);
+        let bind = parse("type=bind,src=sub,dst=/b,ro,bind-recursive=readonly,bind-propagation=rshared").unwrap();
         assert!(bind.read_only && bind.target == "/b");
         let MountSource::Bind { path, create, recursive, propagation, .. } = bind.source else { panic!() };
         assert_eq!((path.as_str(), create), ("/work/sub", false));
         assert_eq!((recursive, propagation), (Recursive::Readonly, Propagation::Rshared));
-        let volume = of(r#"source=vol,target=/v,volume-nocopy,volume-label=a=b,volume-subpath=x,volume-opt=type=tmpfs,"volume-opt=o=size=1m,mode=700""#).unwrap();
+        let volume = parse(r#"source=vol,target=/v,volume-nocopy,volume-label=a=b,volume-subpath=x,volume-opt=type=tmpfs,"volume-opt=o=size=1m,mode=700""#).unwrap();
         let MountSource::Volume { name, no_copy, subpath, spec } = volume.source else { panic!() };
         assert_eq!((name.as_deref(), no_copy, subpath.as_deref()), (Some("vol"), true, Some("x")));
         assert_eq!((spec.labels["a"].as_str(), spec.driver_opts["o"].as_str()), ("b", "size=1m,mode=700"));
-        let tmpfs = of("type=tmpfs,target=/t,tmpfs-size=1m,tmpfs-mode=700,readonly=false").unwrap();
+        let tmpfs = parse("type=tmpfs,target=/t,tmpfs-size=1m,tmpfs-mode=700,readonly=false").unwrap();
         assert_eq!(tmpfs.source, MountSource::Tmpfs { size: Some(1 << 20), mode: Some(0o700), options: Vec::new() });
-        let image = of("type=image,source=busybox,target=/i,image-subpath=etc").unwrap();
+        let image = parse("type=image,source=busybox,target=/i,image-subpath=etc").unwrap();
         assert!(matches!(image.source, MountSource::Image { subpath: Some(_), .. }));
         for bad in [
             "type=bind,target=/x",
@@ -310,12 +313,12 @@ mod tests {
             "type=bind,source=/a,target=/b,bind-recursive=some",
             "\"target=/x",
         ] {
-            assert!(of(bad).is_err(), "{bad}");
+            assert!(parse(bad).is_err(), "{bad}");
         }
     }
 
     #[test]
-    fn tmpfs_and_volumes_from() {
+    fn parses_tmpfs_and_volumes_from() {
         let mount = tmpfs("/run:size=64m,mode=755,exec,uid=7,nr_inodes=1k,ro").unwrap();
         let MountSource::Tmpfs { size, mode, options } = mount.source else { panic!() };
         assert_eq!((size, mode, mount.read_only), (Some(64 << 20), Some(0o755), true));

@@ -4,8 +4,8 @@ use api::node::{Container, ListContainersRequest, RemoveContainerRequest};
 use clap::Args;
 use model::Timestamp;
 
-use super::projects;
-use crate::client::{Client, Host};
+use super::compose_owned;
+use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::docker_config;
 use crate::error::{Error, Result};
@@ -25,7 +25,7 @@ pub struct PruneArgs {
 
 /// The conditions that a container must meet to be pruned.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Wanted {
+pub struct PruneFilter {
     /// Matches only containers created before this time.
     until: Option<Timestamp>,
     /// Labels that a container must have.
@@ -34,25 +34,25 @@ pub struct Wanted {
     not_labels: Vec<String>,
 }
 
-impl Wanted {
+impl PruneFilter {
     /// Parses the `--filter` values.
     pub fn parse(filters: &[String], now: Timestamp) -> Result<Self> {
-        let mut wanted = Self::default();
+        let mut criteria = Self::default();
         for filter in filters {
-            let refuse = |reason: String| Error::Flag { flag: "--filter", value: filter.clone(), reason };
-            let (key, value) = filter.split_once('=').ok_or_else(|| refuse("expected KEY=VALUE".into()))?;
+            let invalid = |reason: String| Error::Flag { flag: "--filter", value: filter.clone(), reason };
+            let (key, value) = filter.split_once('=').ok_or_else(|| invalid("expected KEY=VALUE".into()))?;
             match key {
-                "until" => wanted.until = Some(clock::parse(value, now).map_err(refuse)?),
-                "label" => wanted.labels.push(value.into()),
-                "label!" => wanted.not_labels.push(value.into()),
-                _ => return Err(refuse("use until, label or label!".into())),
+                "until" => criteria.until = Some(clock::parse(value, now).map_err(invalid)?),
+                "label" => criteria.labels.push(value.into()),
+                "label!" => criteria.not_labels.push(value.into()),
+                _ => return Err(invalid("use until, label or label!".into())),
             }
         }
-        Ok(wanted)
+        Ok(criteria)
     }
 
     /// Returns whether a container is stopped and matches the filter.
-    pub fn fits(&self, container: &Container) -> bool {
+    pub fn matches(&self, container: &Container) -> bool {
         let labelled = |label: &String| match label.split_once('=') {
             Some((key, value)) => container.labels.get(key).is_some_and(|found| found == value),
             None => container.labels.contains_key(label),
@@ -65,32 +65,32 @@ impl Wanted {
 }
 
 /// Removes stopped containers.
-pub async fn prune(host: &Host, args: PruneArgs) -> Result<()> {
+pub async fn prune(host: &DaemonTarget, args: PruneArgs) -> Result<()> {
     let filters = docker_config::prune_filters(&args.filter, true)?;
-    let wanted = Wanted::parse(&filters, clock::now())?;
+    let criteria = PruneFilter::parse(&filters, clock::now())?;
     if !args.force {
         terminal::confirm_pruning("container", "all stopped containers.", &filters)?;
     }
     let mut client = Client::connect(host).await?;
-    let reclaimed = run(&mut client, &wanted).await?;
-    format::write(&format!("Total reclaimed space: {}\n", human::sum(reclaimed)))
+    let reclaimed = run(&mut client, &criteria).await?;
+    format::write(&format!("Total reclaimed space: {}\n", human::total_size(reclaimed)))
 }
 
 /// Removes the matching containers and prints their IDs. Returns the total size of their writable layers in bytes.
-pub async fn run(client: &mut Client, wanted: &Wanted) -> Result<u64> {
+pub async fn run(client: &mut Client, criteria: &PruneFilter) -> Result<u64> {
     let request = ListContainersRequest { all: true, size: true, ..ListContainersRequest::default() };
     let containers = client.node.list_containers(request).await?.into_inner().containers;
     let (mut removed, mut reclaimed) = (Vec::new(), 0);
-    match projects::prune(client, &containers, |container| wanted.fits(container)).await {
-        Ok(gone) => {
-            reclaimed += gone.iter().filter_map(|container| container.size_rw).sum::<u64>();
-            removed.extend(gone.into_iter().map(|container| container.id));
+    match compose_owned::prune(client, &containers, |container| criteria.matches(container)).await {
+        Ok(pruned) => {
+            reclaimed += pruned.iter().filter_map(|container| container.size_rw).sum::<u64>();
+            removed.extend(pruned.into_iter().map(|container| container.id));
         }
         // Without a manager, the CLI cannot determine which service containers will be restarted.
         Err(error) => eprintln!("orca: skipping containers that belong to services: {error}"),
     }
-    let own = containers.into_iter().filter(|container| container.task.is_none());
-    for container in own.filter(|container| wanted.fits(container)) {
+    let standalone = containers.into_iter().filter(|container| container.task.is_none());
+    for container in standalone.filter(|container| criteria.matches(container)) {
         let remove = RemoveContainerRequest { container: container.id.clone(), force: false, volumes: false };
         match client.node.remove_container(remove).await {
             Ok(_) => {
@@ -111,21 +111,26 @@ mod tests {
     use api::types::{ContainerPhase, ContainerStatus};
 
     #[test]
-    fn only_what_rests_and_fits_goes() {
+    fn prunes_only_stopped_matching_containers() {
         let mut status = ContainerStatus::default();
         status.set_phase(ContainerPhase::Exited);
         let labels = [("tier", "front")].map(|(key, value)| (key.to_owned(), value.to_owned()));
         let container =
             Container { status: Some(status), labels: labels.into(), created_at: 50, ..Container::default() };
-        let fits = |filters: &[&str]| {
+        let is_match = |filters: &[&str]| {
             let filters: Vec<String> = filters.iter().map(|filter| (*filter).to_owned()).collect();
-            Wanted::parse(&filters, Timestamp(1_000)).unwrap().fits(&container)
+            PruneFilter::parse(&filters, Timestamp(1_000)).unwrap().matches(&container)
         };
-        assert!(fits(&[]) && fits(&["label=tier"]) && fits(&["label=tier=front", "label!=x"]) && fits(&["until=1"]));
-        assert!(!fits(&["label=tier=back"]) && !fits(&["label!=tier"]) && !fits(&["until=1970-01-01"]));
+        assert!(
+            is_match(&[])
+                && is_match(&["label=tier"])
+                && is_match(&["label=tier=front", "label!=x"])
+                && is_match(&["until=1"])
+        );
+        assert!(!is_match(&["label=tier=back"]) && !is_match(&["label!=tier"]) && !is_match(&["until=1970-01-01"]));
         let mut running = container.clone();
         running.status.as_mut().unwrap().set_phase(ContainerPhase::Paused);
-        assert!(!Wanted::default().fits(&running));
-        assert!(Wanted::parse(&["colour=red".into()], Timestamp(0)).is_err());
+        assert!(!PruneFilter::default().matches(&running));
+        assert!(PruneFilter::parse(&["colour=red".into()], Timestamp(0)).is_err());
     }
 }

@@ -5,8 +5,8 @@ use clap::Args;
 use model::Timestamp;
 use serde_json::{Value as Json, json};
 
-use super::select::{self, Selection};
-use crate::client::{Client, Host};
+use super::filters::{self, Selection};
+use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::docker_config::listing_format;
 use crate::error::Result;
@@ -50,10 +50,10 @@ const KIND: &str = "*formatter.ContainerContext";
 const COLUMNS: &str = "{{.ID}}\t{{.Image}}\t{{.Command}}\t{{.RunningFor}}\t{{.Status}}\t{{.Ports}}\t{{.Names}}";
 
 /// Lists containers, newest first.
-pub async fn ps(host: &Host, args: PsArgs) -> Result<()> {
+pub async fn ps(host: &DaemonTarget, args: PsArgs) -> Result<()> {
     let last = if args.latest && args.last == -1 { 1 } else { args.last };
     let last = usize::try_from(last).ok().filter(|last| *last > 0);
-    let selection = Selection { all: args.all, last, filters: Filters::parse(&args.filter, select::KEYS)? };
+    let selection = Selection { all: args.all, last, filters: Filters::parse(&args.filter, filters::KEYS)? };
     selection.check()?;
     if args.quiet && args.format.is_some() {
         eprintln!("WARNING: --format is ignored because --quiet is also set");
@@ -67,7 +67,7 @@ pub async fn ps(host: &Host, args: PsArgs) -> Result<()> {
         true => client.node.list_images(ListImagesRequest { all: true, reference: None }).await?.into_inner().images,
         false => Vec::new(),
     };
-    let containers = selection.of(containers, &images)?;
+    let containers = selection.apply(containers, &images)?;
     let now = clock::now();
     let rows: Vec<Value> = containers.iter().map(|container| value(container, now, args.no_trunc)).collect();
     if args.quiet {
@@ -78,9 +78,9 @@ pub async fn ps(host: &Host, args: PsArgs) -> Result<()> {
 }
 
 /// Returns a container's table row as a template value that includes its labels.
-pub fn value(container: &Container, now: Timestamp, whole: bool) -> Value {
+pub fn value(container: &Container, now: Timestamp, no_trunc: bool) -> Value {
     let labels = container.labels.iter().map(|(key, value)| (key.clone(), value.clone())).collect();
-    Value::row(&row(container, now, whole), labels)
+    Value::row(&row(container, now, no_trunc), labels)
 }
 
 /// Returns the image reference as the user specified it.
@@ -93,18 +93,18 @@ pub fn status(container: &Container, now: Timestamp) -> String {
     container.status.as_ref().map_or_else(|| "Created".into(), |status| human::status(status, now))
 }
 
-fn short(id: &str, whole: bool) -> String {
-    if whole { id.into() } else { id.chars().take(12).collect() }
+fn display_id(id: &str, no_trunc: bool) -> String {
+    if no_trunc { id.into() } else { id.chars().take(12).collect() }
 }
 
 /// Returns the fields that Docker's `ps --format` provides for a container.
-pub fn row(container: &Container, now: Timestamp, whole: bool) -> Json {
+pub fn row(container: &Container, now: Timestamp, no_trunc: bool) -> Json {
     let created = Timestamp(container.created_at);
     let attached = container.attachments.iter().map(|attachment| attachment.network.as_str());
-    let networks: Vec<&str> = attached.chain(human::bare_network(container)).collect();
+    let networks: Vec<&str> = attached.chain(human::addressless_network(container)).collect();
     let mount = |mount: &api::node::MountPoint| {
         let name = if mount.name.is_empty() { &mount.source } else { &mount.name };
-        match whole || name.chars().count() <= 15 {
+        match no_trunc || name.chars().count() <= 15 {
             true => name.clone(),
             false => name.chars().take(14).chain(['…']).collect(),
         }
@@ -112,10 +112,10 @@ pub fn row(container: &Container, now: Timestamp, whole: bool) -> Json {
     let mounts: Vec<String> = container.mounts.iter().filter(|mount| mount.kind != "tmpfs").map(mount).collect();
     let volumes = container.mounts.iter().filter(|mount| mount.kind == "volume").count();
     json!({
-        "Command": human::command(&container.args, whole),
+        "Command": human::command(&container.args, no_trunc),
         "CreatedAt": clock::docker_time(created),
-        "ID": short(&container.id, whole),
-        "Image": if whole { image(container) } else { registry::shown(&image(container)).to_owned() },
+        "ID": display_id(&container.id, no_trunc),
+        "Image": if no_trunc { image(container) } else { registry::display_name(&image(container)).to_owned() },
         "Labels": format::labels(&container.labels),
         "LocalVolumes": volumes.to_string(),
         "Mounts": mounts.join(","),
@@ -133,9 +133,9 @@ pub fn row(container: &Container, now: Timestamp, whole: bool) -> Json {
 /// Formats the SIZE column, such as `2B (virtual 4.3MB)`: the size of the writable layer, then the total including the
 /// image.
 fn size(container: &Container) -> String {
-    let written = human::size(container.size_rw.unwrap_or(0));
+    let size_rw = human::size(container.size_rw.unwrap_or(0));
     match container.size_root_fs {
-        Some(all) => format!("{written} (virtual {})", human::size(all)),
-        None => written,
+        Some(all) => format!("{size_rw} (virtual {})", human::size(all)),
+        None => size_rw,
     }
 }

@@ -6,9 +6,9 @@ use api::node::{Container, ListContainersRequest, RemoveContainerRequest};
 use clap::Args;
 use futures::stream::{self, StreamExt};
 
-use super::lifecycle::{AT_ONCE, inspect, tell};
-use super::projects;
-use crate::client::{Client, Host};
+use super::compose_owned;
+use super::lifecycle::{MAX_CONCURRENT, inspect, report_results};
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::human::is_up;
 use crate::service;
@@ -28,7 +28,7 @@ pub struct RemoveArgs {
 }
 
 /// Removes the named containers. Prints the name of each removed container and reports each failure.
-pub async fn remove(host: &Host, args: RemoveArgs) -> Result<()> {
+pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let (mut found, mut failures) = (Vec::new(), 0);
     let mut failed = |name: &str, error: Error| {
@@ -43,44 +43,46 @@ pub async fn remove(host: &Host, args: RemoveArgs) -> Result<()> {
             Err(error) => failed(name, error),
         }
     }
-    let gone = with_services(&mut client, found.iter().map(|(_, container)| container), &args).await;
-    let gone = gone.unwrap_or_else(|error| {
+    let removed_ids = remove_with_services(&mut client, found.iter().map(|(_, container)| container), &args).await;
+    let removed_ids = removed_ids.unwrap_or_else(|error| {
         failed("containers of Compose projects", error);
         BTreeSet::new()
     });
-    let (client, gone, args) = (&client, &gone, &args);
+    let (client, removed_ids, args) = (&client, &removed_ids, &args);
     let removals = stream::iter(found).map(|(name, container)| async move {
-        let is_gone = gone.contains(&container.id);
-        (name, if is_gone { Ok(()) } else { by_itself(&mut client.clone(), container, args).await })
+        let is_removed = removed_ids.contains(&container.id);
+        (name, if is_removed { Ok(()) } else { remove_one(&mut client.clone(), container, args).await })
     });
-    let removed = tell("remove", removals.buffered(AT_ONCE)).await;
+    let removed = report_results("remove", removals.buffered(MAX_CONCURRENT)).await;
     if failures == 0 { removed } else { Err(Error::Exit(1)) }
 }
 
 /// Removes each Compose service whose containers are all in `named`, together with those containers. Returns the IDs of
 /// the removed containers.
-async fn with_services<'a>(
+async fn remove_with_services<'a>(
     client: &mut Client,
     named: impl Iterator<Item = &'a Container>,
     args: &RemoveArgs,
 ) -> Result<BTreeSet<String>> {
-    let may_go = |container: &&Container| projects::refuse(container).is_some() && (args.force || !is_up(container));
-    let ids: BTreeSet<&str> = named.filter(may_go).map(|container| container.id.as_str()).collect();
+    let is_removable =
+        |container: &&Container| compose_owned::removal_error(container).is_some() && (args.force || !is_up(container));
+    let ids: BTreeSet<&str> = named.filter(is_removable).map(|container| container.id.as_str()).collect();
     if ids.is_empty() {
         return Ok(BTreeSet::new());
     }
     let request = ListContainersRequest { all: true, ..ListContainersRequest::default() };
     let containers = client.node.list_containers(request).await?.into_inner().containers;
-    let services = service::all(client, None).await?;
-    let whole = projects::whole(&services, &containers, |container| ids.contains(container.id.as_str()));
-    projects::remove(client, &whole, args.volumes).await?;
-    Ok(whole.into_iter().flat_map(|(_, containers)| containers).map(|container| container.id.clone()).collect())
+    let services = service::list_all(client, None).await?;
+    let selected =
+        compose_owned::fully_selected(&services, &containers, |container| ids.contains(container.id.as_str()));
+    compose_owned::remove(client, &selected, args.volumes).await?;
+    Ok(selected.into_iter().flat_map(|(_, containers)| containers).map(|container| container.id.clone()).collect())
 }
 
-async fn by_itself(client: &mut Client, container: Container, args: &RemoveArgs) -> Result<()> {
+async fn remove_one(client: &mut Client, container: Container, args: &RemoveArgs) -> Result<()> {
     // Without `--force`, let the node reject a running container with its own error.
-    if let Some(refusal) = projects::refuse(&container).filter(|_| args.force || !is_up(&container)) {
-        return Err(refusal);
+    if let Some(error) = compose_owned::removal_error(&container).filter(|_| args.force || !is_up(&container)) {
+        return Err(error);
     }
     let remove = RemoveContainerRequest { container: container.id, force: args.force, volumes: args.volumes };
     client.node.remove_container(remove).await?;

@@ -2,15 +2,15 @@
 
 use api::node::{AttachStart, CreateContainerRequest, RemoveContainerRequest, StartContainerRequest};
 use clap::Args;
-use model::Maker;
+use model::AttachConfig;
 
-use super::attach::{self, KeyArgs, ProxyArgs};
+use super::attach::{self, DetachKeysArgs, SigProxyArgs};
 use super::cidfile::Cidfile;
 use super::create::CreateArgs;
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::format;
-use crate::stream;
+use crate::stdio;
 use crate::{registry, terminal};
 
 /// Arguments of `orca run`.
@@ -20,9 +20,9 @@ pub struct RunArgs {
     #[arg(short, long, conflicts_with = "attach")]
     detach: bool,
     #[command(flatten)]
-    keys: KeyArgs,
+    keys: DetachKeysArgs,
     #[command(flatten)]
-    proxy: ProxyArgs,
+    proxy: SigProxyArgs,
     #[command(flatten)]
     create: CreateArgs,
 }
@@ -40,32 +40,32 @@ pub struct StreamArgs {
 
 impl StreamArgs {
     /// Returns the streams to attach and the container ID file. With `detached`, no stream is attached.
-    pub fn maker(&self, interactive: bool, detached: bool) -> Maker {
-        let joins = |stream: &str| !detached && self.attach.iter().any(|name| name.eq_ignore_ascii_case(stream));
+    pub fn attach_config(&self, interactive: bool, detached: bool) -> AttachConfig {
+        let attaches = |stream: &str| !detached && self.attach.iter().any(|name| name.eq_ignore_ascii_case(stream));
         let all = !detached && self.attach.is_empty();
         let id_file = self.cidfile.as_ref().map(|path| path.display().to_string()).unwrap_or_default();
-        Maker {
-            stdin: !detached && interactive || joins("stdin"),
-            stdout: all || joins("stdout"),
-            stderr: all || joins("stderr"),
+        AttachConfig {
+            stdin: !detached && interactive || attaches("stdin"),
+            stdout: all || attaches("stdout"),
+            stderr: all || attaches("stderr"),
             id_file,
         }
     }
 }
 
 /// Creates a container and prints its ID.
-pub async fn create(host: &Host, args: CreateArgs) -> Result<()> {
+pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
     let (cidfile, pull) = (args.streams.cidfile.clone(), args.pull.clone());
     let request = args.request(false)?;
     let mut cidfile = cidfile.map(Cidfile::create).transpose()?;
     let mut client = Client::connect_or_start(host).await?;
-    let id = make(&mut client, request, &pull, cidfile.as_mut()).await?;
+    let id = create_container(&mut client, request, &pull, cidfile.as_mut()).await?;
     format::write(&format!("{id}\n"))
 }
 
 /// Creates a container, prints the daemon's warnings and writes the ID to `cidfile`. Adds the user's proxy settings as
 /// environment variables unless the request already sets or unsets them.
-async fn make(
+async fn create_container(
     client: &mut Client,
     mut request: CreateContainerRequest,
     pull: &registry::PullFlags,
@@ -77,7 +77,7 @@ async fn make(
             spec.env.entry(name).or_insert(value);
         }
     }
-    let reply = registry::create(client, request, pull).await?;
+    let reply = registry::create_container(client, request, pull).await?;
     for warning in &reply.warnings {
         eprintln!("WARNING: {warning}");
     }
@@ -89,10 +89,10 @@ async fn make(
 
 /// Creates and starts a container. Unless detached, stays attached until the container exits, then exits with its exit
 /// code.
-pub async fn run(host: &Host, args: RunArgs) -> Result<()> {
+pub async fn run(host: &DaemonTarget, args: RunArgs) -> Result<()> {
     let streams = &args.create.streams;
-    let Maker { stdout, stderr, .. } = streams.maker(args.create.interactive, args.detach);
-    let options = stream::Options {
+    let AttachConfig { stdout, stderr, .. } = streams.attach_config(args.create.interactive, args.detach);
+    let options = stdio::AttachOptions {
         stdin: args.create.interactive,
         stdout,
         stderr,
@@ -101,7 +101,7 @@ pub async fn run(host: &Host, args: RunArgs) -> Result<()> {
         detach: Some(terminal::detach_keys(args.keys.detach_keys.as_deref())?),
     };
     if options.tty && options.stdin && !args.detach {
-        terminal::check_input()?;
+        terminal::require_tty()?;
     }
     let cidfile = streams.cidfile.clone();
     let pull = args.create.pull.clone();
@@ -109,24 +109,24 @@ pub async fn run(host: &Host, args: RunArgs) -> Result<()> {
     let auto_remove = request.auto_remove;
     let mut cidfile = cidfile.map(Cidfile::create).transpose()?;
     let mut client = Client::connect_or_start(host).await?;
-    let id = make(&mut client, request, &pull, cidfile.as_mut()).await?;
-    let ended = if args.detach {
+    let id = create_container(&mut client, request, &pull, cidfile.as_mut()).await?;
+    let result = if args.detach {
         let started = client.node.start_container(StartContainerRequest { container: id.clone() }).await;
         started.map(|_| None).map_err(Error::from)
     } else {
-        join(&mut client, &id, options.clone()).await
+        start_and_attach(&mut client, &id, options.clone()).await
     };
-    match ended {
+    match result {
         Ok(_) if args.detach => format::write(&format!("{id}\n")),
-        Ok(code) => attach::exit(code),
+        Ok(code) => attach::exit_result(code),
         Err(error) => {
-            discard(&mut client, auto_remove, &id).await;
+            remove_after_failure(&mut client, auto_remove, &id).await;
             Err(error)
         }
     }
 }
 
-async fn join(client: &mut Client, id: &str, options: stream::Options) -> Result<Option<i32>> {
+async fn start_and_attach(client: &mut Client, id: &str, options: stdio::AttachOptions) -> Result<Option<i32>> {
     if !options.stdout && !options.stderr {
         // No output is attached, so print the ID instead.
         format::write(&format!("{id}\n"))?;
@@ -138,12 +138,12 @@ async fn join(client: &mut Client, id: &str, options: stream::Options) -> Result
         logs: false,
         size: if options.tty { terminal::size() } else { None },
     };
-    attach::join(client, start, options).await
+    attach::attach_streams(client, start, options).await
 }
 
 /// Removes an auto-remove container that failed to start. If only attaching failed and the container is running, it
 /// keeps running until it exits.
-pub async fn discard(client: &mut Client, auto_remove: bool, id: &str) {
+pub async fn remove_after_failure(client: &mut Client, auto_remove: bool, id: &str) {
     if auto_remove {
         let remove = RemoveContainerRequest { container: id.into(), force: false, volumes: true };
         let _ = client.node.remove_container(remove).await;

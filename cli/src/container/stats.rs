@@ -1,13 +1,13 @@
 //! The `orca stats` command.
 
-use api::node::{ContainerUsage, StatsReply, StatsRequest};
+use api::node::{ContainerUsage, StatsRequest, StatsResponse};
 use clap::Args;
 use serde_json::{Value as Json, json};
 
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::docker_config::listing_format;
-use crate::elsewhere;
 use crate::error::Result;
+use crate::locate;
 use crate::output::format::{self, Format, Listing};
 use crate::output::human;
 use crate::output::safe::SafeText;
@@ -18,14 +18,14 @@ use template::Value;
 #[derive(Debug, Args)]
 pub struct StatsArgs {
     #[command(flatten)]
-    pub show: ShowArgs,
+    pub show: DisplayArgs,
     /// Container names or IDs (default: all running containers)
     containers: Vec<String>,
 }
 
 /// Display options for resource usage statistics
 #[derive(Debug, Args)]
-pub struct ShowArgs {
+pub struct DisplayArgs {
     /// Show all containers (default shows just running)
     #[arg(short, long)]
     pub all: bool,
@@ -41,38 +41,38 @@ pub struct ShowArgs {
 }
 
 /// Displays the resource usage of containers.
-pub async fn stats(host: &Host, args: StatsArgs) -> Result<()> {
+pub async fn stats(host: &DaemonTarget, args: StatsArgs) -> Result<()> {
     let client = Client::connect(host).await?;
-    let mut nodes: Vec<Asked> = Vec::new();
+    let mut nodes: Vec<NodeQuery> = Vec::new();
     for name in &args.containers {
-        let (client, container) = elsewhere::find(&client, name).await?;
-        match nodes.iter_mut().find(|asked| asked.client.node_meant() == client.node_meant()) {
-            Some(asked) => asked.containers.push(container),
-            None => nodes.push(Asked { client, containers: vec![container] }),
+        let (client, container) = locate::find(&client, name).await?;
+        match nodes.iter_mut().find(|query| query.client.target_node() == client.target_node()) {
+            Some(query) => query.containers.push(container),
+            None => nodes.push(NodeQuery { client, containers: vec![container] }),
         }
     }
     if nodes.is_empty() {
-        nodes.push(Asked { client, containers: Vec::new() });
+        nodes.push(NodeQuery { client, containers: Vec::new() });
     }
     show_all(nodes, &args.show).await
 }
 
 /// The containers to query on one node.
-struct Asked {
+struct NodeQuery {
     client: Client,
     containers: Vec<String>,
 }
 
 /// Displays the resource usage of `containers`, or of all containers if the list is empty.
-pub async fn follow(client: &mut Client, containers: Vec<String>, show: &ShowArgs) -> Result<()> {
-    show_all(vec![Asked { client: client.clone(), containers }], show).await
+pub async fn follow(client: &mut Client, containers: Vec<String>, show: &DisplayArgs) -> Result<()> {
+    show_all(vec![NodeQuery { client: client.clone(), containers }], show).await
 }
 
 /// Displays the combined statistics of several nodes. Refreshes once every node has sent a new sample.
-async fn show_all(nodes: Vec<Asked>, show: &ShowArgs) -> Result<()> {
+async fn show_all(nodes: Vec<NodeQuery>, show: &DisplayArgs) -> Result<()> {
     let format = listing_format(show.format.clone(), false, |config| &config.stats_format)?;
     let mut streams = Vec::new();
-    for Asked { mut client, containers } in nodes {
+    for NodeQuery { mut client, containers } in nodes {
         let request = StatsRequest { containers, all: show.all, once: show.no_stream };
         streams.push(client.node.stats(request).await?.into_inner());
     }
@@ -105,32 +105,32 @@ const LISTING: Listing<'_> = Listing {
     ],
 };
 
-fn render(replies: &[StatsReply], format: &Format, whole: bool) -> Result<SafeText> {
-    let mut usages: Vec<(&ContainerUsage, &StatsReply)> = Vec::new();
+fn render(replies: &[StatsResponse], format: &Format, no_trunc: bool) -> Result<SafeText> {
+    let mut usages: Vec<(&ContainerUsage, &StatsResponse)> = Vec::new();
     for reply in replies {
         usages.extend(reply.containers.iter().map(|usage| (usage, reply)));
     }
     usages.sort_by(|(a, _), (b, _)| a.name.cmp(&b.name));
-    let rows = usages.into_iter().map(|(usage, reply)| Value::from(&row_json(&cells(usage, reply, whole))));
+    let rows = usages.into_iter().map(|(usage, reply)| Value::from(&row_json(&cells(usage, reply, no_trunc))));
     LISTING.render(format, &rows.collect::<Vec<_>>())
 }
 
 /// Returns the table cells: ID, name, CPU percentage, memory usage, memory percentage, network I/O, block I/O and PIDs.
-fn cells(usage: &ContainerUsage, reply: &StatsReply, whole: bool) -> [String; 8] {
-    let id = if whole { usage.id.clone() } else { usage.id.chars().take(12).collect() };
+fn cells(usage: &ContainerUsage, reply: &StatsResponse, no_trunc: bool) -> [String; 8] {
+    let id = if no_trunc { usage.id.clone() } else { usage.id.chars().take(12).collect() };
     let memory = usage.memory.saturating_sub(usage.inactive_file);
     let limit = match usage.running {
         true => usage.memory_limit.map_or(reply.memory, |limit| limit.min(reply.memory)),
         false => 0,
     };
-    let share = if limit == 0 { 0.0 } else { memory as f64 / limit as f64 * 100.0 };
+    let memory_percent = if limit == 0 { 0.0 } else { memory as f64 / limit as f64 * 100.0 };
     let pair = |one, other| format!("{} / {}", human::size(one), human::size(other));
     [
         id,
         usage.name.clone(),
-        format!("{:.2}%", cpu_share(usage, reply)),
+        format!("{:.2}%", cpu_percent(usage, reply)),
         format!("{} / {}", human::binary_size(memory), human::binary_size(limit)),
-        format!("{share:.2}%"),
+        format!("{memory_percent:.2}%"),
         pair(usage.received, usage.sent),
         pair(usage.block_read, usage.block_written),
         usage.pids.to_string(),
@@ -139,20 +139,20 @@ fn cells(usage: &ContainerUsage, reply: &StatsReply, whole: bool) -> [String; 8]
 
 /// Computes the CPU percentage with Docker's formula: the container's share of host CPU time, multiplied by the number
 /// of CPUs.
-fn cpu_share(usage: &ContainerUsage, reply: &StatsReply) -> f64 {
+fn cpu_percent(usage: &ContainerUsage, reply: &StatsResponse) -> f64 {
     let used = usage.cpu.saturating_sub(usage.cpu_before) as f64;
-    let passed = reply.system_cpu.saturating_sub(reply.system_cpu_before) as f64;
-    if passed > 0.0 { used / passed * f64::from(reply.cpus) * 100.0 } else { 0.0 }
+    let elapsed = reply.system_cpu.saturating_sub(reply.system_cpu_before) as f64;
+    if elapsed > 0.0 { used / elapsed * f64::from(reply.cpus) * 100.0 } else { 0.0 }
 }
 
 fn row_json(row: &[String; 8]) -> Json {
-    let [id, name, cpu, memory, share, network, block, pids] = row;
+    let [id, name, cpu, memory, memory_percent, network, block, pids] = row;
     json!({
         "BlockIO": block,
         "CPUPerc": cpu,
         "Container": id,
         "ID": id,
-        "MemPerc": share,
+        "MemPerc": memory_percent,
         "MemUsage": memory,
         "Name": name,
         "NetIO": network,
@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shares_are_dockers() {
+    fn percentages_match_docker_formulas() {
         let usage = ContainerUsage {
             id: "a".repeat(64),
             name: "web".into(),
@@ -181,7 +181,7 @@ mod tests {
             block_read: 5_000_000,
             block_written: 1,
         };
-        let reply = StatsReply {
+        let reply = StatsResponse {
             system_cpu: 4_000_000_000,
             system_cpu_before: 2_000_000_000,
             cpus: 2,

@@ -5,9 +5,9 @@ use clap::Args;
 use model::{Limits, RestartPolicy};
 
 use super::flags;
-use super::lifecycle::each;
+use super::lifecycle::for_each_container;
 use super::limits::LimitArgs;
-use crate::client::Host;
+use crate::client::DaemonTarget;
 use crate::error::{Error, Result};
 
 /// Arguments of `orca update`.
@@ -24,7 +24,7 @@ pub struct UpdateArgs {
 }
 
 /// Updates the resource limits and restart policy of containers. A value of 0 removes a limit.
-pub async fn update(host: &Host, args: UpdateArgs) -> Result<()> {
+pub async fn update(host: &DaemonTarget, args: UpdateArgs) -> Result<()> {
     let (limits, memory_reservation) = (args.limits.limits(), args.limits.memory_reservation);
     if limits == Limits::default() && memory_reservation.is_none() && args.restart.is_none() {
         return Err(Error::Unsupported {
@@ -32,7 +32,7 @@ pub async fn update(host: &Host, args: UpdateArgs) -> Result<()> {
             instead: "you must provide one or more flags when using this command".into(),
         });
     }
-    each(host, &args.containers, "update", 1, async |client, container| {
+    for_each_container(host, &args.containers, "update", 1, async |client, container| {
         let request = UpdateContainerRequest {
             container: container.id,
             limits: Some(limits.clone().into()),
@@ -40,7 +40,7 @@ pub async fn update(host: &Host, args: UpdateArgs) -> Result<()> {
             restart: args.restart.clone().map(Into::into),
         };
         let reply = client.node.update_container(request).await?.into_inner();
-        reply.warnings.iter().for_each(|warning| crate::output::manner::warn(warning));
+        reply.warnings.iter().for_each(|warning| crate::output::options::warn(warning));
         Ok(())
     })
     .await

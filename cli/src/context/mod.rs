@@ -1,10 +1,10 @@
 //! `orca context`: named daemon endpoints, and the choice of the endpoint that commands connect to.
 
+mod export;
 mod resolve;
 mod store;
-mod transfer;
 
-pub use resolve::{Choice, TlsChoice, resolve};
+pub use resolve::{ConnectionOptions, TlsOptions, resolve};
 
 use std::path::PathBuf;
 
@@ -13,7 +13,7 @@ use serde_json::json;
 
 use crate::error::{Error, Result};
 use crate::inspect;
-use crate::output::format::{self, Format, Listing, natural};
+use crate::output::format::{self, Format, Listing, natural_key};
 use store::{Context, Store, Tls};
 use template::Value;
 
@@ -22,7 +22,7 @@ pub const DEFAULT: &str = "default";
 
 /// Manage contexts
 #[derive(Debug, Subcommand)]
-pub enum ContextVerb {
+pub enum ContextCommand {
     /// Create a context
     Create(CreateArgs),
     /// Export a context to a tar archive
@@ -140,34 +140,34 @@ const LISTING: Listing<'_> = Listing {
 };
 
 /// Runs an `orca context` subcommand.
-pub async fn run(choice: &Choice, verb: ContextVerb) -> Result<()> {
-    let store = Store::open(choice.config.clone());
-    match verb {
-        ContextVerb::Create(args) => create(&store, choice, args),
-        ContextVerb::Update(args) => update(&store, args),
-        ContextVerb::Export(args) => transfer::export(&find(&store, choice, &args.name)?, args.file),
-        ContextVerb::Import(args) => {
-            let context = transfer::import(&args.name, &args.file)?;
+pub async fn run(options: &ConnectionOptions, command: ContextCommand) -> Result<()> {
+    let store = Store::open(options.config.clone());
+    match command {
+        ContextCommand::Create(args) => create(&store, options, args),
+        ContextCommand::Update(args) => update(&store, args),
+        ContextCommand::Export(args) => export::export(&find(&store, options, &args.name)?, args.file),
+        ContextCommand::Import(args) => {
+            let context = export::import(&args.name, &args.file)?;
             store.add(&context)?;
-            done(&args.name, "Successfully imported context")
+            print_success(&args.name, "Successfully imported context")
         }
-        ContextVerb::Inspect(args) => show_all(&store, choice, args).await,
-        ContextVerb::Ls(args) => list(&store, choice, args),
-        ContextVerb::Rm(args) => remove(&store, choice, args),
-        ContextVerb::Show => format::write(&format!("{}\n", choice.in_use(&store.current()?))),
-        ContextVerb::Use(args) => {
+        ContextCommand::Inspect(args) => inspect_contexts(&store, options, args).await,
+        ContextCommand::Ls(args) => list(&store, options, args),
+        ContextCommand::Rm(args) => remove(&store, options, args),
+        ContextCommand::Show => format::write(&format!("{}\n", options.effective_context(&store.current()?))),
+        ContextCommand::Use(args) => {
             store.get(&args.name)?;
             store.set_current(&args.name)?;
-            if let Some(variable) = resolve::overriding() {
+            if let Some(variable) = resolve::overriding_variable() {
                 eprintln!("orca: {variable} is set and overrides the current context; unset it to use {}", args.name);
             }
-            done(&args.name, "Current context is now")
+            print_success(&args.name, "Current context is now")
         }
     }
 }
 
 /// Prints the context name to stdout and a confirmation to stderr, as Docker does.
-fn done(name: &str, what: &str) -> Result<()> {
+fn print_success(name: &str, what: &str) -> Result<()> {
     format::write(&format!("{name}\n"))?;
     eprintln!("{what} {name:?}");
     Ok(())
@@ -175,16 +175,16 @@ fn done(name: &str, what: &str) -> Result<()> {
 
 /// Looks up a context by name. For the default context, an address from `--host` or the environment replaces the
 /// default address.
-fn find(store: &Store, choice: &Choice, name: &str) -> Result<Context> {
+fn find(store: &Store, options: &ConnectionOptions, name: &str) -> Result<Context> {
     let context = store.get(name)?;
-    match choice.host.as_ref().or(choice.environment_host.as_ref()).filter(|_| name == DEFAULT) {
+    match options.host.as_ref().or(options.environment_host.as_ref()).filter(|_| name == DEFAULT) {
         Some(host) => Ok(Context { host: host.clone(), ..context }),
         None => Ok(context),
     }
 }
 
-fn create(store: &Store, choice: &Choice, args: CreateArgs) -> Result<()> {
-    let mut context = match (&args.from, endpoint_of(&args.docker)?) {
+fn create(store: &Store, options: &ConnectionOptions, args: CreateArgs) -> Result<()> {
+    let mut context = match (&args.from, parse_endpoint(&args.docker)?) {
         (Some(_), Some(_)) => {
             return Err(Error::Unsupported {
                 what: "--from with --docker".into(),
@@ -193,8 +193,9 @@ fn create(store: &Store, choice: &Choice, args: CreateArgs) -> Result<()> {
         }
         (None, Some((host, tls))) => Context { tls, ..Context::new(&args.name, &host) },
         (from, None) => {
-            let from = from.clone().map_or_else(|| store.current().map(|current| choice.in_use(&current)), Ok)?;
-            let context = find(store, choice, &from)?;
+            let from =
+                from.clone().map_or_else(|| store.current().map(|current| options.effective_context(&current)), Ok)?;
+            let context = find(store, options, &from)?;
             if context.host.starts_with("tcp://") && context.tls.is_none() {
                 let instead = "specify --docker host=tcp://HOST,ca=FILE,cert=FILE,key=FILE".into();
                 return Err(Error::Unsupported {
@@ -209,7 +210,7 @@ fn create(store: &Store, choice: &Choice, args: CreateArgs) -> Result<()> {
         context.description = description;
     }
     store.add(&context)?;
-    done(&args.name, "Successfully created context")
+    print_success(&args.name, "Successfully created context")
 }
 
 fn update(store: &Store, args: UpdateArgs) -> Result<()> {
@@ -217,22 +218,22 @@ fn update(store: &Store, args: UpdateArgs) -> Result<()> {
     if let Some(description) = args.description {
         context.description = description;
     }
-    if let Some(endpoint) = endpoint_of(&args.docker)? {
+    if let Some(endpoint) = parse_endpoint(&args.docker)? {
         (context.host, context.tls) = endpoint;
     }
-    store.change(&context)?;
-    done(&args.name, "Successfully updated context")
+    store.update(&context)?;
+    print_success(&args.name, "Successfully updated context")
 }
 
 /// Parses `--docker` values such as `host=tcp://a,ca=…,cert=…,key=…` into an address and TLS material. The fields may
 /// be spread over several flags.
-fn endpoint_of(given: &[String]) -> Result<Option<(String, Option<Tls>)>> {
+fn parse_endpoint(given: &[String]) -> Result<Option<(String, Option<Tls>)>> {
     if given.is_empty() {
         return Ok(None);
     }
     let endpoint = given.join(",");
-    let refuse = |reason: &str| Error::Flag { flag: "--docker", value: endpoint.clone(), reason: reason.into() };
-    let pairs = model::csv::fields(&endpoint).map_err(|reason| refuse(&reason))?;
+    let invalid = |reason: &str| Error::Flag { flag: "--docker", value: endpoint.clone(), reason: reason.into() };
+    let pairs = model::csv::fields(&endpoint).map_err(|reason| invalid(&reason))?;
     let (mut host, mut files) = (None, [None, None, None]);
     for pair in &pairs {
         match pair.split_once('=') {
@@ -242,37 +243,37 @@ fn endpoint_of(given: &[String]) -> Result<Option<(String, Option<Tls>)>> {
             Some(("key", path)) => files[2] = Some(path),
             Some(("skip-tls-verify", "false")) => {}
             Some(("skip-tls-verify", _)) => {
-                return Err(refuse(
+                return Err(invalid(
                     "skipping TLS verification would let any server impersonate the daemon: specify the daemon's CA with ca=",
                 ));
             }
-            Some(("from", _)) => return Err(refuse("use --from CONTEXT")),
+            Some(("from", _)) => return Err(invalid("use --from CONTEXT")),
             _ => {
-                return Err(refuse(
+                return Err(invalid(
                     "expected host=unix://PATH, host=ssh://[USER@]HOST[:PORT] or host=tcp://HOST[:PORT],ca=FILE,cert=FILE,key=FILE",
                 ));
             }
         }
     }
-    let host = host.ok_or_else(|| refuse("expected host=ADDRESS"))?;
+    let host = host.ok_or_else(|| invalid("expected host=ADDRESS"))?;
     let is_tcp = matches!(api::client::Endpoint::parse(&host)?, api::client::Endpoint::Tcp { .. });
     match (is_tcp, files) {
         (false, [None, None, None]) => Ok(Some((host, None))),
-        (false, _) => Err(refuse("certificates are for tcp:// only")),
+        (false, _) => Err(invalid("certificates are for tcp:// only")),
         (true, [Some(ca), Some(cert), Some(key)]) => {
             let read = |path: &str| crate::client::read_pem(std::path::Path::new(path));
             let tls = Tls { ca: read(ca)?, cert: read(cert)?, key: read(key)? };
             api::tls::Identity::from(tls.clone()).client()?;
             Ok(Some((host, Some(tls))))
         }
-        (true, _) => Err(refuse("tcp:// requires mutual TLS: specify ca=FILE, cert=FILE and key=FILE")),
+        (true, _) => Err(invalid("tcp:// requires mutual TLS: specify ca=FILE, cert=FILE and key=FILE")),
     }
 }
 
-async fn show_all(store: &Store, choice: &Choice, args: InspectArgs) -> Result<()> {
-    let names = if args.names.is_empty() { vec![choice.in_use(&store.current()?)] } else { args.names };
-    inspect::each(args.format.as_deref(), &names, async |name| {
-        let context = find(store, choice, name)?;
+async fn inspect_contexts(store: &Store, options: &ConnectionOptions, args: InspectArgs) -> Result<()> {
+    let names = if args.names.is_empty() { vec![options.effective_context(&store.current()?)] } else { args.names };
+    inspect::print_all(args.format.as_deref(), &names, async |name| {
+        let context = find(store, options, name)?;
         let metadata = match context.description.is_empty() {
             true => json!({}),
             false => json!({ "Description": context.description }),
@@ -283,25 +284,25 @@ async fn show_all(store: &Store, choice: &Choice, args: InspectArgs) -> Result<(
             "Endpoints": { "docker": { "Host": context.host, "SkipTLSVerify": false } },
             "TLSMaterial": context.tls.as_ref().map_or_else(
                 || json!({}), |_| json!({ "docker": ["ca.pem", "cert.pem", "key.pem"] })),
-            "Storage": { "MetadataPath": store.place(name), "TLSPath": "<IN MEMORY>" },
+            "Storage": { "MetadataPath": store.context_path(name), "TLSPath": "<IN MEMORY>" },
         }))
     })
     .await
 }
 
-fn list(store: &Store, choice: &Choice, args: ListArgs) -> Result<()> {
-    let in_use = choice.in_use(&store.current()?);
+fn list(store: &Store, options: &ConnectionOptions, args: ListArgs) -> Result<()> {
+    let in_use = options.effective_context(&store.current()?);
     let mut names = store.names();
     // List the current context even if it no longer exists, because every other command fails on it.
     if !names.contains(&in_use) {
         names.push(in_use.clone());
     }
-    names.sort_by(|a, b| natural(a).cmp(&natural(b)));
+    names.sort_by(|a, b| natural_key(a).cmp(&natural_key(b)));
     if args.quiet {
         return format::write(&names.iter().map(|name| format!("{name}\n")).collect::<String>());
     }
     let row = |name: &String| {
-        let (context, error) = match find(store, choice, name) {
+        let (context, error) = match find(store, options, name) {
             Ok(context) => (context, String::new()),
             Err(error) => (Context::new(name, ""), error.to_string()),
         };
@@ -316,8 +317,8 @@ fn list(store: &Store, choice: &Choice, args: ListArgs) -> Result<()> {
     LISTING.print(&args.format, &names.iter().map(row).collect::<Vec<_>>())
 }
 
-fn remove(store: &Store, choice: &Choice, args: RemoveArgs) -> Result<()> {
-    let in_use = choice.in_use(&store.current()?);
+fn remove(store: &Store, options: &ConnectionOptions, args: RemoveArgs) -> Result<()> {
+    let in_use = options.effective_context(&store.current()?);
     let mut failures = 0;
     for name in &args.names {
         let result = match name == &in_use && !args.force {

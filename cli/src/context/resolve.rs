@@ -7,13 +7,13 @@ use clap::Args;
 
 use super::DEFAULT;
 use super::store::Store;
-use crate::client::{DEFAULT_HOST, Host, read_pem};
+use crate::client::{DEFAULT_HOST, DaemonTarget, read_pem};
 use crate::docker_config;
 use crate::error::{Error, Result};
 
 /// The connection settings from the command line and the environment.
 #[derive(Debug, Clone, Default)]
-pub struct Choice {
+pub struct ConnectionOptions {
     /// The value of `--host`.
     pub host: Option<String>,
     /// The value of `--context`.
@@ -25,12 +25,12 @@ pub struct Choice {
     /// The value of `--config`.
     pub config: Option<PathBuf>,
     /// The TLS options for a `tcp://` address.
-    pub tls: TlsChoice,
+    pub tls: TlsOptions,
 }
 
 /// TLS options for a tcp:// address that does not come from a context
 #[derive(Debug, Clone, Default, Args)]
-pub struct TlsChoice {
+pub struct TlsOptions {
     /// Use mutual TLS for tcp:// and verify the daemon (default: ORCA_TLS_VERIFY)
     #[arg(long)]
     tlsverify: bool,
@@ -46,8 +46,8 @@ pub struct TlsChoice {
 }
 
 /// Environment variables in order of precedence: Orca's first, then Docker's.
-const HOSTS: [&str; 2] = ["ORCA_HOST", "DOCKER_HOST"];
-const CONTEXTS: [&str; 2] = ["ORCA_CONTEXT", "DOCKER_CONTEXT"];
+const HOST_VARS: [&str; 2] = ["ORCA_HOST", "DOCKER_HOST"];
+const CONTEXT_VARS: [&str; 2] = ["ORCA_CONTEXT", "DOCKER_CONTEXT"];
 
 fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
@@ -55,19 +55,19 @@ fn variable(name: &str) -> Option<String> {
 
 /// Returns the name of the environment variable that overrides the context selected by `orca context use`, if any is
 /// set.
-pub fn overriding() -> Option<&'static str> {
-    HOSTS.into_iter().chain(CONTEXTS).find(|name| variable(name).is_some())
+pub fn overriding_variable() -> Option<&'static str> {
+    HOST_VARS.into_iter().chain(CONTEXT_VARS).find(|name| variable(name).is_some())
 }
 
-impl TlsChoice {
+impl TlsOptions {
     /// Returns whether any TLS flag was given on the command line.
-    pub fn by_flag(&self) -> bool {
+    pub fn has_flags(&self) -> bool {
         self.tlsverify || self.tlscacert.is_some() || self.tlscert.is_some() || self.tlskey.is_some()
     }
 
     /// Loads the client identity if a flag or an environment variable enables TLS.
     fn identity(&self) -> Result<Option<Identity>> {
-        if !self.by_flag() && ["ORCA_TLS_VERIFY", "DOCKER_TLS_VERIFY"].into_iter().find_map(variable).is_none() {
+        if !self.has_flags() && ["ORCA_TLS_VERIFY", "DOCKER_TLS_VERIFY"].into_iter().find_map(variable).is_none() {
             return Ok(None);
         }
         let home = || docker_config::directory().unwrap_or_else(|| "/root/.docker".into());
@@ -82,23 +82,23 @@ impl TlsChoice {
     }
 }
 
-impl Choice {
+impl ConnectionOptions {
     /// Fills in the host and context from the environment.
     pub fn with_environment(self) -> Self {
-        self.with(variable)
+        self.with_variables(variable)
     }
 
-    fn with(self, variable: impl Fn(&str) -> Option<String>) -> Self {
+    fn with_variables(self, variable: impl Fn(&str) -> Option<String>) -> Self {
         Self {
-            environment_host: HOSTS.into_iter().find_map(&variable),
-            environment_context: CONTEXTS.into_iter().find_map(&variable),
+            environment_host: HOST_VARS.into_iter().find_map(&variable),
+            environment_context: CONTEXT_VARS.into_iter().find_map(&variable),
             ..self
         }
     }
 
     /// Returns the name of the effective context. A host address selects the default context, unless `--context` is
     /// given.
-    pub fn in_use(&self, current: &str) -> String {
+    pub fn effective_context(&self, current: &str) -> String {
         let name = match (&self.context, &self.host, &self.environment_host, &self.environment_context) {
             (Some(context), ..) => context,
             (None, Some(_), ..) | (None, None, Some(_), _) => DEFAULT,
@@ -113,15 +113,15 @@ impl Choice {
 ///
 /// # Errors
 /// Fails if both `--host` and `--context` are given, or if the context does not exist.
-pub fn resolve(choice: &Choice) -> Result<Host> {
-    if let (Some(_), Some(_)) = (&choice.host, &choice.context) {
+pub fn resolve(options: &ConnectionOptions) -> Result<DaemonTarget> {
+    if let (Some(_), Some(_)) = (&options.host, &options.context) {
         return Err(Error::Unsupported {
             what: "--host together with --context".into(),
             instead: "specify only one of them".into(),
         });
     }
-    let address = choice.host.as_ref().or(choice.environment_host.as_ref()).filter(|_| choice.context.is_none());
-    if choice.tls.by_flag() && !address.is_some_and(|address| address.starts_with("tcp://")) {
+    let address = options.host.as_ref().or(options.environment_host.as_ref()).filter(|_| options.context.is_none());
+    if options.tls.has_flags() && !address.is_some_and(|address| address.starts_with("tcp://")) {
         return Err(Error::Unsupported {
             what: "using TLS flags without a tcp:// address".into(),
             instead: "add -H tcp://HOST, or store the certificates in a context with `orca context create --docker`"
@@ -130,8 +130,8 @@ pub fn resolve(choice: &Choice) -> Result<Host> {
     }
     if let Some(address) = address {
         let is_tcp = address.starts_with("tcp://");
-        let identity = if is_tcp { choice.tls.identity()? } else { None };
-        return Ok(Host {
+        let identity = if is_tcp { options.tls.identity()? } else { None };
+        return Ok(DaemonTarget {
             address: address.clone(),
             explicit: true,
             context: DEFAULT.into(),
@@ -139,13 +139,13 @@ pub fn resolve(choice: &Choice) -> Result<Host> {
             dry_run: false,
         });
     }
-    let store = Store::open(choice.config.clone());
-    let name = match choice.context.as_ref().or(choice.environment_context.as_ref()) {
+    let store = Store::open(options.config.clone());
+    let name = match options.context.as_ref().or(options.environment_context.as_ref()) {
         Some(name) => name.clone(),
         None => store.current()?,
     };
     if name == DEFAULT {
-        return Ok(Host {
+        return Ok(DaemonTarget {
             address: DEFAULT_HOST.into(),
             explicit: false,
             context: name,
@@ -155,7 +155,7 @@ pub fn resolve(choice: &Choice) -> Result<Host> {
     }
     let context = store.get(&name)?;
     let identity = context.tls.map(Identity::from);
-    Ok(Host { address: context.host, explicit: true, context: name, identity, dry_run: false })
+    Ok(DaemonTarget { address: context.host, explicit: true, context: name, identity, dry_run: false })
 }
 
 #[cfg(test)]
@@ -163,49 +163,50 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_line_goes_before_the_environment() {
+    fn flags_override_environment() {
         let dir = tempfile::tempdir().unwrap();
         let config = Some(dir.path().to_path_buf());
         let store = Store::open(config.clone());
         store.add(&super::super::store::Context::new("far", "ssh://far")).unwrap();
-        let choice = |host: &str, context: &str, environment_host: &str, environment_context: &str| {
+        let options = |host: &str, context: &str, environment_host: &str, environment_context: &str| {
             let some = |text: &str| (!text.is_empty()).then(|| text.to_owned());
-            Choice {
+            ConnectionOptions {
                 host: some(host),
                 context: some(context),
                 environment_host: some(environment_host),
                 environment_context: some(environment_context),
                 config: config.clone(),
-                ..Choice::default()
+                ..ConnectionOptions::default()
             }
         };
-        let address =
-            |choice: &Choice| resolve(choice).map(|host| host.address).unwrap_or_else(|error| error.to_string());
-        assert_eq!(address(&choice("", "", "", "")), DEFAULT_HOST);
-        assert_eq!(address(&choice("unix:///a", "", "unix:///b", "far")), "unix:///a");
-        assert_eq!(address(&choice("", "far", "unix:///b", "")), "ssh://far");
-        assert_eq!(address(&choice("", "", "unix:///b", "far")), "unix:///b");
-        assert_eq!(address(&choice("", "", "", "far")), "ssh://far");
-        assert!(address(&choice("unix:///a", "far", "", "")).contains("--context"));
-        let tls = TlsChoice { tlsverify: true, ..TlsChoice::default() };
-        for other in [choice("", "", "", ""), choice("unix:///a", "", "", ""), choice("", "far", "tcp://a", "")] {
-            assert!(address(&Choice { tls: tls.clone(), ..other }).contains("tcp://"));
+        let address = |options: &ConnectionOptions| {
+            resolve(options).map(|host| host.address).unwrap_or_else(|error| error.to_string())
+        };
+        assert_eq!(address(&options("", "", "", "")), DEFAULT_HOST);
+        assert_eq!(address(&options("unix:///a", "", "unix:///b", "far")), "unix:///a");
+        assert_eq!(address(&options("", "far", "unix:///b", "")), "ssh://far");
+        assert_eq!(address(&options("", "", "unix:///b", "far")), "unix:///b");
+        assert_eq!(address(&options("", "", "", "far")), "ssh://far");
+        assert!(address(&options("unix:///a", "far", "", "")).contains("--context"));
+        let tls = TlsOptions { tlsverify: true, ..TlsOptions::default() };
+        for other in [options("", "", "", ""), options("unix:///a", "", "", ""), options("", "far", "tcp://a", "")] {
+            assert!(address(&ConnectionOptions { tls: tls.clone(), ..other }).contains("tcp://"));
         }
-        assert!(address(&choice("", "nowhere", "", "")).contains("nowhere"));
+        assert!(address(&options("", "nowhere", "", "")).contains("nowhere"));
         store.set_current("far").unwrap();
-        assert_eq!(address(&choice("", "", "", "")), "ssh://far");
-        assert_eq!(address(&choice("", "default", "", "")), DEFAULT_HOST);
+        assert_eq!(address(&options("", "", "", "")), "ssh://far");
+        assert_eq!(address(&options("", "default", "", "")), DEFAULT_HOST);
     }
 
     #[test]
-    fn dockers_variables_count_where_orcas_are_not_set() {
-        let said = |set: &[&str]| {
+    fn docker_variables_are_fallback_for_orca_variables() {
+        let from_env = |set: &[&str]| {
             let variable = |name: &str| set.contains(&name).then(|| name.to_owned());
-            let choice = Choice::default().with(variable);
-            (choice.environment_host.unwrap_or_default(), choice.environment_context.unwrap_or_default())
+            let options = ConnectionOptions::default().with_variables(variable);
+            (options.environment_host.unwrap_or_default(), options.environment_context.unwrap_or_default())
         };
-        assert_eq!(said(&["DOCKER_HOST", "DOCKER_CONTEXT"]), ("DOCKER_HOST".into(), "DOCKER_CONTEXT".into()));
+        assert_eq!(from_env(&["DOCKER_HOST", "DOCKER_CONTEXT"]), ("DOCKER_HOST".into(), "DOCKER_CONTEXT".into()));
         let all = ["DOCKER_HOST", "ORCA_HOST", "DOCKER_CONTEXT", "ORCA_CONTEXT"];
-        assert_eq!(said(&all), ("ORCA_HOST".into(), "ORCA_CONTEXT".into()));
+        assert_eq!(from_env(&all), ("ORCA_HOST".into(), "ORCA_CONTEXT".into()));
     }
 }

@@ -83,7 +83,7 @@ impl Store {
     }
 
     /// Returns the path of a context's file.
-    pub fn place(&self, name: &str) -> PathBuf {
+    pub fn context_path(&self, name: &str) -> PathBuf {
         self.directory.join("contexts").join(format!("{name}.json"))
     }
 
@@ -115,8 +115,8 @@ impl Store {
             let description = "The local daemon".into();
             return Ok(Context { description, ..Context::new(DEFAULT, DEFAULT_HOST) });
         }
-        check(name)?;
-        let path = self.place(name);
+        validate_name(name)?;
+        let path = self.context_path(name);
         match read(&path)? {
             Some(bytes) => parse(&path, &bytes),
             None => Err(Error::NotFound { kind: "context", name: name.to_owned() }),
@@ -128,30 +128,30 @@ impl Store {
         let mut names = vec![DEFAULT.to_owned()];
         for entry in std::fs::read_dir(self.directory.join("contexts")).into_iter().flatten().flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
-            names.extend(name.strip_suffix(".json").filter(|name| check(name).is_ok()).map(str::to_owned));
+            names.extend(name.strip_suffix(".json").filter(|name| validate_name(name).is_ok()).map(str::to_owned));
         }
         names
     }
 
     /// Saves a new context. Fails if the name is taken.
     pub fn add(&self, context: &Context) -> Result<()> {
-        check(&context.name)?;
-        if self.place(&context.name).exists() {
-            return Err(Error::Several(format!("context {:?} already exists: update or remove it", context.name)));
+        validate_name(&context.name)?;
+        if self.context_path(&context.name).exists() {
+            return Err(Error::Multiple(format!("context {:?} already exists: update or remove it", context.name)));
         }
-        write(&self.place(&context.name), context)
+        write(&self.context_path(&context.name), context)
     }
 
     /// Overwrites an existing context.
-    pub fn change(&self, context: &Context) -> Result<()> {
-        check(&context.name)?;
-        write(&self.place(&context.name), context)
+    pub fn update(&self, context: &Context) -> Result<()> {
+        validate_name(&context.name)?;
+        write(&self.context_path(&context.name), context)
     }
 
     /// Removes a context. If it was the current context, switches to the default context.
     pub fn remove(&self, name: &str) -> Result<()> {
-        check(name)?;
-        let path = self.place(name);
+        validate_name(name)?;
+        let path = self.context_path(name);
         match std::fs::remove_file(&path) {
             Ok(()) => {}
             Err(source) if source.kind() == std::io::ErrorKind::NotFound => {
@@ -164,17 +164,17 @@ impl Store {
 }
 
 /// Validates a context name by Docker's rule, which also makes it safe to use as a file name.
-pub fn check(name: &str) -> Result<()> {
-    let refuse =
+pub fn validate_name(name: &str) -> Result<()> {
+    let invalid =
         |reason: &str| Err(Error::Flag { flag: "the context name", value: name.into(), reason: reason.into() });
     if name == DEFAULT {
-        return refuse("\"default\" is a reserved context name");
+        return invalid("\"default\" is a reserved context name");
     }
-    let fine = name.len() >= 2
+    let is_valid = name.len() >= 2
         && name.len() <= 128
         && name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'.' | b'+' | b'-'));
-    if fine { Ok(()) } else { refuse("expected a letter or digit, then letters, digits, _ . + -") }
+    if is_valid { Ok(()) } else { invalid("expected a letter or digit, then letters, digits, _ . + -") }
 }
 
 fn read(path: &Path) -> Result<Option<Vec<u8>>> {
@@ -206,12 +206,12 @@ fn write<T: Serialize>(path: &Path, value: &T) -> Result<()> {
         let mut builder = std::fs::DirBuilder::new();
         std::os::unix::fs::DirBuilderExt::mode(builder.recursive(true), 0o700).create(directory).map_err(error)?;
     }
-    let draft = path.with_extension(format!("new{}", std::process::id()));
-    let _ = std::fs::remove_file(&draft);
+    let temp_path = path.with_extension(format!("new{}", std::process::id()));
+    let _ = std::fs::remove_file(&temp_path);
     let mut options = std::fs::OpenOptions::new();
-    let file = std::os::unix::fs::OpenOptionsExt::mode(options.write(true).create_new(true), 0o600).open(&draft);
+    let file = std::os::unix::fs::OpenOptionsExt::mode(options.write(true).create_new(true), 0o600).open(&temp_path);
     let written = file.and_then(|mut file| std::io::Write::write_all(&mut file, (text + "\n").as_bytes()));
-    written.and_then(|()| std::fs::rename(&draft, path)).map_err(error)
+    written.and_then(|()| std::fs::rename(&temp_path, path)).map_err(error)
 }
 
 #[cfg(test)]
@@ -219,7 +219,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn contexts_are_kept_and_names_are_safe() {
+    fn stores_contexts_and_rejects_unsafe_names() {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(Some(dir.path().into()));
         assert_eq!(store.current().unwrap(), DEFAULT);
@@ -236,7 +236,7 @@ mod tests {
         store.remove("far").unwrap();
         assert_eq!(store.current().unwrap(), DEFAULT, "removing the current context selects the default");
         for bad in ["", "a", "../x", "a/b", ".hidden", "default", &"a".repeat(200)] {
-            assert!(check(bad).is_err(), "{bad}");
+            assert!(validate_name(bad).is_err(), "{bad}");
         }
     }
 }

@@ -15,7 +15,7 @@ const NAME: &str = "orca/demo";
 const REVISION: u32 = 1;
 
 /// Imports the demo image into the store unless it is already there.
-pub fn provide(store: &Store, program: &Path) -> Result<()> {
+pub fn ensure(store: &Store, program: &Path) -> Result<()> {
     let failed = |reason: String| Error::Start { action: "import the orca/demo image", reason };
     let name = NAME.parse().map_err(|error: image::Error| failed(error.to_string()))?;
     let file = File::open(program).map_err(|source| Error::File { action: "open", path: program.into(), source })?;

@@ -40,23 +40,23 @@ fn unit(program: &Path, data_dir: &Path, run_dir: &Path, log: &LogConfig, flags:
          \n\
          [Install]\n\
          WantedBy=multi-user.target\n",
-        quoted(&program.display().to_string()),
-        quoted(&super::absolute(data_dir)),
-        quoted(&super::absolute(run_dir)),
+        escape(&program.display().to_string()),
+        escape(&super::absolute(data_dir)),
+        escape(&super::absolute(run_dir)),
         log_flags(log),
-        flags.iter().map(|flag| format!(" \"{}\"", quoted(flag))).collect::<String>()
+        flags.iter().map(|flag| format!(" \"{}\"", escape(flag))).collect::<String>()
     )
 }
 
 /// Escapes text for use inside double quotes in a systemd command line (systemd.service(5)).
-fn quoted(text: &str) -> String {
+fn escape(text: &str) -> String {
     text.replace('\\', "\\\\").replace('"', "\\\"").replace('%', "%%").replace('$', "$$")
 }
 
 /// Returns the `--log-driver` and `--log-opt` arguments for non-default settings.
 fn log_flags(log: &LogConfig) -> String {
     let driver = (log.driver != LogDriver::Default).then(|| format!(" --log-driver {}", log.driver.name()));
-    let options = log.options.iter().map(|(key, value)| format!(" --log-opt \"{}={}\"", quoted(key), quoted(value)));
+    let options = log.options.iter().map(|(key, value)| format!(" --log-opt \"{}={}\"", escape(key), escape(value)));
     driver.into_iter().chain(options).collect()
 }
 
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn containers_outlive_the_service() {
+    fn unit_keeps_containers_running_and_escapes_flags() {
         let unit = |log| unit(Path::new("/usr/bin/orca"), Path::new("/var/lib/orca"), Path::new("/run/orca"), log, &[]);
         let options = [("tag".to_owned(), "a %\"b\"".to_owned())].into();
         let log = LogConfig { driver: LogDriver::Local, options };

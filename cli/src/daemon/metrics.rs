@@ -6,19 +6,19 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use agent::containers::Containers;
+use agent::containers::ContainerManager;
 use agent::stats::Reader;
 use api::listener::{Admission, Slot, Socket, Stage};
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full};
-use image::registry::serve::{Answer, connection};
+use image::registry::server::{HttpResponse, serve_connection};
 use model::Metric;
 use tokio::net::TcpListener;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use super::cluster::Cluster;
+use super::cluster::ClusterNode;
 use crate::error::{Error, Result};
 
 /// The default metrics port, as in Docker.
@@ -27,7 +27,7 @@ const PORT: u16 = 9323;
 const COLLECTION_PAUSE: Duration = Duration::from_millis(100);
 
 /// Parses an IP address with an optional port.
-pub fn address(text: &str) -> Result<SocketAddr, String> {
+pub fn parse_address(text: &str) -> Result<SocketAddr, String> {
     let bare = || text.trim_matches(['[', ']']).parse::<IpAddr>().map(|ip| SocketAddr::new(ip, PORT));
     text.parse()
         .or_else(|_| bare())
@@ -37,9 +37,9 @@ pub fn address(text: &str) -> Result<SocketAddr, String> {
 /// The metrics endpoint and the components that it collects from.
 #[derive(Clone)]
 pub struct Metrics {
-    containers: Containers,
+    containers: ContainerManager,
     data_dir: PathBuf,
-    cluster: Arc<Cluster>,
+    cluster: Arc<ClusterNode>,
     collector: Arc<Mutex<Collector>>,
 }
 
@@ -57,7 +57,7 @@ struct Collection {
 
 impl Metrics {
     /// Creates an endpoint that reports on the given containers, data directory and cluster node.
-    pub fn new(containers: Containers, data_dir: PathBuf, cluster: Arc<Cluster>) -> Self {
+    pub fn new(containers: ContainerManager, data_dir: PathBuf, cluster: Arc<ClusterNode>) -> Self {
         Self { containers, data_dir, cluster, collector: Arc::default() }
     }
 
@@ -78,17 +78,17 @@ impl Metrics {
         if socket.has_data().await {
             let slot = socket.slot().clone();
             slot.enter(Stage::Anonymous);
-            connection(socket, |request| self.respond(request, &slot)).await;
+            serve_connection(socket, |request| self.respond(request, &slot)).await;
         }
     }
 
-    async fn respond<B>(&self, request: Request<B>, slot: &Slot) -> Answer {
+    async fn respond<B>(&self, request: Request<B>, slot: &Slot) -> HttpResponse {
         match (request.uri().path() == "/metrics", matches!(*request.method(), Method::GET | Method::HEAD)) {
-            (false, _) => answer(StatusCode::NOT_FOUND, "Metrics are at /metrics.\n".into()),
-            (true, false) => answer(StatusCode::METHOD_NOT_ALLOWED, "Metrics are read with GET.\n".into()),
+            (false, _) => text_response(StatusCode::NOT_FOUND, "Metrics are at /metrics.\n".into()),
+            (true, false) => text_response(StatusCode::METHOD_NOT_ALLOWED, "Metrics are read with GET.\n".into()),
             (true, true) => {
                 slot.enter(Stage::Queued);
-                answer(StatusCode::OK, self.clone().text().await)
+                text_response(StatusCode::OK, self.clone().text().await)
             }
         }
     }
@@ -105,15 +105,15 @@ impl Metrics {
         let started = Instant::now();
         let mut metrics = vec![
             Metric::gauge("orca_build_info", "Version of the Orca binary; always 1.")
-                .of_each("version", [(env!("CARGO_PKG_VERSION").to_owned(), 1_u32)]),
+                .with_labeled_values("version", [(env!("CARGO_PKG_VERSION").to_owned(), 1_u32)]),
             Metric::gauge("orca_session_connected", "Whether the node has a session with a manager.")
-                .of(self.cluster.has_session()),
+                .with_value(self.cluster.has_session()),
         ];
         let manager = self.cluster.manager().await;
         let peers = self.containers.networks().known_peers().await;
         // The closure owns the lock, so a client that disconnects cannot cause a second, concurrent collection.
         let read = move || {
-            metrics.extend(of_process());
+            metrics.extend(process_metrics());
             metrics.extend(agent::metrics::metrics(&self.containers, &self.data_dir, &peers, &mut collector.reader));
             metrics.extend(manager.map(|manager| manager.metrics()).unwrap_or_default());
             let text = Bytes::from(model::exposition(&metrics));
@@ -124,7 +124,7 @@ impl Metrics {
     }
 }
 
-fn answer(status: StatusCode, text: Bytes) -> Answer {
+fn text_response(status: StatusCode, text: Bytes) -> HttpResponse {
     let mut response = Response::new(Full::new(text).map_err(|never| match never {}).boxed_unsync());
     // The connection has a deadline, at which a client that reused it would lose a scrape.
     response.headers_mut().insert(header::CONNECTION, header::HeaderValue::from_static("close"));
@@ -135,7 +135,7 @@ fn answer(status: StatusCode, text: Bytes) -> Answer {
 }
 
 /// Returns the daemon's process metrics under the standard Prometheus names. Omits metrics that cannot be read.
-fn of_process() -> Vec<Metric> {
+fn process_metrics() -> Vec<Metric> {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     // Skip the command name, which may contain any character. The first remaining field is field 3 (proc_pid_stat(5)).
     let fields: Vec<u64> = stat.rsplit_once(") ").map_or_else(Vec::new, |(_, rest)| {
@@ -147,20 +147,21 @@ fn of_process() -> Vec<Metric> {
     if let (Some(user), Some(system)) = (field(14), field(15)) {
         let milliseconds = (user + system).saturating_mul(1000) / ticks;
         let seconds = std::time::Duration::from_millis(milliseconds).as_secs_f64();
-        metrics.push(Metric::counter("process_cpu_seconds_total", "CPU time of the daemon.").of(seconds));
+        metrics.push(Metric::counter("process_cpu_seconds_total", "CPU time of the daemon.").with_value(seconds));
     }
     if let Some(pages) = field(24) {
         let bytes = pages.saturating_mul(rustix::param::page_size() as u64);
-        metrics
-            .push(Metric::gauge("process_resident_memory_bytes", "Resident memory of the daemon in bytes.").of(bytes));
+        metrics.push(
+            Metric::gauge("process_resident_memory_bytes", "Resident memory of the daemon in bytes.").with_value(bytes),
+        );
     }
     if let Ok(open) = std::fs::read_dir("/proc/self/fd") {
         // Reading the directory opens one descriptor itself.
         let open = open.count().saturating_sub(1);
-        metrics.push(Metric::gauge("process_open_fds", "Number of open file descriptors.").of(open));
+        metrics.push(Metric::gauge("process_open_fds", "Number of open file descriptors.").with_value(open));
     }
-    if let Some(most) = rustix::process::getrlimit(rustix::process::Resource::Nofile).current {
-        metrics.push(Metric::gauge("process_max_fds", "Maximum number of open file descriptors.").of(most));
+    if let Some(limit) = rustix::process::getrlimit(rustix::process::Resource::Nofile).current {
+        metrics.push(Metric::gauge("process_max_fds", "Maximum number of open file descriptors.").with_value(limit));
     }
     metrics
 }
@@ -170,16 +171,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_may_lack_a_port() {
-        assert_eq!(address("127.0.0.1").unwrap().to_string(), "127.0.0.1:9323");
-        assert_eq!(address("[::1]").unwrap().to_string(), "[::1]:9323");
-        assert_eq!(address("0.0.0.0:80").unwrap().to_string(), "0.0.0.0:80");
-        assert!(address("localhost").unwrap_err().contains("127.0.0.1:9323"));
+    fn metrics_port_is_optional() {
+        assert_eq!(parse_address("127.0.0.1").unwrap().to_string(), "127.0.0.1:9323");
+        assert_eq!(parse_address("[::1]").unwrap().to_string(), "[::1]:9323");
+        assert_eq!(parse_address("0.0.0.0:80").unwrap().to_string(), "0.0.0.0:80");
+        assert!(parse_address("localhost").unwrap_err().contains("127.0.0.1:9323"));
     }
 
     #[test]
-    fn a_process_knows_what_it_uses() {
-        let metrics = of_process();
+    fn reports_process_metrics() {
+        let metrics = process_metrics();
         let names: Vec<&str> = metrics.iter().map(|metric| metric.name).collect();
         assert_eq!(
             names,

@@ -1,35 +1,35 @@
 //! `orca daemon`: runs a node. Combines the agent and a manager, which communicate only through the API.
 
-pub mod background;
+pub mod autostart;
 mod cluster;
 mod demo_image;
 mod install;
 mod metrics;
-mod notify;
-mod programs;
+mod reexec;
 pub mod registries;
-mod remote;
+mod sd_notify;
 mod serve;
 mod socket;
+mod tcp;
 pub mod upgrade;
 
-pub use cluster::Said;
+pub use cluster::AddressFlags;
 
 use std::path::{Path, PathBuf};
 
-use api::levels::LEVEL;
+use api::feature_level::LEVEL;
 use clap::{Args, Subcommand};
 
-use crate::client::Host;
+use crate::client::DaemonTarget;
 use crate::container::flags;
 use crate::error::{Error, Result};
-use crate::verbosity;
+use crate::logging;
 
 /// The journald socket (`systemd-journald.socket`).
-const JOURNAL: &str = "/run/systemd/journal/socket";
+const JOURNALD_SOCKET: &str = "/run/systemd/journal/socket";
 
 /// The default log filter.
-const LOG: &str = "info";
+const DEFAULT_LOG_FILTER: &str = "info";
 
 /// Arguments of `orca daemon`.
 #[derive(Debug, Args)]
@@ -41,7 +41,7 @@ pub struct DaemonArgs {
     #[arg(long, global = true, default_value = "/run/orca", value_name = "DIR")]
     run_dir: PathBuf,
     /// Set the logging level: error, warn, info, debug, or a list such as info,openraft=debug
-    #[arg(long, default_value = LOG, env = "ORCA_LOG", value_name = "LEVEL")]
+    #[arg(long, default_value = DEFAULT_LOG_FILTER, env = "ORCA_LOG", value_name = "LEVEL")]
     log: String,
     /// Default driver for container logs: json-file, local, journald, syslog, none
     #[arg(long, global = true, value_name = "DRIVER")]
@@ -50,14 +50,14 @@ pub struct DaemonArgs {
     #[arg(long, global = true, value_name = "KEY=VALUE")]
     log_opt: Vec<String>,
     /// Path to the journald socket
-    #[arg(long, hide = true, default_value = JOURNAL, value_name = "PATH")]
+    #[arg(long, hide = true, default_value = JOURNALD_SOCKET, value_name = "PATH")]
     journal_socket: PathBuf,
     #[command(flatten)]
     registries: registries::RegistryArgs,
     #[command(flatten)]
-    remote: remote::RemoteArgs,
+    remote: tcp::TcpArgs,
     /// Register an additional OCI runtime for use with `--runtime`, such as crun=/usr/bin/crun
-    #[arg(long, value_name = "NAME=PATH", value_parser = runtime)]
+    #[arg(long, value_name = "NAME=PATH", value_parser = parse_runtime)]
     add_runtime: Vec<(String, PathBuf)>,
     /// Map container users to the subordinate IDs (/etc/subuid, /etc/subgid) of this user: default, USER[:GROUP],
     /// UID[:GID]
@@ -73,7 +73,7 @@ pub struct DaemonArgs {
     #[arg(long, global = true, value_name = "KEY[=VALUE]", value_parser = flags::label)]
     label: Vec<String>,
     /// Advertise a user-defined resource that services can request with --generic-resource: KIND=COUNT
-    #[arg(long, global = true, value_name = "KIND=COUNT", value_parser = generic)]
+    #[arg(long, global = true, value_name = "KIND=COUNT", value_parser = parse_generic_resource)]
     node_generic_resource: Vec<(String, u64)>,
     /// Do not add the built-in orca/demo image, which contains this binary, to the image store
     #[arg(long, global = true, env = "ORCA_NO_DEMO_IMAGE")]
@@ -82,19 +82,19 @@ pub struct DaemonArgs {
     #[arg(long, hide = true, default_value = "/etc", value_name = "DIR")]
     user_databases: PathBuf,
     /// Serve Prometheus metrics at /metrics on this address (plain HTTP, so use a private address)
-    #[arg(long, global = true, value_name = "ADDRESS[:PORT]", value_parser = metrics::address)]
+    #[arg(long, global = true, value_name = "ADDRESS[:PORT]", value_parser = metrics::parse_address)]
     metrics_addr: Option<std::net::SocketAddr>,
     #[command(flatten)]
-    addresses: Said,
+    addresses: AddressFlags,
     /// Limit the Raft log entries that this daemon supports to those of this feature level
     #[arg(long, hide = true, default_value_t = LEVEL, value_parser = clap::value_parser!(u32).range(..=i64::from(LEVEL)))]
     feature_level: u32,
     #[command(subcommand)]
-    verb: Option<Verb>,
+    verb: Option<DaemonCommand>,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum DaemonCommand {
     /// Install the daemon as a systemd service, then enable and start it
     Install(install::InstallArgs),
     /// Replace the binary of a running daemon without interrupting containers, networking or DNS
@@ -103,13 +103,13 @@ enum Verb {
 
 impl DaemonArgs {
     /// Returns whether the command is a request to a running daemon, as opposed to starting or installing a daemon.
-    pub fn asks(&self) -> bool {
-        matches!(self.verb, Some(Verb::Upgrade(_)))
+    pub fn is_client_command(&self) -> bool {
+        matches!(self.verb, Some(DaemonCommand::Upgrade(_)))
     }
 }
 
 /// Returns the first daemon startup flag given to `orca daemon upgrade`, where such flags have no effect.
-pub fn vain_flag(matches: &clap::ArgMatches) -> Option<String> {
+pub fn unused_startup_flag(matches: &clap::ArgMatches) -> Option<String> {
     let daemon = matches.subcommand_matches("daemon").filter(|daemon| daemon.subcommand_name() == Some("upgrade"))?;
     let flags = DaemonArgs::augment_args(clap::Command::new("daemon"));
     let is_given = |id: &str| daemon.value_source(id) == Some(clap::parser::ValueSource::CommandLine);
@@ -118,15 +118,15 @@ pub fn vain_flag(matches: &clap::ArgMatches) -> Option<String> {
 }
 
 /// Runs a subcommand that connects to a running daemon.
-pub async fn ask(host: &Host, args: DaemonArgs) -> Result<()> {
+pub async fn run_client_command(host: &DaemonTarget, args: DaemonArgs) -> Result<()> {
     match args.verb {
-        Some(Verb::Upgrade(args)) => upgrade::upgrade(host, args).await,
+        Some(DaemonCommand::Upgrade(args)) => upgrade::upgrade(host, args).await,
         _ => run(args),
     }
 }
 
 /// Parses a generic resource in the form `KIND=COUNT`.
-fn generic(text: &str) -> Result<(String, u64), String> {
+fn parse_generic_resource(text: &str) -> Result<(String, u64), String> {
     let (kind, count) = text.split_once('=').ok_or("expected KIND=COUNT")?;
     match count.parse() {
         Ok(count) if !kind.is_empty() => Ok((kind.to_owned(), count)),
@@ -135,7 +135,7 @@ fn generic(text: &str) -> Result<(String, u64), String> {
 }
 
 /// Parses an `--add-runtime` value in the form `NAME=PATH`.
-fn runtime(text: &str) -> Result<(String, PathBuf), String> {
+fn parse_runtime(text: &str) -> Result<(String, PathBuf), String> {
     let (name, path) = text.split_once('=').ok_or("expected NAME=PATH")?;
     let path = PathBuf::from(path);
     if name.is_empty() || name == agent::bundle::BUILT_IN_RUNTIME {
@@ -154,28 +154,30 @@ fn absolute(path: &Path) -> String {
 
 /// Runs the daemon until it is stopped, or installs it as a systemd service.
 pub fn run(args: DaemonArgs) -> Result<()> {
-    let default = crate::logging::config(args.log_driver.as_deref(), &args.log_opt)?;
-    let filter = verbosity::filter(&args.log);
+    let default = crate::log_driver::config(args.log_driver.as_deref(), &args.log_opt)?;
+    let filter = logging::parse_filter(&args.log);
     let filter = filter.map_err(|reason| Error::Flag { flag: "--log", value: args.log.clone(), reason })?;
-    if let Some(Verb::Install(install)) = args.verb {
+    if let Some(DaemonCommand::Install(install)) = args.verb {
         // Validate these flags now, instead of installing a unit that fails to start.
         args.registries.settings()?;
-        args.remote.remote()?;
-        let mut words = args.registries.words();
-        words.extend(args.remote.words());
-        words.extend(args.cdi_spec_dir.iter().map(|dir| format!("--cdi-spec-dir={}", absolute(dir))));
-        words.extend(args.add_runtime.iter().map(|(name, path)| format!("--add-runtime={name}={}", path.display())));
-        words.extend(args.label.iter().map(|label| format!("--label={label}")));
-        words.extend(args.node_generic_resource.iter().map(|(kind, n)| format!("--node-generic-resource={kind}={n}")));
-        words.extend((args.log != LOG).then(|| format!("--log={}", args.log)));
-        words.extend(args.metrics_addr.map(|address| format!("--metrics-addr={address}")));
-        words.extend(args.addresses.words());
-        words.extend(args.no_demo_image.then(|| "--no-demo-image".into()));
+        args.remote.config()?;
+        let mut unit_args = args.registries.to_args();
+        unit_args.extend(args.remote.to_args());
+        unit_args.extend(args.cdi_spec_dir.iter().map(|dir| format!("--cdi-spec-dir={}", absolute(dir))));
+        unit_args
+            .extend(args.add_runtime.iter().map(|(name, path)| format!("--add-runtime={name}={}", path.display())));
+        unit_args.extend(args.label.iter().map(|label| format!("--label={label}")));
+        unit_args
+            .extend(args.node_generic_resource.iter().map(|(kind, n)| format!("--node-generic-resource={kind}={n}")));
+        unit_args.extend((args.log != DEFAULT_LOG_FILTER).then(|| format!("--log={}", args.log)));
+        unit_args.extend(args.metrics_addr.map(|address| format!("--metrics-addr={address}")));
+        unit_args.extend(args.addresses.to_args());
+        unit_args.extend(args.no_demo_image.then(|| "--no-demo-image".into()));
         if let Some(user) = &args.userns_remap {
-            words.extend(["--userns-remap".into(), user.clone()]);
-            words.extend(args.idmap_binds.then(|| "--idmap-binds".into()));
+            unit_args.extend(["--userns-remap".into(), user.clone()]);
+            unit_args.extend(args.idmap_binds.then(|| "--idmap-binds".into()));
         }
-        return install::install(&args.data_dir, &args.run_dir, &default, &words, install);
+        return install::install(&args.data_dir, &args.run_dir, &default, &unit_args, install);
     }
     if !rustix::process::geteuid().is_root() {
         return Err(Error::Start { action: "run", reason: "root privileges are required; try sudo".into() });
@@ -183,7 +185,7 @@ pub fn run(args: DaemonArgs) -> Result<()> {
     // With an inherited umask of 0, any user could connect to a socket between its bind(2) and chmod(2). With 077, the
     // root directory of a container would be closed to its non-root users.
     rustix::process::umask(rustix::fs::Mode::WGRP | rustix::fs::Mode::WOTH);
-    verbosity::begin(filter, std::io::IsTerminal::is_terminal(&std::io::stderr()));
+    logging::init(filter, std::io::IsTerminal::is_terminal(&std::io::stderr()));
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let runtime = runtime.map_err(|error| Error::Start { action: "run", reason: error.to_string() })?;
     let logging = agent::Logging { default, journal: args.journal_socket };
@@ -191,8 +193,8 @@ pub fn run(args: DaemonArgs) -> Result<()> {
     let registries = args.registries.settings()?;
     let idmapped_binds = args.idmap_binds;
     let users =
-        args.userns_remap.map(|remap| agent::UsersConfig { remap, idmapped_binds, databases: args.user_databases });
-    let remote = args.remote.remote()?;
+        args.userns_remap.map(|remap| agent::UsernsConfig { remap, idmapped_binds, databases: args.user_databases });
+    let remote = args.remote.config()?;
     let cdi = Some(args.cdi_spec_dir).filter(|directories| !directories.is_empty());
     let (labels, generic) = (flags::labels(&args.label), args.node_generic_resource.into_iter().collect());
     let options = serve::Options {
@@ -206,12 +208,12 @@ pub fn run(args: DaemonArgs) -> Result<()> {
         remote,
         metrics: args.metrics_addr,
         addresses: args.addresses,
-        level: args.feature_level,
+        feature_level: args.feature_level,
         has_demo: !args.no_demo_image,
     };
-    let ended = runtime.block_on(serve::serve(args.data_dir, args.run_dir, options))?;
-    match ended {
+    let successor = runtime.block_on(serve::serve(args.data_dir, args.run_dir, options))?;
+    match successor {
         None => Ok(()),
-        Some(serve::Successor { next, program }) => Err(upgrade::changeover::begin(&next, &program)),
+        Some(serve::PendingUpgrade { next, program }) => Err(upgrade::trampoline::exec(&next, &program)),
     }
 }

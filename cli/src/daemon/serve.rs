@@ -6,9 +6,9 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use agent::neighbours::ForNeighbours;
+use agent::peer_images::PeerImageServer;
 use agent::service::{ImagesService, NodeParts, NodeService};
-use agent::{Agent, AgentConfig, BRIDGE_SUBNET, Logging, UsersConfig};
+use agent::{Agent, AgentConfig, BRIDGE_SUBNET, Logging, UsernsConfig};
 use futures::TryStreamExt;
 use image::Unpacker;
 use image::registry::Settings;
@@ -19,13 +19,13 @@ use tokio_stream::wrappers::UnixListenerStream;
 use tonic::service::Routes;
 use tonic::transport::Server;
 
-use super::cluster::{self, Cluster, Said, SwarmApi};
+use super::cluster::{self, AddressFlags, ClusterNode, SwarmApi};
 use super::metrics::Metrics;
-use super::programs::OwnPrograms;
-use super::remote::Remote;
+use super::reexec::SelfExec;
 use super::socket::{Access, listen};
+use super::tcp::TcpConfig;
 use super::upgrade::{self, DaemonApi};
-use super::{demo_image, notify};
+use super::{demo_image, sd_notify};
 use crate::error::{Error, Result};
 
 pub(super) fn failed<E: std::fmt::Display>(action: &'static str) -> impl FnOnce(E) -> Error {
@@ -41,7 +41,7 @@ pub struct Options {
     /// Additional OCI runtimes, by name.
     pub runtimes: BTreeMap<String, PathBuf>,
     /// The user namespace remapping for containers.
-    pub users: Option<UsersConfig>,
+    pub users: Option<UsernsConfig>,
     /// The CDI specification directories. `None` selects the default directories.
     pub cdi: Option<Vec<PathBuf>>,
     /// The node's engine labels.
@@ -49,19 +49,19 @@ pub struct Options {
     /// The generic resources that services can request.
     pub generic: BTreeMap<String, u64>,
     /// The TCP listener for remote clients.
-    pub remote: Option<Remote>,
+    pub remote: Option<TcpConfig>,
     /// The address of the Prometheus metrics endpoint.
     pub metrics: Option<SocketAddr>,
     /// The addresses that the node uses in a cluster.
-    pub addresses: Said,
+    pub addresses: AddressFlags,
     /// The highest feature level that this node's manager supports.
-    pub level: u32,
+    pub feature_level: u32,
     /// Whether to import the `orca/demo` image.
     pub has_demo: bool,
 }
 
 /// A new binary that is to replace this daemon.
-pub struct Successor {
+pub struct PendingUpgrade {
     /// The path of the new binary.
     pub next: PathBuf,
     /// The path of the running daemon's binary, which the new binary replaces.
@@ -70,7 +70,7 @@ pub struct Successor {
 
 /// Runs the daemon until it is stopped by a signal, a reset or an upgrade. After an upgrade request, returns the binary
 /// to switch to. Containers, published ports and DNS keep working after the daemon exits.
-pub async fn serve(data_dir: PathBuf, run_dir: PathBuf, options: Options) -> Result<Option<Successor>> {
+pub async fn serve(data_dir: PathBuf, run_dir: PathBuf, options: Options) -> Result<Option<PendingUpgrade>> {
     let Options {
         logging,
         registries,
@@ -82,24 +82,24 @@ pub async fn serve(data_dir: PathBuf, run_dir: PathBuf, options: Options) -> Res
         remote,
         metrics,
         addresses,
-        level,
+        feature_level,
         has_demo,
     } = options;
     // From here on, signals trigger a graceful shutdown, even during startup.
-    let mut end = End::new()?;
+    let mut signals = ShutdownSignals::new()?;
     upgrade::reap()?;
-    make_run_dir(&run_dir)?;
+    create_run_dir(&run_dir)?;
     let remote = match remote {
         Some(remote) => Some(remote.bind().await?),
         None => None,
     };
-    let program = own_program()?;
+    let program = executable_path()?;
     let manager_socket = run_dir.join("manager.sock");
     // Adopt existing containers first, because they do not need a manager.
-    let (managers, status, ends) = cluster::ends(&manager_socket, &data_dir);
+    let (managers, status, channels) = cluster::channels(&manager_socket, &data_dir);
     let agent = start_agent(
         (&data_dir, &run_dir),
-        ends,
+        channels,
         &program,
         logging,
         runtimes,
@@ -107,72 +107,79 @@ pub async fn serve(data_dir: PathBuf, run_dir: PathBuf, options: Options) -> Res
         (labels, generic),
     )
     .await?;
-    let given = ForNeighbours::new(agent.containers().clone());
-    let ends = (managers, status);
-    let cluster =
-        Cluster::start(agent.local_id(), &data_dir, manager_socket.clone(), ends, given, (addresses, level)).await?;
+    let peer_images = PeerImageServer::new(agent.containers().clone());
+    let channels = (managers, status);
+    let cluster = ClusterNode::start(
+        agent.local_id(),
+        &data_dir,
+        manager_socket.clone(),
+        channels,
+        peer_images,
+        (addresses, feature_level),
+    )
+    .await?;
     if let Some(address) = metrics {
         Metrics::new(agent.containers().clone(), data_dir.clone(), cluster.clone()).serve(address).await?;
     }
     let (stop, stopped) = watch::channel(());
-    let dispatcher = Server::builder().layer(cluster.of_manager()).add_routes(Routes::default());
+    let dispatcher = Server::builder().layer(cluster.manager_layer()).add_routes(Routes::default());
     let incoming = UnixListenerStream::new(listen(&manager_socket, Access::Root)?);
-    let dispatcher = tokio::spawn(dispatcher.serve_with_incoming_shutdown(incoming, until(stopped.clone())));
+    let dispatcher = tokio::spawn(dispatcher.serve_with_incoming_shutdown(incoming, wait_for_stop(stopped.clone())));
 
     if has_demo {
         let (images, program) = (Arc::clone(agent.containers().images()), program.clone());
         // A full disk must not prevent the node from running its existing containers.
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || demo_image::provide(&images, &program)).await {
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || demo_image::ensure(&images, &program)).await {
             tracing::error!(%error, "failed to import the built-in demo image");
         }
     }
 
     let reset = Arc::new(Notify::new());
     let socket = run_dir.join("orca.sock");
-    let desk = listen(&agent::bypass::beside(&socket), Access::Group)?;
+    let pipe_listener = listen(&agent::exec_fastpath::broker_socket_path(&socket), Access::Group)?;
     let incoming = UnixListenerStream::new(listen(&socket, Access::Group)?);
-    let incoming = incoming.inspect_ok(api::client::widen);
+    let incoming = incoming.inspect_ok(api::client::grow_socket_buffers);
     let node = node_service(&agent, data_dir, Arc::clone(&reset));
-    tokio::spawn(node.desk().serve(desk));
-    let (give_way, mut successors) = mpsc::channel(1);
-    let own = DaemonApi::new(program.clone(), cluster.clone(), give_way);
-    let answers = Routes::new(node.files_server()).add_service(node.networks_server());
+    tokio::spawn(node.pipe_broker().serve(pipe_listener));
+    let (upgrade_tx, mut upgrade_rx) = mpsc::channel(1);
+    let daemon_api = DaemonApi::new(program.clone(), cluster.clone(), upgrade_tx);
+    let proxied_routes = Routes::new(node.files_server()).add_service(node.networks_server());
     let images = ImagesService::new(agent.containers().clone());
-    let answers = answers.add_service(images.clone().into_server());
-    agent.answer_managers(answers.add_service(node.clone().into_server()).add_service(own.server()));
+    let proxied_routes = proxied_routes.add_service(images.clone().into_server());
+    agent.set_tunnel_services(proxied_routes.add_service(node.clone().into_server()).add_service(daemon_api.server()));
     let services = Routes::new(SwarmApi::server(cluster.clone()))
-        .add_service(own.server())
+        .add_service(daemon_api.server())
         .add_service(node.files_server())
         .add_service(node.networks_server())
         .add_service(node.into_server())
         .add_service(images.into_server());
-    let door = cluster.with_manager(services);
-    let commands = server().layer(door.clone()).add_routes(Routes::default());
-    let mut api = tokio::spawn(commands.serve_with_incoming_shutdown(incoming, until(stopped.clone())));
+    let router = cluster.client_layer(services);
+    let commands = server().layer(router.clone()).add_routes(Routes::default());
+    let mut api = tokio::spawn(commands.serve_with_incoming_shutdown(incoming, wait_for_stop(stopped.clone())));
     let mut remote = tokio::spawn(async move {
         match remote {
             Some(remote) => {
-                let serving = server().layer(door).add_routes(Routes::default());
-                serving.serve_with_incoming_shutdown(remote.accept(), until(stopped)).await
+                let serving = server().layer(router).add_routes(Routes::default());
+                serving.serve_with_incoming_shutdown(remote.accept(), wait_for_stop(stopped)).await
             }
             None => {
-                until(stopped).await;
+                wait_for_stop(stopped).await;
                 Ok(())
             }
         }
     });
     tracing::info!(run_dir = %run_dir.display(), "ready");
-    notify::ready();
+    sd_notify::ready();
     let mut successor = None;
     tokio::select! {
-        () = end.wait() => tracing::info!("shutting down; containers keep running"),
+        () = signals.wait() => tracing::info!("shutting down; containers keep running"),
         () = reset.notified() => {
             agent.clean_up();
             tracing::info!("shutting down after a reset");
         }
-        Some(next) = successors.recv() => successor = Some(Successor { next, program }),
-        result = &mut api => return Err(broken(result)),
-        result = &mut remote => return Err(broken(result)),
+        Some(next) = upgrade_rx.recv() => successor = Some(PendingUpgrade { next, program }),
+        result = &mut api => return Err(server_error(result)),
+        result = &mut remote => return Err(server_error(result)),
     }
     // Stop the agent first. It closes its session with the manager, whose open streams would otherwise block the server
     // shutdown.
@@ -187,7 +194,7 @@ pub async fn serve(data_dir: PathBuf, run_dir: PathBuf, options: Options) -> Res
 }
 
 /// Returns the path that this binary was started from. The file at that path may have been replaced since.
-fn own_program() -> Result<PathBuf> {
+fn executable_path() -> Result<PathBuf> {
     let program = std::env::current_exe().map_err(failed("find its own executable"))?;
     let name = program.as_os_str().to_string_lossy();
     // The kernel appends this suffix to the path of a file that was replaced (proc(5)).
@@ -205,21 +212,21 @@ pub(super) fn server() -> Server {
 
 async fn start_agent(
     (data_dir, run_dir): (&Path, &Path),
-    ends: cluster::AgentEnds,
+    channels: cluster::AgentChannels,
     program: &Path,
     logging: Logging,
     runtimes: BTreeMap<String, PathBuf>,
-    (users, cdi, registries): (Option<UsersConfig>, Option<Vec<PathBuf>>, Settings),
+    (users, cdi, registries): (Option<UsernsConfig>, Option<Vec<PathBuf>>, Settings),
     (labels, generic): (BTreeMap<String, String>, BTreeMap<String, u64>),
 ) -> Result<Agent> {
-    let sealed = SealedBinary::of_current().map_err(failed("copy its executable into memory"))?;
+    let sealed = SealedBinary::from_current_exe().map_err(failed("copy its executable into memory"))?;
     let config = AgentConfig {
         data_dir: data_dir.into(),
         run_dir: run_dir.into(),
-        managers: ends.managers,
-        session: ends.status,
+        managers: channels.managers,
+        session: channels.status,
         unpacker: Unpacker::Child(program.into()),
-        programs: Arc::new(OwnPrograms::new(sealed)),
+        programs: Arc::new(SelfExec::new(sealed)),
         bridge_subnet: BRIDGE_SUBNET.parse().map_err(failed("parse the subnet of the default bridge network"))?,
         logging,
         runtimes,
@@ -243,7 +250,7 @@ fn node_service(agent: &Agent, data_dir: PathBuf, shutdown: Arc<Notify>) -> Node
     })
 }
 
-fn broken(result: Result<Result<(), tonic::transport::Error>, tokio::task::JoinError>) -> Error {
+fn server_error(result: Result<Result<(), tonic::transport::Error>, tokio::task::JoinError>) -> Error {
     let reason = match result {
         Ok(Ok(())) => "the server exited".to_owned(),
         Ok(Err(error)) => error.to_string(),
@@ -254,7 +261,7 @@ fn broken(result: Result<Result<(), tonic::transport::Error>, tokio::task::JoinE
 
 /// Creates the run directory. Other users may traverse it to reach the socket, and each file in it has its own
 /// permissions.
-fn make_run_dir(path: &Path) -> Result<()> {
+fn create_run_dir(path: &Path) -> Result<()> {
     std::fs::DirBuilder::new().recursive(true).mode(0o711).create(path).map_err(|source| Error::File {
         action: "create",
         path: path.into(),
@@ -262,18 +269,18 @@ fn make_run_dir(path: &Path) -> Result<()> {
     })
 }
 
-async fn until(mut stopped: watch::Receiver<()>) {
+async fn wait_for_stop(mut stopped: watch::Receiver<()>) {
     // The sender never sends a value. Dropping it is the stop signal.
     while stopped.changed().await.is_ok() {}
 }
 
 /// The signals that shut down the daemon.
-struct End {
+struct ShutdownSignals {
     terminate: tokio::signal::unix::Signal,
     interrupt: tokio::signal::unix::Signal,
 }
 
-impl End {
+impl ShutdownSignals {
     fn new() -> Result<Self> {
         let error = |source| Error::Terminal { action: "watch for signals", source };
         Ok(Self {

@@ -23,17 +23,17 @@ pub enum Access {
 /// Creates a listening socket at `path` with the given access permissions.
 pub fn listen(path: &Path, access: Access) -> Result<UnixListener> {
     let error = |source| Error::File { action: "listen on", path: path.into(), source };
-    let draft = path.with_extension("new");
-    let _ = std::fs::remove_file(&draft);
-    let listener = UnixListener::bind(&draft).map_err(error)?;
+    let temp_path = path.with_extension("new");
+    let _ = std::fs::remove_file(&temp_path);
+    let listener = UnixListener::bind(&temp_path).map_err(error)?;
     let mode = if access == Access::Group { 0o660 } else { 0o600 };
-    std::fs::set_permissions(&draft, std::fs::Permissions::from_mode(mode)).map_err(error)?;
+    std::fs::set_permissions(&temp_path, std::fs::Permissions::from_mode(mode)).map_err(error)?;
     if access == Access::Group
         && let Some(gid) = std::fs::read_to_string("/etc/group").ok().and_then(|text| group_id(&text))
     {
-        std::os::unix::fs::chown(&draft, None, Some(gid)).map_err(error)?;
+        std::os::unix::fs::chown(&temp_path, None, Some(gid)).map_err(error)?;
     }
-    std::fs::rename(&draft, path).map_err(error)?;
+    std::fs::rename(&temp_path, path).map_err(error)?;
     Ok(listener)
 }
 
@@ -50,13 +50,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_group_is_found() {
+    fn finds_gid_of_orca_group() {
         assert_eq!(group_id("root:x:0:\norca:x:998:ann,bob\n"), Some(998));
         assert_eq!(group_id("root:x:0:\norcas:x:1:\n"), None);
     }
 
     #[tokio::test]
-    async fn a_stale_socket_is_replaced() {
+    async fn stale_socket_is_replaced() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("a.sock");
         drop(listen(&path, Access::Root).unwrap());

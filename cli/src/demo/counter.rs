@@ -28,14 +28,14 @@ impl Counter {
 
     /// Increments and returns the count. The file is replaced atomically, so a kill leaves either the old or the new
     /// count.
-    fn next(&self) -> Result<u64> {
+    fn increment(&self) -> Result<u64> {
         let mut count = self.count.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         let next = *count + 1;
-        let draft = self.file.with_extension("new");
-        let mut file = std::fs::File::create(&draft)?;
+        let temp_path = self.file.with_extension("new");
+        let mut file = std::fs::File::create(&temp_path)?;
         writeln!(file, "{next}")?;
         file.sync_all()?;
-        std::fs::rename(&draft, &self.file)?;
+        std::fs::rename(&temp_path, &self.file)?;
         *count = next;
         Ok(next)
     }
@@ -46,7 +46,7 @@ pub fn serve(address: SocketAddr, file: &Path) -> Result<()> {
     let counter = Counter::open(file)?;
     http::serve(address, move |request: Request| match request.path.as_str() {
         "/health" => Response::text("ok\n".into()),
-        "/" => match counter.next() {
+        "/" => match counter.increment() {
             Ok(count) => Response::text(format!("{count}\n")),
             Err(error) => Response { status: 503, ..Response::text(format!("cannot save the count: {error}\n")) },
         },
@@ -59,11 +59,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_count_outlives_the_program() {
+    fn count_persists_across_restarts() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("count");
-        assert_eq!(Counter::open(&file).unwrap().next().unwrap(), 1);
-        assert_eq!(Counter::open(&file).unwrap().next().unwrap(), 2);
+        assert_eq!(Counter::open(&file).unwrap().increment().unwrap(), 1);
+        assert_eq!(Counter::open(&file).unwrap().increment().unwrap(), 2);
         std::fs::write(&file, "x").unwrap();
         assert!(Counter::open(&file).is_err());
     }

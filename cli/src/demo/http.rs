@@ -13,7 +13,7 @@ const SIZE_MAX: u64 = 64 * 1024;
 /// The maximum number of concurrent connections.
 const CONNECTIONS_MAX: usize = 128;
 /// The timeout for one read or write.
-const PATIENCE: Duration = Duration::from_secs(5);
+const IO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The parts of an HTTP request that the demo programs use.
 #[derive(Debug, PartialEq, Eq)]
@@ -61,16 +61,16 @@ pub fn serve(address: SocketAddr, handler: impl Fn(Request) -> Response + Send +
         let (handler, open) = (Arc::clone(&handler), Arc::clone(&open));
         std::thread::spawn(move || {
             // An early disconnect affects only that client.
-            let _ = answer(connection, &*handler);
+            let _ = handle_connection(connection, &*handler);
             open.fetch_sub(1, Ordering::Relaxed);
         });
     }
     Ok(())
 }
 
-fn answer(mut connection: TcpStream, handler: &dyn Fn(Request) -> Response) -> Result<()> {
-    connection.set_read_timeout(Some(PATIENCE))?;
-    connection.set_write_timeout(Some(PATIENCE))?;
+fn handle_connection(mut connection: TcpStream, handler: &dyn Fn(Request) -> Response) -> Result<()> {
+    connection.set_read_timeout(Some(IO_TIMEOUT))?;
+    connection.set_write_timeout(Some(IO_TIMEOUT))?;
     let peer = connection.peer_addr()?;
     let request = read_request(BufReader::new((&connection).take(SIZE_MAX)), peer)?;
     let Response { status, content_type, body } = handler(request);
@@ -113,13 +113,13 @@ pub fn get(url: &str) -> Result<(u16, String)> {
         None => (authority, 80),
     };
     let address = SocketAddr::new(resolve::resolve(host)?, port);
-    let mut connection = TcpStream::connect_timeout(&address, PATIENCE)?;
-    connection.set_read_timeout(Some(PATIENCE))?;
-    connection.set_write_timeout(Some(PATIENCE))?;
+    let mut connection = TcpStream::connect_timeout(&address, IO_TIMEOUT)?;
+    connection.set_read_timeout(Some(IO_TIMEOUT))?;
+    connection.set_write_timeout(Some(IO_TIMEOUT))?;
     write!(connection, "GET /{path} HTTP/1.1\r\nHost: {authority}\r\nConnection: close\r\n\r\n")?;
-    let mut answer = Vec::new();
-    connection.take(SIZE_MAX).read_to_end(&mut answer)?;
-    parse_response(&String::from_utf8_lossy(&answer)).ok_or_else(|| invalid("malformed response"))
+    let mut response = Vec::new();
+    connection.take(SIZE_MAX).read_to_end(&mut response)?;
+    parse_response(&String::from_utf8_lossy(&response)).ok_or_else(|| invalid("malformed response"))
 }
 
 fn parse_response(text: &str) -> Option<(u16, String)> {
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn requests() {
+    fn parses_requests() {
         let request = read("GET /a?b=c HTTP/1.1\r\nAccept: text/html,*/*\r\n\r\n").unwrap();
         assert_eq!((request.path.as_str(), request.wants_html), ("/a", true));
         assert!(read("GET").is_none());
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn responses() {
+    fn parses_responses() {
         assert_eq!(parse_response("HTTP/1.1 200 OK\r\nA: b\r\n\r\nhi"), Some((200, "hi".into())));
         assert_eq!(parse_response("nonsense"), None);
     }

@@ -81,7 +81,7 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
             return ExitCode::from(if error.use_stderr() { 2 } else { 0 });
         }
     };
-    end_on_sigterm();
+    exit_on_signal();
     let result = match demo.mode {
         Mode::Whoami { port, counter } => whoami::serve(listen(port), counter),
         Mode::Counter { port, file } => counter::serve(listen(port), &file),
@@ -104,13 +104,13 @@ fn listen(port: u16) -> SocketAddr {
 
 /// Installs handlers that exit on SIGTERM and SIGINT. PID 1 of a PID namespace ignores signals for which it has no
 /// handler (pid_namespaces(7)).
-fn end_on_sigterm() {
-    extern "C" fn end(_signal: libc::c_int) {
+fn exit_on_signal() {
+    extern "C" fn handler(_signal: libc::c_int) {
         // SAFETY: _exit(2) is async-signal-safe.
         unsafe { libc::_exit(0) }
     }
     for signal in [libc::SIGTERM, libc::SIGINT] {
         // SAFETY: the handler has the signature that signal(2) requires, and only calls _exit(2).
-        unsafe { libc::signal(signal, end as *const () as libc::sighandler_t) };
+        unsafe { libc::signal(signal, handler as *const () as libc::sighandler_t) };
     }
 }

@@ -8,9 +8,9 @@ use std::time::Duration;
 use net::plan::Family;
 
 /// The timeout for one DNS query.
-const PATIENCE: Duration = Duration::from_secs(2);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of queries per lookup.
-const TRIES: usize = 3;
+const MAX_ATTEMPTS: usize = 3;
 
 /// Returns the first IPv4 address of `host`, or `host` itself if it is an IP address.
 pub fn resolve(host: &str) -> Result<IpAddr> {
@@ -23,8 +23,8 @@ pub fn resolve(host: &str) -> Result<IpAddr> {
     let server = name_server()?;
     let none = || Error::new(ErrorKind::NotFound, format!("no address for {host}"));
     let mut last = none();
-    for _ in 0..TRIES {
-        match net::probe::resolve(server, host, Family::V4, PATIENCE) {
+    for _ in 0..MAX_ATTEMPTS {
+        match net::probe::resolve(server, host, Family::V4, QUERY_TIMEOUT) {
             Ok(found) => return found.first().copied().ok_or_else(none),
             Err(error) => last = error,
         }

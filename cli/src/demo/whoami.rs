@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use super::http::{self, Request, Response};
 
 /// Returns the fields shown on the page, in order.
-fn facts(request: &Request, counter: Option<&str>) -> Vec<(&'static str, String)> {
+fn page_fields(request: &Request, counter: Option<&str>) -> Vec<(&'static str, String)> {
     let variable = |name: &str| std::env::var(name).unwrap_or_else(|_| "unknown".into());
-    let mut facts = vec![
+    let mut fields = vec![
         ("task", variable("TASK")),
         ("node", variable("NODE")),
         ("container", variable("HOSTNAME")),
@@ -20,9 +20,9 @@ fn facts(request: &Request, counter: Option<&str>) -> Vec<(&'static str, String)
             Ok((status, _)) => format!("{url} returned status {status}"),
             Err(error) => error.to_string(),
         };
-        facts.push(("visits", visits));
+        fields.push(("visits", visits));
     }
-    facts
+    fields
 }
 
 /// Serves the page over HTTP.
@@ -30,20 +30,20 @@ pub fn serve(address: SocketAddr, counter: Option<String>) -> Result<()> {
     http::serve(address, move |request| match request.path.as_str() {
         "/health" => Response::text("ok\n".into()),
         "/" => {
-            let facts = facts(&request, counter.as_deref());
-            if request.wants_html { html(&facts) } else { text(&facts) }
+            let fields = page_fields(&request, counter.as_deref());
+            if request.wants_html { html(&fields) } else { text(&fields) }
         }
         _ => Response::not_found(),
     })
 }
 
-fn text(facts: &[(&str, String)]) -> Response {
-    Response::text(facts.iter().map(|(name, value)| format!("{name} {value}\n")).collect())
+fn text(fields: &[(&str, String)]) -> Response {
+    Response::text(fields.iter().map(|(name, value)| format!("{name} {value}\n")).collect())
 }
 
-fn html(facts: &[(&str, String)]) -> Response {
+fn html(fields: &[(&str, String)]) -> Response {
     let row = |(name, value): &(&str, String)| format!("<tr><th>{name}</th><td>{}</td></tr>", escape(value));
-    let rows: String = facts.iter().map(row).collect();
+    let rows: String = fields.iter().map(row).collect();
     let body = format!(
         "<!doctype html><html lang=en><meta charset=utf-8><title>Orca</title><style>body{{font:16px/1.6 system-ui;max-width:32rem;margin:4rem auto;color:#123}}th{{text-align:left;padding-right:2rem;font-weight:600}}</style><h1>Orca is running.</h1><table>{rows}</table><p>Reload to reach another task.</p></html>\n"
     );

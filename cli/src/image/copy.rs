@@ -7,25 +7,25 @@ use std::sync::Arc;
 use ::image::layout::Layout;
 use ::image::manifest::Platform;
 use ::image::reference::CLUSTER_DOMAIN;
-use ::image::registry::{End, Registries, Way};
+use ::image::registry::{CopyEndpoint, Registries, TunnelDialer};
 use ::image::{Digest, Reference};
-use api::carried::{self, PIECES};
 use api::node::InspectImageRequest;
+use api::tunnel::{self, QUEUED_CHUNKS};
 use clap::Args;
 use futures::FutureExt;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::location::Location;
-use crate::client::{Client, Host};
+use super::transport::Location;
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
-use crate::manifest::{Trust, place};
+use crate::manifest::{InsecureArgs, parse_with_credentials};
 use crate::node;
 use crate::output::format;
 use crate::registry::{self, push_image};
 
 /// The write buffer size for archives, in bytes.
-const CHUNK: usize = 256 << 10;
+const WRITE_BUFFER_BYTES: usize = 256 << 10;
 
 /// The text printed at the end of `orca image copy --help`.
 pub const COPY_EXAMPLES: &str = "\
@@ -42,7 +42,7 @@ node:WORKER/sha256:ID.";
 #[derive(Debug, Args)]
 pub struct CopyArgs {
     #[command(flatten)]
-    trust: Trust,
+    trust: InsecureArgs,
     /// Copy all platforms or fail (the default if the target can store multiple platforms)
     #[arg(short, long, conflicts_with = "platform")]
     all: bool,
@@ -57,9 +57,9 @@ pub struct CopyArgs {
 }
 
 /// Copies an image between two locations. Temporary data is removed when the command exits, even if it is interrupted.
-pub async fn copy(host: &Host, args: CopyArgs) -> Result<()> {
+pub async fn copy(host: &DaemonTarget, args: CopyArgs) -> Result<()> {
     let (from, to) = (Location::parse(&args.source)?, Location::parse(&args.target)?);
-    if to.has_one_platform() && args.all {
+    if to.is_single_platform() && args.all {
         return Err(Error::Unsupported {
             what: format!("--all with the target {}", args.target),
             instead: "this target stores only one platform; select it with --platform".into(),
@@ -68,16 +68,16 @@ pub async fn copy(host: &Host, args: CopyArgs) -> Result<()> {
     let wanted = args.platform.as_deref().map(str::parse::<Platform>).transpose().map_err(failed)?;
     let work = async {
         let (source, target) = (source(host, &from).await?, target(host, &to).await?);
-        let platform = wanted.or_else(|| to.has_one_platform().then(Platform::host));
+        let platform = wanted.or_else(|| to.is_single_platform().then(Platform::host));
         let names: Vec<&Reference> = [&from, &to].into_iter().filter_map(Location::name).collect();
         let copied = args.trust.registries(&names).copy(&source, &target, platform.as_ref()).await?;
         match (target, &to) {
-            (End::Layout(layout, _), Location::Archive { path, docker, .. }) => {
+            (CopyEndpoint::Layout(layout, _), Location::Archive { path, docker, .. }) => {
                 let (path, docker) = (path.clone(), *docker);
-                on_disk(move || write_file(&layout, docker, &path)).await?;
+                run_blocking(move || write_file(&layout, docker, &path)).await?;
             }
             // The connected manager now has the image. Replicate it to the other managers.
-            (_, Location::Managers(name)) => {
+            (_, Location::ClusterRegistry(name)) => {
                 push_image(&mut Client::connect(host).await?, &name.to_string(), false).await?;
             }
             _ => {}
@@ -97,15 +97,15 @@ fn failed(error: ::image::Error) -> Error {
 }
 
 /// Runs blocking disk I/O on the blocking thread pool.
-async fn on_disk<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     tokio::task::spawn_blocking(work).await.map_err(|_| Error::Registry("the copy was interrupted".into()))?
 }
 
-async fn source(host: &Host, from: &Location) -> Result<End> {
+async fn source(host: &DaemonTarget, from: &Location) -> Result<CopyEndpoint> {
     let (layout, label) = match from {
-        Location::Registry(name) => return Ok(End::Registry(place(&name.to_string())?)),
-        Location::Node { .. } | Location::Managers(_) => {
-            let (mut client, image) = on_node(Client::connect(host).await?, from).await?;
+        Location::Registry(name) => return Ok(CopyEndpoint::Registry(parse_with_credentials(&name.to_string())?)),
+        Location::Node { .. } | Location::ClusterRegistry(_) => {
+            let (mut client, image) = node_client(Client::connect(host).await?, from).await?;
             let found = client.node.inspect_image(InspectImageRequest { image: image.clone() }).await?.into_inner();
             let digest: Digest = found.digest.parse().map_err(|_| Error::Unsupported {
                 what: "copying from a node that runs an older release".into(),
@@ -114,11 +114,11 @@ async fn source(host: &Host, from: &Location) -> Result<End> {
             // An untagged image is requested by its digest alone.
             let name = found.references.first().map_or("unnamed", String::as_str);
             let name: Reference = name.parse().map_err(failed)?;
-            let (way, name) = (way(&client), name.at_digest(digest));
+            let (dialer, name) = (registry_dialer(&client), name.at_digest(digest));
             if matches!(from, Location::Node { node: Some(_), .. }) {
-                return pinned_source(way, &image, name).await;
+                return pinned_source(dialer, &image, name).await;
             }
-            return Ok(End::Node(way, name));
+            return Ok(CopyEndpoint::Node(dialer, name));
         }
         Location::Layout(dir, label) => (Layout::open(dir).map_err(failed)?, label.clone()),
         Location::Archive { path, label, .. } => {
@@ -127,25 +127,28 @@ async fn source(host: &Host, from: &Location) -> Result<End> {
                 path: path.clone(),
                 source,
             })?;
-            (on_disk(move || Layout::of_archive(file, &std::env::temp_dir()).map_err(failed)).await?, label.clone())
+            (
+                run_blocking(move || Layout::from_archive(file, &std::env::temp_dir()).map_err(failed)).await?,
+                label.clone(),
+            )
         }
     };
-    Ok(End::Layout(Arc::new(layout), label))
+    Ok(CopyEndpoint::Layout(Arc::new(layout), label))
 }
 
 /// Returns the source for the image `wanted` on another node, which the node resolved to `reported`. If `wanted` is a
 /// digest or an ID, verifies that the node did not substitute another image.
-async fn pinned_source(way: Way, wanted: &str, reported: Reference) -> Result<End> {
-    let Some(hex) = pinned_hex(wanted) else { return Ok(End::Node(way, reported)) };
+async fn pinned_source(dialer: TunnelDialer, wanted: &str, reported: Reference) -> Result<CopyEndpoint> {
+    let Some(hex) = pinned_hex(wanted) else { return Ok(CopyEndpoint::Node(dialer, reported)) };
     let matches = |digest: &Digest| digest.hex().starts_with(hex);
     if reported.digest().is_some_and(matches)
-        || registry::direct(Vec::new()).image_id(&way, &reported).await?.as_ref().is_some_and(matches)
+        || registry::direct_client(Vec::new()).image_id(&dialer, &reported).await?.as_ref().is_some_and(matches)
     {
-        return Ok(End::Node(way, reported));
+        return Ok(CopyEndpoint::Node(dialer, reported));
     }
     match Digest::from_hex(hex) {
         // For the digest of an index, a node reports its own platform's manifest. The copy verifies the index.
-        Ok(digest) if wanted.contains('@') => Ok(End::Node(way, reported.at_digest(digest))),
+        Ok(digest) if wanted.contains('@') => Ok(CopyEndpoint::Node(dialer, reported.at_digest(digest))),
         _ => Err(Error::Registry(format!("the node returned a different image for {wanted}; nothing was copied"))),
     }
 }
@@ -157,60 +160,65 @@ fn pinned_hex(image: &str) -> Option<&str> {
     hex.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')).then_some(hex)
 }
 
-async fn target(host: &Host, to: &Location) -> Result<End> {
+async fn target(host: &DaemonTarget, to: &Location) -> Result<CopyEndpoint> {
     let (layout, label) = match to {
-        Location::Registry(name) => return Ok(End::Registry(place(&name.to_string())?)),
-        Location::Node { .. } | Location::Managers(_) => {
-            let (client, image) = on_node(Client::connect_or_start(host).await?, to).await?;
+        Location::Registry(name) => return Ok(CopyEndpoint::Registry(parse_with_credentials(&name.to_string())?)),
+        Location::Node { .. } | Location::ClusterRegistry(_) => {
+            let (client, image) = node_client(Client::connect_or_start(host).await?, to).await?;
             let name: Reference = image.parse().map_err(failed)?;
             if name.digest().is_some() {
                 return Err(Error::Registry(format!("{image} has a digest, but a tag is required here")));
             }
-            return Ok(End::Node(way(&client), name.with_default_tag()));
+            return Ok(CopyEndpoint::Node(registry_dialer(&client), name.with_default_tag()));
         }
         Location::Layout(dir, label) => (Layout::create(dir), label.clone()),
         Location::Archive { path, label, .. } => {
             // Stage the blobs next to the archive, because that filesystem is expected to have enough space.
             let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-            (Layout::passing(dir), label.clone())
+            (Layout::temporary(dir), label.clone())
         }
     };
-    Ok(End::Layout(Arc::new(layout.map_err(failed)?), label))
+    Ok(CopyEndpoint::Layout(Arc::new(layout.map_err(failed)?), label))
 }
 
 /// Returns a client for the node that holds or will receive the image, and the image's name on that node.
-async fn on_node(mut client: Client, location: &Location) -> Result<(Client, String)> {
+async fn node_client(mut client: Client, location: &Location) -> Result<(Client, String)> {
     match location {
-        Location::Node { node: Some(node), image } => Ok((node::reach(&mut client, node).await?.0, image.clone())),
+        Location::Node { node: Some(node), image } => Ok((node::connect_to(&mut client, node).await?.0, image.clone())),
         Location::Node { node: None, image } => Ok((client, image.clone())),
         // Resolving `self` fails on a worker, because only managers can list nodes. Every manager has all images of the
         // cluster registry.
         location => {
             let name = location.name().map(ToString::to_string).unwrap_or_default();
-            Ok((node::reach(&mut client, "self").await?.0, name))
+            Ok((node::connect_to(&mut client, "self").await?.0, name))
         }
     }
 }
 
 /// Configures `registries` to reach the cluster registry through the connected manager, if any of `names` refers to
 /// that registry.
-pub async fn with_managers(host: &Host, registries: Registries, names: &[&Reference]) -> Result<Registries> {
+pub async fn with_cluster_registry(
+    host: &DaemonTarget,
+    registries: Registries,
+    names: &[&Reference],
+) -> Result<Registries> {
     let Some(name) = names.iter().find(|name| name.domain() == CLUSTER_DOMAIN) else { return Ok(registries) };
-    let (client, _) = on_node(Client::connect(host).await?, &Location::Managers(Reference::clone(name))).await?;
-    Ok(registries.with_cluster(way(&client)))
+    let (client, _) =
+        node_client(Client::connect(host).await?, &Location::ClusterRegistry(Reference::clone(name))).await?;
+    Ok(registries.with_cluster(registry_dialer(&client)))
 }
 
 /// Returns a dialer for connections on which a node serves the registry API, for both pulling and pushing.
-pub fn way(client: &Client) -> Way {
+pub fn registry_dialer(client: &Client) -> TunnelDialer {
     let images = client.images.clone();
     Arc::new(move || {
         let mut images = images.clone();
         async move {
-            let (outgoing, pieces) = mpsc::channel(PIECES);
-            let incoming = images.distribute(ReceiverStream::new(pieces)).await;
+            let (outgoing, chunks) = mpsc::channel(QUEUED_CHUNKS);
+            let incoming = images.registry_tunnel(ReceiverStream::new(chunks)).await;
             let incoming = incoming.map_err(|status| io::Error::other(status.message().to_owned()))?.into_inner();
-            let (stream, moved) = carried::carry(incoming, outgoing, |piece| piece);
-            tokio::spawn(moved);
+            let (stream, pump) = tunnel::tunnel(incoming, outgoing, |chunk| chunk);
+            tokio::spawn(pump);
             Ok(stream)
         }
         .boxed()
@@ -225,7 +233,7 @@ fn write_file(layout: &Layout, docker: bool, path: &Path) -> Result<()> {
         let mut options = std::fs::File::options();
         let options = std::os::unix::fs::OpenOptionsExt::mode(options.write(true).create_new(true), 0o600);
         let file = options.open(&staged).map_err(failure)?;
-        layout.pack(docker, BufWriter::with_capacity(CHUNK, &file)).map_err(failed)?;
+        layout.pack(docker, BufWriter::with_capacity(WRITE_BUFFER_BYTES, &file)).map_err(failed)?;
         file.sync_all().and_then(|()| std::fs::rename(&staged, path)).map_err(failure)
     };
     write().inspect_err(|_| drop(std::fs::remove_file(&staged)))

@@ -5,7 +5,7 @@ use clap::Args;
 use model::Timestamp;
 use serde_json::{Value as Json, json};
 
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::error::Result;
 use crate::output::format::{self, Format, Listing};
@@ -15,7 +15,7 @@ use template::Value;
 /// The maximum number of characters in the CREATED BY column, unless `--no-trunc` is given.
 const CREATED_BY_MAX: usize = 45;
 /// The start of the year 2000. Earlier creation times are placeholders, not real build times.
-const EPOCH: Timestamp = Timestamp(946_684_800 * 1_000_000_000);
+const EARLIEST_REAL_TIME: Timestamp = Timestamp(946_684_800 * 1_000_000_000);
 
 /// Arguments of `orca history`.
 #[derive(Debug, Args)]
@@ -46,7 +46,7 @@ const LISTING: Listing<'_> = Listing {
 };
 
 /// Shows the history of an image, newest step first.
-pub async fn history(host: &Host, args: HistoryArgs) -> Result<()> {
+pub async fn history(host: &DaemonTarget, args: HistoryArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let request = HistoryRequest { image: args.image.clone(), platform: args.platform.clone() };
     let steps = client.images.history(request).await?.into_inner().steps;
@@ -81,7 +81,7 @@ impl HistoryArgs {
         let since = match self.human {
             false => created.to_rfc3339(),
             // Reproducible builds give every step the same fixed timestamp.
-            true if created <= EPOCH => "N/A".into(),
+            true if created <= EARLIEST_REAL_TIME => "N/A".into(),
             true => human::ago(created, now),
         };
         json!({

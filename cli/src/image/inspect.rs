@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use ::image::Reference;
 use ::image::manifest::{ImageConfig, Manifest, Platform};
-use ::image::registry::{Insecure, Place};
+use ::image::registry::{InsecureRegistry, RemoteRef};
 use api::node::{Image, InspectImageRequest};
 use clap::Args;
 use model::Timestamp;
 use serde_json::{Map, Value as Json, json};
 
-use super::copy::with_managers;
-use crate::client::{Client, Host};
+use super::copy::with_cluster_registry;
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::{inspect, registry};
 
@@ -36,31 +36,31 @@ pub struct InspectArgs {
 }
 
 /// Prints a JSON array with one object per image.
-pub async fn inspect(host: &Host, args: InspectArgs) -> Result<()> {
+pub async fn inspect(host: &DaemonTarget, args: InspectArgs) -> Result<()> {
     if args.remote {
         let platform = args.platform.unwrap_or_else(Platform::host);
-        return inspect::each(args.format.as_deref(), &args.images, async |name| {
-            remote(host, name, &platform, args.insecure).await
+        return inspect::print_all(args.format.as_deref(), &args.images, async |name| {
+            inspect_remote(host, name, &platform, args.insecure).await
         })
         .await;
     }
     let mut client = Client::connect(host).await?;
-    inspect::each(args.format.as_deref(), &args.images, async |name| {
+    inspect::print_all(args.format.as_deref(), &args.images, async |name| {
         let image = find(&mut client, name).await?;
-        check(&image, name, args.platform.as_ref())?;
+        check_platform(&image, name, args.platform.as_ref())?;
         Ok(image)
     })
     .await
 }
 
 /// Verifies that a local image, which has a single platform, matches the requested platform.
-fn check(image: &Json, name: &str, wanted: Option<&Platform>) -> Result<()> {
+fn check_platform(image: &Json, name: &str, wanted: Option<&Platform>) -> Result<()> {
     let Some(wanted) = wanted else { return Ok(()) };
     let part = |key: &str| image.get(key).and_then(Json::as_str).unwrap_or_default();
     let variant = wanted.variant.as_deref().unwrap_or_default();
-    let fits = (part("Os"), part("Architecture")) == (wanted.os.as_str(), wanted.architecture.as_str())
+    let is_match = (part("Os"), part("Architecture")) == (wanted.os.as_str(), wanted.architecture.as_str())
         && (variant.is_empty() || variant == part("Variant"));
-    if fits {
+    if is_match {
         return Ok(());
     }
     let has = format!("{}/{}", part("Os"), part("Architecture"));
@@ -74,13 +74,13 @@ pub async fn find(client: &mut Client, name: &str) -> Result<Json> {
 }
 
 /// Returns Docker's inspect object for an image in a registry. The size is that of the compressed layers.
-async fn remote(host: &Host, name: &str, platform: &Platform, insecure: bool) -> Result<Json> {
+async fn inspect_remote(host: &DaemonTarget, name: &str, platform: &Platform, insecure: bool) -> Result<Json> {
     let invalid = |error: ::image::Error| Error::Registry(error.to_string());
     let reference = name.parse::<Reference>().map_err(invalid)?.with_default_tag();
-    let place = Place { credentials: registry::logged_in(&reference)?, reference: reference.clone() };
-    let insecure = insecure.then(|| Insecure::Host(reference.domain().to_ascii_lowercase()));
-    let registries = registry::direct(insecure.into_iter().collect());
-    let found = with_managers(host, registries, &[&reference]).await?.remote_image(&place, platform).await?;
+    let place = RemoteRef { credentials: registry::lookup_credentials(&reference)?, reference: reference.clone() };
+    let insecure = insecure.then(|| InsecureRegistry::Host(reference.domain().to_ascii_lowercase()));
+    let registries = registry::direct_client(insecure.into_iter().collect());
+    let found = with_cluster_registry(host, registries, &[&reference]).await?.remote_image(&place, platform).await?;
     let manifest = Manifest::parse(name, &found.manifest.bytes).map_err(invalid)?;
     let config = ImageConfig::parse(name, &found.config).map_err(invalid)?;
     let created = config.created.as_deref().and_then(::image::parse_utc).unwrap_or_default();
@@ -103,8 +103,8 @@ fn describe(image: &Image) -> Json {
     let document: Json = serde_json::from_str(&image.config_json).unwrap_or_default();
     let text = |key: &str| document.get(key).and_then(Json::as_str).unwrap_or_default();
     let last = document.get("history").and_then(Json::as_array).and_then(|history| history.last());
-    let of_history = last.and_then(|last| last.get("comment")).and_then(Json::as_str).unwrap_or_default();
-    let comment = if text("comment").is_empty() { of_history } else { text("comment") };
+    let history_comment = last.and_then(|last| last.get("comment")).and_then(Json::as_str).unwrap_or_default();
+    let comment = if text("comment").is_empty() { history_comment } else { text("comment") };
     let mut object = Map::new();
     let mut set = |name: &str, value: Json| {
         object.insert(name.to_owned(), value);
@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_dockers_in_its_order() {
+    fn keys_and_order_match_docker() {
         let config = r#"{"author":"me","variant":"v8","config":{"Cmd":["sh"]},"history":[{"comment":"imported"}]}"#;
         let image = Image { id: "sha256:a".into(), config_json: config.into(), ..Default::default() };
         let object = describe(&image);

@@ -7,12 +7,12 @@ use clap::{Args, Subcommand};
 use model::Timestamp;
 use serde_json::{Value as Json, json};
 
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::docker_config::listing_format;
 use crate::error::{Error, Result};
 use crate::filter::{Filters, glob};
-use crate::management::ImageVerb;
+use crate::groups::ImageCommand;
 use crate::output::format::{self, Format, Listing};
 use crate::output::human;
 use template::Value;
@@ -53,14 +53,14 @@ struct Row<'a> {
 }
 
 /// Lists images, with one row per name.
-pub async fn list(host: &Host, args: ListArgs) -> Result<()> {
+pub async fn list(host: &DaemonTarget, args: ListArgs) -> Result<()> {
     let filters = Filters::parse(&args.filter, KEYS)?;
     let format = listing_format(args.format, args.quiet, |config| &config.images_format)?;
     let now = clock::now();
     let mut client = Client::connect(host).await?;
     let is_pattern = args.reference.as_deref().is_some_and(|text| text.contains(['*', '?', '[']));
     let (reference, pattern) = if is_pattern { (None, args.reference) } else { (args.reference, None) };
-    let verb = reference.clone().filter(|word| ImageVerb::has_subcommand(word));
+    let subcommand = reference.clone().filter(|name| ImageCommand::has_subcommand(name));
     let request = ListImagesRequest { all: true, reference };
     let mut images = client.node.list_images(request).await?.into_inner().images;
     images.sort_by_key(|image| std::cmp::Reverse(image.created_at));
@@ -68,13 +68,13 @@ pub async fn list(host: &Host, args: ListArgs) -> Result<()> {
     // Split rows by digest only if digests are shown, because one tag can have several digests.
     let with_digests = args.digests || format.mentions(".Digest");
     let mut rows: Vec<Row<'_>> = images.iter().flat_map(|image| rows(image, with_digests)).collect();
-    rows.retain(|row| fits_name(row, pattern.as_deref(), &filters));
-    if let Some(verb) = verb.filter(|_| rows.is_empty()) {
-        eprintln!("No images found matching {verb:?}: did you mean \"orca image {verb}\"?");
+    rows.retain(|row| matches_name(row, pattern.as_deref(), &filters));
+    if let Some(subcommand) = subcommand.filter(|_| rows.is_empty()) {
+        eprintln!("No images found matching {subcommand:?}: did you mean \"orca image {subcommand}\"?");
     }
     let values: Vec<Value> = rows.iter().map(|row| Value::from(&describe(row, now, args.no_trunc))).collect();
     if args.quiet && format == Format::Table {
-        let mut ids: Vec<String> = rows.iter().map(|row| short(&row.image.id, args.no_trunc)).collect();
+        let mut ids: Vec<String> = rows.iter().map(|row| display_id(&row.image.id, args.no_trunc)).collect();
         ids.dedup();
         return format::write(&ids.into_iter().map(|id| id + "\n").collect::<String>());
     }
@@ -88,43 +88,44 @@ pub async fn list(host: &Host, args: ListArgs) -> Result<()> {
 
 /// Applies the filters that do not depend on image names.
 fn select(images: Vec<Image>, filters: &Filters, now: Timestamp) -> Result<Vec<Image>> {
-    let dangling = filters.switch("dangling")?;
+    let dangling = filters.bool_value("dangling")?;
     let until = filters.values("until").map(|text| {
-        let refuse = |reason| Error::Flag { flag: "--filter", value: format!("until={text}"), reason };
-        clock::parse(text, now).map(|at| at.0).map_err(refuse)
+        let invalid = |reason| Error::Flag { flag: "--filter", value: format!("until={text}"), reason };
+        clock::parse(text, now).map(|at| at.0).map_err(invalid)
     });
     // If several times are given, all of them apply.
-    let before = filters.values("before").map(|name| moment(&images, name)).chain(until).collect::<Result<Vec<_>>>()?;
-    let since = filters.values("since").map(|name| moment(&images, name)).collect::<Result<Vec<_>>>()?;
-    let fits = |image: &Image| {
+    let before =
+        filters.values("before").map(|name| reference_time(&images, name)).chain(until).collect::<Result<Vec<_>>>()?;
+    let since = filters.values("since").map(|name| reference_time(&images, name)).collect::<Result<Vec<_>>>()?;
+    let is_match = |image: &Image| {
         let is_named = !image.references.is_empty();
         // An image that is known only by digest matches both `dangling=true` and `dangling=false`.
         dangling.is_none_or(|wanted| if wanted { !is_named } else { is_named || !image.digests.is_empty() })
-            && before.iter().all(|moment| image.created_at < *moment)
-            && since.iter().all(|moment| image.created_at > *moment)
-            && filters.fits_labels(&labels(image))
+            && before.iter().all(|time| image.created_at < *time)
+            && since.iter().all(|time| image.created_at > *time)
+            && filters.matches_labels(&labels(image))
     };
-    Ok(images.into_iter().filter(fits).collect())
+    Ok(images.into_iter().filter(is_match).collect())
 }
 
 /// Returns the creation time of the image named in a `before` or `since` filter.
-fn moment(images: &[Image], name: &str) -> Result<i64> {
+fn reference_time(images: &[Image], name: &str) -> Result<i64> {
     let tagged = format!("{name}:latest");
     let bare = name.trim_start_matches("sha256:");
-    let fits = |image: &&Image| {
+    let is_match = |image: &&Image| {
         image.references.iter().chain(&image.digests).any(|own| own == name || *own == tagged)
             || (!bare.is_empty() && image.id.trim_start_matches("sha256:").starts_with(bare))
     };
-    match images.iter().find(fits) {
+    match images.iter().find(is_match) {
         Some(image) => Ok(image.created_at),
         None => Err(Error::NotFound { kind: "image", name: name.to_owned() }),
     }
 }
 
-fn fits_name(row: &Row<'_>, pattern: Option<&str>, filters: &Filters) -> bool {
-    let whole = format!("{}:{}", row.repository, row.tag);
-    let fits = |pattern: &str| glob(pattern, &row.repository) || glob(pattern, &whole);
-    pattern.is_none_or(fits) && filters.any("reference", fits)
+fn matches_name(row: &Row<'_>, pattern: Option<&str>, filters: &Filters) -> bool {
+    let full = format!("{}:{}", row.repository, row.tag);
+    let is_match = |pattern: &str| glob(pattern, &row.repository) || glob(pattern, &full);
+    pattern.is_none_or(is_match) && filters.any("reference", is_match)
 }
 
 fn labels(image: &Image) -> BTreeMap<String, String> {
@@ -161,30 +162,30 @@ fn rows(image: &Image, with_digests: bool) -> Vec<Row<'_>> {
     if rows.is_empty() { vec![row(NONE, NONE, NONE)] } else { rows }
 }
 
-fn short(id: &str, whole: bool) -> String {
-    if whole { id.into() } else { id.trim_start_matches("sha256:").chars().take(12).collect() }
+fn display_id(id: &str, full: bool) -> String {
+    if full { id.into() } else { id.trim_start_matches("sha256:").chars().take(12).collect() }
 }
 
 /// Returns the table row for the first name of an image.
-pub fn first_row(image: &Image, now: Timestamp, whole: bool) -> Json {
-    rows(image, false).first().map_or(Json::Null, |row| describe(row, now, whole))
+pub fn first_row(image: &Image, now: Timestamp, full: bool) -> Json {
+    rows(image, false).first().map_or(Json::Null, |row| describe(row, now, full))
 }
 
 /// Returns the fields that Docker's `images --format` provides for one row.
-fn describe(row: &Row<'_>, now: Timestamp, whole: bool) -> Json {
+fn describe(row: &Row<'_>, now: Timestamp, full: bool) -> Json {
     let created = Timestamp(row.image.created_at);
     json!({
         "Containers": row.image.containers.to_string(),
         "CreatedAt": clock::docker_time(created),
         "CreatedSince": human::ago(created, now),
         "Digest": row.digest,
-        "ID": short(&row.image.id, whole),
+        "ID": display_id(&row.image.id, full),
         "Repository": row.repository,
         "SharedSize": "N/A",
         "Size": human::size(row.image.size),
         "Tag": row.tag,
         "UniqueSize": "N/A",
-        "VirtualSize": human::sum(row.image.size),
+        "VirtualSize": human::total_size(row.image.size),
     })
 }
 
@@ -203,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_for_each_name() {
+    fn lists_one_row_per_name() {
         let image = image();
         let names = |digests| {
             let rows = rows(&image, digests).into_iter();
@@ -215,19 +216,19 @@ mod tests {
     }
 
     #[test]
-    fn filters_of_images() {
-        let fits = |pairs: &[&str]| {
+    fn filters_select_images() {
+        let is_match = |pairs: &[&str]| {
             let pairs: Vec<String> = pairs.iter().map(|pair| (*pair).to_owned()).collect();
             let filters = Filters::parse(&pairs, KEYS).unwrap();
             let chosen = select(vec![image()], &filters, Timestamp(10)).unwrap();
-            chosen.iter().flat_map(|image| rows(image, false)).filter(|row| fits_name(row, None, &filters)).count()
+            chosen.iter().flat_map(|image| rows(image, false)).filter(|row| matches_name(row, None, &filters)).count()
         };
-        assert_eq!(fits(&[]), 3);
-        assert_eq!(fits(&["dangling=true"]), 0);
-        assert_eq!(fits(&["label=a=b"]), 3);
-        assert_eq!(fits(&["label=c"]), 0);
-        assert_eq!(fits(&["reference=box:*"]), 1);
-        assert_eq!(fits(&["reference=localhost:5000/*"]), 1);
-        assert_eq!((fits(&["before=box:1"]), fits(&["until=5", "until=1"])), (0, 3));
+        assert_eq!(is_match(&[]), 3);
+        assert_eq!(is_match(&["dangling=true"]), 0);
+        assert_eq!(is_match(&["label=a=b"]), 3);
+        assert_eq!(is_match(&["label=c"]), 0);
+        assert_eq!(is_match(&["reference=box:*"]), 1);
+        assert_eq!(is_match(&["reference=localhost:5000/*"]), 1);
+        assert_eq!((is_match(&["before=box:1"]), is_match(&["until=5", "until=1"])), (0, 3));
     }
 }

@@ -3,7 +3,7 @@
 use api::image::PruneRequest;
 use clap::Args;
 
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::docker_config;
 use crate::error::Result;
 use crate::output::{format, human};
@@ -24,7 +24,7 @@ pub struct PruneArgs {
 }
 
 /// Removes unused images.
-pub async fn prune(host: &Host, args: PruneArgs) -> Result<()> {
+pub async fn prune(host: &DaemonTarget, args: PruneArgs) -> Result<()> {
     let filters = docker_config::prune_filters(&args.filter, true)?;
     let which =
         if args.all { "all images without at least one container associated to them" } else { "all dangling images" };
@@ -33,7 +33,7 @@ pub async fn prune(host: &Host, args: PruneArgs) -> Result<()> {
     }
     let mut client = Client::connect(host).await?;
     let reclaimed = prune_now(&mut client, args.all, filters).await?;
-    format::write(&format!("Total reclaimed space: {}\n", human::sum(reclaimed)))
+    format::write(&format!("Total reclaimed space: {}\n", human::total_size(reclaimed)))
 }
 
 /// Removes unused images without prompting and prints them. Returns the number of bytes reclaimed.

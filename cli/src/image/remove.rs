@@ -1,10 +1,10 @@
 //! The `orca rmi` command.
 
-use api::node::{RemoveImageReply, RemoveImageRequest};
+use api::node::{RemoveImageRequest, RemoveImageResponse};
 use clap::Args;
 use tonic::{Code, Response, Status};
 
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::format;
 
@@ -23,7 +23,7 @@ pub struct RemoveArgs {
 }
 
 /// Removes tags, and deletes images that have no tags left.
-pub async fn remove(host: &Host, args: RemoveArgs) -> Result<()> {
+pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let mut failures = 0;
     for image in args.images {
@@ -49,7 +49,7 @@ async fn remove_one(
     client: &mut Client,
     request: RemoveImageRequest,
     platforms: &[String],
-) -> Result<RemoveImageReply, Status> {
+) -> Result<RemoveImageResponse, Status> {
     let Some((last, others)) = platforms.split_last() else {
         return client.node.remove_image(request).await.map(Response::into_inner);
     };

@@ -8,7 +8,7 @@ use tokio::fs::File;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tonic::Streaming;
 
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::terminal;
 
@@ -27,7 +27,7 @@ pub struct SaveArgs {
 }
 
 /// Writes images to an archive that is both an OCI layout and a `docker save` archive.
-pub async fn save(host: &Host, args: SaveArgs) -> Result<()> {
+pub async fn save(host: &DaemonTarget, args: SaveArgs) -> Result<()> {
     if args.output.is_none() && terminal::stdout_is_terminal() {
         return Err(Error::Unsupported {
             what: "saving to a terminal".into(),

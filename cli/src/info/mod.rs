@@ -1,13 +1,13 @@
 //! `orca version`, `orca info` and `orca system df`: system-wide information about a node.
 
+mod df;
 mod node;
-mod shares;
+mod shared_size;
 mod swarm;
-mod usage;
 mod version;
 
+pub use df::{UsageArgs, usage};
 pub use node::{InfoArgs, info};
-pub use usage::{UsageArgs, usage};
 pub use version::{VersionArgs, version};
 
 /// Returns this machine's architecture under its Go name (`GOARCH`).

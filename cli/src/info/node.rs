@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use api::image::{GetRegistriesReply, GetRegistriesRequest};
-use api::node::{GetNodeReply, GetNodeRequest};
+use api::image::{GetRegistriesRequest, GetRegistriesResponse};
+use api::node::{GetNodeRequest, GetNodeResponse};
 use clap::Args;
 use serde_json::{Value as Json, json};
 
 use super::swarm;
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::error::Result;
 use crate::output::{format, human};
-use crate::service::inspect::generic;
+use crate::service::inspect::generic_resources;
 
 /// Arguments of `orca info`.
 #[derive(Debug, Args)]
@@ -24,23 +24,23 @@ pub struct InfoArgs {
 }
 
 /// Displays system-wide information.
-pub async fn info(host: &Host, args: InfoArgs) -> Result<()> {
-    format::check(args.format.as_deref())?;
+pub async fn info(host: &DaemonTarget, args: InfoArgs) -> Result<()> {
+    format::validate_template(args.format.as_deref())?;
     let mut client = Client::connect(host).await?;
     let node = client.node.get_node(GetNodeRequest {}).await?.into_inner();
     let mut object = describe(&node, &host.context);
-    let told = match client.images.get_registries(GetRegistriesRequest {}).await {
+    let settings = match client.images.get_registries(GetRegistriesRequest {}).await {
         // Daemons of earlier releases do not implement this RPC.
-        Err(status) if status.code() == tonic::Code::Unimplemented => GetRegistriesReply::default(),
+        Err(status) if status.code() == tonic::Code::Unimplemented => GetRegistriesResponse::default(),
         reply => reply?.into_inner(),
     };
-    registries(&mut object, &told);
+    add_registries(&mut object, &settings);
     object["Swarm"] = swarm::describe(&mut client).await?;
-    format::print_one(args.format.as_deref(), "system.dockerInfo", &object, || people(&object))
+    format::print_one(args.format.as_deref(), "system.dockerInfo", &object, || render_text(&object))
 }
 
 /// Builds Docker's `info` object, as far as its fields apply to Orca.
-fn describe(node: &GetNodeReply, context: &str) -> Json {
+fn describe(node: &GetNodeResponse, context: &str) -> Json {
     let description = node.description.clone().unwrap_or_default();
     let paused = node.containers_paused;
     json!({
@@ -79,7 +79,7 @@ fn describe(node: &GetNodeReply, context: &str) -> Json {
         "RegistryConfig": {},
         "NCPU": description.nano_cpus / 1_000_000_000,
         "MemTotal": description.memory,
-        "GenericResources": if description.generic.is_empty() { Json::Null } else { generic(&description.generic) },
+        "GenericResources": if description.generic.is_empty() { Json::Null } else { generic_resources(&description.generic) },
         "DockerRootDir": node.data_dir,
         "HttpProxy": "",
         "HttpsProxy": "",
@@ -105,19 +105,19 @@ fn describe(node: &GetNodeReply, context: &str) -> Json {
 }
 
 /// Adds the daemon's registry and proxy settings to the `info` object.
-fn registries(object: &mut Json, told: &GetRegistriesReply) {
+fn add_registries(object: &mut Json, settings: &GetRegistriesResponse) {
     let index = |name: &str, mirrors: &[String], secure: bool, official: bool| json!({ "Name": name, "Mirrors": mirrors, "Secure": secure, "Official": official });
     let mut indexes = serde_json::Map::new();
-    indexes.insert("docker.io".into(), index("docker.io", &told.mirrors, true, true));
-    let (networks, hosts): (Vec<&String>, Vec<&String>) = told.insecure.iter().partition(|text| text.contains('/'));
+    indexes.insert("docker.io".into(), index("docker.io", &settings.mirrors, true, true));
+    let (networks, hosts): (Vec<&String>, Vec<&String>) = settings.insecure.iter().partition(|text| text.contains('/'));
     indexes.extend(hosts.into_iter().map(|host| (host.clone(), index(host, &[], false, false))));
     let own = ["::1/128", "127.0.0.0/8"].into_iter();
     let networks: Vec<&str> = own.chain(networks.into_iter().map(String::as_str)).collect();
     object["RegistryConfig"] =
-        json!({ "IndexConfigs": indexes, "InsecureRegistryCIDRs": networks, "Mirrors": told.mirrors });
-    object["HttpProxy"] = told.http_proxy.clone().into();
-    object["HttpsProxy"] = told.https_proxy.clone().into();
-    object["NoProxy"] = told.no_proxy.clone().into();
+        json!({ "IndexConfigs": indexes, "InsecureRegistryCIDRs": networks, "Mirrors": settings.mirrors });
+    object["HttpProxy"] = settings.http_proxy.clone().into();
+    object["HttpsProxy"] = settings.https_proxy.clone().into();
+    object["NoProxy"] = settings.no_proxy.clone().into();
 }
 
 /// Returns the `Runtimes` object: the configured runtimes and the built-in runtime, by name.
@@ -138,10 +138,10 @@ fn security_option(line: &mut impl FnMut(&str, String), option: &str) {
 }
 
 /// Prints a heading and one line per item, or nothing if the list is empty.
-fn several(line: &mut impl FnMut(&str, String), words: &str, list: &Json) {
+fn list_section(line: &mut impl FnMut(&str, String), label: &str, list: &Json) {
     let texts = texts(list);
     if !texts.is_empty() {
-        line(&format!(" {words}:"), String::new());
+        line(&format!(" {label}:"), String::new());
         texts.into_iter().for_each(|text| line("  ", text));
     }
 }
@@ -150,7 +150,7 @@ fn texts(list: &Json) -> Vec<String> {
     list.as_array().into_iter().flatten().filter_map(Json::as_str).map(str::to_owned).collect()
 }
 
-fn words(list: &Json) -> String {
+fn space_separated(list: &Json) -> String {
     texts(list).join(" ")
 }
 
@@ -161,7 +161,7 @@ fn insecure(config: &Json) -> Vec<String> {
     hosts.map(|(host, _)| host.clone()).chain(texts(&config["InsecureRegistryCIDRs"])).collect()
 }
 
-fn people(object: &Json) -> String {
+fn render_text(object: &Json) -> String {
     let get = |path: &str| match object.pointer(path) {
         Some(Json::String(text)) => text.clone(),
         Some(other) => other.to_string(),
@@ -169,8 +169,8 @@ fn people(object: &Json) -> String {
     };
     let memory = human::binary_size(object["MemTotal"].as_u64().unwrap_or(0));
     let mut text = String::new();
-    let mut line = |words: &str, value: String| {
-        let _ = writeln!(text, "{words}{value}");
+    let mut line = |label: &str, value: String| {
+        let _ = writeln!(text, "{label}{value}");
     };
     line("Client: Orca", String::new());
     line(" Version:    ", get("/ClientInfo/Version"));
@@ -190,10 +190,10 @@ fn people(object: &Json) -> String {
     line(" Cgroup Version: ", get("/CgroupVersion"));
     line(" Plugins:", String::new());
     for kind in ["Volume", "Network", "Log"] {
-        line(&format!("  {kind}: "), words(&object["Plugins"][kind]));
+        line(&format!("  {kind}: "), space_separated(&object["Plugins"][kind]));
     }
-    several(&mut line, "CDI spec directories", &object["CDISpecDirs"]);
-    swarm::lines(&object["Swarm"], &mut line);
+    list_section(&mut line, "CDI spec directories", &object["CDISpecDirs"]);
+    swarm::render_text(&object["Swarm"], &mut line);
     line(
         " Runtimes: ",
         object["Runtimes"].as_object().into_iter().flat_map(|all| all.keys()).cloned().collect::<Vec<_>>().join(" "),
@@ -214,20 +214,20 @@ fn people(object: &Json) -> String {
     line(" ID: ", get("/ID"));
     line(" Docker Root Dir: ", get("/DockerRootDir"));
     line(" Debug Mode: ", get("/Debug"));
-    for (words, key) in
+    for (label, key) in
         [(" HTTP Proxy: ", "/HttpProxy"), (" HTTPS Proxy: ", "/HttpsProxy"), (" No Proxy: ", "/NoProxy")]
     {
         if !get(key).is_empty() {
-            line(words, get(key));
+            line(label, get(key));
         }
     }
-    several(&mut line, "Labels", &object["Labels"]);
+    list_section(&mut line, "Labels", &object["Labels"]);
     line(" Experimental: ", get("/ExperimentalBuild"));
     line(" Insecure Registries:", String::new());
     for registry in insecure(&object["RegistryConfig"]) {
         line("  ", registry);
     }
-    several(&mut line, "Registry Mirrors", &object["RegistryConfig"]["Mirrors"]);
+    list_section(&mut line, "Registry Mirrors", &object["RegistryConfig"]["Mirrors"]);
     line(" Live Restore Enabled: ", get("/LiveRestoreEnabled"));
     text
 }

@@ -11,7 +11,7 @@ use crate::client::Client;
 use crate::error::Result;
 
 /// The timeout for fetching the node count from the managers. Without a leader, they would keep retrying the request.
-const PATIENCE: Duration = Duration::from_secs(2);
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Builds the `Swarm` object of Docker's `info` output.
 pub async fn describe(client: &mut Client) -> Result<Json> {
@@ -40,10 +40,10 @@ pub async fn describe(client: &mut Client) -> Result<Json> {
         return Ok(object);
     }
     // Without a leader the request cannot be served, but the node's local information is still useful.
-    let silent =
+    let no_leader =
         "the cluster has no leader: more than half of the managers must be running and able to reach each other";
-    let asked = tokio::time::timeout(PATIENCE, client.control.get_cluster(GetClusterRequest {})).await;
-    match asked.unwrap_or_else(|_| Err(Status::unavailable(silent))) {
+    let response = tokio::time::timeout(CLUSTER_TIMEOUT, client.control.get_cluster(GetClusterRequest {})).await;
+    match response.unwrap_or_else(|_| Err(Status::unavailable(no_leader))) {
         Ok(reply) => {
             let nodes = reply.into_inner().nodes;
             let role = |node: &&api::types::Node| node.spec.as_ref().map(|spec| spec.role) == Some(1);
@@ -58,7 +58,7 @@ pub async fn describe(client: &mut Client) -> Result<Json> {
 }
 
 /// Prints the Swarm section in human-readable form.
-pub fn lines(swarm: &Json, line: &mut impl FnMut(&str, String)) {
+pub fn render_text(swarm: &Json, line: &mut impl FnMut(&str, String)) {
     let text = |key: &str| match &swarm[key] {
         Json::String(text) => text.clone(),
         other => other.to_string(),

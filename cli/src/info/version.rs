@@ -2,12 +2,12 @@
 
 use std::fmt::Write as _;
 
-use api::node::{GetNodeReply, GetNodeRequest};
+use api::node::{GetNodeRequest, GetNodeResponse};
 use clap::Args;
 use serde_json::{Value as Json, json};
 
 use super::architecture;
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::format;
 
@@ -23,19 +23,19 @@ pub struct VersionArgs {
 const API_VERSION: &str = "1";
 
 /// Shows the version of the client and, if it is reachable, of the daemon.
-pub async fn version(host: &Host, args: VersionArgs) -> Result<()> {
-    format::check(args.format.as_deref())?;
+pub async fn version(host: &DaemonTarget, args: VersionArgs) -> Result<()> {
+    format::validate_template(args.format.as_deref())?;
     let node = async {
         let mut client = Client::connect(host).await?;
         Ok::<_, Error>(client.node.get_node(GetNodeRequest {}).await?.into_inner())
     };
     let node = node.await;
     let versions = json!({ "Client": client(host), "Server": node.as_ref().ok().map(server) });
-    format::print_one(args.format.as_deref(), "types.VersionInfo", &versions, || people(&versions))?;
+    format::print_one(args.format.as_deref(), "types.VersionInfo", &versions, || render_text(&versions))?;
     node.map(drop)
 }
 
-fn client(host: &Host) -> Json {
+fn client(host: &DaemonTarget) -> Json {
     json!({
         "Platform": { "Name": "Orca" },
         "Version": env!("CARGO_PKG_VERSION"),
@@ -47,7 +47,7 @@ fn client(host: &Host) -> Json {
     })
 }
 
-fn server(node: &GetNodeReply) -> Json {
+fn server(node: &GetNodeResponse) -> Json {
     let description = node.description.clone().unwrap_or_default();
     json!({
         "Platform": { "Name": "Orca" },
@@ -62,7 +62,7 @@ fn server(node: &GetNodeReply) -> Json {
     })
 }
 
-fn people(versions: &Json) -> String {
+fn render_text(versions: &Json) -> String {
     let mut text = String::new();
     let get = |path: &str| versions.pointer(path).and_then(Json::as_str).unwrap_or_default().to_owned();
     let os = |side: &str| format!("{}/{}", get(&format!("/{side}/Os")), get(&format!("/{side}/Arch")));

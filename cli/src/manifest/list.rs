@@ -10,7 +10,7 @@ const VERSION: u32 = 1;
 /// A local manifest list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct List {
+pub struct ManifestList {
     version: u32,
     /// The fully qualified reference of the list.
     pub name: String,
@@ -24,13 +24,13 @@ pub struct List {
 pub struct Entry {
     /// The fully qualified reference under which the manifest was added.
     pub reference: String,
-    pub descriptor: Described,
+    pub descriptor: ManifestDescriptor,
 }
 
 /// The descriptor of a manifest, as it appears in a manifest list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Described {
+pub struct ManifestDescriptor {
     pub media_type: String,
     /// Size of the manifest in bytes.
     pub size: u64,
@@ -68,7 +68,7 @@ pub struct Annotation {
     pub variant: Option<String>,
 }
 
-impl List {
+impl ManifestList {
     /// Creates an empty manifest list.
     pub fn new(name: String) -> Self {
         Self { version: VERSION, name, entries: Vec::new() }
@@ -88,8 +88,8 @@ impl List {
 
     /// Adds a manifest, replacing any entry with the same reference.
     pub fn add(&mut self, entry: Entry) {
-        match self.entries.iter_mut().find(|own| own.reference == entry.reference) {
-            Some(own) => *own = entry,
+        match self.entries.iter_mut().find(|existing| existing.reference == entry.reference) {
+            Some(existing) => *existing = entry,
             None => self.entries.push(entry),
         }
     }
@@ -112,11 +112,11 @@ impl List {
     }
 
     /// Returns the reference of the first manifest that lacks an OS or architecture.
-    pub fn incomplete(&self) -> Option<&str> {
-        let is_silent = |entry: &&Entry| {
+    pub fn missing_platform(&self) -> Option<&str> {
+        let lacks_platform = |entry: &&Entry| {
             entry.descriptor.platform.os.is_empty() || entry.descriptor.platform.architecture.is_empty()
         };
-        self.entries.iter().find(is_silent).map(|entry| entry.reference.as_str())
+        self.entries.iter().find(lacks_platform).map(|entry| entry.reference.as_str())
     }
 
     /// Returns the media type and JSON document to push. The result is an OCI index if any manifest is an OCI manifest,
@@ -124,7 +124,7 @@ impl List {
     pub fn index(&self) -> (&'static str, serde_json::Value) {
         let is_oci = self.entries.iter().any(|entry| entry.descriptor.media_type == MEDIA_MANIFEST);
         let media_type = if is_oci { MEDIA_INDEX } else { MEDIA_DOCKER_LIST };
-        let manifests: Vec<&Described> = self.entries.iter().map(|entry| &entry.descriptor).collect();
+        let manifests: Vec<&ManifestDescriptor> = self.entries.iter().map(|entry| &entry.descriptor).collect();
         (media_type, serde_json::json!({ "schemaVersion": 2, "mediaType": media_type, "manifests": manifests }))
     }
 }
@@ -135,17 +135,21 @@ mod tests {
 
     fn entry(reference: &str, media_type: &str, architecture: &str) -> Entry {
         let platform = Platform { architecture: architecture.into(), os: "linux".into(), ..Platform::default() };
-        let descriptor =
-            Described { media_type: media_type.into(), size: 3, digest: Digest::of(reference.as_bytes()), platform };
+        let descriptor = ManifestDescriptor {
+            media_type: media_type.into(),
+            size: 3,
+            digest: Digest::sha256(reference.as_bytes()),
+            platform,
+        };
         Entry { reference: reference.into(), descriptor }
     }
 
     #[test]
-    fn lists_are_put_together_and_read_back() {
-        let mut list = List::new("host/app:1".into());
+    fn list_can_be_built_annotated_and_parsed() {
+        let mut list = ManifestList::new("host/app:1".into());
         list.add(entry("host/a:1", image::manifest::MEDIA_DOCKER_MANIFEST, "amd64"));
         list.add(entry("host/b:1", image::manifest::MEDIA_DOCKER_MANIFEST, ""));
-        assert_eq!((list.index().0, list.incomplete()), (MEDIA_DOCKER_LIST, Some("host/b:1")));
+        assert_eq!((list.index().0, list.missing_platform()), (MEDIA_DOCKER_LIST, Some("host/b:1")));
         let annotation = Annotation {
             architecture: Some("arm64".into()),
             variant: Some("v8".into()),
@@ -156,11 +160,11 @@ mod tests {
         let platform = &list.index().1["manifests"][1]["platform"];
         let expected =
             serde_json::json!({ "architecture": "arm64", "os": "linux", "os.features": ["x"], "variant": "v8" });
-        assert_eq!((platform, list.incomplete()), (&expected, None));
+        assert_eq!((platform, list.missing_platform()), (&expected, None));
         list.add(entry("host/a:1", MEDIA_MANIFEST, "amd64"));
         assert_eq!((list.index().0, list.entries.len()), (MEDIA_INDEX, 2));
-        assert_eq!(List::parse(&serde_json::to_vec(&list).unwrap()).unwrap(), list);
+        assert_eq!(ManifestList::parse(&serde_json::to_vec(&list).unwrap()).unwrap(), list);
         list.version = 2;
-        assert!(List::parse(&serde_json::to_vec(&list).unwrap()).unwrap_err().contains("version 2"));
+        assert!(ManifestList::parse(&serde_json::to_vec(&list).unwrap()).unwrap_err().contains("version 2"));
     }
 }

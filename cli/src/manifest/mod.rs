@@ -7,20 +7,20 @@ mod store;
 use clap::{Args, Subcommand};
 use image::manifest::Descriptor;
 use image::reference::CLUSTER_DOMAIN;
-use image::registry::{Document, End, Insecure, Place, Registries};
+use image::registry::{CopyEndpoint, Document, InsecureRegistry, Registries, RemoteRef};
 use image::{Digest, Reference};
 use serde_json::{Value, json};
 
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
-use crate::image::with_managers;
+use crate::image::with_cluster_registry;
 use crate::output::format;
 use crate::registry;
-use list::{Annotation, Described, Entry, List, Platform};
+use list::{Annotation, Entry, ManifestDescriptor, ManifestList, Platform};
 
 /// Subcommands of `orca manifest`.
 #[derive(Debug, Subcommand)]
-pub enum ManifestVerb {
+pub enum ManifestCommand {
     /// Create a local manifest list for annotating and pushing to a registry
     Create(CreateArgs),
     /// Add platform information to a manifest in a local manifest list
@@ -40,7 +40,7 @@ pub struct CreateArgs {
     #[arg(short, long)]
     amend: bool,
     #[command(flatten)]
-    trust: Trust,
+    trust: InsecureArgs,
     /// Name of the manifest list
     list: String,
     /// Image manifests to add, as registry references
@@ -76,7 +76,7 @@ pub struct AnnotateArgs {
 #[derive(Debug, Args)]
 pub struct InspectArgs {
     #[command(flatten)]
-    trust: Trust,
+    trust: InsecureArgs,
     /// Include the reference and descriptor, and every manifest of a list
     #[arg(short, long)]
     verbose: bool,
@@ -89,7 +89,7 @@ pub struct InspectArgs {
 #[derive(Debug, Args)]
 pub struct PushArgs {
     #[command(flatten)]
-    trust: Trust,
+    trust: InsecureArgs,
     /// Remove the local manifest list after push
     #[arg(short, long)]
     purge: bool,
@@ -107,34 +107,36 @@ pub struct RemoveArgs {
 
 /// The `--insecure` flag, shared by the commands that contact a registry.
 #[derive(Debug, Args)]
-pub struct Trust {
+pub struct InsecureArgs {
     /// Allow communication with an insecure registry (plain HTTP or an unverified certificate)
     #[arg(long)]
     insecure: bool,
 }
 
-impl Trust {
+impl InsecureArgs {
     /// Returns a registry client for direct access from the CLI. With `--insecure`, the registries of `names` are
     /// treated as insecure.
     pub fn registries(&self, names: &[&Reference]) -> Registries {
         let insecure = names.iter().filter(|_| self.insecure);
-        registry::direct(insecure.map(|name| Insecure::Host(name.domain().to_ascii_lowercase())).collect())
+        registry::direct_client(
+            insecure.map(|name| InsecureRegistry::Host(name.domain().to_ascii_lowercase())).collect(),
+        )
     }
 
     /// Like [`Self::registries`], but the client can also reach the cluster's built-in registry.
-    async fn reach(&self, host: &Host, names: &[&Reference]) -> Result<Registries> {
-        with_managers(host, self.registries(names), names).await
+    async fn connect(&self, host: &DaemonTarget, names: &[&Reference]) -> Result<Registries> {
+        with_cluster_registry(host, self.registries(names), names).await
     }
 }
 
 /// Runs an `orca manifest` subcommand.
-pub async fn run(host: &Host, verb: ManifestVerb) -> Result<()> {
-    match verb {
-        ManifestVerb::Create(args) => create(host, args).await,
-        ManifestVerb::Annotate(args) => annotate(args),
-        ManifestVerb::Inspect(args) => inspect(host, args).await,
-        ManifestVerb::Push(args) => push(host, args).await,
-        ManifestVerb::Rm(args) => remove(&args),
+pub async fn run(host: &DaemonTarget, command: ManifestCommand) -> Result<()> {
+    match command {
+        ManifestCommand::Create(args) => create(host, args).await,
+        ManifestCommand::Annotate(args) => annotate(args),
+        ManifestCommand::Inspect(args) => inspect(host, args).await,
+        ManifestCommand::Push(args) => push(host, args).await,
+        ManifestCommand::Rm(args) => remove(&args),
     }
 }
 
@@ -144,45 +146,45 @@ fn parse(text: &str) -> Result<Reference> {
 }
 
 /// Parses an image reference and looks up the stored credentials for its registry.
-pub fn place(text: &str) -> Result<Place> {
+pub fn parse_with_credentials(text: &str) -> Result<RemoteRef> {
     let reference = parse(text)?;
-    let credentials = registry::logged_in(&reference)?;
-    Ok(Place { reference, credentials })
+    let credentials = registry::lookup_credentials(&reference)?;
+    Ok(RemoteRef { reference, credentials })
 }
 
-fn begun(name: &Reference) -> Result<List> {
+fn load_list(name: &Reference) -> Result<ManifestList> {
     store::read(name)?.ok_or_else(|| Error::NotFound { kind: "manifest list", name: name.familiar() })
 }
 
-async fn create(host: &Host, args: CreateArgs) -> Result<()> {
+async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
     let name = parse(&args.list)?;
     let mut list = match (store::read(&name)?, args.amend) {
-        (None, _) => List::new(name.to_string()),
+        (None, _) => ManifestList::new(name.to_string()),
         (Some(list), true) => list,
         (Some(_), false) => {
             return Err(Error::NotConverged("refusing to amend an existing manifest list with no --amend flag".into()));
         }
     };
     for manifest in &args.manifests {
-        let place = place(manifest)?;
-        let registries = args.trust.reach(host, &[&place.reference]).await?;
-        list.add(entry(&registries, &place).await?);
+        let location = parse_with_credentials(manifest)?;
+        let registries = args.trust.connect(host, &[&location.reference]).await?;
+        list.add(entry(&registries, &location).await?);
     }
     store::write(&name, &list)?;
     format::write(&format!("Created manifest list {name}\n"))
 }
 
-async fn entry(registries: &Registries, place: &Place) -> Result<Entry> {
-    let document = registries.manifest(place).await?;
-    let reference = place.reference.to_string();
+async fn entry(registries: &Registries, location: &RemoteRef) -> Result<Entry> {
+    let document = registries.manifest(location).await?;
+    let reference = location.reference.to_string();
     if document.descriptor.is_index() {
         return Err(Error::NotConverged(format!("{reference} is a manifest list: name the manifests in it by digest")));
     }
-    let config = registries.document(place, &config_of(&reference, &document)?).await?;
+    let config = registries.document(location, &config_of(&reference, &document)?).await?;
     // If the config is not an image config, the platform stays empty until `annotate` sets it.
     let platform: Platform = serde_json::from_slice(&config).unwrap_or_default();
     let Descriptor { media_type, digest, size, .. } = document.descriptor;
-    Ok(Entry { reference, descriptor: Described { media_type, size, digest, platform } })
+    Ok(Entry { reference, descriptor: ManifestDescriptor { media_type, size, digest, platform } })
 }
 
 fn config_of(name: &str, document: &Document) -> Result<Descriptor> {
@@ -193,7 +195,7 @@ fn config_of(name: &str, document: &Document) -> Result<Descriptor> {
 fn annotate(args: AnnotateArgs) -> Result<()> {
     let AnnotateArgs { arch: architecture, os, os_features, os_version, variant, list, manifest } = args;
     let (name, manifest) = (parse(&list)?, parse(&manifest)?);
-    let mut list = begun(&name)?;
+    let mut list = load_list(&name)?;
     let annotation = Annotation { architecture, os, os_version, os_features, variant };
     if !list.annotate(&manifest.to_string(), annotation) {
         return Err(Error::NotConverged(format!("manifest for image {manifest} does not exist in {name}")));
@@ -201,24 +203,24 @@ fn annotate(args: AnnotateArgs) -> Result<()> {
     store::write(&name, &list)
 }
 
-async fn inspect(host: &Host, args: InspectArgs) -> Result<()> {
+async fn inspect(host: &DaemonTarget, args: InspectArgs) -> Result<()> {
     let value = match args.names.as_slice() {
         [list, manifest] => {
-            let (list, manifest) = (begun(&parse(list)?)?, parse(manifest)?.to_string());
+            let (list, manifest) = (load_list(&parse(list)?)?, parse(manifest)?.to_string());
             let found = list.entries.iter().find(|entry| entry.reference == manifest);
             let entry = found.ok_or_else(|| Error::NotFound { kind: "manifest", name: manifest.clone() })?;
-            remote(host, &args, &entry.reference, Some(&entry.descriptor)).await?
+            fetch_manifest(host, &args, &entry.reference, Some(&entry.descriptor)).await?
         }
         [name] => match store::read(&parse(name)?)? {
             Some(list) if args.verbose => {
                 let mut all = Vec::new();
                 for entry in &list.entries {
-                    all.push(remote(host, &args, &entry.reference, Some(&entry.descriptor)).await?);
+                    all.push(fetch_manifest(host, &args, &entry.reference, Some(&entry.descriptor)).await?);
                 }
                 Value::Array(all)
             }
             Some(list) => list.index().1,
-            None => remote(host, &args, name, None).await?,
+            None => fetch_manifest(host, &args, name, None).await?,
         },
         _ => return Ok(()),
     };
@@ -232,62 +234,68 @@ async fn inspect(host: &Host, args: InspectArgs) -> Result<()> {
 
 /// Fetches a manifest or manifest list from its registry. With `--verbose`, `known` replaces the descriptor that the
 /// registry returns.
-async fn remote(host: &Host, args: &InspectArgs, name: &str, known: Option<&Described>) -> Result<Value> {
-    let place = place(name)?;
-    let registries = args.trust.reach(host, &[&place.reference]).await?;
-    let document = registries.manifest(&place).await?;
-    let value = parsed(name, &document)?;
+async fn fetch_manifest(
+    host: &DaemonTarget,
+    args: &InspectArgs,
+    name: &str,
+    known: Option<&ManifestDescriptor>,
+) -> Result<Value> {
+    let location = parse_with_credentials(name)?;
+    let registries = args.trust.connect(host, &[&location.reference]).await?;
+    let document = registries.manifest(&location).await?;
+    let value = parse_json(name, &document)?;
     if !args.verbose {
         return Ok(value);
     }
     let Some(manifests) = value["manifests"].as_array().filter(|_| document.descriptor.is_index()) else {
-        let described = known.map_or_else(|| json!(document.descriptor), |known| json!(known));
-        return Ok(verbose(&place.reference.to_string(), &described, &document, value));
+        let descriptor_json = known.map_or_else(|| json!(document.descriptor), |known| json!(known));
+        return Ok(verbose_json(&location.reference.to_string(), &descriptor_json, &document, value));
     };
     let mut all = Vec::new();
-    for described in manifests {
-        let digest = described["digest"].as_str().unwrap_or_default();
-        let reference = parse(&format!("{}@{digest}", place.reference.name()))?;
-        let one = Place { reference, credentials: place.credentials.clone() };
+    for descriptor_json in manifests {
+        let digest = descriptor_json["digest"].as_str().unwrap_or_default();
+        let reference = parse(&format!("{}@{digest}", location.reference.name()))?;
+        let one = RemoteRef { reference, credentials: location.credentials.clone() };
         let document = registries.manifest(&one).await?;
-        let value = parsed(name, &document)?;
-        all.push(verbose(&one.reference.to_string(), described, &document, value));
+        let value = parse_json(name, &document)?;
+        all.push(verbose_json(&one.reference.to_string(), descriptor_json, &document, value));
     }
     Ok(Value::Array(all))
 }
 
-fn parsed(name: &str, document: &Document) -> Result<Value> {
+fn parse_json(name: &str, document: &Document) -> Result<Value> {
     serde_json::from_slice(&document.bytes).map_err(|error| Error::Registry(format!("{name}: {error}")))
 }
 
 /// Returns a manifest in the format of `docker manifest inspect --verbose`.
-fn verbose(reference: &str, described: &Value, document: &Document, manifest: Value) -> Value {
+fn verbose_json(reference: &str, descriptor_json: &Value, document: &Document, manifest: Value) -> Value {
     let is_oci = document.descriptor.media_type == image::manifest::MEDIA_MANIFEST;
     let key = if is_oci { "OCIManifest" } else { "SchemaV2Manifest" };
-    json!({ "Ref": reference, "Descriptor": described, key: manifest })
+    json!({ "Ref": reference, "Descriptor": descriptor_json, key: manifest })
 }
 
-async fn push(host: &Host, args: PushArgs) -> Result<()> {
-    let to = place(&args.list)?;
-    let list = begun(&to.reference)?;
-    if let Some(silent) = list.incomplete() {
-        let reason =
-            format!("manifest {silent} has no OS or architecture: set them with `orca manifest annotate --os --arch`");
+async fn push(host: &DaemonTarget, args: PushArgs) -> Result<()> {
+    let to = parse_with_credentials(&args.list)?;
+    let list = load_list(&to.reference)?;
+    if let Some(incomplete) = list.missing_platform() {
+        let reason = format!(
+            "manifest {incomplete} has no OS or architecture: set them with `orca manifest annotate --os --arch`"
+        );
         return Err(Error::NotConverged(reason));
     }
     for entry in &list.entries {
         // Copy by digest, because the tag may have moved since the manifest was added.
         let named = parse(&entry.reference)?;
-        let from = place(&format!("{}@{}", named.name(), entry.descriptor.digest))?;
-        let registries = args.trust.reach(host, &[&from.reference, &to.reference]).await?;
-        registries.copy(&End::Registry(from), &End::Repository(to.clone()), None).await?;
+        let from = parse_with_credentials(&format!("{}@{}", named.name(), entry.descriptor.digest))?;
+        let registries = args.trust.connect(host, &[&from.reference, &to.reference]).await?;
+        registries.copy(&CopyEndpoint::Registry(from), &CopyEndpoint::Repository(to.clone()), None).await?;
         format::write(&format!("Pushed ref {}@{}\n", to.reference.name(), entry.descriptor.digest))?;
     }
     let (media_type, index) = list.index();
     let bytes = serde_json::to_vec_pretty(&index).map_err(|error| Error::Registry(error.to_string()))?;
-    let descriptor = Descriptor::new(media_type, Digest::of(&bytes), bytes.len() as u64);
+    let descriptor = Descriptor::new(media_type, Digest::sha256(&bytes), bytes.len() as u64);
     let digest = descriptor.digest;
-    let registries = args.trust.reach(host, &[&to.reference]).await?;
+    let registries = args.trust.connect(host, &[&to.reference]).await?;
     registries.put_manifest(&to, &Document { bytes, descriptor }).await?;
     if to.reference.domain() == CLUSTER_DOMAIN {
         // As with `image copy`, replicate the image from the manager that received it to the other managers.
@@ -307,5 +315,5 @@ fn remove(args: &RemoveArgs) -> Result<()> {
             missing.push(format!("No such manifest list: {}", name.familiar()));
         }
     }
-    if missing.is_empty() { Ok(()) } else { Err(Error::Several(missing.join("\n"))) }
+    if missing.is_empty() { Ok(()) } else { Err(Error::Multiple(missing.join("\n"))) }
 }

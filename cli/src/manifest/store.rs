@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use image::{Digest, Reference};
 
-use super::list::List;
+use super::list::ManifestList;
 use crate::docker_config;
 use crate::error::{Error, Result};
 
@@ -24,11 +24,11 @@ fn directory() -> Result<PathBuf> {
 /// Returns the path of a list's file. The file is named after the digest of the reference, because a reference can be
 /// long and contain slashes.
 fn path(name: &Reference) -> Result<PathBuf> {
-    Ok(directory()?.join(format!("{}.json", Digest::of(name.to_string().as_bytes()).hex())))
+    Ok(directory()?.join(format!("{}.json", Digest::sha256(name.to_string().as_bytes()).hex())))
 }
 
 /// Reads a local manifest list. Returns `None` if it does not exist.
-pub fn read(name: &Reference) -> Result<Option<List>> {
+pub fn read(name: &Reference) -> Result<Option<ManifestList>> {
     let path = path(name)?;
     let failed = |source| Error::File { action: "read", path: path.clone(), source };
     let mut bytes = Vec::new();
@@ -36,12 +36,12 @@ pub fn read(name: &Reference) -> Result<Option<List>> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         file => file.and_then(|file| file.take(FILE_MAX).read_to_end(&mut bytes)).map_err(failed)?,
     };
-    let list = List::parse(&bytes).map_err(|reason| failed(std::io::Error::other(reason)))?;
+    let list = ManifestList::parse(&bytes).map_err(|reason| failed(std::io::Error::other(reason)))?;
     Ok(Some(list))
 }
 
 /// Saves a manifest list atomically.
-pub fn write(name: &Reference, list: &List) -> Result<()> {
+pub fn write(name: &Reference, list: &ManifestList) -> Result<()> {
     let (dir, path) = (directory()?, path(name)?);
     let failed = |source| Error::File { action: "write", path: path.clone(), source };
     fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(failed)?;

@@ -7,7 +7,7 @@ use model::{AttachmentSpec, EndpointOptions, MacAddress, NetworkMode};
 
 /// The standalone endpoint flags such as `--ip`, which apply to the first `--network`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct First {
+pub struct FirstNetworkFlags {
     /// Values of `--network-alias`.
     pub aliases: Vec<String>,
     /// Values of `--link`.
@@ -26,21 +26,21 @@ pub struct First {
 ///
 /// # Errors
 /// Returns a message if a network or an option is specified twice, or if an option or combination is not supported.
-pub fn attachments(values: &[String], first: First) -> Result<NetworkMode, String> {
+pub fn attachments(values: &[String], first: FirstNetworkFlags) -> Result<NetworkMode, String> {
     match values {
-        [one] if one == "none" => return alone(NetworkMode::None, &first),
-        [one] if one == "host" => return alone(NetworkMode::Host, &first),
+        [one] if one == "none" => return reject_endpoint_flags(NetworkMode::None, &first),
+        [one] if one == "host" => return reject_endpoint_flags(NetworkMode::Host, &first),
         [one] if one.starts_with("container:") => {
             let name = one.trim_start_matches("container:");
             if name.is_empty() {
                 return Err("missing container name: expected container:NAME".into());
             }
-            return alone(NetworkMode::Container(name.into()), &first);
+            return reject_endpoint_flags(NetworkMode::Container(name.into()), &first);
         }
         [] => return attachments(&["bridge".into()], first),
         _ => {}
     }
-    let mut parsed = values.iter().map(|value| attachment(value)).collect::<Result<Vec<_>, _>>()?;
+    let mut parsed = values.iter().map(|value| parse_attachment(value)).collect::<Result<Vec<_>, _>>()?;
     if let Some(spec) = parsed.iter().find(|spec| ["none", "host"].contains(&spec.network.as_str())) {
         return Err(format!("network {} cannot be combined with other networks", spec.network));
     }
@@ -57,29 +57,29 @@ pub fn attachments(values: &[String], first: First) -> Result<NetworkMode, Strin
     Ok(NetworkMode::Networks(parsed))
 }
 
-fn alone(mode: NetworkMode, first: &First) -> Result<NetworkMode, String> {
-    if *first == First::default() {
+fn reject_endpoint_flags(mode: NetworkMode, first: &FirstNetworkFlags) -> Result<NetworkMode, String> {
+    if *first == FirstNetworkFlags::default() {
         return Ok(mode);
     }
     Err("addresses, aliases and links cannot be used with network mode none, host or container:NAME".into())
 }
 
-fn merge(spec: &mut AttachmentSpec, first: First) -> Result<(), String> {
-    let First { aliases, links, ip, ip6, mac, link_local } = first;
+fn merge(spec: &mut AttachmentSpec, first: FirstNetworkFlags) -> Result<(), String> {
+    let FirstNetworkFlags { aliases, links, ip, ip6, mac, link_local } = first;
     link_local.iter().try_for_each(|address| model::check_link_local(*address))?;
     spec.link_local.extend(link_local);
     spec.aliases.extend(aliases);
-    spec.links = self::links(&links)?;
-    one(&mut spec.ipv4_address, ip.map(IpAddr::V4), "ip")?;
-    one(&mut spec.ipv6_address, ip6.map(IpAddr::V6), "ip6")?;
-    one(&mut spec.mac_address, mac, "mac-address")
+    spec.links = self::parse_links(&links)?;
+    set_once(&mut spec.ipv4_address, ip.map(IpAddr::V4), "ip")?;
+    set_once(&mut spec.ipv6_address, ip6.map(IpAddr::V6), "ip6")?;
+    set_once(&mut spec.mac_address, mac, "mac-address")
 }
 
 /// Parses `NAME[:ALIAS]` links into a map from alias to container name.
 ///
 /// # Errors
 /// Returns a message if a name or alias is empty, or if an alias is used twice.
-pub fn links(texts: &[String]) -> Result<BTreeMap<String, String>, String> {
+pub fn parse_links(texts: &[String]) -> Result<BTreeMap<String, String>, String> {
     let mut links = BTreeMap::new();
     for text in texts {
         let (name, alias) = text.split_once(':').unwrap_or((text, text));
@@ -95,7 +95,7 @@ pub fn links(texts: &[String]) -> Result<BTreeMap<String, String>, String> {
     Ok(links)
 }
 
-fn one<T>(slot: &mut Option<T>, value: Option<T>, key: &str) -> Result<(), String> {
+fn set_once<T>(slot: &mut Option<T>, value: Option<T>, key: &str) -> Result<(), String> {
     match (slot.is_some(), value) {
         (_, None) => Ok(()),
         (true, Some(_)) => Err(format!("{key} is specified twice for the same network")),
@@ -106,7 +106,7 @@ fn one<T>(slot: &mut Option<T>, value: Option<T>, key: &str) -> Result<(), Strin
     }
 }
 
-fn attachment(value: &str) -> Result<AttachmentSpec, String> {
+fn parse_attachment(value: &str) -> Result<AttachmentSpec, String> {
     if let Some(other) = value.strip_prefix("container:") {
         return Err(format!("network mode container:{other} cannot be combined with other networks"));
     }
@@ -120,22 +120,26 @@ fn attachment(value: &str) -> Result<AttachmentSpec, String> {
     let (mut spec, mut priority, mut options) = (AttachmentSpec::default(), None, Vec::new());
     for part in model::csv::fields(value)? {
         let (key, text) = part.split_once('=').ok_or_else(|| format!("{part:?}: expected KEY=VALUE"))?;
-        let address = |what: &str| format!("{text:?} is not an {what} address");
+        let address = |family: &str| format!("{text:?} is not an {family} address");
         match key {
             "name" if spec.network.is_empty() => spec.network = named(text).network,
             "alias" => spec.aliases.push(text.into()),
-            "ip" => {
-                one(&mut spec.ipv4_address, Some(text.parse::<Ipv4Addr>().map_err(|_| address("IPv4"))?.into()), key)?
-            }
-            "ip6" => {
-                one(&mut spec.ipv6_address, Some(text.parse::<Ipv6Addr>().map_err(|_| address("IPv6"))?.into()), key)?
-            }
+            "ip" => set_once(
+                &mut spec.ipv4_address,
+                Some(text.parse::<Ipv4Addr>().map_err(|_| address("IPv4"))?.into()),
+                key,
+            )?,
+            "ip6" => set_once(
+                &mut spec.ipv6_address,
+                Some(text.parse::<Ipv6Addr>().map_err(|_| address("IPv6"))?.into()),
+                key,
+            )?,
             "mac-address" => {
-                one(&mut spec.mac_address, Some(text.parse().map_err(|error| format!("{error}"))?), key)?;
+                set_once(&mut spec.mac_address, Some(text.parse().map_err(|error| format!("{error}"))?), key)?;
             }
             "driver-opt" => options.push(text.to_owned()),
             "gw-priority" => {
-                one(&mut priority, Some(text.parse().map_err(|_| format!("{text:?} is not a number"))?), key)?;
+                set_once(&mut priority, Some(text.parse().map_err(|_| format!("{text:?} is not a number"))?), key)?;
             }
             "link-local-ip" => {
                 let address = text.parse().map_err(|_| address("IP"))?;
@@ -174,18 +178,18 @@ pub fn driver_options(options: &[String]) -> Result<EndpointOptions, String> {
 mod tests {
     use super::*;
 
-    fn all(values: &[&str], first: First) -> Result<NetworkMode, String> {
+    fn all(values: &[&str], first: FirstNetworkFlags) -> Result<NetworkMode, String> {
         attachments(&values.iter().map(|value| (*value).to_owned()).collect::<Vec<_>>(), first)
     }
 
     #[test]
-    fn networks_are_named_with_what_belongs_to_each() {
+    fn parses_per_network_options() {
         let mode = all(
             &[
                 "back",
                 "name=front,ip=10.7.0.9,alias=a,alias=b,mac-address=02:42:00:00:00:09,gw-priority=1,driver-opt=com.docker.network.endpoint.ifname=lan,link-local-ip=169.254.7.8,\"driver-opt=com.docker.network.endpoint.sysctls=net.ipv4.conf.IFNAME.log_martians=1,net.ipv4.conf.IFNAME.forwarding=0\"",
             ],
-            First { aliases: vec!["db".into()], ..First::default() },
+            FirstNetworkFlags { aliases: vec!["db".into()], ..FirstNetworkFlags::default() },
         );
         let front = AttachmentSpec {
             network: "front".into(),
@@ -204,45 +208,50 @@ mod tests {
         };
         let back = AttachmentSpec { network: "back".into(), aliases: vec!["db".into()], ..AttachmentSpec::default() };
         assert_eq!(mode, Ok(NetworkMode::Networks(vec![front, back])));
-        assert_eq!(all(&["none"], First::default()), Ok(NetworkMode::None));
-        assert_eq!(all(&[], First::default()).unwrap().attachments()[0].network, "bridge");
-        assert_eq!(all(&["default"], First::default()).unwrap().attachments()[0].network, "bridge");
+        assert_eq!(all(&["none"], FirstNetworkFlags::default()), Ok(NetworkMode::None));
+        assert_eq!(all(&[], FirstNetworkFlags::default()).unwrap().attachments()[0].network, "bridge");
+        assert_eq!(all(&["default"], FirstNetworkFlags::default()).unwrap().attachments()[0].network, "bridge");
     }
 
     #[test]
-    fn links_are_of_the_first_network() {
-        let first = First { links: vec!["db".into(), "/cache:/web/store".into()], ..First::default() };
+    fn links_apply_to_first_network() {
+        let first =
+            FirstNetworkFlags { links: vec!["db".into(), "/cache:/web/store".into()], ..FirstNetworkFlags::default() };
         let mode = all(&["front", "back"], first).unwrap();
         let links: Vec<_> = mode.attachments()[0].links.iter().map(|(alias, name)| format!("{alias}={name}")).collect();
         assert_eq!((links, mode.attachments()[1].links.len()), (vec!["db=db".to_owned(), "store=cache".into()], 0));
-        for (links, words) in [(&[":x"][..], "expected"), (&["a:x", "b:x"], "twice")] {
+        for (links, expected) in [(&[":x"][..], "expected"), (&["a:x", "b:x"], "twice")] {
             let links = links.iter().map(|link| (*link).to_owned()).collect();
-            assert!(all(&["front"], First { links, ..First::default() }).unwrap_err().contains(words));
+            assert!(
+                all(&["front"], FirstNetworkFlags { links, ..FirstNetworkFlags::default() })
+                    .unwrap_err()
+                    .contains(expected)
+            );
         }
-        let first = First { links: vec!["db".into()], ..First::default() };
+        let first = FirstNetworkFlags { links: vec!["db".into()], ..FirstNetworkFlags::default() };
         assert!(all(&["host"], first).unwrap_err().contains("cannot be used with network mode"));
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused_in_words() {
-        let ip = || First { ip: Some(Ipv4Addr::new(10, 7, 0, 9)), ..First::default() };
-        for (values, first, words) in [
-            (&["a", "host"][..], First::default(), "cannot be combined"),
-            (&["a", "a"], First::default(), "twice"),
+    fn invalid_network_flags_are_rejected() {
+        let ip = || FirstNetworkFlags { ip: Some(Ipv4Addr::new(10, 7, 0, 9)), ..FirstNetworkFlags::default() };
+        for (values, first, expected) in [
+            (&["a", "host"][..], FirstNetworkFlags::default(), "cannot be combined"),
+            (&["a", "a"], FirstNetworkFlags::default(), "twice"),
             (&["host"], ip(), "cannot be used with network mode"),
             (&["container:web"], ip(), "cannot be used with network mode"),
-            (&["container:"], First::default(), "missing container name"),
+            (&["container:"], FirstNetworkFlags::default(), "missing container name"),
             (&["name=a,ip=10.7.0.9"], ip(), "ip is specified twice"),
-            (&["ip=10.7.0.9"], First::default(), "missing network name"),
-            (&["name=a,colour=red"], First::default(), "colour"),
-            (&["name=a,ip=::1"], First::default(), "not an IPv4"),
-            (&["name=a,driver-opt=x=y"], First::default(), "x=y"),
-            (&["name=a,link-local-ip=10.0.0.1"], First::default(), "not link-local"),
-            (&["name=a,mac-address=ff:ff:ff:ff:ff:ff"], First::default(), "invalid MAC address"),
-            (&["a", "container:web"], First::default(), "cannot be combined"),
+            (&["ip=10.7.0.9"], FirstNetworkFlags::default(), "missing network name"),
+            (&["name=a,colour=red"], FirstNetworkFlags::default(), "colour"),
+            (&["name=a,ip=::1"], FirstNetworkFlags::default(), "not an IPv4"),
+            (&["name=a,driver-opt=x=y"], FirstNetworkFlags::default(), "x=y"),
+            (&["name=a,link-local-ip=10.0.0.1"], FirstNetworkFlags::default(), "not link-local"),
+            (&["name=a,mac-address=ff:ff:ff:ff:ff:ff"], FirstNetworkFlags::default(), "invalid MAC address"),
+            (&["a", "container:web"], FirstNetworkFlags::default(), "cannot be combined"),
         ] {
             let error = all(values, first).unwrap_err();
-            assert!(error.contains(words), "{values:?}: {error}");
+            assert!(error.contains(expected), "{values:?}: {error}");
         }
     }
 }

@@ -2,8 +2,8 @@
 
 use api::network::CreateRequest;
 
-use super::{cluster, refuse};
-use crate::client::{Client, Host};
+use super::{flag_error, overlay};
+use crate::client::{Client, DaemonTarget};
 use crate::container::flags;
 use crate::error::Result;
 use crate::output::format;
@@ -49,9 +49,9 @@ pub struct Args {
 }
 
 /// Creates a network and prints its ID.
-pub async fn create(host: &Host, args: Args) -> Result<()> {
+pub async fn create(host: &DaemonTarget, args: Args) -> Result<()> {
     if let Some(text) = args.aux_address.iter().find(|text| !text.contains('=')) {
-        return Err(refuse("--aux-address", text, "expected NAME=ADDRESS"));
+        return Err(flag_error("--aux-address", text, "expected NAME=ADDRESS"));
     }
     let mut client = Client::connect_or_start(host).await?;
     let request = CreateRequest {
@@ -68,8 +68,8 @@ pub async fn create(host: &Host, args: Args) -> Result<()> {
         gateways: args.gateway,
         auxiliary: flags::labels(&args.aux_address),
     };
-    if request.driver == cluster::OVERLAY {
-        let id = cluster::create(&mut client, request).await?;
+    if request.driver == overlay::OVERLAY {
+        let id = overlay::create(&mut client, request).await?;
         return format::write(&format!("{id}\n"));
     }
     let reply = client.networks.create_network(request).await?.into_inner();

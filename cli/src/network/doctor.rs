@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::control::{GetClusterRequest, ListTasksRequest};
-use api::network::{Behind, ExamineReply, ExamineRequest, Finding};
+use api::network::{DiagnoseRequest, DiagnoseResponse, Finding, ServiceBackends};
 use api::swarm::GetSwarmRequest;
 use futures::future::join_all;
 use model::{Backend, Node, NodeState, Service, Task};
 use serde_json::json;
 use template::Value;
 
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::format::{self, Format, Listing};
 use crate::{node, service};
@@ -36,22 +36,22 @@ const LISTING: Listing<'_> = Listing {
 };
 
 /// The IDs of the tasks that should receive traffic, by service ID.
-type Serving = BTreeMap<String, BTreeSet<String>>;
+type ServingTasks = BTreeMap<String, BTreeSet<String>>;
 
 /// The cluster state as reported by the managers.
-struct Known {
+struct ClusterView {
     nodes: Vec<Node>,
     services: Vec<Service>,
-    serving: Serving,
+    serving: ServingTasks,
 }
 
-impl Known {
-    async fn ask(client: &mut Client) -> Result<Self> {
+impl ClusterView {
+    async fn fetch(client: &mut Client) -> Result<Self> {
         let nodes = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().nodes;
         Ok(Self {
             nodes: nodes.into_iter().map(Node::try_from).collect::<Result<_, _>>()?,
-            services: service::all(client, None).await?,
-            serving: serving(client).await?,
+            services: service::list_all(client, None).await?,
+            serving: serving_tasks(client).await?,
         })
     }
 
@@ -61,32 +61,32 @@ impl Known {
     }
 
     /// Returns a finding for each node that advertises the same address as another node.
-    fn twins(&self) -> Vec<(String, Finding)> {
-        let twin = |node: &Node| {
-            let (other, at) = node::twin(&self.nodes, node)?;
+    fn duplicate_addresses(&self) -> Vec<(String, Finding)> {
+        let check = |node: &Node| {
+            let (other, at) = node::find_duplicate_address(&self.nodes, node)?;
             let finding = Finding {
                 hop: "mesh".into(),
-                of: known_as(other),
-                what: format!("both nodes advertise the address {at}"),
-                advice: node::TWINS.into(),
+                subject: display_name(other),
+                message: format!("both nodes advertise the address {at}"),
+                advice: node::DUPLICATE_ADDRESS_HINT.into(),
             };
-            Some((known_as(node), finding))
+            Some((display_name(node), finding))
         };
-        self.nodes.iter().filter_map(twin).collect()
+        self.nodes.iter().filter_map(check).collect()
     }
 
     /// Returns a finding for each service whose backends on a node (`has`) differ from the serving tasks. `now` is the
     /// managers' view after the node was queried. Services that changed in the meantime are skipped.
-    fn behind(&self, now: &Serving, has: &[Behind]) -> Vec<Finding> {
-        let finding = |has: &Behind| {
+    fn stale_backends(&self, now: &ServingTasks, has: &[ServiceBackends]) -> Vec<Finding> {
+        let finding = |has: &ServiceBackends| {
             let service = self.services.iter().find(|service| service.id.to_string() == has.service)?;
-            let wanted = self.serving.get(&has.service);
+            let expected = self.serving.get(&has.service);
             let has = Some(BTreeSet::from_iter(has.tasks.iter().cloned())).filter(|tasks| !tasks.is_empty());
-            let is_behind = wanted == now.get(&service.id.to_string()) && wanted != has.as_ref();
-            is_behind.then(|| Finding {
+            let is_stale = expected == now.get(&service.id.to_string()) && expected != has.as_ref();
+            is_stale.then(|| Finding {
                 hop: "endpoint".into(),
-                of: service.spec.name.clone(),
-                what: "the node does not route traffic to the tasks that currently serve this service".into(),
+                subject: service.spec.name.clone(),
+                message: "the node does not route traffic to the tasks that currently serve this service".into(),
                 advice:
                     "check the node's daemon log for a session with a manager: the node catches up as soon as it has one"
                         .into(),
@@ -97,11 +97,11 @@ impl Known {
 }
 
 /// Fetches the tasks that should receive traffic from the managers.
-async fn serving(client: &mut Client) -> Result<Serving> {
-    let mut serving = Serving::new();
+async fn serving_tasks(client: &mut Client) -> Result<ServingTasks> {
+    let mut serving = ServingTasks::new();
     for task in client.control.list_tasks(ListTasksRequest::default()).await?.into_inner().tasks {
         let task = Task::try_from(task)?;
-        if Backend::of(&task).is_some_and(|backend| backend.serves) {
+        if Backend::from_task(&task).is_some_and(|backend| backend.serves) {
             serving.entry(task.service.to_string()).or_default().insert(task.id.to_string());
         }
     }
@@ -109,28 +109,28 @@ async fn serving(client: &mut Client) -> Result<Serving> {
 }
 
 /// Runs the network checks on the selected nodes and prints the findings. Fails if any check failed.
-pub async fn doctor(host: &Host, args: Args) -> Result<()> {
+pub async fn doctor(host: &DaemonTarget, args: Args) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let swarm = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner();
     let (own, is_worker) = (swarm.node, swarm.role == i32::from(api::types::NodeRole::Worker));
-    let known = match Known::ask(&mut client).await {
-        Ok(known) => known,
-        Err(_) if is_worker => return of_this_node(&mut client, args, None).await,
-        Err(error) => return of_this_node(&mut client, args, Some(error)).await,
+    let cluster = match ClusterView::fetch(&mut client).await {
+        Ok(cluster) => cluster,
+        Err(_) if is_worker => return diagnose_local_node(&mut client, args, None).await,
+        Err(error) => return diagnose_local_node(&mut client, args, Some(error)).await,
     };
-    let (nodes, services) = chosen(&known, args.name.as_deref(), &own)?;
-    let asked = nodes.into_iter().map(|node| {
+    let (nodes, services) = select_targets(&cluster, args.name.as_deref(), &own)?;
+    let requests = nodes.into_iter().map(|node| {
         let (client, services) = (client.clone(), services.clone());
-        let is_own = node.id.to_string() == own;
-        async move { (known_as(node), examine(client, node, is_own, services).await) }
+        let is_local = node.id.to_string() == own;
+        async move { (display_name(node), diagnose_node(client, node, is_local, services).await) }
     });
-    let mut findings = known.twins();
-    let replies = join_all(asked).await;
-    let now = serving(&mut client).await?;
+    let mut findings = cluster.duplicate_addresses();
+    let replies = join_all(requests).await;
+    let now = serving_tasks(&mut client).await?;
     for (node, reply) in replies {
-        let behind = known.behind(&now, &reply.services);
-        let found = reply.findings.into_iter().chain(behind);
-        let found = found.map(|finding| Finding { of: known.name_of(&finding.of), ..finding });
+        let stale = cluster.stale_backends(&now, &reply.services);
+        let found = reply.findings.into_iter().chain(stale);
+        let found = found.map(|finding| Finding { subject: cluster.name_of(&finding.subject), ..finding });
         findings.extend(found.map(|finding| (node.clone(), finding)));
     }
     print(&args, findings)
@@ -138,25 +138,25 @@ pub async fn doctor(host: &Host, args: Args) -> Result<()> {
 
 /// Runs the checks on this node only. Used on a worker, and on a manager that cannot query the cluster. In the second
 /// case, that error is reported as an additional finding.
-async fn of_this_node(client: &mut Client, args: Args, silent: Option<Error>) -> Result<()> {
+async fn diagnose_local_node(client: &mut Client, args: Args, manager_error: Option<Error>) -> Result<()> {
     if let Some(name) = args.name.filter(|name| name != "self") {
         let instead =
             "run the command on a manager of a cluster that has a leader, or omit the name to check only this node"
                 .into();
         return Err(Error::Unsupported { what: format!("checking {name:?} from this node"), instead });
     }
-    let reply = client.networks.examine(ExamineRequest::default()).await?.into_inner();
-    let silent = silent.map(|error| Finding {
+    let reply = client.networks.diagnose(DiagnoseRequest::default()).await?.into_inner();
+    let manager_error = manager_error.map(|error| Finding {
         hop: "managers".into(),
-        of: String::new(),
-        what: error.to_string(),
+        subject: String::new(),
+        message: error.to_string(),
         advice: "start the managers that are down and check that they can reach each other on the manager port (2377 by default); only this node was checked".into(),
     });
-    let findings = silent.into_iter().chain(reply.findings);
+    let findings = manager_error.into_iter().chain(reply.findings);
     print(&Args { name: None, ..args }, findings.map(|finding| ("self".to_owned(), finding)).collect())
 }
 
-fn known_as(node: &Node) -> String {
+fn display_name(node: &Node) -> String {
     match node.description.hostname.as_str() {
         "" => node.id.to_string(),
         name => name.to_owned(),
@@ -164,9 +164,9 @@ fn known_as(node: &Node) -> String {
 }
 
 /// Returns the nodes to query and the IDs of the services to check. An empty service list means all services.
-fn chosen<'a>(known: &'a Known, name: Option<&str>, own: &str) -> Result<(Vec<&'a Node>, Vec<String>)> {
+fn select_targets<'a>(cluster: &'a ClusterView, name: Option<&str>, own: &str) -> Result<(Vec<&'a Node>, Vec<String>)> {
     let members: Vec<&Node> =
-        known.nodes.iter().filter(|node| !node.key.is_empty() || node.id.to_string() == own).collect();
+        cluster.nodes.iter().filter(|node| !node.key.is_empty() || node.id.to_string() == own).collect();
     let Some(name) = name else { return Ok((members, Vec::new())) };
     let name = if name == "self" { own } else { name };
     let is_named = |node: &&&Node| node.id.to_string() == name || node.description.hostname == name;
@@ -174,7 +174,7 @@ fn chosen<'a>(known: &'a Known, name: Option<&str>, own: &str) -> Result<(Vec<&'
     if !named.is_empty() {
         return Ok((named, Vec::new()));
     }
-    match service::find(&known.services, name) {
+    match service::find(&cluster.services, name) {
         Ok(service) => Ok((members, vec![service.id.to_string()])),
         Err(Error::NotFound { name, .. }) => Err(Error::NotFound { kind: "node or service", name }),
         Err(error) => Err(error),
@@ -182,20 +182,21 @@ fn chosen<'a>(known: &'a Known, name: Option<&str>, own: &str) -> Result<(Vec<&'
 }
 
 /// Runs the checks on one node. An unreachable node is reported as a finding.
-async fn examine(client: Client, node: &Node, is_own: bool, services: Vec<String>) -> ExamineReply {
-    let unreachable = |what: String| {
+async fn diagnose_node(client: Client, node: &Node, is_local: bool, services: Vec<String>) -> DiagnoseResponse {
+    let unreachable = |message: String| {
         let advice = "check that the machine is up, that its daemon is running, and that it can reach a manager".into();
-        ExamineReply {
-            findings: vec![Finding { hop: "node".into(), what, advice, ..Finding::default() }],
-            ..ExamineReply::default()
+        DiagnoseResponse {
+            findings: vec![Finding { hop: "node".into(), message, advice, ..Finding::default() }],
+            ..DiagnoseResponse::default()
         }
     };
-    if node.state == NodeState::Down && !is_own {
+    if node.state == NodeState::Down && !is_local {
         return unreachable("the node is down: no heartbeat received".into());
     }
-    let client = if is_own { Ok(client) } else { client.at(&node.id.to_string()) };
-    let asked = async { Ok::<_, Error>(client?.networks.examine(ExamineRequest { services }).await?.into_inner()) };
-    asked.await.unwrap_or_else(|error| unreachable(error.to_string()))
+    let client = if is_local { Ok(client) } else { client.for_node(&node.id.to_string()) };
+    let requests =
+        async { Ok::<_, Error>(client?.networks.diagnose(DiagnoseRequest { services }).await?.into_inner()) };
+    requests.await.unwrap_or_else(|error| unreachable(error.to_string()))
 }
 
 fn print(args: &Args, findings: Vec<(String, Finding)>) -> Result<()> {
@@ -205,10 +206,10 @@ fn print(args: &Args, findings: Vec<(String, Finding)>) -> Result<()> {
         Value::row(
             &json!({
                 "Advice": finding.advice,
-                "Finding": finding.what,
+                "Finding": finding.message,
                 "Hop": finding.hop,
                 "Node": node,
-                "Of": finding.of,
+                "Of": finding.subject,
                 "State": if is_broken(finding) { "BROKEN" } else { "ok" },
             }),
             BTreeMap::new(),
@@ -224,8 +225,8 @@ fn print(args: &Args, findings: Vec<(String, Finding)>) -> Result<()> {
     }
     if args.format == Format::Table {
         let advice = |(node, finding): &&(String, Finding)| {
-            let of = if finding.of.is_empty() { String::new() } else { format!(" {}", finding.of) };
-            format!("\n{node}, {}{of}: {}\n  {}\n", finding.hop, finding.what, finding.advice)
+            let of = if finding.subject.is_empty() { String::new() } else { format!(" {}", finding.subject) };
+            format!("\n{node}, {}{of}: {}\n  {}\n", finding.hop, finding.message, finding.advice)
         };
         format::write(&broken.iter().map(advice).collect::<String>())?;
     }

@@ -6,8 +6,8 @@ use model::Timestamp;
 use serde_json::{Value, json};
 use tonic::Code;
 
-use super::all;
-use crate::client::{Client, Host};
+use super::list_all;
+use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::docker_config::listing_format;
 use crate::error::Result;
@@ -36,12 +36,12 @@ pub struct Args {
 }
 
 /// Lists networks, sorted by name.
-pub async fn list(host: &Host, args: Args) -> Result<()> {
-    let wanted = Wanted::parse(&args.filter)?;
+pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
+    let filter = NetworkFilter::parse(&args.filter)?;
     let format = listing_format(args.format, args.quiet || args.verbose, |config| &config.networks_format)?;
     let mut client = Client::connect_or_start(host).await?;
-    let mut networks = all(&mut client).await?;
-    networks.retain(|network| wanted.fits(network));
+    let mut networks = list_all(&mut client).await?;
+    networks.retain(|network| filter.matches(network));
     if args.verbose {
         for network in networks.iter_mut().filter(|network| network.stack.is_some()) {
             find_services(&mut client, network).await?;
@@ -49,11 +49,11 @@ pub async fn list(host: &Host, args: Args) -> Result<()> {
     }
     let length = if args.no_trunc { usize::MAX } else { 12 };
     let id = |network: &LocalNetwork| network.id.chars().take(length).collect::<String>();
-    let plain = || networks.iter().filter_map(|network| Some((network, network.network.as_ref()?)));
-    let rows: Vec<Row> = plain()
-        .map(|(network, plain)| {
-            let labels = plain.labels.iter().map(|(key, value)| (key.clone(), value.clone())).collect();
-            let mut row = row(network, plain, id(plain));
+    let local = || networks.iter().filter_map(|network| Some((network, network.network.as_ref()?)));
+    let rows: Vec<Row> = local()
+        .map(|(network, local)| {
+            let labels = local.labels.iter().map(|(key, value)| (key.clone(), value.clone())).collect();
+            let mut row = row(network, local, id(local));
             if args.verbose {
                 add_summary(&mut row, network);
             }
@@ -87,7 +87,7 @@ async fn find_services(client: &mut Client, network: &mut Network) -> Result<()>
         Err(status) if status.code() == Code::NotFound => {}
         Err(status) => return Err(status.into()),
     }
-    super::cluster::add_services(client, network).await
+    super::overlay::add_services(client, network).await
 }
 
 /// Adds the `--verbose` columns, which summarize the output of `inspect --verbose`.
@@ -106,47 +106,47 @@ fn add_summary(row: &mut Value, network: &Network) {
     row["Version"] = json!(version.map(|version| version.to_string()).unwrap_or_default());
 }
 
-fn row(network: &Network, plain: &LocalNetwork, id: String) -> Value {
-    let labels: Vec<String> = plain.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+fn row(network: &Network, local: &LocalNetwork, id: String) -> Value {
+    let labels: Vec<String> = local.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
     json!({
-        "CreatedAt": clock::docker_time(Timestamp(plain.created_at)),
+        "CreatedAt": clock::docker_time(Timestamp(local.created_at)),
         "Driver": network.driver,
         "ID": id,
-        "IPv4": super::has_family(plain, false).to_string(),
-        "IPv6": super::has_family(plain, true).to_string(),
-        "Internal": plain.internal.to_string(),
+        "IPv4": super::has_ip_family(local, false).to_string(),
+        "IPv6": super::has_ip_family(local, true).to_string(),
+        "Internal": local.internal.to_string(),
         "Labels": labels.join(","),
-        "Name": plain.name,
+        "Name": local.name,
         "Scope": super::scope(network),
     })
 }
 
 /// The parsed `--filter` flags of `orca network ls`.
 #[derive(Debug)]
-struct Wanted {
+struct NetworkFilter {
     filters: Filters,
     dangling: Option<bool>,
 }
 
-impl Wanted {
+impl NetworkFilter {
     fn parse(texts: &[String]) -> Result<Self> {
         let filters = Filters::parse(texts, &["dangling", "driver", "id", "label", "name", "scope", "type"])?;
-        filters.only("type", &["custom", "builtin"])?;
-        Ok(Self { dangling: filters.switch("dangling")?, filters })
+        filters.check_values("type", &["custom", "builtin"])?;
+        Ok(Self { dangling: filters.bool_value("dangling")?, filters })
     }
 
-    fn fits(&self, network: &Network) -> bool {
-        let Some(plain) = &network.network else { return false };
+    fn matches(&self, network: &Network) -> bool {
+        let Some(local) = &network.network else { return false };
         let filters = &self.filters;
-        let builtin = network.stack.is_none() && ["bridge", "host", "none"].contains(&plain.name.as_str());
+        let builtin = network.stack.is_none() && ["bridge", "host", "none"].contains(&local.name.as_str());
         let is_dangling = !builtin && network.endpoints.is_empty();
         filters.any("driver", |value| network.driver == value)
-            && filters.matches("id", &plain.id)
-            && filters.matches("name", &plain.name)
+            && filters.matches("id", &local.id)
+            && filters.matches("name", &local.name)
             && filters.any("scope", |value| value == super::scope(network))
             && filters.any("type", |value| (value == "builtin") == builtin)
             && self.dangling.is_none_or(|dangling| dangling == is_dangling)
-            && filters.fits_labels(&plain.labels)
+            && filters.matches_labels(&local.labels)
     }
 }
 
@@ -155,17 +155,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn filters_pick_by_each_key() {
-        let plain = LocalNetwork {
+    fn filters_match_by_each_key() {
+        let local = LocalNetwork {
             id: "abc".into(),
             name: "front".into(),
             labels: [("tier".to_owned(), "web".to_owned())].into(),
             ..LocalNetwork::default()
         };
-        let network = Network { network: Some(plain), driver: "bridge".into(), ..Network::default() };
-        let fits = |texts: &[&str]| {
+        let network = Network { network: Some(local), driver: "bridge".into(), ..Network::default() };
+        let matches = |texts: &[&str]| {
             let texts: Vec<String> = texts.iter().map(|text| (*text).to_owned()).collect();
-            Wanted::parse(&texts).map(|wanted| wanted.fits(&network))
+            NetworkFilter::parse(&texts).map(|filter| filter.matches(&network))
         };
         for yes in [
             &[][..],
@@ -176,7 +176,7 @@ mod tests {
             &["id=x", "id=ab"],
             &["type=custom", "dangling=true"],
         ] {
-            assert!(fits(yes).unwrap(), "{yes:?}");
+            assert!(matches(yes).unwrap(), "{yes:?}");
         }
         for no in [
             &["name=back"][..],
@@ -185,10 +185,10 @@ mod tests {
             &["type=builtin"],
             &["scope=swarm"],
         ] {
-            assert!(!fits(no).unwrap(), "{no:?}");
+            assert!(!matches(no).unwrap(), "{no:?}");
         }
         for bad in ["colour=red", "type=odd", "dangling=perhaps"] {
-            assert!(fits(&[bad]).is_err(), "{bad}");
+            assert!(matches(&[bad]).is_err(), "{bad}");
         }
     }
 }

@@ -1,15 +1,15 @@
 //! `orca network ls|create|inspect|rm|prune|connect|disconnect|doctor`.
 
 mod attachment;
-mod cluster;
+mod connect;
 mod create;
-mod describe;
 mod doctor;
+mod inspect;
 mod list;
-mod member;
+mod overlay;
 mod remove;
 
-pub use describe::find;
+pub use inspect::find;
 pub use remove::{prune_now, prune_request};
 
 use api::network::{InspectRequest, ListRequest, Network};
@@ -17,72 +17,72 @@ use api::types::LocalNetwork;
 use clap::Subcommand;
 use tonic::{Code, Response};
 
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
-use crate::output::format::natural;
+use crate::output::format::natural_key;
 
 use attachment::driver_options;
-pub use attachment::{First, attachments, links};
+pub use attachment::{FirstNetworkFlags, attachments, parse_links};
 
 /// Subcommands of `orca network`.
 #[derive(Debug, Subcommand)]
-pub enum Verb {
+pub enum Command {
     /// List networks
     #[command(alias = "list")]
     Ls(list::Args),
     /// Create a network
     Create(Box<create::Args>),
     /// Display detailed information on one or more networks
-    Inspect(describe::Args),
+    Inspect(inspect::Args),
     /// Remove one or more networks
     #[command(alias = "remove")]
     Rm(remove::RemoveArgs),
     /// Remove all networks not used by a container or service
     Prune(remove::PruneArgs),
     /// Connect a container to a network
-    Connect(member::ConnectArgs),
+    Connect(connect::ConnectArgs),
     /// Disconnect a container from a network
-    Disconnect(member::DisconnectArgs),
+    Disconnect(connect::DisconnectArgs),
     /// Diagnose connectivity between containers and suggest fixes
     Doctor(doctor::Args),
 }
 
 /// Runs an `orca network` subcommand.
-pub async fn run(host: &Host, verb: Verb) -> Result<()> {
-    match verb {
-        Verb::Ls(args) => list::list(host, args).await,
-        Verb::Create(args) => create::create(host, *args).await,
-        Verb::Inspect(args) => describe::inspect(host, args).await,
-        Verb::Rm(args) => remove::remove(host, args).await,
-        Verb::Prune(args) => remove::prune(host, args).await,
-        Verb::Connect(args) => member::connect(host, args).await,
-        Verb::Disconnect(args) => member::disconnect(host, args).await,
-        Verb::Doctor(args) => doctor::doctor(host, args).await,
+pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
+    match command {
+        Command::Ls(args) => list::list(host, args).await,
+        Command::Create(args) => create::create(host, *args).await,
+        Command::Inspect(args) => inspect::inspect(host, args).await,
+        Command::Rm(args) => remove::remove(host, args).await,
+        Command::Prune(args) => remove::prune(host, args).await,
+        Command::Connect(args) => connect::connect(host, args).await,
+        Command::Disconnect(args) => connect::disconnect(host, args).await,
+        Command::Doctor(args) => doctor::doctor(host, args).await,
     }
 }
 
 /// Returns whether the network has an IPv6 subnet (if `v6`) or an IPv4 subnet. As in Docker, `host` and `none` count as
 /// IPv4 although they have no subnets.
-fn has_family(network: &LocalNetwork, v6: bool) -> bool {
+fn has_ip_family(network: &LocalNetwork, v6: bool) -> bool {
     let has = |v6: bool| network.pools.iter().any(|pool| pool.subnet.contains(':') == v6);
     if v6 { has(true) } else { has(false) || !has(true) }
 }
 
 /// Returns the scope of the network: `swarm` for overlay networks, otherwise `local`.
 fn scope(network: &Network) -> &'static str {
-    if network.driver == cluster::OVERLAY { "swarm" } else { "local" }
+    if network.driver == overlay::OVERLAY { "swarm" } else { "local" }
 }
 
 /// Returns all networks, sorted by name. On a manager, this includes cluster networks that are not present on this
 /// node.
-async fn all(client: &mut Client) -> Result<Vec<Network>> {
+async fn list_all(client: &mut Client) -> Result<Vec<Network>> {
     let mut networks = client.networks.list_networks(ListRequest {}).await?.into_inner().networks;
-    let known = cluster::known(client).await;
-    networks.iter_mut().for_each(|network| complete(network, &known));
-    let is_elsewhere = |other: &Network| !networks.iter().any(|network| id(network) == id(other));
-    let elsewhere: Vec<Network> = known.into_iter().filter(is_elsewhere).collect();
-    networks.extend(elsewhere);
-    networks.sort_by(|a, b| natural(name(a)).cmp(&natural(name(b))));
+    let cluster_networks = overlay::list_or_warn(client).await;
+    networks.iter_mut().for_each(|network| add_manager_fields(network, &cluster_networks));
+    let is_remote = |other: &Network| !networks.iter().any(|network| id(network) == id(other));
+    let remote: Vec<Network> = cluster_networks.into_iter().filter(is_remote).collect();
+    networks.extend(remote);
+    networks.sort_by(|a, b| natural_key(name(a)).cmp(&natural_key(name(b))));
     Ok(networks)
 }
 
@@ -92,19 +92,19 @@ async fn find_one(client: &mut Client, text: &str) -> Result<Network> {
     let missing = match found.map(Response::into_inner) {
         Ok(mut network) => {
             if network.stack.is_some() {
-                complete(&mut network, &cluster::known(client).await);
+                add_manager_fields(&mut network, &overlay::list_or_warn(client).await);
             }
             return Ok(network);
         }
         Err(status) if status.code() == Code::NotFound => status,
         Err(status) => return Err(status.into()),
     };
-    let known = cluster::known(client).await;
-    let is_called =
-        |network: &&Network| id(network) == text || network.network.as_ref().is_some_and(|plain| plain.name == text);
-    let mut begun = known.iter().filter(|network| !text.is_empty() && id(network).starts_with(text));
-    let begun = begun.next().filter(|_| begun.next().is_none());
-    known.iter().find(is_called).or(begun).cloned().ok_or_else(|| missing.into())
+    let cluster_networks = overlay::list_or_warn(client).await;
+    let is_exact_match =
+        |network: &&Network| id(network) == text || network.network.as_ref().is_some_and(|local| local.name == text);
+    let mut by_prefix = cluster_networks.iter().filter(|network| !text.is_empty() && id(network).starts_with(text));
+    let by_prefix = by_prefix.next().filter(|_| by_prefix.next().is_none());
+    cluster_networks.iter().find(is_exact_match).or(by_prefix).cloned().ok_or_else(|| missing.into())
 }
 
 fn name(network: &Network) -> &str {
@@ -116,15 +116,15 @@ fn id(network: &Network) -> &str {
 }
 
 /// Fills in the fields of a cluster network that only managers store: creation time, labels and stack.
-fn complete(network: &mut Network, known: &[Network]) {
-    let Some(more) = known.iter().find(|other| id(other) == id(network)) else { return };
-    if let (Some(plain), Some(more)) = (&mut network.network, &more.network) {
-        (plain.created_at, plain.labels) = (more.created_at, more.labels.clone());
+fn add_manager_fields(network: &mut Network, cluster_networks: &[Network]) {
+    let Some(from_manager) = cluster_networks.iter().find(|other| id(other) == id(network)) else { return };
+    if let (Some(local), Some(from_manager)) = (&mut network.network, &from_manager.network) {
+        (local.created_at, local.labels) = (from_manager.created_at, from_manager.labels.clone());
     }
-    network.stack.clone_from(&more.stack);
+    network.stack.clone_from(&from_manager.stack);
 }
 
 /// Builds the error for an invalid flag value.
-fn refuse(flag: &'static str, value: &str, reason: &str) -> Error {
+fn flag_error(flag: &'static str, value: &str, reason: &str) -> Error {
     Error::Flag { flag, value: value.into(), reason: reason.into() }
 }

@@ -1,14 +1,14 @@
 //! `orca network rm` and `orca network prune`.
 
-use agent::service::prunes;
+use agent::service::matches_prune_filters;
 use api::control::RemoveNetworkRequest;
 use api::network::{LabelFilter, PruneRequest, RemoveRequest};
 use api::types::LocalNetwork;
 use model::Timestamp;
 use tonic::Code;
 
-use super::{cluster, refuse};
-use crate::client::{Client, Host};
+use super::{flag_error, overlay};
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::format;
 use crate::{clock, docker_config, terminal};
@@ -36,7 +36,7 @@ pub struct PruneArgs {
 }
 
 /// Removes networks and prints their names. A network that a running container uses cannot be removed.
-pub async fn remove(host: &Host, args: RemoveArgs) -> Result<()> {
+pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let mut failures = 0;
     for network in args.networks {
@@ -65,7 +65,7 @@ async fn remove_one(client: &mut Client, network: &str, force: bool) -> Result<b
 }
 
 /// Removes unused networks after prompting for confirmation.
-pub async fn prune(host: &Host, args: PruneArgs) -> Result<()> {
+pub async fn prune(host: &DaemonTarget, args: PruneArgs) -> Result<()> {
     let filters = docker_config::prune_filters(&args.filter, true)?;
     let request = prune_request(&filters)?;
     if !args.force {
@@ -79,9 +79,11 @@ pub async fn prune(host: &Host, args: PruneArgs) -> Result<()> {
 /// Removes unused local and cluster networks without prompting, and prints their names.
 pub async fn prune_now(client: &mut Client, request: PruneRequest) -> Result<()> {
     let mut names = client.networks.prune_networks(request.clone()).await?.into_inner().names;
-    let known = cluster::known(client).await.into_iter().filter(|network| network.stack.as_deref() == Some(""));
-    let is_meant = |network: &LocalNetwork| prunes(&request, Timestamp(network.created_at), &network.labels);
-    for LocalNetwork { id, name, .. } in known.filter_map(|network| network.network).filter(is_meant) {
+    let standalone =
+        overlay::list_or_warn(client).await.into_iter().filter(|network| network.stack.as_deref() == Some(""));
+    let matches_filter =
+        |network: &LocalNetwork| matches_prune_filters(&request, Timestamp(network.created_at), &network.labels);
+    for LocalNetwork { id, name, .. } in standalone.filter_map(|network| network.network).filter(matches_filter) {
         match client.control.remove_network(RemoveNetworkRequest { network: id, wait: false }).await {
             Ok(_) => names.push(name),
             // The network is in use, or another client has already removed it.
@@ -101,7 +103,7 @@ pub fn prune_request(filters: &[String]) -> Result<PruneRequest> {
         match key {
             "until" => {
                 request.until =
-                    Some(clock::parse(value, clock::now()).map_err(|reason| refuse("--filter", text, &reason))?.0)
+                    Some(clock::parse(value, clock::now()).map_err(|reason| flag_error("--filter", text, &reason))?.0)
             }
             "label" | "label!" => {
                 let (label, wanted) =
@@ -109,7 +111,7 @@ pub fn prune_request(filters: &[String]) -> Result<PruneRequest> {
                 let (key, value) = (label.to_owned(), wanted.map(str::to_owned));
                 request.labels.push(LabelFilter { key, value, negate: text.starts_with("label!") });
             }
-            _ => return Err(refuse("--filter", text, "expected until=, label= or label!=")),
+            _ => return Err(flag_error("--filter", text, "expected until=, label= or label!=")),
         }
     }
     Ok(request)
@@ -120,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn filters_of_prune() {
+    fn parses_prune_filters() {
         let request = prune_request(&["label=a".into(), "label!=b=c".into()]).unwrap();
         let filter = |key: &str, value: Option<&str>, negate| LabelFilter {
             key: key.into(),

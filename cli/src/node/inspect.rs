@@ -5,12 +5,12 @@ use std::fmt::Write;
 use model::Node;
 use serde_json::{Value as Json, json};
 
-use super::{Nodes, capital, several, state};
-use crate::client::{Client, Host};
+use super::{ClusterNodes, capitalize, combine_errors, state};
+use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::error::Result;
 use crate::output::{format, human};
-use crate::service::inspect::{generic, present};
+use crate::service::inspect::{generic_resources, omit_empty};
 
 /// Arguments of `orca node inspect`.
 #[derive(Debug, clap::Args)]
@@ -27,10 +27,10 @@ pub struct Args {
 }
 
 /// Prints detailed information on nodes.
-pub async fn inspect(host: &Host, args: Args) -> Result<()> {
-    format::check(args.format.as_deref())?;
+pub async fn inspect(host: &DaemonTarget, args: Args) -> Result<()> {
+    format::validate_template(args.format.as_deref())?;
     let mut client = Client::connect(host).await?;
-    let nodes = Nodes::ask(&mut client).await?;
+    let nodes = ClusterNodes::fetch(&mut client).await?;
     let (mut found, mut failed) = (Vec::new(), Vec::new());
     for name in &args.nodes {
         match nodes.find(name) {
@@ -43,23 +43,23 @@ pub async fn inspect(host: &Host, args: Args) -> Result<()> {
         format::write(&texts.join("\n"))?;
     } else {
         let format = args.format.as_deref();
-        let objects: Vec<Json> = found.iter().map(|node| shown(&nodes, node, format)).collect();
+        let objects: Vec<Json> = found.iter().map(|node| json_for_format(&nodes, node, format)).collect();
         format::print_inspected(format, &objects)?;
     }
-    several(failed)
+    combine_errors(failed)
 }
 
 /// Looks up a node and returns its `inspect` object, prepared for the given `--format`.
 pub async fn find(client: &mut Client, name: &str, format: Option<&str>) -> Result<Json> {
-    let nodes = Nodes::ask(client).await?;
+    let nodes = ClusterNodes::fetch(client).await?;
     let node = nodes.find(name)?;
-    Ok(shown(&nodes, node, format))
+    Ok(json_for_format(&nodes, node, format))
 }
 
 /// Returns the `inspect` object of a node for the given `--format`. As in Docker, templates see a null `ManagerStatus`
 /// for a worker, while the JSON output omits the field.
-fn shown(nodes: &Nodes, node: &Node, format: Option<&str>) -> Json {
-    let mut object = describe(nodes, node);
+fn json_for_format(nodes: &ClusterNodes, node: &Node, format: Option<&str>) -> Json {
+    let mut object = node_json(nodes, node);
     if node.manager.is_none() && format.is_some_and(|format| format.contains("{{")) {
         object["ManagerStatus"] = Json::Null;
     }
@@ -67,7 +67,7 @@ fn shown(nodes: &Nodes, node: &Node, format: Option<&str>) -> Json {
 }
 
 /// Returns the `inspect` object of a node in Docker's format.
-fn describe(nodes: &Nodes, node: &Node) -> Json {
+fn node_json(nodes: &ClusterNodes, node: &Node) -> Json {
     let description = &node.description;
     let mut object = json!({
         "ID": node.id.to_string(),
@@ -76,18 +76,18 @@ fn describe(nodes: &Nodes, node: &Node) -> Json {
         "UpdatedAt": node.meta.updated_at.to_rfc3339(),
         "Spec": {
             "Labels": node.spec.labels,
-            "Role": node.spec.role.word(),
-            "Availability": node.spec.availability.word(),
+            "Role": node.spec.role.as_str(),
+            "Availability": node.spec.availability.as_str(),
         },
         "Description": {
             "Hostname": description.hostname,
             "Platform": { "Architecture": description.architecture, "OS": description.os },
-            "Resources": present([
+            "Resources": omit_empty([
                 ("NanoCPUs", Some(json!(description.nano_cpus))),
                 ("MemoryBytes", Some(json!(description.memory))),
-                ("GenericResources", Some(generic(&description.generic))),
+                ("GenericResources", Some(generic_resources(&description.generic))),
             ]),
-            "Engine": present([
+            "Engine": omit_empty([
                 ("EngineVersion", Some(json!(description.engine_version))),
                 ("Labels", Some(json!(description.labels))),
             ]),
@@ -109,11 +109,11 @@ fn describe(nodes: &Nodes, node: &Node) -> Json {
     object
 }
 
-fn pretty(nodes: &Nodes, node: &Node) -> String {
+fn pretty(nodes: &ClusterNodes, node: &Node) -> String {
     let description = &node.description;
     let mut text = String::new();
-    let mut line = |words: &str, value: &str| {
-        let _ = writeln!(text, "{words}{value}");
+    let mut line = |label: &str, value: &str| {
+        let _ = writeln!(text, "{label}{value}");
     };
     line("ID:\t\t\t", &node.id.to_string());
     if !node.spec.labels.is_empty() {
@@ -123,8 +123,8 @@ fn pretty(nodes: &Nodes, node: &Node) -> String {
     line("Hostname:              \t", &description.hostname);
     line("Joined at:             \t", &clock::docker_time(node.meta.created_at));
     line("Status:", "");
-    line(" State:\t\t\t", &capital(state(node)));
-    line(" Availability:         \t", &capital(node.spec.availability.word()));
+    line(" State:\t\t\t", &capitalize(state(node)));
+    line(" Availability:         \t", &capitalize(node.spec.availability.as_str()));
     line(" Address:\t\t", &node.address);
     if let Some(manager) = &node.manager {
         let status = nodes.manager_status(node);

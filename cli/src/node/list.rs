@@ -3,8 +3,8 @@
 use model::Node;
 use serde_json::{Value as Json, json};
 
-use super::{Nodes, TWINS, capital, state, twin};
-use crate::client::{Client, Host};
+use super::{ClusterNodes, DUPLICATE_ADDRESS_HINT, capitalize, find_duplicate_address, state};
+use crate::client::{Client, DaemonTarget};
 use crate::docker_config::listing_format;
 use crate::error::Result;
 use crate::filter::Filters;
@@ -32,56 +32,56 @@ const LISTING: Listing<'_> = Listing {
 };
 
 /// Lists nodes, sorted by hostname.
-pub async fn list(host: &Host, args: Args) -> Result<()> {
+pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
     let filters = Filters::parse(&args.filter, &["id", "label", "membership", "name", "node.label", "role"])?;
-    filters.only("role", &["worker", "manager"])?;
-    filters.only("membership", &["accepted", "pending"])?;
+    filters.check_values("role", &["worker", "manager"])?;
+    filters.check_values("membership", &["accepted", "pending"])?;
     let format = listing_format(args.format, args.quiet, |config| &config.nodes_format)?;
     let mut client = Client::connect(host).await?;
-    let nodes = Nodes::ask(&mut client).await?;
-    let mut shown: Vec<&Node> = nodes.nodes.iter().filter(|node| fits(&filters, node)).collect();
-    shown.sort_by_cached_key(|node| (format::natural(&node.description.hostname), node.id));
+    let nodes = ClusterNodes::fetch(&mut client).await?;
+    let mut shown: Vec<&Node> = nodes.nodes.iter().filter(|node| matches_filters(&filters, node)).collect();
+    shown.sort_by_cached_key(|node| (format::natural_key(&node.description.hostname), node.id));
     let rows: Vec<Value> = shown.iter().map(|node| Value::row(&row(&nodes, node), Default::default())).collect();
     if args.quiet && format == Format::Table {
         return LISTING.print(&Format::Template("{{.ID}}".into()), &rows);
     }
     LISTING.print(&format, &rows)?;
     if format == Format::Table {
-        let pair = |node: &&Node| twin(&nodes.nodes, node).filter(|(other, _)| node.id < other.id);
+        let pair = |node: &&Node| find_duplicate_address(&nodes.nodes, node).filter(|(other, _)| node.id < other.id);
         for (node, (other, at)) in shown.iter().filter_map(|node| Some((node, pair(node)?))) {
             let (one, other) = (&node.description.hostname, &other.description.hostname);
-            eprintln!("nodes {one} and {other} both advertise the address {at}: {TWINS}");
+            eprintln!("nodes {one} and {other} both advertise the address {at}: {DUPLICATE_ADDRESS_HINT}");
         }
-        if !nodes.waiting.is_empty() {
-            eprintln!("{}", nodes.waiting);
+        if !nodes.reschedule_notice.is_empty() {
+            eprintln!("{}", nodes.reschedule_notice);
         }
     }
     Ok(())
 }
 
-fn fits(filters: &Filters, node: &Node) -> bool {
-    let has_label = |wanted: &str| match wanted.split_once('=') {
+fn matches_filters(filters: &Filters, node: &Node) -> bool {
+    let has_label = |filter_value: &str| match filter_value.split_once('=') {
         Some((key, value)) => node.spec.labels.get(key).is_some_and(|found| found == value),
-        None => node.spec.labels.contains_key(wanted),
+        None => node.spec.labels.contains_key(filter_value),
     };
-    filters.any("id", |wanted| node.id.to_string().starts_with(wanted))
+    filters.any("id", |filter_value| node.id.to_string().starts_with(filter_value))
         && filters.matches("name", &node.description.hostname)
-        && filters.any("role", |wanted| node.spec.role.word() == wanted)
-        && filters.any("membership", |wanted| wanted == "accepted")
+        && filters.any("role", |filter_value| node.spec.role.as_str() == filter_value)
+        && filters.any("membership", |filter_value| filter_value == "accepted")
         && filters.any("node.label", has_label)
-        && filters.fits_labels(&node.description.labels)
+        && filters.matches_labels(&node.description.labels)
 }
 
-fn row(nodes: &Nodes, node: &Node) -> Json {
+fn row(nodes: &ClusterNodes, node: &Node) -> Json {
     let id = node.id.to_string();
     json!({
-        "Availability": capital(node.spec.availability.word()),
+        "Availability": capitalize(node.spec.availability.as_str()),
         "EngineVersion": node.description.engine_version,
         "Hostname": node.description.hostname,
         "ID": id,
         "ManagerStatus": nodes.manager_status(node),
-        "Self": id == nodes.own,
-        "Status": capital(state(node)),
+        "Self": id == nodes.self_id,
+        "Status": capitalize(state(node)),
         "TLSStatus": "Ready",
     })
 }
@@ -92,12 +92,14 @@ mod tests {
     use model::{Meta, NodeDescription, NodeId, NodeState};
 
     #[test]
-    fn labels_of_the_daemon_and_of_the_node_are_two_things() {
+    fn engine_labels_and_node_labels_filter_separately() {
         let labels = [("rack".to_owned(), "7".to_owned())].into();
         let description = NodeDescription { labels, ..NodeDescription::default() };
         let node = Node::new(NodeId::from_random(1), Meta::default(), description, NodeState::Ready);
-        let fits = |filter: &str| fits(&Filters::parse(&[filter.to_owned()], &["label", "node.label"]).unwrap(), &node);
-        assert!(fits("label=rack") && fits("label=rack=7"));
-        assert!(!fits("label=rack=8") && !fits("label=disk") && !fits("node.label=rack"));
+        let matches = |filter: &str| {
+            matches_filters(&Filters::parse(&[filter.to_owned()], &["label", "node.label"]).unwrap(), &node)
+        };
+        assert!(matches("label=rack") && matches("label=rack=7"));
+        assert!(!matches("label=rack=8") && !matches("label=disk") && !matches("node.label=rack"));
     }
 }

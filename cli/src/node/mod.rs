@@ -1,64 +1,64 @@
 //! `orca node ls|inspect|ps|promote|demote|update|rm`.
 
-mod change;
 pub mod inspect;
 mod list;
-mod tasks;
+mod ps;
+mod update;
 
-pub use tasks::row as task_row;
+pub use ps::row as task_row;
 
 use std::net::SocketAddr;
 
-use api::control::{GetClusterReply, GetClusterRequest};
+use api::control::{GetClusterRequest, GetClusterResponse};
 use clap::Subcommand;
 use model::{Node, NodeRole};
 
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 
 /// Subcommands of `orca node`.
 #[derive(Debug, Subcommand)]
-pub enum Verb {
+pub enum Command {
     /// Demote one or more nodes from manager in the swarm
-    Demote(change::Names),
+    Demote(update::RoleArgs),
     /// Display detailed information on one or more nodes
     Inspect(inspect::Args),
     /// List nodes in the swarm
     #[command(alias = "list")]
     Ls(list::Args),
     /// Promote one or more nodes to manager in the swarm
-    Promote(change::Names),
+    Promote(update::RoleArgs),
     /// List tasks running on one or more nodes, defaults to current node
-    Ps(tasks::Args),
+    Ps(ps::Args),
     /// Remove one or more nodes from the swarm
     #[command(alias = "remove")]
-    Rm(change::RemoveArgs),
+    Rm(update::RemoveArgs),
     /// Update a node
-    Update(change::UpdateArgs),
+    Update(update::UpdateArgs),
 }
 
 /// Runs an `orca node` subcommand.
-pub async fn run(host: &Host, verb: Verb) -> Result<()> {
-    match verb {
-        Verb::Demote(args) => change::set_role(host, args, NodeRole::Worker).await,
-        Verb::Inspect(args) => inspect::inspect(host, args).await,
-        Verb::Ls(args) => list::list(host, args).await,
-        Verb::Promote(args) => change::set_role(host, args, NodeRole::Manager).await,
-        Verb::Ps(args) => tasks::list(host, args).await,
-        Verb::Rm(args) => change::remove(host, args).await,
-        Verb::Update(args) => change::update(host, args).await,
+pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
+    match command {
+        Command::Demote(args) => update::set_role(host, args, NodeRole::Worker).await,
+        Command::Inspect(args) => inspect::inspect(host, args).await,
+        Command::Ls(args) => list::list(host, args).await,
+        Command::Promote(args) => update::set_role(host, args, NodeRole::Manager).await,
+        Command::Ps(args) => ps::list(host, args).await,
+        Command::Rm(args) => update::remove(host, args).await,
+        Command::Update(args) => update::update(host, args).await,
     }
 }
 
 /// The nodes of the cluster and their status, as reported by the leader.
-struct Nodes {
+struct ClusterNodes {
     nodes: Vec<Node>,
     leader: String,
     unreachable: Vec<String>,
     /// The ID of the node that the CLI is connected to.
-    own: String,
+    self_id: String,
     /// The reason why tasks on down nodes have not been rescheduled yet. Empty if no tasks are waiting.
-    waiting: String,
+    reschedule_notice: String,
 }
 
 /// Finds a node by ID, ID prefix or hostname. The name `self` refers to the node with the ID `own`.
@@ -74,8 +74,8 @@ pub fn find<'a>(nodes: &'a [Node], own: &str, name: &str) -> Result<&'a Node> {
     // under three characters are exempt, because they match IDs by chance.
     let is_prefix = |node: &Node| name.len() >= 3 && node.id.to_string().starts_with(name);
     let named: Vec<&Node> = nodes.iter().filter(|node| node.description.hostname == name || is_prefix(node)).collect();
-    let begun = || nodes.iter().filter(|node| node.id.to_string().starts_with(name)).collect::<Vec<_>>();
-    let found = if named.is_empty() && !name.is_empty() { begun() } else { named };
+    let by_prefix = || nodes.iter().filter(|node| node.id.to_string().starts_with(name)).collect::<Vec<_>>();
+    let found = if named.is_empty() && !name.is_empty() { by_prefix() } else { named };
     match found.as_slice() {
         [] => Err(Error::NotFound { kind: "node", name: name.into() }),
         [node] => Ok(node),
@@ -87,41 +87,43 @@ pub fn find<'a>(nodes: &'a [Node], own: &str, name: &str) -> Result<&'a Node> {
 }
 
 /// Returns another node that advertises the same WireGuard endpoint as `node`, together with that address.
-pub fn twin<'a>(nodes: &'a [Node], node: &Node) -> Option<(&'a Node, SocketAddr)> {
-    let end = |node: &Node| node.description.mesh.filter(|_| !node.key.is_empty()).map(|end| end.endpoint());
-    let own = end(node)?;
-    let other = nodes.iter().find(|other| other.id != node.id && end(other) == Some(own))?;
+pub fn find_duplicate_address<'a>(nodes: &'a [Node], node: &Node) -> Option<(&'a Node, SocketAddr)> {
+    let mesh_endpoint = |node: &Node| {
+        node.description.mesh.filter(|_| !node.key.is_empty()).map(|mesh_endpoint| mesh_endpoint.endpoint())
+    };
+    let own = mesh_endpoint(node)?;
+    let other = nodes.iter().find(|other| other.id != node.id && mesh_endpoint(other) == Some(own))?;
     Some((other, own))
 }
 
 /// The hint shown when two nodes advertise the same address.
-pub const TWINS: &str = "if one of the nodes no longer exists, remove it with `orca node rm`; otherwise give each machine a unique address, or specify one with `--data-path-addr` when joining";
+pub const DUPLICATE_ADDRESS_HINT: &str = "if one of the nodes no longer exists, remove it with `orca node rm`; otherwise give each machine a unique address, or specify one with `--data-path-addr` when joining";
 
 /// Finds a node by name and returns it with a client whose requests are routed to that node.
-pub async fn reach(client: &mut Client, name: &str) -> Result<(Client, Node)> {
-    let nodes = Nodes::ask(client).await?;
+pub async fn connect_to(client: &mut Client, name: &str) -> Result<(Client, Node)> {
+    let nodes = ClusterNodes::fetch(client).await?;
     let node = nodes.find(name)?.clone();
     let id = node.id.to_string();
-    Ok((if id == nodes.own { client.clone() } else { client.at(&id)? }, node))
+    Ok((if id == nodes.self_id { client.clone() } else { client.for_node(&id)? }, node))
 }
 
-impl Nodes {
-    async fn ask(client: &mut Client) -> Result<Self> {
+impl ClusterNodes {
+    async fn fetch(client: &mut Client) -> Result<Self> {
         let reply = client.control.get_cluster(GetClusterRequest {}).await?.into_inner();
-        let GetClusterReply { cluster, nodes, leader, unreachable, waiting, version: _ } = reply;
+        let GetClusterResponse { cluster, nodes, leader, unreachable, waiting: reschedule_notice, version: _ } = reply;
         if cluster.is_none_or(|cluster| cluster.identity.is_none()) {
             return Err(Error::NotConverged(
                 "this node is not part of a cluster: use `orca swarm init` or `orca swarm join` first".into(),
             ));
         }
         let nodes: Result<Vec<Node>, api::Error> = nodes.into_iter().map(Node::try_from).collect();
-        let own = client.swarm.get_swarm(api::swarm::GetSwarmRequest {}).await?.into_inner().node;
-        Ok(Self { nodes: nodes?, leader, unreachable, own, waiting })
+        let self_id = client.swarm.get_swarm(api::swarm::GetSwarmRequest {}).await?.into_inner().node;
+        Ok(Self { nodes: nodes?, leader, unreachable, self_id, reschedule_notice })
     }
 
     /// Finds a node by ID, ID prefix, hostname or `self`.
     fn find(&self, name: &str) -> Result<&Node> {
-        find(&self.nodes, &self.own, name)
+        find(&self.nodes, &self.self_id, name)
     }
 
     /// Returns the value of Docker's MANAGER STATUS column, which is empty for a worker.
@@ -137,7 +139,7 @@ impl Nodes {
 }
 
 /// Converts the first letter to upper case: `ready` becomes `Ready`.
-fn capital(word: &str) -> String {
+fn capitalize(word: &str) -> String {
     let mut letters = word.chars();
     letters.next().map_or_else(String::new, |first| first.to_uppercase().collect::<String>() + letters.as_str())
 }
@@ -151,6 +153,6 @@ fn state(node: &Node) -> &'static str {
 }
 
 /// Combines the collected error messages into one error. Returns `Ok` if there are none.
-fn several(failed: Vec<String>) -> Result<()> {
-    if failed.is_empty() { Ok(()) } else { Err(Error::Several(failed.join("\n"))) }
+fn combine_errors(failed: Vec<String>) -> Result<()> {
+    if failed.is_empty() { Ok(()) } else { Err(Error::Multiple(failed.join("\n"))) }
 }

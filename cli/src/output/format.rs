@@ -7,7 +7,7 @@ use serde_json::Value as Json;
 use super::safe::{SafeText, is_plain};
 use super::table::{Table, align, printable};
 use crate::error::{Error, Result};
-use template::{Functions, Missing, Template, Value};
+use template::{FunctionMode, MissingField, Template, Value};
 
 /// The output format of a list command.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub fn parse(value: &str) -> Result<Format, String> {
 }
 
 /// Parses a default list format from Docker's `config.json`.
-pub fn configured(value: Option<String>) -> Result<Format> {
+pub fn from_config(value: Option<String>) -> Result<Format> {
     let value = value.unwrap_or_default();
     parse(&value).map_err(|reason| Error::Flag { flag: "format in Docker's config.json", value, reason })
 }
@@ -86,24 +86,25 @@ impl Listing<'_> {
             self.headers.iter().map(|(field, header)| ((*field).to_owned(), Value::Text((*header).to_owned())));
         let header = Value::header(headers.collect());
         let template = Template::parse(columns).map_err(Error::template)?;
-        let header =
-            template.execute(&header, Missing::Field(self.kind), Functions::Headers).map_err(Error::template)?;
+        let header = template
+            .execute(&header, MissingField::Field(self.kind), FunctionMode::Headers)
+            .map_err(Error::template)?;
         let visible: Vec<Value> = rows.iter().map(|row| map_text(row, printable)).collect();
         Ok(SafeText::trusted(align(&lines(std::iter::once(header).chain(self.fill(columns, &visible)?)))))
     }
 
     fn fill(&self, template: &str, rows: &[Value]) -> Result<Vec<String>> {
         let template = Template::parse(template).map_err(Error::template)?;
-        let fill = |row| execute(&template, row, Missing::Field(self.kind));
+        let fill = |row| execute(&template, row, MissingField::Field(self.kind));
         rows.iter().map(fill).collect()
     }
 }
 
 /// Executes the user's template. Control characters in the template are preserved, and control characters in the data
 /// are escaped.
-fn execute(template: &Template, data: &Value, missing: Missing) -> Result<String> {
+fn execute(template: &Template, data: &Value, missing: MissingField) -> Result<String> {
     let escape = |text: &str| SafeText::new(text).to_string();
-    let run = |data: &Value| template.execute(data, missing, Functions::Values).map_err(Error::template);
+    let run = |data: &Value| template.execute(data, missing, FunctionMode::Standard).map_err(Error::template);
     let text = run(data)?;
     if is_plain(&text) {
         return Ok(text);
@@ -161,7 +162,7 @@ pub fn print_json(value: &Json) -> Result<()> {
 }
 
 /// Validates an `inspect` template, so that a command can fail before it sends any request.
-pub fn check(format: Option<&str>) -> Result<()> {
+pub fn validate_template(format: Option<&str>) -> Result<()> {
     Template::parse(format.unwrap_or_default()).map(drop).map_err(Error::inspect_template)
 }
 
@@ -176,7 +177,7 @@ pub fn print_inspected(format: Option<&str>, found: &[Json]) -> Result<()> {
         }
         Some(text) => {
             let template = Template::parse(text).map_err(Error::inspect_template)?;
-            let fill = |object| execute(&template, &Value::from(object), Missing::Key);
+            let fill = |object| execute(&template, &Value::from(object), MissingField::Key);
             let texts = found.iter().map(fill).collect::<Result<Vec<_>>>()?;
             write_safe(&SafeText::trusted(texts.join("\n") + "\n"))
         }
@@ -189,14 +190,14 @@ pub fn print_one(
     format: Option<&str>,
     kind: &'static str,
     value: &Json,
-    people: impl FnOnce() -> String,
+    default_text: impl FnOnce() -> String,
 ) -> Result<()> {
     match format.map(|format| format.trim_matches(' ')) {
-        None | Some("") => write(&people()),
+        None | Some("") => write(&default_text()),
         Some("json") => write(&format!("{}\n", Value::from(value).to_json())),
         Some(text) => {
             let template = Template::parse(text).map_err(Error::inspect_template)?;
-            write_safe(&SafeText::trusted(execute(&template, &Value::from(value), Missing::Field(kind))? + "\n"))
+            write_safe(&SafeText::trusted(execute(&template, &Value::from(value), MissingField::Field(kind))? + "\n"))
         }
     }
 }
@@ -218,7 +219,7 @@ pub fn write_safe(text: &SafeText) -> Result<()> {
 
 /// Returns a key for natural sort order, as used by Docker's lists. Digits compare numerically, so `net2` sorts before
 /// `net10`.
-pub fn natural(name: &str) -> Vec<(u8, usize, &[u8])> {
+pub fn natural_key(name: &str) -> Vec<(u8, usize, &[u8])> {
     let runs = name.as_bytes().chunk_by(|a, b| a.is_ascii_digit() && b.is_ascii_digit());
     runs.map(|run| match run {
         [other] if !other.is_ascii_digit() => (*other, 0, &run[1..]),
@@ -266,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_json_and_templates() {
+    fn renders_tables_json_and_templates() {
         assert_eq!(render("table"), "CONTAINER ID   NAMES\nabc            web?\n");
         assert_eq!(render(r"table {{.Names}}\t{{.ID}}"), "NAMES     CONTAINER ID\nweb?      abc\n");
         assert_eq!(render("table {{.Names | upper}}: {{json .ID}}"), "NAMES: CONTAINER ID\nWEB?: \"abc\"\n");
@@ -278,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn templates_keep_their_own_escape_sequences_but_not_those_of_the_data() {
+    fn control_characters_are_escaped_in_data_but_not_templates() {
         let labels = BTreeMap::from([("a".to_owned(), "\x1b[2J\u{9b}".to_owned())]);
         let rows = [Value::row(&json!({ "Names": "web\x1b\u{202e}" }), labels)];
         let render = |format: &str| LISTING.render(&parse(format).unwrap(), &rows).unwrap().to_string();
@@ -290,14 +291,14 @@ mod tests {
     }
 
     #[test]
-    fn numbers_in_names_count() {
+    fn natural_sort_compares_digits_numerically() {
         let mut names = ["web-10", "web", "web-9", "web-007", "a2b1", "a10", "web_1", "é1"];
-        names.sort_by(|a, b| natural(a).cmp(&natural(b)));
+        names.sort_by(|a, b| natural_key(a).cmp(&natural_key(b)));
         assert_eq!(names, ["a2b1", "a10", "web", "web-007", "web-9", "web-10", "web_1", "é1"]);
     }
 
     #[test]
-    fn errors_are_dockers() {
+    fn template_errors_match_docker() {
         assert_eq!(
             render("{{.Nope}}"),
             "template parsing error: template: :1:2: executing \"\" at <.Nope>: can't evaluate field Nope in type \

@@ -40,7 +40,7 @@ pub fn size(bytes: u64) -> String {
 }
 
 /// Formats a size with four significant digits and decimal units, as Docker does for totals.
-pub fn sum(bytes: u64) -> String {
+pub fn total_size(bytes: u64) -> String {
     scaled(bytes, (1000.0, 999.95), DECIMAL, 4)
 }
 
@@ -117,7 +117,7 @@ pub fn is_up(container: &Container) -> bool {
 
 /// Returns `host` or `none` if the container uses that network mode. Both are listed as networks, although the
 /// container has no address on them.
-pub fn bare_network(container: &Container) -> Option<&'static str> {
+pub fn addressless_network(container: &Container) -> Option<&'static str> {
     match container.network.as_ref()?.mode.as_ref()? {
         Mode::Host(_) => Some("host"),
         Mode::None(_) => Some("none"),
@@ -162,9 +162,9 @@ pub fn exposed(container: &Container) -> Vec<String> {
 }
 
 /// Formats the COMMAND column: quoted, and truncated to 20 characters unless `no_trunc` is set.
-pub fn command(args: &[String], whole: bool) -> String {
+pub fn command(args: &[String], no_trunc: bool) -> String {
     let text = args.join(" ");
-    if whole || text.chars().count() <= 20 {
+    if no_trunc || text.chars().count() <= 20 {
         return format!("{text:?}");
     }
     let short: String = text.chars().take(19).collect();
@@ -176,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_as_docker() {
+    fn durations_match_docker() {
         let text = |seconds| duration(Duration::from_secs(seconds));
         assert_eq!(text(0), "Less than a second");
         assert_eq!(text(59), "59 seconds");
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_as_docker() {
+    fn sizes_match_docker() {
         assert_eq!(size(0), "0B");
         assert_eq!(size(999), "999B");
         assert_eq!(size(1000), "1kB");
@@ -201,13 +201,13 @@ mod tests {
         assert_eq!(size(100), "100B");
         assert_eq!(size(187_000_000), "187MB");
         assert_eq!(
-            (sum(1_234_567), sum(999_600_000), sum(999_960_000)),
+            (total_size(1_234_567), total_size(999_600_000), total_size(999_960_000)),
             ("1.235MB".into(), "999.6MB".into(), "1GB".into())
         );
     }
 
     #[test]
-    fn binary_sizes_as_docker() {
+    fn binary_sizes_match_docker() {
         assert_eq!(binary_size(0), "0B");
         assert_eq!(binary_size(1024), "1KiB");
         assert_eq!(binary_size(1_572_864), "1.5MiB");
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_are_shortened() {
+    fn long_commands_are_truncated() {
         assert_eq!(command(&["/bin/sh".into()], false), "\"/bin/sh\"");
         assert_eq!(command(&["/docker-entrypoint.sh".into(), "nginx".into()], false), "\"/docker-entrypoint.…\"");
     }

@@ -2,7 +2,7 @@
 
 pub mod format;
 pub mod human;
-pub mod manner;
+pub mod options;
 pub mod ports;
 pub mod progress;
 pub mod safe;

@@ -7,14 +7,14 @@ use super::human::{bracketed, exposed, host_addresses, is_up, protocol};
 
 /// A range of consecutive ports that have the same numbers in the container and on the host. An empty address means
 /// that they are not published.
-struct Range {
+struct PortRange {
     first: u32,
     last: u32,
     address: String,
     protocol: String,
 }
 
-impl std::fmt::Display for Range {
+impl std::fmt::Display for PortRange {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { first, last, address, protocol } = self;
         let range = if first == last { first.to_string() } else { format!("{first}-{last}") };
@@ -34,14 +34,14 @@ pub fn ports(container: &Container) -> String {
     if !is_up(container) {
         return String::new();
     }
-    let (mut ended, mut open, mut others) = (Vec::new(), Vec::<Range>::new(), Vec::new());
-    for (target, address, published, protocol) in sorted(container) {
+    let (mut ended, mut open, mut others) = (Vec::new(), Vec::<PortRange>::new(), Vec::new());
+    for (target, address, published, protocol) in sorted_ports(container) {
         if !address.is_empty() && published != target {
             others.push(format!("{}:{published}->{target}/{protocol}", bracketed(&address)));
             continue;
         }
         let same = open.iter_mut().find(|range| range.address == address && range.protocol == protocol);
-        let next = Range { first: target, last: target, address, protocol };
+        let next = PortRange { first: target, last: target, address, protocol };
         match same {
             Some(range) if range.last + 1 == target => range.last = target,
             Some(range) => ended.push(std::mem::replace(range, next)),
@@ -53,7 +53,7 @@ pub fn ports(container: &Container) -> String {
 }
 
 /// Returns sorted tuples of container port, host address (empty if not published), host port and protocol.
-fn sorted(container: &Container) -> Vec<(u32, String, u32, String)> {
+fn sorted_ports(container: &Container) -> Vec<(u32, String, u32, String)> {
     let of = |port: &PortSpec| {
         let addresses = port.published.map_or_else(|| vec![String::new()], |_| host_addresses(container, port));
         let (target, published, protocol) = (port.target, port.published.unwrap_or(0), protocol(port).to_owned());
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_are_folded_as_docker_folds_them() {
+    fn port_ranges_are_collapsed_like_docker() {
         let port = |published, target, protocol: Protocol| PortSpec {
             published: Some(published),
             target,

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use model::{ContainerPhase, Health, Task, TaskId, TaskState};
 
-use super::manner::{self, Style};
+use super::options::{self, Style};
 use super::safe::SafeText;
 use super::table::printable;
 use crate::terminal;
@@ -24,7 +24,7 @@ pub struct Progress {
 /// The progress line of one container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Line {
-    words: String,
+    message: String,
     settled: bool,
     failed: bool,
     /// Tenths of a second since the command started.
@@ -35,39 +35,39 @@ impl Progress {
     /// Creates a progress display and starts its timer.
     pub fn new() -> Self {
         let (shown, notes) = Default::default();
-        Self { started: Instant::now(), style: manner::style(), drawn: 0, shown, notes }
+        Self { started: Instant::now(), style: options::style(), drawn: 0, shown, notes }
     }
 
     /// Sets the status note of a service. The note is drawn below the containers from the next update on.
-    pub fn note(&mut self, service: &str, line: String) {
+    pub fn set_note(&mut self, service: &str, line: String) {
         self.notes.insert(service.to_owned(), printable(&line));
     }
 
     /// Updates the display with the current state of `tasks`.
-    pub fn show(&mut self, tasks: &[Task], waiting: &BTreeMap<TaskId, String>) {
+    pub fn update(&mut self, tasks: &[Task], waiting: &BTreeMap<TaskId, String>) {
         let tenths = u64::try_from(self.started.elapsed().as_millis() / 100).unwrap_or(u64::MAX);
         let mut changed = Vec::new();
         for task in tasks {
-            let (words, settled, failed) = words(task, waiting);
-            let line = Line { words, settled, failed, tenths };
+            let (message, settled, failed) = task_status(task, waiting);
+            let line = Line { message, settled, failed, tenths };
             let before = self.shown.get(&task.name);
-            if before.is_none_or(|before| before.words != line.words) {
+            if before.is_none_or(|before| before.message != line.message) {
                 changed.push((task.name.clone(), line.clone()));
                 self.shown.insert(task.name.clone(), line);
             }
         }
-        self.forget(tasks, tenths, &mut changed);
+        self.mark_removed(tasks, tenths, &mut changed);
         match self.style {
-            Style::Redrawn => self.draw(),
-            _ => changed.iter().for_each(|(name, line)| say(self.style, "Container", name, line)),
+            Style::Tty => self.draw(),
+            _ => changed.iter().for_each(|(name, line)| print_line(self.style, "Container", name, line)),
         }
     }
 
     /// Marks the containers whose task no longer exists as removed.
-    fn forget(&mut self, tasks: &[Task], tenths: u64, changed: &mut Vec<(String, Line)>) {
+    fn mark_removed(&mut self, tasks: &[Task], tenths: u64, changed: &mut Vec<(String, Line)>) {
         for (name, line) in &mut self.shown {
-            if line.words != "Removed" && !tasks.iter().any(|task| task.name == *name) {
-                *line = Line { words: "Removed".into(), settled: true, failed: false, tenths };
+            if line.message != "Removed" && !tasks.iter().any(|task| task.name == *name) {
+                *line = Line { message: "Removed".into(), settled: true, failed: false, tenths };
                 changed.push((name.clone(), line.clone()));
             }
         }
@@ -84,9 +84,9 @@ impl Progress {
                 (true, _) => "\x1b[32m✔\x1b[0m",
                 _ => "\x1b[33m⠿\x1b[0m",
             };
-            let words: String = printable(&line.words).chars().take(columns.saturating_sub(width + 24)).collect();
+            let message: String = printable(&line.message).chars().take(columns.saturating_sub(width + 24)).collect();
             let seconds = format!("{}.{}s", line.tenths / 10, line.tenths % 10);
-            text.control("\x1b[2K ").control(mark).push(&format!(" Container {name:width$}  {words:24} {seconds}\n"));
+            text.control("\x1b[2K ").control(mark).push(&format!(" Container {name:width$}  {message:24} {seconds}\n"));
         }
         // Clear the rest of the screen, because a note can wrap and may now need fewer lines than before.
         text.control("\x1b[J");
@@ -99,8 +99,8 @@ impl Progress {
     }
 
     /// Stops redrawing, so that other output can follow. The lines already drawn stay on the screen.
-    pub fn rest(&mut self) {
-        if self.style == Style::Redrawn {
+    pub fn stop_redrawing(&mut self) {
+        if self.style == Style::Tty {
             self.style = Style::Quiet;
         }
     }
@@ -116,18 +116,18 @@ impl Default for Progress {
 }
 
 /// Reports a completed step, such as the removal of a volume.
-pub fn done(kind: &str, name: &str, words: &str) {
-    tell(kind, name, words, true);
+pub fn done(kind: &str, name: &str, message: &str) {
+    report(kind, name, message, true);
 }
 
 /// Reports a step that is in progress, or that is complete if `settled` is set.
-pub fn tell(kind: &str, name: &str, words: &str, settled: bool) {
-    let line = Line { words: words.into(), settled, failed: false, tenths: 0 };
-    say(manner::style(), kind, name, &line);
+pub fn report(kind: &str, name: &str, message: &str, settled: bool) {
+    let line = Line { message: message.into(), settled, failed: false, tenths: 0 };
+    print_line(options::style(), kind, name, &line);
 }
 
-fn say(style: Style, kind: &str, name: &str, line: &Line) {
-    let words = printable(&line.words);
+fn print_line(style: Style, kind: &str, name: &str, line: &Line) {
+    let message = printable(&line.message);
     let text = match style {
         Style::Quiet => return,
         Style::Json => {
@@ -136,15 +136,15 @@ fn say(style: Style, kind: &str, name: &str, line: &Line) {
                 (true, _) => "Done",
                 _ => "Working",
             };
-            serde_json::json!({ "id": format!("{kind} {name}"), "status": status, "text": words }).to_string()
+            serde_json::json!({ "id": format!("{kind} {name}"), "status": status, "text": message }).to_string()
         }
-        Style::Redrawn | Style::Plain => format!(" {kind} {name}  {words}"),
+        Style::Tty | Style::Plain => format!(" {kind} {name}  {message}"),
     };
     eprintln!("{text}");
 }
 
 /// Returns Docker's status text for a task, whether the task has reached a stable state, and whether it failed.
-fn words(task: &Task, waiting: &BTreeMap<TaskId, String>) -> (String, bool, bool) {
+fn task_status(task: &Task, waiting: &BTreeMap<TaskId, String>) -> (String, bool, bool) {
     let status = &task.status;
     let container = status.container.as_ref();
     if task.desired == TaskState::Remove {

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn only_orcas_own_sequences_survive() {
+    fn only_trusted_escape_sequences_are_kept() {
         let mut text = SafeText::default();
         text.cursor_up(0).cursor_up(2).control("\x1b[2K").coloured(31_u8, "a\x1b[8m");
         assert_eq!(text.to_string(), "\x1b[2A\x1b[2K\x1b[31ma\\u001b[8m\x1b[0m");
@@ -119,7 +119,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn escaping_keeps_the_meaning_of_json(value in "[\\x00-\\xa0\\u{2020}-\\u{2070}]{0,40}") {
+        fn escaping_preserves_json_values(value in "[\\x00-\\xa0\\u{2020}-\\u{2070}]{0,40}") {
             let safe = SafeText::new(&serde_json::to_string(&value).unwrap()).to_string();
             assert!(is_plain(&safe));
             assert_eq!(serde_json::from_str::<String>(&safe).unwrap(), value);

@@ -29,7 +29,7 @@ impl Table {
 }
 
 /// Renders rows as a table, with the first row as the header. Use this when the columns are only known at run time.
-pub fn plain(rows: &[Vec<String>]) -> String {
+pub fn render_rows(rows: &[Vec<String>]) -> String {
     let line = |row: &Vec<String>| row.iter().map(|cell| printable(cell)).collect::<Vec<_>>().join("\t") + "\n";
     align(&rows.iter().map(line).collect::<String>())
 }
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_line_up() {
+    fn columns_are_aligned() {
         let mut table = Table::new(&["NAME", "STATE"]);
         table.row(["a-long-name".into(), "up".into()]);
         table.row(["b\x1b[2J".into(), "".into()]);
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_of_other_shapes_begin_columns_anew() {
+    fn line_without_column_resets_its_width() {
         assert_eq!(align("a-very-long-cell\tb\nplain\nc\td\n\n"), "a-very-long-cell   b\nplain\nc         d\n\n");
         assert_eq!(align("one\tü\tx\nthree and more\ty\n"), "one              ü         x\nthree and more   y\n");
     }

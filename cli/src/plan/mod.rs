@@ -2,29 +2,29 @@
 //! changes or none.
 
 mod file;
-pub mod ignored;
 mod images;
-mod show;
+mod render;
+pub mod version_skew;
 
 use std::path::PathBuf;
 
 use api::control::plan_request::Change;
-use api::control::{ApplyPlanRequest, ApplyStackRequest, GetClusterRequest, PlanReply, PlanRequest};
+use api::control::{ApplyPlanRequest, ApplyStackRequest, GetClusterRequest, PlanRequest, PlanResponse};
 use api::types::Node;
 use model::Service;
 
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::compose::{self, ProjectArgs};
 use crate::error::{Error, Result};
-use crate::output::manner::{self, Style};
+use crate::output::options::{self, Style};
 use crate::output::{format, progress};
 use crate::registry::ResolveImage;
 use crate::{service, stack};
 
-pub use show::changes;
+pub use render::changes;
 
 /// Exit code of `orca plan` when the plan contains changes.
-const CHANGES: u8 = 2;
+const EXIT_CHANGES: u8 = 2;
 
 /// Arguments of `orca plan`.
 #[derive(Debug, clap::Args)]
@@ -61,20 +61,20 @@ pub struct ApplyArgs {
 }
 
 /// The changes that deploying a stack or project would make.
-pub struct Planned {
+pub struct Plan {
     /// The name of the stack or project.
     pub name: String,
     /// The result of the managers' dry run.
-    pub reply: PlanReply,
+    pub reply: PlanResponse,
     /// The cluster's nodes, used to show hostnames.
     pub nodes: Vec<Node>,
 }
 
-impl Planned {
+impl Plan {
     /// Requests a plan from the managers. With `save`, the response includes an encrypted copy for `orca apply`.
-    pub async fn ask(client: &mut Client, request: ApplyStackRequest, save: bool) -> Result<Self> {
+    pub async fn request(client: &mut Client, request: ApplyStackRequest, save: bool) -> Result<Self> {
         let name = request.stack.as_ref().map(|stack| stack.name.clone()).unwrap_or_default();
-        ignored::warn_of_stack(client, &request).await?;
+        version_skew::warn_for_stack(client, &request).await?;
         let request = PlanRequest { change: Some(Change::ApplyStack(request)), save };
         let reply = client.control.plan(request).await?.into_inner();
         let nodes = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().nodes;
@@ -82,18 +82,18 @@ impl Planned {
     }
 
     /// Prints a one-line summary of the pending changes for each service.
-    pub fn tell(&self) -> Result<()> {
+    pub fn print_summary(&self) -> Result<()> {
         for service in &self.reply.services {
-            match manner::style() {
-                Style::Json => progress::tell("Service", &service.name, &show::changes(self, service), false),
-                _ => format::write(&show::sentence(self, service))?,
+            match options::style() {
+                Style::Json => progress::report("Service", &service.name, &render::changes(self, service), false),
+                _ => format::write(&render::progress_line(self, service))?,
             }
         }
         Ok(())
     }
 
     /// Returns the hostname of a node, or its ID if the hostname is unknown.
-    fn node<'a>(&'a self, id: &'a str) -> &'a str {
+    fn node_name<'a>(&'a self, id: &'a str) -> &'a str {
         let node = self.nodes.iter().find(|node| node.id == id);
         let name = node.and_then(|node| node.description.as_ref()).map(|description| description.hostname.as_str());
         name.filter(|name| !name.is_empty()).unwrap_or(id)
@@ -101,59 +101,69 @@ impl Planned {
 }
 
 /// Prints the changes that a deployment would make. Exits with code 2 if there are any.
-pub async fn plan(host: &Host, args: PlanArgs) -> Result<()> {
+pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
     compose::assume_yes(args.yes);
-    args.project.choose_manner()?;
+    args.project.configure_output()?;
     let host = args.project.host(host);
     let mut client = Client::connect_or_start(&host).await?;
     let saves = args.output.is_some();
-    let (request, before) = match &args.stack {
+    let (request, pre_steps) = match &args.stack {
         Some(name) => {
             let when = args.resolve_image.unwrap_or_default();
-            (stack::declare(&mut client, &args.project.named(name), name, args.prune, when).await?, Vec::new())
+            (
+                stack::build_request(&mut client, &args.project.with_name(name), name, args.prune, when).await?,
+                Vec::new(),
+            )
         }
-        None => compose::draft(&mut client, &args.project).await?,
+        None => compose::prepare_request(&mut client, &args.project).await?,
     };
-    if let (true, Some(step)) = (saves, before.first()) {
+    if let (true, Some(step)) = (saves, pre_steps.first()) {
         return Err(Error::Unsupported {
-            what: format!("saving a plan that needs a preparatory step ({})", step.words()),
+            what: format!("saving a plan that needs a preparatory step ({})", step.summary()),
             instead:
                 "run `orca compose pull` or `orca compose build` first; changes to volumes need `orca up`, which asks for confirmation"
                     .into(),
         });
     }
-    let planned = Planned::ask(&mut client, request, saves).await?;
+    let planned = Plan::request(&mut client, request, saves).await?;
     let images = images::missing(&client, &planned).await?;
     if let Some(path) = &args.output {
         // The images of a stack are already pinned to digests.
-        let meant = if args.stack.is_none() { images::meant(&client, &planned).await? } else { images::Meant::new() };
-        file::write(path, &planned, &images, &meant)?;
+        let image_ids = if args.stack.is_none() {
+            images::resolve(&client, &planned).await?
+        } else {
+            images::ResolvedImages::new()
+        };
+        file::write(path, &planned, &images, &image_ids)?;
     }
     format::write(&match args.format.as_str() {
-        "json" => format!("{}\n", show::json(&planned, &images, &before)),
-        _ => show::text(&planned, &images, &before),
+        "json" => format!("{}\n", render::json(&planned, &images, &pre_steps)),
+        _ => render::text(&planned, &images, &pre_steps),
     })?;
-    match planned.reply.services.is_empty() && show::objects(&planned.reply).next().is_none() && before.is_empty() {
+    match planned.reply.services.is_empty()
+        && render::object_changes(&planned.reply).next().is_none()
+        && pre_steps.is_empty()
+    {
         true => Ok(()),
-        false => Err(Error::Exit(CHANGES)),
+        false => Err(Error::Exit(EXIT_CHANGES)),
     }
 }
 
 /// Applies a saved plan and waits for the services to converge.
-pub async fn apply(host: &Host, args: ApplyArgs) -> Result<()> {
+pub async fn apply(host: &DaemonTarget, args: ApplyArgs) -> Result<()> {
     let saved = file::read(&args.file)?;
     let mut client = Client::connect(host).await?;
-    images::check(&client, &saved.meant).await?;
+    images::check_unchanged(&client, &saved.image_ids).await?;
     let nodes = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().nodes;
-    let reply = client.control.apply_plan(ApplyPlanRequest { saved: saved.sealed }).await;
+    let reply = client.control.apply_plan(ApplyPlanRequest { saved: saved.encrypted }).await;
     let reply = reply.map_err(service::change_failed)?.into_inner();
-    let planned = Planned {
+    let plan = Plan {
         name: reply.stack.clone(),
-        reply: PlanReply { services: reply.services, ..PlanReply::default() },
+        reply: PlanResponse { services: reply.services, ..PlanResponse::default() },
         nodes,
     };
-    planned.tell()?;
+    plan.print_summary()?;
     let is_declared = |service: &Service| reply.declared.contains(&service.spec.name);
-    let aim = service::Aim::Change;
-    service::wait_of_stack(&mut client, &reply.stack, is_declared, reply.version, aim, &args.wait).await
+    let operation = service::Operation::Update;
+    service::wait_for_stack(&mut client, &reply.stack, is_declared, reply.version, operation, &args.wait).await
 }

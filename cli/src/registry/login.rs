@@ -5,10 +5,10 @@ use std::io::{BufRead, Read};
 use api::image::LoginRequest;
 use clap::Args;
 use image::registry::Credentials;
-use image::registry::login::LoggedOut;
+use image::registry::login::LogoutResult;
 
-use super::{logins, wire};
-use crate::client::{Client, Host};
+use super::{logins, to_proto};
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::safe::SafeText;
 use crate::{output::format, terminal};
@@ -42,17 +42,17 @@ pub struct LogoutArgs {
 }
 
 /// Verifies the user's credentials with the registry and stores them if they are valid.
-pub async fn login(host: &Host, args: LoginArgs) -> Result<()> {
+pub async fn login(host: &DaemonTarget, args: LoginArgs) -> Result<()> {
     let domain = domain(args.server.as_deref())?;
     let logins = logins()?;
     if args.password.is_some() {
         eprintln!("WARNING! Using --password via the CLI is insecure. Use --password-stdin.");
     }
     // If no credentials were given, try the stored ones first.
-    let known = logins.get(&domain)?.filter(|_| args.username.is_none() && args.password.is_none());
+    let stored = logins.get(&domain)?.filter(|_| args.username.is_none() && args.password.is_none());
     let mut client = Client::connect_or_start(host).await?;
-    if let Some(credentials) = known {
-        let request = LoginRequest { registry: domain.clone(), credentials: Some(wire(credentials)) };
+    if let Some(credentials) = stored {
+        let request = LoginRequest { registry: domain.clone(), credentials: Some(to_proto(credentials)) };
         if client.images.login(request).await.is_ok() {
             eprintln!("Authenticating with existing credentials...");
             return format::write("Login Succeeded\n");
@@ -60,18 +60,18 @@ pub async fn login(host: &Host, args: LoginArgs) -> Result<()> {
     }
     let username = match args.username {
         Some(username) => username,
-        None => ask("Username: ", false)?,
+        None => prompt("Username: ", false)?,
     };
     let password = match args.password {
         Some(password) => password,
         None if args.password_stdin => password_from_stdin()?,
-        None => ask("Password: ", true)?,
+        None => prompt("Password: ", true)?,
     };
     if username.is_empty() || password.is_empty() {
         return Err(Error::Registry("username and password are required".into()));
     }
     let mut credentials = Credentials::Password { username, password };
-    let request = LoginRequest { registry: domain.clone(), credentials: Some(wire(credentials.clone())) };
+    let request = LoginRequest { registry: domain.clone(), credentials: Some(to_proto(credentials.clone())) };
     let reply = client.images.login(request).await?.into_inner();
     if let Some(token) = reply.identity_token.filter(|token| !token.is_empty()) {
         credentials = Credentials::IdentityToken(token);
@@ -90,8 +90,8 @@ pub async fn logout(args: LogoutArgs) -> Result<()> {
     let domain = domain(args.server.as_deref())?;
     let logins = logins()?;
     match logins.erase(&domain)? {
-        LoggedOut::Removed => format::write(&format!("Removing login credentials for {domain}\n")),
-        LoggedOut::NotLoggedIn => format::write(&format!("Not logged in to {domain}\n")),
+        LogoutResult::Removed => format::write(&format!("Removing login credentials for {domain}\n")),
+        LogoutResult::NotLoggedIn => format::write(&format!("Not logged in to {domain}\n")),
     }
 }
 
@@ -121,7 +121,7 @@ fn password_from_stdin() -> Result<String> {
     Ok(password.strip_suffix('\r').unwrap_or(password).to_owned())
 }
 
-fn ask(question: &str, secret: bool) -> Result<String> {
+fn prompt(question: &str, secret: bool) -> Result<String> {
     let failed = |source| Error::Terminal { action: "ask for credentials", source };
     if !terminal::stdin_is_terminal() {
         return Err(Error::Unsupported {
@@ -131,14 +131,14 @@ fn ask(question: &str, secret: bool) -> Result<String> {
     }
     SafeText::new(question).eprint();
     let hidden = if secret { Some(terminal::HiddenInput::enter()?) } else { None };
-    let mut answer = String::new();
-    let read = std::io::stdin().lock().read_line(&mut answer).map_err(failed);
+    let mut input = String::new();
+    let read = std::io::stdin().lock().read_line(&mut input).map_err(failed);
     drop(hidden);
     if secret {
         eprintln!();
     }
     read?;
-    Ok(answer.trim_end_matches(['\r', '\n']).to_owned())
+    Ok(input.trim_end_matches(['\r', '\n']).to_owned())
 }
 
 #[cfg(test)]
@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_registry_is_a_host() {
+    fn server_argument_is_normalized_to_host() {
         for (server, expected) in [
             (None, Some("docker.io")),
             (Some("https://index.docker.io/v1/"), Some("docker.io")),

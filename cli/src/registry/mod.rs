@@ -3,11 +3,11 @@
 //! The daemon contacts the registries. The CLI reads the credentials from the user's Docker configuration and passes
 //! them to the daemon.
 
-mod cluster;
 mod login;
-mod missing;
+mod pin_digest;
 mod progress;
 mod pull;
+mod pull_policy;
 mod push;
 mod search;
 mod serve;
@@ -18,24 +18,24 @@ use std::time::Duration;
 use api::image::Credentials;
 use image::Reference;
 use image::registry::credentials::DockerConfig;
-use image::registry::login::Logins;
-use image::registry::{Insecure, Proxies, Registries, Settings};
+use image::registry::login::CredentialStore;
+use image::registry::{InsecureRegistry, Proxies, Registries, Settings};
 
-pub use cluster::{ResolveImage, in_cluster, pin_images, pull_private, shown};
 pub use login::{LoginArgs, LogoutArgs, login, logout};
-pub use missing::{PullFlags, create, find};
-pub use progress::Bars;
-pub use pull::{PullArgs, digest, pull, pull_image, pull_request};
+pub use pin_digest::{ResolveImage, display_name, pin_image, pin_images, pull_private};
+pub use progress::ProgressBars;
+pub use pull::{PullArgs, pull, pull_image, pull_request, resolve_digest};
+pub use pull_policy::{PullFlags, create_container, find_image};
 pub use push::{PushArgs, push, push_image};
 pub use search::{SearchArgs, search};
-pub use serve::{RegistryVerb, run as run_registry};
+pub use serve::{RegistryCommand, run as run_registry};
 
-use crate::daemon::registries::CERTS;
+use crate::daemon::registries::CERT_DIRS;
 use crate::docker_config;
 use crate::error::{Error, Result};
 
 /// How long to wait for a registry that sends no data.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 impl From<image::registry::Error> for Error {
     fn from(error: image::registry::Error) -> Self {
@@ -45,19 +45,19 @@ impl From<image::registry::Error> for Error {
 
 /// Returns a client with which the CLI contacts registries directly. `insecure` lists the registries that do not need
 /// verified TLS.
-pub fn direct(insecure: Vec<Insecure>) -> Registries {
+pub fn direct_client(insecure: Vec<InsecureRegistry>) -> Registries {
     Registries::new(Settings {
         mirrors: Vec::new(),
         insecure,
-        certificates: CERTS.iter().map(PathBuf::from).collect(),
-        patience: PATIENCE,
+        certificates: CERT_DIRS.iter().map(PathBuf::from).collect(),
+        timeout: TIMEOUT,
         proxies: Proxies::from_environment(),
     })
 }
 
 /// Runs a future to completion on a dedicated thread and runtime. This lets synchronous code, such as the Compose file
 /// loader, make registry requests.
-pub fn wait<T: Send>(work: impl Future<Output = Result<T>> + Send) -> Result<T> {
+pub fn block_on<T: Send>(work: impl Future<Output = Result<T>> + Send) -> Result<T> {
     std::thread::scope(|scope| {
         let thread = scope.spawn(|| {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -70,22 +70,24 @@ pub fn wait<T: Send>(work: impl Future<Output = Result<T>> + Send) -> Result<T> 
 }
 
 /// Opens the user's credential store.
-fn logins() -> Result<Logins> {
+fn logins() -> Result<CredentialStore> {
     let dir = docker_config::directory().ok_or_else(|| {
         Error::Registry("cannot locate the registry credentials: set --config, DOCKER_CONFIG or HOME".into())
     })?;
-    Ok(Logins::new(&dir))
+    Ok(CredentialStore::new(&dir))
 }
 
 /// The environment variable through which CI systems provide credentials. It takes precedence over the configuration
 /// file.
-const LOGINS: &str = "DOCKER_AUTH_CONFIG";
+const AUTH_CONFIG_ENV: &str = "DOCKER_AUTH_CONFIG";
 
 /// Returns the user's credentials for the registry of `reference`. Returns `None` for anonymous access, including when
 /// there is no configuration directory.
-pub fn logged_in(reference: &Reference) -> Result<Option<image::registry::Credentials>> {
-    let given = std::env::var(LOGINS).unwrap_or_default();
-    if let Some(credentials) = DockerConfig::parse(LOGINS, given.as_bytes())?.own(reference.domain()) {
+pub fn lookup_credentials(reference: &Reference) -> Result<Option<image::registry::Credentials>> {
+    let given = std::env::var(AUTH_CONFIG_ENV).unwrap_or_default();
+    if let Some(credentials) =
+        DockerConfig::parse(AUTH_CONFIG_ENV, given.as_bytes())?.inline_credentials(reference.domain())
+    {
         return Ok(Some(credentials));
     }
     let Ok(logins) = logins() else { return Ok(None) };
@@ -94,10 +96,10 @@ pub fn logged_in(reference: &Reference) -> Result<Option<image::registry::Creden
 
 /// Returns the user's credentials for the registry of `reference`, in the format of the daemon API.
 pub fn credentials(reference: &Reference) -> Result<Option<Credentials>> {
-    Ok(logged_in(reference)?.map(wire))
+    Ok(lookup_credentials(reference)?.map(to_proto))
 }
 
-fn wire(credentials: image::registry::Credentials) -> Credentials {
+fn to_proto(credentials: image::registry::Credentials) -> Credentials {
     match credentials {
         image::registry::Credentials::Password { username, password } => {
             Credentials { username, password, identity_token: None }

@@ -6,25 +6,25 @@ use tonic::Streaming;
 
 use crate::error::Result;
 use crate::output::human;
-use crate::output::manner::{self, Style};
+use crate::output::options::{self, Style};
 use crate::output::safe::SafeText;
 use crate::output::table::printable;
 use crate::terminal;
 
 /// Width of a progress bar, in characters.
-const BAR: usize = 50;
+const BAR_WIDTH: usize = 50;
 
 /// The stream that progress is written to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Out {
+enum OutputStream {
     Stdout,
     Stderr,
 }
 
 /// A progress display with one line per layer.
 #[derive(Debug)]
-pub struct Bars {
-    out: Out,
+pub struct ProgressBars {
+    out: OutputStream,
     redraw: bool,
     json: bool,
     quiet: bool,
@@ -36,38 +36,38 @@ pub struct Bars {
 }
 
 /// The result of pulling or pushing one tag.
-pub type Done = api::image::TransferDone;
+pub type TransferDone = api::image::TransferDone;
 
-impl Bars {
+impl ProgressBars {
     /// Creates a display on standard output, for `orca pull` and `orca push`.
     pub fn stdout(quiet: bool, push: bool) -> Self {
-        Self::new(Out::Stdout, terminal::stdout_is_terminal(), quiet, push)
+        Self::new(OutputStream::Stdout, terminal::stdout_is_terminal(), quiet, push)
     }
 
     /// Creates a display on standard error, for a pull that is part of another command.
     pub fn stderr(quiet: bool) -> Self {
-        Self::new(Out::Stderr, terminal::stderr_is_terminal(), quiet, false)
+        Self::new(OutputStream::Stderr, terminal::stderr_is_terminal(), quiet, false)
     }
 
     /// Creates a Compose-style display on standard error, for concurrent pulls or pushes.
     pub fn compose(quiet: bool, push: bool) -> Self {
-        let style = manner::style();
+        let style = options::style();
         let quiet = quiet || style == Style::Quiet;
-        let bars = Self::new(Out::Stderr, style == Style::Redrawn, quiet, push);
+        let bars = Self::new(OutputStream::Stderr, style == Style::Tty, quiet, push);
         Self { separator: " ", json: style == Style::Json, ..bars }
     }
 
-    fn new(out: Out, redraw: bool, quiet: bool, push: bool) -> Self {
+    fn new(out: OutputStream, redraw: bool, quiet: bool, push: bool) -> Self {
         Self { out, redraw, json: false, quiet, push, separator: ": ", lines: Vec::new(), drawn: 0 }
     }
 
     /// Displays the events of a progress stream until it ends. Returns the completed tags.
-    pub async fn follow(&mut self, mut stream: Streaming<Progress>) -> Result<Vec<Done>> {
+    pub async fn follow(&mut self, mut stream: Streaming<Progress>) -> Result<Vec<TransferDone>> {
         let mut done = Vec::new();
         while let Some(Progress { event }) = stream.message().await? {
             match event {
-                Some(progress::Event::Message(message)) => self.say(&message),
-                Some(progress::Event::Layer(layer)) => self.layer(&layer),
+                Some(progress::Event::Message(message)) => self.print_message(&message),
+                Some(progress::Event::Layer(layer)) => self.update_layer(&layer),
                 Some(progress::Event::Done(tag)) => {
                     self.done(&tag);
                     done.push(tag);
@@ -79,41 +79,41 @@ impl Bars {
     }
 
     /// Prints a message on a separate line, below the progress bars.
-    pub fn say(&mut self, message: &str) {
+    pub fn print_message(&mut self, message: &str) {
         if !self.quiet {
-            self.settle();
+            self.freeze_lines();
             self.write(&format!("{}\n", printable(message)));
         }
     }
 
-    fn done(&mut self, tag: &Done) {
+    fn done(&mut self, tag: &TransferDone) {
         if self.push {
             let name = tag.reference.rsplit(':').next().unwrap_or_default();
-            self.say(&format!("{name}: digest: {} size: {}", tag.digest, tag.size));
+            self.print_message(&format!("{name}: digest: {} size: {}", tag.digest, tag.size));
         } else {
-            self.say(&format!("Digest: {}", tag.digest));
+            self.print_message(&format!("Digest: {}", tag.digest));
         }
     }
 
     /// Leaves the lines drawn so far on the screen, so that later progress starts on new lines.
-    fn settle(&mut self) {
+    fn freeze_lines(&mut self) {
         self.lines.clear();
         self.drawn = 0;
     }
 
     /// Updates the line of a layer. In Compose style, layers are only shown on a terminal.
-    pub fn layer(&mut self, layer: &LayerProgress) {
+    pub fn update_layer(&mut self, layer: &LayerProgress) {
         let id: String = layer.digest.trim_start_matches("sha256:").chars().take(12).collect();
-        let moves = matches!(layer.state(), LayerState::Downloading | LayerState::Pushing);
-        self.line(&id, words(layer, self.push), !moves && self.separator != " ");
+        let is_transferring = matches!(layer.state(), LayerState::Downloading | LayerState::Pushing);
+        self.update_line(&id, layer_status(layer, self.push), !is_transferring && self.separator != " ");
     }
 
     /// Sets the status text of the line `id`. If lines are not redrawn, the change is only printed if `plain` is set.
-    pub fn line(&mut self, id: &str, text: String, plain: bool) {
+    pub fn update_line(&mut self, id: &str, text: String, plain: bool) {
         if self.quiet {
             return;
         }
-        match self.lines.iter_mut().find(|(known, _)| known == id) {
+        match self.lines.iter_mut().find(|(existing, _)| existing == id) {
             Some((_, before)) if *before == text => return,
             Some((_, before)) => before.clone_from(&text),
             None => self.lines.push((id.to_owned(), text.clone())),
@@ -137,8 +137,8 @@ impl Bars {
         let columns = terminal::size().map_or(80, |size| size.columns as usize).max(30);
         let mut text = SafeText::default();
         text.cursor_up(self.drawn);
-        for (id, words) in &self.lines {
-            let line = format!("{}{id}{}{}", self.margin(), self.separator, printable(words));
+        for (id, status) in &self.lines {
+            let line = format!("{}{id}{}{}", self.margin(), self.separator, printable(status));
             let line: String = line.chars().take(columns - 1).collect();
             text.control("\x1b[2K").push(&line).push("\n");
         }
@@ -153,14 +153,14 @@ impl Bars {
     /// Writes to the output stream. Errors are ignored, so that a closed pipe does not abort the transfer.
     fn write_safe(&self, text: &SafeText) {
         match self.out {
-            Out::Stdout => drop(text.print()),
-            Out::Stderr => text.eprint(),
+            OutputStream::Stdout => drop(text.print()),
+            OutputStream::Stderr => text.eprint(),
         }
     }
 }
 
 /// Returns Docker's status text for a layer.
-fn words(layer: &LayerProgress, push: bool) -> String {
+fn layer_status(layer: &LayerProgress, push: bool) -> String {
     let detail = layer.detail.as_deref().unwrap_or_default();
     match layer.state() {
         LayerState::Preparing => "Preparing".into(),
@@ -179,11 +179,11 @@ fn words(layer: &LayerProgress, push: bool) -> String {
 }
 
 fn bar(current: u64, total: u64) -> String {
-    let share = current.min(total).saturating_mul(BAR as u64).checked_div(total).unwrap_or(0);
-    let filled = usize::try_from(share).unwrap_or(BAR);
-    let arrow = if filled < BAR { ">" } else { "" };
+    let share = current.min(total).saturating_mul(BAR_WIDTH as u64).checked_div(total).unwrap_or(0);
+    let filled = usize::try_from(share).unwrap_or(BAR_WIDTH);
+    let arrow = if filled < BAR_WIDTH { ">" } else { "" };
     let line = "=".repeat(filled);
-    format!("[{:BAR$}]  {}/{}", line + arrow, human::size(current), human::size(total))
+    format!("[{:BAR_WIDTH$}]  {}/{}", line + arrow, human::size(current), human::size(total))
 }
 
 #[cfg(test)]
@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bars_as_docker_draws_them() {
+    fn progress_bars_match_docker() {
         assert_eq!(bar(0, 100), format!("[>{}]  0B/100B", " ".repeat(49)));
         assert_eq!(bar(50, 100), format!("[{}>{}]  50B/100B", "=".repeat(25), " ".repeat(24)));
         assert_eq!(bar(100, 100), format!("[{}]  100B/100B", "=".repeat(50)));

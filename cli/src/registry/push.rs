@@ -3,8 +3,8 @@
 use api::image::PushRequest;
 use clap::Args;
 
-use super::{Bars, credentials, parse};
-use crate::client::{Client, Host};
+use super::{ProgressBars, credentials, parse};
+use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
 use crate::output::format;
 
@@ -25,13 +25,13 @@ pub struct PushArgs {
 }
 
 /// Pushes an image.
-pub async fn push(host: &Host, args: PushArgs) -> Result<()> {
+pub async fn push(host: &DaemonTarget, args: PushArgs) -> Result<()> {
     let reference = parse(&args.image)?;
     let with_tag = reference.tag().is_none() && !args.all_tags;
     let mut client = Client::connect(host).await?;
-    let mut bars = Bars::stdout(args.quiet, true);
+    let mut bars = ProgressBars::stdout(args.quiet, true);
     if with_tag {
-        bars.say("Using default tag: latest");
+        bars.print_message("Using default tag: latest");
     }
     let request = PushRequest {
         credentials: credentials(&reference)?,
@@ -52,7 +52,7 @@ pub async fn push(host: &Host, args: PushArgs) -> Result<()> {
 pub async fn push_image(client: &mut Client, image: &str, quiet: bool) -> Result<()> {
     let credentials = credentials(&parse(image)?)?;
     let request = PushRequest { reference: image.to_owned(), credentials, ..PushRequest::default() };
-    let mut bars = Bars::stderr(quiet);
+    let mut bars = ProgressBars::stderr(quiet);
     bars.follow(client.images.push(request).await?.into_inner()).await?;
     Ok(())
 }

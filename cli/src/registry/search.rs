@@ -1,11 +1,11 @@
 //! `orca search`.
 
 use clap::Args;
-use image::registry::{Found, Insecure};
+use image::registry::{InsecureRegistry, SearchResult};
 use serde_json::json;
 use template::Value;
 
-use super::{direct, logged_in, parse};
+use super::{direct_client, lookup_credentials, parse};
 use crate::error::Result;
 use crate::filter::Filters;
 use crate::output::format::{self, Format, Listing};
@@ -15,7 +15,7 @@ const KIND: &str = "*search.context";
 const HEADERS: &[(&str, &str)] = &[("StarCount", "STARS"), ("IsOfficial", "OFFICIAL")];
 const COLUMNS: &str = "{{.Name}}\t{{.Description}}\t{{.StarCount}}\t{{.IsOfficial}}";
 /// Maximum length of a description in the table, in characters. Same as in Docker.
-const SHOWN: usize = 45;
+const DESCRIPTION_MAX: usize = 45;
 
 /// Arguments of `orca search`.
 #[derive(Debug, Args)]
@@ -43,26 +43,28 @@ pub struct SearchArgs {
 pub async fn search(args: SearchArgs) -> Result<()> {
     let filters = Filters::parse(&args.filter, KEYS)?;
     let reference = parse(&args.term)?;
-    let insecure = args.insecure.then(|| Insecure::Host(reference.domain().to_ascii_lowercase()));
-    let place = image::registry::Place { credentials: logged_in(&reference)?, reference };
+    let insecure = args.insecure.then(|| InsecureRegistry::Host(reference.domain().to_ascii_lowercase()));
+    let location = image::registry::RemoteRef { credentials: lookup_credentials(&reference)?, reference };
     let limit = usize::try_from(args.limit).unwrap_or(usize::MAX);
-    let mut found = direct(insecure.into_iter().collect()).search(&place, limit).await?;
-    let official = filters.switch("is-official")?;
+    let mut found = direct_client(insecure.into_iter().collect()).search(&location, limit).await?;
+    let official = filters.bool_value("is-official")?;
     let stars = filters.values("stars").filter_map(|text| text.parse::<u64>().ok()).max().unwrap_or(0);
-    found.retain(|own| official.is_none_or(|wanted| own.is_official == wanted) && own.star_count >= stars);
-    let values: Vec<Value> = found.iter().map(|own| value(own, args.no_trunc)).collect();
+    found.retain(|repository| {
+        official.is_none_or(|wanted| repository.is_official == wanted) && repository.star_count >= stars
+    });
+    let values: Vec<Value> = found.iter().map(|repository| row(repository, args.no_trunc)).collect();
     let listing = Listing { kind: KIND, headers: HEADERS, columns: COLUMNS };
-    listing.print(&args.format.map_or_else(|| format::configured(None), Ok)?, &values)
+    listing.print(&args.format.map_or_else(|| format::from_config(None), Ok)?, &values)
 }
 
-fn value(own: &Found, whole: bool) -> Value {
-    let text = own.description.replace(['\n', '\r'], " ");
-    let is_long = !whole && text.chars().count() > SHOWN;
-    let description = if is_long { text.chars().take(SHOWN - 1).chain(['…']).collect() } else { text };
+fn row(repository: &SearchResult, no_trunc: bool) -> Value {
+    let text = repository.description.replace(['\n', '\r'], " ");
+    let is_long = !no_trunc && text.chars().count() > DESCRIPTION_MAX;
+    let description = if is_long { text.chars().take(DESCRIPTION_MAX - 1).chain(['…']).collect() } else { text };
     Value::from(&json!({
-        "Name": own.name,
+        "Name": repository.name,
         "Description": description,
-        "StarCount": own.star_count.to_string(),
-        "IsOfficial": if own.is_official { "[OK]" } else { "" },
+        "StarCount": repository.star_count.to_string(),
+        "IsOfficial": if repository.is_official { "[OK]" } else { "" },
     }))
 }

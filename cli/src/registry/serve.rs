@@ -8,8 +8,8 @@ use std::time::{Duration, SystemTime};
 use api::listener::{Admission, FairQueue, Handshakes, Slot, Socket, Stage};
 use clap::{Args, Subcommand};
 use http::Request;
-use image::registry::serve::hosted::{Admitted, CONCURRENT_HASHES, GRACE, Gate, Rules, Users};
-use image::registry::serve::{Answer, Registry, connection};
+use image::registry::server::hosted::{Authenticator, CONCURRENT_HASHES, GC_GRACE_PERIOD, GcPolicy, Principal, Users};
+use image::registry::server::{HttpResponse, Registry, serve_connection};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
@@ -23,11 +23,11 @@ use crate::container::flags::duration;
 use crate::error::{Error, Result};
 
 /// Interval between garbage collections.
-const COLLECT: Duration = Duration::from_secs(3600);
+const GC_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Subcommands of `orca registry`.
 #[derive(Debug, Subcommand)]
-pub enum RegistryVerb {
+pub enum RegistryCommand {
     /// Run a registry that images can be pushed to and pulled from
     Serve(ServeArgs),
 }
@@ -62,13 +62,13 @@ pub struct ServeArgs {
 }
 
 /// Runs an `orca registry` subcommand.
-pub async fn run(verb: RegistryVerb) -> Result<()> {
-    match verb {
-        RegistryVerb::Serve(args) => serve(args).await,
+pub async fn run(command: RegistryCommand) -> Result<()> {
+    match command {
+        RegistryCommand::Serve(args) => serve(args).await,
     }
 }
 
-fn failed<E: std::fmt::Display>(action: &'static str) -> impl FnOnce(E) -> Error {
+fn start_error<E: std::fmt::Display>(action: &'static str) -> impl FnOnce(E) -> Error {
     move |error| Error::Start { action, reason: error.to_string() }
 }
 
@@ -80,18 +80,21 @@ async fn serve(args: ServeArgs) -> Result<()> {
         return Err(Error::Flag { flag: "--listen", value: args.listen.to_string(), reason: reason.into() });
     }
     let tls = match (&args.tlscert, &args.tlskey) {
-        (Some(cert), Some(key)) => Some(Arc::new(config(cert, key)?)),
+        (Some(cert), Some(key)) => Some(Arc::new(tls_config(cert, key)?)),
         _ => None,
     };
-    let users = args.htpasswd.map(|path| Users::read(&path)).transpose().map_err(failed("read the htpasswd file"))?;
-    let gate =
-        users.map(|users| Gate::new(users, args.public)).transpose().map_err(failed("generate a token signing key"))?;
-    let registry = Arc::new(Registry::open(&args.data_dir).map_err(failed("open the registry's data directory"))?);
-    let listener = TcpListener::bind(args.listen).await.map_err(failed("listen"))?;
-    let address = listener.local_addr().map_err(failed("listen"))?;
+    let users =
+        args.htpasswd.map(|path| Users::read(&path)).transpose().map_err(start_error("read the htpasswd file"))?;
+    let gate = users
+        .map(|users| Authenticator::new(users, args.public))
+        .transpose()
+        .map_err(start_error("generate a token signing key"))?;
+    let registry = Arc::new(Registry::open(&args.data_dir).map_err(start_error("open the registry's data directory"))?);
+    let listener = TcpListener::bind(args.listen).await.map_err(start_error("listen"))?;
+    let address = listener.local_addr().map_err(start_error("listen"))?;
     eprintln!("Serving {} at {address}", args.data_dir.display());
-    let mut terminate = signal(SignalKind::terminate()).map_err(failed("install a signal handler"))?;
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(failed("install a signal handler"))?;
+    let mut terminate = signal(SignalKind::terminate()).map_err(start_error("install a signal handler"))?;
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(start_error("install a signal handler"))?;
     // Connection limits are derived from the soft limit, which is often 1024. Raising it to the hard limit needs no
     // privilege.
     let files = getrlimit(Resource::Nofile);
@@ -100,7 +103,7 @@ async fn serve(args: ServeArgs) -> Result<()> {
     let server = Arc::new(Server { registry: registry.clone(), gate, tls, handshakes, hashing });
     tokio::select! {
         _ = Admission::new("registry").serve(listener, |socket| server.clone().serve(socket)) => {}
-        () = collect(registry, args.delete_untagged) => {}
+        () = collect_garbage(registry, args.delete_untagged) => {}
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
     }
@@ -108,21 +111,22 @@ async fn serve(args: ServeArgs) -> Result<()> {
 }
 
 /// Garbage-collects unreferenced blobs, at startup and then every hour.
-async fn collect(registry: Arc<Registry>, untagged: Option<Duration>) {
+async fn collect_garbage(registry: Arc<Registry>, untagged: Option<Duration>) {
     loop {
-        let (sweeping, rules) = (registry.clone(), Rules { grace: GRACE, untagged, now: SystemTime::now() });
-        match tokio::task::spawn_blocking(move || sweeping.collect(rules)).await {
+        let (sweeping, rules) =
+            (registry.clone(), GcPolicy { grace: GC_GRACE_PERIOD, untagged, now: SystemTime::now() });
+        match tokio::task::spawn_blocking(move || sweeping.collect_garbage(rules)).await {
             Ok(Err(error)) => eprintln!("Failed to remove unreferenced blobs: {error}"),
             Ok(Ok(removed)) if removed > 0 => eprintln!("Removed {removed} unreferenced blobs"),
             _ => {}
         }
-        tokio::time::sleep(COLLECT).await;
+        tokio::time::sleep(GC_INTERVAL).await;
     }
 }
 
 struct Server {
     registry: Arc<Registry>,
-    gate: Option<Gate>,
+    gate: Option<Authenticator>,
     tls: Option<Arc<ServerConfig>>,
     handshakes: Handshakes,
     /// Shares bcrypt capacity fairly among source addresses.
@@ -143,11 +147,11 @@ impl Server {
 
     async fn serve_requests(&self, stream: impl AsyncRead + AsyncWrite + Unpin, slot: &Slot) {
         slot.enter(Stage::Anonymous);
-        connection(stream, |mut request| async move {
+        serve_connection(stream, |mut request| async move {
             match self.authorize(&mut request, slot).await {
                 Ok(stage) => {
                     slot.enter(stage);
-                    self.registry.clone().answer(request).await
+                    self.registry.clone().handle(request).await
                 }
                 Err(response) => {
                     slot.enter(Stage::Anonymous);
@@ -160,32 +164,32 @@ impl Server {
 
     /// Authenticates a request and returns the resulting connection stage. `Err` holds the response to send instead,
     /// which is a rejection or a token.
-    async fn authorize<B>(&self, request: &mut Request<B>, slot: &Slot) -> Result<Stage, Box<Answer>> {
+    async fn authorize<B>(&self, request: &mut Request<B>, slot: &Slot) -> Result<Stage, Box<HttpResponse>> {
         let Some(gate) = &self.gate else { return Ok(Stage::Public) };
         let mut _turn = None;
         if gate.must_hash(request.headers()) {
             slot.enter(Stage::Queued);
-            _turn = Some(self.hashing.turn(slot.peer().ip()).await);
+            _turn = Some(self.hashing.acquire(slot.peer().ip()).await);
         }
-        Ok(match gate.admit(request, self.tls.is_some()).await? {
-            Admitted::User => Stage::User,
-            Admitted::Anonymous => Stage::Public,
+        Ok(match gate.authorize(request, self.tls.is_some()).await? {
+            Principal::User => Stage::User,
+            Principal::Anonymous => Stage::Public,
         })
     }
 }
 
-fn config(cert: &Path, key: &Path) -> Result<ServerConfig> {
+fn tls_config(cert: &Path, key: &Path) -> Result<ServerConfig> {
     let text = crate::client::read_pem(cert)?;
     let chain: Vec<CertificateDer<'static>> = CertificateDer::pem_slice_iter(text.as_bytes())
         .collect::<Result<_, _>>()
-        .map_err(|error| wrong(cert, error))?;
+        .map_err(|error| pem_error(cert, error))?;
     let key_text = crate::client::read_pem(key)?;
-    let own = PrivateKeyDer::from_pem_slice(key_text.as_bytes()).map_err(|error| wrong(key, error))?;
+    let private_key = PrivateKeyDer::from_pem_slice(key_text.as_bytes()).map_err(|error| pem_error(key, error))?;
     let builder = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
-    let builder = builder.with_safe_default_protocol_versions().map_err(failed("use TLS"))?;
-    builder.with_no_client_auth().with_single_cert(chain, own).map_err(failed("load the TLS certificate"))
+    let builder = builder.with_safe_default_protocol_versions().map_err(start_error("use TLS"))?;
+    builder.with_no_client_auth().with_single_cert(chain, private_key).map_err(start_error("load the TLS certificate"))
 }
 
-fn wrong(path: &Path, error: impl std::fmt::Debug) -> Error {
+fn pem_error(path: &Path, error: impl std::fmt::Debug) -> Error {
     Error::Start { action: "load the TLS certificate", reason: format!("{}: {error:?}", path.display()) }
 }

@@ -4,20 +4,20 @@ use std::time::Duration;
 
 use model::{EndpointMode, FailureAction, HostEntry, RestartCondition, Ulimit, UpdateOrder};
 
-use super::values;
+use super::opts;
 use crate::container::flags;
 
 /// Flags shared by `orca service create` and `orca service update`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
-pub struct Common {
+pub struct CommonFlags {
     #[command(flatten)]
     pub wait: super::WaitFlags,
     /// Endpoint mode (vip or dnsrr)
     #[arg(long, value_name = "MODE", value_parser = endpoint_mode)]
     pub endpoint_mode: Option<EndpointMode>,
     /// Overwrite the default ENTRYPOINT of the image
-    #[arg(long, value_name = "COMMAND", value_parser = values::words)]
-    pub entrypoint: Option<Words>,
+    #[arg(long, value_name = "COMMAND", value_parser = opts::argv)]
+    pub entrypoint: Option<Argv>,
     /// Shell command to run to check health
     #[arg(long, value_name = "COMMAND")]
     pub health_cmd: Option<String>,
@@ -89,7 +89,7 @@ pub struct Common {
     #[arg(long, value_name = "NUMBER")]
     pub replicas_max_per_node: Option<u32>,
     /// Restart when condition is met: none, on-failure or any
-    #[arg(long, value_name = "CONDITION", value_parser = values::condition)]
+    #[arg(long, value_name = "CONDITION", value_parser = opts::condition)]
     pub restart_condition: Option<RestartCondition>,
     /// Delay between restart attempts
     #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
@@ -125,7 +125,7 @@ pub struct Common {
 }
 
 /// A command line that is given as one flag value and split into arguments.
-pub type Words = Vec<String>;
+pub type Argv = Vec<String>;
 
 /// Flags that configure rolling updates.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
@@ -137,7 +137,7 @@ pub struct UpdateFlags {
     #[arg(long, value_name = "ACTION")]
     pub update_failure_action: Option<FailureAction>,
     /// Failure rate to tolerate during an update, from 0 to 1
-    #[arg(long, value_name = "RATIO", value_parser = values::ratio)]
+    #[arg(long, value_name = "RATIO", value_parser = opts::ratio)]
     pub update_max_failure_ratio: Option<u32>,
     /// Duration after each task update to monitor for failure
     #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
@@ -160,7 +160,7 @@ pub struct RollbackFlags {
     #[arg(long, value_name = "ACTION", value_parser = rollback_action)]
     pub rollback_failure_action: Option<FailureAction>,
     /// Failure rate to tolerate during a rollback, from 0 to 1
-    #[arg(long, value_name = "RATIO", value_parser = values::ratio)]
+    #[arg(long, value_name = "RATIO", value_parser = opts::ratio)]
     pub rollback_max_failure_ratio: Option<u32>,
     /// Duration after each task rollback to monitor for failure
     #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
@@ -177,7 +177,7 @@ pub struct RollbackFlags {
 #[derive(Debug, clap::Args)]
 pub struct CreateArgs {
     #[command(flatten)]
-    pub common: Common,
+    pub common: CommonFlags,
     /// Add Linux capabilities
     #[arg(long, value_name = "CAPABILITY")]
     pub cap_add: Vec<String>,
@@ -185,7 +185,7 @@ pub struct CreateArgs {
     #[arg(long, value_name = "CAPABILITY")]
     pub cap_drop: Vec<String>,
     /// Specify configurations to expose to the service: NAME, or source=NAME,target=PATH,uid=,gid=,mode=
-    #[arg(long, value_name = "CONFIG", value_parser = values::config)]
+    #[arg(long, value_name = "CONFIG", value_parser = opts::config)]
     pub config: Vec<model::ConfigFile>,
     /// Placement constraints, such as node.role==worker
     #[arg(long, value_name = "CONSTRAINT")]
@@ -209,7 +209,7 @@ pub struct CreateArgs {
     #[arg(long, value_name = "FILE")]
     pub env_file: Vec<std::path::PathBuf>,
     /// Reserve user defined resources on the node: KIND=COUNT
-    #[arg(long, value_name = "KIND=COUNT", value_parser = values::generic)]
+    #[arg(long, value_name = "KIND=COUNT", value_parser = opts::generic)]
     pub generic_resource: Vec<(String, u64)>,
     /// Set one or more supplementary user groups for the container
     #[arg(long, value_name = "GROUP")]
@@ -230,16 +230,16 @@ pub struct CreateArgs {
     #[arg(long)]
     pub name: Option<String>,
     /// Network attachments: NAME, or name=NAME,alias=ALIAS
-    #[arg(long, value_name = "NETWORK", value_parser = values::network)]
+    #[arg(long, value_name = "NETWORK", value_parser = opts::network)]
     pub network: Vec<model::AttachmentSpec>,
     /// Add a placement preference: spread=node.labels.KEY
-    #[arg(long, value_name = "PREFERENCE", value_parser = values::preference)]
+    #[arg(long, value_name = "PREFERENCE", value_parser = opts::preference)]
     pub placement_pref: Vec<model::Attribute>,
     /// Publish a port as a node port: PUBLISHED:TARGET[/PROTOCOL], or published=,target=,protocol=,mode=
     #[arg(short, long, value_name = "PORT")]
     pub publish: Vec<String>,
     /// Specify secrets to expose to the service: NAME, or source=NAME,target=PATH,uid=,gid=,mode=
-    #[arg(long, value_name = "SECRET", value_parser = values::secret)]
+    #[arg(long, value_name = "SECRET", value_parser = opts::secret)]
     pub secret: Vec<model::SecretFile>,
     /// Set namespaced kernel parameters (sysctls)
     #[arg(long, value_name = "KEY=VALUE")]

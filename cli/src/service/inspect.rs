@@ -9,8 +9,8 @@ use model::{
 };
 use serde_json::{Map, Value as Json, json};
 
-use super::{all, pretty, several};
-use crate::client::{Client, Host};
+use super::{combine_errors, list_all, pretty};
+use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
 use crate::output::format;
 
@@ -29,10 +29,10 @@ pub struct Args {
 }
 
 /// Prints detailed information on services.
-pub async fn inspect(host: &Host, args: Args) -> Result<()> {
-    format::check(args.format.as_deref())?;
+pub async fn inspect(host: &DaemonTarget, args: Args) -> Result<()> {
+    format::validate_template(args.format.as_deref())?;
     let mut client = Client::connect(host).await?;
-    let services = all(&mut client, None).await?;
+    let services = list_all(&mut client, None).await?;
     let (mut found, mut failed) = (Vec::new(), Vec::new());
     for name in &args.services {
         match super::find(&services, name) {
@@ -44,19 +44,19 @@ pub async fn inspect(host: &Host, args: Args) -> Result<()> {
         let texts: Vec<String> = found.iter().map(|service| pretty::pretty(service)).collect();
         format::write(&texts.join("\n"))?;
     } else {
-        let objects: Vec<Json> = found.iter().map(|service| describe(service)).collect();
+        let objects: Vec<Json> = found.iter().map(|service| service_json(service)).collect();
         format::print_inspected(args.format.as_deref(), &objects)?;
     }
-    several(failed)
+    combine_errors(failed)
 }
 
 /// Looks up a service and returns its `inspect` object in Docker's format.
 pub async fn find(client: &mut Client, name: &str) -> Result<Json> {
-    Ok(describe(&super::ask(client, name).await?))
+    Ok(service_json(&super::fetch(client, name).await?))
 }
 
 /// Returns the `inspect` object of a service in Docker's format.
-pub fn describe(service: &Service) -> Json {
+pub fn service_json(service: &Service) -> Json {
     let mut object = json!({
         "ID": service.id.to_string(),
         "Version": { "Index": service.meta.version },
@@ -70,7 +70,7 @@ pub fn describe(service: &Service) -> Json {
     }
     if let Some(update) = &service.update {
         let mut status = json!({
-            "State": update.state.word(),
+            "State": update.state.as_str(),
             "StartedAt": update.started_at.to_rfc3339(),
             "Message": update.message,
         });
@@ -89,7 +89,7 @@ fn spec(spec: &ServiceSpec) -> Json {
     let mut object = json!({
         "Name": spec.name,
         "Labels": spec.labels,
-        "TaskTemplate": template(spec),
+        "TaskTemplate": task_template(spec),
         "Mode": mode(spec.mode),
         "EndpointSpec": endpoint_spec(spec),
     });
@@ -112,10 +112,10 @@ fn update_config(config: UpdateConfig) -> Json {
     json!({
         "Parallelism": config.parallelism,
         "Delay": nanos(config.delay),
-        "FailureAction": config.failure_action.word(),
+        "FailureAction": config.failure_action.as_str(),
         "Monitor": nanos(config.monitor),
         "MaxFailureRatio": f64::from(config.max_failure_ratio) / 1e6,
-        "Order": config.order.word(),
+        "Order": config.order.as_str(),
     })
 }
 
@@ -131,7 +131,7 @@ fn mode(mode: ServiceMode) -> Json {
 }
 
 /// Builds a JSON object from `pairs`, omitting values that are `None`, empty or `false`.
-pub fn present(pairs: impl IntoIterator<Item = (&'static str, Option<Json>)>) -> Json {
+pub fn omit_empty(pairs: impl IntoIterator<Item = (&'static str, Option<Json>)>) -> Json {
     let is_empty = |value: &Json| match value {
         Json::Array(items) => items.is_empty(),
         Json::Object(map) => map.is_empty(),
@@ -144,7 +144,7 @@ pub fn present(pairs: impl IntoIterator<Item = (&'static str, Option<Json>)>) ->
 }
 
 /// Returns Docker's `TaskTemplate` object for a service spec.
-pub fn template(spec: &ServiceSpec) -> Json {
+pub fn task_template(spec: &ServiceSpec) -> Json {
     let container = &spec.container;
     let (limits, reservations) = (&container.resources.limits, &container.resources.reservations);
     let restart = &container.restart;
@@ -161,17 +161,17 @@ pub fn template(spec: &ServiceSpec) -> Json {
         network => network
             .attachments()
             .iter()
-            .map(|a| present([("Target", Some(json!(a.network))), ("Aliases", Some(json!(a.aliases)))]))
+            .map(|a| omit_empty([("Target", Some(json!(a.network))), ("Aliases", Some(json!(a.aliases)))]))
             .collect(),
     };
-    present([
+    omit_empty([
         ("ContainerSpec", Some(container_spec(spec))),
         (
             "Resources",
-            Some(present([
+            Some(omit_empty([
                 (
                     "Limits",
-                    Some(present([
+                    Some(omit_empty([
                         ("NanoCPUs", limits.nano_cpus.map(Json::from)),
                         ("MemoryBytes", limits.memory.map(Json::from)),
                         ("Pids", limits.pids.map(Json::from)),
@@ -179,17 +179,17 @@ pub fn template(spec: &ServiceSpec) -> Json {
                 ),
                 (
                     "Reservations",
-                    Some(present([
+                    Some(omit_empty([
                         ("NanoCPUs", Some(reservations.nano_cpus).filter(|n| *n > 0).map(Json::from)),
                         ("MemoryBytes", Some(reservations.memory).filter(|n| *n > 0).map(Json::from)),
-                        ("GenericResources", Some(generic(&reservations.generic))),
+                        ("GenericResources", Some(generic_resources(&reservations.generic))),
                     ])),
                 ),
             ])),
         ),
         (
             "RestartPolicy",
-            Some(present([
+            Some(omit_empty([
                 ("Condition", Some(json!(condition))),
                 ("Delay", restart.delay.map(|delay| json!(nanos(delay)))),
                 ("MaxAttempts", Some(json!(restart.max_attempts.unwrap_or(0)))),
@@ -198,10 +198,10 @@ pub fn template(spec: &ServiceSpec) -> Json {
         ),
         (
             "Placement",
-            Some(present([
+            Some(omit_empty([
                 ("Constraints", Some(json!(constraints))),
                 ("Preferences", Some(placement.preferences.iter().map(spread).collect())),
-                ("MaxReplicas", Some(placement.max_replicas).filter(|most| *most > 0).map(Json::from)),
+                ("MaxReplicas", Some(placement.max_replicas).filter(|max| *max > 0).map(Json::from)),
                 ("Platforms", Some(placement.platforms.iter().filter_map(|text| platform(text)).collect())),
             ])),
         ),
@@ -212,7 +212,7 @@ pub fn template(spec: &ServiceSpec) -> Json {
 }
 
 /// Returns Docker's `GenericResources` array for the given counts by resource kind.
-pub fn generic(counts: &BTreeMap<String, u64>) -> Json {
+pub fn generic_resources(counts: &BTreeMap<String, u64>) -> Json {
     counts.iter().map(|(kind, count)| json!({ "DiscreteResourceSpec": { "Kind": kind, "Value": count } })).collect()
 }
 
@@ -234,11 +234,11 @@ fn container_spec(spec: &ServiceSpec) -> Json {
         container.ulimits.iter().map(|(name, limit)| json!({ "Name": name, "Hard": limit.hard, "Soft": limit.soft }));
     let secrets = container.secrets.iter().map(|s| json!({ "File": file(&s.file), "SecretName": s.secret }));
     let configs = container.configs.iter().map(|c| json!({ "File": file(&c.file), "ConfigName": c.config }));
-    present([
+    omit_empty([
         ("Image", Some(json!(container.image))),
         ("Labels", Some(json!(container.labels))),
-        ("Command", container.entrypoint.as_ref().map(|words| json!(words))),
-        ("Args", container.command.as_ref().map(|words| json!(words))),
+        ("Command", container.entrypoint.as_ref().map(|args| json!(args))),
+        ("Args", container.command.as_ref().map(|args| json!(args))),
         ("Hostname", container.hostname.as_ref().map(|name| json!(name))),
         ("Env", Some(json!(env))),
         ("Dir", container.working_dir.as_ref().map(|dir| json!(dir))),
@@ -253,7 +253,7 @@ fn container_spec(spec: &ServiceSpec) -> Json {
         ("Hosts", Some(json!(container.extra_hosts.iter().map(host).collect::<Vec<_>>()))),
         (
             "DNSConfig",
-            Some(present([
+            Some(omit_empty([
                 ("Nameservers", Some(json!(container.dns))),
                 ("Search", Some(json!(container.dns_search))),
                 ("Options", Some(json!(container.dns_options))),
@@ -275,11 +275,11 @@ fn healthcheck(check: &Healthcheck) -> Json {
     let test = check.test.as_ref().map(|test| match test {
         HealthTest::Disabled => vec!["NONE".to_owned()],
         HealthTest::Shell(line) => vec!["CMD-SHELL".to_owned(), line.clone()],
-        HealthTest::Exec(words) => std::iter::once("CMD".to_owned()).chain(words.iter().cloned()).collect(),
+        HealthTest::Exec(args) => std::iter::once("CMD".to_owned()).chain(args.iter().cloned()).collect(),
     });
     let time = |duration: Option<Duration>| duration.map(|duration| json!(nanos(duration)));
-    present([
-        ("Test", test.map(|words| json!(words))),
+    omit_empty([
+        ("Test", test.map(|args| json!(args))),
         ("Interval", time(check.interval)),
         ("Timeout", time(check.timeout)),
         ("StartPeriod", time(check.start_period)),
@@ -298,7 +298,7 @@ pub fn mount(mount: &Mount) -> Json {
         MountSource::VolumesOf { container } => ("volumes-from", container.clone()),
     };
     let (key, options) = mount_options(&mount.source);
-    present([
+    omit_empty([
         ("Type", Some(json!(kind))),
         ("Source", Some(json!(source))),
         ("Target", Some(json!(mount.target))),
@@ -312,7 +312,7 @@ fn mount_options(source: &MountSource) -> (&'static str, Json) {
     match source {
         MountSource::Volume { no_copy, subpath, spec, .. } => {
             let driver = json!({ "Name": "local", "Options": spec.driver_opts });
-            let options = present([
+            let options = omit_empty([
                 ("NoCopy", Some(json!(no_copy))),
                 ("Labels", Some(json!(spec.labels))),
                 ("Subpath", path(subpath)),
@@ -322,8 +322,8 @@ fn mount_options(source: &MountSource) -> (&'static str, Json) {
         }
         MountSource::Bind { create, propagation, recursive, .. } => {
             let propagation = Some(*propagation).filter(|propagation| *propagation != Propagation::Rprivate);
-            let options = present([
-                ("Propagation", propagation.map(|propagation| json!(propagation.word()))),
+            let options = omit_empty([
+                ("Propagation", propagation.map(|propagation| json!(propagation.as_str()))),
                 ("NonRecursive", Some(json!(*recursive == Recursive::Disabled))),
                 ("CreateMountpoint", Some(json!(create))),
                 ("ReadOnlyNonRecursive", Some(json!(*recursive == Recursive::Writable))),
@@ -332,22 +332,22 @@ fn mount_options(source: &MountSource) -> (&'static str, Json) {
             ("BindOptions", options)
         }
         MountSource::Tmpfs { size, mode, options } => {
-            let words = options.iter().map(|option| option.splitn(2, '=').collect::<Vec<_>>());
-            let options = present([
+            let args = options.iter().map(|option| option.splitn(2, '=').collect::<Vec<_>>());
+            let options = omit_empty([
                 ("SizeBytes", size.map(Json::from)),
                 ("Mode", mode.map(Json::from)),
-                ("Options", Some(json!(words.collect::<Vec<_>>()))),
+                ("Options", Some(json!(args.collect::<Vec<_>>()))),
             ]);
             ("TmpfsOptions", options)
         }
-        MountSource::Image { subpath, .. } => ("ImageOptions", present([("Subpath", path(subpath))])),
+        MountSource::Image { subpath, .. } => ("ImageOptions", omit_empty([("Subpath", path(subpath))])),
         MountSource::VolumesOf { .. } => ("", json!({})),
     }
 }
 
 fn port(port: &PortSpec) -> Json {
     let mode = if port.mode == PublishMode::Host { "host" } else { "ingress" };
-    present([
+    omit_empty([
         ("Protocol", Some(json!(port.protocol.to_string()))),
         ("TargetPort", Some(json!(port.target))),
         ("PublishedPort", port.published.map(Json::from)),
@@ -357,7 +357,7 @@ fn port(port: &PortSpec) -> Json {
 
 fn endpoint_spec(spec: &ServiceSpec) -> Json {
     let mode = if spec.endpoint_mode == EndpointMode::Vip { "vip" } else { "dnsrr" };
-    present([("Mode", Some(json!(mode))), ("Ports", Some(spec.ports.iter().map(port).collect()))])
+    omit_empty([("Mode", Some(json!(mode))), ("Ports", Some(spec.ports.iter().map(port).collect()))])
 }
 
 fn endpoint(service: &Service) -> Json {
@@ -365,7 +365,7 @@ fn endpoint(service: &Service) -> Json {
         let length = if vip.address.is_ipv4() { 32 } else { 128 };
         json!({ "NetworkID": vip.network.to_string(), "Addr": format!("{}/{length}", vip.address) })
     });
-    present([
+    omit_empty([
         ("Spec", Some(endpoint_spec(&service.spec))),
         ("Ports", Some(service.endpoint.ports.iter().map(port).collect())),
         ("VirtualIPs", Some(vips.collect())),

@@ -4,13 +4,13 @@ use api::control::ListTasksRequest;
 use model::{PortSpec, PublishMode, Service, ServiceMode, Task, TaskState};
 use serde_json::{Value as Json, json};
 
-use super::all;
-use crate::client::{Client, Host};
+use super::list_all;
+use crate::client::{Client, DaemonTarget};
 use crate::docker_config::listing_format;
 use crate::error::Result;
 use crate::filter::Filters;
 use crate::output::format::{self, Format, Listing};
-use crate::registry::shown;
+use crate::registry::display_name;
 use template::Value;
 
 /// Flags shared by `orca service ls` and `orca stack services`.
@@ -41,30 +41,30 @@ const LISTING: Listing<'_> = Listing {
 };
 
 /// Lists the cluster's services.
-pub async fn list(host: &Host, args: Args) -> Result<()> {
+pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
     let mut client = Client::connect(host).await?;
-    print(&mut client, None, &args.flags).await
+    print_services(&mut client, None, &args.flags).await
 }
 
 /// Prints the services of `stack`, or all services if it is `None`.
-pub async fn print(client: &mut Client, stack: Option<String>, flags: &ListFlags) -> Result<()> {
+pub async fn print_services(client: &mut Client, stack: Option<String>, flags: &ListFlags) -> Result<()> {
     let filters = Filters::parse(&flags.filter, &["id", "label", "mode", "name"])?;
-    filters.only("mode", &["replicated", "global", "replicated-job", "global-job"])?;
+    filters.check_values("mode", &["replicated", "global", "replicated-job", "global-job"])?;
     let format = listing_format(flags.format.clone(), flags.quiet, |config| &config.services_format)?;
-    let services = all(client, stack.clone()).await?;
+    let services = list_all(client, stack.clone()).await?;
     let tasks = client.control.list_tasks(ListTasksRequest { stack, services: Vec::new() }).await?.into_inner().tasks;
     let tasks: Result<Vec<Task>, api::Error> = tasks.into_iter().map(Task::try_from).collect();
     let tasks = tasks?;
-    let fits = |service: &&Service| {
+    let matches = |service: &&Service| {
         let spec = &service.spec;
         filters.any("id", |wanted| service.id.to_string().starts_with(wanted))
             && filters.any("name", |wanted| spec.name.starts_with(wanted))
-            && filters.any("mode", |wanted| spec.mode.word() == wanted)
-            && filters.fits_labels(&spec.labels)
+            && filters.any("mode", |wanted| spec.mode.as_str() == wanted)
+            && filters.matches_labels(&spec.labels)
     };
     let rows: Vec<Value> = services
         .iter()
-        .filter(fits)
+        .filter(matches)
         .map(|service| Value::row(&row(service, &tasks, flags.quiet), service.spec.labels.clone()))
         .collect();
     if flags.quiet && format == Format::Table {
@@ -73,12 +73,12 @@ pub async fn print(client: &mut Client, stack: Option<String>, flags: &ListFlags
     LISTING.print(&format, &rows)
 }
 
-fn row(service: &Service, tasks: &[Task], whole: bool) -> Json {
-    let length = if whole { usize::MAX } else { 12 };
+fn row(service: &Service, tasks: &[Task], no_trunc: bool) -> Json {
+    let length = if no_trunc { usize::MAX } else { 12 };
     json!({
         "ID": service.id.to_string().chars().take(length).collect::<String>(),
-        "Image": shown(&service.spec.container.image),
-        "Mode": service.spec.mode.word().replace("-job", " job"),
+        "Image": display_name(&service.spec.container.image),
+        "Mode": service.spec.mode.as_str().replace("-job", " job"),
         "Name": service.spec.name,
         "Ports": ports(service),
         "Replicas": replicas(service, tasks),
@@ -87,21 +87,21 @@ fn row(service: &Service, tasks: &[Task], whole: bool) -> Json {
 
 /// Formats the REPLICAS column, such as `2/3`, with the per-node limit or the completions of a job.
 fn replicas(service: &Service, tasks: &[Task]) -> String {
-    let own = || tasks.iter().filter(|task| task.service == service.id && task.is_live());
-    let running = own().filter(|task| task.status.state == TaskState::Running).count();
+    let live = || tasks.iter().filter(|task| task.service == service.id && task.is_live());
+    let running = live().filter(|task| task.status.state == TaskState::Running).count();
     let current = |task: &&Task| task.spec_version == service.spec_version;
-    let done = own().filter(current).filter(|task| task.status.state == TaskState::Complete).count();
-    let most = service.spec.placement.max_replicas;
+    let done = live().filter(current).filter(|task| task.status.state == TaskState::Complete).count();
+    let max = service.spec.placement.max_replicas;
     match service.spec.mode {
-        ServiceMode::Replicated { replicas } if most > 0 => format!("{running}/{replicas} (max {most} per node)"),
+        ServiceMode::Replicated { replicas } if max > 0 => format!("{running}/{replicas} (max {max} per node)"),
         ServiceMode::Replicated { replicas } => format!("{running}/{replicas}"),
-        ServiceMode::Global => format!("{running}/{}", own().filter(current).count()),
+        ServiceMode::Global => format!("{running}/{}", live().filter(current).count()),
         ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
             let wanted = max_concurrent.min(total_completions.saturating_sub(u32::try_from(done).unwrap_or(u32::MAX)));
             format!("{running}/{wanted} ({done}/{total_completions} completed)")
         }
         ServiceMode::GlobalJob => {
-            let all = own().filter(current).count();
+            let all = live().filter(current).count();
             format!("{running}/{} ({done}/{all} completed)", all - done)
         }
     }

@@ -7,11 +7,11 @@ use api::node::LogsRequest;
 use api::swarm::GetSwarmRequest;
 use model::{ContainerStatus, Node, NodeId, Service, ServiceId, Task, TaskId};
 
-use super::{all, find, several, tasks};
-use crate::client::{Client, Host};
-use crate::compose::{View, Watch};
-use crate::container::logs::{LogsFlags, over};
-use crate::container::output::{self, Outputs, Runs, Told};
+use super::{combine_errors, find, list_all, ps};
+use crate::client::{Client, DaemonTarget};
+use crate::compose::{ProjectState, StateWatch};
+use crate::container::log_mux::{self, LogEvent, LogMux, StartTimes};
+use crate::container::logs::{LogsFlags, wait_until};
 use crate::error::{Error, Result};
 use crate::output::table::printable;
 
@@ -41,41 +41,42 @@ pub struct Args {
 
 /// Prints the logs of a service's tasks from all nodes. With `--follow`, also includes tasks that start later, until
 /// the service is removed.
-pub async fn logs(host: &Host, args: Args) -> Result<()> {
+pub async fn logs(host: &DaemonTarget, args: Args) -> Result<()> {
     let request = LogsRequest { details: args.details, ..args.flags.request(String::new())? };
     let mut client = Client::connect(host).await?;
-    let (service, task) = chosen(&mut client, &args.service).await?;
-    let mut watch = Watch::services(&mut client, vec![service.to_string()]).await?;
-    let here = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner().node;
-    let mut over = std::pin::pin!(over(request.until));
-    let (nodes, fronts, failed) = Default::default();
-    let mut shown = Shown { args, client, here, request, task, nodes, outputs: Outputs::new(), fronts, failed };
-    let mut goes_on = shown.see(&watch.next().await?).await;
-    while goes_on || shown.outputs.is_active() {
+    let (service, task) = resolve_target(&mut client, &args.service).await?;
+    let mut watch = StateWatch::services(&mut client, vec![service.to_string()]).await?;
+    let local_node = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner().node;
+    let mut deadline = std::pin::pin!(wait_until(request.until));
+    let (nodes, prefixes, failed) = Default::default();
+    let mut printer =
+        LogPrinter { args, client, local_node, request, task, nodes, outputs: LogMux::new(), prefixes, failed };
+    let mut following = printer.update(&watch.next().await?).await;
+    while following || printer.outputs.is_active() {
         tokio::select! {
-            told = shown.outputs.next(), if shown.outputs.is_active() => if !shown.show(told) {
+            event = printer.outputs.next(), if printer.outputs.is_active() => if !printer.print(event) {
                 return Ok(());
             },
-            view = watch.next(), if goes_on => goes_on = shown.see(&view?).await,
-            () = &mut over, if goes_on => {
-                shown.outputs.expect(Runs::new(), false);
-                goes_on = false;
+            view = watch.next(), if following => following = printer.update(&view?).await,
+            () = &mut deadline, if following => {
+                printer.outputs.set_expected(StartTimes::new(), false);
+                following = false;
             }
         }
     }
-    match shown.request.follow {
+    match printer.request.follow {
         // Warnings about the incomplete streams have already been printed.
-        true if !shown.outputs.is_whole() => Err(Error::Exit(1)),
+        true if !printer.outputs.is_complete() => Err(Error::Exit(1)),
         _ => {
-            shown.failed.sort();
-            several(shown.failed)
+            printer.failed.sort();
+            combine_errors(printer.failed)
         }
     }
 }
 
 /// Resolves a name to a service, or else to a single task by name or ID prefix.
-async fn chosen(client: &mut Client, name: &str) -> Result<(ServiceId, Option<TaskId>)> {
-    if let Ok(service) = find(&all(client, None).await?, name) {
+async fn resolve_target(client: &mut Client, name: &str) -> Result<(ServiceId, Option<TaskId>)> {
+    if let Ok(service) = find(&list_all(client, None).await?, name) {
         return Ok((service.id, None));
     }
     let tasks = client.control.list_tasks(ListTasksRequest::default()).await?.into_inner().tasks;
@@ -89,62 +90,62 @@ async fn chosen(client: &mut Client, name: &str) -> Result<(ServiceId, Option<Ta
 }
 
 /// The state of `orca service logs`: the log streams being read and how to print them.
-struct Shown {
+struct LogPrinter {
     args: Args,
     client: Client,
     /// The ID of the node that the CLI is connected to.
-    here: String,
+    local_node: String,
     request: LogsRequest,
     /// The only task to show, if the user named a task.
     task: Option<TaskId>,
     /// Cached node names.
     nodes: BTreeMap<NodeId, String>,
-    outputs: Outputs,
+    outputs: LogMux,
     /// The line prefix of each log stream, by stream index.
-    fronts: Vec<Front>,
+    prefixes: Vec<LinePrefix>,
     /// Errors of incomplete streams, which are reported at the end unless `--follow` is set.
     failed: Vec<String>,
 }
 
-struct Front {
+struct LinePrefix {
     text: String,
     /// A description of the task and its node, for warnings.
-    place: String,
+    source: String,
 }
 
-impl Shown {
+impl LogPrinter {
     /// Starts reading the logs of containers that are new in `view`. Returns whether more containers may follow.
-    async fn see(&mut self, view: &View) -> bool {
+    async fn update(&mut self, view: &ProjectState) -> bool {
         let mut tasks: Vec<&Task> = view.tasks.iter().filter(|task| self.task.is_none_or(|id| id == task.id)).collect();
-        tasks.sort_by_key(|task| (task.place(), task.meta.created_at));
+        tasks.sort_by_key(|task| (task.slot_key(), task.meta.created_at));
         let has_ended = |task: &Task| task.status.state.is_terminal();
-        let goes_on = self.request.follow
+        let following = self.request.follow
             && match self.task {
                 Some(_) => !tasks.iter().all(|task| has_ended(task)),
                 None => !view.services.is_empty(),
             };
         let containers = tasks.into_iter().filter_map(|task| Some((task, task.status.container.as_ref()?)));
         let runs: Vec<(&Task, &ContainerStatus)> = containers.filter(|(_, it)| it.started_at.is_set()).collect();
-        self.outputs.expect(runs.iter().map(|(_, it)| (it.id.to_string(), it.started_at)).collect(), goes_on);
+        self.outputs.set_expected(runs.iter().map(|(_, it)| (it.id.to_string(), it.started_at)).collect(), following);
         for (task, container) in runs {
             let (id, service) = (container.id.to_string(), view.services.iter().find(|it| it.id == task.service));
-            let (Some(service), Some(node), false) = (service, task.node, self.outputs.knows(&id)) else { continue };
+            let (Some(service), Some(node), false) = (service, task.node, self.outputs.contains(&id)) else { continue };
             let client = match node.to_string() {
-                node if node == self.here => Ok(self.client.clone()),
-                node => self.client.at(&node),
+                node if node == self.local_node => Ok(self.client.clone()),
+                node => self.client.for_node(&node),
             };
             // This cannot fail, because `node` is a valid node ID.
             let Ok(client) = client else { continue };
-            let front = self.front(service, task, node).await;
-            self.fronts.push(front);
-            self.outputs.read(client, LogsRequest { container: id, ..self.request.clone() }, has_ended(task));
+            let line_prefix = self.line_prefix(service, task, node).await;
+            self.prefixes.push(line_prefix);
+            self.outputs.add_reader(client, LogsRequest { container: id, ..self.request.clone() }, has_ended(task));
         }
         // `--tail` does not apply to containers that start later, because all of their lines are new.
         self.request.tail = None;
-        goes_on
+        following
     }
 
-    async fn front(&mut self, service: &Service, task: &Task, node: NodeId) -> Front {
+    async fn line_prefix(&mut self, service: &Service, task: &Task, node: NodeId) -> LinePrefix {
         if !self.nodes.contains_key(&node)
             && let Ok(reply) = self.client.control.get_cluster(GetClusterRequest {}).await
         {
@@ -153,22 +154,22 @@ impl Shown {
         }
         // Fall back to the ID. The name of a new node is unknown while no manager responds.
         let host = self.nodes.get(&node).cloned().unwrap_or_else(|| node.to_string());
-        let name = tasks::short_name(service, task);
-        let place = format!("{name} on node {host}");
+        let name = ps::short_name(service, task);
+        let source = format!("{name} on node {host}");
         let text = if self.args.raw { String::new() } else { prefix(&self.args, service, task, (&name, &host)) };
-        Front { text: printable(&text), place }
+        LinePrefix { text: printable(&text), source }
     }
 
     /// Prints log lines to standard output or standard error, according to their origin. Returns `false` if the output
     /// has been closed.
-    fn show(&mut self, told: Told) -> bool {
-        let lines = match told {
-            Told::Lines(lines) => lines,
-            Told::Missing(number, error) => {
-                let words = format!("warning: incomplete log stream: {}: {error}", self.fronts[number].place);
+    fn print(&mut self, event: LogEvent) -> bool {
+        let lines = match event {
+            LogEvent::Lines(lines) => lines,
+            LogEvent::Unavailable(number, error) => {
+                let warning = format!("warning: incomplete log stream: {}: {error}", self.prefixes[number].source);
                 match self.request.follow {
-                    true => eprintln!("{words}"),
-                    false => self.failed.push(words),
+                    true => eprintln!("{warning}"),
+                    false => self.failed.push(warning),
                 }
                 return true;
             }
@@ -180,10 +181,10 @@ impl Shown {
                     text.extend_from_slice(line.time());
                     text.push(b' ');
                 }
-                text.extend_from_slice(self.fronts[*number].text.as_bytes());
+                text.extend_from_slice(self.prefixes[*number].text.as_bytes());
                 text.extend_from_slice(line.text());
             }
-            output::write_raw(lines[0].1.stderr, &text)
+            log_mux::write_raw(lines[0].1.stderr, &text)
         })
     }
 }
@@ -196,11 +197,11 @@ fn prefix(args: &Args, service: &Service, task: &Task, (name, host): (&str, &str
         (_, true) => format!(".{}", task.id),
         _ => format!(".{:.12}", task.id),
     };
-    let place = match (args.no_resolve, task.node) {
+    let source = match (args.no_resolve, task.node) {
         (true, Some(node)) => format!("{}.{}{id}@{node}", service.id, task.slot),
         _ => format!("{name}{id}@{host}"),
     };
     let digits = |slot: u32| slot.checked_ilog10().unwrap_or_default() as usize;
-    let room = service.spec.mode.slots().map_or(0, digits).saturating_sub(digits(task.slot));
-    format!("{place}{:room$}    | ", "")
+    let padding = service.spec.mode.slots().map_or(0, digits).saturating_sub(digits(task.slot));
+    format!("{source}{:padding$}    | ", "")
 }

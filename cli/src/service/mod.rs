@@ -1,38 +1,38 @@
 //! `orca service`: manages individual services across the cluster.
 
 mod args;
-mod build;
 mod change;
-mod converge;
-mod course;
-mod edit;
+mod convergence;
 pub mod inspect;
 mod list;
 mod logs;
+mod opts;
 mod pretty;
+mod progress;
+mod ps;
 mod rebalance;
+mod spec;
 pub mod task;
-mod tasks;
-mod values;
-mod verdict;
+mod task_progress;
+mod update_spec;
 mod wait;
 
 use api::control::ListServicesRequest;
 use clap::Subcommand;
 use model::Service;
 
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
-use crate::output::format::natural;
+use crate::output::format::natural_key;
 
-pub use converge::{Aim, wait_of_stack};
-pub use list::{ListFlags, print};
-pub use tasks::{TaskFlags, short_name, show};
+pub use list::{ListFlags, print_services};
+pub use progress::{Operation, wait_for_stack};
+pub use ps::{TaskFlags, print_tasks, short_name};
 pub use wait::{WaitFlags, change_failed};
 
 /// Subcommands of `orca service`.
 #[derive(Debug, Subcommand)]
-pub enum Verb {
+pub enum Command {
     /// Create a new service
     Create(Box<args::CreateArgs>),
     /// Display detailed information on one or more services
@@ -43,7 +43,7 @@ pub enum Verb {
     #[command(alias = "list")]
     Ls(list::Args),
     /// List the tasks of one or more services
-    Ps(tasks::Args),
+    Ps(ps::Args),
     /// Move tasks to less loaded nodes
     Rebalance(rebalance::Args),
     /// Remove one or more services
@@ -54,10 +54,10 @@ pub enum Verb {
     /// Scale one or multiple replicated services
     Scale(change::ScaleArgs),
     /// Update a service
-    Update(Box<edit::UpdateArgs>),
+    Update(Box<update_spec::UpdateArgs>),
 }
 
-impl Verb {
+impl Command {
     /// Returns the wait flags if the subcommand waits for convergence. The exit code of such a command also indicates
     /// how the wait ended.
     pub fn wait_flags(&self) -> Option<&WaitFlags> {
@@ -73,27 +73,27 @@ impl Verb {
 }
 
 /// Runs an `orca service` subcommand.
-pub async fn run(host: &Host, verb: Verb) -> Result<()> {
-    match verb {
-        Verb::Create(args) => change::create(host, *args).await,
-        Verb::Inspect(args) => inspect::inspect(host, args).await,
-        Verb::Logs(args) => logs::logs(host, args).await,
-        Verb::Ls(args) => list::list(host, args).await,
-        Verb::Ps(args) => tasks::list(host, args).await,
-        Verb::Rebalance(args) => rebalance::rebalance(host, args).await,
-        Verb::Rm(args) => change::remove(host, args).await,
-        Verb::Rollback(args) => change::rollback(host, args).await,
-        Verb::Scale(args) => change::scale(host, args).await,
-        Verb::Update(args) => change::update(host, *args).await,
+pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
+    match command {
+        Command::Create(args) => change::create(host, *args).await,
+        Command::Inspect(args) => inspect::inspect(host, args).await,
+        Command::Logs(args) => logs::logs(host, args).await,
+        Command::Ls(args) => list::list(host, args).await,
+        Command::Ps(args) => ps::list(host, args).await,
+        Command::Rebalance(args) => rebalance::rebalance(host, args).await,
+        Command::Rm(args) => change::remove(host, args).await,
+        Command::Rollback(args) => change::rollback(host, args).await,
+        Command::Scale(args) => change::scale(host, args).await,
+        Command::Update(args) => change::update(host, *args).await,
     }
 }
 
 /// Returns the services of `stack`, or all services if it is `None`, sorted by name.
-pub async fn all(client: &mut Client, stack: Option<String>) -> Result<Vec<Service>> {
+pub async fn list_all(client: &mut Client, stack: Option<String>) -> Result<Vec<Service>> {
     let services = client.control.list_services(ListServicesRequest { stack }).await?.into_inner().services;
     let services: Result<Vec<Service>, api::Error> = services.into_iter().map(Service::try_from).collect();
     let mut services = services?;
-    services.sort_by(|a, b| natural(&a.spec.name).cmp(&natural(&b.spec.name)));
+    services.sort_by(|a, b| natural_key(&a.spec.name).cmp(&natural_key(&b.spec.name)));
     Ok(services)
 }
 
@@ -103,8 +103,8 @@ pub fn find<'a>(services: &'a [Service], name: &str) -> Result<&'a Service> {
     if let Some(service) = services.iter().find(exact) {
         return Ok(service);
     }
-    let begun = services.iter().filter(|service| !name.is_empty() && service.id.to_string().starts_with(name));
-    match begun.collect::<Vec<_>>().as_slice() {
+    let by_prefix = services.iter().filter(|service| !name.is_empty() && service.id.to_string().starts_with(name));
+    match by_prefix.collect::<Vec<_>>().as_slice() {
         [service] => Ok(service),
         [] => Err(Error::NotFound { kind: "service", name: name.to_owned() }),
         several => Err(Error::NotConverged(format!(
@@ -115,12 +115,12 @@ pub fn find<'a>(services: &'a [Service], name: &str) -> Result<&'a Service> {
 }
 
 /// Fetches a service by name, ID or ID prefix.
-async fn ask(client: &mut Client, name: &str) -> Result<Service> {
-    let services = all(client, None).await?;
+async fn fetch(client: &mut Client, name: &str) -> Result<Service> {
+    let services = list_all(client, None).await?;
     find(&services, name).cloned()
 }
 
 /// Combines the collected error messages into one error. Returns `Ok` if there are none.
-fn several(failed: Vec<String>) -> Result<()> {
-    if failed.is_empty() { Ok(()) } else { Err(Error::Several(failed.join("\n"))) }
+fn combine_errors(failed: Vec<String>) -> Result<()> {
+    if failed.is_empty() { Ok(()) } else { Err(Error::Multiple(failed.join("\n"))) }
 }

@@ -20,7 +20,7 @@ pub fn pretty(service: &Service) -> String {
         line("Labels:", "");
         spec.labels.iter().for_each(|(key, value)| line(" ", &format!("{key}={value}")));
     }
-    let (word, counts) = match spec.mode {
+    let (mode_name, counts) = match spec.mode {
         ServiceMode::Replicated { replicas } => ("Replicated", vec![format!(" Replicas:\t{replicas}")]),
         ServiceMode::Global => ("Global", Vec::new()),
         ServiceMode::ReplicatedJob { max_concurrent, total_completions } => (
@@ -29,14 +29,14 @@ pub fn pretty(service: &Service) -> String {
         ),
         ServiceMode::GlobalJob => ("Global Job", Vec::new()),
     };
-    line("Service Mode:\t", word);
+    line("Service Mode:\t", mode_name);
     counts.iter().for_each(|count| line(count, ""));
     if spec.singleton {
         line(" Singleton:\t", "at most one container at a time");
     }
     if let Some(update) = &service.update {
         line("UpdateStatus:", "");
-        line(" State:\t\t", update.state.word());
+        line(" State:\t\t", update.state.as_str());
         line(" Started:\t", &human::ago(update.started_at, clock::now()));
         if update.completed_at.is_set() {
             line(" Completed:\t", &human::ago(update.completed_at, clock::now()));

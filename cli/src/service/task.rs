@@ -4,7 +4,7 @@ use api::control::ListTasksRequest;
 use model::{ContainerStatus, ServiceSpec, Task};
 use serde_json::{Value as Json, json};
 
-use super::inspect::template;
+use super::inspect::task_template;
 use crate::client::Client;
 use crate::error::{Error, Result};
 
@@ -12,19 +12,19 @@ use crate::error::{Error, Result};
 pub async fn find(client: &mut Client, name: &str) -> Result<Json> {
     let tasks = client.control.list_tasks(ListTasksRequest::default()).await?.into_inner().tasks;
     let tasks: Result<Vec<Task>, api::Error> = tasks.into_iter().map(Task::try_from).collect();
-    choose(&tasks?, name).map(describe)
+    resolve(&tasks?, name).map(task_json)
 }
 
 /// Finds a task by ID, by container name or by ID prefix, in that order. Among tasks with the same name, prefers the
 /// newest live one.
-fn choose<'a>(tasks: &'a [Task], name: &str) -> Result<&'a Task> {
+fn resolve<'a>(tasks: &'a [Task], name: &str) -> Result<&'a Task> {
     let named =
         || tasks.iter().filter(|task| task.name == name).max_by_key(|task| (task.is_live(), task.meta.created_at));
     if let Some(task) = tasks.iter().find(|task| task.id.to_string() == name).or_else(named) {
         return Ok(task);
     }
-    let begun = tasks.iter().filter(|task| !name.is_empty() && task.id.to_string().starts_with(name));
-    match begun.collect::<Vec<_>>().as_slice() {
+    let by_prefix = tasks.iter().filter(|task| !name.is_empty() && task.id.to_string().starts_with(name));
+    match by_prefix.collect::<Vec<_>>().as_slice() {
         [task] => Ok(task),
         [] => Err(Error::NotFound { kind: "task", name: name.to_owned() }),
         several => Err(Error::NotConverged(format!(
@@ -34,7 +34,7 @@ fn choose<'a>(tasks: &'a [Task], name: &str) -> Result<&'a Task> {
     }
 }
 
-fn describe(task: &Task) -> Json {
+fn task_json(task: &Task) -> Json {
     let (container, network) = (task.spec.container.clone(), task.spec.network.clone());
     let mut status = json!({
         "Timestamp": task.status.at.to_rfc3339(),
@@ -55,11 +55,11 @@ fn describe(task: &Task) -> Json {
         "CreatedAt": task.meta.created_at.to_rfc3339(),
         "UpdatedAt": task.meta.updated_at.to_rfc3339(),
         "Labels": {},
-        "Spec": template(&ServiceSpec { container, network, ..ServiceSpec::default() }),
+        "Spec": task_template(&ServiceSpec { container, network, ..ServiceSpec::default() }),
         "ServiceID": task.service.to_string(),
     });
     // A task of a global service is pinned to its node and has no slot.
-    if task.bound.is_none() {
+    if task.pinned_node.is_none() {
         object["Slot"] = json!(task.slot);
     }
     if let Some(node) = task.node {

@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use api::control::{ApplyStackRequest, Recreate};
 use model::{DependencyCondition, RestartCondition, Service, ServiceSpec};
 
-use crate::client::{Client, Host};
-use crate::compose::{ProjectArgs, assume_yes, canonical};
+use crate::client::{Client, DaemonTarget};
+use crate::compose::{ProjectArgs, assume_yes, canonical_yaml};
 use crate::error::{Error, Result};
 use crate::output::format;
-use crate::plan::Planned;
+use crate::plan::Plan;
 use crate::registry::{ResolveImage, pin_images, pull_private};
 use crate::service;
 
@@ -52,11 +52,11 @@ pub struct ConfigArgs {
 
 /// Maximum number of restarts of a service that others wait for with `service_completed_successfully`. The delays add
 /// up to about 30 seconds, which gives its own dependencies time to start. After that, the release fails.
-const RETRIES: u64 = 8;
+const MAX_RESTARTS: u64 = 8;
 
 /// Loads the Compose files and builds the request that deploys them as a stack. Image tags are resolved through the
 /// managers and registries.
-pub async fn declare(
+pub async fn build_request(
     client: &mut Client,
     files: &ProjectArgs,
     name: &str,
@@ -67,25 +67,26 @@ pub async fn declare(
     let (mut stack, keep_replicas) = (loaded.cluster_stack()?, loaded.kept_replicas()?);
     let complete = DependencyCondition::ServiceCompletedSuccessfully;
     let dependencies = stack.services.iter().flat_map(|service| service.depends_on.clone());
-    let ends: BTreeSet<String> = dependencies.filter(|(_, on)| on.condition == complete).map(|(key, _)| key).collect();
+    let awaited: BTreeSet<String> =
+        dependencies.filter(|(_, on)| on.condition == complete).map(|(key, _)| key).collect();
     for service in &mut stack.services {
         service.name = format!("{name}_{}", service.key());
         // As in Swarm, the tasks of a stack are always restarted by default. Jobs and services whose completion others
         // wait for are only restarted on failure.
-        if service.step_of.is_none() && !loaded.says_restart(service.key()) {
-            let is_awaited = ends.contains(service.key());
+        if service.step_of.is_none() && !loaded.has_restart_policy(service.key()) {
+            let is_awaited = awaited.contains(service.key());
             service.container.restart.condition = match service.mode.is_job() || is_awaited {
                 true => RestartCondition::OnFailure,
                 false => RestartCondition::Always,
             };
-            service.container.restart.max_attempts = is_awaited.then_some(RETRIES);
+            service.container.restart.max_attempts = is_awaited.then_some(MAX_RESTARTS);
         }
     }
     // Networks default to the overlay driver, as with `network create -d overlay`.
-    for network in stack.networks.iter_mut().filter(|network| network.driver.is_empty() && !network.is_link()) {
+    for network in stack.networks.iter_mut().filter(|network| network.driver.is_empty() && !network.is_shared_link()) {
         network.driver = "overlay".into();
     }
-    let before = service::all(client, Some(name.to_owned())).await?;
+    let before = service::list_all(client, Some(name.to_owned())).await?;
     let before: Vec<ServiceSpec> = before.into_iter().map(|service| service.spec).collect();
     pin_images(client, &mut stack.services, &before, resolve_image).await?;
     Ok(ApplyStackRequest {
@@ -99,7 +100,7 @@ pub async fn declare(
 }
 
 /// Deploys a stack and waits for it to converge.
-pub async fn deploy(host: &Host, args: DeployArgs) -> Result<()> {
+pub async fn deploy(host: &DaemonTarget, args: DeployArgs) -> Result<()> {
     if args.with_registry_auth && args.resolve_image == ResolveImage::Never {
         return Err(Error::Unsupported {
             what: "--with-registry-auth with --resolve-image never".into(),
@@ -107,26 +108,26 @@ pub async fn deploy(host: &Host, args: DeployArgs) -> Result<()> {
         });
     }
     assume_yes(args.yes);
-    let files = ProjectArgs::of_stack(args.compose_file, &args.stack);
+    let files = ProjectArgs::for_stack(args.compose_file, &args.stack);
     let mut client = Client::connect_or_start(host).await?;
-    let request = declare(&mut client, &files, &args.stack, args.prune, args.resolve_image).await?;
+    let request = build_request(&mut client, &files, &args.stack, args.prune, args.resolve_image).await?;
     let names: Vec<String> =
         request.stack.iter().flat_map(|stack| &stack.services).map(|service| service.name.clone()).collect();
-    let planned = Planned::ask(&mut client, request.clone(), false).await?;
+    let plan = Plan::request(&mut client, request.clone(), false).await?;
     if args.with_registry_auth {
         let containers =
             request.stack.iter().flat_map(|stack| &stack.services).filter_map(|service| service.container.as_ref());
         let images = containers.map(|container| container.image.clone()).collect();
-        pull_private(&mut client, images, !args.wait.shows()).await?;
+        pull_private(&mut client, images, !args.wait.shows_progress()).await?;
     }
     let reply = client.control.apply_stack(request).await.map_err(service::change_failed)?.into_inner();
-    planned.tell()?;
+    plan.print_summary()?;
     let is_declared = |service: &Service| names.contains(&service.spec.name);
-    let aim = service::Aim::Change;
-    service::wait_of_stack(&mut client, &args.stack, is_declared, reply.version, aim, &args.wait).await
+    let operation = service::Operation::Update;
+    service::wait_for_stack(&mut client, &args.stack, is_declared, reply.version, operation, &args.wait).await
 }
 
 /// Prints the Compose configuration after merging and interpolation.
 pub fn config(args: ConfigArgs) -> Result<()> {
-    format::write(&canonical(args.compose_file, args.skip_interpolation)?)
+    format::write(&canonical_yaml(args.compose_file, args.skip_interpolation)?)
 }

@@ -9,17 +9,17 @@ use model::Service;
 use serde_json::json;
 use std::collections::BTreeMap;
 
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::compose::wait_until_gone;
 use crate::error::{Error, Result};
 use crate::output::format::{self, Format, Listing};
 use crate::service::{self, ListFlags, TaskFlags, WaitFlags};
-pub use deploy::declare;
+pub use deploy::build_request;
 use template::Value;
 
 /// Subcommands of `orca stack`.
 #[derive(Debug, Subcommand)]
-pub enum Verb {
+pub enum Command {
     /// Output the final config file, after doing merges and interpolations
     Config(deploy::ConfigArgs),
     /// Deploy a new stack or update an existing stack
@@ -41,7 +41,7 @@ pub enum Verb {
     Services(ServicesArgs),
 }
 
-impl Verb {
+impl Command {
     /// Returns the wait flags if the subcommand waits for convergence.
     pub fn wait_flags(&self) -> Option<&WaitFlags> {
         match self {
@@ -90,30 +90,30 @@ pub struct RemoveArgs {
 }
 
 /// Runs an `orca stack` subcommand.
-pub async fn run(host: &Host, verb: Verb) -> Result<()> {
-    match verb {
-        Verb::Config(args) => deploy::config(args),
-        Verb::Deploy(args) => deploy::deploy(host, args).await,
-        Verb::History(args) => releases::history(host, args).await,
-        Verb::Ls(args) => list(host, args).await,
-        Verb::Rollback(args) => releases::rollback(host, args).await,
-        Verb::Ps(args) => {
+pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
+    match command {
+        Command::Config(args) => deploy::config(args),
+        Command::Deploy(args) => deploy::deploy(host, args).await,
+        Command::History(args) => releases::history(host, args).await,
+        Command::Ls(args) => list(host, args).await,
+        Command::Rollback(args) => releases::rollback(host, args).await,
+        Command::Ps(args) => {
             let mut client = Client::connect(host).await?;
             let services = services(&mut client, &args.stack).await?;
-            service::show(&mut client, &services, &args.flags).await
+            service::print_tasks(&mut client, &services, &args.flags).await
         }
-        Verb::Rm(args) => remove(host, args).await,
-        Verb::Services(args) => {
+        Command::Rm(args) => remove(host, args).await,
+        Command::Services(args) => {
             let mut client = Client::connect(host).await?;
             services(&mut client, &args.stack).await?;
-            service::print(&mut client, Some(args.stack), &args.flags).await
+            service::print_services(&mut client, Some(args.stack), &args.flags).await
         }
     }
 }
 
 /// Returns the services of a stack. A stack without services is reported as not found.
 async fn services(client: &mut Client, stack: &str) -> Result<Vec<Service>> {
-    let services = service::all(client, Some(stack.to_owned())).await?;
+    let services = service::list_all(client, Some(stack.to_owned())).await?;
     match services.is_empty() {
         true => Err(Error::NotFound { kind: "stack", name: stack.to_owned() }),
         false => Ok(services),
@@ -123,12 +123,12 @@ async fn services(client: &mut Client, stack: &str) -> Result<Vec<Service>> {
 const LISTING: Listing<'_> =
     Listing { kind: "*formatter.stackContext", columns: "{{.Name}}\t{{.Services}}", headers: &[] };
 
-async fn list(host: &Host, args: ListArgs) -> Result<()> {
+async fn list(host: &DaemonTarget, args: ListArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let mut stacks: BTreeMap<String, usize> = BTreeMap::new();
-    for service in service::all(&mut client, None).await? {
+    for service in service::list_all(&mut client, None).await? {
         // Skip Compose projects that were started with `orca up`, because they are not stacks.
-        if let Some(member) = service.spec.stack.as_ref().filter(|_| service.spec.rolls()) {
+        if let Some(member) = service.spec.stack.as_ref().filter(|_| service.spec.uses_rolling_updates()) {
             *stacks.entry(member.stack.clone()).or_default() += 1;
         }
     }
@@ -139,7 +139,7 @@ async fn list(host: &Host, args: ListArgs) -> Result<()> {
     LISTING.print(&args.format, &stacks.iter().map(row).collect::<Vec<_>>())
 }
 
-async fn remove(host: &Host, args: RemoveArgs) -> Result<()> {
+async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     for stack in args.stacks {
         let services = services(&mut client, &stack).await?;

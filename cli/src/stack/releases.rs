@@ -1,15 +1,15 @@
 //! `orca stack history|rollback`.
 
-use api::control::{ListReleasesRequest, PlanAction, PlanReply, ReleaseSummary, RollbackStackRequest};
+use api::control::{ListReleasesRequest, PlanAction, PlanResponse, ReleaseSummary, RollbackStackRequest};
 use model::{Service, Timestamp};
 use serde_json::json;
 
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::error::{Error, Result};
 use crate::output::format::{self, Format, Listing};
 use crate::output::human;
-use crate::plan::{self, Planned};
+use crate::plan::{self, Plan};
 use crate::service;
 use template::Value;
 
@@ -42,7 +42,7 @@ const LISTING: Listing<'_> = Listing {
 };
 
 /// Lists the releases of a stack, newest first.
-pub async fn history(host: &Host, args: HistoryArgs) -> Result<()> {
+pub async fn history(host: &DaemonTarget, args: HistoryArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let request = ListReleasesRequest { stack: args.stack.clone() };
     let releases = client.control.list_releases(request).await?.into_inner().releases;
@@ -54,8 +54,8 @@ pub async fn history(host: &Host, args: HistoryArgs) -> Result<()> {
 }
 
 fn row(release: &ReleaseSummary, stack: &str) -> Value {
-    let planned = Planned { name: stack.to_owned(), reply: PlanReply::default(), nodes: Vec::new() };
-    let word = |service: &api::control::ServicePlan| {
+    let planned = Plan { name: stack.to_owned(), reply: PlanResponse::default(), nodes: Vec::new() };
+    let describe = |service: &api::control::ServicePlan| {
         let name = service.name.strip_prefix(stack).and_then(|rest| rest.strip_prefix('_')).unwrap_or(&service.name);
         let sign = match service.action() {
             PlanAction::Created => "+",
@@ -64,28 +64,28 @@ fn row(release: &ReleaseSummary, stack: &str) -> Value {
         };
         format!("{sign}{name}{}", plan::changes(&planned, service))
     };
-    let mut changes: Vec<String> = release.services.iter().map(word).collect();
-    if release.again > 0 {
-        changes.insert(0, format!("rollback to release {}", release.again));
+    let mut changes: Vec<String> = release.services.iter().map(describe).collect();
+    if release.rollback_of > 0 {
+        changes.insert(0, format!("rollback to release {}", release.rollback_of));
     }
     let row = json!({
         "Release": release.number,
         "Deployed": human::ago(Timestamp(release.at), clock::now()),
         "DeployedAt": Timestamp(release.at).to_rfc3339(),
-        "By": release.by,
+        "By": release.actor,
         "Changes": changes.join(", "),
     });
     Value::row(&row, Default::default())
 }
 
 /// Rolls a stack back to an earlier release and waits for it to converge.
-pub async fn rollback(host: &Host, args: RollbackArgs) -> Result<()> {
+pub async fn rollback(host: &DaemonTarget, args: RollbackArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let request = RollbackStackRequest { stack: args.stack.clone(), release: args.release.unwrap_or_default() };
     let reply = client.control.rollback_stack(request).await.map_err(service::change_failed)?.into_inner();
     format::write(&format!("Rolling back {} to release {}\n", args.stack, reply.release))?;
     let is_present = |service: &Service| !service.removing;
     // If the managers perform this as an ordinary update, a completed rollback means that the update failed.
-    let aim = if reply.turned_back { service::Aim::Back } else { service::Aim::Change };
-    service::wait_of_stack(&mut client, &args.stack, is_present, reply.version, aim, &args.wait).await
+    let operation = if reply.as_rollback { service::Operation::Rollback } else { service::Operation::Update };
+    service::wait_for_stack(&mut client, &args.stack, is_present, reply.version, operation, &args.wait).await
 }

@@ -9,19 +9,19 @@ use std::time::Duration;
 
 use clap::{Arg, Command};
 
-use super::{find, has_long, has_short, takes_value, words_of_flag};
+use super::{find, flag_arg_count, has_long, has_short, takes_value};
 use crate::output::format;
 
 /// How long to wait for the list of object names.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The completion candidates for a word.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Wanted {
+struct Candidates {
     /// Fixed candidates, each with a description.
     words: Vec<(String, String)>,
     /// Arguments for an `orca` command that prints more candidates, one per line. Empty if there is no such command.
-    names: Vec<String>,
+    list_args: Vec<String>,
     /// Whether file names are candidates.
     files: bool,
 }
@@ -29,29 +29,29 @@ struct Wanted {
 /// Prints the completions for a command line whose last word is being typed.
 pub fn main(words: impl Iterator<Item = OsString>) -> ExitCode {
     let words: Vec<String> = words.map(|word| word.to_string_lossy().into_owned()).collect();
-    let mut root = crate::commands::plain();
+    let mut root = crate::commands::help_command();
     root.build();
-    let Wanted { words: mut found, names, files } = wanted(&root, &words);
-    if !names.is_empty() {
-        found.extend(listed(&names).into_iter().map(|name| (name, String::new())));
+    let Candidates { words: mut found, list_args, files } = candidates(&root, &words);
+    if !list_args.is_empty() {
+        found.extend(list_names(&list_args).into_iter().map(|name| (name, String::new())));
     }
     let (last, before) = words.split_last().map_or(("", &[][..]), |(last, before)| (last.as_str(), before));
     let typed = value_part(last).unwrap_or(last);
     found.retain(|(word, _)| word.starts_with(typed) && !before.contains(word));
-    let lines: String = found.iter().map(|(word, meaning)| format!("{word}\t{meaning}\n")).collect();
+    let lines: String = found.iter().map(|(word, help_text)| format!("{word}\t{help_text}\n")).collect();
     // Write errors are ignored, because the output may be a closed pipe.
     let _ = format::write(&format!("{lines}:{}\n", if files { 0 } else { 4 }));
     ExitCode::SUCCESS
 }
 
 /// Runs `orca` with `args` and returns its output lines. Returns nothing on failure or timeout.
-fn listed(args: &[String]) -> Vec<String> {
+fn list_names(args: &[String]) -> Vec<String> {
     let Ok(program) = std::env::current_exe() else { return Vec::new() };
     let mut process = Process::new(program);
     process.args(args).stdin(Stdio::null()).stderr(Stdio::null());
     let (send, receive) = mpsc::channel();
     std::thread::spawn(move || send.send(process.output()));
-    let Ok(Ok(output)) = receive.recv_timeout(PATIENCE) else { return Vec::new() };
+    let Ok(Ok(output)) = receive.recv_timeout(TIMEOUT) else { return Vec::new() };
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     text.lines().filter(|line| !line.contains("<none>")).map(str::to_owned).collect()
 }
@@ -62,55 +62,62 @@ fn value_part(word: &str) -> Option<&str> {
 }
 
 /// The parse state after all words except the one being completed.
-struct Typed<'a> {
+struct ParseState<'a> {
     command: &'a Command,
     /// The subcommand names, each with the flags that precede the next subcommand.
     path: Vec<(&'a str, Vec<String>)>,
     /// The number of positional arguments so far.
-    place: usize,
+    positionals: usize,
     /// Whether flag parsing has ended.
-    ended: bool,
+    flags_ended: bool,
 }
 
-fn wanted(root: &Command, words: &[String]) -> Wanted {
-    let Some((last, before)) = words.split_last() else { return Wanted::default() };
-    let mut typed = Typed { command: root, path: vec![("", Vec::new())], place: 0, ended: false };
+fn candidates(root: &Command, words: &[String]) -> Candidates {
+    let Some((last, before)) = words.split_last() else { return Candidates::default() };
+    let mut typed = ParseState { command: root, path: vec![("", Vec::new())], positionals: 0, flags_ended: false };
     let mut rest = before;
     while let Some(word) = rest.first() {
         let mut count = 1;
-        if !typed.ended && word.starts_with('-') && word.len() > 1 {
-            typed.ended = word == "--";
-            count = words_of_flag(typed.command, word).unwrap_or(1);
+        if !typed.flags_ended && word.starts_with('-') && word.len() > 1 {
+            typed.flags_ended = word == "--";
+            count = flag_arg_count(typed.command, word).unwrap_or(1);
             if count > rest.len() {
-                return flag(typed.command, word).map_or_else(Wanted::default, |arg| typed.value(arg));
+                return flag(typed.command, word).map_or_else(Candidates::default, |arg| typed.value(arg));
             }
             if let Some((_, flags)) = typed.path.last_mut() {
                 flags.extend_from_slice(&rest[..count]);
             }
-        } else if let Some(next) = typed.command.find_subcommand(word).filter(|_| typed.place == 0) {
+        } else if let Some(next) = typed.command.find_subcommand(word).filter(|_| typed.positionals == 0) {
             typed.command = next;
             typed.path.push((next.get_name(), Vec::new()));
         } else {
-            typed.place += 1;
-            typed.ended |= typed.is_command_line();
+            typed.positionals += 1;
+            typed.flags_ended |= typed.is_command_line();
         }
         rest = &rest[count..];
     }
-    if typed.ended || !last.starts_with('-') {
-        let verbs = typed.command.get_subcommands().filter(|verb| typed.place == 0 && !verb.is_hide_set());
-        let verbs: Vec<_> = verbs.map(|verb| (verb.get_name().to_owned(), meaning(verb.get_about()))).collect();
+    if typed.flags_ended || !last.starts_with('-') {
+        let subcommands =
+            typed.command.get_subcommands().filter(|subcommand| typed.positionals == 0 && !subcommand.is_hide_set());
+        let subcommands: Vec<_> = subcommands
+            .map(|subcommand| (subcommand.get_name().to_owned(), description(subcommand.get_about())))
+            .collect();
         if typed.is_command_line() {
-            return Wanted { files: true, ..Wanted::default() };
+            return Candidates { files: true, ..Candidates::default() };
         }
-        let argument = typed.argument().map_or_else(Wanted::default, |arg| typed.value(arg));
-        return if verbs.is_empty() { argument } else { Wanted { words: verbs, ..Wanted::default() } };
+        let argument = typed.next_positional().map_or_else(Candidates::default, |arg| typed.value(arg));
+        return if subcommands.is_empty() {
+            argument
+        } else {
+            Candidates { words: subcommands, ..Candidates::default() }
+        };
     }
     if value_part(last).is_some() {
-        return flag(typed.command, last).map_or_else(Wanted::default, |arg| typed.value(arg));
+        return flag(typed.command, last).map_or_else(Candidates::default, |arg| typed.value(arg));
     }
     let flags = typed.command.get_arguments().filter(|arg| !arg.is_hide_set());
-    let flags = flags.filter_map(|arg| Some((format!("--{}", arg.get_long()?), meaning(arg.get_help()))));
-    Wanted { words: flags.collect(), ..Wanted::default() }
+    let flags = flags.filter_map(|arg| Some((format!("--{}", arg.get_long()?), description(arg.get_help()))));
+    Candidates { words: flags.collect(), ..Candidates::default() }
 }
 
 /// Returns the flag that `word` names, if it can take a value. For a group such as `-it`, this is the last flag.
@@ -122,55 +129,58 @@ fn flag<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
     arg.filter(|arg| takes_value(arg) || arg.is_require_equals_set())
 }
 
-fn meaning(help: Option<&clap::builder::StyledStr>) -> String {
+fn description(help: Option<&clap::builder::StyledStr>) -> String {
     help.map(ToString::to_string).unwrap_or_default().lines().next().unwrap_or_default().to_owned()
 }
 
-impl Typed<'_> {
+impl ParseState<'_> {
     /// Returns the next expected positional argument.
-    fn argument(&self) -> Option<&Arg> {
+    fn next_positional(&self) -> Option<&Arg> {
         let mut all = self.command.get_positionals();
         let last =
             self.command.get_positionals().last().filter(|arg| arg.get_num_args().is_some_and(|n| n.max_values() > 1));
-        all.nth(self.place).or(last)
+        all.nth(self.positionals).or(last)
     }
 
     /// Returns whether the remaining words are the command to run in a container, which follows the image or container
     /// name.
     fn is_command_line(&self) -> bool {
-        self.place > 0 && self.argument().is_some_and(Arg::is_trailing_var_arg_set)
+        self.positionals > 0 && self.next_positional().is_some_and(Arg::is_trailing_var_arg_set)
     }
 
-    fn value(&self, arg: &Arg) -> Wanted {
+    fn value(&self, arg: &Arg) -> Candidates {
         let values = arg.get_possible_values();
         if !values.is_empty() {
-            let value = |value: &clap::builder::PossibleValue| (value.get_name().to_owned(), meaning(value.get_help()));
-            return Wanted { words: values.iter().map(value).collect(), ..Wanted::default() };
+            let value =
+                |value: &clap::builder::PossibleValue| (value.get_name().to_owned(), description(value.get_help()));
+            return Candidates { words: values.iter().map(value).collect(), ..Candidates::default() };
         }
-        let names = arg.get_value_names().and_then(|names| names.first()).map(|name| name.as_str().to_owned());
-        let name = names.unwrap_or_else(|| arg.get_id().as_str().to_uppercase());
-        let names = self.names(&name, arg.is_positional()).unwrap_or_default();
+        let list_args =
+            arg.get_value_names().and_then(|list_args| list_args.first()).map(|name| name.as_str().to_owned());
+        let name = list_args.unwrap_or_else(|| arg.get_id().as_str().to_uppercase());
+        let list_args = self.list_command(&name, arg.is_positional()).unwrap_or_default();
         let is_file = ["FILE", "DIR", "PATH", "COMMAND", "SOURCE", "TARGET"].iter().any(|word| name.contains(word));
-        Wanted { files: names.is_empty() && is_file, names, ..Wanted::default() }
+        Candidates { files: list_args.is_empty() && is_file, list_args, ..Candidates::default() }
     }
 
     /// Returns the `orca` arguments that list the possible values of an argument with the value name `name`.
-    fn names(&self, name: &str, positional: bool) -> Option<Vec<String>> {
+    fn list_command(&self, name: &str, positional: bool) -> Option<Vec<String>> {
         let path: Vec<&str> = self.path.iter().map(|(name, _)| *name).collect();
-        let (noun, verb) = (*path.get(1)?, *path.last()?);
+        let (noun, subcommand) = (*path.get(1)?, *path.last()?);
         let in_compose = ["compose", "up", "down"].contains(&noun);
         // The name of a new object cannot be completed.
-        let is_new = positional && (verb == "create" || verb == "rename" && self.place > 0) && name != "IMAGE";
+        let is_new =
+            positional && (subcommand == "create" || subcommand == "rename" && self.positionals > 0) && name != "IMAGE";
         let list: &[&str] = match name.split(['=', ':', '[', '|']).next()?.trim_end_matches('S') {
             _ if is_new => return None,
             "SERVICE" if in_compose => &["config", "--services"],
-            "CONTAINER" if ["attach", "exec", "kill", "pause", "stop", "top"].contains(&verb) => {
+            "CONTAINER" if ["attach", "exec", "kill", "pause", "stop", "top"].contains(&subcommand) => {
                 &["ps", "--format", "{{.Names}}"]
             }
             "CONTAINER" => &["ps", "--all", "--format", "{{.Names}}"],
-            "NAME" if verb == "inspect" && path.len() == 2 => &["ps", "--all", "--format", "{{.Names}}"],
+            "NAME" if subcommand == "inspect" && path.len() == 2 => &["ps", "--all", "--format", "{{.Names}}"],
             "IMAGE" | "REFERENCE" => &["images", "--format", "{{.Repository}}:{{.Tag}}"],
-            "SOURCE" if verb == "tag" => &["images", "--format", "{{.Repository}}:{{.Tag}}"],
+            "SOURCE" if subcommand == "tag" => &["images", "--format", "{{.Repository}}:{{.Tag}}"],
             "VOLUME" => &["volume", "ls", "--format", "{{.Name}}"],
             "NETWORK" => &["network", "ls", "--format", "{{.Name}}"],
             "SERVICE" => &["service", "ls", "--format", "{{.Name}}"],
@@ -198,14 +208,14 @@ impl Typed<'_> {
 mod tests {
     use super::*;
 
-    fn wanted(line: &str) -> Wanted {
-        let mut root = crate::commands::plain();
+    fn candidates(line: &str) -> Candidates {
+        let mut root = crate::commands::help_command();
         root.build();
-        super::wanted(&root, &line.split(' ').map(str::to_owned).collect::<Vec<_>>())
+        super::candidates(&root, &line.split(' ').map(str::to_owned).collect::<Vec<_>>())
     }
 
     #[test]
-    fn names_are_those_of_what_is_due() {
+    fn arguments_complete_with_matching_object_names() {
         let containers = "ps --all --format {{.Names}}";
         let images = "images --format {{.Repository}}:{{.Tag}}";
         for (line, names) in [
@@ -236,18 +246,20 @@ mod tests {
             ("run busybox ", ""),
             ("run busybox --", ""),
         ] {
-            assert_eq!(wanted(line).names.join(" "), names, "{line:?}");
+            assert_eq!(candidates(line).list_args.join(" "), names, "{line:?}");
         }
     }
 
     #[test]
-    fn commands_flags_values_and_files() {
-        let words = |line: &str| wanted(line).words.into_iter().map(|(word, _)| word).collect::<Vec<_>>();
+    fn completes_commands_flags_values_and_files() {
+        let words = |line: &str| candidates(line).words.into_iter().map(|(word, _)| word).collect::<Vec<_>>();
         assert!(words("").contains(&"volume".to_owned()) && !words("").contains(&"man".to_owned()));
         assert!(words("volume ").contains(&"prune".to_owned()));
         assert!(words("run --").contains(&"--memory".to_owned()));
         assert!(words("completion ").contains(&"fish".to_owned()));
         assert!(words("ps --all --x=").is_empty() && words("nothing --").is_empty() == words("--").is_empty());
-        assert!(wanted("run --env-file ").files && wanted("run busybox ").files && !wanted("run --name ").files);
+        assert!(
+            candidates("run --env-file ").files && candidates("run busybox ").files && !candidates("run --name ").files
+        );
     }
 }

@@ -4,19 +4,19 @@
 //! by name with the reason from `refused.tsv`. `docs/DOCKER.md` is generated from both files.
 
 pub mod complete;
-mod idle;
-mod list;
+mod noop_flags;
+mod tables;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
-mod unread;
+mod unused_flags;
 
 use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
-pub use idle::with_idle_flags;
+pub use noop_flags::with_noop_flags;
 
 use crate::output::safe::SafeText;
 
@@ -27,9 +27,9 @@ const BAD_COMMAND: u8 = 1;
 
 /// A command line that could not be parsed, or that requested help or the version.
 #[derive(Debug)]
-pub struct Complaint {
+pub struct UsageError {
     /// The explanation for an unsupported Docker command or flag. `None` if clap's own message is used.
-    refusal: Option<String>,
+    unsupported: Option<String>,
     /// The subcommand names from the root to the affected command.
     path: Vec<String>,
     error: clap::Error,
@@ -37,19 +37,19 @@ pub struct Complaint {
     pub code: u8,
 }
 
-impl Complaint {
+impl UsageError {
     /// Prints the error. Help and version output go to standard output.
     ///
     /// Help is rendered from `plain`, the command tree without Docker's flag syntax, so that boolean flags are not
     /// shown with `[=<DETACH>]`.
     pub fn print(&self, plain: Command) {
         // Write errors are ignored, because the output may be a closed pipe.
-        match (&self.refusal, self.error.kind()) {
-            (Some(refusal), _) => eprintln!("orca: {refusal}"),
+        match (&self.unsupported, self.error.kind()) {
+            (Some(message), _) => eprintln!("orca: {message}"),
             (None, ErrorKind::DisplayVersion) => drop(self.error.print()),
-            (None, ErrorKind::DisplayHelp) => drop(at(plain, &self.path).print_help()),
+            (None, ErrorKind::DisplayHelp) => drop(subcommand_at(plain, &self.path).print_help()),
             (None, ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand) => {
-                SafeText::new(&at(plain, &self.path).render_help().to_string()).eprint();
+                SafeText::new(&subcommand_at(plain, &self.path).render_help().to_string()).eprint();
             }
             (None, _) => {
                 let text = self.error.render().to_string();
@@ -60,7 +60,7 @@ impl Complaint {
 }
 
 /// Returns the subcommand at `path`.
-fn at(mut root: Command, path: &[String]) -> Command {
+fn subcommand_at(mut root: Command, path: &[String]) -> Command {
     root.build();
     path.iter().fold(root, |command, name| command.find_subcommand(name).cloned().unwrap_or(command))
 }
@@ -68,8 +68,8 @@ fn at(mut root: Command, path: &[String]) -> Command {
 /// Parses the command-line arguments, excluding the program name.
 ///
 /// # Errors
-/// Returns a [`Complaint`] if the arguments are invalid or request help or the version.
-pub fn read(mut root: Command, args: &[OsString]) -> Result<ArgMatches, Complaint> {
+/// Returns a [`UsageError`] if the arguments are invalid or request help or the version.
+pub fn parse_args(mut root: Command, args: &[OsString]) -> Result<ArgMatches, UsageError> {
     let words: Vec<String> = args.iter().map(|arg| arg.to_string_lossy().into_owned()).collect();
     let program = std::iter::once(OsString::from("orca"));
     let matches = root.try_get_matches_from_mut(program.chain(args.iter().cloned()));
@@ -82,28 +82,30 @@ pub fn read(mut root: Command, args: &[OsString]) -> Result<ArgMatches, Complain
         }
         None => Ok(matches),
     });
-    matches.map_err(|error| complain(&root, &words, error))
+    matches.map_err(|error| usage_error(&root, &words, error))
 }
 
 /// Flags that Docker accepts several times but Orca only once. A repetition is an error instead of overriding the first
 /// value.
-const ONCE: [&str; 2] = ["external_ca", "host"];
+const SINGLE_USE_FLAGS: [&str; 2] = ["external_ca", "host"];
 
 /// Gives every flag Docker's syntax: boolean flags accept `--flag=false`, and the last occurrence of a flag wins.
-pub fn with_dockers_manners(command: Command) -> Command {
+pub fn with_docker_flag_syntax(command: Command) -> Command {
     let command = command.mut_args(|arg| {
         let id = arg.get_id().clone();
         match arg.get_action() {
-            ArgAction::SetTrue => switch(arg).overrides_with(id),
-            ArgAction::Set if !arg.is_positional() && !ONCE.contains(&id.as_str()) => arg.overrides_with(id),
+            ArgAction::SetTrue => bool_flag(arg).overrides_with(id),
+            ArgAction::Set if !arg.is_positional() && !SINGLE_USE_FLAGS.contains(&id.as_str()) => {
+                arg.overrides_with(id)
+            }
             _ => arg,
         }
     });
     let names: Vec<String> = command.get_subcommands().map(|sub| sub.get_name().to_owned()).collect();
-    names.into_iter().fold(command, |command, name| command.mut_subcommand(name, with_dockers_manners))
+    names.into_iter().fold(command, |command, name| command.mut_subcommand(name, with_docker_flag_syntax))
 }
 
-fn switch(arg: Arg) -> Arg {
+fn bool_flag(arg: Arg) -> Arg {
     // Read the environment variable here. Otherwise clap would treat its value as given on the command line and reject
     // unknown values.
     let variable = arg.get_env().and_then(std::env::var_os);
@@ -135,9 +137,9 @@ pub fn compose_bool(text: &str) -> bool {
     text == "y" || go_bool(&text) == Ok(true)
 }
 
-fn complain(root: &Command, args: &[String], error: clap::Error) -> Complaint {
-    let place = walk(root, args.strip_prefix(&["help".to_owned()]).unwrap_or(args));
-    let in_compose = place.command.starts_with("compose");
+fn usage_error(root: &Command, args: &[String], error: clap::Error) -> UsageError {
+    let position = walk(root, args.strip_prefix(&["help".to_owned()]).unwrap_or(args));
+    let in_compose = position.command.starts_with("compose");
     let code = match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => 0,
         ErrorKind::InvalidSubcommand
@@ -147,18 +149,18 @@ fn complain(root: &Command, args: &[String], error: clap::Error) -> Complaint {
         _ if in_compose => BAD_COMMAND,
         _ => BAD_FLAG,
     };
-    let refusal = match (error.kind(), error.get(ContextKind::InvalidArg)) {
-        (ErrorKind::UnknownArgument, Some(ContextValue::String(flag))) => refuse_flag(&place.command, flag),
-        (ErrorKind::ValueValidation, Some(ContextValue::String(arg))) => refuse_value(&place.command, arg),
-        (ErrorKind::InvalidSubcommand, _) => refuse_command(&place.command, place.rest),
+    let unsupported = match (error.kind(), error.get(ContextKind::InvalidArg)) {
+        (ErrorKind::UnknownArgument, Some(ContextValue::String(flag))) => unsupported_flag(&position.command, flag),
+        (ErrorKind::ValueValidation, Some(ContextValue::String(arg))) => unsupported_value(&position.command, arg),
+        (ErrorKind::InvalidSubcommand, _) => unsupported_command(&position.command, position.rest),
         _ => None,
     };
-    Complaint { refusal, path: place.path, error, code }
+    UsageError { unsupported, path: position.path, error, code }
 }
 
 /// The position that a command line reaches in the command tree: the command, as named in `docker-cli.tsv`, and the
 /// remaining arguments.
-struct Place<'a> {
+struct CommandPosition<'a> {
     command: String,
     /// The subcommand names from the root.
     path: Vec<String>,
@@ -168,7 +170,7 @@ struct Place<'a> {
 }
 
 /// Follows the arguments through the command tree, up to the first unknown one.
-fn walk<'a>(root: &Command, args: &'a [String]) -> Place<'a> {
+fn walk<'a>(root: &Command, args: &'a [String]) -> CommandPosition<'a> {
     let mut command = root;
     let mut path: Vec<&str> = Vec::new();
     let mut index = 0;
@@ -178,7 +180,7 @@ fn walk<'a>(root: &Command, args: &'a [String]) -> Place<'a> {
             break;
         }
         if word.starts_with('-') {
-            match words_of_flag(command, word) {
+            match flag_arg_count(command, word) {
                 Ok(words) => index += words,
                 Err(flag) => {
                     unknown = Some(flag);
@@ -197,16 +199,16 @@ fn walk<'a>(root: &Command, args: &'a [String]) -> Place<'a> {
     if matches!(path.first(), Some(&("up" | "down"))) {
         path.insert(0, "compose");
     }
-    Place { command: path.join(" "), path: typed, rest: args.get(index..).unwrap_or_default(), unknown }
+    CommandPosition { command: path.join(" "), path: typed, rest: args.get(index..).unwrap_or_default(), unknown }
 }
 
 /// Returns the top-level alias of a command: `up` for `compose up`, and `down` for `compose down`.
-fn short_of(command: &str) -> Option<&str> {
-    command.strip_prefix("compose ").filter(|verb| matches!(*verb, "up" | "down"))
+fn top_level_alias(command: &str) -> Option<&str> {
+    command.strip_prefix("compose ").filter(|subcommand| matches!(*subcommand, "up" | "down"))
 }
 
 /// Returns the number of arguments that a flag occupies, including its value. `Err` holds the name of an unknown flag.
-fn words_of_flag(command: &Command, word: &str) -> Result<usize, String> {
+fn flag_arg_count(command: &Command, word: &str) -> Result<usize, String> {
     if let Some(long) = word.strip_prefix("--") {
         let (name, value) = long.split_once('=').map_or((long, None), |(name, value)| (name, Some(value)));
         let arg = find(command, |arg| has_long(arg, name)).ok_or_else(|| format!("--{name}"))?;
@@ -226,8 +228,8 @@ fn words_of_flag(command: &Command, word: &str) -> Result<usize, String> {
     Ok(1)
 }
 
-fn find(command: &Command, fits: impl Fn(&Arg) -> bool) -> Option<&Arg> {
-    command.get_arguments().find(|arg| fits(arg))
+fn find(command: &Command, predicate: impl Fn(&Arg) -> bool) -> Option<&Arg> {
+    command.get_arguments().find(|arg| predicate(arg))
 }
 
 fn has_long(arg: &Arg, name: &str) -> bool {
@@ -244,30 +246,30 @@ fn takes_value(arg: &Arg) -> bool {
 }
 
 /// Returns the message for a Docker flag that Orca does not support.
-fn refuse_flag(command: &str, flag: &str) -> Option<String> {
+fn unsupported_flag(command: &str, flag: &str) -> Option<String> {
     let flag = flag.split('=').next().unwrap_or(flag);
-    let entry = list::entries().find(|entry| entry.command == command && [entry.flag, entry.short].contains(&flag));
+    let entry = tables::entries().find(|entry| entry.command == command && [entry.flag, entry.short].contains(&flag));
     let name = entry.filter(|_| flag.starts_with('-'))?.flag;
-    say(command, name, flag)
+    unsupported_message(command, name, flag)
 }
 
 /// Returns the message for a no-op flag that was given an unsupported value, or `None` for any other flag. `arg` is the
 /// flag as clap displays it.
-fn refuse_value(command: &str, arg: &str) -> Option<String> {
+fn unsupported_value(command: &str, arg: &str) -> Option<String> {
     let flag = arg.split(['[', ' ']).next()?;
-    let is_idle = matches!(list::rule(command, flag)?.state, list::State::Only(_));
-    if is_idle { say(command, flag, flag) } else { None }
+    let is_noop = matches!(tables::rule(command, flag)?.state, tables::SupportStatus::Only(_));
+    if is_noop { unsupported_message(command, flag, flag) } else { None }
 }
 
 /// Returns the message for a Docker command that Orca does not support. Uses the longest command that is a prefix of
 /// the arguments.
-fn refuse_command(command: &str, rest: &[String]) -> Option<String> {
+fn unsupported_command(command: &str, rest: &[String]) -> Option<String> {
     let words = rest.iter().take_while(|word| !word.starts_with('-')).map(String::as_str);
     let words: Vec<&str> = command.split_whitespace().chain(words).collect();
     let known = (1..=words.len()).rev().map(|count| words[..count].join(" "));
     let mut known = known.filter(|name| name.len() > command.len());
-    let name = known.find(|name| list::entries().any(|entry| is_within(entry.command, name)))?;
-    say(&name, "", "")
+    let name = known.find(|name| tables::entries().any(|entry| is_within(entry.command, name)))?;
+    unsupported_message(&name, "", "")
 }
 
 /// Returns whether `command` is `name` or one of its subcommands.
@@ -275,12 +277,12 @@ fn is_within(command: &str, name: &str) -> bool {
     command.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with(' '))
 }
 
-fn say(command: &str, flag: &str, typed: &str) -> Option<String> {
-    let rule = list::rule(command, flag)?;
+fn unsupported_message(command: &str, flag: &str, typed: &str) -> Option<String> {
+    let rule = tables::rule(command, flag)?;
     let what = match rule.state {
-        list::State::Planned => "is not supported yet".to_owned(),
-        list::State::Refused => "is not supported".to_owned(),
-        list::State::Only(value) => format!("only accepts {value}"),
+        tables::SupportStatus::Planned => "is not supported yet".to_owned(),
+        tables::SupportStatus::Unsupported => "is not supported".to_owned(),
+        tables::SupportStatus::Only(value) => format!("only accepts {value}"),
     };
     let words = ["orca", command, typed].into_iter().filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ");
     let long = if typed == flag { String::new() } else { format!(" ({flag})") };

@@ -8,8 +8,10 @@ use std::path::PathBuf;
 
 use clap::{Arg, ArgAction, Command};
 
-use super::list::{self, Entry, State};
-use super::{Complaint, ONCE, find, has_long, has_short, read, takes_value, with_dockers_manners};
+use super::tables::{self, Entry, SupportStatus};
+use super::{
+    SINGLE_USE_FLAGS, UsageError, find, has_long, has_short, parse_args, takes_value, with_docker_flag_syntax,
+};
 use crate::commands;
 
 /// Returns the subcommand at a space-separated path from the table.
@@ -30,7 +32,7 @@ fn tree() -> Command {
 }
 
 /// Docker's value types for flags that can be repeated.
-const LISTS: [&str; 16] = [
+const REPEATABLE_TYPES: [&str; 16] = [
     "config",
     "external-ca",
     "filter",
@@ -49,32 +51,36 @@ const LISTS: [&str; 16] = [
     "ulimit",
 ];
 /// Flags whose command splits comma-separated values itself.
-const SPLIT: [&str; 2] = ["--cache-from", "--driver-opt"];
+const SELF_SPLITTING_FLAGS: [&str; 2] = ["--cache-from", "--driver-opt"];
 
 #[test]
-fn what_is_accepted_is_taken_as_docker_takes_it() {
+fn accepted_flags_have_docker_syntax() {
     let root = tree();
     let mut wrong = Vec::new();
-    for entry in list::entries().filter(|entry| !entry.flag.is_empty() && accepts(&root, entry)) {
-        let place = format!("orca {} {}", entry.command, entry.flag);
+    for entry in tables::entries().filter(|entry| !entry.flag.is_empty() && accepts(&root, entry)) {
+        let flag_name = format!("orca {} {}", entry.command, entry.flag);
         let found =
             command(&root, entry.command).and_then(|command| find(command, |arg| has_long(arg, &entry.flag[2..])));
         let Some(arg) = found else { continue };
         if let Some(short) = entry.short.chars().nth(1)
             && !has_short(arg, short)
         {
-            wrong.push(format!("{place}: Docker's short name is {}", entry.short));
+            wrong.push(format!("{flag_name}: Docker's short name is {}", entry.short));
         }
         if takes_value(arg) == (entry.value == "bool") {
-            wrong.push(format!("{place}: Docker's value type is {}", entry.value));
+            wrong.push(format!("{flag_name}: Docker's value type is {}", entry.value));
         }
-        let is_list = matches!(arg.get_action(), ArgAction::Append) || ONCE.contains(&arg.get_id().as_str());
-        if LISTS.contains(&entry.value) && !is_list {
-            wrong.push(format!("{place}: repeatable in Docker, but here only the last value would be used"));
+        let is_list =
+            matches!(arg.get_action(), ArgAction::Append) || SINGLE_USE_FLAGS.contains(&arg.get_id().as_str());
+        if REPEATABLE_TYPES.contains(&entry.value) && !is_list {
+            wrong.push(format!("{flag_name}: repeatable in Docker, but here only the last value would be used"));
         }
         // Some values, such as cache options, contain commas themselves.
-        if entry.value == "strings" && arg.get_value_delimiter() != Some(',') && !SPLIT.contains(&entry.flag) {
-            wrong.push(format!("{place}: Docker accepts a comma-separated list"));
+        if entry.value == "strings"
+            && arg.get_value_delimiter() != Some(',')
+            && !SELF_SPLITTING_FLAGS.contains(&entry.flag)
+        {
+            wrong.push(format!("{flag_name}: Docker accepts a comma-separated list"));
         }
     }
     assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
@@ -82,29 +88,29 @@ fn what_is_accepted_is_taken_as_docker_takes_it() {
 
 /// Returns the rule for an unsupported entry. If the whole command is unsupported, its rule applies instead of the
 /// flag's.
-fn rule(root: &Command, entry: &Entry) -> list::Rule {
+fn rule(root: &Command, entry: &Entry) -> tables::Rule {
     let flag = if command(root, entry.command).is_some() { entry.flag } else { "" };
-    list::rule(entry.command, flag).unwrap()
+    tables::rule(entry.command, flag).unwrap()
 }
 
-fn say(root: &Command, line: &str) -> Option<Complaint> {
+fn parse_error(root: &Command, line: &str) -> Option<UsageError> {
     let args: Vec<OsString> = line.split_whitespace().map(OsString::from).collect();
-    read(root.clone(), &args).err()
+    parse_args(root.clone(), &args).err()
 }
 
 #[test]
-fn what_is_missing_is_refused_by_name_with_the_reason() {
+fn unsupported_commands_and_flags_are_rejected_with_reason() {
     let root = tree();
     let mut wrong = Vec::new();
-    for entry in list::entries().filter(|entry| !accepts(&root, entry)) {
+    for entry in tables::entries().filter(|entry| !accepts(&root, entry)) {
         let is_flag = command(&root, entry.command).is_some();
         let names = [entry.flag, entry.short].into_iter().filter(|name| !name.is_empty());
         for name in if is_flag { names.collect() } else { vec![entry.flag] } {
             let line = format!("{} {name}", entry.command);
-            let refusal = say(&root, &line).and_then(|complaint| complaint.refusal).unwrap_or_default();
+            let message = parse_error(&root, &line).and_then(|error| error.unsupported).unwrap_or_default();
             let what = if is_flag { name } else { entry.command };
-            if !refusal.contains(what) || !refusal.contains(rule(&root, &entry).reason) {
-                wrong.push(format!("orca {line}: {refusal}"));
+            if !message.contains(what) || !message.contains(rule(&root, &entry).reason) {
+                wrong.push(format!("orca {line}: {message}"));
             }
         }
     }
@@ -112,36 +118,36 @@ fn what_is_missing_is_refused_by_name_with_the_reason() {
 }
 
 #[test]
-fn words_of_users_get_the_right_answer() {
+fn usage_errors_have_expected_messages_and_exit_codes() {
     let root = tree();
-    let say = |line: &str| {
-        let complaint = say(&root, line).unwrap();
-        (complaint.refusal.unwrap_or_default(), complaint.code)
+    let error_of = |line: &str| {
+        let error = parse_error(&root, line).unwrap();
+        (error.unsupported.unwrap_or_default(), error.code)
     };
-    let (words, code) = say("run -d --name x --cpu-count=2 busybox");
+    let (words, code) = error_of("run -d --name x --cpu-count=2 busybox");
     assert!(words.starts_with("`orca run --cpu-count` is not supported: ") && code == 125, "{words}");
-    let (words, code) = say("swarm init --max-snapshots 3");
+    let (words, code) = error_of("swarm init --max-snapshots 3");
     assert!(words.starts_with("`orca swarm init --max-snapshots` is not supported: ") && code == 125, "{words} {code}");
-    let (words, code) = say("plugin frobnicate");
+    let (words, code) = error_of("plugin frobnicate");
     assert!(words.starts_with("`orca plugin` is not supported: ") && code == 1, "{words}");
-    assert_eq!(say("compose ps --no-such-flag"), (String::new(), 1));
-    assert_eq!(say("run --no-such-flag x"), (String::new(), 125));
-    assert_eq!(say("run -itY x"), (String::new(), 125));
-    assert_eq!(say("no-such-command"), (String::new(), 1));
-    assert_eq!(say("rm").1, 1);
-    for fine in ["run -it x --rm -Y", "run -e A=b --name=x -- x", "exec -it x sh -c --y", "ps -aq --no-trunc=false"] {
-        assert!(super::tests::say(&root, fine).is_none(), "{fine}");
+    assert_eq!(error_of("compose ps --no-such-flag"), (String::new(), 1));
+    assert_eq!(error_of("run --no-such-flag x"), (String::new(), 125));
+    assert_eq!(error_of("run -itY x"), (String::new(), 125));
+    assert_eq!(error_of("no-such-command"), (String::new(), 1));
+    assert_eq!(error_of("rm").1, 1);
+    for valid in ["run -it x --rm -Y", "run -e A=b --name=x -- x", "exec -it x sh -c --y", "ps -aq --no-trunc=false"] {
+        assert!(super::tests::parse_error(&root, valid).is_none(), "{valid}");
     }
 }
 
 #[test]
-fn what_asks_for_what_is_so_anyway_is_taken_and_nothing_else() {
+fn noop_flags_accept_only_their_fixed_value() {
     let root = tree();
-    let refusal = |line: &str| {
-        let complaint = say(&root, line)?;
-        Some((complaint.refusal.unwrap_or_default(), complaint.code))
+    let message = |line: &str| {
+        let error = parse_error(&root, line)?;
+        Some((error.unsupported.unwrap_or_default(), error.code))
     };
-    for fine in [
+    for valid in [
         "compose up --menu=false",
         "up -d --menu=0",
         "pull --disable-content-trust x",
@@ -153,23 +159,23 @@ fn what_asks_for_what_is_so_anyway_is_taken_and_nothing_else() {
         "network connect --gw-priority -1 a b",
         "network create --scope local --ipam-driver default a",
     ] {
-        assert_eq!(refusal(fine), None, "{fine}");
+        assert_eq!(message(valid), None, "{valid}");
     }
-    for (line, begin, code) in [
+    for (line, prefix, code) in [
         ("up --menu", "`orca compose up --menu` only accepts false: ", 1),
         ("run --isolation hyperv x", "`orca run --isolation` only accepts default: ", 125),
         ("push --disable-content-trust=false x", "`orca push --disable-content-trust` only accepts true: ", 125),
     ] {
-        let (words, found) = refusal(line).unwrap();
-        assert!(words.starts_with(begin) && found == code, "{line}: {words} {found}");
+        let (words, found) = message(line).unwrap();
+        assert!(words.starts_with(prefix) && found == code, "{line}: {words} {found}");
     }
 }
 
 #[test]
-fn switches_take_gos_words_and_the_last_one_counts() {
+fn bool_flags_accept_go_syntax_and_last_wins() {
     let flag =
         |name: &'static str| Arg::new(name).long(name).short(name.chars().next()).action(clap::ArgAction::SetTrue);
-    let root = with_dockers_manners(Command::new("x").subcommand(Command::new("y").args([flag("all"), flag("rm")])));
+    let root = with_docker_flag_syntax(Command::new("x").subcommand(Command::new("y").args([flag("all"), flag("rm")])));
     let all = |args: &[&str]| {
         let matches = root.clone().try_get_matches_from([&["x", "y"], args].concat())?;
         let matches = matches.subcommand().unwrap().1.clone();
@@ -183,7 +189,7 @@ fn switches_take_gos_words_and_the_last_one_counts() {
 }
 
 #[test]
-fn the_document_is_what_the_command_line_does() {
+fn docker_md_is_up_to_date() {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/DOCKER.md");
     let text = document(&tree());
     if std::env::var_os("ORCA_BLESS").is_some() {
@@ -196,16 +202,18 @@ fn the_document_is_what_the_command_line_does() {
 
 /// A rule that matches nothing is stale. The final catch-all rule is exempt.
 #[test]
-fn every_rule_refuses_something() {
+fn no_rule_is_stale() {
     let root = tree();
-    let missing: Vec<Entry> =
-        list::entries().filter(|entry| !accepts(&root, entry)).chain(list::idle().map(|(entry, _)| entry)).collect();
+    let missing: Vec<Entry> = tables::entries()
+        .filter(|entry| !accepts(&root, entry))
+        .chain(tables::noop_flags().map(|(entry, _)| entry))
+        .collect();
     let used: BTreeSet<usize> =
-        missing.iter().filter_map(|entry| Some(list::rule(entry.command, entry.flag)?.line)).collect();
+        missing.iter().filter_map(|entry| Some(tables::rule(entry.command, entry.flag)?.line)).collect();
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("src/surface/refused.tsv");
-    let last = list::rules().last().unwrap().line;
+    let last = tables::rules().last().unwrap().line;
     let stale: BTreeSet<usize> =
-        list::rules().map(|rule| rule.line).filter(|line| !used.contains(line) && *line != last).collect();
+        tables::rules().map(|rule| rule.line).filter(|line| !used.contains(line) && *line != last).collect();
     if std::env::var_os("ORCA_BLESS").is_some() && !stale.is_empty() {
         let text = std::fs::read_to_string(&path).unwrap();
         let kept = text.lines().enumerate().filter(|(index, _)| !stale.contains(&(index + 1)));
@@ -218,13 +226,13 @@ fn every_rule_refuses_something() {
     );
 }
 
-const BEGIN: &str = "# Docker's command line\n\nThis page lists every command and flag of Docker 28 and Compose 5 with its status in Orca:\n\n- **done**: works as Docker documents it, or better.\n- **only** a value: accepted with this value, which matches Orca's fixed behaviour.\n- **planned** or **refused**: rejected with an error that names it and gives the reason shown.\n\nThe list and the reasons are in `cli/src/compat`. A test checks this page against the CLI; regenerate it with\n`ORCA_BLESS=1 cargo test -p orca compat`.\n\nOverlay networks are always encrypted, with or without `network create -d overlay --opt encrypted`.\n\n`--link` gives a container DNS names for other containers, but does not set variables such as `DB_PORT_5432_TCP_ADDR` and `DB_ENV_…`.\nDocker 28 deprecates these variables, and Docker 29 no longer sets them. A name still resolves to the container after its address changes.\n";
+const INTRO: &str = "# Docker's command line\n\nThis page lists every command and flag of Docker 28 and Compose 5 with its status in Orca:\n\n- **done**: works as Docker documents it, or better.\n- **only** a value: accepted with this value, which matches Orca's fixed behaviour.\n- **planned** or **refused**: rejected with an error that names it and gives the reason shown.\n\nThe list and the reasons are in `cli/src/compat`. A test checks this page against the CLI; regenerate it with\n`ORCA_BLESS=1 cargo test -p orca compat`.\n\nOverlay networks are always encrypted, with or without `network create -d overlay --opt encrypted`.\n\n`--link` gives a container DNS names for other containers, but does not set variables such as `DB_PORT_5432_TCP_ADDR` and `DB_ENV_…`.\nDocker 28 deprecates these variables, and Docker 29 no longer sets them. A name still resolves to the container after its address changes.\n";
 
 fn document(root: &Command) -> String {
-    let mut text = BEGIN.to_owned();
+    let mut text = INTRO.to_owned();
     for (title, compose) in [("Docker", false), ("Compose", true)] {
         let _ = write!(text, "\n## {title}\n\n| command | state | flags |\n|---|---|---|\n");
-        let entries = list::entries().filter(|entry| super::is_within(entry.command, "compose") == compose);
+        let entries = tables::entries().filter(|entry| super::is_within(entry.command, "compose") == compose);
         let mut commands: Vec<(&str, Vec<Entry>)> = Vec::new();
         for entry in entries {
             match commands.last_mut() {
@@ -258,29 +266,29 @@ fn rows(root: &Command, name: &str, entries: &[Entry]) -> String {
 fn state(root: &Command, entry: &Entry) -> (u8, String) {
     let rule = rule(root, entry);
     match rule.state {
-        State::Only(value) => (1, format!("only `{value}`: {}", rule.reason)),
+        SupportStatus::Only(value) => (1, format!("only `{value}`: {}", rule.reason)),
         _ if accepts(root, entry) => (0, "done".into()),
-        State::Planned => (2, format!("planned: {}", rule.reason)),
-        State::Refused => (3, format!("refused: {}", rule.reason)),
+        SupportStatus::Planned => (2, format!("planned: {}", rule.reason)),
+        SupportStatus::Unsupported => (3, format!("refused: {}", rule.reason)),
     }
 }
 
 /// Returns the table of commands and flags that Orca has and Docker does not.
 fn additions(root: &Command) -> String {
     let mut text = "\n## Orca extensions\n\n| command | flags |\n|---|---|\n".to_owned();
-    let known: BTreeSet<(&str, &str)> = list::entries().map(|entry| (entry.command, entry.flag)).collect();
+    let known: BTreeSet<(&str, &str)> = tables::entries().map(|entry| (entry.command, entry.flag)).collect();
     let mut waiting: Vec<(String, &Command, Option<&Command>)> = vec![(String::new(), root, None)];
-    while let Some((name, command, above)) = waiting.pop() {
-        let mut below: Vec<&Command> = command.get_subcommands().filter(|sub| !sub.is_hide_set()).collect();
-        below.sort_by_key(|sub| std::cmp::Reverse(sub.get_name()));
+    while let Some((name, command, parent)) = waiting.pop() {
+        let mut children: Vec<&Command> = command.get_subcommands().filter(|sub| !sub.is_hide_set()).collect();
+        children.sort_by_key(|sub| std::cmp::Reverse(sub.get_name()));
         let words = |sub: &Command| format!("{name} {}", sub.get_name()).trim().to_owned();
-        waiting.extend(below.iter().map(|sub| (words(sub), *sub, Some(command))));
-        let is_known = list::entries().any(|entry| super::is_within(entry.command, &name));
+        waiting.extend(children.iter().map(|sub| (words(sub), *sub, Some(command))));
+        let is_known = tables::entries().any(|entry| super::is_within(entry.command, &name));
         let long = |arg: &Arg| Some(format!("--{}", arg.get_long().filter(|long| *long != "help")?));
         // A global flag that is inherited from the parent command is listed only for the parent.
-        let is_above =
-            |arg: &Arg| above.is_some_and(|above| above.get_arguments().any(|it| it.get_id() == arg.get_id()));
-        let is_own = |arg: &&Arg| !(arg.is_hide_set() || arg.is_global_set() && is_above(arg));
+        let is_inherited =
+            |arg: &Arg| parent.is_some_and(|parent| parent.get_arguments().any(|it| it.get_id() == arg.get_id()));
+        let is_own = |arg: &&Arg| !(arg.is_hide_set() || arg.is_global_set() && is_inherited(arg));
         let flags = command.get_arguments().filter(is_own).filter_map(long);
         let mut flags: Vec<String> = flags
             .filter(|flag| !known.contains(&(name.as_str(), flag.as_str())))
@@ -292,7 +300,7 @@ fn additions(root: &Command) -> String {
         if short {
             flags = vec![format!("same as `orca compose` and `orca compose {name}`")];
         }
-        if (!is_known && below.is_empty()) || !flags.is_empty() {
+        if (!is_known && children.is_empty()) || !flags.is_empty() {
             let _ = writeln!(text, "| `orca {name}` | {} |", flags.join(", "));
         }
     }
@@ -300,11 +308,11 @@ fn additions(root: &Command) -> String {
 }
 
 #[test]
-fn help_shows_switches_as_people_type_them() {
+fn help_shows_bool_flags_without_value() {
     let root = tree();
     let help = |line: &str| {
-        let complaint = say(&root, line).unwrap();
-        super::at(commands::plain(), &complaint.path).render_help().to_string()
+        let error = parse_error(&root, line).unwrap();
+        super::subcommand_at(commands::help_command(), &error.path).render_help().to_string()
     };
     for line in ["run --help", "help run", "container run --help"] {
         let help = help(line);
@@ -316,7 +324,7 @@ fn help_shows_switches_as_people_type_them() {
 }
 
 #[test]
-fn variables_of_compose_are_read_as_it_reads_them() {
+fn compose_bool_matches_docker_compose() {
     for (text, is_set) in [("1", true), ("True", true), (" y ", true), ("yes", false), ("", false), ("0", false)] {
         assert_eq!(super::compose_bool(text), is_set, "{text:?}");
     }

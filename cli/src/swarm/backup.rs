@@ -8,19 +8,19 @@ use std::path::{Path, PathBuf};
 use api::control::BackupRequest;
 use api::swarm::{RestoreHeader, RestoreRequest, restore_request};
 use manager::backup::{Backup, new_key, open};
-use model::{KeptKey, NodeRole};
+use model::{NodeRole, UnlockKey};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::kept_key;
-use crate::client::{Client, Host};
-use crate::daemon::Said;
+use super::read_key;
+use crate::client::{Client, DaemonTarget};
+use crate::daemon::AddressFlags;
 use crate::error::{Error, Result};
 use crate::output::format;
-use crate::stream::read_chunk;
+use crate::stdio::read_chunk;
 
 /// The prompt for the key when `--key-file` is not given.
-const QUESTION: &str = "Please enter backup key: ";
+const KEY_PROMPT: &str = "Please enter backup key: ";
 
 /// Arguments of `orca swarm backup`.
 #[derive(Debug, clap::Args)]
@@ -46,7 +46,7 @@ pub struct RestoreArgs {
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
     #[command(flatten)]
-    addresses: Said,
+    addresses: AddressFlags,
     /// Remove this node's local projects, secrets, configs and firewall rules (volumes are kept)
     #[arg(long)]
     discard: bool,
@@ -58,12 +58,13 @@ pub struct RestoreArgs {
 }
 
 /// Writes an encrypted backup, or verifies an existing one with `--verify`.
-pub async fn backup(host: &Host, args: BackupArgs) -> Result<()> {
+pub async fn backup(host: &DaemonTarget, args: BackupArgs) -> Result<()> {
     if args.verify {
-        let key = kept_key::read(args.key_file.as_deref(), "--key-file", QUESTION)?;
+        let key = read_key::read(args.key_file.as_deref(), "--key-file", KEY_PROMPT)?;
         return format::write(&describe(&args.file, &read(&args.file, &key)?));
     }
-    let given = args.key_file.as_deref().map(|path| kept_key::read(Some(path), "--key-file", QUESTION)).transpose()?;
+    let given =
+        args.key_file.as_deref().map(|path| read_key::read(Some(path), "--key-file", KEY_PROMPT)).transpose()?;
     let is_new = given.is_none();
     let key = match given {
         Some(key) => key,
@@ -73,7 +74,7 @@ pub async fn backup(host: &Host, args: BackupArgs) -> Result<()> {
     };
     let mut client = Client::connect(host).await?;
     let mut chunks = client.control.backup(BackupRequest { key: key.reveal().to_vec() }).await?.into_inner();
-    let staged = staged(&args.file);
+    let staged = temp_path(&args.file);
     let failed = |source| Error::File { action: "write", path: args.file.clone(), source };
     let written = async {
         let mut file = File::options().write(true).create_new(true).mode(0o600).open(&staged).map_err(failed)?;
@@ -107,13 +108,13 @@ pub async fn backup(host: &Host, args: BackupArgs) -> Result<()> {
 }
 
 /// Returns a temporary path next to `path`. Writing there first ensures that `path` only ever holds a complete backup.
-fn staged(path: &Path) -> PathBuf {
+fn temp_path(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(format!(".{}.tmp", std::process::id()));
     name.into()
 }
 
-fn read(path: &Path, key: &KeptKey) -> Result<Backup> {
+fn read(path: &Path, key: &UnlockKey) -> Result<Backup> {
     let file = File::open(path).map_err(|source| Error::File { action: "open", path: path.into(), source })?;
     let unusable = |error: manager::backup::BackupError| Error::Start {
         action: "read the backup",
@@ -123,15 +124,15 @@ fn read(path: &Path, key: &KeptKey) -> Result<Backup> {
 }
 
 fn describe(path: &Path, backup: &Backup) -> String {
-    let Backup { about, state, shown: _ } = backup;
-    let digest: String = about.digest.iter().map(|byte| format!("{byte:02x}")).collect();
+    let Backup { metadata, state, external_ca_identity: _ } = backup;
+    let digest: String = metadata.digest.iter().map(|byte| format!("{byte:02x}")).collect();
     let managers = state.nodes.values().filter(|node| node.spec.role == NodeRole::Manager).count();
     let lines = [
         ("Backup", path.display().to_string()),
-        ("Cluster", about.cluster.to_string()),
-        ("Created", about.made_at.to_rfc3339()),
-        ("Release", about.release.clone()),
-        ("State", format!("version {}, sha256:{digest}", about.version)),
+        ("Cluster", metadata.cluster.to_string()),
+        ("Created", metadata.created_at.to_rfc3339()),
+        ("Release", metadata.release.clone()),
+        ("State", format!("version {}, sha256:{digest}", metadata.version)),
         ("Nodes", format!("{} ({managers} managers)", state.nodes.len())),
         ("Services", format!("{} ({} tasks)", state.services.len(), state.tasks.len())),
         ("Networks", state.networks.len().to_string()),
@@ -142,8 +143,8 @@ fn describe(path: &Path, backup: &Backup) -> String {
 }
 
 /// Restores a swarm from a backup, with this node as its only manager.
-pub async fn restore(host: &Host, args: RestoreArgs) -> Result<()> {
-    let key = kept_key::read(args.key_file.as_deref(), "--key-file", QUESTION)?;
+pub async fn restore(host: &DaemonTarget, args: RestoreArgs) -> Result<()> {
+    let key = read_key::read(args.key_file.as_deref(), "--key-file", KEY_PROMPT)?;
     // Validate the backup before starting or contacting a daemon.
     read(&args.file, &key)?;
     let mut client = Client::connect_or_start(host).await?;
@@ -174,7 +175,7 @@ pub async fn restore(host: &Host, args: RestoreArgs) -> Result<()> {
     let sent: Result<()> = sent;
     sent?;
     let reply = reply?.into_inner();
-    let gone = match reply.removed.as_slice() {
+    let removed_notice = match reply.removed.as_slice() {
         [] => String::new(),
         removed => format!(
             "The previous managers were removed from the swarm: {}. If any of them is still running, run `orca swarm leave --force` on it.\n",
@@ -182,7 +183,7 @@ pub async fn restore(host: &Host, args: RestoreArgs) -> Result<()> {
         ),
     };
     format::write(&format!(
-        "Swarm restored: current node ({}) is now the only manager of {}, at {}.\n{gone}",
+        "Swarm restored: current node ({}) is now the only manager of {}, at {}.\n{removed_notice}",
         reply.node, reply.cluster, reply.address
     ))
 }

@@ -3,7 +3,7 @@
 use api::control::{ImportSummary, ListImportsRequest, SetImportApprovalRequest};
 use model::Timestamp;
 
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::format;
 use crate::output::table::Table;
@@ -11,7 +11,7 @@ use crate::terminal;
 
 /// Subcommands of `orca swarm import`.
 #[derive(Debug, clap::Subcommand)]
-pub enum Verb {
+pub enum Command {
     /// List imports that are pending, or approved and not yet used
     #[command(visible_alias = "list")]
     Ls {
@@ -41,13 +41,13 @@ pub enum Verb {
 }
 
 /// Runs an `orca swarm import` subcommand.
-pub async fn run(host: &Host, verb: Verb) -> Result<()> {
+pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
     let mut client = Client::connect(host).await?;
-    match verb {
-        Verb::Ls { quiet } => list(&mut client, quiet).await,
-        Verb::Inspect { id } => show(&mut client, &id).await,
-        Verb::Approve { yes, id } => approve(&mut client, id, yes).await,
-        Verb::Rm { id } => {
+    match command {
+        Command::Ls { quiet } => list(&mut client, quiet).await,
+        Command::Inspect { id } => show(&mut client, &id).await,
+        Command::Approve { yes, id } => approve(&mut client, id, yes).await,
+        Command::Rm { id } => {
             client.control.set_import_approval(SetImportApprovalRequest { id: id.clone(), approved: false }).await?;
             format::write(&format!("{id}\n"))
         }

@@ -1,15 +1,15 @@
 //! `orca swarm init`.
 
-use api::control::{JoinTokenRequest, RotateAuthorityRequest, UnlockKeyChange};
+use api::control::{JoinTokenRequest, RotateCaRequest, UnlockKeyChange};
 use api::swarm::InitRequest;
 use model::{Availability, IpSubnet, NodeRole};
 
-use super::authority::taken_over;
-use super::external::{self, ExternalCa};
-use super::settings::{self, Settings};
+use super::ca::wait_for_rotation;
+use super::external_ca::{self, ExternalCa};
 use super::unlock;
-use crate::client::{Client, Host};
-use crate::daemon::Said;
+use super::update::{self, Settings};
+use crate::client::{Client, DaemonTarget};
+use crate::daemon::AddressFlags;
 use crate::error::{Error, Result};
 use crate::output::format;
 
@@ -17,7 +17,7 @@ use crate::output::format;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    addresses: Said,
+    addresses: AddressFlags,
     /// Availability of the node: active, pause or drain
     #[arg(long, value_name = "WORD", default_value = "active")]
     availability: Availability,
@@ -48,8 +48,8 @@ pub struct Args {
 }
 
 /// Initializes a swarm with this node as its first manager.
-pub async fn init(host: &Host, args: Args) -> Result<()> {
-    let pools = settings::pools(&args.default_addr_pool, args.default_addr_pool_mask_length)?;
+pub async fn init(host: &DaemonTarget, args: Args) -> Result<()> {
+    let pools = update::pools(&args.default_addr_pool, args.default_addr_pool_mask_length)?;
     let force = args.force_new_cluster;
     let mut client = Client::connect_or_start(host).await?;
     let request = InitRequest {
@@ -62,12 +62,12 @@ pub async fn init(host: &Host, args: Args) -> Result<()> {
         address_pools: pools.into_iter().map(Into::into).collect(),
         force_new_cluster: args.force_new_cluster,
     };
-    let authority = args.external_ca.as_ref().map(|other| external::request(Some(other))).transpose()?;
+    let rotation = args.external_ca.as_ref().map(|other| external_ca::rotation_request(Some(other))).transpose()?;
     let mut reply = client.swarm.init(request).await?.into_inner();
     // The swarm already exists at this point. Even if the CA rotation fails, finish the other steps and print their
     // output.
-    let handed_over = match authority {
-        Some(authority) => hand_over(&mut client, authority).await.map(|token| reply.worker_token = token),
+    let rotated = match rotation {
+        Some(rotation) => rotate_to_external_ca(&mut client, rotation).await.map(|token| reply.worker_token = token),
         None => Ok(()),
     };
     let node = &reply.node;
@@ -86,19 +86,19 @@ pub async fn init(host: &Host, args: Args) -> Result<()> {
         let key = unlock::change_key(&mut client, UnlockKeyChange::On).await?;
         format::write(&unlock::instructions(&key))?;
     }
-    handed_over
+    rotated
 }
 
 /// Rotates to an external CA and returns the new worker join token.
-async fn hand_over(client: &mut Client, authority: RotateAuthorityRequest) -> Result<String> {
-    let begun = client.control.rotate_authority(authority).await;
-    begun.map_err(|error| {
+async fn rotate_to_external_ca(client: &mut Client, rotation: RotateCaRequest) -> Result<String> {
+    let started = client.control.rotate_ca(rotation).await;
+    started.map_err(|error| {
         let reason = error.message();
         Error::NotConverged(format!(
             "the swarm was initialized, but still uses its internal CA: {reason}; to retry, run `orca swarm ca --rotate` with the same --external-ca"
         ))
     })?;
-    taken_over(client, true).await?;
+    wait_for_rotation(client, true).await?;
     let role = api::types::NodeRole::from(NodeRole::Worker).into();
     Ok(client.control.join_token(JoinTokenRequest { role, rotate: false }).await?.into_inner().token)
 }
@@ -108,16 +108,16 @@ mod tests {
     use clap::Parser;
 
     #[derive(Debug, Parser)]
-    struct Line {
+    struct TestCli {
         #[command(flatten)]
         _args: super::Args,
     }
 
     #[test]
-    fn a_cluster_that_goes_on_keeps_its_settings() {
+    fn force_new_cluster_conflicts_with_settings_flags() {
         for flag in ["--task-history-limit=3", "--rebalance", "--cert-expiry=90h", "--dispatcher-heartbeat=5s"] {
-            assert!(Line::try_parse_from(["init", flag]).is_ok(), "{flag}");
-            assert!(Line::try_parse_from(["init", "--force-new-cluster", flag]).is_err(), "{flag}");
+            assert!(TestCli::try_parse_from(["init", flag]).is_ok(), "{flag}");
+            assert!(TestCli::try_parse_from(["init", "--force-new-cluster", flag]).is_err(), "{flag}");
         }
     }
 }

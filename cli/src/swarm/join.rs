@@ -6,8 +6,8 @@ use api::control::JoinTokenRequest;
 use api::swarm::{GetSwarmRequest, JoinRequest, LeaveRequest};
 use model::{Availability, JoinToken, NodeRole};
 
-use crate::client::{Client, Host};
-use crate::daemon::Said;
+use crate::client::{Client, DaemonTarget};
+use crate::daemon::AddressFlags;
 use crate::error::{Error, Result};
 use crate::output::format;
 
@@ -21,7 +21,7 @@ pub struct JoinArgs {
     #[arg(long, value_name = "TOKEN", default_value = "", hide_default_value = true)]
     token: String,
     #[command(flatten)]
-    addresses: Said,
+    addresses: AddressFlags,
     /// Availability of the node: active, pause or drain
     #[arg(long, value_name = "WORD", default_value = "active")]
     availability: Availability,
@@ -68,19 +68,23 @@ async fn resolve(managers: &[String]) -> Result<Vec<String>> {
         }
         let (name, port) = text.rsplit_once(':').unwrap_or((text, ""));
         let port = if port.is_empty() { Some(PORT) } else { port.parse().ok() };
-        let refused = |reason: String| Error::Flag { flag: "the manager's address", value: text.clone(), reason };
-        let port = port.ok_or_else(|| refused("expected HOST[:PORT]".into()))?;
-        let addresses = ::image::registry::lookup(name).await.map_err(|error| refused(error.to_string()))?;
+        let invalid = |reason: String| Error::Flag { flag: "the manager's address", value: text.clone(), reason };
+        let port = port.ok_or_else(|| invalid("expected HOST[:PORT]".into()))?;
+        let addresses = ::image::registry::lookup(name).await.map_err(|error| invalid(error.to_string()))?;
         found.extend(addresses.into_iter().map(|address| SocketAddr::new(address, port).to_string()));
     }
     Ok(found)
 }
 
 /// Joins this node to a swarm.
-pub async fn join(host: &Host, args: JoinArgs) -> Result<()> {
+pub async fn join(host: &DaemonTarget, args: JoinArgs) -> Result<()> {
     // Validate the token before starting or contacting a daemon.
     let token: Result<JoinToken, _> = args.token.parse();
-    token.map_err(|error| Error::Flag { flag: "--token", value: shorten(&args.token), reason: error.to_string() })?;
+    token.map_err(|error| Error::Flag {
+        flag: "--token",
+        value: redact_token(&args.token),
+        reason: error.to_string(),
+    })?;
     let request = JoinRequest {
         token: args.token,
         managers: resolve(&args.managers).await?,
@@ -98,13 +102,13 @@ pub async fn join(host: &Host, args: JoinArgs) -> Result<()> {
 }
 
 /// Truncates a token to its non-secret prefix, for use in error messages.
-fn shorten(token: &str) -> String {
-    let begin: String = token.chars().take(20).collect();
-    if begin.len() < token.len() { begin + "…" } else { begin }
+fn redact_token(token: &str) -> String {
+    let prefix: String = token.chars().take(20).collect();
+    if prefix.len() < token.len() { prefix + "…" } else { prefix }
 }
 
 /// Prints the join token for a role, after rotating it if requested.
-pub async fn token(host: &Host, args: TokenArgs) -> Result<()> {
+pub async fn token(host: &DaemonTarget, args: TokenArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let role = args.role;
     let request = JoinTokenRequest { role: api::types::NodeRole::from(role).into(), rotate: args.rotate };
@@ -113,20 +117,20 @@ pub async fn token(host: &Host, args: TokenArgs) -> Result<()> {
         return format::write(&format!("{token}\n"));
     }
     let swarm = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner();
-    let own = swarm.managers.iter().find(|manager| manager.starts_with(&swarm.address)).or(swarm.managers.first());
+    let address = swarm.managers.iter().find(|manager| manager.starts_with(&swarm.address)).or(swarm.managers.first());
     let rotated = if args.rotate { format!("Successfully rotated {role} join token.\n\n") } else { String::new() };
     format::write(&format!(
         "{rotated}To add a {role} to this swarm, run the following command:\n\n    orca swarm join --token {token} {}\n\n",
-        own.map_or("", String::as_str)
+        address.map_or("", String::as_str)
     ))
 }
 
 /// Leaves the swarm, which makes this node standalone again.
-pub async fn leave(host: &Host, args: LeaveArgs) -> Result<()> {
+pub async fn leave(host: &DaemonTarget, args: LeaveArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
-    let lost = client.swarm.leave(LeaveRequest { force: args.force }).await?.into_inner().lost;
-    if !lost.is_empty() {
-        eprintln!("WARNING: {lost}");
+    let warning = client.swarm.leave(LeaveRequest { force: args.force }).await?.into_inner().warning;
+    if !warning.is_empty() {
+        eprintln!("WARNING: {warning}");
     }
     format::write("Node left the swarm.\n")
 }

@@ -1,29 +1,29 @@
 //! `orca swarm ca|import|init|join|join-token|leave|update|unlock|unlock-key|backup|restore|verify`.
 
-mod authority;
 mod backup;
-mod external;
+mod ca;
+mod external_ca;
 mod import;
 mod init;
 mod join;
-mod kept_key;
-mod settings;
+mod read_key;
 mod unlock;
+mod update;
 mod verify;
 
 use clap::Subcommand;
 
-use crate::client::Host;
+use crate::client::DaemonTarget;
 use crate::error::Result;
 
 /// Subcommands of `orca swarm`.
 #[derive(Debug, Subcommand)]
-pub enum Verb {
+pub enum Command {
     /// Display and rotate the root CA
-    Ca(authority::Args),
+    Ca(ca::Args),
     /// Review and approve what nodes want to import with `swarm join --import`
     #[command(subcommand)]
-    Import(import::Verb),
+    Import(import::Command),
     /// Initialize a swarm with this node as its first manager
     Init(init::Args),
     /// Join a swarm as a worker or manager
@@ -33,7 +33,7 @@ pub enum Verb {
     /// Leave the swarm
     Leave(join::LeaveArgs),
     /// Update the swarm
-    Update(settings::Args),
+    Update(update::Args),
     /// Unlock the manager on this node
     Unlock,
     /// Manage the unlock key
@@ -47,19 +47,19 @@ pub enum Verb {
 }
 
 /// Runs an `orca swarm` subcommand.
-pub async fn run(host: &Host, verb: Verb) -> Result<()> {
-    match verb {
-        Verb::Ca(args) => authority::authority(host, args).await,
-        Verb::Import(verb) => import::run(host, verb).await,
-        Verb::Init(args) => init::init(host, args).await,
-        Verb::Join(args) => join::join(host, args).await,
-        Verb::JoinToken(args) => join::token(host, args).await,
-        Verb::Leave(args) => join::leave(host, args).await,
-        Verb::Update(args) => settings::update(host, args).await,
-        Verb::Unlock => unlock::unlock(host).await,
-        Verb::UnlockKey(args) => unlock::unlock_key(host, args).await,
-        Verb::Backup(args) => backup::backup(host, args).await,
-        Verb::Restore(args) => backup::restore(host, args).await,
-        Verb::Verify => verify::verify(host).await,
+pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
+    match command {
+        Command::Ca(args) => ca::run(host, args).await,
+        Command::Import(command) => import::run(host, command).await,
+        Command::Init(args) => init::init(host, args).await,
+        Command::Join(args) => join::join(host, args).await,
+        Command::JoinToken(args) => join::token(host, args).await,
+        Command::Leave(args) => join::leave(host, args).await,
+        Command::Update(args) => update::update(host, args).await,
+        Command::Unlock => unlock::unlock(host).await,
+        Command::UnlockKey(args) => unlock::unlock_key(host, args).await,
+        Command::Backup(args) => backup::backup(host, args).await,
+        Command::Restore(args) => backup::restore(host, args).await,
+        Command::Verify => verify::verify(host).await,
     }
 }

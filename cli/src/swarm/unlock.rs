@@ -3,8 +3,8 @@
 use api::control::{UnlockKeyChange, UnlockKeyRequest};
 use api::swarm::{GetSwarmRequest, UnlockRequest};
 
-use super::kept_key;
-use crate::client::{Client, Host};
+use super::read_key;
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::format;
 
@@ -20,20 +20,20 @@ pub struct KeyArgs {
 }
 
 /// Prompts for the unlock key and unlocks the manager on this node.
-pub async fn unlock(host: &Host) -> Result<()> {
+pub async fn unlock(host: &DaemonTarget) -> Result<()> {
     let mut client = Client::connect(host).await?;
     // Check this first, to avoid prompting for a key that is not needed.
     if !client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner().locked {
         let message = "swarm is not locked".into();
         return Err(Error::Daemon { message, code: None, missing: false });
     }
-    let key = kept_key::read(None, "the unlock key", "Please enter unlock key: ")?;
+    let key = read_key::read(None, "the unlock key", "Please enter unlock key: ")?;
     client.swarm.unlock(UnlockRequest { key: key.to_string() }).await?;
     Ok(())
 }
 
 /// Prints the unlock key, after rotating it if requested.
-pub async fn unlock_key(host: &Host, args: KeyArgs) -> Result<()> {
+pub async fn unlock_key(host: &DaemonTarget, args: KeyArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let change = if args.rotate { UnlockKeyChange::Rotate } else { UnlockKeyChange::Keep };
     let key = change_key(&mut client, change).await?;

@@ -3,22 +3,22 @@
 use std::time::Duration;
 
 use api::control::GetClusterRequest;
-use api::daemon::{GetStateReply, GetStateRequest};
+use api::daemon::{GetStateRequest, GetStateResponse};
 use futures::future::join_all;
 use model::Node;
 
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::format;
 use crate::output::table::Table;
 
 /// Maximum number of times to query the managers until all report the same version. During writes, they can be a few
 /// entries apart.
-const TURNS: usize = 50;
-const PAUSE: Duration = Duration::from_millis(100);
+const MAX_ATTEMPTS: usize = 50;
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Compares the state digests of all managers. Fails if they differ or if a manager does not respond.
-pub async fn verify(host: &Host) -> Result<()> {
+pub async fn verify(host: &DaemonTarget) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let nodes = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().nodes;
     let nodes = nodes.into_iter().map(Node::try_from).collect::<Result<Vec<Node>, api::Error>>()?;
@@ -28,16 +28,16 @@ pub async fn verify(host: &Host) -> Result<()> {
             "this node is not part of a cluster: it has the only copy of its state".into(),
         ));
     }
-    let mut states = ask(&client, &managers).await;
-    for _ in 1..TURNS {
-        if is_same(&states, |state| state.version) {
+    let mut states = fetch_states(&client, &managers).await;
+    for _ in 1..MAX_ATTEMPTS {
+        if all_agree(&states, |state| state.version) {
             break;
         }
-        tokio::time::sleep(PAUSE).await;
-        states = ask(&client, &managers).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
+        states = fetch_states(&client, &managers).await;
     }
     let mut table = Table::new(&["MANAGER", "VERSION", "FEATURE LEVEL", "STATE"]);
-    let mut silent = Vec::new();
+    let mut unreachable = Vec::new();
     for (node, state) in managers.iter().zip(&states) {
         let name = node.description.hostname.clone();
         match state {
@@ -46,15 +46,15 @@ pub async fn verify(host: &Host) -> Result<()> {
                 table.row([name, state.version.to_string(), state.level.to_string(), format!("sha256:{digest}")]);
             }
             Err(error) => {
-                silent.push(format!("manager {name} is not responding: {error}"));
+                unreachable.push(format!("manager {name} is not responding: {error}"));
                 table.row([name, String::new(), String::new(), "unknown".into()]);
             }
         }
     }
     format::write(&table.render())?;
-    let wrong = match (is_same(&states, |state| state.version), is_same(&states, |state| state.digest.clone())) {
-        (true, true) if silent.is_empty() => return Ok(()),
-        (true, true) => return Err(Error::NotConverged(silent.join("\n"))),
+    let problem = match (all_agree(&states, |state| state.version), all_agree(&states, |state| state.digest.clone())) {
+        (true, true) if unreachable.is_empty() => return Ok(()),
+        (true, true) => return Err(Error::NotConverged(unreachable.join("\n"))),
         (true, false) => {
             "the managers' states differ: make the manager that disagrees leave and rejoin the swarm, and report this as a bug"
         }
@@ -62,19 +62,19 @@ pub async fn verify(host: &Host) -> Result<()> {
             "the managers report different state versions: one is lagging, or the state is changing continuously"
         }
     };
-    Err(Error::NotConverged(wrong.into()))
+    Err(Error::NotConverged(problem.into()))
 }
 
-async fn ask(client: &Client, managers: &[Node]) -> Vec<Result<GetStateReply>> {
-    let asked = managers.iter().map(async |node| {
-        let mut there = client.at(&node.id.to_string())?;
-        Ok(there.daemon.get_state(GetStateRequest {}).await?.into_inner())
+async fn fetch_states(client: &Client, managers: &[Node]) -> Vec<Result<GetStateResponse>> {
+    let requests = managers.iter().map(async |node| {
+        let mut manager = client.for_node(&node.id.to_string())?;
+        Ok(manager.daemon.get_state(GetStateRequest {}).await?.into_inner())
     });
-    join_all(asked).await
+    join_all(requests).await
 }
 
 /// Returns whether all managers that responded have the same value for `part`.
-fn is_same<T: PartialEq>(states: &[Result<GetStateReply>], part: impl Fn(&GetStateReply) -> T) -> bool {
+fn all_agree<T: PartialEq>(states: &[Result<GetStateResponse>], part: impl Fn(&GetStateResponse) -> T) -> bool {
     let mut parts = states.iter().flatten().map(part);
     let first = parts.next();
     parts.all(|part| Some(&part) == first.as_ref())

@@ -1,11 +1,11 @@
 //! `orca system audit`: shows who changed what in the cluster.
 
-use api::control::ReadJournalRequest;
-use api::types::Note;
+use api::control::WatchAuditLogRequest;
+use api::types::AuditEvent;
 use model::Timestamp;
 use serde_json::json;
 
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::error::{Error, Result};
 use crate::filter::Filters;
@@ -33,7 +33,7 @@ const LISTING: Listing<'_> = Listing {
 };
 
 /// Lists the changes made by users that are still in the managers' audit log, oldest first.
-pub async fn audit(host: &Host, args: AuditArgs) -> Result<()> {
+pub async fn audit(host: &DaemonTarget, args: AuditArgs) -> Result<()> {
     let filters = Filters::parse(&args.filter, &["by", "kind", "name"])?;
     let since = args.since.as_deref().map(|text| clock::parse(text, clock::now())).transpose();
     let since = since.map_err(|reason| Error::Flag {
@@ -42,56 +42,60 @@ pub async fn audit(host: &Host, args: AuditArgs) -> Result<()> {
         reason,
     })?;
     let mut client = Client::connect(host).await?;
-    let notes = journal(&mut client, since.unwrap_or(Timestamp(0))).await?;
-    let wanted = |note: &&Note| {
-        !note.by.is_empty()
-            && filters.any("by", |by| note.by == by || note.by.split('@').next() == Some(by))
-            && filters.any("kind", |kind| note.kind == kind)
-            && filters.matches("name", &note.name)
+    let events = audit_events(&mut client, since.unwrap_or(Timestamp(0))).await?;
+    let matches = |event: &&AuditEvent| {
+        !event.actor.is_empty()
+            && filters.any("by", |by| event.actor == by || event.actor.split('@').next() == Some(by))
+            && filters.any("kind", |kind| event.kind == kind)
+            && filters.matches("name", &event.name)
     };
-    let rows: Vec<Value> = notes.iter().filter(wanted).map(row).collect();
+    let rows: Vec<Value> = events.iter().filter(matches).map(row).collect();
     LISTING.print(&args.format, &rows)
 }
 
 /// Fetches the audit events since the given time from the managers.
-pub async fn journal(client: &mut Client, since: Timestamp) -> Result<Vec<Note>> {
-    let request = ReadJournalRequest { since: Some(since.0), after: 0, follow: false };
-    let mut stream = client.control.read_journal(request).await?.into_inner();
-    let mut notes = Vec::new();
-    while let Some(note) = stream.message().await? {
-        notes.push(note);
+pub async fn audit_events(client: &mut Client, since: Timestamp) -> Result<Vec<AuditEvent>> {
+    let request = WatchAuditLogRequest { since: Some(since.0), after: 0, follow: false };
+    let mut stream = client.control.watch_audit_log(request).await?.into_inner();
+    let mut events = Vec::new();
+    while let Some(event) = stream.message().await? {
+        events.push(event);
     }
-    Ok(notes)
+    Ok(events)
 }
 
-fn row(note: &Note) -> Value {
+fn row(event: &AuditEvent) -> Value {
     let row = json!({
-        "Time": Timestamp(note.at).to_rfc3339(),
-        "By": note.by,
-        "Action": note.action,
-        "Kind": note.kind,
-        "Name": note.name,
-        "ID": note.id,
-        "Changes": changes(note),
+        "Time": Timestamp(event.at).to_rfc3339(),
+        "By": event.actor,
+        "Action": event.action,
+        "Kind": event.kind,
+        "Name": event.name,
+        "ID": event.id,
+        "Changes": changes(event),
     });
     Value::row(&row, Default::default())
 }
 
 /// Formats the changes in an audit event, such as `image a:1 -> a:2, environment`.
-fn changes(note: &Note) -> String {
-    let mut told = Vec::new();
-    let mut words = Vec::new();
-    for (key, new) in &note.attributes {
+fn changes(event: &AuditEvent) -> String {
+    let mut listed = Vec::new();
+    let mut parts = Vec::new();
+    for (key, new) in &event.attributes {
         if let Some(key) = key.strip_suffix(".new") {
-            let old = note.attributes.get(&format!("{key}.old")).map(String::as_str).unwrap_or_default();
-            words.push(format!("{key} {} -> {}", crate::registry::shown(old), crate::registry::shown(new)));
-            told.push(key);
+            let old = event.attributes.get(&format!("{key}.old")).map(String::as_str).unwrap_or_default();
+            parts.push(format!(
+                "{key} {} -> {}",
+                crate::registry::display_name(old),
+                crate::registry::display_name(new)
+            ));
+            listed.push(key);
         }
     }
-    let others = note.attributes.get("changed").map(String::as_str).unwrap_or_default();
-    let is_told = |key: &&str| told.iter().any(|told| key.rsplit('.').next() == Some(*told));
-    words.extend(others.split(", ").filter(|key| !key.is_empty() && !is_told(key)).map(str::to_owned));
-    words.join(", ")
+    let others = event.attributes.get("changed").map(String::as_str).unwrap_or_default();
+    let is_listed = |key: &&str| listed.iter().any(|listed| key.rsplit('.').next() == Some(*listed));
+    parts.extend(others.split(", ").filter(|key| !key.is_empty() && !is_listed(key)).map(str::to_owned));
+    parts.join(", ")
 }
 
 #[cfg(test)]
@@ -99,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn changes_are_told_once() {
+    fn each_changed_field_is_listed_once() {
         let attributes = [
             ("image.old", "a:1@sha256:x"),
             ("image.new", "a:2@sha256:y"),
@@ -108,7 +112,7 @@ mod tests {
             ("changed", "deploy.replicas, image, environment"),
         ];
         let attributes = attributes.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
-        let note = Note { attributes, ..Note::default() };
-        assert_eq!(changes(&note), "image a:1 -> a:2, replicas 1 -> 2, environment");
+        let event = AuditEvent { attributes, ..AuditEvent::default() };
+        assert_eq!(changes(&event), "image a:1 -> a:2, replicas 1 -> 2, environment");
     }
 }

@@ -4,6 +4,6 @@ mod audit;
 mod prune;
 mod reset;
 
-pub use audit::{AuditArgs, audit, journal};
+pub use audit::{AuditArgs, audit, audit_events};
 pub use prune::{PruneArgs, prune};
 pub use reset::{ResetArgs, reset};

@@ -2,9 +2,9 @@
 
 use clap::Args;
 
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::clock;
-use crate::container::prune::Wanted;
+use crate::container::prune::PruneFilter;
 use crate::error::{Error, Result};
 use crate::output::{format, human};
 use crate::{build, container, docker_config, image, network, terminal, volume};
@@ -27,7 +27,7 @@ pub struct PruneArgs {
 }
 
 /// Removes unused data. Containers are removed first, because they keep the other objects in use.
-pub async fn prune(host: &Host, args: PruneArgs) -> Result<()> {
+pub async fn prune(host: &DaemonTarget, args: PruneArgs) -> Result<()> {
     // Validate all filters before removing anything.
     let is_age = |filter: &String| filter.starts_with("until=");
     if args.volumes && args.filter.iter().any(is_age) {
@@ -35,7 +35,7 @@ pub async fn prune(host: &Host, args: PruneArgs) -> Result<()> {
         return Err(Error::Flag { flag: "--filter", value: "until".into(), reason });
     }
     let filters = docker_config::prune_filters(&args.filter, !args.volumes)?;
-    let containers = Wanted::parse(&filters, clock::now())?;
+    let containers = PruneFilter::parse(&filters, clock::now())?;
     let networks = network::prune_request(&filters)?;
     let volumes = args.volumes.then(|| volume::prune_request(false, &filters)).transpose()?;
     if !args.force {
@@ -53,7 +53,7 @@ pub async fn prune(host: &Host, args: PruneArgs) -> Result<()> {
         reclaimed += build::prune_cache(&mut client, ages).await?;
     }
     reclaimed += image::prune_now(&mut client, args.all, filters).await?;
-    format::write(&format!("Total reclaimed space: {}\n", human::sum(reclaimed)))
+    format::write(&format!("Total reclaimed space: {}\n", human::total_size(reclaimed)))
 }
 
 /// Returns the list of objects to be removed for the confirmation prompt, in Docker's wording.
@@ -75,13 +75,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_warning_names_what_goes() {
+    fn warning_lists_objects_to_remove() {
         let args = |all, volumes| PruneArgs { all, volumes, filter: Vec::new(), force: false };
-        let usual = warning(&args(false, false));
-        assert!(usual.starts_with("\n  - all stopped containers\n  - all networks"), "{usual}");
+        let default = warning(&args(false, false));
+        assert!(default.starts_with("\n  - all stopped containers\n  - all networks"), "{default}");
         assert!(
-            usual.ends_with("  - all dangling images\n  - unused build cache") && !usual.contains("volumes"),
-            "{usual}"
+            default.ends_with("  - all dangling images\n  - unused build cache") && !default.contains("volumes"),
+            "{default}"
         );
         let all = warning(&args(true, true));
         assert!(all.contains("  - all anonymous volumes") && all.contains("  - all images without"), "{all}");

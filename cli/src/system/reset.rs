@@ -9,7 +9,7 @@ use api::swarm::{GetSwarmRequest, LeaveRequest};
 use clap::Args;
 use tonic::Code;
 
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::terminal;
 
@@ -22,10 +22,10 @@ pub struct ResetArgs {
 }
 
 /// Removes all of Orca's data from this node, after prompting for confirmation.
-pub async fn reset(host: &Host, args: ResetArgs) -> Result<()> {
-    const QUESTION: &str =
+pub async fn reset(host: &DaemonTarget, args: ResetArgs) -> Result<()> {
+    const PROMPT: &str =
         "This will remove all containers, networks, volumes and images on this node, and its desired state. Continue?";
-    if !args.force && !terminal::confirm(QUESTION)? {
+    if !args.force && !terminal::confirm(PROMPT)? {
         return Err(Error::NotConverged("nothing was removed".into()));
     }
     let mut client = Client::connect(host).await?;
@@ -36,7 +36,7 @@ pub async fn reset(host: &Host, args: ResetArgs) -> Result<()> {
         eprintln!("All data was removed and the daemon has stopped.");
         return Ok(());
     }
-    Err(Error::Several(format!("failed to remove:\n{}", left.join("\n"))))
+    Err(Error::Multiple(format!("failed to remove:\n{}", left.join("\n"))))
 }
 
 /// Leaves the swarm, if this node is in one. A reset must only affect this node, so the swarm's services keep running
@@ -44,9 +44,9 @@ pub async fn reset(host: &Host, args: ResetArgs) -> Result<()> {
 async fn leave(client: &mut Client) -> Result<()> {
     let swarm = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner();
     if !swarm.cluster.is_empty() {
-        let lost = client.swarm.leave(LeaveRequest { force: true }).await?.into_inner().lost;
-        if !lost.is_empty() {
-            eprintln!("WARNING: {lost}");
+        let warning = client.swarm.leave(LeaveRequest { force: true }).await?.into_inner().warning;
+        if !warning.is_empty() {
+            eprintln!("WARNING: {warning}");
         }
     }
     Ok(())
@@ -64,7 +64,9 @@ async fn remove_services(client: &mut Client) -> Result<()> {
         for service in services.into_iter().filter(|service| !service.removing) {
             match service.spec.and_then(|spec| spec.stack) {
                 Some(member) => _ = stacks.insert(member.stack),
-                None => withdraw(client, service.id, service.meta.map_or(0, |meta| meta.version)).await?,
+                None => {
+                    remove_standalone_service(client, service.id, service.meta.map_or(0, |meta| meta.version)).await?
+                }
             }
         }
         for stack in stacks {
@@ -76,8 +78,8 @@ async fn remove_services(client: &mut Client) -> Result<()> {
 
 /// Removes a service that does not belong to a stack. Ignores a version conflict, because the caller retries, and a
 /// service that no longer exists.
-async fn withdraw(client: &mut Client, service: String, seen: u64) -> Result<()> {
-    match client.control.remove_service(RemoveServiceRequest { service, seen }).await {
+async fn remove_standalone_service(client: &mut Client, service: String, expected_version: u64) -> Result<()> {
+    match client.control.remove_service(RemoveServiceRequest { service, expected_version }).await {
         Err(status) if !matches!(status.code(), Code::Aborted | Code::NotFound) => Err(status.into()),
         _ => Ok(()),
     }

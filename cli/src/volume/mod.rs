@@ -10,13 +10,13 @@ use clap::Args;
 use model::Timestamp;
 use serde_json::{Value as Json, json};
 
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::container::flags;
 use crate::docker_config::listing_format;
 use crate::error::{Error, Result};
 use crate::filter::Filters;
 use crate::inspect;
-use crate::output::format::{self, Format, Listing, natural};
+use crate::output::format::{self, Format, Listing, natural_key};
 use template::Value;
 
 pub use prune::{PruneArgs, prune, prune_now, prune_request};
@@ -83,9 +83,9 @@ const LISTING: Listing<'_> = Listing {
 };
 
 /// Lists volumes, sorted by name.
-pub async fn list(host: &Host, args: ListArgs) -> Result<()> {
+pub async fn list(host: &DaemonTarget, args: ListArgs) -> Result<()> {
     let filters = Filters::parse(&args.filter, &["dangling", "driver", "label", "name"])?;
-    let dangling = filters.switch("dangling")?;
+    let dangling = filters.bool_value("dangling")?;
     let format = listing_format(args.format, args.quiet, |config| &config.volumes_format)?;
     let mut client = Client::connect(host).await?;
     let mut volumes = client.node.list_volumes(ListVolumesRequest::default()).await?.into_inner().volumes;
@@ -93,14 +93,14 @@ pub async fn list(host: &Host, args: ListArgs) -> Result<()> {
         dangling.is_none_or(|wanted| volume.used_by.is_empty() == wanted)
             && filters.any("driver", |wanted| wanted == volume.driver)
             && filters.matches("name", &volume.name)
-            && filters.fits_labels(&labels(volume))
+            && filters.matches_labels(&labels(volume))
     });
     print(volumes, &format, args.quiet)
 }
 
 /// Prints volumes, sorted by name. With `quiet` and the default format, prints only the names.
 pub fn print(mut volumes: Vec<Volume>, format: &Format, quiet: bool) -> Result<()> {
-    volumes.sort_by(|a, b| natural(&a.name).cmp(&natural(&b.name)));
+    volumes.sort_by(|a, b| natural_key(&a.name).cmp(&natural_key(&b.name)));
     let rows: Vec<Value> = volumes.iter().map(|volume| Value::row(&row(volume), labels(volume))).collect();
     match quiet && *format == Format::Table {
         true => LISTING.print(&Format::Template("{{.Name}}".into()), &rows),
@@ -129,8 +129,8 @@ pub fn row(volume: &Volume) -> Json {
 }
 
 /// Creates a volume and prints its name.
-pub async fn create(host: &Host, args: CreateArgs) -> Result<()> {
-    crate::container::mounts::driver(&args.driver).map_err(|reason| Error::Flag {
+pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
+    crate::container::mounts::check_driver(&args.driver).map_err(|reason| Error::Flag {
         flag: "--driver",
         value: args.driver.clone(),
         reason,
@@ -144,9 +144,9 @@ pub async fn create(host: &Host, args: CreateArgs) -> Result<()> {
 }
 
 /// Prints a JSON array with one object per volume, in Docker's format.
-pub async fn inspect(host: &Host, args: InspectArgs) -> Result<()> {
+pub async fn inspect(host: &DaemonTarget, args: InspectArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
-    inspect::each(args.format.as_deref(), &args.volumes, async |name| find(&mut client, name).await).await
+    inspect::print_all(args.format.as_deref(), &args.volumes, async |name| find(&mut client, name).await).await
 }
 
 /// Looks up a volume and returns its `inspect` object in Docker's format.
@@ -166,7 +166,7 @@ pub async fn find(client: &mut Client, name: &str) -> Result<Json> {
 }
 
 /// Removes the given volumes. A volume that a container uses cannot be removed.
-pub async fn remove(host: &Host, args: RemoveArgs) -> Result<()> {
+pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let mut failures = 0;
     for volume in args.volumes {

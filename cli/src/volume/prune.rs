@@ -1,10 +1,10 @@
 //! `orca volume prune`.
 
 use api::control::ListServicesRequest;
-use api::node::{ListVolumesRequest, PruneVolumesRequest, VolumePlace};
+use api::node::{ListVolumesRequest, PruneVolumesRequest, VolumeSlots};
 use clap::Args;
 
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::docker_config;
 use crate::error::{Error, Result};
 use crate::filter::Filters;
@@ -26,7 +26,7 @@ pub struct PruneArgs {
 }
 
 /// Removes unused volumes after prompting for confirmation.
-pub async fn prune(host: &Host, args: PruneArgs) -> Result<()> {
+pub async fn prune(host: &DaemonTarget, args: PruneArgs) -> Result<()> {
     let filters = docker_config::prune_filters(&args.filter, false)?;
     let request = prune_request(args.all, &filters)?;
     if !args.force {
@@ -36,7 +36,7 @@ pub async fn prune(host: &Host, args: PruneArgs) -> Result<()> {
     }
     let mut client = Client::connect(host).await?;
     let reclaimed = prune_now(&mut client, request).await?;
-    format::write(&format!("Total reclaimed space: {}\n", human::sum(reclaimed)))
+    format::write(&format!("Total reclaimed space: {}\n", human::total_size(reclaimed)))
 }
 
 /// Removes unused volumes without prompting and prints their names. Returns the number of bytes reclaimed.
@@ -47,7 +47,7 @@ pub async fn prune_now(client: &mut Client, mut request: PruneVolumesRequest) ->
     let newest = volumes.iter().map(|volume| volume.created_at).max().unwrap_or(0);
     // If no manager responds, the services are unknown, so all volumes left by services are kept.
     if let Ok(reply) = client.control.list_services(ListServicesRequest { stack: None }).await {
-        request.places = reply.into_inner().services.into_iter().filter_map(place).collect();
+        request.slots = reply.into_inner().services.into_iter().filter_map(volume_slots).collect();
         request.newest = Some(newest);
     }
     let reply = client.node.prune_volumes(request).await?.into_inner();
@@ -57,17 +57,17 @@ pub async fn prune_now(client: &mut Client, mut request: PruneVolumesRequest) ->
 
 /// Returns the slots of a service whose volumes must be kept for its next containers. Returns `None` if the service is
 /// being removed.
-fn place(service: api::types::Service) -> Option<VolumePlace> {
+fn volume_slots(service: api::types::Service) -> Option<VolumeSlots> {
     let service = model::Service::try_from(service).ok().filter(|service| !service.removing)?;
     // A global service has no slots and runs one task per node.
     let replicas = service.spec.mode.slots().unwrap_or(1);
-    Some(VolumePlace { service: service.id.to_string(), replicas, volumes_since: service.volumes_since })
+    Some(VolumeSlots { service: service.id.to_string(), replicas, volumes_since: service.volumes_since })
 }
 
 /// Builds a prune request from `--all` and the `--filter` flags.
 pub fn prune_request(all: bool, filters: &[String]) -> Result<PruneVolumesRequest> {
     let filters = Filters::parse(filters, &["all", "label", "label!"])?;
-    let switch = filters.switch("all")?;
+    let switch = filters.bool_value("all")?;
     if all && switch.is_some() {
         let reason = "conflicting options: cannot specify both --all and --filter all".into();
         return Err(Error::Flag { flag: "--filter", value: "all".into(), reason });
@@ -86,19 +86,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_may_go() {
-        let of = |all, filters: &[&str]| {
+    fn parses_all_and_label_filters() {
+        let request = |all, filters: &[&str]| {
             prune_request(all, &filters.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>())
         };
-        assert!(!of(false, &[]).unwrap().all && of(true, &[]).unwrap().all && of(false, &["all=1"]).unwrap().all);
-        let found = of(false, &["label=a=1", "label=b", "label!=c=1", "label!=c=2"]).unwrap();
+        assert!(
+            !request(false, &[]).unwrap().all
+                && request(true, &[]).unwrap().all
+                && request(false, &["all=1"]).unwrap().all
+        );
+        let found = request(false, &["label=a=1", "label=b", "label!=c=1", "label!=c=2"]).unwrap();
         assert_eq!(
             (found.labels, found.without_labels),
             (vec!["a=1".into(), "b".into()], vec!["c=1".into(), "c=2".into()])
         );
         for bad in [&["until=1h"][..], &["all=perhaps"], &["all"]] {
-            assert!(of(false, bad).is_err(), "{bad:?}");
+            assert!(request(false, bad).is_err(), "{bad:?}");
         }
-        assert!(of(true, &["all=true"]).is_err());
+        assert!(request(true, &["all=true"]).is_err());
     }
 }

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use api::control::{GetClusterRequest, ListTasksRequest};
-use api::types::Note;
+use api::types::AuditEvent;
 use model::{Availability, ContainerPhase, Health, Node, NodeState, Service, Task, TaskId, TaskState, Timestamp};
 
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::error::{Error, Result};
 use crate::output::{format, human};
@@ -26,83 +26,84 @@ pub struct Args {
 
 /// The cluster state on which the explanations are based.
 #[derive(Default)]
-struct Known {
+struct ClusterView {
     services: Vec<Service>,
     nodes: Vec<Node>,
     tasks: Vec<Task>,
-    journal: Vec<Note>,
+    audit_log: Vec<AuditEvent>,
     waiting: BTreeMap<String, String>,
     /// Descriptions of the image pulls that tasks are waiting for.
     pulls: BTreeMap<TaskId, String>,
 }
 
 /// Prints an explanation of the state of the named service, task or node.
-pub async fn why(host: &Host, args: Args) -> Result<()> {
+pub async fn why(host: &DaemonTarget, args: Args) -> Result<()> {
     let mut client = Client::connect(host).await?;
-    let services = service::all(&mut client, None).await?;
+    let services = service::list_all(&mut client, None).await?;
     let nodes = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().nodes;
     let nodes: Result<Vec<Node>, api::Error> = nodes.into_iter().map(Node::try_from).collect();
     let reply = client.control.list_tasks(ListTasksRequest::default()).await?.into_inner();
     let tasks: Result<Vec<Task>, api::Error> = reply.tasks.into_iter().map(Task::try_from).collect();
-    let journal = system::journal(&mut client, Timestamp(0)).await?;
+    let audit_log = system::audit_events(&mut client, Timestamp(0)).await?;
     let (nodes, tasks, pulls) = (nodes?, tasks?, BTreeMap::new());
-    let mut known = Known { services, nodes, tasks, journal, waiting: reply.waiting, pulls };
-    let service = service::find(&known.services, &args.name).ok().map(|found| found.id);
+    let mut cluster = ClusterView { services, nodes, tasks, audit_log, waiting: reply.waiting, pulls };
+    let service = service::find(&cluster.services, &args.name).ok().map(|found| found.id);
     let is_pulling = |task: &&Task| {
-        task.status.state == TaskState::Preparing && (service == Some(task.service) || known.is_meant(task, &args.name))
+        task.status.state == TaskState::Preparing
+            && (service == Some(task.service) || cluster.task_matches(task, &args.name))
     };
-    known.pulls = pulls::ask(&client, known.tasks.iter().filter(is_pulling), &known.nodes).await;
-    if let Ok(found) = service::find(&known.services, &args.name) {
-        return format::write(&known.service(found));
+    cluster.pulls = pulls::fetch_progress(&client, cluster.tasks.iter().filter(is_pulling), &cluster.nodes).await;
+    if let Ok(found) = service::find(&cluster.services, &args.name) {
+        return format::write(&cluster.explain_service(found));
     }
     let is_node = |node: &&Node| node.description.hostname == args.name || node.id.to_string() == args.name;
-    if let Some(node) = known.nodes.iter().find(is_node) {
-        return format::write(&node::explain(node, &known.nodes, &known.tasks, &known.journal));
+    if let Some(node) = cluster.nodes.iter().find(is_node) {
+        return format::write(&node::explain(node, &cluster.nodes, &cluster.tasks, &cluster.audit_log));
     }
-    match known.tasks.iter().filter(|task| known.is_meant(task, &args.name)).collect::<Vec<_>>().as_slice() {
-        [task] if !args.name.is_empty() => format::write(&format!("{}\n", known.task(task))),
+    match cluster.tasks.iter().filter(|task| cluster.task_matches(task, &args.name)).collect::<Vec<_>>().as_slice() {
+        [task] if !args.name.is_empty() => format::write(&format!("{}\n", cluster.explain_task(task))),
         [] | [_] => Err(Error::NotFound { kind: "service, task or node", name: args.name }),
         several => Err(Error::NotConverged(format!("{} is ambiguous: {} tasks match", args.name, several.len()))),
     }
 }
 
-impl Known {
+impl ClusterView {
     /// Returns whether `name` is the task's name, a prefix of its ID, or the name of the slot that it currently
     /// occupies.
-    fn is_meant(&self, task: &Task, name: &str) -> bool {
+    fn task_matches(&self, task: &Task, name: &str) -> bool {
         let place = || self.service_of(task).map(|service| service::short_name(service, task));
         let is_named = task.name == name || task.id.to_string().starts_with(name);
         is_named || (task.is_live() && place().as_deref() == Some(name))
     }
 
-    fn service(&self, service: &Service) -> String {
+    fn explain_service(&self, service: &Service) -> String {
         let spec = &service.spec;
-        let mut own: Vec<&Task> =
+        let mut tasks: Vec<&Task> =
             self.tasks.iter().filter(|task| task.service == service.id && task.is_live()).collect();
-        own.sort_by_key(|task| (task.place(), task.meta.created_at));
-        let serving = own.iter().filter(|task| task.status.serves()).count();
-        let wanted = spec.mode.slots().map_or_else(|| "one per eligible node".to_owned(), |slots| slots.to_string());
+        tasks.sort_by_key(|task| (task.slot_key(), task.meta.created_at));
+        let serving = tasks.iter().filter(|task| task.status.is_serving()).count();
+        let desired = spec.mode.slots().map_or_else(|| "one per eligible node".to_owned(), |slots| slots.to_string());
         let mut text = format!(
-            "Service {} ({}) has a desired task count of {wanted}; {serving} serve traffic.\n",
+            "Service {} ({}) has a desired task count of {desired}; {serving} serve traffic.\n",
             spec.name,
-            spec.mode.word()
+            spec.mode.as_str()
         );
         if service.removing {
             text.push_str("The service is being removed and is waiting for its tasks to stop.\n");
         }
         let id = service.id.to_string();
-        if let Some(note) = self.journal.iter().rev().find(|note| note.id == id && !note.by.is_empty()) {
-            let at = human::ago(Timestamp(note.at), clock::now());
-            let keys = note.attributes.get("changed").map(|keys| format!(" ({keys})")).unwrap_or_default();
-            let _ = writeln!(text, "{} {}d the service {at}{keys}.", note.by, note.action);
+        if let Some(event) = self.audit_log.iter().rev().find(|event| event.id == id && !event.actor.is_empty()) {
+            let at = human::ago(Timestamp(event.at), clock::now());
+            let keys = event.attributes.get("changed").map(|keys| format!(" ({keys})")).unwrap_or_default();
+            let _ = writeln!(text, "{} {}d the service {at}{keys}.", event.actor, event.action);
         }
         if let Some(update) = &service.update {
             let at = if update.completed_at.is_set() { update.completed_at } else { update.started_at };
             let _ = writeln!(text, "{}, {}: {}.", update.state, human::ago(at, clock::now()), update.message);
         }
-        for task in own {
+        for task in tasks {
             let old = if task.spec_version == service.spec_version { "" } else { " (outdated spec)" };
-            let _ = writeln!(text, "- {}{old}", self.task(task));
+            let _ = writeln!(text, "- {}{old}", self.explain_task(task));
         }
         text
     }
@@ -114,24 +115,24 @@ impl Known {
     /// Returns whether the node was drained at the time `at`, even if it is active again now.
     fn was_drained(&self, node: &Node, at: Timestamp) -> bool {
         let id = node.id.to_string();
-        let later = self.journal.iter().filter(|note| note.id == id && note.at > at.0);
-        let before = later.filter_map(|note| note.attributes.get("availability.old")).next();
-        before.map_or(node.spec.availability.word(), String::as_str) == Availability::Drain.word()
+        let later = self.audit_log.iter().filter(|event| event.id == id && event.at > at.0);
+        let before = later.filter_map(|event| event.attributes.get("availability.old")).next();
+        before.map_or(node.spec.availability.as_str(), String::as_str) == Availability::Drain.as_str()
     }
 
     /// Returns the previous task in the same slot, if it is still in the task history.
-    fn before(&self, task: &Task) -> Option<&Task> {
+    fn predecessor(&self, task: &Task) -> Option<&Task> {
         let is_before = |other: &&Task| {
             other.service == task.service
-                && other.place() == task.place()
+                && other.slot_key() == task.slot_key()
                 && other.meta.created_at < task.meta.created_at
         };
         self.tasks.iter().filter(is_before).max_by_key(|other| other.meta.created_at)
     }
 
     /// Explains why a task is on a different node than its predecessor. Returns `None` if it did not move.
-    fn moved(&self, task: &Task) -> Option<String> {
-        let before = self.before(task)?;
+    fn explain_move(&self, task: &Task) -> Option<String> {
+        let before = self.predecessor(task)?;
         let node = self.nodes.iter().find(|node| Some(node.id) == before.node && before.node != task.node)?;
         let is_unmet = |service: &Service| service.spec.placement.unmet(node).is_some();
         let reason = match before.status.state {
@@ -147,7 +148,7 @@ impl Known {
     }
 
     /// Describes the state of a task in one sentence.
-    fn task(&self, task: &Task) -> String {
+    fn explain_task(&self, task: &Task) -> String {
         let node = self.nodes.iter().find(|node| Some(node.id) == task.node);
         let place = match (node, task.node) {
             (Some(node), _) => format!(" on node {}", node.description.hostname),
@@ -158,8 +159,8 @@ impl Known {
         let is_between_runs = status.container.as_ref().is_some_and(|it| it.phase == ContainerPhase::Restarting);
         let state = if is_between_runs { "restarting".to_owned() } else { status.state.to_string() };
         let mut text = format!("{} is {state}{place} (last change {})", task.name, human::ago(status.at, clock::now()));
-        let mut add = |words: &str| {
-            let _ = write!(text, "; {words}");
+        let mut add = |detail: &str| {
+            let _ = write!(text, "; {detail}");
         };
         if let Some(reason) = self.waiting.get(&task.id.to_string()) {
             add(reason);
@@ -169,19 +170,19 @@ impl Known {
         }
         // For a running container, the status message may explain why it was restarted.
         let runs = status.container.as_ref().is_some_and(|it| it.phase == ContainerPhase::Running);
-        let says_more = status.state < TaskState::Running || runs && status.message != "running";
+        let has_details = status.state < TaskState::Running || runs && status.message != "running";
         if let Some(pull) = self.pulls.get(&task.id) {
             add(pull);
-        } else if says_more && !status.message.is_empty() {
+        } else if has_details && !status.message.is_empty() {
             add(&status.message);
         }
-        if let Some(moved) = self.moved(task) {
+        if let Some(moved) = self.explain_move(task) {
             add(&moved);
         }
         if task.intent.stopped {
             let id = task.id.to_string();
-            let who = self.journal.iter().rev().find(|note| note.id == id && note.action == "stop");
-            add(&format!("stopped by {}", who.map_or("a user", |note| note.by.as_str())));
+            let stop_event = self.audit_log.iter().rev().find(|event| event.id == id && event.action == "stop");
+            add(&format!("stopped by {}", stop_event.map_or("a user", |event| event.actor.as_str())));
         }
         if node.is_some_and(|node| node.state == NodeState::Down) {
             add("its node is down");
@@ -206,13 +207,13 @@ impl Known {
         if status.state == TaskState::Orphaned {
             add("its node missed its heartbeats for too long");
         }
-        if task.tries > 0 {
-            let tries = if task.tries == 1 {
+        if task.failed_attempts > 0 {
+            let tries = if task.failed_attempts == 1 {
                 "1 earlier attempt".to_owned()
             } else {
-                format!("{} earlier attempts", task.tries)
+                format!("{} earlier attempts", task.failed_attempts)
             };
-            let why = self.before(task).and_then(|before| before.status.error.as_ref());
+            let why = self.predecessor(task).and_then(|before| before.status.error.as_ref());
             add(&format!("{tries} failed{}", why.map(|error| format!(": {error}")).unwrap_or_default()));
         }
         text
@@ -246,18 +247,18 @@ mod tests {
             node,
             desired: TaskState::Running,
             intent: Default::default(),
-            continues: None,
+            predecessor: None,
             volumes_since: None,
-            tries: 0,
-            bound: None,
-            fence: None,
+            failed_attempts: 0,
+            pinned_node: None,
+            fencing_token: None,
             status: TaskStatus { state: TaskState::Running, ..TaskStatus::default() },
         }
     }
 
     /// Returns the reason given for a task of `web` that moved from `host1` to `host2`, after applying `change` to the
     /// cluster state.
-    fn moved(change: impl FnOnce(&mut Known)) -> String {
+    fn move_reason(change: impl FnOnce(&mut ClusterView)) -> String {
         let (first, second) = (node(1, "host1"), node(2, "host2"));
         let mut before = task(1, 1, Some(first.id));
         (before.desired, before.status.state) = (TaskState::Shutdown, TaskState::Shutdown);
@@ -265,41 +266,44 @@ mod tests {
         after.meta.created_at = Timestamp(5);
         let service = Service::new(before.service, Meta::default(), ServiceSpec::default(), false);
         let (services, nodes, tasks) = (vec![service], vec![first, second], vec![before, after.clone()]);
-        let mut known = Known { services, nodes, tasks, ..Known::default() };
-        change(&mut known);
-        let text = known.task(&after);
+        let mut cluster = ClusterView { services, nodes, tasks, ..ClusterView::default() };
+        change(&mut cluster);
+        let text = cluster.explain_task(&after);
         text.split_once("moved from node host1 because ").unwrap().1.to_owned()
     }
 
     #[test]
-    fn a_task_that_has_moved_says_from_where_and_why() {
-        let turn = |known: &Known, at, new: &str, old: &str| Note {
+    fn explains_why_task_moved() {
+        let availability_event = |cluster: &ClusterView, at, new: &str, old: &str| AuditEvent {
             at,
-            id: known.nodes[0].id.to_string(),
+            id: cluster.nodes[0].id.to_string(),
             attributes: [("availability.new", new), ("availability.old", old)]
                 .map(|(key, value)| (key.to_owned(), value.to_owned()))
                 .into(),
-            ..Note::default()
+            ..AuditEvent::default()
         };
-        assert_eq!(moved(|_| ()), "this spreads the tasks more evenly");
-        let lost = |known: &mut Known| known.tasks[0].status.state = TaskState::Orphaned;
-        assert_eq!(moved(lost), "that node missed its heartbeats for too long");
-        let unfit = |known: &mut Known| {
-            known.services[0].spec.placement.constraints = vec!["node.labels.disk==ssd".parse().unwrap()];
+        assert_eq!(move_reason(|_| ()), "this spreads the tasks more evenly");
+        let lost = |cluster: &mut ClusterView| cluster.tasks[0].status.state = TaskState::Orphaned;
+        assert_eq!(move_reason(lost), "that node missed its heartbeats for too long");
+        let unfit = |cluster: &mut ClusterView| {
+            cluster.services[0].spec.placement.constraints = vec!["node.labels.disk==ssd".parse().unwrap()];
         };
-        assert_eq!(moved(unfit), "that node no longer meets the placement constraints");
-        let drain = |known: &mut Known| known.nodes[0].spec.availability = Availability::Drain;
-        assert_eq!(moved(drain), "that node was drained");
+        assert_eq!(move_reason(unfit), "that node no longer meets the placement constraints");
+        let drain = |cluster: &mut ClusterView| cluster.nodes[0].spec.availability = Availability::Drain;
+        assert_eq!(move_reason(drain), "that node was drained");
         // Only the availability at the time of the move matters, not a later change.
-        let was_drained = |known: &mut Known| {
-            known.journal = vec![turn(known, 4, "drain", "active"), turn(known, 6, "active", "drain")];
+        let was_drained = |cluster: &mut ClusterView| {
+            cluster.audit_log = vec![
+                availability_event(cluster, 4, "drain", "active"),
+                availability_event(cluster, 6, "active", "drain"),
+            ];
         };
-        assert_eq!(moved(was_drained), "that node was drained");
-        let is_drained = |known: &mut Known| {
-            drain(known);
-            known.journal = vec![turn(known, 6, "drain", "active")];
+        assert_eq!(move_reason(was_drained), "that node was drained");
+        let is_drained = |cluster: &mut ClusterView| {
+            drain(cluster);
+            cluster.audit_log = vec![availability_event(cluster, 6, "drain", "active")];
         };
-        assert_eq!(moved(is_drained), "this spreads the tasks more evenly");
+        assert_eq!(move_reason(is_drained), "this spreads the tasks more evenly");
     }
 
     /// Returns the status of an OOM-killed container.
@@ -320,50 +324,50 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_restarts_says_how_often_and_why() {
-        let told = |phase, restart_count| {
+    fn explains_restart_count_and_cause() {
+        let explain = |phase, restart_count| {
             let mut task = task(1, 1, None);
             task.status.container = Some(container(phase, restart_count));
-            Known::default().task(&task)
+            ClusterView::default().explain_task(&task)
         };
-        let text = told(ContainerPhase::Restarting, 3);
+        let text = explain(ContainerPhase::Restarting, 3);
         assert!(text.contains(" is restarting (last change "), "{text}");
-        let words = "; restarted 3 times, last exit code 137; killed by the kernel's OOM killer";
-        assert!(text.ends_with(words), "{text}");
-        let text = told(ContainerPhase::Running, 1);
+        let detail = "; restarted 3 times, last exit code 137; killed by the kernel's OOM killer";
+        assert!(text.ends_with(detail), "{text}");
+        let text = explain(ContainerPhase::Running, 1);
         assert!(text.contains(" is running (last change ") && text.contains("; restarted 1 time, "), "{text}");
     }
 
     #[test]
-    fn a_task_that_does_not_run_yet_says_what_it_waits_for_or_is_at() {
+    fn explains_pending_and_preparing_tasks() {
         let (why, doing) = ("3 nodes: not enough memory", "preparing image web:2, volumes and networks");
-        let told = |state, message: &str| {
+        let explain = |state, message: &str| {
             let status = TaskStatus { state, message: message.into(), ..TaskStatus::default() };
             let task = Task { status, ..task(1, 1, None) };
             let is_waiting = state == TaskState::Pending;
             let waiting = is_waiting.then(|| (task.id.to_string(), why.to_owned())).into_iter().collect();
-            Known { waiting, ..Known::default() }.task(&task)
+            ClusterView { waiting, ..ClusterView::default() }.explain_task(&task)
         };
-        let pending = told(TaskState::Pending, "");
+        let pending = explain(TaskState::Pending, "");
         assert!(pending.contains(" is pending (last change ") && pending.ends_with(why), "{pending}");
-        let slow = told(TaskState::Preparing, doing);
+        let slow = explain(TaskState::Preparing, doing);
         assert!(slow.contains(" is preparing (last change ") && slow.ends_with(doing), "{slow}");
     }
 
     #[test]
-    fn an_unhealthy_task_says_what_its_check_says_and_later_why_it_runs_again() {
-        let told = |error: Option<&str>, message: &str, health| {
+    fn explains_health_check_failure_and_restart() {
+        let explain = |error: Option<&str>, message: &str, health| {
             let mut task = task(1, 1, None);
             let killed = container(ContainerPhase::Running, 0);
             let container = Some(ContainerStatus { health, exit_code: None, oom_killed: false, ..killed });
             let (error, message) = (error.map(str::to_owned), message.to_owned());
             task.status = TaskStatus { error, message, container, ..task.status };
-            Known::default().task(&task).split_once("; ").unwrap().1.to_owned()
+            ClusterView::default().explain_task(&task).split_once("; ").unwrap().1.to_owned()
         };
-        assert_eq!(told(None, "running", Health::Unhealthy), "its health check fails");
+        assert_eq!(explain(None, "running", Health::Unhealthy), "its health check fails");
         let error = "its health check fails: connection refused";
-        assert_eq!(told(Some(error), "running", Health::Unhealthy), error);
+        assert_eq!(explain(Some(error), "running", Health::Unhealthy), error);
         let message = "running again, as its health check had failed";
-        assert_eq!(told(None, message, Health::Healthy), message);
+        assert_eq!(explain(None, message, Health::Healthy), message);
     }
 }

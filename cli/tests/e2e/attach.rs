@@ -10,30 +10,30 @@ use std::time::{Duration, Instant};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{Winsize, tcsetwinsize};
 
-use crate::support::{Node, PATIENCE};
+use crate::support::{Node, TIMEOUT};
 
 /// An `orca` process running on a dedicated pseudo-terminal.
-pub struct Session {
+pub struct PtySession {
     master: OwnedFd,
     child: Child,
-    shown: Arc<Mutex<String>>,
+    output: Arc<Mutex<String>>,
 }
 
-impl Session {
+impl PtySession {
     fn start(node: &Node, args: &[&str]) -> Self {
-        Self::of(node.orca_command(args))
+        Self::spawn(node.orca_command(args))
     }
 
-    pub fn of(mut command: Command) -> Self {
+    pub fn spawn(mut command: Command) -> Self {
         let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
         grantpt(&master).unwrap();
         unlockpt(&master).unwrap();
         let name = ptsname(&master, Vec::new()).unwrap().into_string().unwrap();
-        size(&master, 30, 90);
-        let end = || Stdio::from(File::options().read(true).write(true).open(&name).unwrap());
-        let child = command.stdin(end()).stdout(end()).stderr(end()).spawn().unwrap();
-        let shown = Arc::new(Mutex::new(String::new()));
-        let (reader, sink) = (master.try_clone().unwrap(), shown.clone());
+        set_window_size(&master, 30, 90);
+        let slave = || Stdio::from(File::options().read(true).write(true).open(&name).unwrap());
+        let child = command.stdin(slave()).stdout(slave()).stderr(slave()).spawn().unwrap();
+        let output = Arc::new(Mutex::new(String::new()));
+        let (reader, sink) = (master.try_clone().unwrap(), output.clone());
         std::thread::spawn(move || {
             let mut reader = File::from(reader);
             let mut buffer = [0; 4096];
@@ -42,39 +42,39 @@ impl Session {
                 sink.lock().unwrap().push_str(&String::from_utf8_lossy(&buffer[..count]));
             }
         });
-        Self { master, child, shown }
+        Self { master, child, output }
     }
 
-    pub fn type_in(&self, keys: &str) {
+    pub fn send_keys(&self, keys: &str) {
         File::from(self.master.try_clone().unwrap()).write_all(keys.as_bytes()).unwrap();
     }
 
     pub fn wait_for(&self, text: &str) {
-        let begin = Instant::now();
-        while !self.shown.lock().unwrap().contains(text) {
-            assert!(begin.elapsed() < PATIENCE, "{text:?} is not in {:?}", self.shown.lock().unwrap());
+        let started = Instant::now();
+        while !self.output.lock().unwrap().contains(text) {
+            assert!(started.elapsed() < TIMEOUT, "{text:?} is not in {:?}", self.output.lock().unwrap());
             std::thread::sleep(Duration::from_millis(20));
         }
     }
 
     /// Resizes the terminal. Sends SIGWINCH explicitly, because the child has no controlling terminal.
     fn resize(&self, rows: u16, columns: u16) {
-        size(&self.master, rows, columns);
+        set_window_size(&self.master, rows, columns);
         let pid = rustix::process::Pid::from_child(&self.child);
         rustix::process::kill_process(pid, rustix::process::Signal::WINCH).unwrap();
     }
 
-    pub fn code(mut self) -> Option<i32> {
+    pub fn exit_code(mut self) -> Option<i32> {
         self.child.wait().unwrap().code()
     }
 }
 
-fn size(master: &OwnedFd, rows: u16, columns: u16) {
+fn set_window_size(master: &OwnedFd, rows: u16, columns: u16) {
     tcsetwinsize(master, Winsize { ws_row: rows, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 }).unwrap();
 }
 
 /// Runs `orca` with `input` on its standard input.
-fn fed(node: &Node, args: &[&str], input: &[u8]) -> Output {
+fn run_with_stdin(node: &Node, args: &[&str], input: &[u8]) -> Output {
     let mut command = node.orca_command(args);
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     child.stdin.take().unwrap().write_all(input).unwrap();
@@ -82,43 +82,43 @@ fn fed(node: &Node, args: &[&str], input: &[u8]) -> Output {
 }
 
 #[test]
-fn a_terminal_is_let_go_and_taken_up_again() {
+fn terminal_can_detach_and_reattach() {
     let node = Node::start().with_busybox();
-    let session = Session::start(&node, &["run", "-it", "--name", "term", "busybox", "sh"]);
+    let session = PtySession::start(&node, &["run", "-it", "--name", "term", "busybox", "sh"]);
     session.wait_for("# ");
-    session.type_in("stty size\r");
+    session.send_keys("stty size\r");
     session.wait_for("30 90");
     session.resize(40, 100);
     node.wait_for("the container sees the new size", || {
-        session.type_in("stty size\r");
-        session.shown.lock().unwrap().contains("40 100")
+        session.send_keys("stty size\r");
+        session.output.lock().unwrap().contains("40 100")
     });
-    session.type_in("\x10\x11");
-    assert_eq!(session.code(), Some(0));
+    session.send_keys("\x10\x11");
+    assert_eq!(session.exit_code(), Some(0));
     assert!(node.ok(&["ps"]).contains("term"), "the container keeps running after detach");
 
-    let session = Session::start(&node, &["attach", "--detach-keys", "ctrl-a,d", "term"]);
+    let session = PtySession::start(&node, &["attach", "--detach-keys", "ctrl-a,d", "term"]);
     session.wait_for("# ");
-    session.type_in("echo mark$((40+2))\r");
+    session.send_keys("echo mark$((40+2))\r");
     session.wait_for("mark42");
-    session.type_in("\x01d");
-    assert_eq!(session.code(), Some(0));
+    session.send_keys("\x01d");
+    assert_eq!(session.exit_code(), Some(0));
 
-    let session = Session::start(&node, &["exec", "-it", "--detach-keys", "x,y", "term", "sh"]);
+    let session = PtySession::start(&node, &["exec", "-it", "--detach-keys", "x,y", "term", "sh"]);
     session.wait_for("# ");
-    session.type_in("xy");
-    assert_eq!(session.code(), Some(0));
+    session.send_keys("xy");
+    assert_eq!(session.exit_code(), Some(0));
 
-    let told = "trap 'stty size | grep \"50 110\" && exit 5' WINCH; echo ready; while :; do sleep 0.05; done";
-    let session = Session::start(&node, &["exec", "-it", "term", "sh", "-c", told]);
+    let resize_script = "trap 'stty size | grep \"50 110\" && exit 5' WINCH; echo ready; while :; do sleep 0.05; done";
+    let session = PtySession::start(&node, &["exec", "-it", "term", "sh", "-c", resize_script]);
     session.wait_for("ready");
     session.resize(50, 110);
     session.wait_for("50 110");
-    assert_eq!(session.code(), Some(5), "the exec process receives SIGWINCH");
+    assert_eq!(session.exit_code(), Some(5), "the exec process receives SIGWINCH");
 
-    let session = Session::start(&node, &["attach", "term"]);
-    session.type_in("exit 7\r");
-    assert_eq!(session.code(), Some(7));
+    let session = PtySession::start(&node, &["attach", "term"]);
+    session.send_keys("exit 7\r");
+    assert_eq!(session.exit_code(), Some(7));
     let error = node.fails(1, &["attach", "term"]);
     assert!(error.contains("start it first"), "{error}");
     let error = node.fails(1, &["attach", "--detach-keys", "ctrl-", "term"]);
@@ -126,22 +126,26 @@ fn a_terminal_is_let_go_and_taken_up_again() {
 }
 
 #[test]
-fn pipes_are_joined_to_what_runs_and_to_what_is_started() {
+fn attach_and_start_connect_stdio_pipes() {
     let node = Node::start().with_busybox();
     let echoes = "read x; echo got $x; echo no >&2; read y; echo and $y; exit 3";
     node.ok(&["run", "-di", "--name", "echoes", "busybox", "sh", "-c", echoes]);
-    for (run, verb) in [&["attach", "echoes"][..], &["start", "-ai", "echoes"]].into_iter().enumerate() {
+    for (run, command_args) in [&["attach", "echoes"][..], &["start", "-ai", "echoes"]].into_iter().enumerate() {
         std::thread::scope(|scope| {
-            let first = scope.spawn(|| fed(&node, verb, b"it\n"));
+            let first = scope.spawn(|| run_with_stdin(&node, command_args, b"it\n"));
             // EOF from a client does not close the stdin of a container that was started detached.
             node.wait_for("the container has read its input", || {
                 node.ok(&["logs", "echoes"]).matches("got it").count() == run + 1
             });
-            assert_eq!(fed(&node, &["attach", "echoes"], b"more\n").stdout, b"and more\n", "{verb:?}");
+            assert_eq!(
+                run_with_stdin(&node, &["attach", "echoes"], b"more\n").stdout,
+                b"and more\n",
+                "{command_args:?}"
+            );
             let output = first.join().unwrap();
-            assert_eq!(String::from_utf8_lossy(&output.stdout), "got it\nand more\n", "{verb:?}");
-            assert_eq!(String::from_utf8_lossy(&output.stderr), "no\n", "{verb:?}");
-            assert_eq!(output.status.code(), Some(3), "{verb:?}");
+            assert_eq!(String::from_utf8_lossy(&output.stdout), "got it\nand more\n", "{command_args:?}");
+            assert_eq!(String::from_utf8_lossy(&output.stderr), "no\n", "{command_args:?}");
+            assert_eq!(output.status.code(), Some(3), "{command_args:?}");
         });
     }
     let both = ["busybox", "sh", "-c", "echo out; echo err >&2"];
@@ -153,7 +157,7 @@ fn pipes_are_joined_to_what_runs_and_to_what_is_started() {
 }
 
 #[test]
-fn a_slow_reader_loses_nothing() {
+fn slow_reader_loses_no_output() {
     let node = Node::start().with_busybox();
     let mut child =
         node.orca_command(&["run", "--rm", "busybox", "seq", "1", "1500000"]).stdout(Stdio::piped()).spawn().unwrap();
@@ -165,7 +169,7 @@ fn a_slow_reader_loses_nothing() {
 }
 
 #[test]
-fn an_init_hands_signals_on_and_takes_leave_of_orphans() {
+fn init_forwards_signals_and_reaps_orphans() {
     let node = Node::start().with_busybox();
     node.ok(&["run", "-d", "--init", "--name", "with", "busybox", "sh", "-c", "(sleep 0.01 &); sleep 1000"]);
     assert_eq!(node.ok(&["exec", "with", "cat", "/proc/1/comm"]), "docker-init\n");
@@ -179,7 +183,7 @@ fn an_init_hands_signals_on_and_takes_leave_of_orphans() {
 }
 
 #[test]
-fn signals_are_passed_on_unless_they_are_not_to_be() {
+fn run_proxies_signals_to_container() {
     let node = Node::start().with_busybox();
     let traps = "trap 'exit 11' USR1 ALRM; echo ready; while :; do sleep 0.05 & wait $!; done";
     let (user, alarm) = (rustix::process::Signal::USR1, rustix::process::Signal::ALARM);
@@ -197,18 +201,18 @@ fn signals_are_passed_on_unless_they_are_not_to_be() {
     child.stdout.as_mut().unwrap().read_exact(&mut [0; 6]).unwrap();
     let pid = rustix::process::Pid::from_child(&child);
     node.wait_for("the client detaches", || {
-        let ended = child.try_wait().unwrap();
-        if ended.is_none() {
+        let exit_status = child.try_wait().unwrap();
+        if exit_status.is_none() {
             rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
         }
-        ended.is_some()
+        exit_status.is_some()
     });
     assert_eq!(child.wait().unwrap().code(), Some(1));
     assert_eq!(node.ok(&["ps", "--format", "{{.Names}}"]), "deaf\n", "the container keeps running");
 }
 
 #[test]
-fn ids_are_written_and_what_is_to_go_goes() {
+fn cidfile_auto_remove_and_container_prune() {
     let mut node = Node::start().with_busybox();
     let file = node.files().join("id");
     let path = file.to_str().unwrap();
@@ -238,7 +242,7 @@ fn ids_are_written_and_what_is_to_go_goes() {
 }
 
 #[test]
-fn limits_are_changed_as_it_runs_and_stay_so() {
+fn update_changes_limits_live_and_persists_them() {
     let mut node = Node::start().with_busybox();
     node.ok(&["run", "-d", "--name", "limited", "-m", "64m", "busybox", "sleep", "1000"]);
     let limit = |node: &Node| node.ok(&["stats", "--no-stream", "--format", "json", "limited"]);
@@ -277,7 +281,7 @@ fn limits_are_changed_as_it_runs_and_stay_so() {
 }
 
 #[test]
-fn the_last_words_of_an_exec_wait_for_who_reads_late() {
+fn final_exec_output_reaches_late_reader() {
     let node = Node::start().with_busybox();
     node.ok(&["run", "-d", "--name", "box", "--network", "none", "busybox", "sleep", "1000"]);
     let script = "dd if=/dev/zero bs=64k & sleep 2; kill -9 $!; wait; echo the end >&2";
@@ -285,23 +289,23 @@ fn the_last_words_of_an_exec_wait_for_who_reads_late() {
     let exec = exec.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     // Stall like a pager, for longer than the shim waits for the output of leftover processes.
     std::thread::sleep(Duration::from_secs(14));
-    let said = String::from_utf8(exec.wait_with_output().unwrap().stderr).unwrap();
-    assert!(said.ends_with("the end\n"), "{said}");
+    let stderr = String::from_utf8(exec.wait_with_output().unwrap().stderr).unwrap();
+    assert!(stderr.ends_with("the end\n"), "{stderr}");
 }
 
 #[test]
-fn a_local_exec_reads_from_its_client_and_loses_nothing() {
+fn local_exec_uses_direct_pipes_without_data_loss() {
     let node = Node::start().with_busybox();
     node.ok(&["run", "-d", "--name", "box", "--network", "none", "busybox", "sleep", "1000"]);
     let script = "readlink /proc/self/fd/0 >&2; cat; sleep 1000 & exit 3";
     let mut exec = node.orca_command(&["exec", "-i", "box", "sh", "-c", script]);
     let mut exec = exec.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let pipe = BufReader::new(exec.stderr.as_mut().unwrap()).lines().next().unwrap().unwrap();
-    let is_it = |fd: &str| {
+    let is_exec_pipe = |fd: &str| {
         std::fs::read_link(format!("/proc/{}/fd/{fd}", exec.id())).is_ok_and(|to| to.to_str() == Some(&pipe))
     };
-    assert!((3..256).any(|fd| is_it(&fd.to_string())), "the client holds the other end of {pipe}");
-    assert!(!is_it("0"), "the pipe is not the client's stdin");
+    assert!((3..256).any(|fd| is_exec_pipe(&fd.to_string())), "the client holds the other end of {pipe}");
+    assert!(!is_exec_pipe("0"), "the pipe is not the client's stdin");
     let sent: Vec<u8> = (0..5_000_000u32).flat_map(u32::to_be_bytes).collect();
     let (mut stdin, bytes) = (exec.stdin.take().unwrap(), sent.clone());
     std::thread::spawn(move || stdin.write_all(&bytes));
@@ -311,22 +315,23 @@ fn a_local_exec_reads_from_its_client_and_loses_nothing() {
 }
 
 #[test]
-fn pipes_that_do_not_block_lose_nothing() {
+fn nonblocking_stdio_pipes_lose_no_data() {
     let node = Node::start().with_busybox();
     node.ok(&["run", "-d", "--name", "box", "busybox", "sleep", "600"]);
     let script = "echo ready; cat; head -c 4000000 /dev/zero";
-    for verb in [&["exec", "-i", "box"][..], &["run", "-i", "--rm", "busybox"]] {
-        let ((input, mut feed), (shown, output)) = (std::io::pipe().unwrap(), std::io::pipe().unwrap());
+    for command_args in [&["exec", "-i", "box"][..], &["run", "-i", "--rm", "busybox"]] {
+        let ((input, mut feed), (output_reader, output)) = (std::io::pipe().unwrap(), std::io::pipe().unwrap());
         rustix::io::ioctl_fionbio(&input, true).and(rustix::io::ioctl_fionbio(&output, true)).unwrap();
-        let mut child = node.orca_command(verb).args(["sh", "-c", script]).stdin(input).stdout(output).spawn().unwrap();
-        let (mut shown, mut text) = (BufReader::new(shown), String::new());
+        let mut child =
+            node.orca_command(command_args).args(["sh", "-c", script]).stdin(input).stdout(output).spawn().unwrap();
+        let (mut output_reader, mut text) = (BufReader::new(output_reader), String::new());
         // After the first line the client has hit an empty stdin, and it will soon hit a full stdout.
-        shown.read_line(&mut text).unwrap();
+        output_reader.read_line(&mut text).unwrap();
         feed.write_all(b"late\n").unwrap();
         drop(feed);
         std::thread::sleep(Duration::from_millis(500));
-        shown.read_to_string(&mut text).unwrap();
-        assert!(child.wait().unwrap().success() && text.starts_with("ready\nlate\n"), "{verb:?}");
-        assert_eq!(text.len(), 4_000_011, "{verb:?}");
+        output_reader.read_to_string(&mut text).unwrap();
+        assert!(child.wait().unwrap().success() && text.starts_with("ready\nlate\n"), "{command_args:?}");
+        assert_eq!(text.len(), 4_000_011, "{command_args:?}");
     }
 }

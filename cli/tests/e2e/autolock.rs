@@ -4,7 +4,7 @@ use crate::cluster::{node_ls, start, with_busybox};
 use crate::hosts::Cluster;
 
 /// Returns the line of a host's Raft key file that says whether the key is wrapped.
-fn kind(cluster: &Cluster, number: usize) -> String {
+fn raft_key_kind(cluster: &Cluster, number: usize) -> String {
     let text = std::fs::read_to_string(cluster.host(number).data_dir().join("raft/key")).unwrap();
     text.lines().nth(1).unwrap().to_owned()
 }
@@ -15,22 +15,27 @@ fn unlock(cluster: &Cluster, number: usize, key: &str) -> String {
 }
 
 #[test]
-fn a_locked_manager_waits_for_its_key_while_containers_go_on() {
+fn locked_manager_needs_key_while_containers_keep_running() {
     let mut cluster = start(3);
     with_busybox(&cluster);
     let first = cluster.host(1);
-    let said = first.ok(&["swarm", "init", "--autolock", "--advertise-addr", "10.77.0.1"]);
+    let init_output = first.ok(&["swarm", "init", "--autolock", "--advertise-addr", "10.77.0.1"]);
     let key = first.ok(&["swarm", "unlock-key", "-q"]);
-    assert!(key.starts_with("ORCAKEY-1-") && said.contains(key.trim()), "{said}");
+    assert!(key.starts_with("ORCAKEY-1-") && init_output.contains(key.trim()), "{init_output}");
     let token = first.ok(&["swarm", "join-token", "-q", "manager"]);
     for number in [2, 3] {
         cluster.host(number).ok(&["swarm", "join", "--token", token.trim(), "10.77.0.1"]);
     }
     // Every manager's Raft key is wrapped, and the unlock key is not stored on any disk.
-    cluster.wait_for("all Raft keys are wrapped", || (1..=3).all(|number| kind(&cluster, number) == "kind wrapped"));
+    cluster.wait_for("all Raft keys are wrapped", || {
+        (1..=3).all(|number| raft_key_kind(&cluster, number) == "kind wrapped")
+    });
     // The manager's node key is wrapped too. Its agent uses a separate key with the worker role.
-    let own = |cluster: &Cluster, number: usize| cluster.host(number).data_dir().join("swarm/key.pem").exists();
-    cluster.wait_for("no manager key is on disk in plain text", || (1..=3).all(|number| !own(&cluster, number)));
+    let has_plain_node_key =
+        |cluster: &Cluster, number: usize| cluster.host(number).data_dir().join("swarm/key.pem").exists();
+    cluster.wait_for("no manager key is on disk in plain text", || {
+        (1..=3).all(|number| !has_plain_node_key(&cluster, number))
+    });
     let digits = key.trim().trim_start_matches("ORCAKEY-1-").to_owned();
     for number in 1..=3 {
         let data = cluster.host(number).data_dir();
@@ -47,10 +52,10 @@ fn a_locked_manager_waits_for_its_key_while_containers_go_on() {
     // The manager reports that it is locked, and its containers are unaffected.
     assert!(first.ok(&["info"]).contains(" Swarm: locked\n  Unlock With: orca swarm unlock\n"));
     let locked = "Swarm is encrypted and needs to be unlocked before it can be used";
-    for words in
+    for args in
         [&["node", "ls"][..], &["swarm", "join-token", "worker"], &["swarm", "unlock-key"], &["stack", "ps", "x"]]
     {
-        assert!(first.fails(words).contains(locked), "{words:?}");
+        assert!(first.fails(args).contains(locked), "{args:?}");
     }
     assert!(first.fails(&["swarm", "init", "--force-new-cluster"]).contains(locked));
     assert_eq!(first.ok(&["inspect", "-f", "{{.State.Pid}}", id.trim()]), pid);
@@ -63,10 +68,10 @@ fn a_locked_manager_waits_for_its_key_while_containers_go_on() {
     assert!(unlock(&cluster, 1, &format!("ORCAKEY-1-{}", "1".repeat(50))).contains("invalid key"));
     assert!(first.ok(&["info"]).contains(" Swarm: locked"));
     assert_eq!(unlock(&cluster, 1, &key), "");
-    let names = |cluster: &Cluster| {
+    let all_ready = |cluster: &Cluster| {
         node_ls(cluster.host(1)).len() == 3 && node_ls(cluster.host(1)).iter().all(|line| line.contains(" Ready "))
     };
-    cluster.wait_for("all nodes are ready", || names(&cluster));
+    cluster.wait_for("all nodes are ready", || all_ready(&cluster));
     assert_eq!(cluster.host(1).ok(&["inspect", "-f", "{{.State.Pid}}", id.trim()]), pid);
     // After a rotation, only the new key is valid.
     let wrapped = |cluster: &Cluster| std::fs::read(cluster.host(1).data_dir().join("raft/key")).unwrap();
@@ -79,14 +84,14 @@ fn a_locked_manager_waits_for_its_key_while_containers_go_on() {
     cluster.start_daemon(1);
     assert!(unlock(&cluster, 1, &key).contains("invalid key"));
     assert_eq!(unlock(&cluster, 1, &next), "");
-    cluster.wait_for("all nodes are ready", || names(&cluster));
+    cluster.wait_for("all nodes are ready", || all_ready(&cluster));
     // No key is needed once autolock is disabled.
     cluster.host(1).ok(&["swarm", "update", "--autolock=false"]);
     assert!(cluster.host(1).fails(&["swarm", "unlock-key"]).contains("no unlock key is set"));
     cluster.wait_for("all keys are unwrapped", || {
-        (1..=3).all(|number| kind(&cluster, number) == "kind plain" && own(&cluster, number))
+        (1..=3).all(|number| raft_key_kind(&cluster, number) == "kind plain" && has_plain_node_key(&cluster, number))
     });
     cluster.kill_daemon(1);
     cluster.start_daemon(1);
-    cluster.wait_for("all nodes are ready", || names(&cluster));
+    cluster.wait_for("all nodes are ready", || all_ready(&cluster));
 }

@@ -3,7 +3,7 @@
 use crate::support::Node;
 
 #[test]
-fn compose_files_that_cannot_be() {
+fn invalid_compose_files_are_rejected() {
     let node = Node::start().with_busybox();
     let table = [
         ("unknown key", "services: { a: { image: busybox, comand: [x] } }", "comand"),
@@ -28,27 +28,27 @@ fn compose_files_that_cannot_be() {
         ("no yaml", "services: [", "compose.yml"),
         ("empty", "", "empty"),
     ];
-    for (what, text, expected) in table {
+    for (case, text, expected) in table {
         let file = node.file("compose.yml", text);
         let error = node.fails(1, &["up", "-d", "-f", file.to_str().unwrap()]);
-        assert!(error.contains(expected), "{what}: {error}");
-        assert!(!error.contains("panicked"), "{what}: {error}");
-        assert_eq!(node.ok(&["ps", "-aq"]), "", "{what}: no container is left behind");
+        assert!(error.contains(expected), "{case}: {error}");
+        assert!(!error.contains("panicked"), "{case}: {error}");
+        assert_eq!(node.ok(&["ps", "-aq"]), "", "{case}: no container is left behind");
     }
     node.fails(1, &["up", "-d", "-f", "no-such-file.yml"]);
 }
 
 #[test]
-fn words_that_the_kernel_or_docker_would_refuse() {
+fn invalid_workdir_hostname_and_domainname_are_rejected() {
     let node = Node::start().with_busybox();
     let long = "x".repeat(65);
-    for (args, words) in [
+    for (args, expected) in [
         (&["-w", "relative"][..], "it needs to be an absolute path"),
         (&["-h", &long], "it has 65 bytes, but Linux allows at most 64"),
         (&["--domainname", &long], "it has 65 bytes, but Linux allows at most 64"),
     ] {
         let error = node.fails(125, &[&["run", "--rm"], args, &["busybox", "true"]].concat());
-        assert!(error.contains(words), "{args:?}: {error}");
+        assert!(error.contains(expected), "{args:?}: {error}");
     }
     node.ok(&["run", "--rm", "-h", &long[..64], "busybox", "true"]);
     node.ok(&["network", "create", "n"]);
@@ -60,7 +60,7 @@ fn words_that_the_kernel_or_docker_would_refuse() {
 }
 
 #[test]
-fn what_is_no_name_of_an_image_is_not_looked_for() {
+fn invalid_image_reference_is_rejected() {
     let node = Node::start();
     for name in ["", "UPPER", "a//b", "a:b:c", "-x y"] {
         let error = node.fails(125, &["run", "--", name, "true"]);
@@ -71,7 +71,7 @@ fn what_is_no_name_of_an_image_is_not_looked_for() {
 }
 
 #[test]
-fn more_ports_than_can_be_published() {
+fn too_many_published_ports_are_rejected() {
     let node = Node::start().with_busybox();
     let run = |args: &[&str]| node.fails(125, &[&["run", "--rm"], args, &["busybox", "true"]].concat());
     for args in [
@@ -90,7 +90,7 @@ fn more_ports_than_can_be_published() {
 }
 
 #[test]
-fn a_port_in_use_is_named_and_others_go_on() {
+fn port_conflict_is_reported_without_affecting_holder() {
     let node = Node::start().with_busybox();
     node.ok(&["run", "-d", "--name", "holder", "-p", "8085:80", "busybox", "sleep", "1000"]);
     let file = node.file(
@@ -104,7 +104,7 @@ fn a_port_in_use_is_named_and_others_go_on() {
 }
 
 #[test]
-fn files_that_cannot_be_read_are_named() {
+fn errors_name_unreadable_files() {
     let node = Node::start().with_busybox();
     let service = |rest: &str| format!("services: {{ a: {{ image: busybox, {rest} }} }}");
     let table = [
@@ -115,10 +115,10 @@ fn files_that_cannot_be_read_are_named() {
         ("config", format!("{}\nconfigs: {{ c: {{ file: ./gone }} }}", service("configs: [c]")), "gone"),
     ];
     std::fs::create_dir(node.files().join("dir")).unwrap();
-    for (what, text, expected) in table {
+    for (case, text, expected) in table {
         let file = node.file("compose.yml", &text);
         let error = node.fails(1, &["up", "-d", "-f", file.to_str().unwrap()]);
-        assert!(error.contains(expected) && !error.contains("panicked"), "{what}: {error}");
+        assert!(error.contains(expected) && !error.contains("panicked"), "{case}: {error}");
     }
     std::fs::write(node.files().join("bytes.yml"), b"services:\n  a: \xff\xfe").unwrap();
     let error = node.fails(1, &["up", "-d", "-f", "bytes.yml"]);
@@ -129,7 +129,7 @@ fn files_that_cannot_be_read_are_named() {
 }
 
 /// Script that builds a root file system whose symlinks point to a host directory (`$1`) and archives it as `$2`.
-const TRAPS: &str = r#"
+const SYMLINK_ROOTFS_SCRIPT: &str = r#"
     set -e; root=$(mktemp -d); mkdir -p $root/bin $root/etc $root/tmp; up=../../../../../../../../../../..
     cp "$(command -v busybox)" $root/bin/busybox
     for applet in sh cat ls touch true pwd; do ln -s /bin/busybox $root/bin/$applet; done
@@ -138,24 +138,29 @@ const TRAPS: &str = r#"
     tar --numeric-owner -C $root -cf "$2" .; rm -rf $root"#;
 
 #[test]
-fn links_in_an_image_do_not_lead_out_of_the_root() {
+fn image_symlinks_cannot_escape_rootfs() {
     let node = Node::start();
     let host = node.files().join("host");
     std::fs::create_dir(&host).unwrap();
     let secret = "root:x:0:0:of the host:/:/bin/sh\nmallory:x:777:777::/:/bin/sh\n";
     std::fs::write(host.join("victim"), secret).unwrap();
     let tar = node.files().join("traps.tar");
-    let status = std::process::Command::new("sh").args(["-c", TRAPS, "sh"]).arg(&host).arg(&tar).status().unwrap();
+    let status = std::process::Command::new("sh")
+        .args(["-c", SYMLINK_ROOTFS_SCRIPT, "sh"])
+        .arg(&host)
+        .arg(&tar)
+        .status()
+        .unwrap();
     assert!(status.success());
     node.ok(&["import", tar.to_str().unwrap(), "traps"]);
 
-    let seen = node.orca(&["run", "--rm", "traps", "sh", "-c", "cat /etc/passwd /out/victim /straight/victim; true"]);
-    assert!(!String::from_utf8_lossy(&seen.stdout).contains("of the host"), "{seen:?}");
+    let output = node.orca(&["run", "--rm", "traps", "sh", "-c", "cat /etc/passwd /out/victim /straight/victim; true"]);
+    assert!(!String::from_utf8_lossy(&output.stdout).contains("of the host"), "{output:?}");
     let error = node.fails(125, &["run", "--rm", "-u", "mallory", "traps", "true"]);
     assert!(error.contains("mallory"), "{error}");
-    for place in ["/out", "/straight"] {
-        let inside = format!("v:{place}/made");
-        node.orca(&["run", "--rm", "-v", &inside, "-w", &format!("{place}/cwd"), "traps", "touch", "here"]);
+    for link_path in ["/out", "/straight"] {
+        let inside = format!("v:{link_path}/made");
+        node.orca(&["run", "--rm", "-v", &inside, "-w", &format!("{link_path}/cwd"), "traps", "touch", "here"]);
     }
     let left: Vec<_> = std::fs::read_dir(&host).unwrap().map(|entry| entry.unwrap().file_name()).collect();
     assert_eq!(left, ["victim"], "nothing was created on the host");
@@ -163,7 +168,7 @@ fn links_in_an_image_do_not_lead_out_of_the_root() {
 }
 
 #[test]
-fn an_archive_that_leads_out_of_the_root_is_refused() {
+fn archive_entries_cannot_escape_rootfs() {
     let node = Node::start().with_busybox();
     let evil = node.files().join("evil");
     let outside = node.files().join("outside");

@@ -5,11 +5,11 @@ use std::process::Stdio;
 
 use serde_json::Value;
 
-use crate::attach::Session;
+use crate::attach::PtySession;
 use crate::support::Node;
 
 /// Starts a node with busybox and writes `files` to the build context `ctx`.
-fn context(files: &[(&str, &str)]) -> Node {
+fn node_with_context(files: &[(&str, &str)]) -> Node {
     let node = Node::start().with_busybox();
     for (name, text) in files {
         node.file(&format!("ctx/{name}"), text);
@@ -24,23 +24,30 @@ fn inspect(node: &Node, image: &str) -> Value {
 /// Runs a build, asserts that it succeeds, and returns its progress output.
 fn build(node: &Node, args: &[&str]) -> String {
     let output = node.orca(&[&["build", "--progress", "plain"], args].concat());
-    let told = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(output.status.success(), "{told}\n--- daemon\n{}", node.daemon_log());
-    told
+    let progress = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(output.status.success(), "{progress}\n--- daemon\n{}", node.daemon_log());
+    progress
 }
 
-const STAGES: &str = "ARG V=1\nFROM busybox AS builder\nARG V\nWORKDIR /work\nCOPY src/ .\n\
+const MULTI_STAGE_DOCKERFILE: &str = "ARG V=1\nFROM busybox AS builder\nARG V\nWORKDIR /work\nCOPY src/ .\n\
     RUN echo \"building $V as $(id -u) in $(pwd)\"; cat a.txt > out; rm a.txt\nFROM busybox AS unused\nRUN false\n\
     FROM busybox\nENV A=b PATH=/bin:$PATH\nLABEL x=y\nVOLUME /data/v\nEXPOSE 80\nCOPY --from=builder --chown=user --chmod=600 /work/out /data/\n\
     COPY <<EOT /etc/conf\nvalue $A\nEOT\nRUN <<EOT\nset -e\ncat /etc/conf\nEOT\nUSER user\nENTRYPOINT [\"cat\"]\nCMD [\"/data/out\", \"/etc/conf\"]\n";
 
 #[test]
-fn stages_are_built_cached_and_run() {
-    let node =
-        context(&[("Dockerfile", STAGES), ("src/a.txt", "hello\n"), ("b.md", "no"), (".dockerignore", "*.md\n")]);
-    let told = build(&node, &["-t", "app:1", "-t", "app:2", "--build-arg", "V=2", "--label", "l=m", "ctx"]);
-    assert!(told.contains("building 2 as 0 in /work") && told.contains("[builder 3/4] COPY src/ ."), "{told}");
-    assert!(!told.contains("unused"), "{told}");
+fn multi_stage_build_is_cached_and_runs() {
+    let node = node_with_context(&[
+        ("Dockerfile", MULTI_STAGE_DOCKERFILE),
+        ("src/a.txt", "hello\n"),
+        ("b.md", "no"),
+        (".dockerignore", "*.md\n"),
+    ]);
+    let progress = build(&node, &["-t", "app:1", "-t", "app:2", "--build-arg", "V=2", "--label", "l=m", "ctx"]);
+    assert!(
+        progress.contains("building 2 as 0 in /work") && progress.contains("[builder 3/4] COPY src/ ."),
+        "{progress}"
+    );
+    assert!(!progress.contains("unused"), "{progress}");
     assert_eq!(node.ok(&["run", "--rm", "app:1"]), "hello\nvalue b\n");
     let image = inspect(&node, "app:2");
     let config = &image["Config"];
@@ -54,21 +61,21 @@ fn stages_are_built_cached_and_run() {
     assert_eq!(image["RootFS"]["Layers"].as_array().unwrap().len(), 4, "{image}");
     assert_eq!(node.ok(&["run", "--rm", "--entrypoint", "stat", "app:1", "-c", "%a %U", "/data/out"]), "600 user\n");
 
-    let told = build(&node, &["-t", "app:3", "--build-arg", "V=2", "--label", "l=m", "ctx"]);
-    assert!(!told.contains("building 2") && told.matches("CACHED").count() >= 6, "{told}");
+    let progress = build(&node, &["-t", "app:3", "--build-arg", "V=2", "--label", "l=m", "ctx"]);
+    assert!(!progress.contains("building 2") && progress.matches("CACHED").count() >= 6, "{progress}");
     assert_eq!(inspect(&node, "app:3")["Id"], image["Id"]);
     // When a file changes, only the steps that depend on it are rebuilt.
     node.file("ctx/src/a.txt", "other\n");
-    let told = build(&node, &["-t", "app:4", "--build-arg", "V=2", "ctx"]);
-    assert!(told.contains("building 2"), "{told}");
+    let progress = build(&node, &["-t", "app:4", "--build-arg", "V=2", "ctx"]);
+    assert!(progress.contains("building 2"), "{progress}");
     assert_eq!(node.ok(&["run", "--rm", "app:4"]), "other\nvalue b\n");
     // A build leaves no containers and no dangling images.
     assert_eq!(node.ok(&["ps", "-aq"]), "");
     assert!(!node.ok(&["images"]).contains("<none>"));
     assert!(node.ok(&["buildx", "du"]).contains("Reclaimable"));
     assert!(node.ok(&["builder", "prune", "-af"]).contains("Total:"));
-    let told = build(&node, &["-q", "--target", "builder", "ctx"]);
-    assert_eq!(told, "");
+    let progress = build(&node, &["-q", "--target", "builder", "ctx"]);
+    assert_eq!(progress, "");
     // If a stage produces identical output, the steps that consume it stay cached and the image ID does not change.
     let file = "FROM busybox AS b\nCOPY src /src\nRUN grep -v ^# /src/code > /program\nFROM busybox\nCOPY --from=b /program /\n\
         RUN --mount=type=bind,from=b,source=/program,target=/p cat /p; echo la''ter\n";
@@ -77,15 +84,15 @@ fn stages_are_built_cached_and_run() {
     assert!(build(&node, &["-t", "same", "ctx"]).contains(" later"));
     let first = inspect(&node, "same")["Id"].clone();
     node.file("ctx/src/code", "# two\nsame\n");
-    let told = build(&node, &["-t", "same", "ctx"]);
-    assert!(!told.contains(" later") && inspect(&node, "same")["Id"] == first, "{told}");
+    let progress = build(&node, &["-t", "same", "ctx"]);
+    assert!(!progress.contains(" later") && inspect(&node, "same")["Id"] == first, "{progress}");
     node.file("ctx/src/code", "# two\nother\n");
     let output = node.orca(&["build", "--progress", "rawjson", "ctx"]);
-    let told = String::from_utf8_lossy(&output.stderr).into_owned();
-    let told: Vec<Value> = told.lines().map(|line| serde_json::from_str(line).expect(line)).collect();
-    let has = |field: &str, value: Value| told.iter().any(|line| line["vertexes"][0][field] == value);
-    assert!(has("name", "[b 2/3] COPY src /src".into()) && has("cached", true.into()), "{told:?}");
-    assert!(told.iter().any(|line| line["logs"][0]["data"].is_string()), "{told:?}");
+    let progress = String::from_utf8_lossy(&output.stderr).into_owned();
+    let progress: Vec<Value> = progress.lines().map(|line| serde_json::from_str(line).expect(line)).collect();
+    let has = |field: &str, value: Value| progress.iter().any(|line| line["vertexes"][0][field] == value);
+    assert!(has("name", "[b 2/3] COPY src /src".into()) && has("cached", true.into()), "{progress:?}");
+    assert!(progress.iter().any(|line| line["logs"][0]["data"].is_string()), "{progress:?}");
     // An `ONBUILD` trigger can copy from a stage of the current Dockerfile, even if nothing else uses that stage.
     node.file("ctx/Dockerfile", "FROM busybox\nONBUILD COPY --from=build /made /taken\n");
     build(&node, &["-t", "base", "ctx"]);
@@ -93,12 +100,15 @@ fn stages_are_built_cached_and_run() {
     build(&node, &["-t", "triggered", "ctx"]);
     assert_eq!(node.ok(&["run", "--rm", "triggered", "cat", "/taken"]), "made\n");
     node.file("ctx/Dockerfile", "FROM base AS build\n");
-    let told = node.fails(1, &["build", "ctx"]);
-    assert!(told.contains("Dockerfile:1") && told.contains("circular dependency detected on stage: build"), "{told}");
+    let progress = node.fails(1, &["build", "ctx"]);
+    assert!(
+        progress.contains("Dockerfile:1") && progress.contains("circular dependency detected on stage: build"),
+        "{progress}"
+    );
 }
 
 #[test]
-fn mounts_secrets_networks_and_ignored_files() {
+fn run_supports_mounts_secrets_networks_and_dockerignore() {
     let file = "FROM busybox\nRUN --mount=type=secret,id=s --mount=type=secret,id=e,env=E cat /run/secrets/s; echo \"env $E\"\n\
         RUN --mount=type=cache,target=/cache,sharing=locked echo x >> /cache/n; echo lines $(wc -l < /cache/n)\n\
         RUN --mount=type=bind,target=/src,rw --mount=type=tmpfs,target=/t cp /src/a.txt /copied && echo w > /src/w && touch /t/x; ls /src\n\
@@ -107,38 +117,47 @@ fn mounts_secrets_networks_and_ignored_files() {
         RUN --network=none test $(ip -o link | wc -l) = 1\nRUN --network=host ip link show of-the-host\n\
         RUN --mount=type=cache,id=two,target=/x,sharing=locked --mount=type=cache,id=two,target=/y,sharing=locked touch /x/f && test -e /y/f\n\
         RUN test ! -e /cache/n && test ! -e /run/secrets && test ! -e /src\n";
-    let node =
-        context(&[("Dockerfile", file), ("a.txt", "a"), ("one/file", ""), ("no.md", ""), (".dockerignore", "*.md")]);
+    let node = node_with_context(&[
+        ("Dockerfile", file),
+        ("a.txt", "a"),
+        ("one/file", ""),
+        ("no.md", ""),
+        (".dockerignore", "*.md"),
+    ]);
     node.in_host(&["ip", "link", "add", "of-the-host", "type", "bridge"]);
     node.in_host(&["ip", "address", "add", "192.0.2.1/24", "dev", "of-the-host"]);
     let secret = node.file("secret.txt", "a-word-that-is-nowhere-else\n");
     let secret = format!("id=s,src={}", secret.display());
     let args = ["-t", "m", "--secret", &secret, "--secret", "id=e,env=NO_COLOR", "--no-cache", "ctx"];
-    let told = build(&node, &[&args[..], &["--allow", "network.host"]].concat());
+    let progress = build(&node, &[&args[..], &["--allow", "network.host"]].concat());
     assert!(
-        told.contains("a-word-that-is-nowhere-else") && told.contains("env 1") && told.contains("lines 1"),
-        "{told}"
+        progress.contains("a-word-that-is-nowhere-else") && progress.contains("env 1") && progress.contains("lines 1"),
+        "{progress}"
     );
-    assert!(told.contains("a.txt") && !told.contains("no.md"), "{told}");
+    assert!(progress.contains("a.txt") && !progress.contains("no.md"), "{progress}");
     assert!(build(&node, &[&args[..], &["--network", "host"]].concat()).contains("lines 2"));
     let file = "FROM busybox\nENV V=env\nARG V=arg\n\
         RUN --mount=type=cache,target=/cache echo x >> /cache/n; echo \"$(hostname) has $(wc -l < /cache/n) $V\"\n\
         ENV V=late\nRUN echo \"then $V\"\n";
     node.file("ctx/Dockerfile", file);
-    let own = ["--build-arg", "BUILDKIT_CACHE_MOUNT_NS=own", "--build-arg", "BUILDKIT_SANDBOX_HOSTNAME=forge", "ctx"];
-    let told = build(&node, &own);
-    assert!(told.contains("forge has 1 arg") && told.contains("then late"), "{told}");
+    let custom =
+        ["--build-arg", "BUILDKIT_CACHE_MOUNT_NS=own", "--build-arg", "BUILDKIT_SANDBOX_HOSTNAME=forge", "ctx"];
+    let progress = build(&node, &custom);
+    assert!(progress.contains("forge has 1 arg") && progress.contains("then late"), "{progress}");
     // By default a build step has a separate network, from which only the node's published ports are reachable.
     node.ok(&["run", "-d", "-p", "8080:80", "busybox", "httpd", "-f", "-h", "/etc"]);
     node.ok(&["run", "-d", "--network", "host", "busybox", "httpd", "-f", "-p", "8081", "-h", "/etc"]);
     node.wait_for("both servers respond", || {
         [8080, 8081].iter().all(|port| node.get(&format!("http://192.0.2.1:{port}/passwd")).is_some())
     });
-    let own = "FROM busybox\nRUN ! ip link show of-the-host && wget -O - 192.0.2.1:8080/passwd && ! wget -O - 192.0.2.1:8081/passwd\n";
-    node.file("ctx/Dockerfile", own);
+    let custom = "FROM busybox\nRUN ! ip link show of-the-host && wget -O - 192.0.2.1:8080/passwd && ! wget -O - 192.0.2.1:8081/passwd\n";
+    node.file("ctx/Dockerfile", custom);
     build(&node, &["ctx"]);
-    let kept = node.ok(&["buildx", "du", "--verbose"]);
-    assert!(kept.contains("\tRUN --mount=type=cache,id=two\n") && kept.contains("\texec.cachemount\n"), "{kept}");
+    let disk_usage = node.ok(&["buildx", "du", "--verbose"]);
+    assert!(
+        disk_usage.contains("\tRUN --mount=type=cache,id=two\n") && disk_usage.contains("\texec.cachemount\n"),
+        "{disk_usage}"
+    );
     assert_eq!(
         node.ok(&["run", "--rm", "m", "sh", "-c", "cat /copied; ls / | grep -e cache -e src -e '^t$' | wc -l"]),
         "a0\n"
@@ -153,34 +172,34 @@ fn mounts_secrets_networks_and_ignored_files() {
 
 /// Dockerfile that covers a user with a different UID in each stage, a `RUN` heredoc with a shebang, a custom `SHELL`,
 /// and `--security=insecure`.
-const FORMS: &str = "FROM busybox AS other\nRUN echo app:x:7:7::/:/bin/sh >> /etc/passwd\nCOPY --link --chown=app a/b/in /owned\n\
+const RUN_AND_COPY_DOCKERFILE: &str = "FROM busybox AS other\nRUN echo app:x:7:7::/:/bin/sh >> /etc/passwd\nCOPY --link --chown=app a/b/in /owned\n\
     FROM busybox\nMAINTAINER Ann\nRUN echo app:x:8:8::/:/bin/sh >> /etc/passwd\nCOPY --link --chown=app a/b/in /owned\n\
     COPY --from=other /owned /first\nCOPY --parents --exclude=a/*.md a /kept/\nRUN <<EOT\n#!/bin/cat\nof a program\nEOT\n\
     RUN ! mount -t tmpfs own /tmp\nRUN --security=insecure mount -t tmpfs own /tmp\n\
     RUN [\"touch\", \"/two words\"]\nSHELL [\"/bin/touch\"]\nRUN /by-the-shell\n";
 
 #[test]
-fn forms_of_run_and_flags_of_copy() {
-    let node = context(&[("Dockerfile", FORMS), ("a/b/in", ""), ("a/no.md", "")]);
-    let told = build(&node, &["-t", "forms", "--allow", "security.insecure", "ctx"]);
-    assert!(told.contains(" of a program"), "{told}");
+fn run_forms_and_copy_flags_are_supported() {
+    let node = node_with_context(&[("Dockerfile", RUN_AND_COPY_DOCKERFILE), ("a/b/in", ""), ("a/no.md", "")]);
+    let progress = build(&node, &["-t", "forms", "--allow", "security.insecure", "ctx"]);
+    assert!(progress.contains(" of a program"), "{progress}");
     let script = "stat -c %u /owned /first; find /kept -type f; test -e '/two words' -a -e /by-the-shell && echo made";
     assert_eq!(node.ok(&["run", "--rm", "forms", "sh", "-c", script]), "8\n7\n/kept/a/b/in\nmade\n");
     assert_eq!(inspect(&node, "forms")["Author"], "Ann");
     // A step's mounts are part of its cache key.
-    let with = |name: &str| {
+    let build_with_env = |name: &str| {
         let file = format!("FROM busybox\nRUN --mount=type=secret,id=s,env={name} echo \"says $WORD\"\n");
         node.file("ctx/Dockerfile", &file);
         build(&node, &["--secret", "id=s,env=NO_COLOR", "ctx"])
     };
-    assert!(!with("OTHER").contains("says 1"));
-    assert!(with("WORD").contains("says 1"));
+    assert!(!build_with_env("OTHER").contains("says 1"));
+    assert!(build_with_env("WORD").contains("says 1"));
     // On a terminal, the progress display is redrawn in place.
     let tty = ["build", "--progress", "tty", "--secret", "id=s,env=NO_COLOR", "ctx"];
-    let session = Session::of(node.orca_command(&tty));
+    let session = PtySession::spawn(node.orca_command(&tty));
     session.wait_for("A\x1b[J[+] Building ");
     session.wait_for(" => [2/2] RUN --mount=type=secret,id=s,env=WORD");
-    assert_eq!(session.code(), Some(0));
+    assert_eq!(session.exit_code(), Some(0));
     assert!(String::from_utf8_lossy(&node.orca(&tty).stderr).contains("standard error is not a terminal"));
     // A secret passed as an environment variable is byte-exact, even in an image without `/bin/sh`.
     node.file("word", "two\n\n");
@@ -190,13 +209,13 @@ fn forms_of_run_and_flags_of_copy() {
 }
 
 #[test]
-fn what_is_wrong_is_told_with_its_line() {
-    let node = context(&[("ok", "")]);
+fn build_errors_report_dockerfile_line() {
+    let node = node_with_context(&[("ok", "")]);
     let fails = |file: &str, parts: &[&str]| {
         node.file("ctx/Dockerfile", file);
-        let told = node.fails(1, &["build", "--progress", "plain", "ctx"]);
+        let progress = node.fails(1, &["build", "--progress", "plain", "ctx"]);
         for part in parts {
-            assert!(told.contains(part), "the output for {file:?} lacks {part:?}:\n{told}");
+            assert!(progress.contains(part), "the output for {file:?} lacks {part:?}:\n{progress}");
         }
     };
     fails(
@@ -233,12 +252,15 @@ fn what_is_wrong_is_told_with_its_line() {
     assert_eq!(node.ok(&["build", "--check", "ctx"]), "Check complete, no warnings found.\n");
     node.file("ctx/Dockerfile", "FROM busybox as a\nCMD sleep 1\n");
     let checked = node.orca(&["build", "--check", "ctx"]);
-    let told = String::from_utf8_lossy(&checked.stdout);
+    let progress = String::from_utf8_lossy(&checked.stdout);
     assert!(
-        checked.status.code() == Some(1) && told.starts_with("Check complete, 2 warnings have been found!"),
-        "{told}"
+        checked.status.code() == Some(1) && progress.starts_with("Check complete, 2 warnings have been found!"),
+        "{progress}"
     );
-    assert!(told.contains("rule/from-as-casing/\n'as' and") && told.contains("   2 | >>> CMD sleep 1\n"), "{told}");
+    assert!(
+        progress.contains("rule/from-as-casing/\n'as' and") && progress.contains("   2 | >>> CMD sleep 1\n"),
+        "{progress}"
+    );
     assert!(node.fails(1, &["build", "-t", "BAD NAME", "ctx"]).contains("--tag"));
     assert_eq!(node.ok(&["ps", "-aq"]), "");
     // A user's container cannot pose as a build container, which is hidden from listings and removed at the next daemon
@@ -251,8 +273,8 @@ fn what_is_wrong_is_told_with_its_line() {
 }
 
 #[test]
-fn archives_texts_and_outputs() {
-    let node = context(&[
+fn build_supports_archive_and_stdin_contexts_and_outputs() {
+    let node = node_with_context(&[
         (
             "Dockerfile",
             "FROM busybox AS b\nRUN echo made > /made\nFROM scratch\nADD t.tar.gz /in/\nCOPY --from=b /made /\n",
@@ -308,8 +330,8 @@ fn archives_texts_and_outputs() {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     // Files from the archive are owned by root. Ignored files are omitted, but a hard link to an ignored file keeps its
     // content.
-    let seen = "test $(stat -c %u /plain)$(cat /all/link)$(ls /all | wc -l) = 0content2";
-    node.file("tar/Dockerfile", &format!("FROM busybox\nADD plain /\nCOPY . /all\nRUN {seen}\n"));
+    let check = "test $(stat -c %u /plain)$(cat /all/link)$(ls /all | wc -l) = 0content2";
+    node.file("tar/Dockerfile", &format!("FROM busybox\nADD plain /\nCOPY . /all\nRUN {check}\n"));
     node.file("tar/.dockerignore", "dir\nDockerfile\n.dockerignore\n");
     node.file("tar/plain", "");
     std::fs::hard_link(node.file("tar/dir/file", "content"), files.join("tar/link")).unwrap();
@@ -323,7 +345,7 @@ fn archives_texts_and_outputs() {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let output = piped(b"FROM busybox\nCOPY a /\n", &["-"]);
     assert!(String::from_utf8_lossy(&output.stderr).contains("no build context"));
-    let told = build(
+    let progress = build(
         &node,
         &[
             "--build-context",
@@ -337,7 +359,7 @@ fn archives_texts_and_outputs() {
             "ctx",
         ],
     );
-    assert_eq!(node.ok(&["run", "--rm", "named", "cat", "/inner"]), "inner", "{told}");
+    assert_eq!(node.ok(&["run", "--rm", "named", "cat", "/inner"]), "inner", "{progress}");
     // Use an image from an OCI layout after all its content was pruned from the node.
     node.file("L", "FROM scratch\nCOPY x/inner /only\n");
     node.ok(&["build", "-q", "-t", "laid:1", "-o", "type=oci,dest=l.tar", "-f", "L", "ctx"]);
@@ -345,20 +367,20 @@ fn archives_texts_and_outputs() {
     std::fs::create_dir(files.join("laid")).unwrap();
     tar(&["-C", "laid", "-xf", "l.tar"]);
     node.file("L", "FROM laid AS base\nFROM busybox\nCOPY --from=laid /only /first\nCOPY --from=base /only /second\n");
-    let laid = |place: &str| format!("laid=oci-layout://{place}");
-    build(&node, &["--build-context", &laid("laid:1"), "-f", "L", "-t", "laid", "ctx"]);
+    let layout_context = |reference: &str| format!("laid=oci-layout://{reference}");
+    build(&node, &["--build-context", &layout_context("laid:1"), "-f", "L", "-t", "laid", "ctx"]);
     assert_eq!(node.ok(&["run", "--rm", "laid", "cat", "/first", "/second"]), "innerinner");
-    assert!(node.fails(1, &["build", "--build-context", &laid("laid:2"), "ctx"]).contains("not one of them"));
+    assert!(node.fails(1, &["build", "--build-context", &layout_context("laid:2"), "ctx"]).contains("not one of them"));
     let service = "{context: ctx, dockerfile_inline: \"FROM busybox\\nCOPY --from=laid /only /\\n\", additional_contexts: \
-        {laid: 'oci-layout://laid:1'}}";
+        {layout_context: 'oci-layout://laid:1'}}";
     node.file("laid.yml", &format!("name: laid\nservices:\n  app:\n    build: {service}\n"));
     node.ok(&["compose", "-f", "laid.yml", "build", "-q"]);
     assert_eq!(node.ok(&["run", "--rm", "laid-app", "cat", "/only"]), "inner");
 }
 
 #[test]
-fn a_build_that_is_killed_leaves_nothing() {
-    let mut node = context(&[("Dockerfile", "FROM busybox\nRUN echo begun; sleep 1000\n")]);
+fn interrupted_build_leaves_nothing_behind() {
+    let mut node = node_with_context(&[("Dockerfile", "FROM busybox\nRUN echo begun; sleep 1000\n")]);
     let mut child = node.orca_command(&["build", "--progress", "plain", "ctx"]).stderr(Stdio::null()).spawn().unwrap();
     let mounted = |node: &Node| {
         let table = std::fs::read_to_string("/proc/self/mountinfo").unwrap();
@@ -386,10 +408,10 @@ const PROJECT: &str = "name: built\nservices:\n  base:\n    build: {context: ./b
     \x20 other: {image: busybox, command: [sleep, '1000'], stop_grace_period: 0s}\nsecrets: {s: {file: ./secret}}\n";
 
 #[test]
-fn compose_builds_what_is_missing_and_what_it_is_told_to() {
+fn compose_builds_missing_or_requested_images() {
     let dockerfile = "FROM busybox AS final\nARG V\nCOPY page /page\nCOPY --from=common /shared /shared\n\
         RUN --mount=type=secret,id=s test -s /run/secrets/s && echo $V > /v\nFROM busybox\nRUN false\n";
-    let node = context(&[]);
+    let node = node_with_context(&[]);
     node.file("web/Dockerfile", dockerfile);
     node.file("web/page", "first\n");
     node.file("base/shared", "shared\n");
@@ -413,18 +435,20 @@ fn compose_builds_what_is_missing_and_what_it_is_told_to() {
     assert_eq!((cat("/page").as_str(), ids("other")), ("second\n", other));
     node.file("web/page", "third\n");
     let output = node.orca(&["compose", "--progress", "json", "build", "web"]);
-    let told = String::from_utf8_lossy(&output.stderr);
-    assert!(told.contains("COPY page /page") && told.lines().all(|line| line.starts_with('{')), "{told}");
+    let progress = String::from_utf8_lossy(&output.stderr);
+    assert!(progress.contains("COPY page /page") && progress.lines().all(|line| line.starts_with('{')), "{progress}");
     node.ok(&["compose", "build", "-q", "--build-arg", "V=two", "--build-arg", "SOURCE_DATE_EPOCH=7", "web"]);
     assert!(inspect(&node, "built-web")["Created"].as_str().unwrap().starts_with("1970-01-01T00:00:07"));
     assert_eq!(node.ok(&["compose", "run", "--rm", "-T", "web", "cat", "/page", "/v"]), "third\ntwo\n");
     node.file("web/Dockerfile", "FROM busybox\nRUN exit 4\n");
-    let told = node.fails(1, &["compose", "build", "web"]);
+    let progress = node.fails(1, &["compose", "build", "web"]);
     assert!(
-        told.contains("service web") && told.contains("Dockerfile:1") && told.contains("target stage \"final\""),
-        "{told}"
+        progress.contains("service web")
+            && progress.contains("Dockerfile:1")
+            && progress.contains("target stage \"final\""),
+        "{progress}"
     );
     node.file("compose.yml", "services: {a: {build: {context: ., isolation: hyperv, sbom: true}}}\n");
-    let told = node.fails(1, &["compose", "build"]);
-    assert!(told.contains("isolation") && told.contains("sbom"), "{told}");
+    let progress = node.fails(1, &["compose", "build"]);
+    assert!(progress.contains("isolation") && progress.contains("sbom"), "{progress}");
 }

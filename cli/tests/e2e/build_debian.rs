@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::cluster::{places, start};
+use crate::cluster::{start, task_nodes};
 
 const DOCKERFILE: &str = "FROM debian AS build\n\
     RUN apt-get update && apt-get install -y --no-install-recommends tcc libc6-dev && rm -rf /var/lib/apt/lists/*\n\
@@ -20,42 +20,43 @@ const PROJECT: &str = "name: shop\nservices:\n  web:\n    image: hello\n    buil
     network_mode: none\n    init: true\n    deploy: {mode: global}\n";
 
 /// Returns the path of a Debian root file system archive, which is built once and cached across runs.
-fn debian() -> PathBuf {
+fn debian_rootfs() -> PathBuf {
     let (dir, script) =
         (Path::new(env!("CARGO_TARGET_TMPDIR")), Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/rootfs"));
     let archive = dir.join("debian.tar");
     if !archive.exists() {
-        let own = tempfile::tempdir_in(dir).unwrap();
-        assert!(Command::new(script).arg(own.path()).arg("debian").status().unwrap().success());
-        std::fs::rename(own.path().join("debian.tar"), &archive).unwrap();
+        let upstream_proxy = tempfile::tempdir_in(dir).unwrap();
+        assert!(Command::new(script).arg(upstream_proxy.path()).arg("debian").status().unwrap().success());
+        std::fs::rename(upstream_proxy.path().join("debian.tar"), &archive).unwrap();
     }
     archive
 }
 
 /// Starts an HTTP proxy in the network namespace `network`. The proxy forwards to this machine's package mirror,
 /// through apt's configured proxy if there is one.
-fn way_out(network: &Path) -> SocketAddr {
+fn start_apt_proxy(network: &Path) -> SocketAddr {
     let listener = net::netlink::netns::within(network, || Ok(TcpListener::bind("127.0.0.1:0").unwrap())).unwrap();
-    let told = Command::new("sh").args(["-c", "apt-config shell P Acquire::http::Proxy; echo"]).output().unwrap();
-    let told = String::from_utf8_lossy(&told.stdout).into_owned();
-    let own = told.split_once("http://").map(|(_, rest)| rest.trim_end_matches(['\'', '/', '\n']).to_owned());
+    let output = Command::new("sh").args(["-c", "apt-config shell P Acquire::http::Proxy; echo"]).output().unwrap();
+    let output = String::from_utf8_lossy(&output.stdout).into_owned();
+    let upstream_proxy =
+        output.split_once("http://").map(|(_, rest)| rest.trim_end_matches(['\'', '/', '\n']).to_owned());
     let address = listener.local_addr().unwrap();
     std::thread::spawn(move || {
         for client in listener.incoming().flatten() {
-            let own = own.clone();
-            std::thread::spawn(move || relay(client, own));
+            let upstream_proxy = upstream_proxy.clone();
+            std::thread::spawn(move || relay(client, upstream_proxy));
         }
     });
     address
 }
 
-fn relay(mut client: TcpStream, own: Option<String>) -> Option<()> {
+fn relay(mut client: TcpStream, upstream_proxy: Option<String>) -> Option<()> {
     let mut reader = BufReader::new(client.try_clone().ok()?);
     let mut first = String::new();
     reader.read_line(&mut first).ok()?;
     let host = first.split_once("://")?.1.split('/').next()?.to_owned();
     let host = if host.contains(':') { host } else { format!("{host}:80") };
-    let mut upstream = TcpStream::connect(own.unwrap_or(host)).ok()?;
+    let mut upstream = TcpStream::connect(upstream_proxy.unwrap_or(host)).ok()?;
     // Origin servers also accept an absolute URL in the request line.
     upstream.write_all(first.as_bytes()).ok()?;
     let mut back = upstream.try_clone().ok()?;
@@ -68,15 +69,15 @@ fn relay(mut client: TcpStream, own: Option<String>) -> Option<()> {
 }
 
 #[test]
-fn debian_with_packages_and_a_compiled_program_runs_on_one_node_and_on_five() {
+fn debian_build_runs_on_single_node_and_cluster() {
     let mut cluster = start(5);
     let first = cluster.host(1);
     let dir = tempfile::tempdir().unwrap();
     for (name, text) in [("Dockerfile", DOCKERFILE), ("hello.c", PROGRAM), ("compose.yml", PROJECT)] {
         std::fs::write(dir.path().join(name), text).unwrap();
     }
-    first.ok(&["import", debian().to_str().unwrap(), "debian"]);
-    let proxy = format!("http://{}", way_out(&first.network()));
+    first.ok(&["import", debian_rootfs().to_str().unwrap(), "debian"]);
+    let proxy = format!("http://{}", start_apt_proxy(&first.network()));
     let project = dir.path().join("compose.yml");
     let project = project.to_str().unwrap();
     let up = |cluster: &crate::hosts::Cluster| {
@@ -99,7 +100,7 @@ fn debian_with_packages_and_a_compiled_program_runs_on_one_node_and_on_five() {
     cluster.wait_for("the image resolves in the cluster", || {
         cluster.host(1).orca(&["stack", "deploy", "-c", project, "shop"]).status.success()
     });
-    assert_eq!(places(cluster.host(1)), ["host1", "host2", "host3", "host4", "host5"]);
+    assert_eq!(task_nodes(cluster.host(1)), ["host1", "host2", "host3", "host4", "host5"]);
     for host in &cluster.hosts {
         let id = host.ok(&["ps", "-q"]);
         assert_eq!(host.ok(&["exec", id.trim(), "hello"]), "changed, as 1\n");

@@ -5,46 +5,52 @@ use std::sync::{Barrier, Mutex};
 
 use image::Digest;
 
-use crate::compose_git::Served;
-use crate::registry::images::{Compression, Content};
-use crate::registry::server::{Cut, Response, Server};
+use crate::compose_git::GitServer;
+use crate::registry::images::{Compression, RegistryContent};
+use crate::registry::server::{Response, Server, Truncation};
 use crate::support::Node;
 
 /// Starts an HTTP server that serves a file with an ETag, an archive, a file without cache validators, and a redirect.
-fn web(node: &Node, address: &str, archive: Vec<u8>, dockerfile: &'static str) -> Server {
-    let times = Mutex::new(0);
+fn start_web_server(node: &Node, address: &str, archive: Vec<u8>, dockerfile: &'static str) -> Server {
+    let request_count = Mutex::new(0);
     Server::start_at(node, address, move |request| match request.path.as_str() {
         "/tool" => {
-            let mut times = times.lock().unwrap();
-            *times += 1;
-            let whole = Response::new(200, "#!/bin/sh\necho tool\n").with("ETag", "\"1\"");
-            match *times {
+            let mut request_count = request_count.lock().unwrap();
+            *request_count += 1;
+            let response = Response::new(200, "#!/bin/sh\necho tool\n").with_header("ETag", "\"1\"");
+            match *request_count {
                 1 => Response::new(503, "busy"),
-                3 => whole.cut(5, Cut::Close),
-                _ => whole,
+                3 => response.truncate(5, Truncation::Close),
+                _ => response,
             }
         }
-        "/a.tar.gz" => Response::new(200, archive.clone()).with("Last-Modified", "Wed, 21 Oct 2015 07:28:00 GMT"),
-        "/get?file=1" => Response::new(200, "loose").with("Content-Disposition", "attachment; filename=\"loose.txt\""),
+        "/a.tar.gz" => {
+            Response::new(200, archive.clone()).with_header("Last-Modified", "Wed, 21 Oct 2015 07:28:00 GMT")
+        }
+        "/get?file=1" => {
+            Response::new(200, "loose").with_header("Content-Disposition", "attachment; filename=\"loose.txt\"")
+        }
         "/Dockerfile" => Response::new(200, dockerfile),
-        path if path.starts_with("/to/") => Response::new(302, "").with("Location", format!("http://{}", &path[4..])),
+        path if path.starts_with("/to/") => {
+            Response::new(302, "").with_header("Location", format!("http://{}", &path[4..]))
+        }
         _ => Response::new(404, "nothing"),
     })
 }
 
 #[test]
-fn what_is_elsewhere_is_fetched_once_and_checked() {
-    let served = Served::start();
-    let node = &served.node;
+fn remote_sources_are_cached_and_verified() {
+    let git_server = GitServer::start();
+    let node = &git_server.node;
     node.file("work/app/Dockerfile", "FROM busybox\nCOPY . /app/\nRUN test ! -e /app/.git && cat /app/page > /said\n");
     node.file("work/app/page", "from the repository\n");
-    served.publish();
+    git_server.commit_and_push();
     node.file("x/inner", "inner");
     let tar = Command::new("tar").current_dir(node.files()).args(["-C", "x", "-czf", "a.tar.gz", "inner"]).status();
     assert!(tar.unwrap().success());
     let archive = std::fs::read(node.files().join("a.tar.gz")).unwrap();
-    let server = web(node, "127.0.0.1:0", archive, "FROM busybox\nRUN echo alone > /said\n");
-    let (web, sum) = (format!("http://{}", server.address), Digest::of(b"#!/bin/sh\necho tool\n"));
+    let server = start_web_server(node, "127.0.0.1:0", archive, "FROM busybox\nRUN echo alone > /said\n");
+    let (web, sum) = (format!("http://{}", server.address), Digest::sha256(b"#!/bin/sh\necho tool\n"));
     let git = "git://127.0.0.1/shop.git";
     let dockerfile = format!(
         "FROM busybox\nADD {web}/tool /opt/\nADD --chmod=755 --checksum={sum} {web}/tool /bin/tool\n\
@@ -54,41 +60,41 @@ fn what_is_elsewhere_is_fetched_once_and_checked() {
     );
     node.file("ctx/Dockerfile", &dockerfile);
     let build = |args: &[&str]| {
-        let output = served.orca(&[&["build", "--progress", "plain"], args].concat());
+        let output = git_server.orca(&[&["build", "--progress", "plain"], args].concat());
         (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
     };
     let built = |args: &[&str]| {
-        let (succeeded, told) = build(args);
-        assert!(succeeded, "{told}\n--- daemon\n{}", node.daemon_log());
-        told
+        let (succeeded, progress) = build(args);
+        assert!(succeeded, "{progress}\n--- daemon\n{}", node.daemon_log());
+        progress
     };
     assert!(built(&["-t", "r", "ctx"]).contains(&format!("[internal] fetch {web}/tool")));
     let output = node.orca(&["run", "--rm", "r"]);
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
+    let result = String::from_utf8_lossy(&output.stdout).into_owned();
     let files =
         "tool\n600 0 /opt/tool\n600 1445412480 /two/a.tar.gz\n600 0 /two/loose.txt\ninnerGREETING=one\n/repo/.git\n";
-    assert_eq!(said, files);
+    assert_eq!(result, files);
     // Files with a cache validator or a checksum are not fetched again.
-    let told = built(&["-t", "r", "ctx"]);
-    assert!(told.matches("CACHED").count() >= 8 && !told.contains("fetch git"), "{told}");
-    assert!(!told.contains(&format!("fetch {web}/tool")), "{told}");
+    let progress = built(&["-t", "r", "ctx"]);
+    assert!(progress.matches("CACHED").count() >= 8 && !progress.contains("fetch git"), "{progress}");
+    assert!(!progress.contains(&format!("fetch {web}/tool")), "{progress}");
 
     // Remote build contexts.
-    let said = |args: &[&str]| {
+    let result = |args: &[&str]| {
         built(&[&["-t", "said"], args].concat());
         node.ok(&["run", "--rm", "said", "cat", "/said"])
     };
-    assert_eq!(said(&[&format!("{git}#main:app")]), "from the repository\n");
-    assert_eq!(said(&[&format!("{web}/Dockerfile")]), "alone\n");
+    assert_eq!(result(&[&format!("{git}#main:app")]), "from the repository\n");
+    assert_eq!(result(&[&format!("{web}/Dockerfile")]), "alone\n");
     let more = format!("more={web}/a.tar.gz");
     node.file("D", "FROM busybox\nCOPY --from=more inner /said\n");
-    assert_eq!(said(&["--build-context", &more, "-f", "D", "ctx"]), "inner");
+    assert_eq!(result(&["--build-context", &more, "-f", "D", "ctx"]), "inner");
 
     // A server with a public address cannot redirect to a private address.
     node.in_host(&["ip", "address", "add", "192.0.2.1/32", "dev", "lo"]);
-    let public = self::web(node, "192.0.2.1:0", Vec::new(), "").address;
+    let public = self::start_web_server(node, "192.0.2.1:0", Vec::new(), "").address;
     for (line, part) in [
-        (format!("ADD --checksum={} {web}/tool /", Digest::of(b"x")), "digest mismatch"),
+        (format!("ADD --checksum={} {web}/tool /", Digest::sha256(b"x")), "digest mismatch"),
         (format!("ADD --checksum=0123456789 {git} /"), "not at 0123456789"),
         (format!("ADD {web}/missing /"), "404"),
         (format!("ADD {git}#nosuch /"), "no such ref \"nosuch\""),
@@ -98,18 +104,18 @@ fn what_is_elsewhere_is_fetched_once_and_checked() {
         ("ADD --keep-git-dir=true Dockerfile /".to_owned(), "apply only to remote sources"),
     ] {
         node.file("ctx/Dockerfile", &format!("FROM busybox\n{line}\n"));
-        let (succeeded, told) = build(&["ctx"]);
+        let (succeeded, progress) = build(&["ctx"]);
         assert!(
-            !succeeded && told.contains(part) && told.contains("Dockerfile:2"),
-            "the output for {line} lacks {part:?}:\n{told}"
+            !succeeded && progress.contains(part) && progress.contains("Dockerfile:2"),
+            "the output for {line} lacks {part:?}:\n{progress}"
         );
     }
 }
 
 #[test]
-fn images_that_stages_begin_with_come_beside_each_other() {
+fn base_images_are_pulled_concurrently() {
     let node = Node::start();
-    let mut content = Content::default();
+    let mut content = RegistryContent::default();
     for tag in ["a", "b"] {
         let image = content.image(&image::manifest::Platform::host().to_string(), &[tag.as_bytes()], Compression::Gzip);
         content.tag(tag, &image);
@@ -120,19 +126,19 @@ fn images_that_stages_begin_with_come_beside_each_other() {
         if request.path.ends_with("/manifests/a") || request.path.ends_with("/manifests/b") {
             both.wait();
         }
-        content.answer(request)
+        content.respond(request)
     });
     let from = format!("FROM {0}/x:a AS a\nFROM {0}/x:b\nCOPY --from=a /file0 /file1\n", server.address);
     node.file("ctx/Dockerfile", &from);
     let output = node.orca(&["build", "--progress", "plain", "-o", "out", "ctx"]);
-    let told = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && told.matches(" extracting sha256:").count() == 2, "{told}");
+    let progress = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && progress.matches(" extracting sha256:").count() == 2, "{progress}");
     let read = |name: &str| std::fs::read_to_string(node.files().join("out").join(name)).unwrap();
     assert_eq!((read("file0").as_str(), read("file1").as_str()), ("b", "a"));
 }
 
 #[test]
-fn programs_ask_the_callers_ssh_agent() {
+fn ssh_mount_forwards_client_agent() {
     let node = Node::start().with_busybox();
     let files = node.files();
     let script = r#"
@@ -157,22 +163,24 @@ fn programs_ask_the_callers_ssh_agent() {
         let output = node.orca_command(&args).env("SSH_AUTH_SOCK", &socket).output().unwrap();
         (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
     };
-    let (_, told) = build(&["--ssh", "default"]);
+    let (_, progress) = build(&["--ssh", "default"]);
     let (succeeded, second) = build(&["--ssh", "default", "--ssh", &format!("other={}", socket.display())]);
     agent.kill().unwrap();
     agent.wait().unwrap();
     assert!(add.unwrap().success());
-    assert!(told.contains("of-the-caller") && told.contains("BEGIN SSH SIGNATURE"), "{told}");
-    assert!(told.contains("keys stay") && told.contains("no SSH agent \"other\" was given"), "{told}");
+    assert!(progress.contains("of-the-caller") && progress.contains("BEGIN SSH SIGNATURE"), "{progress}");
+    assert!(progress.contains("keys stay") && progress.contains("no SSH agent \"other\" was given"), "{progress}");
     assert!(succeeded, "{second}");
     // Key files are loaded into a temporary agent that exits with the build.
     node.file("ctx/Dockerfile", "FROM busybox\nCOPY root /\nRUN --mount=type=ssh ssh-add -L\n");
     let mark = format!("OF_BUILD={}", files.display());
     let args = ["build", "--progress", "plain", "--ssh", "default=key", "ctx"];
     let output = node.orca_command(&args).env("OF_BUILD", &files).output().unwrap();
-    let told = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && told.contains("of-the-caller"), "{told}");
-    let look = ["-c", "grep -qsz \"^$0$\" /proc/[0-9]*/environ", &mark];
-    node.wait_for("the temporary SSH agent has exited", || !Command::new("sh").args(look).status().unwrap().success());
+    let progress = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && progress.contains("of-the-caller"), "{progress}");
+    let find_agent = ["-c", "grep -qsz \"^$0$\" /proc/[0-9]*/environ", &mark];
+    node.wait_for("the temporary SSH agent has exited", || {
+        !Command::new("sh").args(find_agent).status().unwrap().success()
+    });
     assert!(node.fails(1, &["build", "--ssh", "default=none", "ctx"]).contains("none: No such file"));
 }

@@ -4,7 +4,7 @@ use crate::support::Node;
 
 /// Starts a node with CDI specs. `/dev/null` and `/dev/kmsg` stand in for vendor devices. Containers cannot open
 /// `/dev/kmsg` by default.
-fn node() -> Node {
+fn node_with_cdi_specs() -> Node {
     let mut node = Node::prepare(&[]);
     let hook = node.file("hook.sh", "#!/bin/sh\nset -e\ncat > \"$0.state\"\necho \"$1 $WORD\" > \"$0.ran\"\n");
     let library = node.file("lib.so", "a library");
@@ -19,8 +19,8 @@ fn node() -> Node {
         hook = hook.display(),
     );
     node.file("cdi/nvidia.yaml", &spec);
-    let lower = node.file("cdi/below/vendor.json", &vendor("/dev/null")).parent().unwrap().to_owned();
-    let upper = node.file("cdi/above/vendor.json", &vendor("/dev/zero")).parent().unwrap().to_owned();
+    let lower = node.file("cdi/below/vendor.json", &vendor_spec("/dev/null")).parent().unwrap().to_owned();
+    let upper = node.file("cdi/above/vendor.json", &vendor_spec("/dev/zero")).parent().unwrap().to_owned();
     let directory = node.files().join("cdi");
     for dir in [&directory, &lower, &upper] {
         node.add_args(&["--cdi-spec-dir", dir.to_str().unwrap()]);
@@ -29,7 +29,7 @@ fn node() -> Node {
     node.with_busybox()
 }
 
-fn vendor(path: &str) -> String {
+fn vendor_spec(path: &str) -> String {
     format!(
         r#"{{"cdiVersion": "1.0.0", "kind": "vendor.test/class", "devices": [{{"name": "one", "containerEdits":
         {{"deviceNodes": [{{"path": "/dev/vendor", "hostPath": "{path}"}}]}}}}]}}"#
@@ -37,12 +37,12 @@ fn vendor(path: &str) -> String {
 }
 
 #[test]
-fn devices_are_made_ready_as_their_vendor_says() {
-    let node = node();
+fn cdi_devices_are_set_up_from_vendor_specs() {
+    let node = node_with_cdi_specs();
     let run = |args: &[&str]| node.ok(&[&["run", "--rm"], args].concat());
-    let look = "echo $VENDOR $GPU0; ls /dev | grep gpu; cat /usr/lib/lib.so; echo x > /dev/gpu0";
-    let whole = run(&["--device", "nvidia.com/gpu=0", "busybox", "sh", "-c", look]);
-    assert_eq!(whole, "yes yes\ngpu0\na library");
+    let script = "echo $VENDOR $GPU0; ls /dev | grep gpu; cat /usr/lib/lib.so; echo x > /dev/gpu0";
+    let value = run(&["--device", "nvidia.com/gpu=0", "busybox", "sh", "-c", script]);
+    assert_eq!(value, "yes yes\ngpu0\na library");
     let hook = std::fs::read_to_string(node.files().join("hook.sh.ran"));
     // The hook runs as `sh hook.sh arg`, so `$0` is the script's path.
     assert_eq!(hook.unwrap(), "arg word\n", "the hook ran with its arguments and variables");
@@ -60,8 +60,8 @@ fn devices_are_made_ready_as_their_vendor_says() {
     );
     // The device filter enforces the spec's permissions: a read-only device cannot be written.
     let open = "(true < /dev/gpu1) && echo read; (true > /dev/gpu1) 2>/dev/null || echo denied";
-    let whole = ["--cap-add=SYSLOG", "--device", "nvidia.com/gpu=1", "busybox", "sh", "-c", open];
-    assert_eq!(run(&whole), "read\ndenied\n");
+    let value = ["--cap-add=SYSLOG", "--device", "nvidia.com/gpu=1", "busybox", "sh", "-c", open];
+    assert_eq!(run(&value), "read\ndenied\n");
     // The last spec directory takes precedence, so the device is `/dev/zero` and yields data.
     assert_eq!(
         run(&["--device", "vendor.test/class=one", "busybox", "sh", "-c", "head -c 2 /dev/vendor | wc -c"]),
@@ -72,7 +72,7 @@ fn devices_are_made_ready_as_their_vendor_says() {
     assert!(requests.contains(r#""Count":2"#) && requests.contains(r#"[["gpu"]]"#), "{requests}");
     assert!(requests.contains(r#""Driver":"cdi""#) && requests.contains("vendor.test/class=one"), "{requests}");
 
-    for (flags, words) in [
+    for (flags, expected) in [
         (&["--gpus", "3"][..], "the node has 2"),
         (&["--gpus", "device=7"], "devices of this kind: 0, 1"),
         (&["--gpus", "many"], "expected a number or all"),
@@ -81,7 +81,7 @@ fn devices_are_made_ready_as_their_vendor_says() {
         (&["--device", "other.test/class=one"], "CDI directories"),
     ] {
         let error = node.fails(125, &[&["run", "--rm"], flags, &["busybox", "true"]].concat());
-        assert!(error.contains(words), "{flags:?}: {error}");
+        assert!(error.contains(expected), "{flags:?}: {error}");
     }
     // An invalid spec file is named when a device is not found, and does not affect other devices.
     node.file("cdi/broken.yaml", "kind: [");

@@ -30,13 +30,13 @@ pub fn deploy(host: &Host, replicas: u32) {
 }
 
 /// Returns the node name of each running task of the stack `shop`, sorted.
-pub fn places(host: &Host) -> Vec<String> {
+pub fn task_nodes(host: &Host) -> Vec<String> {
     let output = host.orca(&["stack", "ps", "shop", "--format", "{{.Node}} {{.CurrentState}}"]);
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let running = text.lines().filter(|line| line.contains("Running"));
-    let mut places: Vec<String> = running.filter_map(|line| Some(line.split(' ').next()?.to_owned())).collect();
-    places.sort();
-    places
+    let mut placement: Vec<String> = running.filter_map(|line| Some(line.split(' ').next()?.to_owned())).collect();
+    placement.sort();
+    placement
 }
 
 pub fn node_ls(host: &Host) -> Vec<String> {
@@ -66,7 +66,7 @@ fn workers_join_run_tasks_and_leave() {
     assert!(info.contains(" Swarm: active") && info.contains("  Nodes: 3") && info.contains("  Managers: 1"), "{info}");
     // Tasks are spread across the nodes.
     deploy(first, 6);
-    assert_eq!(places(first), ["host1", "host1", "host2", "host2", "host3", "host3"]);
+    assert_eq!(task_nodes(first), ["host1", "host1", "host2", "host2", "host3", "host3"]);
     assert_eq!(cluster.host(2).ok(&["ps", "-q"]).lines().count(), 2);
     // A worker rejects cluster commands and points to a manager.
     assert!(cluster.host(2).fails(&["node", "ls"]).contains("not a manager"));
@@ -83,7 +83,7 @@ fn workers_join_run_tasks_and_leave() {
     third.ok(&["swarm", "leave"]);
     cluster.wait_for("host3 is down", || node_ls(first).contains(&"host3 Down Active".to_owned()));
     cluster.wait_for("host3's tasks are rescheduled", || {
-        places(first) == ["host1", "host1", "host1", "host2", "host2", "host2"]
+        task_nodes(first) == ["host1", "host1", "host1", "host2", "host2", "host2"]
     });
     cluster.wait_for("host3 has no containers left", || third.ok(&["ps", "-aq"]).is_empty());
     first.ok(&["node", "rm", "host3"]);
@@ -97,14 +97,14 @@ fn workers_join_run_tasks_and_leave() {
     let token = first.ok(&["swarm", "join-token", "-q", "worker"]);
     let error = cluster.host(2).fails(&["swarm", "join", "--token", token.trim(), &first.address()]);
     assert!(error.contains("`orca swarm leave --force`") && !error.contains("no manager"), "{error}");
-    cluster.wait_for("host1 runs all tasks", || places(first).len() == 6);
+    cluster.wait_for("host1 runs all tasks", || task_nodes(first).len() == 6);
 }
 
 /// Asserts that the settings passed to `swarm init` are in effect.
-fn settings_hold(cluster: &Cluster) {
+fn assert_init_settings_apply(cluster: &Cluster) {
     let first = cluster.host(1);
-    let own = api::identity::certificate(&certificate(first)).unwrap();
-    let left = api::identity::ends_at(&own).unwrap().since(manager::store::now()).as_secs();
+    let node_cert = api::identity::certificate(&certificate(first)).unwrap();
+    let left = api::identity::not_after(&node_cert).unwrap().since(manager::store::now()).as_secs();
     assert!((35 * 3600..=36 * 3600).contains(&left), "{left} s");
     first.ok(&["network", "create", "-d", "overlay", "wide"]);
     let subnet = first.ok(&["network", "inspect", "-f", "{{(index .IPAM.Config 0).Subnet}}", "wide"]);
@@ -133,7 +133,7 @@ fn settings_hold(cluster: &Cluster) {
 }
 
 #[test]
-fn who_has_not_the_right_token_stays_out() {
+fn join_requires_valid_token() {
     let cluster = start(2);
     with_busybox(&cluster);
     let (first, second) = (cluster.host(1), cluster.host(2));
@@ -141,7 +141,7 @@ fn who_has_not_the_right_token_stays_out() {
     let pool = ["--default-addr-pool", "10.99.0.0/16", "--default-addr-pool-mask-length", "26"];
     let flags = ["--data-path-port", "4999", "--cert-expiry", "36h", "--task-history-limit", "0"];
     first.ok(&[&["swarm", "init", "--advertise-addr", &address], &pool[..], &flags].concat());
-    settings_hold(&cluster);
+    assert_init_settings_apply(&cluster);
     let token = first.ok(&["swarm", "join-token", "-q", "worker"]);
     let token = token.trim();
     let join = |token: &str| second.fails(&["swarm", "join", "--token", token, &address]);
@@ -156,9 +156,9 @@ fn who_has_not_the_right_token_stays_out() {
     assert!(join("SWMTKN-1-a-b").contains("Docker Swarm"));
     assert!(join(&token[..token.len() - 3]).contains("truncated"));
     // A token with the right cluster but the wrong secret.
-    let (begin, secret) = token.rsplit_once('-').unwrap();
+    let (prefix, secret) = token.rsplit_once('-').unwrap();
     let wrong = if secret.ends_with('1') { "2" } else { "1" };
-    let error = join(&format!("{begin}-{}{wrong}", &secret[..24]));
+    let error = join(&format!("{prefix}-{}{wrong}", &secret[..24]));
     assert!(error.contains("join token is not valid"), "{error}");
     // With another cluster's token, the node sends nothing to a manager that does not match the token.
     second.ok(&["swarm", "init", "--advertise-addr", &second.address()]);
@@ -186,33 +186,30 @@ fn who_has_not_the_right_token_stays_out() {
     assert_eq!(node_ls(first).len(), 2);
 }
 
-/// Returns the number of the leader's host, as reported by the running host `asked`.
-fn leader(cluster: &Cluster, asked: usize) -> Option<usize> {
-    let nodes = node_ls(cluster.host(asked));
+/// Returns the number of the leader's host, as reported by the running host `via`.
+fn leader(cluster: &Cluster, via: usize) -> Option<usize> {
+    let nodes = node_ls(cluster.host(via));
     let leader = nodes.iter().find(|line| line.ends_with(" Leader"))?;
     leader.split(' ').next()?.strip_prefix("host")?.parse().ok()
 }
 
 #[test]
-fn managers_outlive_their_leader_and_tasks_their_node() {
+fn cluster_survives_loss_of_leader_and_worker() {
     let mut cluster = start(4);
     with_busybox(&cluster);
     cluster.form(3, 1);
-    let managers = |cluster: &Cluster, asked: usize| {
-        node_ls(cluster.host(asked))
-            .iter()
-            .filter(|line| line.ends_with("Reachable") || line.ends_with("Leader"))
-            .count()
+    let managers = |cluster: &Cluster, via: usize| {
+        node_ls(cluster.host(via)).iter().filter(|line| line.ends_with("Reachable") || line.ends_with("Leader")).count()
     };
     cluster.wait_for("three managers are reachable", || managers(&cluster, 2) == 3);
     // Any manager accepts commands.
     deploy(cluster.host(3), 4);
-    cluster.wait_for("each node runs one task", || places(cluster.host(2)) == ["host1", "host2", "host3", "host4"]);
+    cluster.wait_for("each node runs one task", || task_nodes(cluster.host(2)) == ["host1", "host2", "host3", "host4"]);
     // When the worker loses power, its task is rescheduled.
     cluster.cut_power(4);
     let took = cluster.wait_for("the task is rescheduled", || {
-        let places = places(cluster.host(1));
-        places.len() == 4 && !places.contains(&"host4".to_owned())
+        let placement = task_nodes(cluster.host(1));
+        placement.len() == 4 && !placement.contains(&"host4".to_owned())
     });
     eprintln!("the worker's tasks were rescheduled after {} ms", took.as_millis());
     // When the leader loses power, the next write still succeeds.
@@ -222,12 +219,12 @@ fn managers_outlive_their_leader_and_tasks_their_node() {
     let late = ["service", "create", "-q", "--name", "late", "--network", "none", "--stop-grace-period", "0s"];
     let late = [&late[..], &["--constraint", "node.hostname==host4", "busybox", "sleep", "600"]].concat();
     let late = cluster.host(other).orca_command(&late).stderr(std::process::Stdio::piped()).spawn().unwrap();
-    let late_is_there = || !cluster.host(other).ok(&["service", "ls", "-q", "--filter", "name=late"]).is_empty();
-    cluster.wait_for("the service exists", late_is_there);
+    let late_service_exists = || !cluster.host(other).ok(&["service", "ls", "-q", "--filter", "name=late"]).is_empty();
+    cluster.wait_for("the service exists", late_service_exists);
     cluster.cut_power(first);
-    let begin = std::time::Instant::now();
+    let prefix = std::time::Instant::now();
     cluster.host(other).ok(&["swarm", "join-token", "--rotate", "-q", "worker"]);
-    eprintln!("a write took {} ms after the leader was lost", begin.elapsed().as_millis());
+    eprintln!("a write took {} ms after the leader was lost", prefix.elapsed().as_millis());
     assert_ne!(leader(&cluster, other).unwrap(), first);
     // A demotion that would lose the quorum is rejected.
     let needed = cluster.host(other).fails(&["node", "demote", &cluster.host(other).name()]);
@@ -246,12 +243,12 @@ fn managers_outlive_their_leader_and_tasks_their_node() {
     assert!(late.status.success(), "service create kept waiting across the failover: {late:?}");
     // A leader that shuts down gracefully transfers leadership, so there is no wait for an election.
     let second = leader(&cluster, other).unwrap();
-    let asked = if second == 1 { 2 } else { 1 };
-    let handed = |cluster: &Cluster| cluster.host(second).daemon_log().matches("transferring leadership").count();
-    let before = handed(&cluster);
+    let via = if second == 1 { 2 } else { 1 };
+    let transfers = |cluster: &Cluster| cluster.host(second).daemon_log().matches("transferring leadership").count();
+    let before = transfers(&cluster);
     cluster.stop_daemon(second);
-    assert_eq!(handed(&cluster), before + 1);
-    cluster.host(asked).ok(&["swarm", "join-token", "--rotate", "-q", "worker"]);
+    assert_eq!(transfers(&cluster), before + 1);
+    cluster.host(via).ok(&["swarm", "join-token", "--rotate", "-q", "worker"]);
     cluster.start_daemon(second);
     cluster.wait_for("three managers are reachable again", || managers(&cluster, other) == 3);
     // Demote one manager and promote the worker. A manager that is disconnected is reported as down.
@@ -277,14 +274,14 @@ fn managers_outlive_their_leader_and_tasks_their_node() {
 }
 
 #[test]
-fn a_drained_node_gives_its_tasks_away() {
+fn drain_pause_and_rebalance_control_task_placement() {
     let mut cluster = start(2);
     with_busybox(&cluster);
     cluster.form(1, 1);
     let first = cluster.host(1);
     deploy(first, 4);
     first.ok(&["node", "update", "--availability", "drain", "--label-add", "rack=b", "host2"]);
-    cluster.wait_for("host1 runs all tasks", || places(first) == ["host1"; 4]);
+    cluster.wait_for("host1 runs all tasks", || task_nodes(first) == ["host1"; 4]);
     assert!(first.ok(&["node", "ls"]).contains("Drain"));
     let labels = first.ok(&["node", "inspect", "-f", "{{.Spec.Labels.rack}} {{.Spec.Availability}}", "host2"]);
     assert_eq!(labels, "b drain\n");
@@ -295,29 +292,32 @@ fn a_drained_node_gives_its_tasks_away() {
     first.ok(&["node", "update", "--availability", "active", "host2"]);
     let plan = first.ok(&["service", "rebalance", "--plan"]);
     assert_eq!(plan.matches("host1 -> host2 (host1 has").count(), 2, "{plan}");
-    assert_eq!(places(first), ["host1"; 4]);
+    assert_eq!(task_nodes(first), ["host1"; 4]);
     first.ok(&["service", "rebalance", "shop_web"]);
-    cluster.wait_for("the moved tasks have stopped on host1", || places(first) == ["host1", "host1", "host2", "host2"]);
+    cluster.wait_for("the moved tasks have stopped on host1", || {
+        task_nodes(first) == ["host1", "host1", "host2", "host2"]
+    });
     // A paused node keeps its tasks, but gets no new tasks and no replacements.
     let containers = || cluster.host(2).ok(&["ps", "-q"]);
     let before = containers();
     first.ok(&["node", "update", "--availability", "pause", "host2"]);
     first.ok(&["service", "scale", "-q", "shop_web=6"]);
-    assert_eq!((places(first).join(" "), containers()), ("host1 host1 host1 host1 host2 host2".into(), before));
+    assert_eq!((task_nodes(first).join(" "), containers()), ("host1 host1 host1 host1 host2 host2".into(), before));
     let again = ["service", "update", "-q", "--force", "--update-parallelism", "0", "--update-monitor", "200ms"];
     first.ok(&[&again[..], &["shop_web"]].concat());
-    cluster.wait_for("host2 has no tasks", || places(first) == ["host1"; 6] && containers().is_empty());
+    cluster.wait_for("host2 has no tasks", || task_nodes(first) == ["host1"; 6] && containers().is_empty());
     first.ok(&["node", "update", "--availability", "active", "host2"]);
     // A service returns to the node that holds its volume, however busy that node is.
-    let keeper = ["service", "create", "-q", "--name", "keeper", "--network", "none", "--stop-grace-period", "0s"];
-    let keeper = [&keeper[..], &["--mount", "type=volume,source=kept,target=/kept"]].concat();
-    first.ok(&[&keeper[..], &["--constraint", "node.hostname==host2", "busybox", "sleep", "600"]].concat());
+    let volume_service =
+        ["service", "create", "-q", "--name", "keeper", "--network", "none", "--stop-grace-period", "0s"];
+    let volume_service = [&volume_service[..], &["--mount", "type=volume,source=kept,target=/kept"]].concat();
+    first.ok(&[&volume_service[..], &["--constraint", "node.hostname==host2", "busybox", "sleep", "600"]].concat());
     cluster
         .wait_for("the managers have recorded the volume", || first.ok(&["node", "inspect", "host2"]).contains("kept"));
     first.ok(&["service", "rm", "keeper"]);
     let busy = ["service", "create", "-q", "--network", "none", "--replicas", "3", "--stop-grace-period", "0s"];
     first.ok(&[&busy[..], &["--constraint", "node.hostname==host2", "busybox", "sleep", "600"]].concat());
-    first.ok(&[&keeper[..], &["busybox", "sleep", "600"]].concat());
+    first.ok(&[&volume_service[..], &["busybox", "sleep", "600"]].concat());
     assert_eq!(first.ok(&["service", "ps", "keeper", "--format", "{{.Node}}"]).trim(), "host2");
     assert!(first.fails(&["service", "rebalance", "keeper"]).contains("it uses node-local volumes"));
     first.ok(&["stack", "rm", "shop"]);

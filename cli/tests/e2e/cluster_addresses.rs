@@ -1,28 +1,27 @@
 //! Tests for nodes whose address changes. A node is identified by its key, not its address.
 
-use crate::cluster::{deploy, node_ls, places, start, with_busybox};
+use crate::cluster::{deploy, node_ls, start, task_nodes, with_busybox};
 use crate::hosts::{Cluster, Host};
 
 /// Replaces the IP address of a host.
-fn renumber(host: &Host, address: &str) {
+fn change_address(host: &Host, address: &str) {
     host.run(&["ip", "addr", "flush", "dev", "eth0"]);
     host.run(&["ip", "addr", "add", &format!("{address}/24"), "dev", "eth0"]);
 }
 
-fn all_are_ready(cluster: &Cluster, asked: usize) -> bool {
-    let nodes = node_ls(cluster.host(asked));
+fn all_are_ready(cluster: &Cluster, via: usize) -> bool {
+    let nodes = node_ls(cluster.host(via));
     nodes.len() == cluster.hosts.len() && nodes.iter().all(|line| line.contains(" Ready "))
 }
 
 /// Returns the addresses that the managers have recorded for a node.
-fn address(asked: &Host, node: &str) -> String {
-    let output =
-        asked.orca(&["node", "inspect", "-f", "{{.Status.Addr}}{{with .ManagerStatus}} {{.Addr}}{{end}}", node]);
+fn recorded_address(via: &Host, node: &str) -> String {
+    let output = via.orca(&["node", "inspect", "-f", "{{.Status.Addr}}{{with .ManagerStatus}} {{.Addr}}{{end}}", node]);
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
 }
 
 #[test]
-fn nodes_that_move_are_found_again() {
+fn nodes_reconnect_after_address_change() {
     let mut cluster = start(3);
     with_busybox(&cluster);
     let [first, second, third] = [cluster.host(1), cluster.host(2), cluster.host(3)];
@@ -36,27 +35,29 @@ fn nodes_that_move_are_found_again() {
     second.ok(&["swarm", "join", "--advertise-addr", "eth0", "--token", token.trim(), "10.77.0.1"]);
     let token = first.ok(&["swarm", "join-token", "-q", "worker"]);
     third.ok(&["swarm", "join", "--token", token.trim(), "10.77.0.1"]);
-    assert_eq!(address(first, "host2"), "10.77.0.2 10.77.0.2:2377");
+    assert_eq!(recorded_address(first, "host2"), "10.77.0.2 10.77.0.2:2377");
     cluster.wait_for("all nodes are ready", || all_are_ready(&cluster, 1));
     deploy(first, 3);
-    cluster.wait_for("all tasks are running", || places(first).len() == 3);
+    cluster.wait_for("all tasks are running", || task_nodes(first).len() == 3);
     let before = third.ok(&["ps", "-q"]);
     // Move one of two managers. There is no quorum without it, so its new address cannot be committed first.
     cluster.kill_daemon(1);
-    renumber(cluster.host(1), "10.77.0.11");
+    change_address(cluster.host(1), "10.77.0.11");
     cluster.start_daemon(1);
     cluster.wait_for("the managers find each other", || {
         cluster.host(2).orca(&["node", "update", "--label-add", "moved=yes", "host1"]).status.success()
     });
     let second = cluster.host(2);
-    cluster.wait_for("host1's new address is recorded", || address(second, "host1") == "10.77.0.11 10.77.0.11:2377");
+    cluster.wait_for("host1's new address is recorded", || {
+        recorded_address(second, "host1") == "10.77.0.11 10.77.0.11:2377"
+    });
     cluster.wait_for("all nodes are ready", || all_are_ready(&cluster, 1) && all_are_ready(&cluster, 2));
     // Move a worker by restarting it with `--advertise-addr`.
     cluster.stop_daemon(3);
     cluster.host(3).run(&["ip", "addr", "add", "10.77.0.33/24", "dev", "eth0"]);
     cluster.hosts[2].args = vec!["--advertise-addr".into(), "10.77.0.33".into()];
     cluster.start_daemon(3);
-    cluster.wait_for("host3's new address is recorded", || address(cluster.host(1), "host3") == "10.77.0.33");
+    cluster.wait_for("host3's new address is recorded", || recorded_address(cluster.host(1), "host3") == "10.77.0.33");
     // Move the only manager while the workers are down. The user supplies the new address by running `swarm join`
     // again.
     cluster.host(1).ok(&["node", "demote", "host2"]);
@@ -66,7 +67,7 @@ fn nodes_that_move_are_found_again() {
     cluster.stop_daemon(3);
     cluster.stop_daemon(2);
     cluster.kill_daemon(1);
-    renumber(cluster.host(1), "10.77.0.21");
+    change_address(cluster.host(1), "10.77.0.21");
     for number in 1..=3 {
         cluster.start_daemon(number);
     }

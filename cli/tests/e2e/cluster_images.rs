@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use crate::cluster::{places, start};
+use crate::cluster::{start, task_nodes};
 use crate::hosts::{Cluster, Host};
 use crate::support::busybox;
 
@@ -12,7 +12,7 @@ fn with_busybox(host: &Host) {
 }
 
 /// Writes a stack file with `replicas` busybox replicas.
-fn stack(replicas: u32) -> tempfile::NamedTempFile {
+fn stack_file(replicas: u32) -> tempfile::NamedTempFile {
     let text = format!(
         "services:\n  web:\n    image: busybox\n    command: sleep 600\n    network_mode: none\n    stop_grace_period: 0s\n    deploy:\n      replicas: {replicas}\n"
     );
@@ -23,47 +23,47 @@ fn stack(replicas: u32) -> tempfile::NamedTempFile {
 
 /// Deploys the stack through the first host.
 fn deploy(cluster: &Cluster, replicas: u32) {
-    let file = stack(replicas);
+    let file = stack_file(replicas);
     let args = ["stack", "deploy", "-c", file.path().to_str().unwrap(), "shop"];
     cluster.host(1).ok(&args);
 }
 
 /// Sends a registry API request from one node to another with curl. Returns the HTTP status and the body size.
-pub fn ask(from: &Host, to: &Host, path: &str, more: &[&str]) -> String {
-    let place = std::fs::read_to_string(from.data_dir().join("swarm/node.json")).unwrap();
-    let place: serde_json::Value = serde_json::from_str(&place).unwrap();
+pub fn peer_request(from: &Host, to: &Host, path: &str, extra_args: &[&str]) -> String {
+    let membership = std::fs::read_to_string(from.data_dir().join("swarm/node.json")).unwrap();
+    let membership: serde_json::Value = serde_json::from_str(&membership).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let chain = dir.path().join("cert.pem");
-    std::fs::write(&chain, place["certificate"].as_str().unwrap()).unwrap();
+    std::fs::write(&chain, membership["certificate"].as_str().unwrap()).unwrap();
     let key = from.data_dir().join("swarm/key.pem");
     let url = format!("https://{}:2377/v2/{path}", to.address());
     let format = "%{http_code} %{size_download}";
     let mut args = vec!["curl", "-sk", "--no-alpn", "-o", "/dev/null", "-w", format, "--max-time", "10"];
     args.extend(["--cert", chain.to_str().unwrap(), "--key", key.to_str().unwrap()]);
-    args.extend(more.iter().chain([&url.as_str()]));
+    args.extend(extra_args.iter().chain([&url.as_str()]));
     from.run(&args)
 }
 
 #[test]
-fn an_image_of_one_node_is_there_for_the_tasks_of_all() {
+fn local_image_is_distributed_to_all_nodes() {
     let mut cluster = start(3);
     cluster.form(1, 2);
     // Only the manager has the image, and there is no registry.
     with_busybox(cluster.host(1));
     // `orca plan` reports which nodes would download how many bytes.
-    let file = stack(3);
+    let file = stack_file(3);
     let plan = ["plan", "--stack", "shop", "-f", file.path().to_str().unwrap(), "--format", "json"];
     cluster.wait_for("the plan lists downloads for both workers", || {
         let output = cluster.host(1).orca(&plan);
-        let told = serde_json::from_slice(&output.stdout).unwrap_or(serde_json::Value::Null);
-        let images = told["images"].as_array().cloned().unwrap_or_default();
+        let report = serde_json::from_slice(&output.stdout).unwrap_or(serde_json::Value::Null);
+        let images = report["images"].as_array().cloned().unwrap_or_default();
         let is_large = |image: &&serde_json::Value| image["bytes"].as_u64().is_some_and(|bytes| bytes > 100_000);
         let mut nodes: Vec<&str> = images.iter().filter(is_large).filter_map(|image| image["node"].as_str()).collect();
         nodes.sort_unstable();
         nodes == ["host2", "host3"]
     });
     deploy(&cluster, 3);
-    assert_eq!(places(cluster.host(1)), ["host1", "host2", "host3"]);
+    assert_eq!(task_nodes(cluster.host(1)), ["host1", "host2", "host3"]);
     let digest = |host: &Host| host.ok(&["ps", "--no-trunc", "--format", "{{.Image}}"]).trim().to_owned();
     let image = digest(cluster.host(1));
     assert!(image.starts_with("busybox:latest@sha256:"), "{image}");
@@ -73,26 +73,26 @@ fn an_image_of_one_node_is_there_for_the_tasks_of_all() {
     let (first, second, third) = (cluster.host(1), cluster.host(2), cluster.host(3));
     let (_, manifest) = image.split_once('@').unwrap();
     let name = "library/busybox/manifests/latest?ns=docker.io";
-    assert!(ask(third, second, &format!("library/busybox/manifests/{manifest}"), &[]).starts_with("200 "));
-    assert_eq!(ask(third, second, name, &[]).split(' ').next(), Some("403"));
-    assert!(ask(first, second, name, &[]).starts_with("404 "), "a download by digest creates no tag");
+    assert!(peer_request(third, second, &format!("library/busybox/manifests/{manifest}"), &[]).starts_with("200 "));
+    assert_eq!(peer_request(third, second, name, &[]).split(' ').next(), Some("403"));
+    assert!(peer_request(first, second, name, &[]).starts_with("404 "), "a download by digest creates no tag");
     let blob = format!("x/blobs/{manifest}");
-    assert_eq!(ask(third, second, &blob, &["-r", "3-9"]), "206 7");
-    assert!(ask(third, second, &blob, &["-r", "99999999-"]).starts_with("416 "));
-    assert!(ask(third, second, &format!("x/blobs/sha256:{}", "0".repeat(64)), &[]).starts_with("404 "));
-    assert!(ask(third, second, "x/blobs/uploads/", &["-X", "POST"]).starts_with("405 "));
-    let stranger =
+    assert_eq!(peer_request(third, second, &blob, &["-r", "3-9"]), "206 7");
+    assert!(peer_request(third, second, &blob, &["-r", "99999999-"]).starts_with("416 "));
+    assert!(peer_request(third, second, &format!("x/blobs/sha256:{}", "0".repeat(64)), &[]).starts_with("404 "));
+    assert!(peer_request(third, second, "x/blobs/uploads/", &["-X", "POST"]).starts_with("405 "));
+    let anonymous_status =
         third.run(&["curl", "-sk", "--no-alpn", "-o", "/dev/null", "-w", "%{http_code}", "https://10.77.0.2:2377/v2/"]);
-    assert_eq!(stranger, "403");
+    assert_eq!(anonymous_status, "403");
     // An unknown image is reported before anything is deployed.
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), "services:\n  a:\n    image: 10.77.0.1:9/nobody/has:this\n").unwrap();
-    let args = |more: &[&'static str]| -> Vec<String> {
-        let words = ["stack", "deploy", "-d", "-c", file.path().to_str().unwrap()].into_iter();
-        words.chain(more.iter().copied()).chain(["other"]).map(str::to_owned).collect()
+    let args = |extra_args: &[&'static str]| -> Vec<String> {
+        let argv = ["stack", "deploy", "-d", "-c", file.path().to_str().unwrap()].into_iter();
+        argv.chain(extra_args.iter().copied()).chain(["other"]).map(str::to_owned).collect()
     };
-    let words = args(&[]);
-    let error = first.fails(&words.iter().map(String::as_str).collect::<Vec<_>>());
+    let argv = args(&[]);
+    let error = first.fails(&argv.iter().map(String::as_str).collect::<Vec<_>>());
     assert!(error.contains("image 10.77.0.1:9/nobody/has:this was not found on any manager"), "{error}");
     // A rebuilt image has a new digest, so the tasks are updated to it. With `--resolve-image changed` they would not
     // be.
@@ -106,11 +106,12 @@ fn an_image_of_one_node_is_there_for_the_tasks_of_all() {
     assert!(all.iter().all(|found| *found == next), "{all:?}");
     // A node that was removed from the cluster is denied access.
     first.ok(&["node", "rm", "--force", "host3"]);
-    cluster.wait_for("the removed node is denied access", || ask(third, second, &blob, &[]).starts_with("403 "));
+    cluster
+        .wait_for("the removed node is denied access", || peer_request(third, second, &blob, &[]).starts_with("403 "));
 }
 
 /// Checks that an image can be copied between two nodes through a manager, which keeps no copy.
-fn copied_between_nodes(cluster: &Cluster) {
+fn check_copy_between_nodes(cluster: &Cluster) {
     cluster.host(1).ok(&["image", "copy", "node:host2/busybox", "node:host4/copied:1"]);
     assert!(!cluster.host(1).ok(&["images", "-a"]).contains("busybox"));
     let worker = cluster.host(4);
@@ -125,7 +126,7 @@ fn copied_between_nodes(cluster: &Cluster) {
 }
 
 /// Returns whether a host has the complete image for both amd64 and arm64.
-fn has_both(host: &Host, name: &str) -> bool {
+fn has_both_platforms(host: &Host, name: &str) -> bool {
     let dir = tempfile::tempdir().unwrap();
     let (from, to) = (format!("docker-daemon:{name}"), format!("oci:{}", dir.path().join("both").display()));
     let copied = |platform| host.orca(&["image", "copy", "--platform", platform, &from, &to]).status.success();
@@ -133,11 +134,11 @@ fn has_both(host: &Host, name: &str) -> bool {
 }
 
 #[test]
-fn what_is_published_outlives_the_node_that_made_it() {
+fn cluster_registry_image_survives_loss_of_pushing_node() {
     let mut cluster = start(4);
     cluster.form(3, 1);
     with_busybox(cluster.host(2));
-    copied_between_nodes(&cluster);
+    check_copy_between_nodes(&cluster);
     let name = "registry.orca/team/box:1";
     let (second, worker) = (cluster.host(2), cluster.host(4));
     second.ok(&["tag", "busybox", name]);
@@ -155,11 +156,14 @@ fn what_is_published_outlives_the_node_that_made_it() {
     let build = ["buildx", "build", "--platform", "linux/amd64,linux/arm64", "--push", "-t", both];
     second.ok(&[&build[..], &[dir.path().to_str().unwrap()]].concat());
     worker.ok(&["pull", both]);
-    let own = image::manifest::Platform::host().architecture;
-    assert_eq!(worker.ok(&["image", "inspect", "-f", "{{.Architecture}}", both]).trim(), own);
-    assert!(!has_both(worker, both) && has_both(cluster.host(1), both), "a worker has only its native platform");
+    let native = image::manifest::Platform::host().architecture;
+    assert_eq!(worker.ok(&["image", "inspect", "-f", "{{.Architecture}}", both]).trim(), native);
+    assert!(
+        !has_both_platforms(worker, both) && has_both_platforms(cluster.host(1), both),
+        "a worker has only its native platform"
+    );
     // Builds and remote inspection can still find the other platform.
-    let other = if own == "arm64" { "amd64" } else { "arm64" };
+    let other = if native == "arm64" { "amd64" } else { "arm64" };
     let (platform, file) = (format!("linux/{other}"), format!("FROM {both}\n"));
     std::fs::write(dir.path().join("Dockerfile"), file).unwrap();
     let built = worker.ok(&["build", "-q", "--platform", &platform, dir.path().to_str().unwrap()]);
@@ -183,7 +187,9 @@ fn what_is_published_outlives_the_node_that_made_it() {
     // A newly promoted manager receives all images. An image removed on one manager is removed on all.
     cluster.host(1).ok(&["node", "promote", "host4"]);
     let has = |number: usize| cluster.host(number).ok(&["images", "--format", "{{.Repository}}"]).contains("team/late");
-    cluster.wait_for("the new manager has images that it never pulled", || has(4) && has_both(cluster.host(4), both));
+    cluster.wait_for("the new manager has images that it never pulled", || {
+        has(4) && has_both_platforms(cluster.host(4), both)
+    });
     cluster.host(1).ok(&["rmi", late]);
     cluster.wait_for("no manager has the image", || !has(1) && !has(3) && !has(4));
     assert!(cluster.host(3).fails(&["pull", late]).contains("no manager has this image"));
@@ -191,7 +197,7 @@ fn what_is_published_outlives_the_node_that_made_it() {
 
 /// The registry is reachable only from the first node and requires a login.
 #[test]
-fn a_pushed_image_keeps_its_digest_and_a_private_one_comes_from_who_was_asked() {
+fn push_keeps_digest_and_private_image_reaches_all_nodes() {
     let mut cluster = start(2);
     cluster.form(1, 1);
     let (first, dir) = (cluster.host(1), tempfile::tempdir().unwrap());
@@ -213,8 +219,8 @@ fn a_pushed_image_keeps_its_digest_and_a_private_one_comes_from_who_was_asked() 
         let text = format!(
             "services:\n  web:\n    image: {name}\n    command: sleep 600\n    network_mode: none\n    stop_grace_period: 0s\n    deploy:\n      replicas: {replicas}\n"
         );
-        let (done, said) = as_ana(&["stack", "deploy", "-c", &file("stack.yml", &text), "shop"]);
-        assert!(done, "{said}");
+        let (succeeded, stderr) = as_ana(&["stack", "deploy", "-c", &file("stack.yml", &text), "shop"]);
+        assert!(succeeded, "{stderr}");
     };
     let running = |host: &Host| host.ok(&["ps", "--no-trunc", "--format", "{{.ID}} {{.Image}}"]);
 
@@ -240,15 +246,15 @@ fn a_pushed_image_keeps_its_digest_and_a_private_one_comes_from_who_was_asked() 
         })
     });
     let create = ["service", "create", "-q", "--mode", "global", "--network", "none", "--stop-grace-period", "0s"];
-    let (done, said) = as_ana(&[&create[..], &["--with-registry-auth", name, "sleep", "600"]].concat());
-    assert!(done, "{said}");
+    let (succeeded, stderr) = as_ana(&[&create[..], &["--with-registry-auth", name, "sleep", "600"]].concat());
+    assert!(succeeded, "{stderr}");
     assert!(cluster.hosts.iter().all(|host| running(host).contains(name)));
     registry.kill().unwrap();
     registry.wait().unwrap();
 }
 
 #[test]
-fn a_node_whose_disk_lies_is_passed_over() {
+fn peer_with_corrupt_blob_is_skipped() {
     let mut cluster = start(3);
     cluster.form(1, 2);
     let dir = tempfile::tempdir().unwrap();
@@ -267,8 +273,8 @@ fn a_node_whose_disk_lies_is_passed_over() {
     }
     // Make sure that the node with the intact copy is reachable before the task is created.
     cluster.wait_for("the node with the intact copy responds", || {
-        ask(cluster.host(3), cluster.host(1), "", &[]).starts_with("200 ")
+        peer_request(cluster.host(3), cluster.host(1), "", &[]).starts_with("200 ")
     });
     deploy(&cluster, 1);
-    assert_eq!(places(cluster.host(1)), ["host3"]);
+    assert_eq!(task_nodes(cluster.host(1)), ["host3"]);
 }

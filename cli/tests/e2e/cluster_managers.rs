@@ -4,27 +4,27 @@
 use std::io::Write;
 use std::os::unix::net::UnixStream;
 
-use crate::cluster::{deploy, node_ls, places, start, with_busybox};
+use crate::cluster::{deploy, node_ls, start, task_nodes, with_busybox};
 use crate::hosts::{Cluster, Host};
 
 /// More entries than the Raft log retains after a snapshot.
-const MANY: usize = 6_400;
-const AT_ONCE: usize = 32;
+const ENTRY_COUNT: usize = 6_400;
+const CONCURRENT_WRITERS: usize = 32;
 
 /// Appends `entries` entries to the Raft log.
-fn fill(host: &Host, entries: usize) {
+fn fill_raft_log(host: &Host, entries: usize) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let address = api::client::Endpoint::parse(&host.socket()).unwrap();
         let channel = api::client::connect(&address).await.unwrap();
-        let control = api::client::control_client(channel, api::client::Guard::default());
+        let control = api::client::control_client(channel, api::client::CallPolicy::default());
         let mut writers = tokio::task::JoinSet::new();
-        for _ in 0..AT_ONCE {
+        for _ in 0..CONCURRENT_WRITERS {
             let mut control = control.clone();
             writers.spawn(async move {
-                for _ in 0..entries / AT_ONCE {
+                for _ in 0..entries / CONCURRENT_WRITERS {
                     // The request names no task, so it changes nothing.
-                    control.set_intent(api::control::SetIntentRequest::default()).await.unwrap();
+                    control.control_tasks(api::control::ControlTasksRequest::default()).await.unwrap();
                 }
             });
         }
@@ -32,88 +32,90 @@ fn fill(host: &Host, entries: usize) {
     });
 }
 
-fn managers(cluster: &Cluster, asked: usize) -> usize {
-    let nodes = node_ls(cluster.host(asked));
+fn reachable_managers(cluster: &Cluster, via: usize) -> usize {
+    let nodes = node_ls(cluster.host(via));
     nodes.iter().filter(|line| line.ends_with("Reachable") || line.ends_with("Leader")).count()
 }
 
-fn leader(cluster: &Cluster, asked: usize) -> Option<usize> {
-    let nodes = node_ls(cluster.host(asked));
+fn leader(cluster: &Cluster, via: usize) -> Option<usize> {
+    let nodes = node_ls(cluster.host(via));
     let line = nodes.iter().find(|line| line.ends_with(" Leader"))?;
     line.split(' ').next()?.strip_prefix("host")?.parse().ok()
 }
 
-fn write(host: &Host, value: &str) {
+fn write_label(host: &Host, value: &str) {
     host.ok(&["node", "update", "--label-add", &format!("{value}=yes"), "host1"]);
 }
 
-fn has(host: &Host, value: &str) -> bool {
+fn has_label(host: &Host, value: &str) -> bool {
     let output = host.orca(&["node", "inspect", "-f", "{{json .Spec.Labels}}", "host1"]);
     String::from_utf8_lossy(&output.stdout).contains(value)
 }
 
 #[test]
-fn managers_come_late_go_and_come_back_without_their_disk() {
+fn managers_catch_up_after_late_join_or_disk_loss() {
     let mut cluster = start(3);
     let first = cluster.host(1).address();
     cluster.host(1).ok(&["swarm", "init", "--advertise-addr", &first]);
-    write(cluster.host(1), "early");
-    fill(cluster.host(1), MANY);
+    write_label(cluster.host(1), "early");
+    fill_raft_log(cluster.host(1), ENTRY_COUNT);
     for number in [2, 3] {
         let token = cluster.host(1).ok(&["swarm", "join-token", "-q", "manager"]);
         cluster.host(number).ok(&["swarm", "join", "--token", token.trim(), &first]);
     }
-    cluster.wait_for("three managers are reachable", || managers(&cluster, 2) == 3);
+    cluster.wait_for("three managers are reachable", || reachable_managers(&cluster, 2) == 3);
     // Entries that were compacted from the log arrive in a Raft snapshot.
     let snapshot = cluster.host(2).data_dir().join("raft/snapshot");
-    assert!(snapshot.exists() && has(cluster.host(2), "early"));
+    assert!(snapshot.exists() && has_label(cluster.host(2), "early"));
     // The leader demotes itself and is then promoted again.
-    let led = leader(&cluster, 1).unwrap();
-    let name = cluster.host(led).name();
-    cluster.host(led).ok(&["node", "demote", &name]);
-    let other = led % 3 + 1;
-    cluster.wait_for("another manager becomes leader", || leader(&cluster, other).is_some_and(|now| now != led));
+    let old_leader = leader(&cluster, 1).unwrap();
+    let name = cluster.host(old_leader).name();
+    cluster.host(old_leader).ok(&["node", "demote", &name]);
+    let other = old_leader % 3 + 1;
+    cluster.wait_for("another manager becomes leader", || leader(&cluster, other).is_some_and(|now| now != old_leader));
     cluster.wait_for("the demoted node reports that it is a worker", || {
-        cluster.host(led).ok(&["info"]).contains("  Is Manager: false")
+        cluster.host(old_leader).ok(&["info"]).contains("  Is Manager: false")
     });
-    write(cluster.host(other), "without");
+    write_label(cluster.host(other), "without");
     cluster.host(other).ok(&["node", "promote", &name]);
-    cluster.wait_for("three managers are reachable again", || managers(&cluster, other) == 3);
-    cluster.wait_for("the promoted manager has caught up", || has(cluster.host(led), "without"));
+    cluster.wait_for("three managers are reachable again", || reachable_managers(&cluster, other) == 3);
+    cluster.wait_for("the promoted manager has caught up", || has_label(cluster.host(old_leader), "without"));
     // A manager returns without its Raft data. It catches up while the others stay available.
-    cluster.cut_power(led);
-    std::fs::remove_dir_all(cluster.host(led).data_dir().join("raft")).unwrap();
-    write(cluster.host(other), "meanwhile");
-    cluster.boot(led);
+    cluster.cut_power(old_leader);
+    std::fs::remove_dir_all(cluster.host(old_leader).data_dir().join("raft")).unwrap();
+    write_label(cluster.host(other), "meanwhile");
+    cluster.boot(old_leader);
     cluster.wait_for("the wiped manager has rejoined and caught up", || {
-        managers(&cluster, other) == 3 && node_ls(cluster.host(other)).len() == 3 && has(cluster.host(led), "meanwhile")
+        reachable_managers(&cluster, other) == 3
+            && node_ls(cluster.host(other)).len() == 3
+            && has_label(cluster.host(old_leader), "meanwhile")
     });
-    write(cluster.host(led), "after");
-    cluster.wait_for("all managers have the label", || (1..=3).all(|number| has(cluster.host(number), "after")));
+    write_label(cluster.host(old_leader), "after");
+    cluster.wait_for("all managers have the label", || (1..=3).all(|number| has_label(cluster.host(number), "after")));
     // A manager returns with an old copy of its disk, which lacks entries that it has acknowledged.
-    let data = cluster.host(led).data_dir();
+    let data = cluster.host(old_leader).data_dir();
     let (now, before) = (data.join("raft"), data.join("yesterday"));
-    cluster.stop_daemon(led);
+    cluster.stop_daemon(old_leader);
     assert!(std::process::Command::new("cp").args(["-a"]).args([&now, &before]).status().unwrap().success());
-    cluster.start_daemon(led);
-    (0..20).for_each(|number| write(cluster.host(led), &format!("day{number}")));
-    cluster.kill_daemon(led);
+    cluster.start_daemon(old_leader);
+    (0..20).for_each(|number| write_label(cluster.host(old_leader), &format!("day{number}")));
+    cluster.kill_daemon(old_leader);
     std::fs::remove_dir_all(&now).unwrap();
     std::fs::rename(&before, &now).unwrap();
-    cluster.start_daemon(led);
-    write(cluster.host(other), "today");
+    cluster.start_daemon(old_leader);
+    write_label(cluster.host(other), "today");
     cluster.wait_for("the stale manager has caught up", || {
-        let told = cluster.host(other).orca(&["swarm", "verify"]);
-        told.status.success() && String::from_utf8_lossy(&told.stdout).lines().count() == 4
+        let output = cluster.host(other).orca(&["swarm", "verify"]);
+        output.status.success() && String::from_utf8_lossy(&output.stdout).lines().count() == 4
     });
-    assert!(has(cluster.host(led), "day19") && has(cluster.host(led), "today"));
+    assert!(has_label(cluster.host(old_leader), "day19") && has_label(cluster.host(old_leader), "today"));
 }
 
 #[test]
-fn a_manager_that_was_away_follows_a_leader_that_it_knows_as_a_worker() {
+fn returning_manager_follows_leader_promoted_in_its_absence() {
     let mut cluster = start(4);
     cluster.form(3, 1);
-    cluster.wait_for("three managers are reachable", || managers(&cluster, 3) == 3);
+    cluster.wait_for("three managers are reachable", || reachable_managers(&cluster, 3) == 3);
     cluster.wait_for("all managers have recorded the worker", || {
         cluster.host(3).orca(&["swarm", "verify"]).status.success()
     });
@@ -122,58 +124,59 @@ fn a_manager_that_was_away_follows_a_leader_that_it_knows_as_a_worker() {
     first.ok(&["node", "promote", "host4"]);
     cluster.wait_for("host4 is a manager", || node_ls(first).contains(&"host4 Ready Active Reachable".to_owned()));
     first.ok(&["node", "demote", "host1"]);
-    cluster.wait_for("two managers are reachable", || managers(&cluster, 4) == 2);
+    cluster.wait_for("two managers are reachable", || reachable_managers(&cluster, 4) == 2);
     // Restart host2, which transfers leadership on shutdown, until host4 is the leader.
     while leader(&cluster, 4) != Some(4) {
         cluster.stop_daemon(2);
         cluster.start_daemon(2);
-        cluster.wait_for("both managers are reachable", || managers(&cluster, 4) == 2);
+        cluster.wait_for("both managers are reachable", || reachable_managers(&cluster, 4) == 2);
     }
-    write(cluster.host(4), "meanwhile");
+    write_label(cluster.host(4), "meanwhile");
     cluster.start_daemon(3);
-    cluster.wait_for("host3 is reachable again", || managers(&cluster, 4) == 3);
-    assert!(has(cluster.host(3), "meanwhile"));
+    cluster.wait_for("host3 is reachable again", || reachable_managers(&cluster, 4) == 3);
+    assert!(has_label(cluster.host(3), "meanwhile"));
 }
 
 /// The leader transfers leadership while its leave request is in flight, so the request must be retried on the other
 /// manager.
 #[test]
-fn a_leader_that_leaves_waits_until_the_other_manager_does_without_it() {
+fn leaving_leader_waits_for_raft_removal() {
     let mut cluster = start(2);
     cluster.form(2, 0);
-    cluster.wait_for("two managers are reachable", || managers(&cluster, 2) == 2);
+    cluster.wait_for("two managers are reachable", || reachable_managers(&cluster, 2) == 2);
     let (first, second) = (cluster.host(1), cluster.host(2));
     cluster.wait_for("both managers list both addresses", || {
         [first, second].iter().all(|host| host.ok(&["info"]).matches(":2377").count() >= 2)
     });
-    let led = leader(&cluster, 1).unwrap();
-    let left = cluster.host(led).orca(&["swarm", "leave", "--force"]);
+    let old_leader = leader(&cluster, 1).unwrap();
+    let left = cluster.host(old_leader).orca(&["swarm", "leave", "--force"]);
     assert!(left.status.success() && left.stderr.is_empty(), "{left:?}");
-    let other = cluster.host(3 - led);
+    let other = cluster.host(3 - old_leader);
     assert_eq!(other.ok(&["node", "ls", "--format", "{{.ManagerStatus}}"]).trim(), "Leader");
-    write(other, "alone");
+    write_label(other, "alone");
     // Its agent may have sent one last heartbeat while leaving, so the status can lag.
-    cluster.wait_for("the node that left is down", || node_ls(other).contains(&format!("host{led} Down Active")));
+    cluster
+        .wait_for("the node that left is down", || node_ls(other).contains(&format!("host{old_leader} Down Active")));
 }
 
 /// Returns a host's TLS identity.
 pub fn identity(host: &Host) -> api::tls::Identity {
     let read = |name: &str| std::fs::read_to_string(host.data_dir().join("swarm").join(name)).unwrap();
-    let place: serde_json::Value = serde_json::from_str(&read("node.json")).unwrap();
-    let text = |name: &str| place[name].as_str().unwrap().to_owned();
+    let membership: serde_json::Value = serde_json::from_str(&read("node.json")).unwrap();
+    let text = |name: &str| membership[name].as_str().unwrap().to_owned();
     api::tls::Identity { ca: text("ca"), cert: text("certificate"), key: read("key.pem") }
 }
 
 /// Asserts that a worker is denied calls that are reserved for managers or for another node.
-async fn forge(worker: api::tls::Identity, manager: String, of_manager: String) {
+async fn assert_worker_calls_are_denied(worker: api::tls::Identity, manager: String, manager_cert: String) {
     use api::control::GetClusterRequest;
     use api::control::control_client::ControlClient;
     use api::dispatcher::dispatcher_client::DispatcherClient;
     use api::dispatcher::{AgentMessage, Hello, agent_message};
     use api::swarm::membership_client::MembershipClient;
     use api::swarm::raft_client::RaftClient;
-    use api::swarm::{EnlistRequest, IssueRequest, RaftMessage};
-    let own = api::identity::NodeKey::from_pem(&worker.key).unwrap().public;
+    use api::swarm::{IssueNodeCertificateRequest, JoinRaftRequest, RaftMessage};
+    let own_public_key = api::identity::NodeKey::from_pem(&worker.key).unwrap().public;
     let config = std::sync::Arc::new(worker.client().unwrap());
     let address = format!("{manager}:2377").parse().unwrap();
     let channel = api::remote::connect_manager(address, config, crate::hosts::TIMEOUT).await.unwrap();
@@ -185,50 +188,57 @@ async fn forge(worker: api::tls::Identity, manager: String, of_manager: String) 
     denied(control.get_cluster(GetClusterRequest {}).await.unwrap_err(), "not for a worker");
     // Pretend to forward the request on behalf of a manager.
     let mut request = tonic::Request::new(GetClusterRequest {});
-    request.metadata_mut().insert("orca-on-behalf-of", of_manager.parse().unwrap());
+    request.metadata_mut().insert("orca-on-behalf-of", manager_cert.parse().unwrap());
     denied(control.get_cluster(request).await.unwrap_err(), "only managers can forward requests");
     let mut membership = MembershipClient::new(channel.clone());
-    let enlist = EnlistRequest { raft: 7, address: "10.77.0.2:2377".into() };
-    denied(membership.enlist(enlist).await.unwrap_err(), "not for a worker");
+    let enlist = JoinRaftRequest { raft: 7, address: "10.77.0.2:2377".into() };
+    denied(membership.join_raft(enlist).await.unwrap_err(), "not for a worker");
     let other = model::NodeId::from_random(7).to_string();
-    let issue = IssueRequest { node: other, public_key: own, ..IssueRequest::default() };
-    denied(membership.issue(issue).await.unwrap_err(), "only request certificates for itself");
+    let issue = IssueNodeCertificateRequest {
+        node: other,
+        public_key: own_public_key,
+        ..IssueNodeCertificateRequest::default()
+    };
+    denied(membership.issue_node_certificate(issue).await.unwrap_err(), "only request certificates for itself");
     let vote = RaftClient::new(channel.clone()).vote(RaftMessage { format: 1, ..RaftMessage::default() }).await;
     denied(vote.unwrap_err(), "not for a worker");
     // A session in another node's name would receive that node's secrets.
     let node = model::NodeId::from_random(7).to_string();
     let description = Some(api::types::NodeDescription::default());
-    let hello = Hello { protocol: api::protocol::SESSION.lowest, node, description, ..Hello::default() };
+    let hello = Hello { protocol: api::version::SESSION.lowest, node, description, ..Hello::default() };
     let hello = AgentMessage { message: Some(agent_message::Message::Hello(hello)) };
     let session = DispatcherClient::new(channel).session(tokio_stream::once(hello)).await;
     denied(session.unwrap_err(), "the certificate does not belong to node");
 }
 
 /// Asserts that a token holder cannot join as an existing node, whose ID and public key are not secret.
-async fn supplant(token: &str, manager: &str, victim: api::tls::Identity) {
+async fn assert_cannot_impersonate_node(token: &str, manager: &str, victim: api::tls::Identity) {
     let token: model::JoinToken = token.trim().parse().unwrap();
     let (config, address) =
-        (api::tls::stranger(token.digest).unwrap().into(), format!("{manager}:2377").parse().unwrap());
+        (api::tls::pinned_client(token.digest).unwrap().into(), format!("{manager}:2377").parse().unwrap());
     let channel = api::remote::connect_manager(address, config, crate::hosts::TIMEOUT).await.unwrap();
-    let request = api::swarm::IssueRequest {
+    let request = api::swarm::IssueNodeCertificateRequest {
         secret: token.secret.reveal().to_vec(),
         node: api::identity::peer(&api::identity::certificate(&victim.cert).unwrap()).unwrap().node.to_string(),
         public_key: api::identity::NodeKey::from_pem(&victim.key).unwrap().public,
         address: "10.77.0.99".into(),
         ..Default::default()
     };
-    let status = api::swarm::membership_client::MembershipClient::new(channel).issue(request).await.unwrap_err();
+    let status = api::swarm::membership_client::MembershipClient::new(channel)
+        .issue_node_certificate(request)
+        .await
+        .unwrap_err();
     assert!(status.message().contains("not signed with its key"), "{status}");
 }
 
 #[test]
-fn noise_on_every_port_harms_nobody() {
+fn garbage_traffic_and_forged_calls_are_rejected() {
     let mut cluster = start(2);
     with_busybox(&cluster);
     cluster.form(1, 1);
     let first = cluster.host(1);
     deploy(first, 2);
-    cluster.wait_for("each node runs one task", || places(first) == ["host1", "host2"]);
+    cluster.wait_for("each node runs one task", || task_nodes(first) == ["host1", "host2"]);
     let address = first.address();
     let script = format!(
         "trap '' PIPE; for i in 1 2 3 4 5 6 7 8; do head -c 60000 /dev/urandom > /dev/tcp/{address}/2377; \
@@ -240,27 +250,27 @@ fn noise_on_every_port_harms_nobody() {
     cluster.host(2).run(&["bash", "-c", &script]);
     let socket = first.socket();
     let noise: Vec<u8> = (0..100_000_u32).map(|number| (number.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
-    for begin in [&b""[..], b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", b"GET / HTTP/1.1\r\n\r\n"] {
+    for prefix in [&b""[..], b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", b"GET / HTTP/1.1\r\n\r\n"] {
         let mut stream = UnixStream::connect(socket.strip_prefix("unix://").unwrap()).unwrap();
         // The daemon may already have closed the connection.
-        let _ = stream.write_all(begin).and_then(|()| stream.write_all(&noise));
+        let _ = stream.write_all(prefix).and_then(|()| stream.write_all(&noise));
     }
     assert_eq!(node_ls(first), ["host1 Ready Active Leader", "host2 Ready Active"]);
-    assert_eq!(places(first), ["host1", "host2"], "no task was restarted");
+    assert_eq!(task_nodes(first), ["host1", "host2"], "no task was restarted");
     let token = first.ok(&["swarm", "join-token", "--rotate", "-q", "worker"]);
     // A worker's certificate authorizes only worker calls.
-    let (worker, shown) = (identity(cluster.host(2)), identity(first));
-    let certificate: String = shown.cert.lines().skip(1).take_while(|line| !line.starts_with('-')).collect();
+    let (worker, manager_identity) = (identity(cluster.host(2)), identity(first));
+    let certificate: String = manager_identity.cert.lines().skip(1).take_while(|line| !line.starts_with('-')).collect();
     cluster.host(2).in_netns(|| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        runtime.block_on(forge(worker, address.clone(), certificate));
-        runtime.block_on(supplant(&token, &address, shown));
+        runtime.block_on(assert_worker_calls_are_denied(worker, address.clone(), certificate));
+        runtime.block_on(assert_cannot_impersonate_node(&token, &address, manager_identity));
     });
     let other = cluster.host(2).ok(&["ps", "-q", "--no-trunc"]);
     assert_eq!(first.ok(&["exec", other.trim(), "echo", "there"]), "there\n");
     // A manager's certificate loses its rights on demotion, even on a stream that was opened earlier.
     first.ok(&["node", "promote", "host2"]);
-    cluster.wait_for("two managers are reachable", || managers(&cluster, 1) == 2);
+    cluster.wait_for("two managers are reachable", || reachable_managers(&cluster, 1) == 2);
     let manager = identity(cluster.host(2));
     let demote = || {
         first.ok(&["node", "demote", "host2"]);
@@ -268,18 +278,20 @@ fn noise_on_every_port_harms_nobody() {
             node_ls(first) == ["host1 Ready Active Leader", "host2 Ready Active"]
         });
     };
-    cluster.host(2).in_netns(|| tokio::runtime::Runtime::new().unwrap().block_on(outstay(manager, &address, demote)));
+    cluster.host(2).in_netns(|| {
+        tokio::runtime::Runtime::new().unwrap().block_on(assert_stream_denied_after_demotion(manager, &address, demote))
+    });
 }
 
 /// Opens a Raft append stream as a manager, and asserts that the stream is denied after `demote` runs.
-async fn outstay(manager: api::tls::Identity, other: &str, demote: impl FnOnce()) {
+async fn assert_stream_denied_after_demotion(manager: api::tls::Identity, other: &str, demote: impl FnOnce()) {
     let (config, address) = (manager.client().unwrap().into(), format!("{other}:2377").parse().unwrap());
     let channel = api::remote::connect_manager(address, config, crate::hosts::TIMEOUT).await.unwrap();
     let (sender, messages) = futures::channel::mpsc::unbounded();
     let mut client = api::swarm::raft_client::RaftClient::new(channel);
-    let mut answers = client.appends(messages).await.unwrap().into_inner();
+    let mut responses = client.append_stream(messages).await.unwrap().into_inner();
     demote();
     sender.unbounded_send(api::swarm::RaftMessage { format: 1, ..Default::default() }).unwrap();
-    let status = answers.message().await.unwrap_err();
+    let status = responses.message().await.unwrap_err();
     assert_eq!(status.code(), tonic::Code::PermissionDenied, "{status}");
 }

@@ -4,9 +4,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::cluster::{node_ls, places, with_busybox};
+use crate::cluster::{node_ls, task_nodes, with_busybox};
 use crate::hosts::{Cluster, Host};
-use crate::traffic::load;
+use crate::traffic::start_load;
 
 /// Copies the `orca` binary into `dir`, because an upgrade overwrites the executable.
 fn copy_of_orca(dir: &Path) -> PathBuf {
@@ -15,7 +15,7 @@ fn copy_of_orca(dir: &Path) -> PathBuf {
     program
 }
 
-fn write_program(path: &Path, content: &[u8]) {
+fn write_executable(path: &Path, content: &[u8]) {
     std::fs::write(path, content).unwrap();
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).unwrap();
 }
@@ -25,7 +25,7 @@ fn pid(host: &Host, pattern: &str) -> String {
     host.run(&["sh", "-c", &format!("pgrep -f '{pattern}' | sort -n | tail -n 1")]).trim().to_owned()
 }
 
-fn restart_as_this_release(cluster: &mut Cluster, number: usize) {
+fn restart_with_current_version(cluster: &mut Cluster, number: usize) {
     cluster.stop_daemon(number);
     let host = &mut cluster.hosts[number - 1];
     (host.program, host.args) = (PathBuf::from(env!("CARGO_BIN_EXE_orca")), Vec::new());
@@ -33,12 +33,12 @@ fn restart_as_this_release(cluster: &mut Cluster, number: usize) {
 }
 
 #[test]
-fn a_daemon_gives_way_to_another_program_and_gets_its_place_back() {
+fn daemon_upgrade_keeps_traffic_flowing_and_rolls_back_on_failure() {
     let dir = tempfile::tempdir().unwrap();
     let program = copy_of_orca(dir.path());
     let mut cluster = Cluster::start(&program, 2);
     // Upgrading host1 replaces its executable, so host2 must use a different file.
-    restart_as_this_release(&mut cluster, 2);
+    restart_with_current_version(&mut cluster, 2);
     with_busybox(&cluster);
     cluster.form(1, 1);
     let (host, second) = (cluster.host(1), cluster.host(2));
@@ -47,23 +47,23 @@ fn a_daemon_gives_way_to_another_program_and_gets_its_place_back() {
     host.ok(&["network", "create", "n"]);
     let web = "mkdir /w; printf ok > /w/index.html; exec httpd -f -h /w";
     host.ok(&["run", "-d", "--name", "web", "--network", "n", "-p", "8080:80", "busybox", "sh", "-c", web]);
-    let ask = "while :; do at=$(nslookup -type=a web | sed -n 's/^Address: //p' | head -n 1); \
+    let client_script = "while :; do at=$(nslookup -type=a web | sed -n 's/^Address: //p' | head -n 1); \
                printf 'GET / HTTP/1.0\\r\\n\\r\\n' | nc -w 3 $at 80 | grep ok || echo lost; usleep 20000; done";
-    host.ok(&["run", "-d", "--name", "client", "--network", "n", "busybox", "sh", "-c", ask]);
-    let answers = |host: &Host| host.ok(&["logs", "client"]).matches("ok").count();
+    host.ok(&["run", "-d", "--name", "client", "--network", "n", "busybox", "sh", "-c", client_script]);
+    let responses = |host: &Host| host.ok(&["logs", "client"]).matches("ok").count();
     // Also query a task on the same node across the overlay network.
     host.ok(&["network", "create", "-d", "overlay", "--attachable", "across"]);
-    let far = "service create -q --name far --network across --constraint node.hostname==host1 --update-monitor 0s \
+    let create_service = "service create -q --name far --network across --constraint node.hostname==host1 --update-monitor 0s \
                --stop-grace-period 0s busybox sh -c";
-    host.ok(&far.split_whitespace().chain([web]).collect::<Vec<_>>());
-    let ask = ask.replace("web", "far");
-    second.ok(&["run", "-d", "--name", "client", "--network", "across", "busybox", "sh", "-c", &ask]);
-    cluster.wait_for("both servers respond", || answers(host) > 5 && answers(second) > 5);
+    host.ok(&create_service.split_whitespace().chain([web]).collect::<Vec<_>>());
+    let client_script = client_script.replace("web", "far");
+    second.ok(&["run", "-d", "--name", "client", "--network", "across", "busybox", "sh", "-c", &client_script]);
+    cluster.wait_for("both servers respond", || responses(host) > 5 && responses(second) > 5);
     // The first requests may have been sent before the client's node had a route.
     let lost_across = || second.ok(&["logs", "client"]).matches("lost").count();
     let lost_at_first = lost_across();
     cluster.outside("10.77.0.200/24", "fd77::200/64");
-    let clients = load(&cluster, &[1]);
+    let clients = start_load(&cluster, &[1]);
     let pids = || host.ok(&["inspect", "-f", "{{.State.Pid}}", "web", "client"]);
     let (containers, daemon) = (pids(), pid(host, "[d]aemon --log"));
     let upgrade = |path: &Path| host.orca(&["daemon", "upgrade", path.to_str().unwrap()]);
@@ -74,10 +74,10 @@ fn a_daemon_gives_way_to_another_program_and_gets_its_place_back() {
     };
     // A file that is not executable, or that cannot read the on-disk formats, is rejected before anything stops.
     let next = dir.path().join("next");
-    write_program(&next, b"hello");
+    write_executable(&next, b"hello");
     let error = refused(&next);
     assert!(error.contains("nothing has changed"), "{error}");
-    write_program(&next, b"#!/bin/sh\necho orca 0.0.1; echo '1 sealed records'\n");
+    write_executable(&next, b"#!/bin/sh\necho orca 0.0.1; echo '1 sealed records'\n");
     let error = refused(&next);
     assert!(error.contains("orca 0.0.1 reads the node's identity up to version 0"), "{error}");
     assert!(host.fails(&["daemon", "--log", "info", "upgrade"]).contains("--log with `daemon upgrade`"));
@@ -85,7 +85,7 @@ fn a_daemon_gives_way_to_another_program_and_gets_its_place_back() {
     let real = env!("CARGO_BIN_EXE_orca");
     let script =
         format!("#!/bin/sh\n[ \"$1\" = formats ] && exec {real} formats\necho 'orca: no such luck' >&2\nexit 1\n");
-    write_program(&next, script.as_bytes());
+    write_executable(&next, script.as_bytes());
     let error = refused(&next);
     assert!(error.contains("failed to start") && error.contains("no such luck"), "{error}");
     assert_eq!((pids(), pid(host, "[d]aemon --log")), (containers.clone(), daemon.clone()));
@@ -93,7 +93,7 @@ fn a_daemon_gives_way_to_another_program_and_gets_its_place_back() {
     // Appending bytes to the binary makes it count as a new version.
     let mut bytes = std::fs::read(real).unwrap();
     bytes.extend(b"next");
-    write_program(&next, &bytes);
+    write_executable(&next, &bytes);
     let netd = pid(host, "[n]etd --run-dir");
     let output = upgrade(&next);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -105,50 +105,52 @@ fn a_daemon_gives_way_to_another_program_and_gets_its_place_back() {
         let same = format!("test /proc/{now}/exe -ef /proc/{daemon}/exe && echo same");
         now != netd && host.command("sh").args(["-c", &same]).output().unwrap().stdout == b"same\n"
     });
-    let before = (answers(host), answers(second));
-    cluster.wait_for("both servers keep responding", || answers(host) > before.0 + 5 && answers(second) > before.1 + 5);
+    let before = (responses(host), responses(second));
+    cluster.wait_for("both servers keep responding", || {
+        responses(host) > before.0 + 5 && responses(second) > before.1 + 5
+    });
     assert_eq!(lost_across(), lost_at_first, "no request across the overlay network was lost");
     second.ok(&["rm", "-f", "client"]);
     assert!(!host.ok(&["logs", "client"]).contains("lost"), "no local request was lost");
-    let tally = clients.end();
-    assert!(tally.answered > 100 && tally.lost.is_empty(), "{:?}", tally.lost);
+    let stats = clients.finish();
+    assert!(stats.succeeded > 100 && stats.lost.is_empty(), "{:?}", stats.lost);
     host.ok(&["rm", "-f", "web", "client"]);
     let zombies = format!("ps -o stat= --ppid {daemon} | grep -c Z || true");
     cluster.wait_for("the daemon has reaped its shims", || host.run(&["sh", "-c", &zombies]).trim() == "0");
 }
 
-fn write(host: &Host, label: &str) {
+fn write_label(host: &Host, label: &str) {
     host.ok(&["node", "update", "--label-add", &format!("{label}=yes"), "host1"]);
 }
 
-fn managers(cluster: &Cluster, asked: usize) -> usize {
-    let nodes = node_ls(cluster.host(asked));
+fn reachable_managers(cluster: &Cluster, via: usize) -> usize {
+    let nodes = node_ls(cluster.host(via));
     nodes.iter().filter(|line| line.ends_with("Reachable") || line.ends_with("Leader")).count()
 }
 
-fn level(host: &Host) -> String {
+fn feature_level(host: &Host) -> String {
     host.ok(&["swarm", "verify"]).lines().nth(1).unwrap().split_whitespace().nth(2).unwrap().to_owned()
 }
 
-fn three_have_one_state(host: &Host) {
-    let told = host.ok(&["swarm", "verify"]);
+fn assert_three_managers_agree(host: &Host) {
+    let report = host.ok(&["swarm", "verify"]);
     let states: Vec<&str> =
-        told.lines().skip(1).filter_map(|line| line.split_once("sha256:")).map(|two| two.1).collect();
-    assert!(states.len() == 3 && states.iter().all(|state| *state == states[0]), "{told}");
+        report.lines().skip(1).filter_map(|line| line.split_once("sha256:")).map(|two| two.1).collect();
+    assert!(states.len() == 3 && states.iter().all(|state| *state == states[0]), "{report}");
 }
 
 /// Script that sets a series of labels through a manager and prints each accepted label.
-const WRITES: &str =
+const WRITE_LABELS_SCRIPT: &str =
     "for n in 1 2 3 4 5 6 7 8; do $0 node update --label-add $1$n=yes host1 >&2 || exit; echo $1$n; done";
 
 #[test]
-fn managers_of_two_releases_agree_until_the_last_is_upgraded() {
+fn mixed_version_managers_stay_consistent_during_upgrade() {
     let mut cluster = Cluster::empty(Path::new(env!("CARGO_BIN_EXE_orca")), None);
     (0..3).for_each(|_| cluster.add(&["--feature-level", "0"]));
     cluster.add(&[]);
     with_busybox(&cluster);
     cluster.form(3, 0);
-    cluster.wait_for("three managers are reachable", || managers(&cluster, 1) == 3);
+    cluster.wait_for("three managers are reachable", || reachable_managers(&cluster, 1) == 3);
     // A node whose import needs a feature that older managers lack cannot join, and keeps its local state.
     let fourth = cluster.host(4);
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -158,14 +160,14 @@ fn managers_of_two_releases_agree_until_the_last_is_upgraded() {
     fourth.ok(&["firewall", "deny", "198.51.100.7"]);
     assert!(fourth.orca_with(&["secret", "create", "key", "-"], "tiger").status.success());
     let container = fourth.ok(&["inspect", "-f", "{{.Id}} {{.State.Pid}}", "mine-a-1"]);
-    assert_eq!(level(cluster.host(2)), "0");
+    assert_eq!(feature_level(cluster.host(2)), "0");
     let external = ["swarm", "ca", "--rotate", "--external-ca", "protocol=cfssl,url=https://10.77.0.9"];
     assert!(cluster.host(2).fails(&external).contains("not all managers support external CAs yet"));
     let mut labels = Vec::new();
     for (turn, number) in [2, 3, 1].into_iter().enumerate() {
-        for asked in 1..=3 {
-            labels.push(format!("turn{turn}by{asked}"));
-            write(cluster.host(asked), labels.last().unwrap());
+        for via in 1..=3 {
+            labels.push(format!("turn{turn}by{via}"));
+            write_label(cluster.host(via), labels.last().unwrap());
         }
         let token = cluster.host(1).ok(&["swarm", "join-token", "-q", "worker"]);
         let error = cluster.host(4).fails(&["swarm", "join", "--import", "--token", token.trim(), "10.77.0.1"]);
@@ -173,11 +175,11 @@ fn managers_of_two_releases_agree_until_the_last_is_upgraded() {
         // Keep writing through another manager during the restart.
         let other = cluster.host(number % 3 + 1);
         let mut writer = Command::new("sh");
-        writer.args(["-c", WRITES, other.program().to_str().unwrap(), &format!("during{turn}n")]);
+        writer.args(["-c", WRITE_LABELS_SCRIPT, other.program().to_str().unwrap(), &format!("during{turn}n")]);
         let writer =
             writer.env("ORCA_HOST", other.socket()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        restart_as_this_release(&mut cluster, number);
-        cluster.wait_for("three managers are reachable", || managers(&cluster, number) == 3);
+        restart_with_current_version(&mut cluster, number);
+        cluster.wait_for("three managers are reachable", || reachable_managers(&cluster, number) == 3);
         let written = writer.wait_with_output().unwrap();
         assert!(written.status.success(), "{written:?}");
         labels.extend(String::from_utf8_lossy(&written.stdout).lines().map(str::to_owned));
@@ -186,26 +188,26 @@ fn managers_of_two_releases_agree_until_the_last_is_upgraded() {
     let first = cluster.host(1);
     let token = first.ok(&["swarm", "join-token", "-q", "worker"]);
     let join = ["swarm", "join", "--import", "--token", token.trim(), "10.77.0.1"];
-    cluster.wait_for("the feature level is raised", || level(first) == api::levels::LEVEL.to_string());
+    cluster.wait_for("the feature level is raised", || feature_level(first) == api::feature_level::LEVEL.to_string());
     let id = crate::security::import::requested_id(&cluster.host(4).fails(&join));
     cluster.host(2).ok(&["swarm", "import", "approve", "--yes", &id]);
     cluster.host(4).ok(&join);
     cluster.wait_for("the project is imported into the cluster", || first.ok(&["service", "ls"]).contains("mine"));
     assert!(first.ok(&["secret", "ls"]).contains(" key "));
     assert_eq!(first.ok(&["firewall", "ls", "--format", "{{.Source}} {{.Node}}"]), "198.51.100.7/32 host4\n");
-    write(first, "last");
-    assert_eq!(level(first), api::levels::LEVEL.to_string());
+    write_label(first, "last");
+    assert_eq!(feature_level(first), api::feature_level::LEVEL.to_string());
     assert_eq!(cluster.host(4).ok(&["inspect", "-f", "{{.Id}} {{.State.Pid}}", "mine-a-1"]), container);
     assert!(cluster.host(4).fails(&["swarm", "leave"]).contains("projects mine run on this node only"));
     // All managers have the same state, including every acknowledged write.
-    three_have_one_state(first);
+    assert_three_managers_agree(first);
     let written = first.ok(&["node", "inspect", "-f", "{{json .Spec.Labels}}", "host1"]);
     assert!(labels.iter().all(|label| written.contains(label)), "{written}");
 }
 
 /// Deploys a stack whose tasks run the script `name` in `dir`. Returns the command's stderr.
-fn release(host: &Host, dir: &Path, name: &str) -> String {
-    write_program(&dir.join(name), b"#!/bin/sh\nwhile :; do sleep 600; done\n");
+fn deploy_release(host: &Host, dir: &Path, name: &str) -> String {
+    write_executable(&dir.join(name), b"#!/bin/sh\nwhile :; do sleep 600; done\n");
     let text = format!(
         "services:
   web:
@@ -230,7 +232,7 @@ fn release(host: &Host, dir: &Path, name: &str) -> String {
 }
 
 /// Returns the host name and PID of every process of release `name`.
-fn running(cluster: &Cluster, name: &str) -> Vec<String> {
+fn release_processes(cluster: &Cluster, name: &str) -> Vec<String> {
     let mut found = Vec::new();
     for host in &cluster.hosts {
         let output = host.command("pgrep").args(["-f", &format!("^/bin/sh /s/{name}$")]).output().unwrap();
@@ -241,8 +243,8 @@ fn running(cluster: &Cluster, name: &str) -> Vec<String> {
 
 /// With `ORCA_PREVIOUS=/path/to/orca`, the nodes start as that earlier build, limited to the previous feature level.
 #[test]
-fn a_stack_is_released_and_taken_back_among_nodes_of_the_level_before() {
-    let before = (api::levels::LEVEL - 1).to_string();
+fn stack_deploy_and_rollback_work_at_previous_feature_level() {
+    let before = (api::feature_level::LEVEL - 1).to_string();
     let previous = std::env::var_os("ORCA_PREVIOUS").map(|path| std::fs::canonicalize(path).unwrap());
     let program = previous.unwrap_or_else(|| PathBuf::from(env!("CARGO_BIN_EXE_orca")));
     let args = ["--feature-level", before.as_str()];
@@ -251,56 +253,56 @@ fn a_stack_is_released_and_taken_back_among_nodes_of_the_level_before() {
     (0..4).for_each(|_| cluster.add(&args));
     with_busybox(&cluster);
     cluster.form(3, 1);
-    let whole = |cluster: &Cluster, asked: usize| {
-        let host = cluster.host(asked);
+    let wait_until_healthy = |cluster: &Cluster, via: usize| {
+        let host = cluster.host(via);
         let ready = || node_ls(host).iter().filter(|line| line.contains(" Ready ")).count();
-        let answer = || host.orca(&["swarm", "verify"]).status.success();
+        let verifies = || host.orca(&["swarm", "verify"]).status.success();
         cluster.wait_for("all nodes are ready and the managers agree", || {
-            managers(cluster, asked) == 3 && ready() == 4 && answer()
+            reachable_managers(cluster, via) == 3 && ready() == 4 && verifies()
         });
     };
     let upgrade = |cluster: &mut Cluster, number: usize| {
-        restart_as_this_release(cluster, number);
-        whole(cluster, 2);
+        restart_with_current_version(cluster, number);
+        wait_until_healthy(cluster, 2);
     };
-    let runs = |cluster: &Cluster, counts: [usize; 2]| {
-        let now = || ["one", "two"].map(|name| running(cluster, name).len());
+    let wait_for_counts = |cluster: &Cluster, counts: [usize; 2]| {
+        let now = || ["one", "two"].map(|name| release_processes(cluster, name).len());
         cluster.wait_for(&format!("the two releases have {counts:?} tasks running"), || now() == counts);
     };
-    whole(&cluster, 1);
-    release(cluster.host(1), dir.path(), "one");
-    assert_eq!(places(cluster.host(1)), ["host1", "host2", "host3", "host4"]);
+    wait_until_healthy(&cluster, 1);
+    deploy_release(cluster.host(1), dir.path(), "one");
+    assert_eq!(task_nodes(cluster.host(1)), ["host1", "host2", "host3", "host4"]);
     // The leader still runs the older version. Feature level 1 cannot unset a variable.
     upgrade(&mut cluster, 2);
     let (second, warning) = (cluster.host(2), "service shop_web keeps the image's value of HAS_NO_VALUE");
-    let said = release(second, dir.path(), "two");
-    assert_eq!(said.matches(warning).count(), 1, "{said}");
+    let stderr = deploy_release(second, dir.path(), "two");
+    assert_eq!(stderr.matches(warning).count(), 1, "{stderr}");
     let create = "service create -d --name idle --replicas 0 --network none -e HAS_NO_VALUE busybox";
     let output = second.orca(&create.split(' ').collect::<Vec<_>>());
     assert!(output.status.success(), "{output:?}");
     assert!(String::from_utf8_lossy(&output.stderr).contains("service idle keeps the image's value"), "{output:?}");
     second.ok(&["service", "scale", "shop_web=5"]);
-    runs(&cluster, [0, 5]);
+    wait_for_counts(&cluster, [0, 5]);
     second.ok(&["stack", "rollback", "shop", "1"]);
-    runs(&cluster, [4, 0]);
-    three_have_one_state(second);
+    wait_for_counts(&cluster, [4, 0]);
+    assert_three_managers_agree(second);
     // At feature level 1 a rollback is an ordinary update. If it fails, it is itself rolled back and the command fails.
     upgrade(&mut cluster, 1);
     std::fs::remove_file(dir.path().join("two")).unwrap();
     let output = cluster.host(2).orca(&["stack", "rollback", "shop", "2"]);
     assert_eq!(output.status.code(), Some(123), "{output:?}");
-    runs(&cluster, [4, 0]);
-    assert_eq!(level(cluster.host(2)), before);
-    three_have_one_state(cluster.host(2));
+    wait_for_counts(&cluster, [4, 0]);
+    assert_eq!(feature_level(cluster.host(2)), before);
+    assert_three_managers_agree(cluster.host(2));
     // Upgrade the last manager. Raising the feature level restarts no container, and the old worker still runs its
     // assignments.
-    let processes = running(&cluster, "one");
+    let processes = release_processes(&cluster, "one");
     upgrade(&mut cluster, 3);
     let second = cluster.host(2);
-    cluster.wait_for("the feature level is raised", || level(second) == api::levels::LEVEL.to_string());
-    assert_eq!(running(&cluster, "one"), processes);
-    let said = release(second, dir.path(), "two");
-    assert!(!said.contains(warning), "{said}");
-    runs(&cluster, [0, 4]);
-    three_have_one_state(second);
+    cluster.wait_for("the feature level is raised", || feature_level(second) == api::feature_level::LEVEL.to_string());
+    assert_eq!(release_processes(&cluster, "one"), processes);
+    let stderr = deploy_release(second, dir.path(), "two");
+    assert!(!stderr.contains(warning), "{stderr}");
+    wait_for_counts(&cluster, [0, 4]);
+    assert_three_managers_agree(second);
 }

@@ -30,7 +30,7 @@ fn visits(page: &str) -> u32 {
 }
 
 #[test]
-fn an_application_comes_up_balances_and_keeps_its_data() {
+fn application_starts_load_balances_and_keeps_data() {
     let node = Node::start_with_demo();
     let file = node.file("compose.yml", APP);
     let file = file.to_str().unwrap();
@@ -87,7 +87,7 @@ fn an_application_comes_up_balances_and_keeps_its_data() {
 }
 
 #[test]
-fn stop_start_restart_keep_the_containers() {
+fn stop_start_and_restart_keep_containers() {
     let node = Node::start_with_demo();
     let file = node.file("compose.yml", APP);
     let file = file.to_str().unwrap();
@@ -109,7 +109,7 @@ fn stop_start_restart_keep_the_containers() {
 }
 
 #[test]
-fn the_foreground_shows_logs_and_ends_with_a_service_exit_code() {
+fn attached_up_shows_logs_and_returns_service_exit_code() {
     let node = Node::start().with_busybox();
     let file = node.file(
         "compose.yml",
@@ -160,7 +160,7 @@ services:
   db: { image: busybox, command: sleep 1000, stop_signal: SIGKILL }
 "#,
     );
-    let begin = |args: &[&str]| {
+    let start_up = |args: &[&str]| {
         let mut up = node.orca_command(&[&["up", "-f", file.to_str().unwrap()], args].concat());
         let mut child = up.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
         let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
@@ -169,7 +169,7 @@ services:
     };
     // Dependencies of the named service keep running, as in Docker Compose.
     for (args, left) in [(&["web"][..], "fg-db-1\n"), (&[][..], "")] {
-        let (mut child, mut lines) = begin(args);
+        let (mut child, mut lines) = start_up(args);
         let pid = rustix::process::Pid::from_child(&child);
         rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
         assert!(lines.any(|line| line.unwrap() == "web-1  | bye"));
@@ -177,13 +177,13 @@ services:
         assert_eq!(node.ok(&["ps", "--format", "{{.Names}}"]), left);
     }
     // `down` also stops the application, and the attached `up` then exits.
-    let (mut child, _lines) = begin(&[]);
+    let (mut child, _lines) = start_up(&[]);
     node.ok(&["down", "-f", file.to_str().unwrap()]);
     assert!(child.wait().unwrap().success());
 }
 
 #[test]
-fn ctrl_c_before_all_have_started_stops_what_has_begun_but_not_what_is_in_the_background() {
+fn ctrl_c_during_startup_stops_containers_unless_detached() {
     let node = Node::start().with_busybox();
     node.file(
         "compose.yml",
@@ -194,13 +194,13 @@ services:
   web: { image: busybox, command: sleep 1000, depends_on: { db: { condition: service_healthy } } }
 "#,
     );
-    let (said, shown) = (node.files().join("said"), node.files().join("shown"));
+    let (stderr_file, stdout_file) = (node.files().join("said"), node.files().join("shown"));
     let interrupted = |args: &[&str], output: &str| {
         let mut up = node.orca_command(args);
         let file = |path| std::fs::File::create(path).unwrap();
-        let mut child = up.stdout(file(&shown)).stderr(file(&said)).spawn().unwrap();
-        let text = || std::fs::read_to_string(&said).unwrap();
-        let is_shown = || std::fs::read_to_string(&shown).unwrap().contains(output);
+        let mut child = up.stdout(file(&stdout_file)).stderr(file(&stderr_file)).spawn().unwrap();
+        let text = || std::fs::read_to_string(&stderr_file).unwrap();
+        let is_shown = || std::fs::read_to_string(&stdout_file).unwrap().contains(output);
         node.wait_for("up is waiting for db to become healthy", || text().contains("db-1  Started") && is_shown());
         rustix::process::kill_process(rustix::process::Pid::from_child(&child), rustix::process::Signal::INT).unwrap();
         assert_eq!(child.wait().unwrap().code(), Some(130), "{}", text());
@@ -219,7 +219,7 @@ services:
 }
 
 #[test]
-fn a_dependency_that_fails_is_told() {
+fn failed_dependency_is_reported_with_its_output() {
     let node = Node::start().with_busybox();
     let file = node.file(
         "compose.yml",
@@ -248,7 +248,7 @@ services:
 }
 
 #[test]
-fn secrets_and_configs_are_files() {
+fn secrets_and_configs_are_mounted_as_files() {
     let node = Node::start().with_busybox();
     node.file("token.txt", "s3cret");
     let file = node.file(

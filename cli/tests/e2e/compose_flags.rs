@@ -20,33 +20,36 @@ services:
   bad: {image: busybox, command: 'sh -c \"sleep 0.3; exit 7\"', profiles: [jobs]}
 ";
 
-fn text(output: &Output) -> (String, String) {
+fn stdout_and_stderr(output: &Output) -> (String, String) {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     (text(&output.stdout), text(&output.stderr))
 }
 
 #[test]
-fn what_the_foreground_shows_and_when_it_ends() {
+fn up_honors_attach_abort_and_recreate_flags() {
     let node = Node::start().with_busybox();
     node.file("compose.yml", FILE);
     // A job that succeeds is ignored. The failing job is the only thing that stops the project, and it sets the exit
     // code.
-    let all = |args: &[&str]| {
+    let up = |args: &[&str]| {
         let args = [&["compose", "--profile", "jobs", "up", "--abort-on-container-failure"], args].concat();
         let output = node.orca(&args);
-        assert_eq!(output.status.code(), Some(7), "{:?}", text(&output));
-        text(&output).0
+        assert_eq!(output.status.code(), Some(7), "{:?}", stdout_and_stderr(&output));
+        stdout_and_stderr(&output).0
     };
-    let shown = all(&[]);
-    assert!(shown.contains("web speaks") && shown.contains("db speaks") && !shown.contains("job speaks"), "{shown}");
-    let shown = all(&["--force-recreate", "--attach", "job", "--attach", "bad"]);
-    assert!(shown.contains("job speaks") && !shown.contains("web speaks"), "{shown}");
-    let shown = all(&["--force-recreate", "--no-attach", "web"]);
-    assert!(shown.contains("db speaks") && !shown.contains("web speaks"), "{shown}");
-    let shown = all(&["--force-recreate", "--always-recreate-deps", "web", "bad"]);
-    assert!(shown.contains("web speaks") && !shown.contains("db speaks"), "dependencies are not attached: {shown}");
-    let shown = all(&["--force-recreate", "--always-recreate-deps", "--attach-dependencies", "web", "bad"]);
-    assert!(shown.contains("web speaks") && shown.contains("db speaks"), "{shown}");
+    let stdout = up(&[]);
+    assert!(
+        stdout.contains("web speaks") && stdout.contains("db speaks") && !stdout.contains("job speaks"),
+        "{stdout}"
+    );
+    let stdout = up(&["--force-recreate", "--attach", "job", "--attach", "bad"]);
+    assert!(stdout.contains("job speaks") && !stdout.contains("web speaks"), "{stdout}");
+    let stdout = up(&["--force-recreate", "--no-attach", "web"]);
+    assert!(stdout.contains("db speaks") && !stdout.contains("web speaks"), "{stdout}");
+    let stdout = up(&["--force-recreate", "--always-recreate-deps", "web", "bad"]);
+    assert!(stdout.contains("web speaks") && !stdout.contains("db speaks"), "dependencies are not attached: {stdout}");
+    let stdout = up(&["--force-recreate", "--always-recreate-deps", "--attach-dependencies", "web", "bad"]);
+    assert!(stdout.contains("web speaks") && stdout.contains("db speaks"), "{stdout}");
     for wrong in [
         &["--attach", "nobody"][..],
         &["-d", "--attach", "db"],
@@ -67,7 +70,7 @@ fn what_the_foreground_shows_and_when_it_ends() {
 }
 
 #[test]
-fn scripts_for_docker_compose_go_on() {
+fn docker_compose_scripts_keep_working() {
     let node = Node::start().with_busybox();
     let file = "
 name: habits
@@ -106,27 +109,27 @@ services:
 }
 
 #[test]
-fn verbs_and_their_manner() {
+fn output_flags_and_orphans_are_handled_like_compose() {
     let node = Node::start().with_busybox();
     node.file("compose.yml", FILE);
     let compose = |args: &[&str]| node.ok(&[&["compose"], args].concat());
-    let said = |args: &[&str]| text(&node.orca(&[&["compose"], args].concat())).1;
+    let stderr = |args: &[&str]| stdout_and_stderr(&node.orca(&[&["compose"], args].concat())).1;
     // Progress is plain text, JSON or suppressed. Conflicting flags and unknown values are rejected.
-    assert!(said(&["--progress", "plain", "up", "-d"]).contains(" Container shop-web-1  Started\n"));
-    assert_eq!(said(&["--progress", "quiet", "restart", "-t", "0"]), "");
-    let lines = said(&["--progress=json", "up", "-d", "--force-recreate"]);
+    assert!(stderr(&["--progress", "plain", "up", "-d"]).contains(" Container shop-web-1  Started\n"));
+    assert_eq!(stderr(&["--progress", "quiet", "restart", "-t", "0"]), "");
+    let lines = stderr(&["--progress=json", "up", "-d", "--force-recreate"]);
     let objects: Vec<serde_json::Value> = lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert!(
         objects.iter().any(|o| o["id"] == "Container shop-db-1" && o["status"] == "Done" && o["text"] == "Started"),
         "{lines}"
     );
-    let error: serde_json::Value = serde_json::from_str(&said(&["--progress=json", "start", "nobody"])).unwrap();
+    let error: serde_json::Value = serde_json::from_str(&stderr(&["--progress=json", "start", "nobody"])).unwrap();
     assert!(error["error"] == true && error["message"].as_str().unwrap().contains("nobody"));
-    assert!(said(&["--progress", "tty", "up", "-d", "--force-recreate"]).contains("\x1b["));
-    assert!(said(&["--progress", "tty", "--ansi", "never", "ps"]).contains("--progress"));
+    assert!(stderr(&["--progress", "tty", "up", "-d", "--force-recreate"]).contains("\x1b["));
+    assert!(stderr(&["--progress", "tty", "--ansi", "never", "ps"]).contains("--progress"));
     node.fails(1, &["compose", "--ansi", "perhaps", "ps"]);
     let mut coloured = node.orca_command(&["compose", "--ansi", "always", "logs"]);
-    let coloured = text(&coloured.env_remove("NO_COLOR").output().unwrap()).0;
+    let coloured = stdout_and_stderr(&coloured.env_remove("NO_COLOR").output().unwrap()).0;
     assert!(coloured.contains("\x1b[") && !compose(&["--parallel", "-1", "logs"]).contains("\x1b["));
     // Orphans: services that are no longer in the file.
     node.ok(&["compose", "-p", "other", "up", "-d", "db"]);

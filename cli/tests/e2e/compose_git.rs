@@ -5,12 +5,12 @@ use std::process::{Child, Command, Output};
 use crate::support::Node;
 
 /// A node with a Git repository served on its loopback interface.
-pub struct Served {
+pub struct GitServer {
     pub node: Node,
     server: Child,
 }
 
-impl Drop for Served {
+impl Drop for GitServer {
     fn drop(&mut self) {
         let group = rustix::process::Pid::from_child(&self.server);
         let _ = rustix::process::kill_process_group(group, rustix::process::Signal::KILL);
@@ -28,7 +28,7 @@ services:
     volumes: ["./pages:/pages"]
 "#;
 
-impl Served {
+impl GitServer {
     pub fn start() -> Self {
         let node = Node::start().with_busybox();
         let work = node.files().join("work");
@@ -46,12 +46,12 @@ impl Served {
         let mut server = node.host_command("git");
         server.args(["daemon", "--reuseaddr", "--export-all", "--listen=127.0.0.1", &base]).process_group(0);
         let server = server.spawn().unwrap();
-        let served = Self { node, server };
+        let git_server = Self { node, server };
         let url = "git://127.0.0.1/shop.git";
-        served.node.wait_for("git daemon responds", || {
-            served.node.host_command("git").args(["ls-remote", "-q", url]).output().unwrap().status.success()
+        git_server.node.wait_for("git daemon responds", || {
+            git_server.node.host_command("git").args(["ls-remote", "-q", url]).output().unwrap().status.success()
         });
-        served
+        git_server
     }
 
     /// Runs `orca` in the node's network namespace, where the repository is reachable.
@@ -68,7 +68,7 @@ impl Served {
     }
 
     /// Commits the contents of `work` and pushes them to the server.
-    pub fn publish(&self) {
+    pub fn commit_and_push(&self) {
         commit(&self.node);
         git(&self.node, &["push", "-q", "../served/shop.git", "main"]);
     }
@@ -95,29 +95,29 @@ fn commit(node: &Node) -> String {
 }
 
 #[test]
-fn an_application_comes_from_a_repository() {
-    let mut served = Served::start();
+fn compose_file_loads_from_git_repository() {
+    let mut git_server = GitServer::start();
     let url = "git://127.0.0.1/shop.git#main:deploy";
-    let config = served.ok(&["compose", "-f", url, "config"]);
+    let config = git_server.ok(&["compose", "-f", url, "config"]);
     assert!(config.contains("name: deploy") && config.contains("GREETING: one"), "{config}");
-    served.ok(&["compose", "-p", "shop", "-f", url, "up", "-d", "--yes"]);
-    assert_eq!(served.node.ok(&["exec", "shop-web-1", "cat", "/pages/index.html"]), "hello\n");
-    served.ok(&["compose", "-p", "shop", "-f", url, "down"]);
+    git_server.ok(&["compose", "-p", "shop", "-f", url, "up", "-d", "--yes"]);
+    assert_eq!(git_server.node.ok(&["exec", "shop-web-1", "cat", "/pages/index.html"]), "hello\n");
+    git_server.ok(&["compose", "-p", "shop", "-f", url, "down"]);
     // A branch is fetched every time. A commit is cached and works even without the server.
-    let before = git(&served.node, &["rev-parse", "HEAD"]);
-    served.node.file("work/deploy/web.env", "GREETING=two\n");
-    served.publish();
-    assert!(served.ok(&["compose", "-f", url, "config"]).contains("GREETING: two"));
+    let before = git(&git_server.node, &["rev-parse", "HEAD"]);
+    git_server.node.file("work/deploy/web.env", "GREETING=two\n");
+    git_server.commit_and_push();
+    assert!(git_server.ok(&["compose", "-f", url, "config"]).contains("GREETING: two"));
     // Git URLs also work in `include` and `extends`, alongside local services.
-    served.node.file(
+    git_server.node.file(
         "compose.yaml",
         "name: mine\ninclude: ['git://127.0.0.1/shop.git#main:part.yaml']\nservices: {own: {image: x}}\n",
     );
-    assert_eq!(served.ok(&["compose", "config", "--services"]), "own\npart\n");
+    assert_eq!(git_server.ok(&["compose", "config", "--services"]), "own\npart\n");
     let extended = "services: {own: {extends: {file: 'git://127.0.0.1/shop.git#main:part.yaml', service: part}}}\n";
-    served.node.file("extending.yaml", extended);
-    assert!(served.ok(&["compose", "-f", "extending.yaml", "config"]).contains("image: busybox"));
-    for (file, told) in [
+    git_server.node.file("extending.yaml", extended);
+    assert!(git_server.ok(&["compose", "-f", "extending.yaml", "config"]).contains("image: busybox"));
+    for (file, expected) in [
         ("git://127.0.0.1/shop.git#nosuch", "no such ref \"nosuch\""),
         ("git://127.0.0.1/nosuch.git", "cannot fetch git://127.0.0.1/nosuch.git"),
         ("git://127.0.0.1/shop.git", "no Compose file found"),
@@ -127,21 +127,21 @@ fn an_application_comes_from_a_repository() {
         ("https://127.0.0.1/compose.yaml", "only oci:// references and git repositories"),
         ("file:///etc/x.git", "only oci:// references and git repositories"),
     ] {
-        let error = served.fails(file);
-        assert!(error.contains(told), "{file}: {error}");
+        let error = git_server.fails(file);
+        assert!(error.contains(expected), "{file}: {error}");
     }
-    let group = rustix::process::Pid::from_child(&served.server);
+    let group = rustix::process::Pid::from_child(&git_server.server);
     rustix::process::kill_process_group(group, rustix::process::Signal::KILL).unwrap();
-    served.server.wait().unwrap();
+    git_server.server.wait().unwrap();
     let pinned = format!("git://127.0.0.1/shop.git#{before}:deploy");
-    assert!(served.ok(&["compose", "-f", &pinned, "config"]).contains("GREETING: one"));
-    assert!(served.fails(url).contains("cannot fetch"));
-    let left = std::fs::read_dir(served.node.files().join("cache/orca/compose-git")).unwrap();
+    assert!(git_server.ok(&["compose", "-f", &pinned, "config"]).contains("GREETING: one"));
+    assert!(git_server.fails(url).contains("cannot fetch"));
+    let left = std::fs::read_dir(git_server.node.files().join("cache/orca/compose-git")).unwrap();
     assert_eq!(left.count(), 2, "one cache directory per commit, and no partial checkouts");
 }
 
 #[test]
-fn without_git_it_is_said_what_to_do() {
+fn missing_git_is_reported_without_credentials() {
     let node = Node::prepare(&[]);
     let output = node
         .orca_command(&["compose", "-f", "https://user:secret@host.invalid/shop.git", "config"])

@@ -6,7 +6,7 @@ use std::process::Stdio;
 use crate::support::Node;
 
 #[test]
-fn run_prints_and_passes_the_exit_code_on() {
+fn run_forwards_output_and_exit_code() {
     let node = Node::start().with_busybox();
     assert_eq!(node.ok(&["run", "--rm", "busybox", "echo", "hello"]), "hello\n");
     node.fails(37, &["run", "--rm", "busybox", "sh", "-c", "exit 37"]);
@@ -29,7 +29,7 @@ fn run_prints_and_passes_the_exit_code_on() {
 }
 
 #[test]
-fn detached_containers_live_through_their_verbs() {
+fn detached_container_supports_full_lifecycle() {
     let node = Node::start().with_busybox();
     let id = node.ok(&["run", "-d", "--name", "sleeper", "busybox", "sh", "-c", "echo started; sleep 1000"]);
     assert_eq!(id.trim().len(), 64);
@@ -69,7 +69,7 @@ fn detached_containers_live_through_their_verbs() {
 }
 
 #[test]
-fn standard_input_goes_through_whole() {
+fn large_stdin_reaches_container_intact() {
     let node = Node::start().with_busybox();
     let mut child = node
         .orca_command(&["run", "--rm", "-i", "busybox", "wc", "-c"])
@@ -85,7 +85,7 @@ fn standard_input_goes_through_whole() {
 }
 
 #[test]
-fn defaults_are_dockers() {
+fn container_defaults_match_docker() {
     let node = Node::start().with_busybox();
     let run = |args: &[&str]| node.ok(&[&["run", "--rm"], args].concat());
     assert!(
@@ -114,7 +114,7 @@ fn defaults_are_dockers() {
 }
 
 #[test]
-fn restart_policies_run_the_same_container_again() {
+fn restart_policy_reruns_same_container() {
     let node = Node::start().with_busybox();
     let id = node.ok(&["run", "-d", "--restart", "on-failure:2", "busybox", "sh", "-c", "echo run; exit 4"]);
     let id = id.trim();
@@ -126,7 +126,7 @@ fn restart_policies_run_the_same_container_again() {
 }
 
 #[test]
-fn health_is_shown() {
+fn ps_shows_health_status() {
     let node = Node::start().with_busybox();
     node.ok(&[
         "run",

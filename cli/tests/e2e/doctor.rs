@@ -5,7 +5,7 @@ use crate::support::Node;
 const METRICS: &str = "127.0.0.1:9400";
 
 /// Returns the repair counter for `part` from the metrics endpoint.
-fn repairs(node: &Node, part: &str) -> f64 {
+fn repair_count(node: &Node, part: &str) -> f64 {
     let text = node.get(&format!("http://{METRICS}/metrics")).unwrap();
     let name = format!("orca_network_repairs_total{{part=\"{part}\"}} ");
     text.lines().find_map(|line| line.strip_prefix(&name)).unwrap().parse().unwrap()
@@ -16,11 +16,11 @@ fn run(node: &Node, name: &str, port: &str, command: &str) {
 }
 
 #[test]
-fn the_doctor_names_what_is_broken_and_the_node_mends_what_others_change() {
+fn doctor_reports_problems_and_node_repairs_drift() {
     let node = Node::start_with(&["--metrics-addr", METRICS]).with_busybox();
     run(&node, "web", "8080:80", "exec httpd -f -h /etc");
-    let answers = || node.get("http://127.0.0.1:8080/passwd").is_some();
-    node.wait_for("the server responds", answers);
+    let responds = || node.get("http://127.0.0.1:8080/passwd").is_some();
+    node.wait_for("the server responds", responds);
     let found = node.ok(&["net", "doctor"]);
     assert!(found.contains("listening on 80/tcp") && !found.contains("BROKEN"), "{found}");
 
@@ -28,11 +28,13 @@ fn the_doctor_names_what_is_broken_and_the_node_mends_what_others_change() {
     let address = node.ok(&["inspect", "-f", "{{.NetworkSettings.Networks.bridge.IPAddress}}", "web"]);
     node.in_host(&["ip", "route", "delete", address.trim()]);
     node.in_host(&["nft", "flush", "ruleset"]);
-    node.wait_for("both repairs are counted", || repairs(&node, "route") == 1.0 && repairs(&node, "filter") >= 1.0);
-    node.wait_for("the server responds again", answers);
-    let told =
+    node.wait_for("both repairs are counted", || {
+        repair_count(&node, "route") == 1.0 && repair_count(&node, "filter") >= 1.0
+    });
+    node.wait_for("the server responds again", responds);
+    let events =
         node.ok(&["events", "--since", "1", "--until", "0s", "--filter", "type=daemon", "--filter", "event=repair"]);
-    assert!(told.contains(address.trim()) && told.contains("is missing"), "{told}");
+    assert!(events.contains(address.trim()) && events.contains("is missing"), "{events}");
 
     run(&node, "deaf", "8081:80", "exec httpd -f -p 8000 -h /etc");
     run(&node, "shy", "8082:80", "exec httpd -f -p 127.0.0.1:80 -h /etc");
@@ -44,14 +46,14 @@ fn the_doctor_names_what_is_broken_and_the_node_mends_what_others_change() {
     });
     let output = broken();
     assert_eq!(output.status.code(), Some(1));
-    let complaint = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(complaint.contains("2 of "), "{complaint}");
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(stderr.contains("2 of "), "{stderr}");
     let error = node.fails(1, &["net", "doctor", "nobody"]);
     assert!(error.contains("No such node or service: nobody"), "{error}");
 }
 
 #[test]
-fn published_ports_are_open_to_whom_the_firewall_says() {
+fn firewall_rules_control_access_to_published_ports() {
     let mut node = Node::start().with_busybox();
     run(&node, "web", "8080:80", "exec httpd -f -h /etc");
     node.ok(&["run", "-d", "--name", "ask", "busybox", "sleep", "1000"]);

@@ -20,12 +20,12 @@ volumes: {data: {}}
 ";
 
 /// Returns a snapshot of the node: the cluster state version, containers, networks, volumes and images.
-fn state(node: &Node) -> String {
+fn snapshot(node: &Node) -> String {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let version = runtime.block_on(async {
         let address = api::client::Endpoint::parse(&node.address()).unwrap();
         let channel = api::client::connect(&address).await.unwrap();
-        let mut control = api::client::control_client(channel, api::client::Guard { read_only: true, node: None });
+        let mut control = api::client::control_client(channel, api::client::CallPolicy { read_only: true, node: None });
         control.get_cluster(api::control::GetClusterRequest {}).await.unwrap().into_inner().version
     });
     let mut found = format!("version {version}\n");
@@ -41,22 +41,22 @@ fn state(node: &Node) -> String {
 }
 
 /// Returns a snapshot once it stops changing. Status reports may still be in flight to the managers.
-fn settled(node: &Node) -> String {
-    let mut last = state(node);
+fn stable_snapshot(node: &Node) -> String {
+    let mut last = snapshot(node);
     node.wait_for("the node's state is stable", || {
         std::thread::sleep(std::time::Duration::from_millis(300));
-        let now = state(node);
+        let now = snapshot(node);
         std::mem::replace(&mut last, now.clone()) == now
     });
     last
 }
 
 #[test]
-fn no_verb_changes_anything() {
+fn dry_run_changes_nothing_for_any_command() {
     let node = Node::start().with_busybox();
     let file = node.file("compose.yml", FILE);
     let file = file.to_str().unwrap();
-    let told = |args: &[&str]| {
+    let dry_run = |args: &[&str]| {
         let output = node.orca(&[&["compose", "-f", file, "--dry-run"], args].concat());
         let text = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(output.status.success(), "{args:?}: {text}\n{}", node.daemon_log());
@@ -66,8 +66,8 @@ fn no_verb_changes_anything() {
             .map(str::to_owned)
             .collect::<Vec<String>>()
     };
-    let nothing = settled(&node);
-    let up = told(&["up", "-d"]);
+    let initial = stable_snapshot(&node);
+    let up = dry_run(&["up", "-d"]);
     let expected = [
         "Volume dry_data  Created",
         "Network dry_default  Created",
@@ -78,21 +78,21 @@ fn no_verb_changes_anything() {
     ];
     let mut rest = up.iter();
     assert!(expected.iter().all(|step| rest.any(|found| found == step)), "{up:?}");
-    assert!(told(&["create"]).iter().all(|step| step.ends_with("Created")));
-    assert_eq!(told(&["run", "--rm", "--name", "once", "web", "true"]).last().unwrap(), "Container once  Started");
-    assert_eq!(told(&["scale", "web=2"]).iter().filter(|step| step.starts_with("Container dry-web-")).count(), 4);
-    assert_eq!(told(&["up", "-d", "web", "--no-deps"]).len(), 3);
+    assert!(dry_run(&["create"]).iter().all(|step| step.ends_with("Created")));
+    assert_eq!(dry_run(&["run", "--rm", "--name", "once", "web", "true"]).last().unwrap(), "Container once  Started");
+    assert_eq!(dry_run(&["scale", "web=2"]).iter().filter(|step| step.starts_with("Container dry-web-")).count(), 4);
+    assert_eq!(dry_run(&["up", "-d", "web", "--no-deps"]).len(), 3);
     node.file("other.yml", "name: dry\nservices: {far: {image: 'registry.invalid/far:1'}}");
     let pulled = node.orca(&["up", "-d", "-f", "other.yml", "--dry-run"]);
     let pulled = String::from_utf8_lossy(&pulled.stderr).into_owned();
     assert!(pulled.contains("DRY-RUN MODE -  Image registry.invalid/far:1  Pulled"), "{pulled}");
     assert!(pulled.contains("DRY-RUN MODE -  Container dry-far-1  Started"), "{pulled}");
-    assert_eq!(state(&node), nothing);
+    assert_eq!(snapshot(&node), initial);
 
     node.ok(&["up", "-d", "--wait", "-f", file]);
-    let running = settled(&node);
-    assert_eq!(told(&["up", "-d"]), ["Container dry-db-1  Running", "Container dry-web-1  Running"]);
-    let forced = told(&["up", "-d", "--force-recreate", "--no-deps", "web"]);
+    let running = stable_snapshot(&node);
+    assert_eq!(dry_run(&["up", "-d"]), ["Container dry-db-1  Running", "Container dry-web-1  Running"]);
+    let forced = dry_run(&["up", "-d", "--force-recreate", "--no-deps", "web"]);
     assert_eq!(
         forced,
         [
@@ -103,23 +103,23 @@ fn no_verb_changes_anything() {
             "Container dry-web-1  Started"
         ]
     );
-    assert_eq!(told(&["stop"]), ["Container dry-web-1  Stopped", "Container dry-db-1  Stopped"]);
-    assert_eq!(told(&["restart", "db"]), ["Container dry-db-1  Restarted"]);
-    assert_eq!(told(&["start"]), [""; 0]);
-    assert_eq!(told(&["pause", "db"]), ["Container dry-db-1  Paused"]);
-    assert_eq!(told(&["kill", "web"]), ["Container dry-web-1  Killed"]);
-    assert_eq!(told(&["exec", "web", "rm", "-rf", "/"]), ["Command \"rm -rf /\" in dry-web-1  Executed"]);
-    assert_eq!(told(&["cp", file, "web:/x"]).len(), 1);
-    assert_eq!(told(&["commit", "web", "mine"]), ["Container dry-web-1  Committed"]);
-    assert_eq!(told(&["pull", "--policy", "missing"]), [""; 0]);
-    assert_eq!(told(&["publish", "-y", "127.0.0.1:1/app"]), ["Application 127.0.0.1:1/app  Published"]);
-    assert_eq!(told(&["rm", "-sf", "web"]), ["Container dry-web-1  Stopped", "Container dry-web-1  Removed"]);
-    let down = told(&["down", "-v"]);
+    assert_eq!(dry_run(&["stop"]), ["Container dry-web-1  Stopped", "Container dry-db-1  Stopped"]);
+    assert_eq!(dry_run(&["restart", "db"]), ["Container dry-db-1  Restarted"]);
+    assert_eq!(dry_run(&["start"]), [""; 0]);
+    assert_eq!(dry_run(&["pause", "db"]), ["Container dry-db-1  Paused"]);
+    assert_eq!(dry_run(&["kill", "web"]), ["Container dry-web-1  Killed"]);
+    assert_eq!(dry_run(&["exec", "web", "rm", "-rf", "/"]), ["Command \"rm -rf /\" in dry-web-1  Executed"]);
+    assert_eq!(dry_run(&["cp", file, "web:/x"]).len(), 1);
+    assert_eq!(dry_run(&["commit", "web", "mine"]), ["Container dry-web-1  Committed"]);
+    assert_eq!(dry_run(&["pull", "--policy", "missing"]), [""; 0]);
+    assert_eq!(dry_run(&["publish", "-y", "127.0.0.1:1/app"]), ["Application 127.0.0.1:1/app  Published"]);
+    assert_eq!(dry_run(&["rm", "-sf", "web"]), ["Container dry-web-1  Stopped", "Container dry-web-1  Removed"]);
+    let down = dry_run(&["down", "-v"]);
     assert_eq!(down[..2], ["Container dry-web-1  Stopped", "Container dry-web-1  Removed"], "dependents first");
     assert_eq!(down.last().unwrap(), "Volume dry_data  Removed");
     assert!(down.contains(&"Network dry_default  Removed".to_owned()));
     let refused = node.fails(1, &["compose", "-f", file, "--dry-run", "attach", "--no-stdin", "web"]);
     assert!(refused.contains("does not support --dry-run"), "a command without dry-run support is rejected: {refused}");
-    assert_eq!(settled(&node), running);
+    assert_eq!(stable_snapshot(&node), running);
     node.ok(&["down", "-v", "-f", file]);
 }

@@ -5,11 +5,11 @@
 
 use std::process::{Command, Stdio};
 
-use crate::remains::{self, Remains};
-use crate::steps::{self, Steps, Who};
+use crate::crash_points::{self, Component, StepCounts};
+use crate::leak_check::{self, Resources};
 use crate::support::Node;
 
-const VERBS: [&str; 4] = ["create", "start", "stop", "rm"];
+const COMMANDS: [&str; 4] = ["create", "start", "stop", "rm"];
 
 fn kill(pid: i32) {
     // The process may already have exited.
@@ -17,106 +17,115 @@ fn kill(pid: i32) {
 }
 
 fn shims(node: &Node) -> Vec<i32> {
-    let found = remains::processes(&node.data_dir().display().to_string());
+    let found = leak_check::processes(&node.data_dir().display().to_string());
     found.into_iter().filter(|(_, line)| line.contains("--bundle")).map(|(pid, _)| pid).collect()
 }
 
 /// Returns the node's daemon, netd and shim processes.
-fn processes(node: &Node) -> Vec<(Who, i32)> {
-    let netd = remains::netd(node).map(|pid| (Who::Netd, pid));
-    let shims = shims(node).into_iter().map(|pid| (Who::Shim, pid));
-    [(Who::Daemon, node.daemon_pid())].into_iter().chain(netd).chain(shims).collect()
+fn processes(node: &Node) -> Vec<(Component, i32)> {
+    let netd = leak_check::netd_pid(node).map(|pid| (Component::Netd, pid));
+    let shims = shims(node).into_iter().map(|pid| (Component::Shim, pid));
+    [(Component::Daemon, node.daemon_pid())].into_iter().chain(netd).chain(shims).collect()
 }
 
-fn strike(node: &Node, victim: Who) {
+fn kill_component(node: &Node, victim: Component) {
     match victim {
-        Who::Daemon => kill(node.daemon_pid()),
-        Who::Netd => remains::netd(node).into_iter().for_each(kill),
-        Who::Shim => shims(node).into_iter().for_each(kill),
+        Component::Daemon => kill(node.daemon_pid()),
+        Component::Netd => leak_check::netd_pid(node).into_iter().for_each(kill),
+        Component::Shim => shims(node).into_iter().for_each(kill),
     }
 }
 
 /// Selects the crash points: all of them, or `ORCA_FAULTS` of them spread across every command and victim.
-fn chosen(made: &[(&'static str, Steps)]) -> Vec<(&'static str, Who, u64)> {
-    let wanted = std::env::var("ORCA_FAULTS").unwrap_or_else(|_| "20".into());
+fn select_crash_points(step_counts: &[(&'static str, StepCounts)]) -> Vec<(&'static str, Component, u64)> {
+    let setting = std::env::var("ORCA_FAULTS").unwrap_or_else(|_| "20".into());
     let seed: u64 = std::env::var("ORCA_SEED").ok().and_then(|text| text.parse().ok()).unwrap_or(1);
-    let kinds: Vec<(&str, Who, u64)> = made
+    let kinds: Vec<(&str, Component, u64)> = step_counts
         .iter()
-        .flat_map(|(verb, steps)| steps.iter().map(move |(who, count)| (*verb, *who, *count)))
+        .flat_map(|(subcommand, steps)| steps.iter().map(move |(component, count)| (*subcommand, *component, *count)))
         .filter(|(.., count)| *count > 0)
         .collect();
-    let of_kind = |(verb, who, count): (&'static str, Who, u64)| {
-        let tries = match wanted.as_str() {
+    let crash_points_for = |(subcommand, component, count): (&'static str, Component, u64)| {
+        let tries = match setting.as_str() {
             "all" => count,
             number => (number.parse::<u64>().unwrap() / kinds.len() as u64).clamp(1, count),
         };
         let offset = seed.wrapping_mul(0x9e37_79b9) % count;
-        (0..tries).map(move |number| (verb, who, 1 + (offset + number * count / tries) % count)).collect::<Vec<_>>()
+        (0..tries)
+            .map(move |number| (subcommand, component, 1 + (offset + number * count / tries) % count))
+            .collect::<Vec<_>>()
     };
-    kinds.iter().copied().flat_map(of_kind).collect()
+    kinds.iter().copied().flat_map(crash_points_for).collect()
 }
 
 #[test]
-fn a_kill_before_any_step_orphans_nothing_and_loses_no_volume() {
+fn crash_at_any_step_leaks_nothing_and_keeps_volumes() {
     let mut node = Node::start().with_busybox();
     node.ok(&["run", "--rm", "-p", "8093:80", "-v", "kept:/kept", "busybox", "sh", "-c", "echo precious > /kept/file"]);
-    let clean = remains::at_rest(&node);
-    let made = VERBS.map(|verb| {
-        prepare(&node, verb);
-        let followed = steps::follow(node.orca_command(&command(verb)), &processes(&node), None);
+    let clean = leak_check::stable_snapshot(&node);
+    let step_counts = COMMANDS.map(|subcommand| {
+        prepare(&node, subcommand);
+        let trace = crash_points::trace_command(node.orca_command(&command_args(subcommand)), &processes(&node), None);
         node.orca(&["rm", "-f", "-v", "cu"]);
-        check(&node, &clean, &format!("{verb}, without a kill"));
-        (verb, followed.steps)
+        assert_clean(&node, &clean, &format!("{subcommand}, without a kill"));
+        (subcommand, trace.steps)
     });
-    println!("steps: {made:?}");
-    for (verb, steps) in &made {
-        assert!(steps.get(&Who::Daemon).is_some_and(|count| *count > 0), "{verb} was not traced: {steps:?}");
-        let of_shim = steps.get(&Who::Shim).is_some_and(|count| *count > 0);
-        assert!(of_shim || *verb == "create", "{verb} was not traced: {steps:?}");
+    println!("steps: {step_counts:?}");
+    for (subcommand, steps) in &step_counts {
+        assert!(
+            steps.get(&Component::Daemon).is_some_and(|count| *count > 0),
+            "{subcommand} was not traced: {steps:?}"
+        );
+        let shim_traced = steps.get(&Component::Shim).is_some_and(|count| *count > 0);
+        assert!(shim_traced || *subcommand == "create", "{subcommand} was not traced: {steps:?}");
     }
-    for (verb, victim, step) in chosen(&made) {
-        let what = format!("{victim:?} killed before its step {step} of {verb}");
-        try_once(&mut node, verb, victim, step, &what);
-        check(&node, &clean, &what);
+    for (subcommand, victim, step) in select_crash_points(&step_counts) {
+        let case = format!("{victim:?} killed before its step {step} of {subcommand}");
+        run_with_crash(&mut node, subcommand, victim, step, &case);
+        assert_clean(&node, &clean, &case);
     }
 }
 
-fn check(node: &Node, clean: &Remains, what: &str) {
-    remains::wait_until_again(node, clean, what);
+fn assert_clean(node: &Node, clean: &Resources, case: &str) {
+    leak_check::wait_until_restored(node, clean, case);
     let kept = node.data_dir().join("volumes/kept/_data/file");
-    assert_eq!(std::fs::read_to_string(kept).unwrap(), "precious\n", "{what}");
+    assert_eq!(std::fs::read_to_string(kept).unwrap(), "precious\n", "{case}");
 }
 
 const ARGS: [&str; 11] =
     ["--name", "cu", "-p", "8093:80", "-v", "kept:/kept", "-v", "/anonymous", "busybox", "sleep", "1000"];
 
 /// Creates the state that the command needs.
-fn prepare(node: &Node, verb: &str) {
-    match verb {
+fn prepare(node: &Node, subcommand: &str) {
+    match subcommand {
         "create" => {}
         "start" => drop(node.ok(&[&["create"], &ARGS[..]].concat())),
         _ => drop(node.ok(&[&["run", "-d"], &ARGS[..]].concat())),
     }
 }
 
-fn command(verb: &'static str) -> Vec<&'static str> {
-    match verb {
+fn command_args(subcommand: &'static str) -> Vec<&'static str> {
+    match subcommand {
         "create" => [&["create"], &ARGS[..]].concat(),
         "stop" => vec!["stop", "-t", "0", "cu"],
         "rm" => vec!["rm", "-f", "-v", "cu"],
-        _ => vec![verb, "cu"],
+        _ => vec![subcommand, "cu"],
     }
 }
 
-fn try_once(node: &mut Node, verb: &'static str, victim: Who, step: u64, what: &str) {
-    prepare(node, verb);
-    let followed = steps::follow(node.orca_command(&command(verb)), &processes(node), Some((victim, step)));
-    match followed.struck {
-        Some(call) => println!("{what}: system call {call}"),
+fn run_with_crash(node: &mut Node, subcommand: &'static str, victim: Component, step: u64, case: &str) {
+    prepare(node, subcommand);
+    let trace = crash_points::trace_command(
+        node.orca_command(&command_args(subcommand)),
+        &processes(node),
+        Some((victim, step)),
+    );
+    match trace.killed_at {
+        Some(call) => println!("{case}: system call {call}"),
         // This run had fewer steps, so the crash point was not reached.
-        None => strike(node, victim),
+        None => kill_component(node, victim),
     }
-    if victim == Who::Daemon {
+    if victim == Component::Daemon {
         node.kill_daemon();
         node.start_daemon();
     }
@@ -124,8 +133,8 @@ fn try_once(node: &mut Node, verb: &'static str, victim: Who, step: u64, what: &
         return;
     }
     // A container that was not removed must be able to start again, whatever happened to it.
-    if verb != "rm" {
-        node.wait_for(&format!("the container runs again: {what}"), || {
+    if subcommand != "rm" {
+        node.wait_for(&format!("the container runs again: {case}"), || {
             node.orca(&["start", "cu"]);
             node.orca(&["exec", "cu", "cat", "/kept/file"]).stdout == b"precious\n"
         });
@@ -135,12 +144,12 @@ fn try_once(node: &mut Node, verb: &'static str, victim: Who, step: u64, what: &
 
 /// netd serves DNS and holds published ports. Without it, names do not resolve and another process could take a port.
 #[test]
-fn a_killed_netd_is_back_without_anybody_asking() {
+fn killed_netd_restarts_automatically() {
     let node = Node::start().with_busybox();
     node.ok(&["run", "-d", "--name", "web", "-p", "8094:80", "busybox", "httpd", "-f", "-p", "80", "-h", "/etc"]);
-    let first = remains::netd(&node).unwrap();
+    let first = leak_check::netd_pid(&node).unwrap();
     kill(first);
-    node.wait_for("a new netd is running", || remains::netd(&node).is_some_and(|netd| netd != first));
+    node.wait_for("a new netd is running", || leak_check::netd_pid(&node).is_some_and(|netd| netd != first));
     assert!(node.get("http://127.0.0.1:8094/passwd").is_some());
     node.wait_for("names resolve again", || node.orca(&["exec", "web", "nslookup", "web"]).status.success());
 }

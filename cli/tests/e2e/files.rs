@@ -8,12 +8,12 @@ use std::process::Stdio;
 
 use crate::support::Node;
 
-fn text(path: &Path) -> String {
+fn read_text(path: &Path) -> String {
     fs::read_to_string(path).unwrap()
 }
 
 #[test]
-fn cp_follows_dockers_rules_into_and_out_of_containers() {
+fn cp_follows_docker_path_rules() {
     let node = Node::start().with_busybox();
     let dir = node.files();
     node.file("tree/sub/file", "one\n");
@@ -41,16 +41,16 @@ fn cp_follows_dockers_rules_into_and_out_of_containers() {
         ] {
             let back = dir.join(format!("back-{name}"));
             node.ok(&["cp", &at(path), back.to_str().unwrap()]);
-            assert_eq!(text(&back), content, "{path}");
+            assert_eq!(read_text(&back), content, "{path}");
         }
         // Copy out of the container: to a new name, into a directory, and contents only.
         let out = dir.join(format!("out-{name}"));
         node.ok(&["cp", &at("/new"), out.to_str().unwrap()]);
-        assert_eq!(text(&out.join("sub/file")), "one\n");
+        assert_eq!(read_text(&out.join("sub/file")), "one\n");
         node.ok(&["cp", &at("/new"), out.to_str().unwrap()]);
-        assert_eq!(text(&out.join("new/sub/file")), "one\n");
+        assert_eq!(read_text(&out.join("new/sub/file")), "one\n");
         node.ok(&["cp", &at("/new/sub/."), out.to_str().unwrap()]);
-        assert_eq!(text(&out.join("file")), "one\n");
+        assert_eq!(read_text(&out.join("file")), "one\n");
         node.fails(1, &["cp", &at("/new"), dir.join("none/out").to_str().unwrap()]);
         // Copy through standard output and standard input.
         let archive = node.orca(&["cp", &at("/new"), "-"]).stdout;
@@ -68,7 +68,7 @@ fn cp_follows_dockers_rules_into_and_out_of_containers() {
 }
 
 #[test]
-fn cp_keeps_owners_and_links_as_asked() {
+fn cp_honors_archive_and_follow_link_flags() {
     let node = Node::start().with_busybox();
     let file = node.file("mine", "x");
     std::os::unix::fs::chown(&file, Some(1234), Some(4321)).unwrap();
@@ -95,14 +95,14 @@ fn cp_keeps_owners_and_links_as_asked() {
     // A followed symlink keeps its own name.
     node.ok(&["exec", "box", "sh", "-c", "mkdir /d /real && echo y > /real/f && ln -s /real /d/l"]);
     node.ok(&["cp", "-L", "box:/d/l", node.files().join("followed").to_str().unwrap()]);
-    assert_eq!(text(&node.files().join("followed/f")), "y\n");
+    assert_eq!(read_text(&node.files().join("followed/f")), "y\n");
     fs::create_dir(node.files().join("into")).unwrap();
     node.ok(&["cp", "-L", "box:/d/l", node.files().join("into").to_str().unwrap()]);
-    assert_eq!(text(&node.files().join("into/l/f")), "y\n");
+    assert_eq!(read_text(&node.files().join("into/l/f")), "y\n");
 }
 
 #[test]
-fn cp_sees_volumes_and_heeds_what_is_read_only() {
+fn cp_sees_volumes_and_respects_read_only_mounts() {
     let node = Node::start().with_busybox();
     node.file("in", "payload\n");
     let shared = node.file("shared/there", "bound\n");
@@ -115,12 +115,12 @@ fn cp_sees_volumes_and_heeds_what_is_read_only() {
         }
         let name = format!("box:/data/{running}");
         node.ok(&["cp", "in", &name]);
-        assert_eq!(text(&node.data_dir().join(format!("volumes/data/_data/{running}"))), "payload\n");
+        assert_eq!(read_text(&node.data_dir().join(format!("volumes/data/_data/{running}"))), "payload\n");
         let back = node.files().join("back");
         node.ok(&["cp", "box:/shared/there", back.to_str().unwrap()]);
-        assert_eq!(text(&back), "bound\n");
+        assert_eq!(read_text(&back), "bound\n");
         node.ok(&["cp", &name, back.to_str().unwrap()]);
-        assert_eq!(text(&back), "payload\n");
+        assert_eq!(read_text(&back), "payload\n");
         let error = node.fails(1, &["cp", "in", "box:/shared/no"]);
         assert!(error.contains("read-only"), "{error}");
         assert!(!shared.with_file_name("no").exists());
@@ -138,7 +138,7 @@ fn cp_sees_volumes_and_heeds_what_is_read_only() {
 
 /// CVE-2018-15664 and CVE-2019-14271: the container keeps swapping a directory with a symlink to host files.
 #[test]
-fn a_hostile_container_gets_nothing_of_the_host() {
+fn cp_symlink_race_cannot_reach_host() {
     let node = Node::start().with_busybox();
     let secret = node.file("outside/secret", "THE HOST'S SECRET\n");
     let outside = secret.parent().unwrap().to_str().unwrap().to_owned();
@@ -159,13 +159,13 @@ fn a_hostile_container_gets_nothing_of_the_host() {
         let _ = node.orca(&["cp", "planted", "evil:/a/d"]);
         let _ = node.orca(&["cp", "planted", "evil:/a/d/secret"]);
     }
-    assert_eq!(text(&secret), "THE HOST'S SECRET\n");
+    assert_eq!(read_text(&secret), "THE HOST'S SECRET\n");
     assert!(!secret.with_file_name("planted").exists());
     node.ok(&["rm", "-f", "evil"]);
 }
 
 #[test]
-fn archives_from_strangers_stay_where_they_belong() {
+fn cp_rejects_malicious_archives() {
     let node = Node::start().with_busybox();
     node.ok(&["run", "-d", "--name", "box", "busybox", "sleep", "1000"]);
     let script = r#"
@@ -185,11 +185,11 @@ t.close()
         ("add('l', tarfile.SYMTYPE, '/nowhere'); add('l/x', tarfile.REGTYPE)", "dangling symlink"),
         ("add('h', tarfile.LNKTYPE, '../../etc/passwd')", ".."),
     ] {
-        let made = std::process::Command::new("python3").args(["-c", script, entries]).output().unwrap();
-        assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+        let archive = std::process::Command::new("python3").args(["-c", script, entries]).output().unwrap();
+        assert!(archive.status.success(), "{}", String::from_utf8_lossy(&archive.stderr));
         let mut child =
             node.orca_command(&["cp", "-", "box:/tmp"]).stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        let _ = child.stdin.take().unwrap().write_all(&made.stdout);
+        let _ = child.stdin.take().unwrap().write_all(&archive.stdout);
         let output = child.wait_with_output().unwrap();
         let error = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(1), "{entries}: {error}");
@@ -198,7 +198,7 @@ t.close()
 }
 
 #[test]
-fn diff_export_and_commit_tell_the_same_story() {
+fn diff_export_and_commit_are_consistent() {
     let node = Node::start().with_busybox();
     let script = "echo more >> /etc/passwd; rm -rf /var/data; mkdir /new; echo n > /new/file; touch /wh; \
                   mkdir -p /root/deep; chown 7:8 /new/file; ln /new/file /new/same; sleep 1000";
@@ -225,10 +225,10 @@ fn diff_export_and_commit_tell_the_same_story() {
     let expected = "C /etc\nC /etc/passwd\nA /data\nA /new\nA /new/file\nA /new/same\nC /root\nA /root/deep\nC /var\nD /var/data\nA /wh\n";
     let mut lines: Vec<&str> = expected.lines().collect();
     let found = node.ok(&["diff", "box"]);
-    let mut told: Vec<&str> = found.lines().collect();
+    let mut actual: Vec<&str> = found.lines().collect();
     lines.sort_unstable();
-    told.sort_unstable();
-    assert_eq!(told, lines);
+    actual.sort_unstable();
+    assert_eq!(actual, lines);
 
     let tar = node.files().join("c.tar");
     node.ok(&["export", "-o", tar.to_str().unwrap(), "box"]);
@@ -263,7 +263,7 @@ fn diff_export_and_commit_tell_the_same_story() {
 }
 
 #[test]
-fn services_files_by_their_names() {
+fn compose_cp_export_and_commit_accept_service_names() {
     let node = Node::start().with_busybox();
     node.file(
         "compose.yml",
@@ -275,7 +275,7 @@ fn services_files_by_their_names() {
     for index in ["1", "2"] {
         let out = node.files().join(index);
         node.ok(&["compose", "cp", "--index", index, "web:/in", out.to_str().unwrap()]);
-        assert_eq!(text(&out), "to all\n");
+        assert_eq!(read_text(&out), "to all\n");
     }
     let tar = node.files().join("web.tar");
     node.ok(&["compose", "export", "-o", tar.to_str().unwrap(), "web"]);

@@ -5,7 +5,7 @@ use serde_json::Value;
 use crate::support::Node;
 
 #[test]
-fn templates_filters_and_whole_objects() {
+fn listings_and_inspect_support_templates_and_filters() {
     let node = Node::start().with_busybox();
     let run = |args: &[&str]| node.ok(&[&["run", "-d"], args].concat()).trim().to_owned();
     let web =
@@ -13,14 +13,14 @@ fn templates_filters_and_whole_objects() {
     run(&["--name", "job", "-l", "tier=back", "-l", "com.example.owner=ann,bob", "busybox", "sh", "-c", "exit 3"]);
     node.wait_for("the job has exited", || node.ok(&["ps", "-aq", "-f", "status=exited"]).lines().count() == 1);
 
-    listings(&node, &web);
-    filters(&node);
-    objects(&node, &web);
-    refusals(&node);
+    check_listings(&node, &web);
+    check_filters(&node);
+    check_inspect(&node, &web);
+    check_errors(&node);
     node.ok(&["rm", "-f", "web", "job"]);
 }
 
-fn listings(node: &Node, web: &str) {
+fn check_listings(node: &Node, web: &str) {
     assert_eq!(node.ok(&["ps", "--format", "{{.Names}} {{.Image}} {{.State}}"]), "web busybox running\n");
     assert_eq!(node.ok(&["ps", "-q", "--no-trunc"]).trim(), web);
     let table = node.ok(&["ps", "-a", "--format", r#"table {{.Names}}\t{{.Ports}}\t{{.Label "tier"}}"#]);
@@ -48,7 +48,7 @@ fn listings(node: &Node, web: &str) {
     assert_eq!(node.ok(&["rmi", "-f", "no-such-image"]), "", "rmi -f of a missing image succeeds silently");
 }
 
-fn filters(node: &Node) {
+fn check_filters(node: &Node) {
     let names = |args: &[&str]| node.ok(&[&["ps", "--format", "{{.Names}}"], args].concat());
     assert_eq!(names(&["-a", "-f", "label=tier"]), "job\nweb\n");
     assert_eq!(names(&["-f", "label=tier=back", "-f", "status=exited"]), "job\n");
@@ -62,7 +62,7 @@ fn filters(node: &Node) {
     assert_eq!(node.ok(&["images", "-f", "reference=busy*", "--format", "{{.Repository}}"]), "busybox\n");
 }
 
-fn objects(node: &Node, web: &str) {
+fn check_inspect(node: &Node, web: &str) {
     let get = |template: &str| node.ok(&["inspect", "-f", template, "web"]).trim_end().to_owned();
     assert_eq!(get("{{.Id}} {{.Name}} {{.State.Status}}"), format!("{web} /web running"));
     assert_eq!(get("{{range $k, $v := .Config.Labels}}{{$k}}={{$v}}{{end}}"), "tier=front");
@@ -89,7 +89,7 @@ fn objects(node: &Node, web: &str) {
     node.ok(&["rm", "bare"]);
 }
 
-fn refusals(node: &Node) {
+fn check_errors(node: &Node) {
     let error = node.fails(1, &["inspect", "-f", "{{.Nope}}", "web"]);
     let expected =
         "template parsing error: template: :1:2: executing \"\" at <.Nope>: map has no entry for key \"Nope\"";
@@ -107,7 +107,7 @@ fn refusals(node: &Node) {
 }
 
 #[test]
-fn the_node_and_its_contexts() {
+fn version_info_df_and_context_commands_work() {
     let node = Node::start();
     let get = |args: &[&str]| node.ok(args).trim_end().to_owned();
     let version = env!("CARGO_PKG_VERSION");
@@ -141,8 +141,8 @@ fn the_node_and_its_contexts() {
     orca(&["context", "use", "copy"]);
     let in_use = node.orca_command(&["--config", &config, "context", "show"]).env_remove("ORCA_HOST").output().unwrap();
     assert_eq!(String::from_utf8_lossy(&in_use.stdout), "copy\n");
-    let mut asked = node.orca_command(&["--config", &config, "version", "-f", "{{.Client.Context}} {{.Server.Os}}"]);
-    let ps = asked.env_remove("ORCA_HOST").output().unwrap();
+    let mut command = node.orca_command(&["--config", &config, "version", "-f", "{{.Client.Context}} {{.Server.Os}}"]);
+    let ps = command.env_remove("ORCA_HOST").output().unwrap();
     assert_eq!(String::from_utf8_lossy(&ps.stdout), "copy linux\n", "{}", String::from_utf8_lossy(&ps.stderr));
     node.file("contexts/contexts/broken.json", "{");
     assert!(orca(&["context", "ls"]).contains("near") && orca(&["context", "ls"]).contains("broken.json"));
@@ -153,7 +153,7 @@ fn the_node_and_its_contexts() {
 }
 
 #[test]
-fn another_machine_is_reached_through_ssh() {
+fn remote_daemon_is_reachable_over_ssh() {
     let node = Node::start();
     // A fake ssh client that runs the remote command on this machine.
     let bin = node.files().join("bin");
@@ -165,15 +165,16 @@ fn another_machine_is_reached_through_ssh() {
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_orca"), bin.join("orca")).unwrap();
     let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap());
     let socket = node.address().replace("unix://", "");
-    let far = format!("ssh://ann@far.example:2222{socket}");
-    let output = node.orca_command(&["-H", &far, "info", "-f", "{{.OSType}}"]).env("PATH", path).output().unwrap();
+    let remote_url = format!("ssh://ann@far.example:2222{socket}");
+    let output =
+        node.orca_command(&["-H", &remote_url, "info", "-f", "{{.OSType}}"]).env("PATH", path).output().unwrap();
     let error = String::from_utf8_lossy(&output.stderr);
     assert_eq!(String::from_utf8_lossy(&output.stdout), "linux\n", "{error}");
     assert_eq!(std::fs::read_to_string(bin.join("host")).unwrap(), "far.example\n");
 }
 
 #[test]
-fn the_configuration_of_dockers_users_is_heeded() {
+fn docker_cli_config_file_is_honored() {
     let node = Node::start().with_busybox();
     let config = r#"{
         "auths": { "r.example": { "auth": "YTpi" } },
@@ -197,7 +198,7 @@ fn the_configuration_of_dockers_users_is_heeded() {
     assert_eq!(orca(&["container", "prune", "-f"]), "Total reclaimed space: 0B\n");
     assert_eq!(orca(&["logout", "r.example"]), "Removing login credentials for r.example\n");
     assert!(!std::fs::read_to_string(file).unwrap().contains("YTpi"));
-    let told = String::from_utf8(node.orca(&["-D", "ps"]).stderr).unwrap();
-    assert!(told.contains(&node.address()), "{told}");
+    let stderr = String::from_utf8(node.orca(&["-D", "ps"]).stderr).unwrap();
+    assert!(stderr.contains(&node.address()), "{stderr}");
     assert!(node.orca(&["-l", "info", "ps"]).stderr.is_empty());
 }

@@ -33,17 +33,17 @@ volumes: {log: {}}
 "#;
 
 #[test]
-fn hooks_run_at_their_turns() {
+fn post_start_and_pre_stop_hooks_run_in_order() {
     let node = Node::start().with_busybox();
     let file = node.file("compose.yml", FILE);
     let compose = |args: &[&str]| node.ok(&[&["compose", "-f", file.to_str().unwrap()], args].concat());
     let order = || node.ok(&["run", "--rm", "-v", "hooked_log:/log", "busybox", "cat", "/log/order"]);
     compose(&["up", "-d"]);
     node.wait_for("the dependent service has started", || order().contains("dependent"));
-    let begun = "post 1000 /tmp container hook\ndependent\n";
-    assert_eq!(order(), begun, "a dependent waits for the hooks");
+    let after_start = "post 1000 /tmp container hook\ndependent\n";
+    assert_eq!(order(), after_start, "a dependent waits for the hooks");
     compose(&["stop", "-t", "30", "db"]);
-    assert_eq!(order(), format!("{begun}pre\nlast\nterm\n"), "a failing pre_stop hook does not prevent the stop");
+    assert_eq!(order(), format!("{after_start}pre\nlast\nterm\n"), "a failing pre_stop hook does not prevent the stop");
     compose(&["start", "db"]);
     node.wait_for("the post_start hooks run again", || order().matches("post").count() == 2);
     compose(&["kill", "db"]);
@@ -53,7 +53,7 @@ fn hooks_run_at_their_turns() {
 }
 
 #[test]
-fn a_hook_that_fails_fails_the_container_and_up() {
+fn failing_post_start_hook_fails_container_and_up() {
     let node = Node::start().with_busybox();
     let text = r#"
 name: failing
@@ -68,9 +68,9 @@ services:
 "#;
     let file = node.file("compose.yml", text);
     let file = file.to_str().unwrap();
-    let told = node.fails(1, &["up", "-d", "-f", file]);
-    assert!(told.contains("failing-app-1: post_start hook 1"), "{told}");
-    assert!(told.contains("exited with status 3: the table is locked"), "{told}");
+    let error = node.fails(1, &["up", "-d", "-f", file]);
+    assert!(error.contains("failing-app-1: post_start hook 1"), "{error}");
+    assert!(error.contains("exited with status 3: the table is locked"), "{error}");
     assert!(node.ok(&["ps", "-q"]).is_empty(), "up fails only after the container has exited");
     node.file("compose.yml", &text.replace("exit 3", "exit 0"));
     node.ok(&["up", "-d", "-f", file]);
@@ -79,7 +79,7 @@ services:
 }
 
 #[test]
-fn a_hook_that_hangs_holds_up_no_service() {
+fn hanging_pre_stop_hook_does_not_block_service_removal() {
     let node = Node::start().with_busybox();
     let text = r#"
 services:
@@ -98,7 +98,7 @@ services:
 }
 
 #[test]
-fn the_next_daemon_goes_on_with_the_hook_that_was_under_way() {
+fn interrupted_hook_reruns_after_daemon_restart() {
     let mut node = Node::start().with_busybox();
     let text = r#"
 name: cut
@@ -139,7 +139,7 @@ volumes: {log: {}}
 }
 
 /// Project in which each `pre_start` step and each replica appends a line to a file in the volume.
-const STEPS: &str = r#"
+const PRE_START_FILE: &str = r#"
 name: stepped
 services:
   db: {image: busybox, command: [sh, -c, "mkdir /www && echo up > /www/index.html; exec httpd -f -p 80 -h /www"], stop_signal: SIGKILL}
@@ -165,10 +165,10 @@ volumes: {log: {}}
 "#;
 
 #[test]
-fn steps_pass_once_before_any_replica_starts() {
+fn pre_start_steps_run_once_before_replicas() {
     let node = Node::start().with_busybox();
     node.ok(&["tag", "busybox", "busybox:other"]);
-    let file = node.file("compose.yml", STEPS).display().to_string();
+    let file = node.file("compose.yml", PRE_START_FILE).display().to_string();
     let compose = |args: &[&str]| node.ok(&[&["compose", "-f", &file], args].concat());
     let log = node.data_dir().join("volumes/stepped_log/_data/order");
     let order = || std::fs::read_to_string(&log).unwrap_or_default();
@@ -193,10 +193,11 @@ fn steps_pass_once_before_any_replica_starts() {
     assert_eq!(order().matches("last").count(), 1, "compose run does not trigger the steps");
     compose(&["up", "-d", "--force-recreate", "--no-deps", "app"]);
     assert_eq!(order().matches("last").count(), 2, "a recreated service runs its steps again");
-    node.file("compose.yml", &STEPS.replace("echo last", "echo changed"));
+    node.file("compose.yml", &PRE_START_FILE.replace("echo last", "echo changed"));
     compose(&["up", "-d"]);
     assert_eq!(order().matches("changed").count(), 1, "a service whose steps changed runs them again");
-    let two = STEPS.split("      - command: [sh, -c, \"echo last").next().unwrap().to_owned() + "volumes: {log: {}}\n";
+    let two = PRE_START_FILE.split("      - command: [sh, -c, \"echo last").next().unwrap().to_owned()
+        + "volumes: {log: {}}\n";
     node.file("compose.yml", &two);
     compose(&["up", "-d"]);
     assert!(
@@ -209,7 +210,7 @@ fn steps_pass_once_before_any_replica_starts() {
 }
 
 #[test]
-fn a_step_that_fails_keeps_its_service_from_starting() {
+fn failing_pre_start_step_blocks_service() {
     let node = Node::start().with_busybox();
     let text = r#"
 name: failing
@@ -223,8 +224,8 @@ services:
 "#;
     let file = node.file("compose.yml", text);
     let file = file.to_str().unwrap();
-    let told = node.fails(1, &["up", "-d", "-f", file]);
-    assert!(told.contains("app-pre_start-0 exited with code 3"), "{told}");
+    let error = node.fails(1, &["up", "-d", "-f", file]);
+    assert!(error.contains("app-pre_start-0 exited with code 3"), "{error}");
     assert!(node.ok(&["ps", "-q"]).is_empty(), "neither the service nor its dependents have started");
     assert!(
         node.ok(&["compose", "-f", file, "logs", "app"]).contains("the table is locked"),
@@ -234,13 +235,13 @@ services:
     node.ok(&["up", "-d", "-f", file]);
     assert_eq!(node.ok(&["ps", "-q"]).lines().count(), 2, "up succeeds once the step is fixed");
     node.file("compose.yml", &text.replace("command: echo next", "command: echo next, per_replica: true"));
-    let told = node.fails(1, &["up", "-d", "-f", file]);
-    assert!(told.contains("compose.yml:8:") && told.contains("pre_start[1].per_replica"), "{told}");
+    let error = node.fails(1, &["up", "-d", "-f", file]);
+    assert!(error.contains("compose.yml:8:") && error.contains("pre_start[1].per_replica"), "{error}");
     node.ok(&["down", "-f", file]);
 }
 
 #[test]
-fn the_next_daemon_goes_on_with_the_step_that_was_under_way() {
+fn pre_start_steps_resume_after_daemon_restart() {
     let mut node = Node::start().with_busybox();
     let text = r#"
 name: mid

@@ -3,7 +3,7 @@
 use crate::support::Node;
 
 #[test]
-fn names_come_and_go_by_dockers_rules() {
+fn tag_and_rmi_follow_docker_rules() {
     let node = Node::start().with_busybox();
     let id = node.ok(&["images", "-q", "--no-trunc", "busybox"]).trim().to_owned();
     node.ok(&["tag", "busybox", "localhost:5000/box:v1"]);
@@ -26,7 +26,7 @@ fn names_come_and_go_by_dockers_rules() {
 }
 
 #[test]
-fn a_forced_removal_leaves_a_stopped_container_what_it_needs() {
+fn forced_rmi_keeps_layers_of_stopped_container() {
     let node = Node::start().with_busybox();
     let id = node.ok(&["images", "-q", "--no-trunc", "busybox"]).trim().to_owned();
     node.ok(&["run", "--name", "held", "busybox", "echo", "still here"]);
@@ -42,7 +42,7 @@ fn a_forced_removal_leaves_a_stopped_container_what_it_needs() {
 }
 
 #[test]
-fn what_is_saved_can_be_read_by_others_and_loaded_again() {
+fn saved_archive_is_readable_by_skopeo_and_load() {
     let node = Node::start().with_busybox();
     let id = node.ok(&["images", "-q", "--no-trunc", "busybox"]).trim().to_owned();
     node.ok(&["tag", "busybox", "busybox:two"]);

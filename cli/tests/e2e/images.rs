@@ -3,7 +3,7 @@
 use crate::support::{Node, busybox};
 
 #[test]
-fn import_list_inspect_remove() {
+fn imported_image_can_be_listed_inspected_and_removed() {
     let node = Node::start();
     let tar = busybox(&node.files());
     let id = node.ok(&["import", "-c", "ENV A=b", "-c", "ENTRYPOINT [\"/bin/echo\"]", tar.to_str().unwrap(), "box:1"]);
@@ -12,23 +12,23 @@ fn import_list_inspect_remove() {
     assert!(node.ok(&["images"]).lines().any(|line| line.starts_with("box ") && line.contains(" 1 ")));
     let image: serde_json::Value = serde_json::from_str(&node.ok(&["image", "inspect", "box:1"])).unwrap();
     assert_eq!(image[0]["Config"]["Entrypoint"][0], "/bin/echo");
-    let held = node.ok(&["create", "box:1"]);
+    let container = node.ok(&["create", "box:1"]);
     let error = node.fails(1, &["rmi", "box:1"]);
     assert!(error.contains("container"), "{error}");
-    node.ok(&["rm", held.trim()]);
+    node.ok(&["rm", container.trim()]);
     assert!(node.ok(&["rmi", "box:1"]).contains("Deleted: sha256:"));
     assert!(!node.ok(&["images", "-q"]).contains(&id[7..19]));
 }
 
 #[test]
-fn a_truncated_archive_leaves_nothing() {
+fn truncated_import_leaves_no_image() {
     let node = Node::start();
     let tar = busybox(&node.files());
-    let whole = std::fs::read(&tar).unwrap();
-    let cut = node.files().join("cut.tar");
-    std::fs::write(&cut, &whole[..whole.len() / 2]).unwrap();
+    let bytes = std::fs::read(&tar).unwrap();
+    let truncated = node.files().join("cut.tar");
+    std::fs::write(&truncated, &bytes[..bytes.len() / 2]).unwrap();
     let before = node.ok(&["images", "-aq"]);
-    let error = node.fails(1, &["import", cut.to_str().unwrap(), "cut"]);
+    let error = node.fails(1, &["import", truncated.to_str().unwrap(), "cut"]);
     assert!(!error.is_empty());
     assert_eq!(node.ok(&["images", "-aq"]), before);
 }

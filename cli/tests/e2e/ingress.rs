@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use crate::hosts::{Cluster, Host};
-use crate::mesh::{netd, plain_packets, replace_netd};
+use crate::mesh::{count_plaintext_packets, netd_pid, replace_netd};
 use crate::support::busybox;
 
 /// Server script for port 80, TCP and UDP over IPv4 and IPv6. It replies with the client's address, and then echoes TCP
@@ -47,7 +47,7 @@ for kind, ip, port in (words.split() for words in sys.argv[1:]):
 
 /// Script that connects from one source port to all given addresses, keeping all connections open. For each connection
 /// it prints the first line received, and whether its data was echoed intact.
-const ONE_PORT: &str = r#"
+const SAME_PORT_TCP: &str = r#"
 import socket, sys, os, threading
 port, socks = None, []
 for ip in sys.argv[1:]:
@@ -65,7 +65,7 @@ for s in socks:
 
 /// Script that sends datagrams from one source port to all given addresses, in two rounds. The datagram lengths (1, 2,
 /// …) identify which reply belongs to which address.
-const ONE_PORT_UDP: &str = r#"
+const SAME_PORT_UDP: &str = r#"
 import socket, sys
 ips = sys.argv[1:]
 s = socket.socket(socket.AF_INET6 if ':' in ips[0] else socket.AF_INET, socket.SOCK_DGRAM); s.settimeout(10)
@@ -77,7 +77,7 @@ for _ in range(2):
 
 /// Script that exchanges messages continuously on one connection. For each line on stdin, it prints the number of
 /// replies since the previous line and the highest latency in milliseconds. It exits at EOF.
-const TALK: &str = r#"
+const ECHO_CLIENT: &str = r#"
 import socket, sys, threading, time
 s = socket.create_connection((sys.argv[1], 8080), 10); s.settimeout(60); f = s.makefile('rb')
 f.readline()
@@ -95,23 +95,23 @@ for _ in sys.stdin:
 ended = True
 "#;
 
-/// A long-lived connection driven by the [`TALK`] script.
-struct Talk(Child, std::io::BufReader<std::process::ChildStdout>);
+/// A long-lived connection driven by the [`ECHO_CLIENT`] script.
+struct EchoClient(Child, std::io::BufReader<std::process::ChildStdout>);
 
-impl Talk {
+impl EchoClient {
     fn start(cluster: &Cluster, address: &str) -> Self {
         let mut command = cluster.outside_command("python3");
-        command.args(["-c", TALK, address]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        command.args(["-c", ECHO_CLIENT, address]).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn().unwrap();
-        let mut said = std::io::BufReader::new(child.stdout.take().unwrap());
+        let mut stdout = std::io::BufReader::new(child.stdout.take().unwrap());
         let mut line = String::new();
-        std::io::BufRead::read_line(&mut said, &mut line).unwrap();
+        std::io::BufRead::read_line(&mut stdout, &mut line).unwrap();
         assert_eq!(line, "ready\n");
-        Self(child, said)
+        Self(child, stdout)
     }
 
     /// Returns the number of replies since the previous call, and their highest latency in milliseconds.
-    fn heard(&mut self) -> (u64, u64) {
+    fn take_stats(&mut self) -> (u64, u64) {
         std::io::Write::write_all(self.0.stdin.as_mut().unwrap(), b"\n").unwrap();
         let mut line = String::new();
         std::io::BufRead::read_line(&mut self.1, &mut line).unwrap();
@@ -120,7 +120,7 @@ impl Talk {
     }
 }
 
-impl Drop for Talk {
+impl Drop for EchoClient {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -137,8 +137,8 @@ impl Server {
         command.args(["-t", pid.trim(), "--net", "--", "python3", "-c", SERVER]).stdout(Stdio::piped());
         let mut child = command.spawn().unwrap();
         let mut line = String::new();
-        let mut said = std::io::BufReader::new(child.stdout.as_mut().unwrap());
-        std::io::BufRead::read_line(&mut said, &mut line).unwrap();
+        let mut stdout = std::io::BufReader::new(child.stdout.as_mut().unwrap());
+        std::io::BufRead::read_line(&mut stdout, &mut line).unwrap();
         assert_eq!(line, "ready\n");
         Self(child)
     }
@@ -152,7 +152,7 @@ impl Drop for Server {
 }
 
 /// Runs a script with the interpreter `command` and returns its output lines.
-fn lines(command: &mut Command, script: &str, args: &[String]) -> Vec<String> {
+fn run_script(command: &mut Command, script: &str, args: &[String]) -> Vec<String> {
     let output = command.args(["-c", script]).args(args).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect()
@@ -178,7 +178,7 @@ fn deploy(host: &Host, text: &str) {
 }
 
 /// Returns the host that runs the only task of `service`, the host's number, and the container ID.
-fn at<'a>(cluster: &'a Cluster, service: &str) -> (&'a Host, usize, String) {
+fn locate_task<'a>(cluster: &'a Cluster, service: &str) -> (&'a Host, usize, String) {
     let filter = format!("name=shop_{service}");
     let on = |(number, host): (usize, &'a Host)| {
         let found = host.ok(&["ps", "-q", "--filter", &filter]);
@@ -187,12 +187,12 @@ fn at<'a>(cluster: &'a Cluster, service: &str) -> (&'a Host, usize, String) {
     (1..).zip(&cluster.hosts).find_map(on).expect("the task runs")
 }
 
-fn asks(kind: &str, address: &str, port: u16) -> String {
+fn client_arg(kind: &str, address: &str, port: u16) -> String {
     format!("{kind} {address} {port}")
 }
 
 #[test]
-fn a_published_port_answers_on_every_node_and_the_client_keeps_its_address() {
+fn published_port_works_on_every_node_and_preserves_client_ip() {
     let cluster = start();
     deploy(
         cluster.host(1),
@@ -201,127 +201,132 @@ fn a_published_port_answers_on_every_node_and_the_client_keeps_its_address() {
          \x20     - {target: 80, published: '8082', x-orca-source: snat}\n\
          networks:\n  front: {enable_ipv6: true}\n",
     );
-    let (home, number, container) = at(&cluster, "web");
-    let _server = Server::start(home, &container);
+    let (task_host, number, container) = locate_task(&cluster, "web");
+    let _server = Server::start(task_host, &container);
     let all: Vec<(String, String)> =
         (1..).zip(&cluster.hosts).map(|(n, host)| (host.address(), format!("fd77::{n}"))).collect();
-    let every: Vec<String> = all
+    let all_requests: Vec<String> = all
         .iter()
-        .flat_map(|(four, six)| {
-            let families = [four.as_str(), six.as_str()];
+        .flat_map(|(ipv4, ipv6)| {
+            let families = [ipv4.as_str(), ipv6.as_str()];
             families
                 .into_iter()
-                .flat_map(|address| ["tcp", "udp"].map(|kind| asks(kind, address, 8080)))
+                .flat_map(|address| ["tcp", "udp"].map(|kind| client_arg(kind, address, 8080)))
                 .collect::<Vec<_>>()
         })
         .collect();
 
     // An external client's address is preserved, whichever node it connects to.
     cluster.outside("10.77.0.200/24", "fd77::200/64");
-    let heard = |args: &[String]| lines(&mut cluster.outside_command("python3"), CLIENT, args);
-    let whole = |text: &str| text.split(' ').next().unwrap().to_owned();
+    let replies = |args: &[String]| run_script(&mut cluster.outside_command("python3"), CLIENT, args);
+    let first_field = |text: &str| text.split(' ').next().unwrap().to_owned();
     let expected: Vec<&str> =
         all.iter().flat_map(|_| ["10.77.0.200", "10.77.0.200 3000", "fd77::200", "fd77::200 1000"]).collect();
     let mut found = Vec::new();
     cluster.wait_for("all nodes respond", || {
-        found = heard(&every);
+        found = replies(&all_requests);
         found.iter().all(|text| !text.ends_with("Error"))
     });
     assert_eq!(found, expected);
 
     // Connect from one client port to all nodes concurrently.
-    let (four, six): (Vec<String>, Vec<String>) = all.iter().cloned().unzip();
-    for (nodes, client) in [(&four, "10.77.0.200"), (&six, "fd77::200")] {
-        let at_once = |script: &str| lines(&mut cluster.outside_command("python3"), script, nodes);
-        assert_eq!(at_once(ONE_PORT), vec![format!("{client} True"); 3]);
-        assert_eq!(at_once(ONE_PORT_UDP), [1, 2, 3, 1, 2, 3].map(|length| format!("{client} {length}")));
+    let (ipv4, ipv6): (Vec<String>, Vec<String>) = all.iter().cloned().unzip();
+    for (nodes, client) in [(&ipv4, "10.77.0.200"), (&ipv6, "fd77::200")] {
+        let run_on_all_nodes = |script: &str| run_script(&mut cluster.outside_command("python3"), script, nodes);
+        assert_eq!(run_on_all_nodes(SAME_PORT_TCP), vec![format!("{client} True"); 3]);
+        assert_eq!(run_on_all_nodes(SAME_PORT_UDP), [1, 2, 3, 1, 2, 3].map(|length| format!("{client} {length}")));
     }
 
     // Traffic forwarded between nodes is encrypted, although the client's own traffic is not.
     for (entry, is_plain) in [(number % 3, false), (number - 1, true)] {
-        let plain = plain_packets(home, || {
-            let heard = lines(&mut cluster.outside_command("python3"), ONE_PORT, &four[entry..=entry]);
-            assert_eq!(heard, ["10.77.0.200 True"]);
+        let plain = count_plaintext_packets(task_host, || {
+            let replies = run_script(&mut cluster.outside_command("python3"), SAME_PORT_TCP, &ipv4[entry..=entry]);
+            assert_eq!(replies, ["10.77.0.200 True"]);
         });
         assert_eq!(plain > 0, is_plain, "{plain} packets");
     }
 
     // From each node, connect to itself, to the other nodes, and to loopback.
     for (index, host) in cluster.hosts.iter().enumerate() {
-        let is_home = index + 1 == number;
+        let runs_task = index + 1 == number;
         // The task's node skips IPv6 requests to other nodes. Those would be routed back to it, and its peers know it
         // only by its advertised address.
-        let may_ask = |text: &&String| !is_home || !text.contains(':') || text.contains(&all[index].1);
-        let mut args: Vec<String> = every.iter().filter(may_ask).cloned().collect();
-        let asked = args.len();
-        args.extend([asks("tcp", "127.0.0.1", 8080), asks("udp", "127.0.0.1", 8080), asks("tcp", "::1", 8080)]);
-        let heard = lines(&mut host.run_command("python3"), CLIENT, &args);
-        assert!(heard.iter().all(|text| !text.ends_with("Error")), "{index}: {heard:?}");
+        let is_supported = |text: &&String| !runs_task || !text.contains(':') || text.contains(&all[index].1);
+        let mut args: Vec<String> = all_requests.iter().filter(is_supported).cloned().collect();
+        let request_count = args.len();
+        args.extend([
+            client_arg("tcp", "127.0.0.1", 8080),
+            client_arg("udp", "127.0.0.1", 8080),
+            client_arg("tcp", "::1", 8080),
+        ]);
+        let replies = run_script(&mut host.run_command("python3"), CLIENT, &args);
+        assert!(replies.iter().all(|text| !text.ends_with("Error")), "{index}: {replies:?}");
         // A container on another node sees the requesting node's address, whichever node was contacted.
-        let own = |text: &String| is_home || [&all[index].0, &all[index].1].contains(&&whole(text));
-        assert!(heard.iter().take(asked).all(own), "{index}: {heard:?}");
+        let has_node_address =
+            |text: &String| runs_task || [&all[index].0, &all[index].1].contains(&&first_field(text));
+        assert!(replies.iter().take(request_count).all(has_node_address), "{index}: {replies:?}");
         // Connect from a standalone container on the node.
-        let script = format!("for a in {}; do nc -w 3 $a 8080 < /dev/null; done", four.join(" "));
+        let script = format!("for a in {}; do nc -w 3 $a 8080 < /dev/null; done", ipv4.join(" "));
         let from_container = host.ok(&["run", "--rm", "busybox", "sh", "-c", &script]);
         assert_eq!(from_container.lines().count(), 3, "{index}: {from_container:?}");
     }
 
     // A port with `mode: host` is published only on the task's node.
-    for (index, address) in four.iter().enumerate() {
-        let heard = heard(&[asks("tcp", address, 8081)]);
+    for (index, address) in ipv4.iter().enumerate() {
+        let replies = replies(&[client_arg("tcp", address, 8081)]);
         let expected = if index + 1 == number { "10.77.0.200" } else { "ConnectionRefusedError" };
-        assert_eq!(heard, [expected], "{address}");
+        assert_eq!(replies, [expected], "{address}");
     }
 
     // With `x-orca-source: snat`, the backend sees the entry node's address. On the task's own node it sees the
     // network's address.
-    for (index, address) in four.iter().enumerate() {
-        let who = heard(&[asks("tcp", address, 8082)]).remove(0);
+    for (index, address) in ipv4.iter().enumerate() {
+        let source = replies(&[client_arg("tcp", address, 8082)]).remove(0);
         let is_node =
-            if index + 1 == number { who.starts_with("10.") && who != "10.77.0.200" } else { who == *address };
-        assert!(is_node, "{address}: {who}");
+            if index + 1 == number { source.starts_with("10.") && source != "10.77.0.200" } else { source == *address };
+        assert!(is_node, "{address}: {source}");
     }
-    connections_outlive_netd(&cluster, cluster.host(number % 3 + 1), home);
+    check_connection_survives_netd_restart(&cluster, cluster.host(number % 3 + 1), task_host);
 }
 
 /// Checks that a connection forwarded from `entry` to a container on another node survives when netd is replaced or
 /// killed.
-fn connections_outlive_netd(cluster: &Cluster, entry: &Host, home: &Host) {
-    let ask = [asks("tcp", &entry.address(), 8080)];
-    let answers = || lines(&mut cluster.outside_command("python3"), CLIENT, &ask) == ["10.77.0.200"];
-    let mut talk = Talk::start(cluster, &entry.address());
-    let more = |talk: &mut Talk| {
+fn check_connection_survives_netd_restart(cluster: &Cluster, entry: &Host, task_host: &Host) {
+    let request = [client_arg("tcp", &entry.address(), 8080)];
+    let responds = || run_script(&mut cluster.outside_command("python3"), CLIENT, &request) == ["10.77.0.200"];
+    let mut client = EchoClient::start(cluster, &entry.address());
+    let wait_for_replies = |client: &mut EchoClient| {
         let (mut all, mut longest) = (0, 0);
         cluster.wait_for("the connection keeps receiving replies", || {
-            let (count, took) = talk.heard();
+            let (count, took) = client.take_stats();
             (all, longest) = (all + count, longest.max(took));
             all > 50
         });
         longest
     };
-    more(&mut talk);
+    wait_for_replies(&mut client);
     let mut successors = Vec::new();
     // Replace netd on each node. The successor inherits its sockets, interfaces and key.
-    for host in [entry, home] {
+    for host in [entry, task_host] {
         let successor = replace_netd(cluster, host);
-        let longest = more(&mut talk).max(more(&mut talk));
+        let longest = wait_for_replies(&mut client).max(wait_for_replies(&mut client));
         eprintln!("handover on {}: the slowest reply took {longest} ms", host.name());
         // WireGuard sessions are re-established immediately, without waiting for the peer's ten-second timeout.
         assert!(longest < 5_000, "{longest} ms");
         successors.push(successor);
     }
     // Kill netd on each node. The successor has the same key and initiates new sessions.
-    for host in [entry, home] {
-        let pid = netd(host);
+    for host in [entry, task_host] {
+        let pid = netd_pid(host);
         host.run(&["kill", "-9", &pid]);
         cluster.wait_for("a new netd is running", || {
-            let now = netd(host);
+            let now = netd_pid(host);
             !now.is_empty() && now != pid
         });
-        let longest = more(&mut talk);
+        let longest = wait_for_replies(&mut client);
         eprintln!("kill on {}: the slowest reply took {longest} ms", host.name());
         assert!(longest < 5_000, "{longest} ms");
-        cluster.wait_for("new connections are forwarded", answers);
+        cluster.wait_for("new connections are forwarded", responds);
     }
     for mut successor in successors {
         let _ = successor.wait();

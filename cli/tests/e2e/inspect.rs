@@ -4,18 +4,18 @@
 use crate::support::Node;
 
 #[test]
-fn what_was_asked_for_is_shown_and_everything_is_found() {
+fn inspect_shows_config_and_finds_all_object_types() {
     let node = Node::start_with(&["--label", "zone=a", "--node-generic-resource", "gpu=2"]).with_busybox();
-    what_was_asked_for(&node);
-    whatever_has_the_name(&node);
+    check_requested_config(&node);
+    check_lookup_by_name(&node);
 }
 
-fn what_was_asked_for(node: &Node) {
+fn check_requested_config(node: &Node) {
     node.ok(&["run", "-d", "--name", "db", "-v", "/kept", "busybox", "sleep", "1000"]);
     let bind = format!("type=bind,source={},target=/bound,readonly", node.files().display());
-    let asked =
+    let flags =
         ["--expose", "80", "-P", "--link", "db:store", "--volumes-from", "db:ro", "-v", "/own", "--mount", &bind];
-    node.ok(&[&["run", "-d", "--name", "web"], &asked[..], &["busybox", "sleep", "1000"]].concat());
+    node.ok(&[&["run", "-d", "--name", "web"], &flags[..], &["busybox", "sleep", "1000"]].concat());
     let get = |template: &str| node.ok(&["inspect", "-f", template, "web"]).trim_end().to_owned();
     node.ok(&["rename", "db", "data"]);
     assert_eq!(
@@ -29,9 +29,9 @@ fn what_was_asked_for(node: &Node) {
     assert_eq!(get("{{json .ExecIDs}}"), "null");
     node.ok(&["exec", "-d", "web", "sleep", "1000"]);
     assert_eq!(get("{{len .ExecIDs}}"), "1");
-    for place in ["LowerDir", "MergedDir"] {
-        let dir = get(&format!("{{{{.GraphDriver.Data.{place}}}}}"));
-        assert!(node.in_host(&["ls", &dir]).contains("etc"), "{place} is {dir}");
+    for field in ["LowerDir", "MergedDir"] {
+        let dir = get(&format!("{{{{.GraphDriver.Data.{field}}}}}"));
+        assert!(node.in_host(&["ls", &dir]).contains("etc"), "{field} is {dir}");
     }
     assert_eq!(
         node.ok(&["info", "-f", "{{.Labels}} {{json .GenericResources}} {{.CDISpecDirs}}"]).trim_end(),
@@ -39,7 +39,7 @@ fn what_was_asked_for(node: &Node) {
     );
 }
 
-fn whatever_has_the_name(node: &Node) {
+fn check_lookup_by_name(node: &Node) {
     let service = ["service", "create", "-q", "--name", "shop", "--network", "none", "--stop-grace-period", "0s"];
     node.ok(&[&service[..], &["busybox", "sleep", "600"]].concat());
     node.ok(&["secret", "create", "key", node.file("key", "k").to_str().unwrap()]);
@@ -50,12 +50,12 @@ fn whatever_has_the_name(node: &Node) {
     assert_eq!(shown, format!("{} running\n", task.trim()));
     let container = node.ok(&["inspect", "--type", "container", "-f", "{{.Name}}", &task[..12]]);
     assert!(container.starts_with("/shop"), "{container}");
-    for (kind, name, words) in [
+    for (kind, name, expected) in [
         ("service", "web", "No such service: web"),
         ("node", "self", "not part of a cluster"),
         ("plugin", "web", "Orca does not support plugins"),
     ] {
         let error = node.fails(1, &["inspect", "--type", kind, name]);
-        assert!(error.contains(words), "{error}");
+        assert!(error.contains(expected), "{error}");
     }
 }

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use crate::support::Node;
 
-fn object(node: &Node, args: &[&str]) -> Value {
+fn first_object(node: &Node, args: &[&str]) -> Value {
     serde_json::from_str::<Value>(&node.ok(args)).unwrap()[0].take()
 }
 
@@ -24,24 +24,24 @@ fn start() -> Node {
     node
 }
 
-const PAGES: [&str; 7] = ["busybox", "httpd", "-f", "-p", "[::]:80", "-h", "/etc"];
+const HTTPD_ARGS: [&str; 7] = ["busybox", "httpd", "-f", "-p", "[::]:80", "-h", "/etc"];
 
 fn run(node: &Node, args: &[&str]) {
-    node.ok(&[&["run", "-d"], args, &PAGES].concat());
+    node.ok(&[&["run", "-d"], args, &HTTPD_ARGS].concat());
 }
 
 #[test]
-fn a_network_of_both_families() {
+fn dual_stack_network_serves_ipv4_and_ipv6() {
     let mut node = start();
     node.ok(&["network", "create", "--ipv6", "--subnet", "10.77.0.0/24", "--subnet", "fd00:77::/64", "dual"]);
-    let network = object(&node, &["network", "inspect", "dual"]);
+    let network = first_object(&node, &["network", "inspect", "dual"]);
     assert_eq!((&network["EnableIPv4"], &network["EnableIPv6"]), (&true.into(), &true.into()));
     assert_eq!(network["IPAM"]["Config"][1]["Gateway"], "fd00:77::1");
     assert_eq!(node.ok(&["network", "ls", "--filter", "name=dual", "--format", "{{.IPv4}} {{.IPv6}}"]), "true true\n");
 
     run(&node, &["--name", "web", "--network", "name=dual,ip6=fd00:77::99,alias=site", "-p", "8080:80"]);
     run(&node, &["--name", "other", "--network", "dual", "-p", "[::1]:8081:80", "-p", "0.0.0.0:8082:80"]);
-    let settings = object(&node, &["inspect", "web"])["NetworkSettings"].clone();
+    let settings = first_object(&node, &["inspect", "web"])["NetworkSettings"].clone();
     for settings in [&settings, &settings["Networks"]["dual"]] {
         assert_eq!(settings["GlobalIPv6Address"], "fd00:77::99");
         assert_eq!(settings["GlobalIPv6PrefixLen"], 64);
@@ -78,7 +78,7 @@ fn a_network_of_both_families() {
     // Networks are isolated from each other over IPv6 too. The default network is IPv4-only.
     node.ok(&["network", "create", "--ipv6", "stranger"]);
     run(&node, &["--name", "far", "--network", "stranger"]);
-    node.ok(&["run", "-d", "--name", "plain", "-p", "8083:80", PAGES[0], "httpd", "-f", "-h", "/etc"]);
+    node.ok(&["run", "-d", "--name", "plain", "-p", "8083:80", HTTPD_ARGS[0], "httpd", "-f", "-h", "/etc"]);
     assert!(!node.orca(&["exec", "far", "ping", "-6", "-c", "1", "-w", "2", "fd00:77::99"]).status.success());
     assert_eq!(exec(&node, "plain", "ip -6 addr show dev eth0"), "");
     node.wait_for("an IPv6 client reaches an IPv4-only container", || node.get("http://[::1]:8083/passwd").is_some());
@@ -98,23 +98,23 @@ fn a_network_of_both_families() {
 }
 
 fn network_member(node: &Node, network: &str, container: &str) -> Value {
-    let network = object(node, &["network", "inspect", network]);
+    let network = first_object(node, &["network", "inspect", network]);
     let members = network["Containers"].as_object().unwrap();
     members.values().find(|member| member["Name"] == container).unwrap().clone()
 }
 
 #[test]
-fn a_network_of_ipv6_alone_and_what_is_refused() {
+fn ipv6_only_network_works_and_invalid_options_are_rejected() {
     let node = start();
     node.ok(&["network", "create", "--ipv4=false", "--ipv6", "--internal", "six"]);
-    let network = object(&node, &["network", "inspect", "six"]);
+    let network = first_object(&node, &["network", "inspect", "six"]);
     assert_eq!((&network["EnableIPv4"], &network["EnableIPv6"]), (&false.into(), &true.into()));
     let subnet = network["IPAM"]["Config"][0]["Subnet"].as_str().unwrap().to_owned();
     assert!(subnet.starts_with("fd") && subnet.ends_with("::/64"), "{subnet}");
     run(&node, &["--name", "web", "--network", "six", "-p", "8080:80"]);
     run(&node, &["--name", "other", "--network", "six"]);
     assert!(exec(&node, "other", "ping -c 1 -w 5 web").contains("1 packets received"));
-    let settings = object(&node, &["inspect", "web"])["NetworkSettings"].clone();
+    let settings = first_object(&node, &["inspect", "web"])["NetworkSettings"].clone();
     assert_eq!(
         (&settings["IPAddress"], &settings["IPPrefixLen"], &settings["Gateway"]),
         (&"".into(), &0.into(), &"".into())
@@ -127,7 +127,7 @@ fn a_network_of_ipv6_alone_and_what_is_refused() {
     assert!(node.get("http://127.0.0.1:8080/passwd").is_none());
     assert_eq!(node.ok(&["port", "web"]), "80/tcp -> [::]:8080\n");
 
-    for (args, words) in [
+    for (args, expected) in [
         (&["--subnet", "fd00:9::/64"][..], "add --ipv6"),
         (&["--ipv4=false"], "neither"),
         (&["--ipv6", "--subnet", "fe80::/64"], "link-local"),
@@ -135,7 +135,7 @@ fn a_network_of_ipv6_alone_and_what_is_refused() {
         (&["--ipv6", "--subnet", "fd00:9::/64", "--gateway", "fd00:8::1"], "is outside the network's subnets"),
     ] {
         let error = node.fails(1, &[&["network", "create"], args, &["bad"]].concat());
-        assert!(error.contains(words), "{args:?}: {error}");
+        assert!(error.contains(expected), "{args:?}: {error}");
     }
     let fails = |args: &[&str]| node.fails(125, &[&["run", "--rm"], args, &["busybox", "true"]].concat());
     assert!(fails(&["--network", "bridge", "--ip6", "fd00:9::9"]).contains("no subnet in the address family"));
@@ -175,19 +175,19 @@ networks:
 "#;
 
 #[test]
-fn a_projects_networks() {
+fn compose_networks_support_ipv6() {
     let node = start();
     let file = node.file("compose.yml", PROJECT);
     let file = file.to_str().unwrap();
     node.ok(&["up", "-d", "-f", file]);
-    let tool = &object(&node, &["inspect", "sixes-tool-1"])["NetworkSettings"]["Networks"];
+    let tool = &first_object(&node, &["inspect", "sixes-tool-1"])["NetworkSettings"]["Networks"];
     let back = &tool["sixes_back"];
     assert_eq!((&back["Gateway"], &back["IPv6Gateway"]), (&"10.79.0.254".into(), &"fd00:79::ff".into()));
     let last: u8 = back["IPAddress"].as_str().unwrap().rsplit('.').next().unwrap().parse().unwrap();
     assert!(last > 128 && last != 200 && last != 254, "{back}");
     let only = &tool["sixes_only"];
     assert!(only["IPAddress"] == "" && only["GlobalIPv6Address"].as_str().unwrap().starts_with("fd"), "{only}");
-    let network = object(&node, &["network", "inspect", "sixes_back"]);
+    let network = first_object(&node, &["network", "inspect", "sixes_back"]);
     assert_eq!(network["EnableIPv6"], true);
 
     assert_eq!(exec(&node, "sixes-tool-1", "cat /sys/class/net/eth0/mtu"), "1400\n");
@@ -195,13 +195,13 @@ fn a_projects_networks() {
     let answers = exec(&node, "sixes-tool-1", "nslookup -type=aaaa tasks.web");
     assert!(answers.contains("fd00:79::9"), "{answers}");
     let answers = exec(&node, "sixes-tool-1", "nslookup -type=aaaa web");
-    let virtual_address = answers.split_whitespace().find(|word| word.starts_with("fd00:79:")).unwrap();
-    assert!(virtual_address != "fd00:79::9", "{answers}");
-    let page = format!("wget -qO- 'http://[{virtual_address}]/passwd'");
+    let vip = answers.split_whitespace().find(|word| word.starts_with("fd00:79:")).unwrap();
+    assert!(vip != "fd00:79::9", "{answers}");
+    let page = format!("wget -qO- 'http://[{vip}]/passwd'");
     assert!(exec(&node, "sixes-tool-1", &page).contains("root:"));
-    let from_node = |node: &Node| node.get(&format!("http://[{virtual_address}]/passwd")).is_some();
+    let from_node = |node: &Node| node.get(&format!("http://[{vip}]/passwd")).is_some();
     assert!(from_node(&node), "the node itself can reach the VIP");
-    assert!(node.get(&format!("http://[{virtual_address}]:81/passwd")).is_none());
+    assert!(node.get(&format!("http://[{vip}]:81/passwd")).is_none());
     assert!(exec(&node, "sixes-tool-1", "ping -6 -c 1 -w 5 web").contains("1 packets received"));
     assert!(exec(&node, "sixes-tool-1", "ping -4 -c 1 -w 5 10.79.0.254").contains("1 packets received"));
     for url in ["127.0.0.1:8090", "[::1]:8090", "[2001:db8::1]:8090"] {

@@ -6,41 +6,42 @@ use std::path::{Path, PathBuf};
 use crate::support::Node;
 
 /// Returns the container's cgroup directory, under `controller` on cgroup v1 or in the unified hierarchy on v2.
-fn cgroup(controller: &str, id: &str) -> PathBuf {
+fn cgroup_dir(controller: &str, id: &str) -> PathBuf {
     let unified = Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
     let root = Path::new("/sys/fs/cgroup").join(if unified { "" } else { controller });
     let nodes = std::fs::read_dir(&root).unwrap().flatten().map(|entry| entry.path());
     nodes.map(|node| node.join(id)).find(|path| path.exists()).unwrap_or_else(|| panic!("no {id} in {root:?}"))
 }
 
-fn is_unified() -> bool {
+fn is_cgroup_v2() -> bool {
     Path::new("/sys/fs/cgroup/cgroup.controllers").exists()
 }
 
 /// Returns the path of a block device on this machine.
-fn disk() -> String {
+fn block_device() -> String {
     let names = std::fs::read_dir("/sys/block").unwrap().flatten().map(|entry| entry.file_name());
     let paths = names.map(|name| format!("/dev/{}", name.to_string_lossy()));
     paths.filter(|path| Path::new(path).exists()).min_by_key(|path| path.contains("loop")).unwrap()
 }
 
 #[test]
-fn namespaces_are_shared_as_asked() {
+fn namespace_sharing_flags_are_applied() {
     let node = Node::start().with_busybox();
     let run = |args: &[&str]| node.ok(&[&["run", "--rm"], args].concat());
-    let own = |name: &str| std::fs::read_link(format!("/proc/self/ns/{name}")).unwrap().display().to_string() + "\n";
+    let host_value =
+        |name: &str| std::fs::read_link(format!("/proc/self/ns/{name}")).unwrap().display().to_string() + "\n";
     for (flag, name) in
         [("--pid=host", "pid"), ("--ipc=host", "ipc"), ("--uts=host", "uts"), ("--cgroupns=host", "cgroup")]
     {
         let link = format!("/proc/self/ns/{name}");
-        assert_eq!(run(&[flag, "busybox", "readlink", &link]), own(name), "{flag}");
+        assert_eq!(run(&[flag, "busybox", "readlink", &link]), host_value(name), "{flag}");
         assert_ne!(
             run(&["--cgroupns=private", "busybox", "readlink", &link]),
-            own(name),
+            host_value(name),
             "{name} is private by default"
         );
     }
-    assert_eq!(run(&["--userns=host", "busybox", "readlink", "/proc/self/ns/user"]), own("user"));
+    assert_eq!(run(&["--userns=host", "busybox", "readlink", "/proc/self/ns/user"]), host_value("user"));
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
     assert_eq!(run(&["--uts=host", "busybox", "hostname"]), name);
 
@@ -80,9 +81,9 @@ fn namespaces_are_shared_as_asked() {
 }
 
 #[test]
-fn limits_reach_the_kernel() {
+fn resource_limits_are_written_to_cgroups() {
     let node = Node::start().with_busybox();
-    let disk = disk();
+    let disk = block_device();
     let numbers = std::fs::read_to_string(format!("/sys/block/{}/dev", disk.trim_start_matches("/dev/"))).unwrap();
     let numbers = numbers.trim();
     let rate = |value: &str| format!("{disk}:{value}");
@@ -107,18 +108,18 @@ fn limits_reach_the_kernel() {
         "--device-write-iops",
         &write_iops,
     ];
-    if !is_unified() {
+    if !is_cgroup_v2() {
         flags.extend(["--oom-kill-disable", "--memory-swappiness=7"]);
     }
-    let ran = node.orca(&[&["run", "-d"], &flags[..], &["busybox", "sleep", "1000"]].concat());
-    assert!(ran.status.success(), "{ran:?}");
-    let (id, said) = (String::from_utf8_lossy(&ran.stdout), String::from_utf8_lossy(&ran.stderr));
+    let output = node.orca(&[&["run", "-d"], &flags[..], &["busybox", "sleep", "1000"]].concat());
+    assert!(output.status.success(), "{output:?}");
+    let (id, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     let id = id.trim();
     let read = |controller: &str, file: &str| {
-        let path = cgroup(controller, &format!("nested/deep/{id}")).join(file);
+        let path = cgroup_dir(controller, &format!("nested/deep/{id}")).join(file);
         std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path:?}: {error}")).trim().to_owned()
     };
-    if is_unified() {
+    if is_cgroup_v2() {
         assert_eq!(read("", "cpu.max"), "25000 50000");
         assert_eq!(read("", "memory.low"), (32 << 20).to_string());
         assert_eq!(read("", "io.max"), format!("{numbers} rbps=1048576 wbps=2097152 riops=30 wiops=40"));
@@ -141,14 +142,14 @@ fn limits_reach_the_kernel() {
         }
         // Newer kernels ignore the soft limit. A warning is printed in exactly that case.
         let is_reserved = read("memory", "memory.soft_limit_in_bytes") == (32 << 20).to_string();
-        assert_ne!(is_reserved, said.contains("this kernel has no soft limits"), "{said}");
+        assert_ne!(is_reserved, stderr.contains("this kernel has no soft limits"), "{stderr}");
         assert!(read("memory", "memory.oom_control").contains("oom_kill_disable 1"));
     }
     node.ok(&["rm", "-f", id]);
 }
 
 #[test]
-fn confinement_is_as_asked() {
+fn security_options_are_enforced() {
     let node = Node::start().with_busybox();
     let run = |args: &[&str]| node.ok(&[&["run", "--rm"], args].concat());
     let profile = node.file(
@@ -195,10 +196,10 @@ fn confinement_is_as_asked() {
 }
 
 #[test]
-fn devices_are_those_granted() {
+fn only_granted_devices_are_accessible() {
     let node = Node::start().with_busybox();
     let run = |args: &[&str]| node.ok(&[&["run", "--rm"], args].concat());
-    let disk = format!("{}:/dev/one:r", disk());
+    let disk = format!("{}:/dev/one:r", block_device());
     let script = "head -c 1 /dev/one > /dev/null && echo readable; echo x > /dev/one || echo read-only";
     assert_eq!(run(&["--device", &disk, "busybox", "sh", "-c", script]), "readable\nread-only\n");
     // Character device 1:11 is `/dev/kmsg`. A container may create the node but not open it.
@@ -214,7 +215,7 @@ fn devices_are_those_granted() {
 }
 
 #[test]
-fn what_cannot_be_had_is_refused_by_name() {
+fn unsupported_run_flags_are_rejected_by_name() {
     let node = Node::start().with_busybox();
     for (flags, expected) in [
         (&["--kernel-memory", "10m"][..], "--kernel-memory"),
@@ -263,18 +264,18 @@ fn compose_services_share_namespaces() {
 }
 
 #[test]
-fn a_container_sees_its_own_limits_and_can_change_none() {
+fn container_sees_its_cgroup_limits_read_only() {
     let node = Node::start().with_busybox();
     let run = |script: &str| node.orca(&["run", "--rm", "-m", "64m", "--cpus", "0.5", "busybox", "sh", "-c", script]);
-    let (memory, cpus, expected) = match is_unified() {
+    let (memory, cpus, expected) = match is_cgroup_v2() {
         true => ("memory.max", "cpu.max", "67108864\n50000 100000\n"),
         false => ("memory/memory.limit_in_bytes", "cpu/cpu.cfs_quota_us", "67108864\n50000\n"),
     };
     let read = run(&format!("cd /sys/fs/cgroup && cat {memory} {cpus}"));
     assert_eq!(String::from_utf8_lossy(&read.stdout), expected);
     for script in [format!("echo 1 > {memory}"), "mkdir pids/x || mkdir x".into(), "touch x".into()] {
-        let done = run(&format!("cd /sys/fs/cgroup && {script}"));
-        assert!(!done.status.success(), "{script}: {}", String::from_utf8_lossy(&done.stderr));
+        let output = run(&format!("cd /sys/fs/cgroup && {script}"));
+        assert!(!output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
     }
     node.ok(&["run", "--rm", "-v", "/sys/fs/cgroup:/sys/fs/cgroup:ro", "busybox", "true"]);
 }
@@ -282,7 +283,7 @@ fn a_container_sees_its_own_limits_and_can_change_none() {
 /// mimalloc would use extra memory in every shim, and it can be built to disable huge pages for all descendant
 /// processes (ADR 43).
 #[test]
-fn the_daemons_allocator_is_its_own_affair() {
+fn mimalloc_affects_only_the_daemon() {
     let mut node = Node::prepare(&[]);
     node.add_env("MIMALLOC_VERBOSE", "1");
     node.start_daemon();
@@ -294,8 +295,8 @@ fn the_daemons_allocator_is_its_own_affair() {
     let run =
         ["run", "--rm", "--init", "-e", "MIMALLOC_VERBOSE=1", "busybox", "grep", "THP_enabled", "/proc/self/status"];
     let output = node.orca_command(&run).env("MIMALLOC_VERBOSE", "1").output().unwrap();
-    let own = std::fs::read_to_string("/proc/self/status").unwrap();
-    let huge_pages = own.lines().find(|line| line.starts_with("THP_enabled"));
+    let host_value = std::fs::read_to_string("/proc/self/status").unwrap();
+    let huge_pages = host_value.lines().find(|line| line.starts_with("THP_enabled"));
     assert_eq!(String::from_utf8_lossy(&output.stdout).lines().next(), huge_pages);
     assert_eq!(String::from_utf8_lossy(&output.stderr), "");
 }

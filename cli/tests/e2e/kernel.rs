@@ -14,17 +14,17 @@ use crate::hosts::Cluster;
 use crate::support::busybox;
 
 /// AppArmor profile that allows everything except reading `/etc/passwd`.
-const PROFILE: &str = "profile orca-test flags=(attach_disconnected,mediate_deleted) {
+const APPARMOR_PROFILE: &str = "profile orca-test flags=(attach_disconnected,mediate_deleted) {
   file, capability, network, signal,
   deny /etc/passwd r,
 }
 ";
 
 /// The output of a guest script, by section name.
-pub struct Seen(BTreeMap<String, String>);
+pub struct GuestOutput(BTreeMap<String, String>);
 
-impl Seen {
-    fn of(text: &str, errors: &str) -> Self {
+impl GuestOutput {
+    fn parse(text: &str, errors: &str) -> Self {
         let text = text.replace('\r', "");
         assert!(text.contains("== done"), "the guest script did not finish:\n{text}\n{errors}");
         let sections = text.split("== ").skip(1).filter_map(|section| section.split_once('\n'));
@@ -42,14 +42,14 @@ impl Seen {
     }
 
     /// Asserts that the section contains each of `texts`.
-    pub fn holds(&self, name: &str, texts: &[&str]) {
+    pub fn assert_contains(&self, name: &str, texts: &[&str]) {
         for text in texts {
             assert!(self.section(name).contains(text), "{name} lacks {text:?}: {self}");
         }
     }
 }
 
-impl std::fmt::Display for Seen {
+impl std::fmt::Display for GuestOutput {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{:#?}", self.0)
     }
@@ -57,7 +57,7 @@ impl std::fmt::Display for Seen {
 
 /// Creates a directory with the scripts and everything they need: the binary, an image, an AppArmor profile and a mount
 /// point.
-pub fn files(name: &str, scripts: &[(&str, &str)]) -> TempDir {
+pub fn guest_files(name: &str, scripts: &[(&str, &str)]) -> TempDir {
     let prefix = format!("orca-t{}-{name}-", std::process::id());
     let dir = tempfile::Builder::new().prefix(&prefix).tempdir().unwrap();
     busybox(dir.path());
@@ -70,15 +70,15 @@ pub fn files(name: &str, scripts: &[(&str, &str)]) -> TempDir {
         std::fs::write(&path, text).unwrap();
         std::fs::set_permissions(&path, PermissionsExt::from_mode(0o755)).unwrap();
     }
-    std::fs::write(dir.path().join("profile"), PROFILE).unwrap();
+    std::fs::write(dir.path().join("profile"), APPARMOR_PROFILE).unwrap();
     dir
 }
 
 /// Runs `init.sh` from `dir` in User-Mode Linux. The guest's `vec0` interface is connected to the cluster's switch.
-pub fn user_mode(dir: &Path, cluster: &Cluster) -> Seen {
+pub fn run_in_uml(dir: &Path, cluster: &Cluster) -> GuestOutput {
     std::fs::write(dir.join("disk"), b"DISK".repeat(1 << 18)).unwrap();
-    for words in ["tuntap add uml mode tap vnet_hdr", "link set uml master switch up"] {
-        assert!(cluster.outside_command("ip").args(words.split(' ')).status().unwrap().success(), "{words}");
+    for args in ["tuntap add uml mode tap vnet_hdr", "link set uml master switch up"] {
+        assert!(cluster.outside_command("ip").args(args.split(' ')).status().unwrap().success(), "{args}");
     }
     let output = cluster
         .outside_command("timeout")
@@ -91,31 +91,31 @@ pub fn user_mode(dir: &Path, cluster: &Cluster) -> Seen {
         .stdin(Stdio::null())
         .output()
         .unwrap();
-    Seen::of(&String::from_utf8_lossy(&output.stdout), &String::from_utf8_lossy(&output.stderr))
+    GuestOutput::parse(&String::from_utf8_lossy(&output.stdout), &String::from_utf8_lossy(&output.stderr))
 }
 
 /// Runs `init.sh` from `dir` in a virtual machine with Debian's kernel and the given kernel arguments.
-pub fn debian(dir: &Path, arguments: &str) -> Seen {
+pub fn run_in_vm(dir: &Path, arguments: &str) -> GuestOutput {
     let kernel = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("kernel");
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/kernel");
     assert!(Command::new(script).arg(&kernel).status().unwrap().success(), "failed to fetch Debian's kernel");
     std::os::unix::fs::symlink(&kernel, dir.join("kernel")).unwrap();
     // A host that is itself virtual may have `/dev/kvm` without hardware virtualization.
     let cpu = std::fs::read_to_string("/proc/cpuinfo").unwrap();
-    let has_means = cpu.contains(" vmx") || cpu.contains(" svm");
-    if has_means && std::fs::File::options().write(true).read(true).open("/dev/kvm").is_ok() {
-        let (text, errors) = emulate(dir, &kernel, arguments, "kvm");
+    let has_virtualization = cpu.contains(" vmx") || cpu.contains(" svm");
+    if has_virtualization && std::fs::File::options().write(true).read(true).open("/dev/kvm").is_ok() {
+        let (text, errors) = run_qemu(dir, &kernel, arguments, "kvm");
         if text.contains("== ") {
-            return Seen::of(&text, &errors);
+            return GuestOutput::parse(&text, &errors);
         }
         eprintln!("KVM does not work here, falling back to emulation: {errors}");
     }
-    let (text, errors) = emulate(dir, &kernel, arguments, "tcg,thread=multi");
-    Seen::of(&text, &errors)
+    let (text, errors) = run_qemu(dir, &kernel, arguments, "tcg,thread=multi");
+    GuestOutput::parse(&text, &errors)
 }
 
 /// Runs QEMU. Returns the guest's output, and the diagnostics of QEMU and the kernel.
-fn emulate(dir: &Path, kernel: &Path, arguments: &str, accelerator: &str) -> (String, String) {
+fn run_qemu(dir: &Path, kernel: &Path, arguments: &str, accelerator: &str) -> (String, String) {
     let console = dir.join("console");
     let init = dir.join("init.sh");
     let output = Command::new("timeout")
@@ -136,7 +136,7 @@ fn emulate(dir: &Path, kernel: &Path, arguments: &str, accelerator: &str) -> (St
         .stdin(Stdio::null())
         .output()
         .unwrap();
-    let said = std::fs::read_to_string(&console).unwrap_or_default();
-    let errors = format!("{}\n{said}", String::from_utf8_lossy(&output.stderr));
+    let console_log = std::fs::read_to_string(&console).unwrap_or_default();
+    let errors = format!("{}\n{console_log}", String::from_utf8_lossy(&output.stderr));
     (String::from_utf8_lossy(&output.stdout).into_owned(), errors)
 }

@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use crate::networks::fetch;
+use crate::networks::fetch_by_name_script;
 use crate::support::Node;
 
 #[test]
-fn a_container_counts_on_while_the_daemon_is_killed_twenty_times() {
+fn containers_and_logs_survive_repeated_daemon_kills() {
     let mut node = Node::start().with_busybox();
     let file = node.file(
         "compose.yml",
@@ -20,18 +20,18 @@ fn a_container_counts_on_while_the_daemon_is_killed_twenty_times() {
         node.kill_daemon();
         assert!(node.get("http://127.0.0.1:8084/passwd").is_some(), "the port serves without a daemon (round {round})");
         node.start_daemon();
-        let begin = Instant::now();
-        let right = |node: &Node| {
+        let started = Instant::now();
+        let lists_both = |node: &Node| {
             let rows = node.ok(&["ps", "--format", "{{json .}}"]);
             rows.contains("\"steady-web-1\"") && rows.contains("\"steady-ask-1\"")
         };
-        while !right(&node) {
+        while !lists_both(&node) {
             assert!(
-                begin.elapsed() < Duration::from_secs(1),
+                started.elapsed() < Duration::from_secs(1),
                 "ps is correct within a second of the restart (round {round})"
             );
         }
-        let found = node.ok(&["compose", "-f", &file, "exec", "-T", "ask", "sh", "-c", &fetch("web")]);
+        let found = node.ok(&["compose", "-f", &file, "exec", "-T", "ask", "sh", "-c", &fetch_by_name_script("web")]);
         assert!(found.contains("root"), "names resolve");
     }
     assert_eq!(node.ok(&["wait", "counter"]), "37\n");
@@ -45,7 +45,7 @@ fn a_container_counts_on_while_the_daemon_is_killed_twenty_times() {
 }
 
 #[test]
-fn a_container_that_ends_meanwhile_is_known() {
+fn exit_while_daemon_is_down_is_recorded() {
     let mut node = Node::start().with_busybox();
     node.ok(&["run", "-d", "--name", "brief", "busybox", "sh", "-c", "sleep 0.5; exit 5"]);
     node.kill_daemon();

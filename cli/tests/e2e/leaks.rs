@@ -3,21 +3,21 @@
 use std::fs;
 use std::path::Path;
 
-use crate::remains;
+use crate::leak_check;
 use crate::support::Node;
 
-fn number(name: &str, default: usize) -> usize {
+fn env_number(name: &str, default: usize) -> usize {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }
 
 /// Returns the total size in bytes of all files under `dir`. Not meant for databases, which grow in steps and never
 /// shrink.
-fn bytes(dir: &Path) -> u64 {
+fn dir_size(dir: &Path) -> u64 {
     let mut total = 0;
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         let path = entry.path();
         let metadata = entry.metadata().unwrap();
-        total += if metadata.is_dir() { bytes(&path) } else { metadata.len() };
+        total += if metadata.is_dir() { dir_size(&path) } else { metadata.len() };
     }
     total
 }
@@ -25,7 +25,7 @@ fn bytes(dir: &Path) -> u64 {
 #[test]
 fn containers_leave_nothing_behind() {
     let node = Node::start().with_busybox();
-    let count = number("ORCA_LEAKS", 40);
+    let count = env_number("ORCA_LEAKS", 40);
     let round = |names: &[String]| {
         for (index, name) in names.iter().enumerate() {
             let port = format!("{}:80", 20_000 + index);
@@ -38,35 +38,35 @@ fn containers_leave_nothing_behind() {
     let names = |count: usize| (0..count).map(|number| format!("c{number}")).collect::<Vec<_>>();
     // Warm up: the first containers create shared resources (netd, the nftables table and the secrets file system).
     round(&names(2));
-    let (daemon, netd) = (node.daemon_pid(), remains::netd(&node).unwrap());
-    let disk = || ["containers", "volumes", "image"].map(|dir| bytes(&node.data_dir().join(dir)));
-    let before = (remains::at_rest(&node), disk());
+    let (daemon, netd) = (node.daemon_pid(), leak_check::netd_pid(&node).unwrap());
+    let disk = || ["containers", "volumes", "image"].map(|dir| dir_size(&node.data_dir().join(dir)));
+    let before = (leak_check::stable_snapshot(&node), disk());
     node.wait_for("connections are closed", || {
-        let first = (remains::descriptors(daemon), remains::descriptors(netd));
+        let first = (leak_check::open_fd_count(daemon), leak_check::open_fd_count(netd));
         std::thread::sleep(std::time::Duration::from_millis(200));
-        first == (remains::descriptors(daemon), remains::descriptors(netd))
+        first == (leak_check::open_fd_count(daemon), leak_check::open_fd_count(netd))
     });
-    let descriptors = (remains::descriptors(daemon), remains::descriptors(netd));
+    let descriptors = (leak_check::open_fd_count(daemon), leak_check::open_fd_count(netd));
     round(&names(count));
-    remains::wait_until_again(&node, &before.0, "after all containers were removed");
+    leak_check::wait_until_restored(&node, &before.0, "after all containers were removed");
     assert_eq!(disk(), before.1, "disk usage in bytes");
-    assert_eq!(remains::netd(&node), Some(netd));
+    assert_eq!(leak_check::netd_pid(&node), Some(netd));
     node.wait_for("no descriptor is left open", || {
-        remains::descriptors(daemon) <= descriptors.0 && remains::descriptors(netd) <= descriptors.1
+        leak_check::open_fd_count(daemon) <= descriptors.0 && leak_check::open_fd_count(netd) <= descriptors.1
     });
 }
 
 /// Otherwise each container would be more expensive to start than the previous one.
 #[test]
-fn a_shim_does_not_see_the_namespaces_of_other_containers() {
+fn shim_does_not_see_other_containers_namespaces() {
     let node = Node::start_with(&["--add-runtime", "runc=/usr/sbin/runc"]).with_busybox();
     for (name, runtime) in [("one", "orca"), ("two", "runc"), ("three", "orca"), ("four", "runc")] {
         node.ok(&["run", "-d", "--name", name, "--runtime", runtime, "busybox", "sleep", "1000"]);
     }
-    ["three", "four"].into_iter().for_each(|name| sees_its_own_alone(&node, name));
+    ["three", "four"].into_iter().for_each(|name| assert_shim_sees_only_own_namespace(&node, name));
 }
 
-fn sees_its_own_alone(node: &Node, name: &str) {
+fn assert_shim_sees_only_own_namespace(node: &Node, name: &str) {
     let inspected: serde_json::Value = serde_json::from_str(&node.ok(&["inspect", name])).unwrap();
     let init = inspected[0]["State"]["Pid"].as_i64().unwrap();
     let stat = fs::read_to_string(format!("/proc/{init}/stat")).unwrap();
@@ -79,7 +79,7 @@ fn sees_its_own_alone(node: &Node, name: &str) {
 }
 
 /// Returns the node's nftables rules, interfaces, addresses, routes, routing rules and mounts.
-fn listings(node: &Node) -> Vec<String> {
+fn host_state(node: &Node) -> Vec<String> {
     let commands: [&[&str]; 5] = [
         &["nft", "list", "ruleset"],
         &["ip", "-o", "link"],
@@ -94,7 +94,7 @@ fn listings(node: &Node) -> Vec<String> {
     listings
 }
 
-fn cgroups_with(text: &str, dir: &Path, found: &mut Vec<String>) {
+fn find_cgroups(text: &str, dir: &Path, found: &mut Vec<String>) {
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         let path = entry.path();
         if !path.is_dir() || path.is_symlink() {
@@ -103,32 +103,32 @@ fn cgroups_with(text: &str, dir: &Path, found: &mut Vec<String>) {
         if entry.file_name().to_string_lossy().contains(text) {
             found.push(path.display().to_string());
         }
-        cgroups_with(text, &path, found);
+        find_cgroups(text, &path, found);
     }
 }
 
 #[test]
-fn a_reset_leaves_the_host_as_it_was() {
-    everything_and_a_reset(Node::prepare(&[]), "- { type: image, source: busybox, target: /image }");
+fn reset_restores_host_state() {
+    check_reset_removes_everything(Node::prepare(&[]), "- { type: image, source: busybox, target: /image }");
 }
 
 #[test]
-fn a_reset_of_a_node_with_users_of_its_own_leaves_the_host_as_it_was() {
+fn reset_with_userns_remap_restores_host_state() {
     let mut node = Node::prepare(&[]);
     node.file("etc/passwd", "root:x:0:0::/:\n");
     node.file("etc/group", "root:x:0:\n");
     let databases = node.files().join("etc").display().to_string();
     node.add_args(&["--userns-remap", "default", "--user-databases", &databases]);
     // Image mounts are not usable with user namespace remapping.
-    everything_and_a_reset(node, "");
+    check_reset_removes_everything(node, "");
 }
 
 /// Creates one of every kind of kernel object that a node manages, then resets the node and checks that all are
 /// removed.
-fn everything_and_a_reset(mut node: Node, image: &str) {
+fn check_reset_removes_everything(mut node: Node, image: &str) {
     node.in_host(&["ip", "link", "add", "lan0", "type", "veth", "peer", "name", "lan1"]);
     node.in_host(&["ip", "link", "set", "lan0", "up"]);
-    let before = listings(&node);
+    let before = host_state(&node);
     node.start_daemon();
     let mut node = node.with_busybox();
     let text = r#"
@@ -161,15 +161,15 @@ secrets: { word: { file: ./word } }
     node.ok(&["run", "-d", "-p", "8092:80/udp", "-v", "/anonymous", "busybox", "sleep", "1000"]);
     node.ok(&["network", "create", "-d", "macvlan", "--subnet", "198.51.100.0/24", "-o", "parent=lan0", "lan"]);
     node.ok(&["run", "-d", "--network", "lan", "--tmpfs", "/t", "busybox", "sleep", "1000"]);
-    assert_ne!(listings(&node), before, "the node has changed the host's state");
+    assert_ne!(host_state(&node), before, "the node has changed the host's state");
     let key = node.key();
     node.reset();
-    assert_eq!(listings(&node), before);
+    assert_eq!(host_state(&node), before);
     let mut cgroups = Vec::new();
-    cgroups_with(&key, Path::new("/sys/fs/cgroup"), &mut cgroups);
+    find_cgroups(&key, Path::new("/sys/fs/cgroup"), &mut cgroups);
     assert_eq!(cgroups, [""; 0]);
     assert!(!Path::new(&format!("/run/orca-{key}")).exists());
     let dir = node.dir().display().to_string();
-    let left = remains::processes(&dir);
+    let left = leak_check::processes(&dir);
     assert!(left.is_empty(), "{left:?}");
 }

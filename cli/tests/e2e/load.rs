@@ -12,11 +12,11 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 /// Interval between requests on new connections, regardless of how long earlier requests take.
-const PACE: Duration = Duration::from_millis(15);
+const REQUEST_INTERVAL: Duration = Duration::from_millis(15);
 /// Number of clients that reuse their connection.
-const KEEPERS: usize = 6;
+const KEEP_ALIVE_CLIENTS: usize = 6;
 /// Timeout for connecting, and for each response.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nHost: web\r\n\r\n";
 
 /// A connection and the time when it was established.
@@ -24,7 +24,7 @@ type Connection = (TcpStream, Instant);
 
 /// A request that got no response.
 #[derive(Debug)]
-pub struct Lost {
+pub struct LostRequest {
     /// Time when the connection was established, or `None` if connecting failed.
     pub connected: Option<Instant>,
     /// The target, timing and error, for assertion messages.
@@ -34,71 +34,71 @@ pub struct Lost {
 
 /// The results of a load run.
 #[derive(Debug, Default)]
-pub struct Tally {
+pub struct LoadStats {
     /// Number of requests that got a response.
-    pub answered: u32,
+    pub succeeded: u32,
     /// Number of successful requests that were retried because the keep-alive connection had been closed (RFC 9112,
     /// section 9.3.1).
-    pub again: u32,
+    pub retried: u32,
     /// Highest latency of a successful request.
-    pub longest: Duration,
+    pub max_latency: Duration,
     /// Longest wait for a response on an established connection, whether or not the response arrived.
-    pub silence: Duration,
+    pub max_wait: Duration,
     /// Requests that got no response.
-    pub lost: Vec<Lost>,
+    pub lost: Vec<LostRequest>,
 }
 
 /// A running set of HTTP clients.
-pub struct Load {
-    ends: Arc<AtomicBool>,
-    thread: JoinHandle<Tally>,
+pub struct LoadGenerator {
+    stop_flag: Arc<AtomicBool>,
+    thread: JoinHandle<LoadStats>,
 }
 
-impl Load {
+impl LoadGenerator {
     /// Starts clients in the network namespace `network` that send requests to `targets` in turn.
     pub fn start(network: PathBuf, targets: Vec<SocketAddr>) -> Self {
-        let ends = Arc::new(AtomicBool::new(false));
-        let stop = ends.clone();
+        let stop_flag = Arc::new(AtomicBool::new(false));
+        let stop = stop_flag.clone();
         let thread = std::thread::spawn(move || {
-            let tally = Arc::new(Mutex::new(Tally::default()));
+            let stats = Arc::new(Mutex::new(LoadStats::default()));
             let work = || {
                 let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-                runtime.block_on(clients(&targets, &stop, &tally));
+                runtime.block_on(run_clients(&targets, &stop, &stats));
                 Ok(())
             };
             net::netlink::netns::within(&network, work).unwrap();
-            std::mem::take(&mut *tally.lock().unwrap())
+            std::mem::take(&mut *stats.lock().unwrap())
         });
-        Self { ends, thread }
+        Self { stop_flag, thread }
     }
 
     /// Stops sending requests, waits for outstanding responses, and returns the results.
-    pub fn end(self) -> Tally {
-        self.ends.store(true, Ordering::Relaxed);
-        let tally = self.thread.join().unwrap();
+    pub fn finish(self) -> LoadStats {
+        self.stop_flag.store(true, Ordering::Relaxed);
+        let stats = self.thread.join().unwrap();
         eprintln!(
             "{} requests succeeded, {} of them after a retry; highest latency {:?}",
-            tally.answered, tally.again, tally.longest
+            stats.succeeded, stats.retried, stats.max_latency
         );
-        tally
+        stats
     }
 }
 
-async fn clients(targets: &[SocketAddr], ends: &Arc<AtomicBool>, tally: &Arc<Mutex<Tally>>) {
+async fn run_clients(targets: &[SocketAddr], stop_flag: &Arc<AtomicBool>, stats: &Arc<Mutex<LoadStats>>) {
     let mut all = JoinSet::new();
-    for keeper in 0..KEEPERS {
-        all.spawn(keep(targets[keeper % targets.len()], ends.clone(), tally.clone()));
+    for index in 0..KEEP_ALIVE_CLIENTS {
+        all.spawn(run_keep_alive_client(targets[index % targets.len()], stop_flag.clone(), stats.clone()));
     }
-    let mut ticks = tokio::time::interval(PACE);
+    let mut ticks = tokio::time::interval(REQUEST_INTERVAL);
     for target in targets.iter().cycle().copied() {
         ticks.tick().await;
-        if ends.load(Ordering::Relaxed) {
+        if stop_flag.load(Ordering::Relaxed) {
             break;
         }
-        let tally = tally.clone();
+        let stats = stats.clone();
         all.spawn(async move {
-            let begin = Instant::now();
-            note(&tally, begin, ask(&tally, None, target).await.map(|_| false));
+            let started = Instant::now();
+            record(&stats, started, send_request(&stats, None, target).await.map(|_| false));
         });
         while all.try_join_next().is_some() {}
     }
@@ -106,66 +106,73 @@ async fn clients(targets: &[SocketAddr], ends: &Arc<AtomicBool>, tally: &Arc<Mut
 }
 
 /// Sends requests one after another on one connection, and reconnects when it is closed.
-async fn keep(target: SocketAddr, ends: Arc<AtomicBool>, tally: Arc<Mutex<Tally>>) {
-    let mut kept = None;
-    while !ends.load(Ordering::Relaxed) {
-        let begin = Instant::now();
-        let had = kept.is_some();
-        let mut answer = ask(&tally, kept.take(), target).await;
-        let closed = had && answer.as_ref().is_err_and(|(_, heard)| !heard);
+async fn run_keep_alive_client(target: SocketAddr, stop_flag: Arc<AtomicBool>, stats: Arc<Mutex<LoadStats>>) {
+    let mut reusable = None;
+    while !stop_flag.load(Ordering::Relaxed) {
+        let started = Instant::now();
+        let was_reused = reusable.is_some();
+        let mut response = send_request(&stats, reusable.take(), target).await;
+        let closed = was_reused && response.as_ref().is_err_and(|(_, received)| !received);
         if closed {
-            answer = ask(&tally, None, target).await;
+            response = send_request(&stats, None, target).await;
         }
-        let answer = answer.map(|connection| kept = Some(connection));
-        note(&tally, begin, answer.map(|()| closed));
+        let response = response.map(|connection| reusable = Some(connection));
+        record(&stats, started, response.map(|()| closed));
         tokio::time::sleep(Duration::from_millis(30)).await;
     }
 }
 
-fn note(tally: &Mutex<Tally>, begin: Instant, answer: Result<bool, (Lost, bool)>) {
-    let mut tally = tally.lock().unwrap();
-    match answer {
-        Ok(again) => {
-            tally.answered += 1;
-            tally.again += u32::from(again);
-            tally.longest = tally.longest.max(begin.elapsed());
+fn record(stats: &Mutex<LoadStats>, started: Instant, response: Result<bool, (LostRequest, bool)>) {
+    let mut stats = stats.lock().unwrap();
+    match response {
+        Ok(retried) => {
+            stats.succeeded += 1;
+            stats.retried += u32::from(retried);
+            stats.max_latency = stats.max_latency.max(started.elapsed());
         }
-        Err((lost, _)) => tally.lost.push(lost),
+        Err((lost, _)) => stats.lost.push(lost),
     }
 }
 
 /// Sends a request on the given connection, or on a new one. The error includes whether part of a response had arrived.
-async fn ask(tally: &Mutex<Tally>, kept: Option<Connection>, target: SocketAddr) -> Result<Connection, (Lost, bool)> {
-    let begin = Instant::now();
+async fn send_request(
+    stats: &Mutex<LoadStats>,
+    reusable: Option<Connection>,
+    target: SocketAddr,
+) -> Result<Connection, (LostRequest, bool)> {
+    let started = Instant::now();
     let lost = |connected, failed: String| {
         let at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-        Lost { connected, reason: format!("{target}, after {:?}, at @{}: {failed}", begin.elapsed(), at.as_secs_f64()) }
+        LostRequest {
+            connected,
+            reason: format!("{target}, after {:?}, at @{}: {failed}", started.elapsed(), at.as_secs_f64()),
+        }
     };
-    let (mut stream, connected) = match kept {
-        Some(kept) => kept,
-        None => match tokio::time::timeout(PATIENCE, TcpStream::connect(target)).await {
+    let (mut stream, connected) = match reusable {
+        Some(reusable) => reusable,
+        None => match tokio::time::timeout(TIMEOUT, TcpStream::connect(target)).await {
             Ok(Ok(stream)) => (stream, Instant::now()),
             failed => return Err((lost(None, format!("{failed:?}")), false)),
         },
     };
-    let mut heard = Vec::new();
-    let answer = async {
+    let mut received = Vec::new();
+    let response = async {
         stream.write_all(REQUEST).await?;
-        while !heard.ends_with(b"\r\n\r\nok") {
-            if stream.read_buf(&mut heard).await? == 0 {
+        while !received.ends_with(b"\r\n\r\nok") {
+            if stream.read_buf(&mut received).await? == 0 {
                 return Err(std::io::ErrorKind::UnexpectedEof.into());
             }
         }
         Ok::<(), std::io::Error>(())
     };
-    let asked = Instant::now();
-    let answered = tokio::time::timeout(PATIENCE, answer).await;
+    let sent_at = Instant::now();
+    let result = tokio::time::timeout(TIMEOUT, response).await;
     {
-        let mut tally = tally.lock().unwrap();
-        tally.silence = tally.silence.max(asked.elapsed());
+        let mut stats = stats.lock().unwrap();
+        stats.max_wait = stats.max_wait.max(sent_at.elapsed());
     }
-    match answered {
+    match result {
         Ok(Ok(())) => Ok((stream, connected)),
-        failed => Err((lost(Some(connected), format!("{failed:?}")), !heard.is_empty())),
+        failed => Err((lost(Some(connected), format!("{failed:?}")), !received.is_empty())),
     }
 }

@@ -13,12 +13,12 @@ fn exec(node: &Node, container: &str, script: &str) -> String {
     node.ok(&["exec", container, "sh", "-c", script])
 }
 
-fn knows(node: &Node, container: &str, name: &str) -> bool {
+fn resolves(node: &Node, container: &str, name: &str) -> bool {
     node.orca(&["exec", container, "nslookup", name]).status.success()
 }
 
 #[test]
-fn a_network_is_made_used_and_removed_as_in_docker() {
+fn network_create_use_and_remove_match_docker() {
     let mut node = Node::start().with_busybox();
     for name in ["bridge", "host", "none"] {
         let listed = node.ok(&["network", "ls", "--format", "{{.Name}}"]);
@@ -74,11 +74,11 @@ fn a_network_is_made_used_and_removed_as_in_docker() {
         assert_eq!(network["IPAM"]["Config"][0]["AuxiliaryAddresses"]["router"], "10.77.0.128");
         assert_eq!(network["Labels"]["tier"], "web");
         let containers = network["Containers"].as_object().unwrap();
-        let of = |name: &str| containers.values().find(|container| container["Name"] == name).unwrap().clone();
-        assert_eq!(of("web")["IPv4Address"], "10.77.0.129/24", "the first free address of the range");
-        assert_eq!(of("web")["MacAddress"], "02:42:0a:4d:00:81");
-        assert_eq!(of("fixed")["IPv4Address"], "10.77.0.40/24");
-        assert!(knows(node, "fixed", "site") && knows(node, "web", "fixed"));
+        let endpoint = |name: &str| containers.values().find(|container| container["Name"] == name).unwrap().clone();
+        assert_eq!(endpoint("web")["IPv4Address"], "10.77.0.129/24", "the first free address of the range");
+        assert_eq!(endpoint("web")["MacAddress"], "02:42:0a:4d:00:81");
+        assert_eq!(endpoint("fixed")["IPv4Address"], "10.77.0.40/24");
+        assert!(resolves(node, "fixed", "site") && resolves(node, "web", "fixed"));
         assert!(exec(node, "web", "ping -c 1 -w 5 fixed").contains("1 packets received"));
     };
     check(&node);
@@ -104,7 +104,7 @@ fn a_network_is_made_used_and_removed_as_in_docker() {
 }
 
 #[test]
-fn containers_join_and_leave_while_they_run() {
+fn running_containers_connect_and_disconnect() {
     let mut node = Node::start().with_busybox();
     node.ok(&["network", "create", "one"]);
     node.ok(&["network", "create", "two"]);
@@ -112,40 +112,40 @@ fn containers_join_and_leave_while_they_run() {
     node.ok(&["run", "-d", "--name", "one-a", "--network", "one", "busybox", "sleep", "1000"]);
     node.ok(&["run", "-d", "--name", "two-b", "--network", "two", "busybox", "sleep", "1000"]);
     node.ok(&["run", "-d", "--name", "lonely", "--network", "none", "busybox", "sleep", "1000"]);
-    assert!(!knows(&node, "two-b", "one-a"));
+    assert!(!resolves(&node, "two-b", "one-a"));
 
     node.ok(&["network", "connect", "--alias", "friend", "two", "one-a"]);
-    let together = |node: &Node| {
+    let assert_connected = |node: &Node| {
         assert!(exec(node, "two-b", "ping -c 1 -w 5 friend").contains("1 packets received"));
         assert!(exec(node, "one-a", "ping -c 1 -w 5 two-b").contains("1 packets received"));
         assert_eq!(exec(node, "one-a", "grep -c \"$(hostname)\" /etc/hosts"), "2\n");
     };
-    together(&node);
+    assert_connected(&node);
     let error = node.fails(1, &["network", "connect", "two", "one-a"]);
     assert!(error.contains("already connected"), "{error}");
     node.kill_daemon();
     node.start_daemon();
-    together(&node);
+    assert_connected(&node);
 
     // The default route moves immediately to the network with the highest gateway priority, and back on disconnect.
-    let leads_by = |node: &Node, device: &str| {
+    let assert_default_route = |node: &Node, device: &str| {
         let routes = exec(node, "one-a", "ip route");
         assert!(routes.contains(&format!("default via 169.254.1.1 dev {device}")), "{routes}");
     };
     node.ok(&["network", "create", "best"]);
     node.ok(&["network", "connect", "--gw-priority", "1", "best", "one-a"]);
-    leads_by(&node, "eth2");
+    assert_default_route(&node, "eth2");
     let priority = "{{.NetworkSettings.Networks.best.GwPriority}} {{.NetworkSettings.Networks.two.GwPriority}}";
     assert_eq!(node.ok(&["inspect", "-f", priority, "one-a"]), "1 0\n");
     node.ok(&["network", "disconnect", "best", "one-a"]);
-    leads_by(&node, "eth0");
-    together(&node);
+    assert_default_route(&node, "eth0");
+    assert_connected(&node);
 
     // After the first network is disconnected, the second keeps its interface name and provides the default route.
     node.ok(&["network", "disconnect", "one", "one-a"]);
-    together_after_leaving(&node);
+    assert_only_second_network(&node);
     node.ok(&["restart", "-t", "0", "one-a"]);
-    together_after_leaving(&node);
+    assert_only_second_network(&node);
     assert!(node.fails(1, &["network", "disconnect", "one", "one-a"]).contains("not connected"));
     node.ok(&["network", "disconnect", "--force", "one", "one-a"]);
 
@@ -164,7 +164,7 @@ fn containers_join_and_leave_while_they_run() {
     assert_eq!(node.ok(&["network", "prune", "-f"]), "Deleted Networks:\nbest\none\nunused\n\n");
 }
 
-fn together_after_leaving(node: &Node) {
+fn assert_only_second_network(node: &Node) {
     assert_eq!(exec(node, "one-a", "ls /sys/class/net"), "eth1\nlo\n");
     assert!(exec(node, "one-a", "ip route").contains("default via 169.254.1.1 dev eth1"));
     assert_eq!(exec(node, "one-a", "grep -c \"$(hostname)\" /etc/hosts"), "1\n");
@@ -172,21 +172,21 @@ fn together_after_leaving(node: &Node) {
 }
 
 #[test]
-fn a_container_shares_the_network_of_another() {
+fn container_shares_network_namespace_of_another() {
     let mut node = Node::start().with_busybox();
     node.ok(&["run", "-d", "--name", "web", "--hostname", "front", "busybox", "httpd", "-f", "-p", "80", "-h", "/etc"]);
     let get =
         "hostname; printf 'GET /passwd HTTP/1.0\\r\\n\\r\\n' | nc -w 3 127.0.0.1 80 | grep -c root; cat /etc/hosts";
-    let said = node.ok(&["run", "--rm", "--network", "container:web", "busybox", "sh", "-c", get]);
-    assert!(said.starts_with("front\n1\n") && said.contains("\tfront\n"), "{said}");
-    for (flags, words) in [
+    let stdout = node.ok(&["run", "--rm", "--network", "container:web", "busybox", "sh", "-c", get]);
+    assert!(stdout.starts_with("front\n1\n") && stdout.contains("\tfront\n"), "{stdout}");
+    for (flags, expected) in [
         (["-p", "80:80"], "container"),
         (["--hostname", "x"], "hostname"),
         (["--add-host", "a:10.0.0.1"], "extra hosts"),
     ] {
         let error = node
             .fails(125, &[&["run", "--rm", "--network", "container:web"][..], &flags, &["busybox", "true"]].concat());
-        assert!(error.contains(words), "{error}");
+        assert!(error.contains(expected), "{error}");
     }
     node.ok(&["stop", "-t", "0", "web"]);
     assert!(
@@ -204,7 +204,7 @@ fn a_container_shares_the_network_of_another() {
         exec(&node, "pair-side-1", "readlink /proc/self/ns/net"),
         exec(&node, "pair-web-1", "readlink /proc/self/ns/net")
     );
-    assert!(knows(&node, "pair-side-1", "web"));
+    assert!(resolves(&node, "pair-side-1", "web"));
     let namespace =
         |node: &Node, container: &str| node.orca(&["exec", container, "readlink", "/proc/self/ns/net"]).stdout;
     let share = |node: &Node, a: &str, b: &str| {
@@ -234,7 +234,7 @@ fn a_container_shares_the_network_of_another() {
 }
 
 #[test]
-fn projects_and_standalone_containers_meet_on_the_nodes_networks() {
+fn projects_and_standalone_containers_share_local_networks() {
     let node = Node::start().with_busybox();
     node.ok(&["network", "create", "shared"]);
     let file = node.file(
@@ -262,7 +262,7 @@ fn projects_and_standalone_containers_meet_on_the_nodes_networks() {
 }
 
 #[test]
-fn a_project_keeps_apart_from_what_the_host_has() {
+fn project_subnets_avoid_host_subnets() {
     let mut node = Node::prepare(&[]);
     let lan = "ip link add lan type veth peer name far; ip address add 10.128.0.5/20 dev lan; \
                ip link set lan up; ip link set far up";

@@ -8,48 +8,48 @@ use std::time::{Duration, Instant};
 use crate::support::Node;
 
 /// Returns a script that prints numbered lines in bursts of 2,000.
-fn writer(lines: u32) -> String {
+fn writer_script(lines: u32) -> String {
     format!(
         r#"awk 'BEGIN {{ for (i = 1; i <= {lines}; i++) {{ print "line " i; if (i % 2000 == 0) {{ fflush(); system("sleep 0.02") }} }} }}'"#
     )
 }
 
-fn numbers(text: &str) -> Vec<u32> {
+fn line_numbers(text: &str) -> Vec<u32> {
     text.lines().map(|line| line.rsplit(' ').next().unwrap().parse().unwrap()).collect()
 }
 
 #[test]
-fn a_follower_sees_every_line_once_through_many_rotations() {
+fn follow_sees_every_line_once_across_rotations() {
     let node = Node::start().with_busybox();
     let lines = 60_000;
     let options = ["--log-opt", "max-size=100k", "--log-opt", "max-file=200", "--log-opt", "compress=true"];
-    let script = writer(lines);
+    let script = writer_script(lines);
     let args = [&["run", "-d", "--name", "writer"], &options[..], &["busybox", "sh", "-c", &script]].concat();
     node.ok(&args);
     let follower = node.orca_command(&["logs", "-f", "writer"]).stdout(Stdio::piped()).spawn().unwrap();
     let output = follower.wait_with_output().unwrap();
     let expected: Vec<u32> = (1..=lines).collect();
-    assert!(numbers(&String::from_utf8(output.stdout).unwrap()) == expected, "every line once, in order");
+    assert!(line_numbers(&String::from_utf8(output.stdout).unwrap()) == expected, "every line once, in order");
     let log = inspect(&node, "writer", "LogPath");
     assert!(std::path::Path::new(&format!("{log}.40.gz")).exists(), "the log was rotated and compressed many times");
 
-    assert!(numbers(&node.ok(&["logs", "writer"])) == expected);
+    assert!(line_numbers(&node.ok(&["logs", "writer"])) == expected);
     assert!(
-        numbers(&node.ok(&["logs", "-n", "30000", "writer"])) == expected[30_000..],
+        line_numbers(&node.ok(&["logs", "-n", "30000", "writer"])) == expected[30_000..],
         "--tail can start in a compressed file"
     );
-    assert_eq!(numbers(&node.ok(&["logs", "--tail", "3", "writer"])), [59_998, 59_999, 60_000]);
+    assert_eq!(line_numbers(&node.ok(&["logs", "--tail", "3", "writer"])), [59_998, 59_999, 60_000]);
     let stamped = node.ok(&["logs", "-t", "writer"]);
     let stamped: Vec<&str> = stamped.lines().collect();
     let time = |line: &str| line.split(' ').next().unwrap().to_owned();
     let (since, until) = (time(stamped[20_000]), time(stamped[40_000]));
-    let wanted: Vec<u32> = stamped
+    let in_range: Vec<u32> = stamped
         .iter()
         .filter(|line| (since.as_str()..=until.as_str()).contains(&line.split(' ').next().unwrap()))
-        .map(|line| numbers(line)[0])
+        .map(|line| line_numbers(line)[0])
         .collect();
-    assert!(wanted.contains(&20_001) && wanted.contains(&40_001));
-    assert!(numbers(&node.ok(&["logs", "--since", &since, "--until", &until, "writer"])) == wanted);
+    assert!(in_range.contains(&20_001) && in_range.contains(&40_001));
+    assert!(line_numbers(&node.ok(&["logs", "--since", &since, "--until", &until, "writer"])) == in_range);
     assert_eq!(node.ok(&["logs", "--until", "1h", "writer"]), "");
     assert_eq!(node.ok(&["logs", "--since", "10m", "-n", "1", "writer"]), "line 60000\n");
     node.fails(1, &["logs", "--since", "soon", "writer"]);
@@ -61,7 +61,7 @@ fn inspect(node: &Node, container: &str, key: &str) -> String {
 }
 
 #[test]
-fn lines_come_with_what_belongs_to_them() {
+fn log_details_long_lines_and_driver_options_work() {
     let node = Node::start().with_busybox();
     let script = "head -c 50000 /dev/zero | tr '\\0' x; echo; echo error >&2";
     node.ok(&[
@@ -87,29 +87,29 @@ fn lines_come_with_what_belongs_to_them() {
     node.ok(&["wait", "one"]);
     let output = node.orca(&["logs", "-t", "--details", "one"]);
     let (stdout, stderr) = (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap());
-    let front = "STAGE=test,tag=one,team=a+b ";
+    let prefix = "STAGE=test,tag=one,team=a+b ";
     assert!(stdout.ends_with("x\n") && stdout.lines().count() == 1, "a long line is reassembled from its chunks");
-    assert_eq!(stdout.len(), 31 + front.len() + 50_001);
-    assert!(stdout[31..].starts_with(front) && stderr[31..].starts_with(front), "{stderr}");
+    assert_eq!(stdout.len(), 31 + prefix.len() + 50_001);
+    assert!(stdout[31..].starts_with(prefix) && stderr[31..].starts_with(prefix), "{stderr}");
     assert!(stderr.ends_with("error\n"));
 
     node.ok(&["run", "--name", "silent", "--log-driver", "none", "busybox", "echo", "hello"]);
     assert!(node.fails(1, &["logs", "silent"]).contains("stores no files"));
     node.ok(&["run", "--name", "small", "--log-driver", "local", "busybox", "echo", "hello"]);
     assert_eq!(node.ok(&["logs", "small"]), "hello\n");
-    for (args, words) in [
+    for (args, text) in [
         (["--log-driver", "gelf"], "\"gelf\" is not supported"),
         (["--log-opt", "max-file=3"], "requires max-size"),
         (["--log-opt", "tag={{.Nonsense}}"], ".Nonsense"),
         (["--log-opt", "fluentd-address=x"], "fluentd-address"),
     ] {
         let error = node.fails(125, &[&["run"], &args[..], &["busybox", "true"]].concat());
-        assert!(error.contains(words), "{error}");
+        assert!(error.contains(text), "{error}");
     }
 }
 
 #[test]
-fn the_journal_and_syslog_get_every_line_and_logs_still_reads() {
+fn journald_and_syslog_get_every_line_and_logs_works() {
     let dir = tempfile::tempdir().unwrap();
     let journal_path = dir.path().join("journal");
     let journal = UnixDatagram::bind(&journal_path).unwrap();
@@ -182,42 +182,42 @@ fn the_journal_and_syslog_get_every_line_and_logs_still_reads() {
         "busybox",
         "sh",
         "-c",
-        &writer(40_000),
+        &writer_script(40_000),
     ]);
     assert_eq!(node.ok(&["wait", "alone"]), "0\n");
-    assert_eq!(numbers(&node.ok(&["logs", "alone"])).len(), 40_000);
+    assert_eq!(line_numbers(&node.ok(&["logs", "alone"])).len(), 40_000);
 }
 
 /// A misbehaving container must not affect other containers.
 #[test]
-fn floods_and_deaf_containers_leave_others_alone() {
+fn log_flood_and_unread_stdin_do_not_block_others() {
     let node = Node::start().with_busybox();
     node.ok(&["run", "-d", "--name", "flood", "--log-opt", "max-size=1m", "--log-opt", "max-file=2", "busybox", "yes"]);
-    let mut deaf = node
+    let mut non_reader = node
         .orca_command(&["run", "-i", "--name", "deaf", "busybox", "sleep", "1000"])
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .spawn()
         .unwrap();
-    let mut stdin = deaf.stdin.take().unwrap();
+    let mut stdin = non_reader.stdin.take().unwrap();
     let feeder = std::thread::spawn(move || while stdin.write_all(&[b'x'; 65536]).is_ok() {});
     let mut reader = node.orca_command(&["logs", "-f", "flood"]).stdout(Stdio::null()).spawn().unwrap();
     node.wait_for("both containers are running", || node.ok(&["ps", "-q"]).lines().count() == 2);
     for round in 0..5 {
-        let begin = Instant::now();
+        let started = Instant::now();
         node.ok(&["run", "--rm", "busybox", "true"]);
         node.ok(&["exec", "deaf", "true"]);
         node.ok(&["logs", "-n", "1", "flood"]);
-        assert!(begin.elapsed() < Duration::from_secs(10), "round {round} took {:?}", begin.elapsed());
+        assert!(started.elapsed() < Duration::from_secs(10), "round {round} took {:?}", started.elapsed());
     }
     node.ok(&["rm", "-f", "flood", "deaf"]);
     reader.wait().unwrap();
-    deaf.wait().unwrap();
+    non_reader.wait().unwrap();
     feeder.join().unwrap();
 }
 
 #[test]
-fn compose_shows_the_lines_of_a_project() {
+fn compose_logs_shows_and_follows_project_output() {
     let node = Node::start().with_busybox();
     let file = node.file(
         "compose.yml",
@@ -246,10 +246,10 @@ services:
     assert_eq!(compose(&["logs", "--until", "1h"]), "");
     // `logs -f` picks up new containers, follows them across restarts, and exits when none is left. No line is
     // repeated.
-    let told = tempfile::NamedTempFile::new().unwrap();
+    let output_file = tempfile::NamedTempFile::new().unwrap();
     let mut follower = node.orca_command(&["compose", "-f", file.to_str().unwrap(), "logs", "-f", "--tail", "1"]);
-    let mut follower = follower.stdout(told.reopen().unwrap()).spawn().unwrap();
-    let count = |words: &str| std::fs::read_to_string(told.path()).unwrap().matches(words).count();
+    let mut follower = follower.stdout(output_file.reopen().unwrap()).spawn().unwrap();
+    let count = |text: &str| std::fs::read_to_string(output_file.path()).unwrap().matches(text).count();
     node.wait_for("the existing lines are printed", || count("two\n") == 2);
     compose(&["up", "-d", "--scale", "web=3"]);
     node.wait_for("the new replica is followed", || count("web-3  | two\n") == 1);

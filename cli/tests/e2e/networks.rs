@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::net::{IpAddr, TcpListener, UdpSocket};
 
-use crate::support::{Node, PATIENCE, busybox};
+use crate::support::{Node, TIMEOUT, busybox};
 
 const APP: &str = r#"
 name: net
@@ -19,20 +19,20 @@ networks: { front: {}, back: { internal: true } }
 
 /// Returns a script that fetches a page by host name. It uses `nslookup` and `nc`, because static busybox cannot load
 /// the C library's resolver.
-pub fn fetch(name: &str) -> String {
+pub fn fetch_by_name_script(name: &str) -> String {
     format!(
         "address=$(nslookup {name} | awk '/^Name/ {{ found = 1 }} found && /^Address/ {{ print $NF; exit }}'); {}",
-        get("$address")
+        fetch_script("$address")
     )
 }
 
 /// Returns a script that fetches a page from `address`.
-fn get(address: &str) -> String {
+fn fetch_script(address: &str) -> String {
     format!("printf 'GET /passwd HTTP/1.0\\r\\n\\r\\n' | timeout 5 nc -w 3 {address} 80 | grep root")
 }
 
 #[test]
-fn names_isolation_and_ports() {
+fn compose_networks_provide_dns_isolation_and_ports() {
     let node = Node::start_with_demo().with_busybox();
     let file = node.file("compose.yml", APP);
     let file = file.to_str().unwrap();
@@ -42,19 +42,19 @@ fn names_isolation_and_ports() {
         (output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned())
     };
     for name in ["web", "site", "net-web-1", "db"] {
-        assert!(exec("both", &fetch(name)).0, "both reaches {name}");
+        assert!(exec("both", &fetch_by_name_script(name)).0, "both reaches {name}");
     }
     assert!(!exec("web", "nslookup db").0, "web cannot resolve db without a shared network");
     let (_, address) = exec("db", "ip -4 -o addr show eth0 | awk '{print $4}' | cut -d/ -f1");
-    assert!(!exec("web", &get(address.trim())).0, "web cannot reach db by address either");
+    assert!(!exec("web", &fetch_script(address.trim())).0, "web cannot reach db by address either");
     assert_eq!(exec("alone", "ls /sys/class/net").1, "lo\n");
     assert!(exec("host", "ls /sys/class/net").1.lines().count() > 2, "the host's interfaces are visible");
     assert!(exec("web", "cat /etc/resolv.conf").1.contains("nameserver 127.0.0.11"));
 
     assert!(node.get("http://127.0.0.1:8081/passwd").is_some(), "published on every address");
     assert!(node.get("http://127.0.0.1:8082/passwd").is_some(), "published on 127.0.0.1");
-    let ask = "exec 3<>/dev/udp/127.0.0.1/5353; echo ping >&3; timeout 5 head -n 1 <&3";
-    assert_eq!(node.in_host(&["bash", "-c", ask]), "ping\n", "udp");
+    let query = "exec 3<>/dev/udp/127.0.0.1/5353; echo ping >&3; timeout 5 head -n 1 <&3";
+    assert_eq!(node.in_host(&["bash", "-c", query]), "ping\n", "udp");
     let error = node.fails(125, &["run", "--rm", "-p", "8081:80", "busybox", "true"]);
     assert!(error.contains("8081"), "{error}");
     node.ok(&["down", "-f", file]);
@@ -62,17 +62,17 @@ fn names_isolation_and_ports() {
 }
 
 /// Starts a DNS server at an address on the node's host. It resolves every name to `answer`.
-fn name_server(node: &Node, address: IpAddr, answer: [u8; 4]) {
+fn start_dns_server(node: &Node, address: IpAddr, answer: [u8; 4]) {
     if !address.is_loopback() {
         node.in_host(&["ip", "address", "add", &address.to_string(), "dev", "lo"]);
     }
-    answer_in(&node.host(), address, answer);
+    start_dns_server_in(&node.netns_path(), address, answer);
 }
 
 /// Starts a DNS server that resolves every name to `answer`, in a network namespace that already has `address`.
-fn answer_in(netns: &std::path::Path, address: IpAddr, answer: [u8; 4]) {
+fn start_dns_server_in(netns: &std::path::Path, address: IpAddr, answer: [u8; 4]) {
     let socket = net::netlink::netns::within(netns, || Ok(UdpSocket::bind((address, 53)).unwrap())).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     std::thread::spawn(move || {
         let mut message = [0; 512];
         while let Ok((length, from)) = socket.recv_from(&mut message) {
@@ -85,37 +85,38 @@ fn answer_in(netns: &std::path::Path, address: IpAddr, answer: [u8; 4]) {
 }
 
 #[test]
-fn name_servers_and_further_hosts_are_as_given() {
+fn dns_and_add_host_flags_are_applied() {
     let node = Node::start().with_busybox();
     node.ok(&["network", "create", "own"]);
-    name_server(&node, IpAddr::from([192, 0, 2, 53]), [203, 0, 113, 1]);
+    start_dns_server(&node, IpAddr::from([192, 0, 2, 53]), [203, 0, 113, 1]);
     let listener =
-        net::netlink::netns::within(&node.host(), || Ok(TcpListener::bind("0.0.0.0:8094").unwrap())).unwrap();
+        net::netlink::netns::within(&node.netns_path(), || Ok(TcpListener::bind("0.0.0.0:8094").unwrap())).unwrap();
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten().take(2) {
             stream.write_all(b"from the host\n").unwrap();
         }
     });
-    let ask = "nslookup -type=a far.example";
-    let script = format!("cat /etc/hosts /etc/resolv.conf; {ask}; nc -w 5 $(grep -w outer /etc/hosts | cut -f1) 8094");
+    let query = "nslookup -type=a far.example";
+    let script =
+        format!("cat /etc/hosts /etc/resolv.conf; {query}; nc -w 5 $(grep -w outer /etc/hosts | cut -f1) 8094");
     let dns = ["--dns", "192.0.2.53", "--dns-search", "corp.example", "--dns-option", "ndots:2"];
     let hosts = ["--add-host", "fixed:198.51.100.7", "--add-host", "outer:host-gateway"];
     let resolv = "nameserver 127.0.0.11\nsearch corp.example\noptions ndots:2\n";
     for run in [&["run", "--rm"][..], &["run", "--rm", "--network", "own"]] {
-        let told = node.ok(&[run, &dns, &hosts, &["busybox", "sh", "-c", script.as_str()]].concat());
+        let output = node.ok(&[run, &dns, &hosts, &["busybox", "sh", "-c", script.as_str()]].concat());
         for expected in ["198.51.100.7\tfixed\n", resolv, "203.0.113.1", "from the host\n"] {
-            assert!(told.contains(expected), "{run:?}: no {expected:?} in\n{told}");
+            assert!(output.contains(expected), "{run:?}: no {expected:?} in\n{output}");
         }
     }
     // On an internal network, only DNS servers on that network are queried.
     node.ok(&["network", "create", "--internal", "--subnet", "10.88.0.0/24", "closed"]);
     node.ok(&["run", "-d", "--name", "dns", "--network", "closed", "--ip", "10.88.0.53", "busybox", "sleep", "600"]);
     let netns = format!("/proc/{}/ns/net", node.ok(&["inspect", "-f", "{{.State.Pid}}", "dns"]).trim());
-    answer_in(netns.as_ref(), IpAddr::from([10, 88, 0, 53]), [203, 0, 113, 3]);
+    start_dns_server_in(netns.as_ref(), IpAddr::from([10, 88, 0, 53]), [203, 0, 113, 3]);
     let inside = |servers: &[&str]| {
-        let told =
-            node.orca(&[&["run", "--rm", "--network", "closed"], servers, &["busybox", "sh", "-c", ask]].concat());
-        String::from_utf8_lossy(&told.stdout).into_owned()
+        let output =
+            node.orca(&[&["run", "--rm", "--network", "closed"], servers, &["busybox", "sh", "-c", query]].concat());
+        String::from_utf8_lossy(&output.stdout).into_owned()
     };
     assert!(inside(&["--dns", "192.0.2.53"]).contains("NXDOMAIN"));
     assert!(inside(&["--dns", "192.0.2.53", "--dns", "10.88.0.53"]).contains("203.0.113.3"));
@@ -123,9 +124,9 @@ fn name_servers_and_further_hosts_are_as_given() {
     // the test owns those addresses.
     let servers = net::dns::parse_resolv_conf(&std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default());
     if let Some(server) = servers.iter().find(|server| server.is_ipv4()) {
-        name_server(&node, server.ip(), [203, 0, 113, 2]);
-        let told = node.ok(&["run", "--rm", "busybox", "sh", "-c", ask]);
-        assert!(told.contains("203.0.113.2"), "{told}");
+        start_dns_server(&node, server.ip(), [203, 0, 113, 2]);
+        let output = node.ok(&["run", "--rm", "busybox", "sh", "-c", query]);
+        assert!(output.contains("203.0.113.2"), "{output}");
     }
 }
 
@@ -140,7 +141,7 @@ fn standalone_containers_publish_ports() {
 }
 
 #[test]
-fn exposed_ports_are_shown_and_published_with_all() {
+fn exposed_ports_are_listed_and_published_with_publish_all() {
     let node = Node::start().with_busybox();
     let run = |args: &[&str]| node.ok(&[&["run", "-d", "--expose", "80", "--expose", "7000-7001/udp"], args].concat());
     run(&["--name", "shown", "busybox", "sleep", "1000"]);
@@ -155,7 +156,7 @@ fn exposed_ports_are_shown_and_published_with_all() {
 }
 
 #[test]
-fn a_port_is_chosen_from_a_range() {
+fn host_port_is_allocated_from_range() {
     let node = Node::start().with_busybox();
     for name in ["one", "two"] {
         node.ok(&[
@@ -204,30 +205,32 @@ fn a_port_is_chosen_from_a_range() {
 }
 
 #[test]
-fn ports_that_an_image_exposes_are_published_on_free_ones() {
+fn image_exposed_ports_are_published_on_ephemeral_ports() {
     let node = Node::start();
     let tar = busybox(&node.files());
     let changes = ["-c", "EXPOSE 80 53/udp", "-c", "CMD [\"httpd\", \"-f\", \"-p\", \"80\", \"-h\", \"/etc\"]"];
     node.ok(&[&["import", tar.to_str().unwrap(), "site"][..], &changes].concat());
     node.ok(&["run", "-d", "-P", "--name", "web", "site"]);
     let listed = node.ok(&["port", "web"]);
-    let of = |target: &str| {
+    let host_port = |target: &str| {
         let line = listed.lines().find(|line| line.starts_with(target)).unwrap();
         line.rsplit(':').next().unwrap().parse::<u16>().unwrap()
     };
-    assert!(of("53/udp") >= 32_768);
-    let url = format!("http://127.0.0.1:{}/passwd", of("80/tcp"));
+    assert!(host_port("53/udp") >= 32_768);
+    let url = format!("http://127.0.0.1:{}/passwd", host_port("80/tcp"));
     node.wait_for("the server responds", || node.get(&url).is_some());
     // A host process takes the port while the container is stopped.
     node.ok(&["stop", "-t", "0", "web"]);
     let mut holder = None;
     node.wait_for("the port is released", || {
-        holder = net::netlink::netns::within(&node.host(), || Ok(TcpListener::bind(("0.0.0.0", of("80/tcp"))).ok()))
-            .unwrap();
+        holder = net::netlink::netns::within(&node.netns_path(), || {
+            Ok(TcpListener::bind(("0.0.0.0", host_port("80/tcp"))).ok())
+        })
+        .unwrap();
         holder.is_some()
     });
     node.ok(&["start", "web"]);
-    assert!(!node.ok(&["port", "web", "80"]).contains(&format!(":{}\n", of("80/tcp"))));
-    let asked = "{{(index (index .HostConfig.PortBindings \"80/tcp\") 0).HostPort}}";
-    assert_eq!(node.ok(&["inspect", "-f", asked, "web"]), "\n");
+    assert!(!node.ok(&["port", "web", "80"]).contains(&format!(":{}\n", host_port("80/tcp"))));
+    let template = "{{(index (index .HostConfig.PortBindings \"80/tcp\") 0).HostPort}}";
+    assert_eq!(node.ok(&["inspect", "-f", template, "web"]), "\n");
 }

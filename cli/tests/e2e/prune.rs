@@ -6,7 +6,7 @@ use std::process::{Output, Stdio};
 
 use crate::support::Node;
 
-fn answered(node: &Node, args: &[&str], answer: &str) -> Output {
+fn run_with_answer(node: &Node, args: &[&str], answer: &str) -> Output {
     let mut command = node.orca_command(args);
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     child.stdin.take().unwrap().write_all(answer.as_bytes()).unwrap();
@@ -14,7 +14,7 @@ fn answered(node: &Node, args: &[&str], answer: &str) -> Output {
 }
 
 #[test]
-fn a_system_prune_takes_what_nobody_uses() {
+fn system_prune_removes_unused_objects() {
     let node = Node::start().with_busybox();
     for number in ["one", "two"] {
         // The second commit takes the tag, which leaves the first image dangling.
@@ -29,7 +29,7 @@ fn a_system_prune_takes_what_nobody_uses() {
     node.ok(&["volume", "create", "named"]);
     node.ok(&["volume", "create"]);
 
-    let refused = answered(&node, &["system", "prune", "--volumes", "--filter", "label!=keep"], "n\n");
+    let refused = run_with_answer(&node, &["system", "prune", "--volumes", "--filter", "label!=keep"], "n\n");
     assert_eq!(refused.status.code(), Some(1));
     let question = "WARNING! This will remove:\n\
         \x20 - all stopped containers\n\
@@ -47,7 +47,7 @@ fn a_system_prune_takes_what_nobody_uses() {
     node.fails(1, &["system", "prune", "-f", "--filter", "color=red"]);
     assert_eq!(node.ok(&["system", "prune", "-f", "--filter", "until=1h"]), "Total reclaimed space: 0B\n");
 
-    let pruned = answered(&node, &["system", "prune", "--volumes", "--filter", "label!=keep"], "y\n");
+    let pruned = run_with_answer(&node, &["system", "prune", "--volumes", "--filter", "label!=keep"], "y\n");
     let text = String::from_utf8_lossy(&pruned.stdout).into_owned();
     for kind in ["Containers", "Networks", "Volumes", "Images"] {
         assert!(text.contains(&format!("Deleted {kind}:\n")), "{kind}: {text}");
@@ -64,7 +64,7 @@ fn a_system_prune_takes_what_nobody_uses() {
 }
 
 #[test]
-fn every_filter_of_a_label_counts() {
+fn prune_applies_every_label_filter() {
     let node = Node::start();
     for (name, label) in [("first", "keep=1"), ("second", "keep=2"), ("third", "keep=3")] {
         node.ok(&["volume", "create", "--label", label, name]);
@@ -79,7 +79,7 @@ fn every_filter_of_a_label_counts() {
 }
 
 #[test]
-fn containers_of_projects_go_until_the_next_up() {
+fn removed_project_containers_return_on_next_up() {
     let node = Node::start().with_busybox();
     let file = "
 name: shop

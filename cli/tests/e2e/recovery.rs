@@ -2,23 +2,23 @@
 
 use std::path::Path;
 
-use crate::cluster::{deploy, node_ls, places, start, with_busybox};
-use crate::cluster_identity::Outside;
+use crate::cluster::{deploy, node_ls, start, task_nodes, with_busybox};
+use crate::cluster_identity::CfsslServer;
 use crate::hosts::Cluster;
 
-fn pid_on(cluster: &Cluster, number: usize) -> String {
+fn container_pid(cluster: &Cluster, number: usize) -> String {
     let host = cluster.host(number);
     host.ok(&["inspect", "-f", "{{.State.Pid}}", host.ok(&["ps", "-q"]).trim()])
 }
 
 /// Returns whether the host has a running container with this PID.
-fn runs(cluster: &Cluster, number: usize, pid: &str) -> bool {
+fn has_container_with_pid(cluster: &Cluster, number: usize, pid: &str) -> bool {
     let host = cluster.host(number);
     host.ok(&["ps", "-q"]).lines().any(|id| host.ok(&["inspect", "-f", "{{.State.Pid}}", id]) == pid)
 }
 
 #[test]
-fn a_backup_is_verified_and_restored_on_another_machine() {
+fn backup_is_verified_and_restored_on_another_machine() {
     let mut cluster = start(3);
     with_busybox(&cluster);
     assert!(
@@ -30,9 +30,9 @@ fn a_backup_is_verified_and_restored_on_another_machine() {
     cluster.host(1).ok(&["swarm", "update", "--dispatcher-heartbeat", "60s"]);
     deploy(cluster.host(1), 2);
     // Switch to an external CA. No manager has its key, and it signs only for nodes of the cluster.
-    let outside = Outside::start(&cluster, &cluster.host(1).ok(&["swarm", "ca"]));
-    let taken_over = cluster.host(1).ok(&["swarm", "ca", "--rotate", "--external-ca", &outside.flag()]);
-    assert_eq!(taken_over, outside.certificate());
+    let cfssl = CfsslServer::start(&cluster, &cluster.host(1).ok(&["swarm", "ca"]));
+    let external_cert = cluster.host(1).ok(&["swarm", "ca", "--rotate", "--external-ca", &cfssl.flag()]);
+    assert_eq!(external_cert, cfssl.certificate());
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).display().to_string();
     let (backup, key_file) = (path("backup"), path("key"));
@@ -46,19 +46,19 @@ fn a_backup_is_verified_and_restored_on_another_machine() {
     let mode = std::os::unix::fs::PermissionsExt::mode(&std::fs::metadata(&backup).unwrap().permissions());
     assert_eq!(mode & 0o777, 0o600);
     let bytes = std::fs::read(&backup).unwrap();
-    for word in ["busybox", "PRIVATE KEY", "CERTIFICATE"] {
-        assert!(!bytes.windows(word.len()).any(|window| window == word.as_bytes()), "{word}");
+    for plaintext in ["busybox", "PRIVATE KEY", "CERTIFICATE"] {
+        assert!(!bytes.windows(plaintext.len()).any(|window| window == plaintext.as_bytes()), "{plaintext}");
     }
     let verify = ["swarm", "backup", "--verify", "--key-file", &key_file, &backup];
-    let said = cluster.host(3).ok(&verify);
-    assert!(said.contains("Nodes:    2 (1 managers)") && said.contains("Services: 1 (2 tasks)"), "{said}");
+    let message = cluster.host(3).ok(&verify);
+    assert!(message.contains("Nodes:    2 (1 managers)") && message.contains("Services: 1 (2 tasks)"), "{message}");
     // A truncated backup, a wrong key and a file that is not a backup each give a distinct error.
-    let (cut, other) = (path("cut"), path("other"));
-    std::fs::write(&cut, &bytes[..bytes.len() - 1]).unwrap();
+    let (truncated, other) = (path("cut"), path("other"));
+    std::fs::write(&truncated, &bytes[..bytes.len() - 1]).unwrap();
     std::fs::write(&other, format!("ORCAKEY-1-{}", "1".repeat(50))).unwrap();
     let third = cluster.host(3);
-    let fails = |words: &[&str]| third.fails(&[&["swarm"], words].concat());
-    assert!(fails(&["backup", "--verify", "--key-file", &key_file, &cut]).contains("truncated"));
+    let fails = |args: &[&str]| third.fails(&[&["swarm"], args].concat());
+    assert!(fails(&["backup", "--verify", "--key-file", &key_file, &truncated]).contains("truncated"));
     assert!(fails(&["restore", "--key-file", &other, &backup]).contains("wrong backup key"));
     assert!(fails(&["restore", "--key-file", &key_file, &key_file]).contains("not a cluster backup"));
     // Restoring over a live cluster is rejected.
@@ -68,22 +68,22 @@ fn a_backup_is_verified_and_restored_on_another_machine() {
     assert!(error.contains("are still running (10.77.0.1:2377)"), "{error}");
     assert!(third.ok(&["info"]).contains(" Swarm: inactive"));
     // The manager is lost, and another machine takes over its address.
-    let before = pid_on(&cluster, 2);
+    let before = container_pid(&cluster, 2);
     cluster.cut_power(1);
     let third = cluster.host(3);
     third.run(&["ip", "addr", "add", "10.77.0.1/24", "dev", "eth0"]);
     // Flush the ARP cache, as if the new machine had announced itself.
     cluster.host(2).run(&["ip", "neigh", "flush", "dev", "eth0"]);
-    let said = third.ok(&restore);
-    assert!(said.contains("only manager"), "{said}");
+    let message = third.ok(&restore);
+    assert!(message.contains("only manager"), "{message}");
     cluster.wait_for("the worker has reconnected", || {
         node_ls(third) == ["host2 Ready Active", "host3 Ready Active Leader"]
     });
     cluster.wait_for("the lost node's task is rescheduled", || {
-        let places = places(third);
-        places.len() == 2 && !places.contains(&"host1".to_owned())
+        let placement = task_nodes(third);
+        placement.len() == 2 && !placement.contains(&"host1".to_owned())
     });
-    assert!(runs(&cluster, 2, &before), "nothing was restarted");
+    assert!(has_container_with_pid(&cluster, 2, &before), "nothing was restarted");
     // The restored cluster works like any other: it survives a crash and accepts writes.
     cluster.kill_daemon(3);
     cluster.start_daemon(3);
@@ -91,17 +91,17 @@ fn a_backup_is_verified_and_restored_on_another_machine() {
     third.ok(&["node", "update", "--label-add", "a=b", "host2"]);
     assert!(third.ok(&["swarm", "backup", "--key-file", &key_file, &backup]).contains("Nodes:    2"));
     // Rotate back to a built-in CA. The external CA cross-signs it and is not needed afterwards.
-    let own = third.ok(&["swarm", "ca", "--rotate"]);
-    assert!(own.starts_with("-----BEGIN CERTIFICATE") && own != taken_over);
-    drop(outside);
-    assert!(runs(&cluster, 2, &before), "nothing was restarted");
+    let builtin_cert = third.ok(&["swarm", "ca", "--rotate"]);
+    assert!(builtin_cert.starts_with("-----BEGIN CERTIFICATE") && builtin_cert != external_cert);
+    drop(cfssl);
+    assert!(has_container_with_pid(&cluster, 2, &before), "nothing was restarted");
     let (second, token) = (cluster.host(2), third.ok(&["swarm", "join-token", "-q", "worker"]));
     second.ok(&["swarm", "leave"]);
     second.ok(&["swarm", "join", "--token", token.trim(), "10.77.0.1"]);
 }
 
 #[test]
-fn a_cut_off_restore_is_finished_or_forgotten() {
+fn interrupted_restore_is_completed_or_discarded() {
     let mut cluster = start(2);
     cluster.form(1, 0);
     let dir = tempfile::tempdir().unwrap();
@@ -120,7 +120,7 @@ fn a_cut_off_restore_is_finished_or_forgotten() {
     cluster.wait_for("host2 is the leader", || node_ls(second) == ["host2 Ready Active Leader"]);
     // Crash before the restore is committed: the next start discards it.
     second.ok(&["swarm", "leave", "--force"]);
-    copy(&data.join("raft"), &data.join("raft.next"));
+    copy_dir(&data.join("raft"), &data.join("raft.next"));
     cluster.stop_daemon(2);
     cluster.start_daemon(2);
     assert!(!data.join("raft.next").exists());
@@ -137,7 +137,7 @@ fn a_cut_off_restore_is_finished_or_forgotten() {
     // initialized.
     assert!(cluster.host(2).orca_with(&["secret", "create", "key", "-"], "tiger").status.success());
     cluster.stop_daemon(2);
-    copy(&data.join("raft"), &data.join("lone"));
+    copy_dir(&data.join("raft"), &data.join("lone"));
     cluster.start_daemon(2);
     let init = ["swarm", "init", "--advertise-addr", "10.77.0.2"];
     cluster.host(2).ok(&init);
@@ -150,13 +150,13 @@ fn a_cut_off_restore_is_finished_or_forgotten() {
     second.ok(&init);
 }
 
-fn copy(from: &Path, to: &Path) {
+fn copy_dir(from: &Path, to: &Path) {
     let status = std::process::Command::new("cp").arg("-a").args([from, to]).status().unwrap();
     assert!(status.success());
 }
 
 #[test]
-fn one_manager_goes_on_without_the_others_at_a_new_address() {
+fn force_new_cluster_recovers_quorum_and_changes_address() {
     let mut cluster = start(4);
     with_busybox(&cluster);
     cluster.form(3, 1);
@@ -174,14 +174,14 @@ fn one_manager_goes_on_without_the_others_at_a_new_address() {
     assert!(error.contains("cannot be used with"), "{error}");
     // The last acknowledged write must survive.
     let token = cluster.host(1).ok(&["swarm", "join-token", "-q", "--rotate", "worker"]);
-    let before = (pid_on(&cluster, 3), pid_on(&cluster, 4));
+    let before = (container_pid(&cluster, 3), container_pid(&cluster, 4));
     cluster.cut_power(1);
     // A second manager leaves with `--force`. The command warns immediately that the last manager will have no quorum.
-    let silent = "host1 Ready Active Unreachable".to_owned();
-    cluster.wait_for("host1 is unreachable", || node_ls(cluster.host(2)).contains(&silent));
+    let unreachable = "host1 Ready Active Unreachable".to_owned();
+    cluster.wait_for("host1 is unreachable", || node_ls(cluster.host(2)).contains(&unreachable));
     let left = cluster.host(2).orca(&["swarm", "leave", "--force"]);
-    let said = String::from_utf8_lossy(&left.stderr);
-    assert!(left.status.success() && said.contains("until these respond: host1 ("), "{left:?}");
+    let message = String::from_utf8_lossy(&left.stderr);
+    assert!(left.status.success() && message.contains("until these respond: host1 ("), "{left:?}");
     let third = cluster.host(3);
     cluster.wait_for("force-new-cluster succeeds once there is no leader", || {
         let output = third.orca(&force);
@@ -192,8 +192,11 @@ fn one_manager_goes_on_without_the_others_at_a_new_address() {
     cluster.wait_for("the worker has reconnected", || {
         node_ls(third) == ["host3 Ready Active Leader", "host4 Ready Active"]
     });
-    cluster.wait_for("the tasks are rescheduled", || places(third) == ["host3", "host3", "host4", "host4"]);
-    assert!(runs(&cluster, 3, &before.0) && runs(&cluster, 4, &before.1), "nothing was restarted");
+    cluster.wait_for("the tasks are rescheduled", || task_nodes(third) == ["host3", "host3", "host4", "host4"]);
+    assert!(
+        has_container_with_pid(&cluster, 3, &before.0) && has_container_with_pid(&cluster, 4, &before.1),
+        "nothing was restarted"
+    );
     // A lost manager that comes back is locked out, and can rejoin as a new node.
     cluster.boot(1);
     let first = cluster.host(1);

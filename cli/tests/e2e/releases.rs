@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::support::Node;
 
 /// Writes a Compose file with a secret that must not appear in any output.
-fn file(node: &Node, image: &str, replicas: u32) -> PathBuf {
+fn write_compose_file(node: &Node, image: &str, replicas: u32) -> PathBuf {
     let text = format!(
         "services:\n  web:\n    image: {image}\n    command: sleep 600\n    network_mode: none\n    stop_grace_period: 0s\n    \
          x-orca-replicas: keep\n    environment: {{PASSWORD: \"hunter2${{UNSET}}\"}}\n    secrets: [key]\n    deploy:\n      replicas: {replicas}\n      \
@@ -20,24 +20,28 @@ fn file(node: &Node, image: &str, replicas: u32) -> PathBuf {
     node.file("compose.yml", &text)
 }
 
-fn code(output: &Output) -> Option<i32> {
+fn exit_code(output: &Output) -> Option<i32> {
     output.status.code()
 }
 
-fn text(output: &Output) -> String {
+fn combined_output(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
 #[test]
-fn a_plan_is_done_as_it_says_or_not_at_all() {
+fn saved_plan_is_applied_exactly_or_rejected() {
     let node = Node::start().with_busybox();
     node.ok(&["tag", "busybox", "app:1"]);
     let run = |args: &[&str]| node.orca_command(args).env("KEY", "hunter2").output().unwrap();
     let plan = |more: &[&str]| run(&[&["plan", "-f", "compose.yml", "--stack", "shop"], more].concat());
-    file(&node, "busybox", 1);
+    write_compose_file(&node, "busybox", 1);
     let planned = plan(&["-o", "first"]);
-    assert_eq!(code(&planned), Some(2), "{}", text(&planned));
-    assert!(text(&planned).contains("Create service shop_web: start 1 task on"), "{}", text(&planned));
+    assert_eq!(exit_code(&planned), Some(2), "{}", combined_output(&planned));
+    assert!(
+        combined_output(&planned).contains("Create service shop_web: start 1 task on"),
+        "{}",
+        combined_output(&planned)
+    );
     assert_eq!(node.ok(&["service", "ls", "-q"]), "", "planning changes nothing");
     let saved = std::fs::read_to_string(node.files().join("first")).unwrap();
     assert!(!saved.contains("hunter2") && saved.contains("shop_web"), "{saved}");
@@ -45,21 +49,21 @@ fn a_plan_is_done_as_it_says_or_not_at_all() {
     let sealed = STANDARD.decode(document["sealed"].as_str().unwrap()).unwrap();
     assert!(!sealed.windows(7).any(|bytes| bytes == b"hunter2"), "the plan is encrypted, not just encoded");
     let applied = run(&["apply", "--progress", "json", "first"]);
-    assert_eq!(code(&applied), Some(0), "{}", text(&applied));
+    assert_eq!(exit_code(&applied), Some(0), "{}", combined_output(&applied));
     let last = String::from_utf8_lossy(&applied.stderr).lines().last().unwrap().to_owned();
     let last: Value = serde_json::from_str(&last).unwrap();
     assert_eq!((last["id"].as_str(), last["text"].as_str()), (Some("Service shop_web"), Some("Converged")));
     // The same file plans no change, and a manually scaled replica count is kept.
     node.ok(&["service", "scale", "-q", "shop_web=2"]);
     let same = plan(&[]);
-    assert_eq!(code(&same), Some(0), "{}", text(&same));
+    assert_eq!(exit_code(&same), Some(0), "{}", combined_output(&same));
     // A stale plan is rejected.
     let late = run(&["apply", "--progress", "json", "first"]);
     let last: Value =
         serde_json::from_slice(late.stderr.trim_ascii().rsplit(|byte| *byte == b'\n').next().unwrap()).unwrap();
     assert!(last["message"].as_str().unwrap().starts_with("the plan was not applied"), "{last}");
-    assert_eq!((code(&late), last["error"].as_bool(), last["code"].as_i64()), (Some(125), Some(true), Some(125)));
-    file(&node, "app:1", 1);
+    assert_eq!((exit_code(&late), last["error"].as_bool(), last["code"].as_i64()), (Some(125), Some(true), Some(125)));
+    write_compose_file(&node, "app:1", 1);
     let planned = plan(&["--format", "json", "-o", "second"]);
     let document: Value = serde_json::from_slice(&planned.stdout).unwrap();
     let web = &document["services"][0];
@@ -71,16 +75,16 @@ fn a_plan_is_done_as_it_says_or_not_at_all() {
     assert_eq!(web["tasks"][0]["action"], "replace");
     node.ok(&["service", "update", "-q", "--update-monitor", "200ms", "--env-add", "A=1", "shop_web"]);
     let late = run(&["apply", "second"]);
-    assert!(text(&late).contains("service shop_web was modified at"), "{}", text(&late));
+    assert!(combined_output(&late).contains("service shop_web was modified at"), "{}", combined_output(&late));
 
     // Deploy two more releases, then roll back.
     for image in ["app:1", "busybox"] {
-        file(&node, image, 1);
+        write_compose_file(&node, image, 1);
         let deployed = run(&["stack", "deploy", "--progress", "json", "-c", "compose.yml", "shop"]);
-        assert_eq!(code(&deployed), Some(0), "{}", text(&deployed));
-        let told = String::from_utf8_lossy(&deployed.stderr).into_owned();
+        assert_eq!(exit_code(&deployed), Some(0), "{}", combined_output(&deployed));
+        let stderr = String::from_utf8_lossy(&deployed.stderr).into_owned();
         let is_object = |line: &str| serde_json::from_str::<Value>(line).is_ok_and(|line| line.is_object());
-        assert!(told.lines().all(is_object) && told.contains("\"level\":\"warning\""), "{told}");
+        assert!(stderr.lines().all(is_object) && stderr.contains("\"level\":\"warning\""), "{stderr}");
     }
     let history = node.ok(&["stack", "history", "shop", "--format", "{{.Release}} {{.By}} {{.Changes}}"]);
     let lines: Vec<&str> = history.lines().collect();
@@ -98,20 +102,24 @@ fn a_plan_is_done_as_it_says_or_not_at_all() {
 }
 
 #[test]
-fn a_project_is_planned_as_up_makes_it() {
+fn project_plan_matches_up() {
     let node = Node::start().with_busybox();
     node.file(
         "compose.yml",
         "name: shop\nservices:\n  web:\n    image: busybox\n    command: sleep 600\n    network_mode: none\n",
     );
     let planned = node.orca(&["plan", "-o", "plan"]);
-    assert!(code(&planned) == Some(2) && text(&planned).contains("Create service shop-web"), "{}", text(&planned));
+    assert!(
+        exit_code(&planned) == Some(2) && combined_output(&planned).contains("Create service shop-web"),
+        "{}",
+        combined_output(&planned)
+    );
     node.ok(&["apply", "plan"]);
     assert_eq!(node.ok(&["compose", "ps", "--format", "{{.Name}}"]), "shop-web-1\n");
     assert_eq!(node.ok(&["plan"]), "Nothing would change in shop\n");
     node.ok(&["tag", "busybox", "app:1"]);
     node.file("compose.yml", "name: shop\nservices: {web: {image: 'app:1', command: sleep 600, network_mode: none}}\n");
-    assert_eq!(code(&node.orca(&["plan", "-o", "plan"])), Some(2));
+    assert_eq!(exit_code(&node.orca(&["plan", "-o", "plan"])), Some(2));
     node.file("Dockerfile", "FROM busybox\nLABEL newer=yes\n");
     node.ok(&["build", "-q", "-t", "app:1", "."]);
     assert!(
@@ -125,25 +133,33 @@ fn a_project_is_planned_as_up_makes_it() {
     );
     let up = node.orca(&["up", "-d"]);
     assert!(
-        text(&up).contains("services.web.deploy.update_config: applies only to stacks and services"),
+        combined_output(&up).contains("services.web.deploy.update_config: applies only to stacks and services"),
         "{}",
-        text(&up)
+        combined_output(&up)
     );
-    assert!(text(&up).contains(" Service shop-web  (command): replace 1 task on "), "{}", text(&up));
+    assert!(
+        combined_output(&up).contains(" Service shop-web  (command): replace 1 task on "),
+        "{}",
+        combined_output(&up)
+    );
     node.file("compose.yml", "name: shop\nservices: {web: {image: 'app:9', command: 'true'}}\n");
     let refused = node.orca(&["plan", "-o", "plan"]);
-    assert!(code(&refused) == Some(1) && text(&refused).contains("Image app:9 Pulled"), "{}", text(&refused));
+    assert!(
+        exit_code(&refused) == Some(1) && combined_output(&refused).contains("Image app:9 Pulled"),
+        "{}",
+        combined_output(&refused)
+    );
     node.ok(&["compose", "-p", "shop", "down"]);
 }
 
 #[test]
-fn the_example_pipeline_deploys_and_goes_back() {
+fn example_pipeline_deploys_and_rolls_back() {
     let node = Node::start().with_busybox();
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned();
-    let programs = node.files().join("bin");
-    std::fs::create_dir_all(&programs).unwrap();
-    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_orca"), programs.join("orca")).unwrap();
-    let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
+    let bin_dir = node.files().join("bin");
+    std::fs::create_dir_all(&bin_dir).unwrap();
+    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_orca"), bin_dir.join("orca")).unwrap();
+    let path = format!("{}:{}", bin_dir.display(), std::env::var("PATH").unwrap());
     let run = |version: &str, more: &[(&str, &str)]| {
         let mut command = node.host_command(root.join("examples/ci/pipeline").to_str().unwrap());
         command.env("PATH", &path).env("ORCA_HOST", node.address()).env("VERSION", version).env("STACK", "ci");
@@ -151,9 +167,13 @@ fn the_example_pipeline_deploys_and_goes_back() {
     };
     let page = || node.get("http://127.0.0.1:8080/");
     let first = run("1", &[]);
-    assert!(code(&first) == Some(0) && text(&first).contains("version 1 is deployed"), "{}", text(&first));
-    assert!(text(&run("1", &[])).contains("nothing to deploy"));
+    assert!(
+        exit_code(&first) == Some(0) && combined_output(&first).contains("version 1 is deployed"),
+        "{}",
+        combined_output(&first)
+    );
+    assert!(combined_output(&run("1", &[])).contains("nothing to deploy"));
     let bad = run("2", &[("URL", "http://127.0.0.1:8080/nothing")]);
-    assert!(code(&bad) == Some(1) && text(&bad).contains("== go back"), "{}", text(&bad));
+    assert!(exit_code(&bad) == Some(1) && combined_output(&bad).contains("== go back"), "{}", combined_output(&bad));
     assert_eq!(page().as_deref(), Some("version 1\n"));
 }

@@ -7,13 +7,13 @@ use crate::support::Node;
 
 /// Wrapper that hides the cgroup v2 mount, because Debian's crun does not support hybrid cgroups. The `cgroup_v2` test
 /// runs crun without it.
-const CRUN: &str = "#!/bin/sh
+const CRUN_WRAPPER: &str = "#!/bin/sh
 exec unshare --mount sh -c 'umount /sys/fs/cgroup/unified 2>/dev/null; exec crun \"$@\"' sh \"$@\"
 ";
 
-fn node(directory: &Path) -> Node {
+fn node_with_runtimes(directory: &Path) -> Node {
     let crun = directory.join("crun");
-    std::fs::write(&crun, CRUN).unwrap();
+    std::fs::write(&crun, CRUN_WRAPPER).unwrap();
     std::fs::set_permissions(&crun, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
     let crun = format!("crun={}", crun.display());
     Node::start_with(&["--add-runtime", "runc=/usr/sbin/runc", "--add-runtime", &crun]).with_busybox()
@@ -28,9 +28,9 @@ fn cgroups(id: &str) -> Vec<std::path::PathBuf> {
     nodes.map(|node| node.join(id)).filter(|path| path.exists()).collect()
 }
 
-fn lives_as_with_the_built_in(runtime: &str) {
+fn check_matches_builtin_runtime(runtime: &str) {
     let directory = tempfile::tempdir().unwrap();
-    let mut node = node(directory.path());
+    let mut node = node_with_runtimes(directory.path());
     let flag = format!("--runtime={runtime}");
     let run = |node: &Node, args: &[&str]| node.ok(&[&["run", "--rm", &flag], args].concat());
     assert_eq!(run(&node, &["busybox", "echo", "hello"]), "hello\n");
@@ -86,19 +86,19 @@ fn lives_as_with_the_built_in(runtime: &str) {
 }
 
 #[test]
-fn crun_makes_containers() {
-    lives_as_with_the_built_in("crun");
+fn crun_behaves_like_builtin_runtime() {
+    check_matches_builtin_runtime("crun");
 }
 
 #[test]
-fn runc_makes_containers() {
-    lives_as_with_the_built_in("runc");
+fn runc_behaves_like_builtin_runtime() {
+    check_matches_builtin_runtime("runc");
 }
 
 #[test]
-fn runtimes_are_known_by_name_only() {
+fn runtimes_are_selected_by_registered_name_only() {
     let directory = tempfile::tempdir().unwrap();
-    let node = node(directory.path());
+    let node = node_with_runtimes(directory.path());
     assert_eq!(node.ok(&["run", "--rm", "--runtime", "orca", "busybox", "echo", "built in"]), "built in\n");
     let error = node.fails(125, &["run", "--rm", "--runtime", "/usr/bin/crun", "busybox", "true"]);
     assert!(error.contains("crun, orca, runc"), "{error}");

@@ -8,9 +8,9 @@ use std::process::Stdio;
 use crate::hosts::{Cluster, Host};
 use crate::support::busybox;
 
-const PLANTED: &str = "pl4nted-in-s3cret";
+const SECRET_MARKER: &str = "pl4nted-in-s3cret";
 
-fn form(hosts: usize) -> Cluster {
+fn start_cluster(hosts: usize) -> Cluster {
     let mut cluster = Cluster::start(Path::new(env!("CARGO_BIN_EXE_orca")), hosts);
     if hosts > 1 {
         cluster.form(1, hosts - 1);
@@ -24,7 +24,7 @@ fn form(hosts: usize) -> Cluster {
 }
 
 /// Creates a secret or config from `text` on standard input, and returns its ID.
-fn give(host: &Host, kind: &str, flags: &[&str], name: &str, text: &str) -> String {
+fn create_object(host: &Host, kind: &str, flags: &[&str], name: &str, text: &str) -> String {
     let mut command = host.orca_command(&[&[kind, "create"], flags, &[name, "-"]].concat());
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     child.stdin.take().unwrap().write_all(text.as_bytes()).unwrap();
@@ -34,11 +34,11 @@ fn give(host: &Host, kind: &str, flags: &[&str], name: &str, text: &str) -> Stri
 }
 
 #[test]
-fn what_is_given_is_listed_shown_and_removed_as_docker_does() {
-    let cluster = form(1);
+fn secret_and_config_commands_match_docker() {
+    let cluster = start_cluster(1);
     let host = cluster.host(1);
-    let secret = give(host, "secret", &["--label", "tier=front"], "key", PLANTED);
-    let config = give(host, "config", &[], "conf", "a: b\n");
+    let secret = create_object(host, "secret", &["--label", "tier=front"], "key", SECRET_MARKER);
+    let config = create_object(host, "config", &[], "conf", "a: b\n");
     assert_eq!((secret.len(), config.len()), (25, 25));
     assert_eq!(
         host.ok(&["secret", "ls", "--format", "{{.ID}} {{.Name}} {{.Driver}}|{{.Label \"tier\"}}"]),
@@ -50,7 +50,10 @@ fn what_is_given_is_listed_shown_and_removed_as_docker_does() {
     assert_eq!(host.ok(&["secret", "ls", "-q", "--filter", "label=tier=back"]), "");
     assert_eq!(host.ok(&["config", "inspect", "-f", "{{.Spec.Data}} {{.Spec.Name}}", &config[..5]]), "YTogYgo= conf\n");
     let shown = host.ok(&["secret", "inspect", "key"]) + &host.ok(&["secret", "inspect", "--pretty", "key"]);
-    assert!(shown.contains("\"Name\": \"key\"") && !shown.contains(PLANTED) && !shown.contains("Data"), "{shown}");
+    assert!(
+        shown.contains("\"Name\": \"key\"") && !shown.contains(SECRET_MARKER) && !shown.contains("Data"),
+        "{shown}"
+    );
     assert!(host.ok(&["config", "inspect", "--pretty", "conf"]).ends_with("Data:\na: b\n"));
     // Errors name the offending object or argument.
     assert!(host.fails(&["secret", "create", "key", "/etc/hostname"]).contains("secret key already exists"));
@@ -81,15 +84,15 @@ fn what_is_given_is_listed_shown_and_removed_as_docker_does() {
     assert_eq!(host.ok(&["secret", "ls", "--format", "{{.Name}}"]), "key2\n");
     // A rollback restores the previous secret's content.
     host.ok(&["service", "rollback", "-q", "web"]);
-    assert_eq!(shown(host), PLANTED);
+    assert_eq!(shown(host), SECRET_MARKER);
     host.ok(&["service", "rm", "web"]);
     assert_eq!(host.ok(&["secret", "rm", "key2"]) + &host.ok(&["config", "rm", "conf"]), "key2\nconf\n");
     assert_eq!(host.ok(&["secret", "ls", "-q"]) + &host.ok(&["config", "ls", "-q"]), "");
 }
 
 #[test]
-fn a_changed_file_rolls_its_services_to_another_version() {
-    let cluster = form(1);
+fn changed_secret_file_triggers_rolling_update() {
+    let cluster = start_cluster(1);
     let host = cluster.host(1);
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("compose.yml");
@@ -122,14 +125,31 @@ fn a_changed_file_rolls_its_services_to_another_version() {
 }
 
 #[test]
-fn a_secret_is_on_the_nodes_that_need_it_and_on_no_disk() {
-    let cluster = form(3);
+fn secret_reaches_only_its_nodes_and_is_never_plaintext_on_disk() {
+    let cluster = start_cluster(3);
     let leader = cluster.host(1);
-    give(leader, "secret", &[], "key", PLANTED);
-    give(leader, "config", &["--template-driver", "golang"], "conf", "on {{.Node.Hostname}} with {{secret \"key\"}}");
-    let place = format!("node.hostname=={}", cluster.host(2).name());
-    let flags =
-        ["service", "create", "-q", "--name", "web", "--network", "none", "--constraint", &place, "--secret", "key"];
+    create_object(leader, "secret", &[], "key", SECRET_MARKER);
+    create_object(
+        leader,
+        "config",
+        &["--template-driver", "golang"],
+        "conf",
+        "on {{.Node.Hostname}} with {{secret \"key\"}}",
+    );
+    let constraint = format!("node.hostname=={}", cluster.host(2).name());
+    let flags = [
+        "service",
+        "create",
+        "-q",
+        "--name",
+        "web",
+        "--network",
+        "none",
+        "--constraint",
+        &constraint,
+        "--secret",
+        "key",
+    ];
     leader.ok(&[
         &flags[..],
         &["--config", "source=conf,target=/etc/conf", "--stop-grace-period", "0s", "busybox", "sleep", "600"],
@@ -137,32 +157,32 @@ fn a_secret_is_on_the_nodes_that_need_it_and_on_no_disk() {
     .concat());
     let worker = cluster.host(2);
     let id = worker.ok(&["ps", "-q"]);
-    let expected = format!("on {} with {PLANTED}", worker.name());
+    let expected = format!("on {} with {SECRET_MARKER}", worker.name());
     assert_eq!(worker.ok(&["exec", id.trim(), "cat", "/etc/conf"]), expected);
     let backup = leader.data_dir().join("../backup");
     leader.ok(&["swarm", "backup", backup.to_str().unwrap()]);
 
     for (number, host) in (1..).zip(&cluster.hosts) {
         let base = host.data_dir().parent().unwrap().display().to_string();
-        let mut found = lines_of(host.run_command("grep").args(["-rlaF", PLANTED, &base]));
+        let mut found = stdout_lines(host.run_command("grep").args(["-rlaF", SECRET_MARKER, &base]));
         // The secret is only in memory, only on the node whose task uses it, and only while that task exists.
-        let of_task = format!("{base}/run/secrets/");
+        let secrets_dir = format!("{base}/run/secrets/");
         if number == 2 {
-            assert_eq!(found.iter().filter(|path| path.starts_with(&of_task)).count(), 2, "{found:?}");
+            assert_eq!(found.iter().filter(|path| path.starts_with(&secrets_dir)).count(), 2, "{found:?}");
         }
-        found.retain(|path| number != 2 || !path.starts_with(&of_task));
+        found.retain(|path| number != 2 || !path.starts_with(&secrets_dir));
         assert!(found.is_empty(), "host {number}: {found:?}");
         let all = "cat /proc/[0-9]*/cmdline /proc/[0-9]*/environ 2>/dev/null | tr '\\0' '\\n'";
-        let said = lines_of(host.run_command("sh").args(["-c", all]));
-        assert!(!said.iter().any(|line| line.contains(PLANTED)), "host {number}: {said:?}");
+        let process_info = stdout_lines(host.run_command("sh").args(["-c", all]));
+        assert!(!process_info.iter().any(|line| line.contains(SECRET_MARKER)), "host {number}: {process_info:?}");
     }
     leader.ok(&["service", "rm", "web"]);
     cluster.wait_for("the task's container is removed", || worker.ok(&["ps", "-aq"]).is_empty());
     let base = worker.data_dir().parent().unwrap().display().to_string();
-    assert_eq!(lines_of(worker.run_command("grep").args(["-rlaF", PLANTED, &base])), Vec::<String>::new());
+    assert_eq!(stdout_lines(worker.run_command("grep").args(["-rlaF", SECRET_MARKER, &base])), Vec::<String>::new());
 }
 
-fn lines_of(command: &mut std::process::Command) -> Vec<String> {
+fn stdout_lines(command: &mut std::process::Command) -> Vec<String> {
     let output = command.stdin(Stdio::null()).output().unwrap();
     String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect()
 }

@@ -23,24 +23,24 @@ fn create(host: &Host, flags: &[&str], command: &[&str]) -> String {
 
 const CREATE: [&str; 6] = ["service", "create", "--network", "none", "--stop-grace-period", "0s"];
 
-fn lines(text: &str) -> Vec<String> {
+fn sorted_lines(text: &str) -> Vec<String> {
     let mut lines: Vec<String> = text.lines().map(|line| line.trim().to_owned()).collect();
     lines.sort();
     lines
 }
 
 /// Returns the node of each task whose desired state is running, sorted.
-fn running(host: &Host, service: &str) -> Vec<String> {
-    lines(&host.ok(&["service", "ps", service, "--filter", "desired-state=running", "--format", "{{.Node}}"]))
+fn running_nodes(host: &Host, service: &str) -> Vec<String> {
+    sorted_lines(&host.ok(&["service", "ps", service, "--filter", "desired-state=running", "--format", "{{.Node}}"]))
 }
 
-fn code(host: &Host, args: &[&str]) -> (Option<i32>, String) {
+fn exit_code_and_stderr(host: &Host, args: &[&str]) -> (Option<i32>, String) {
     let output = host.orca(args);
     (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
 #[test]
-fn a_lone_node_has_services_too() {
+fn services_work_on_standalone_node() {
     let cluster = start(1);
     let host = cluster.host(1);
     let flags = ["--name", "web", "--replicas", "2", "--label", "tier=front", "--rollback-monitor", "200ms"];
@@ -63,7 +63,7 @@ fn a_lone_node_has_services_too() {
         ["service", "update", "--update-monitor", "200ms", "--env-add", "A=1", "--update-order", "start-first"];
     host.ok(&[&update[..], &["web"]].concat());
     let history = host.ok(&["service", "ps", "web", "--format", "{{.DesiredState}} {{.CurrentState}}"]);
-    let history = lines(&history);
+    let history = sorted_lines(&history);
     assert!(history.len() == 2 && history[0].starts_with("Running Running") && history[1].starts_with("Shutdown Shut"));
     let state = "{{.UpdateStatus.State}} {{index .Spec.TaskTemplate.ContainerSpec.Env 0}}";
     assert_eq!(host.ok(&["service", "inspect", "-f", state, "web"]), "completed A=1\n");
@@ -72,15 +72,17 @@ fn a_lone_node_has_services_too() {
     // An unknown image is rejected before anything changes.
     assert!(host.fails(&["service", "update", "-q", "--image", "nope:1", "web"]).contains("nope:1"));
     // A failed update is reported and leaves the running task alone.
-    let (exit, error) = code(host, &["service", "update", "-q", "--no-resolve-image", "--image", "nope:1", "web"]);
+    let (exit, error) =
+        exit_code_and_stderr(host, &["service", "update", "-q", "--no-resolve-image", "--image", "nope:1", "web"]);
     assert!(exit == Some(122) && error.contains("update paused due to failure"), "{exit:?} {error}");
-    assert_eq!(running(host, "web").len(), 1, "the old task keeps running until the new one starts");
+    assert_eq!(running_nodes(host, "web").len(), 1, "the old task keeps running until the new one starts");
     let bad = ["service", "update", "-q", "--update-failure-action", "rollback", "--rollback-monitor", "200ms"];
-    let (exit, error) = code(host, &[&bad[..], &["--no-resolve-image", "--image", "nope:2", "web"]].concat());
+    let (exit, error) =
+        exit_code_and_stderr(host, &[&bad[..], &["--no-resolve-image", "--image", "nope:2", "web"]].concat());
     assert!(exit == Some(123) && error.contains("rolled back"), "{exit:?} {error}");
     // A finished rollback does not affect the result of the next command.
     host.ok(&["service", "scale", "-q", "web=2"]);
-    let (exit, error) = code(host, &["service", "scale", "-q", "web=2", "nope=2"]);
+    let (exit, error) = exit_code_and_stderr(host, &["service", "scale", "-q", "web=2", "nope=2"]);
     assert!(exit == Some(122) && error.contains("No such service: nope"), "{exit:?} {error}");
     // Of two concurrent updates, the later one wins. The first command does not report that update's outcome as its
     // own.
@@ -111,14 +113,14 @@ fn a_lone_node_has_services_too() {
 }
 
 #[test]
-fn jobs_end_with_the_code_of_what_failed() {
+fn job_exits_with_code_of_failed_task() {
     let cluster = start(1);
     let host = cluster.host(1);
     let flags = ["--mode", "replicated-job", "--replicas", "3", "--max-concurrent", "2", "--name", "good", "-q"];
     create(host, &flags, &["true"]);
     assert_eq!(host.ok(&["service", "ls", "--format", "{{.Replicas}}"]), "0/0 (3/3 completed)\n");
     let flags = ["--mode", "replicated-job", "--restart-condition", "none", "--name", "bad", "-q"];
-    let (exit, error) = code(host, &[&CREATE, &flags[..], &["busybox", "sh", "-c", "exit 7"]].concat());
+    let (exit, error) = exit_code_and_stderr(host, &[&CREATE, &flags[..], &["busybox", "sh", "-c", "exit 7"]].concat());
     assert!(exit == Some(7) && error.contains("job bad failed"), "{exit:?} {error}");
     // `--force` runs the job again.
     host.ok(&["service", "update", "-q", "--force", "good"]);
@@ -128,23 +130,23 @@ fn jobs_end_with_the_code_of_what_failed() {
 }
 
 #[test]
-fn services_are_where_they_may_be_and_everywhere() {
+fn placement_follows_constraints_and_global_mode() {
     let mut cluster = start(3);
     cluster.form(1, 1);
     let first = cluster.host(1);
     create(first, &["--name", "agents", "--mode", "global", "-q"], &["sleep", "600"]);
-    assert_eq!(running(first, "agents"), ["host1", "host2"]);
+    assert_eq!(running_nodes(first, "agents"), ["host1", "host2"]);
     // A node that joins gets a task of the global service immediately.
     let token = first.ok(&["swarm", "join-token", "-q", "worker"]);
     cluster.host(3).ok(&["swarm", "join", "--token", token.trim(), &first.address()]);
-    cluster.wait_for("host3 runs a task", || running(first, "agents") == ["host1", "host2", "host3"]);
+    cluster.wait_for("host3 runs a task", || running_nodes(first, "agents") == ["host1", "host2", "host3"]);
     first.ok(&["node", "update", "--label-add", "disk=ssd", "host2"]);
     let flags = ["--name", "db", "--constraint", "node.labels.disk==ssd", "--replicas", "2", "-q"];
     create(first, &flags, &["sleep", "600"]);
-    assert_eq!(running(first, "db"), ["host2", "host2"]);
+    assert_eq!(running_nodes(first, "db"), ["host2", "host2"]);
     // An unschedulable service reports why: during the wait, on timeout, and later in `service ps`.
     let flags = ["--name", "none", "--timeout", "1s", "--constraint", "node.labels.disk==tape"];
-    let (exit, error) = code(first, &[&CREATE, &flags[..], &["busybox", "sleep", "600"]].concat());
+    let (exit, error) = exit_code_and_stderr(first, &[&CREATE, &flags[..], &["busybox", "sleep", "600"]].concat());
     let why = "3 nodes: constraint node.labels.disk==tape not met";
     assert!(exit == Some(124) && error.matches(why).count() >= 2, "{error}");
     assert!(first.ok(&["service", "ps", "none", "--no-trunc", "--format", "{{.Error}}"]).contains(why));
@@ -152,9 +154,9 @@ fn services_are_where_they_may_be_and_everywhere() {
     // When the label moves to another node, the tasks follow. A drained node loses its tasks.
     first.ok(&["node", "update", "--label-add", "disk=ssd", "host3"]);
     first.ok(&["node", "update", "--label-rm", "disk", "host2"]);
-    cluster.wait_for("the tasks move to host3", || running(first, "db") == ["host3", "host3"]);
+    cluster.wait_for("the tasks move to host3", || running_nodes(first, "db") == ["host3", "host3"]);
     first.ok(&["node", "update", "--availability", "drain", "host2"]);
-    cluster.wait_for("host2 has no tasks", || running(first, "agents") == ["host1", "host3"]);
+    cluster.wait_for("host2 has no tasks", || running_nodes(first, "agents") == ["host1", "host3"]);
     // Roll the global service across the nodes, one at a time.
     first.ok(&[
         "service",
@@ -167,13 +169,13 @@ fn services_are_where_they_may_be_and_everywhere() {
         "--force",
         "agents",
     ]);
-    assert_eq!(running(first, "agents"), ["host1", "host3"]);
+    assert_eq!(running_nodes(first, "agents"), ["host1", "host3"]);
     first.ok(&["service", "scale", "db=3"]);
-    assert_eq!(running(first, "db"), ["host3", "host3", "host3"]);
+    assert_eq!(running_nodes(first, "db"), ["host3", "host3", "host3"]);
 }
 
 #[test]
-fn stacks_say_what_becomes_of_them() {
+fn stack_deploy_reports_outcome_and_is_idempotent() {
     let cluster = start(1);
     let host = cluster.host(1);
     let file = |image: &str, replicas: u32| {
@@ -197,12 +199,12 @@ fn stacks_say_what_becomes_of_them() {
     assert!(output.status.success() && out.contains("Creating service shop_web"), "{output:?}");
     assert_eq!(host.ok(&["stack", "ls", "--format", "{{.Name}} {{.Services}}"]), "shop 2\n");
     let rows = host.ok(&["stack", "services", "shop", "--format", "{{.Name}} {{.Replicas}}"]);
-    assert_eq!(lines(&rows), ["shop_once 0/0 (1/1 completed)", "shop_web 2/2", "shop_web-pre_start-0 0/1"]);
+    assert_eq!(sorted_lines(&rows), ["shop_once 0/0 (1/1 completed)", "shop_web 2/2", "shop_web-pre_start-0 0/1"]);
     assert_eq!(host.ok(&["service", "logs", "--raw", "shop_web-pre_start-0"]), "prepared\n");
     // Deploying the same file again changes nothing.
     let before = host.ok(&["ps", "-q"]);
     assert!(run(deploy(&first)).status.success());
-    assert_eq!(lines(&host.ok(&["ps", "-q"])), lines(&before));
+    assert_eq!(sorted_lines(&host.ok(&["ps", "-q"])), sorted_lines(&before));
     let bad = file("nope:1", 2);
     let bad = run([deploy(&bad), vec!["--resolve-image".into(), "never".into()]].concat());
     assert!(!bad.status.success() && String::from_utf8_lossy(&bad.stderr).contains("paused"), "{bad:?}");
@@ -213,20 +215,20 @@ fn stacks_say_what_becomes_of_them() {
 }
 
 #[test]
-fn a_wait_that_ends_early_says_so_and_ends_nothing() {
+fn interrupted_wait_is_reported_and_operation_continues() {
     let mut cluster = start(1);
     let host = cluster.host(1);
     let sick = ["--health-cmd", "false", "--health-interval", "1s", "--health-retries", "100"];
     let slow = [&CREATE[..], &["--name", "slow", "--timeout", "1s"], &sick, &["busybox", "sleep", "600"]].concat();
-    let (exit, error) = code(host, &slow);
+    let (exit, error) = exit_code_and_stderr(host, &slow);
     assert!(exit == Some(124) && error.contains("not converged within 1s"), "{exit:?} {error}");
     assert!(error.contains("run `orca service ps slow` to check progress"), "{error}");
-    assert_eq!(running(host, "slow").len(), 1);
+    assert_eq!(running_nodes(host, "slow").len(), 1);
     // A daemon restart does not end the wait, but Ctrl-C does.
-    let said = tempfile::NamedTempFile::new().unwrap();
-    let text = || std::fs::read_to_string(said.path()).unwrap();
+    let stderr_file = tempfile::NamedTempFile::new().unwrap();
+    let text = || std::fs::read_to_string(stderr_file.path()).unwrap();
     let mut waiting = host.orca_command(&["service", "update", "--force", "slow"]);
-    let mut waiting = waiting.stdout(Stdio::null()).stderr(said.reopen().unwrap()).spawn().unwrap();
+    let mut waiting = waiting.stdout(Stdio::null()).stderr(stderr_file.reopen().unwrap()).spawn().unwrap();
     let state = ["service", "inspect", "-f", "{{.UpdateStatus.State}}", "slow"];
     cluster.wait_for("the update is in progress", || host.orca(&state).stdout == b"updating\n");
     cluster.kill_daemon(1);
@@ -240,15 +242,15 @@ fn a_wait_that_ends_early_says_so_and_ends_nothing() {
     let host = cluster.host(1);
     assert_eq!(host.ok(&state), "updating\n");
     // A rejected request has a different exit code (125) from a failed operation.
-    assert_eq!(code(host, &["service", "create", "--name", "slow", "busybox"]).0, Some(125));
-    assert_eq!(code(host, &["service", "scale", "nope=2"]).0, Some(125));
+    assert_eq!(exit_code_and_stderr(host, &["service", "create", "--name", "slow", "busybox"]).0, Some(125));
+    assert_eq!(exit_code_and_stderr(host, &["service", "scale", "nope=2"]).0, Some(125));
     // The wait ends early if the service cannot recover without intervention.
     for (flags, command, why) in [
         (&["--health-cmd", "false", "--health-interval", "100ms"][..], "sleep 600", "its health check fails"),
         (&["--restart-max-attempts", "1"][..], "exit 3", "exited with code 3"),
     ] {
         let args = [&CREATE[..], &["-q", "--update-monitor", "1s"], flags, &["busybox", "sh", "-c", command]].concat();
-        let (exit, error) = code(host, &args);
+        let (exit, error) = exit_code_and_stderr(host, &args);
         assert!(exit == Some(122) && error.contains(why), "{exit:?} {error}");
     }
 }

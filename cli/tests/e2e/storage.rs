@@ -3,7 +3,7 @@
 use crate::support::Node;
 
 #[test]
-fn a_volume_is_filled_from_the_image_and_outlives_containers() {
+fn volume_is_populated_from_image_and_outlives_containers() {
     let node = Node::start().with_busybox();
     assert_eq!(
         node.ok(&["run", "--rm", "-v", "data:/var/data", "busybox", "cat", "/var/data/seed"]),
@@ -33,7 +33,7 @@ fn a_volume_is_filled_from_the_image_and_outlives_containers() {
 }
 
 #[test]
-fn binds_and_tmpfs() {
+fn bind_tmpfs_and_read_only_mounts_work() {
     let node = Node::start().with_busybox();
     let path = node.file("shared/hello", "from the host\n");
     let bind = format!("{}:/shared", path.parent().unwrap().display());
@@ -44,7 +44,7 @@ fn binds_and_tmpfs() {
 }
 
 #[test]
-fn anonymous_volumes_go_with_rm() {
+fn run_rm_removes_anonymous_volumes() {
     let node = Node::start().with_busybox();
     node.ok(&["run", "--rm", "-v", "/scratch", "busybox", "touch", "/scratch/x"]);
     assert_eq!(node.ok(&["volume", "ls", "-q"]), "");

@@ -9,18 +9,18 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 /// Timeout for any wait in a test.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A test node. Dropping it resets the node and removes its files.
 pub struct Node {
     dir: TempDir,
     daemon: Option<Child>,
     args: Vec<String>,
-    variables: Vec<(String, String)>,
+    env_vars: Vec<(String, String)>,
     has_disk: bool,
 }
 
-static NUMBER: AtomicU32 = AtomicU32::new(0);
+static NEXT_ID: AtomicU32 = AtomicU32::new(0);
 
 impl Node {
     /// Creates a network namespace that simulates a host, and starts a daemon in it.
@@ -45,16 +45,16 @@ impl Node {
 
     /// Creates the host without starting a daemon.
     pub fn prepare(args: &[&str]) -> Self {
-        let prefix = format!("orca-t{}-{}-", std::process::id(), NUMBER.fetch_add(1, Ordering::Relaxed));
+        let prefix = format!("orca-t{}-{}-", std::process::id(), NEXT_ID.fetch_add(1, Ordering::Relaxed));
         let dir = tempfile::Builder::new().prefix(&prefix).tempdir().unwrap();
         let node = Self {
             dir,
             daemon: None,
             args: args.iter().map(|arg| (*arg).to_owned()).collect(),
-            variables: Vec::new(),
+            env_vars: Vec::new(),
             has_disk: false,
         };
-        net::netlink::netns::create(&node.host()).unwrap();
+        net::netlink::netns::create(&node.netns_path()).unwrap();
         node.in_host(&["ip", "link", "set", "lo", "up"]);
         node
     }
@@ -66,11 +66,11 @@ impl Node {
 
     /// Adds a variable to the daemon's environment. Call this before the daemon starts.
     pub fn add_env(&mut self, name: &str, value: &str) {
-        self.variables.push((name.to_owned(), value.to_owned()));
+        self.env_vars.push((name.to_owned(), value.to_owned()));
     }
 
     /// Returns the path of the host's network namespace file.
-    pub fn host(&self) -> PathBuf {
+    pub fn netns_path(&self) -> PathBuf {
         self.dir.path().join("host")
     }
 
@@ -96,11 +96,11 @@ impl Node {
 
     /// Mounts a tmpfs of `size` as the data directory. Call this before the daemon starts.
     pub fn mount_disk(&mut self, size: &str) {
-        self.mount_disk_of("tmpfs", &format!("size={size}"));
+        self.mount_disk_with("tmpfs", &format!("size={size}"));
     }
 
     /// Like [`mount_disk`](Self::mount_disk), with any in-memory file system type and mount options.
-    pub fn mount_disk_of(&mut self, kind: &str, options: &str) {
+    pub fn mount_disk_with(&mut self, kind: &str, options: &str) {
         std::fs::create_dir_all(self.data_dir()).unwrap();
         let disk = self.data_dir().display().to_string();
         let status = Command::new("mount").args(["-t", kind, "-o", options, "orca-test", &disk]).status().unwrap();
@@ -118,7 +118,7 @@ impl Node {
         let text = std::fs::read_to_string(self.data_dir().join("node.json")).unwrap();
         let document: serde_json::Value = serde_json::from_str(&text).unwrap();
         let id = document["id"].as_str().unwrap().parse().unwrap();
-        net::plan::NodeKey::of(id).as_str().to_owned()
+        net::plan::NodeKey::from_node_id(id).as_str().to_owned()
     }
 
     pub fn daemon_pid(&self) -> i32 {
@@ -128,8 +128,8 @@ impl Node {
     /// Runs `orca system reset` and waits for the daemon to exit.
     pub fn reset(&mut self) {
         self.ok(&["system", "reset", "--force"]);
-        let ended = self.daemon.take().unwrap().wait().unwrap();
-        assert!(ended.success(), "{}", self.daemon_log());
+        let status = self.daemon.take().unwrap().wait().unwrap();
+        assert!(status.success(), "{}", self.daemon_log());
     }
 
     /// Returns the directory of the daemon's sockets and namespace files.
@@ -149,7 +149,7 @@ impl Node {
             .args(&self.args)
             // Skip the demo image, which takes seconds to create from a test build of the binary.
             .env("ORCA_NO_DEMO_IMAGE", "true")
-            .envs(self.variables.iter().map(|(name, value)| (name, value)))
+            .envs(self.env_vars.iter().map(|(name, value)| (name, value)))
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log)
@@ -176,7 +176,7 @@ impl Node {
     /// Returns a command that runs `program` in the host's network namespace.
     pub fn host_command(&self, program: &str) -> Command {
         let mut command = Command::new("nsenter");
-        command.arg(format!("--net={}", self.host().display())).arg("--").arg(program);
+        command.arg(format!("--net={}", self.netns_path().display())).arg("--").arg(program);
         command
     }
 
@@ -238,13 +238,13 @@ impl Node {
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    /// Polls until `done` returns `true`. Panics with the description `what` after [`PATIENCE`].
+    /// Polls until `done` returns `true`. Panics with the description `what` after [`TIMEOUT`].
     pub fn wait_for(&self, what: &str, mut done: impl FnMut() -> bool) {
-        let begin = Instant::now();
+        let started = Instant::now();
         while !done() {
             assert!(
-                begin.elapsed() < PATIENCE,
-                "timed out after {PATIENCE:?} waiting until: {what}\n--- daemon\n{}",
+                started.elapsed() < TIMEOUT,
+                "timed out after {TIMEOUT:?} waiting until: {what}\n--- daemon\n{}",
                 self.daemon_log()
             );
             std::thread::sleep(Duration::from_millis(25));
@@ -271,8 +271,8 @@ impl Drop for Node {
             }
         }
         if let Some(mut daemon) = self.daemon.take() {
-            let begin = Instant::now();
-            while matches!(daemon.try_wait(), Ok(None)) && begin.elapsed() < Duration::from_secs(10) {
+            let started = Instant::now();
+            while matches!(daemon.try_wait(), Ok(None)) && started.elapsed() < Duration::from_secs(10) {
                 std::thread::sleep(Duration::from_millis(20));
             }
             let _ = daemon.kill();
@@ -281,7 +281,7 @@ impl Drop for Node {
         if self.has_disk {
             let _ = Command::new("umount").arg("-l").arg(self.data_dir()).status();
         }
-        let _ = net::netlink::netns::remove(&self.host());
+        let _ = net::netlink::netns::remove(&self.netns_path());
         // If the test left the daemon dead, its mounts are still there.
         let table = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
         let below = format!("{}/", self.dir.path().display());

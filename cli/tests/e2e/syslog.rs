@@ -12,18 +12,18 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::{RootCertStore, ServerConfig, ServerConnection, StreamOwned};
 
-use crate::support::{Node, PATIENCE};
+use crate::support::{Node, TIMEOUT};
 
 /// Writes a CA certificate (`ca.pem`), and server and client certificates for localhost (`NAME.pem`, `NAME.key`).
-fn certificates(dir: &Path) {
+fn write_certificates(dir: &Path) {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
+    let ca = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
     std::fs::create_dir_all(dir).unwrap();
-    std::fs::write(dir.join("ca.pem"), authority.pem()).unwrap();
+    std::fs::write(dir.join("ca.pem"), ca.pem()).unwrap();
     for name in ["server", "client"] {
         let key = KeyPair::generate().unwrap();
-        let cert = CertificateParams::new(vec!["localhost".to_owned()]).unwrap().signed_by(&key, &authority).unwrap();
+        let cert = CertificateParams::new(vec!["localhost".to_owned()]).unwrap().signed_by(&key, &ca).unwrap();
         std::fs::write(dir.join(format!("{name}.pem")), cert.pem()).unwrap();
         std::fs::write(dir.join(format!("{name}.key")), key.serialize_pem()).unwrap();
     }
@@ -31,7 +31,7 @@ fn certificates(dir: &Path) {
 
 /// Starts a TLS server that requires a trusted client certificate. Returns its port, and a channel that yields each
 /// connection's data or error.
-fn server(node: &Node, dir: &Path) -> (u16, Receiver<Result<String, String>>) {
+fn start_tls_server(node: &Node, dir: &Path) -> (u16, Receiver<Result<String, String>>) {
     let chain = vec![CertificateDer::from_pem_file(dir.join("server.pem")).unwrap()];
     let key = PrivateKeyDer::from_pem_file(dir.join("server.key")).unwrap();
     let mut roots = RootCertStore::empty();
@@ -40,7 +40,8 @@ fn server(node: &Node, dir: &Path) -> (u16, Receiver<Result<String, String>>) {
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider)).build().unwrap();
     let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     let config = Arc::new(config.with_client_cert_verifier(verifier).with_single_cert(chain, key).unwrap());
-    let listener = net::netlink::netns::within(&node.host(), || Ok(TcpListener::bind("127.0.0.1:0").unwrap())).unwrap();
+    let listener =
+        net::netlink::netns::within(&node.netns_path(), || Ok(TcpListener::bind("127.0.0.1:0").unwrap())).unwrap();
     let port = listener.local_addr().unwrap().port();
     let (sender, receiver) = channel();
     std::thread::spawn(move || {
@@ -56,7 +57,7 @@ fn server(node: &Node, dir: &Path) -> (u16, Receiver<Result<String, String>>) {
     (port, receiver)
 }
 
-fn options(port: u16, dir: &Path, more: &[&str]) -> Vec<String> {
+fn log_options(port: u16, dir: &Path, more: &[&str]) -> Vec<String> {
     let mut all = vec![format!("syslog-address=tcp+tls://localhost:{port}")];
     all.extend(more.iter().map(|option| option.replace("DIR", dir.to_str().unwrap())));
     all.into_iter().flat_map(|option| ["--log-opt".to_owned(), option]).collect()
@@ -68,19 +69,19 @@ fn run(node: &Node, options: &[String], script: &str) -> std::process::Output {
     node.orca(&[&args[..], &["busybox", "sh", "-c", script]].concat())
 }
 
-const CLIENT: [&str; 2] = ["syslog-tls-cert=DIR/client.pem", "syslog-tls-key=DIR/client.key"];
+const CLIENT_CERT_OPTIONS: [&str; 2] = ["syslog-tls-cert=DIR/client.pem", "syslog-tls-key=DIR/client.key"];
 
 /// Checks logging without TLS, over UDP and TCP.
-fn plain(node: &Node) {
+fn check_udp_and_tcp(node: &Node) {
     let open = || Ok((UdpSocket::bind("127.0.0.1:0").unwrap(), TcpListener::bind("127.0.0.1:0").unwrap()));
-    let (datagrams, listener) = net::netlink::netns::within(&node.host(), open).unwrap();
+    let (datagrams, listener) = net::netlink::netns::within(&node.netns_path(), open).unwrap();
     let log = |address: String| {
         let option = ["--log-opt".to_owned(), format!("syslog-address={address}")];
         let output = run(node, &option, "echo one; echo two");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     };
     log(format!("udp://{}", datagrams.local_addr().unwrap()));
-    datagrams.set_read_timeout(Some(PATIENCE)).unwrap();
+    datagrams.set_read_timeout(Some(TIMEOUT)).unwrap();
     for line in ["one", "two"] {
         let mut datagram = [0; 1024];
         let count = datagrams.recv(&mut datagram).unwrap();
@@ -95,16 +96,16 @@ fn plain(node: &Node) {
 }
 
 #[test]
-fn lines_reach_every_kind_of_server() {
+fn syslog_delivers_over_udp_tcp_and_tls() {
     let node = Node::start().with_busybox();
-    plain(&node);
+    check_udp_and_tcp(&node);
     let dir: PathBuf = node.files().join("tls");
-    certificates(&dir);
-    let (port, lines) = server(&node, &dir);
+    write_certificates(&dir);
+    let (port, lines) = start_tls_server(&node, &dir);
     let script = "for i in 1 2 3; do echo line $i; done; head -c 300000 /dev/zero | tr '\\0' x; echo";
 
-    let trusting = [CLIENT[0], CLIENT[1], "syslog-tls-ca-cert=DIR/ca.pem"];
-    let output = run(&node, &options(port, &dir, &trusting), script);
+    let trusting = [CLIENT_CERT_OPTIONS[0], CLIENT_CERT_OPTIONS[1], "syslog-tls-ca-cert=DIR/ca.pem"];
+    let output = run(&node, &log_options(port, &dir, &trusting), script);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let text = lines.recv().unwrap().unwrap();
     assert!(text.contains(": line 1\n") && text.contains(": line 3\n"), "{}", &text[..200]);
@@ -112,7 +113,7 @@ fn lines_reach_every_kind_of_server() {
 
     // RFC 5425 prefixes each message with its length in bytes.
     let counted = [&trusting[..], &["syslog-format=rfc5424"]].concat();
-    run(&node, &options(port, &dir, &counted), "echo one; echo two");
+    run(&node, &log_options(port, &dir, &counted), "echo one; echo two");
     let text = lines.recv().unwrap().unwrap();
     let (count, rest) = text.split_once(' ').unwrap();
     let (first, second) = rest.split_at(count.parse().unwrap());
@@ -120,20 +121,24 @@ fn lines_reach_every_kind_of_server() {
     assert!(second.ends_with(" - two") && !text.contains('\n'), "{second}");
 
     // An untrusted server is rejected unless verification is skipped. A client without a certificate is rejected too.
-    run(&node, &options(port, &dir, &CLIENT), "echo lost");
-    let refusal = lines.recv().unwrap().unwrap_err();
-    assert!(refusal.contains("UnknownCA") || refusal.contains("certificate"), "{refusal}");
+    run(&node, &log_options(port, &dir, &CLIENT_CERT_OPTIONS), "echo lost");
+    let error = lines.recv().unwrap().unwrap_err();
+    assert!(error.contains("UnknownCA") || error.contains("certificate"), "{error}");
     while lines.try_recv().is_ok() {}
-    run(&node, &options(port, &dir, &[CLIENT[0], CLIENT[1], "syslog-tls-skip-verify=true"]), "echo blind");
+    run(
+        &node,
+        &log_options(port, &dir, &[CLIENT_CERT_OPTIONS[0], CLIENT_CERT_OPTIONS[1], "syslog-tls-skip-verify=true"]),
+        "echo blind",
+    );
     assert!(lines.iter().find_map(Result::ok).unwrap().ends_with(": blind\n"));
-    run(&node, &options(port, &dir, &["syslog-tls-ca-cert=DIR/ca.pem"]), "echo nobody");
+    run(&node, &log_options(port, &dir, &["syslog-tls-ca-cert=DIR/ca.pem"]), "echo nobody");
     assert!(lines.recv().unwrap().unwrap_err().contains("certificate"), "a client without a certificate is refused");
 }
 
 #[test]
-fn what_cannot_be_reached_is_said_before_the_container_starts() {
+fn invalid_syslog_options_fail_before_container_starts() {
     let node = Node::start().with_busybox();
-    for (options, words) in [
+    for (options, expected) in [
         (&["syslog-address=tcp+tls://localhost", "syslog-tls-ca-cert=/none/ca.pem"][..], "/none/ca.pem"),
         (&["syslog-address=tcp+tls://localhost", "syslog-tls-cert=/none/x.pem"], "requires syslog-tls-key"),
         (&["syslog-address=tcp://localhost", "syslog-tls-ca-cert=/none/ca.pem"], "tcp+tls://"),
@@ -142,7 +147,7 @@ fn what_cannot_be_reached_is_said_before_the_container_starts() {
         let options: Vec<String> = options.iter().flat_map(|option| ["--log-opt".into(), (*option).into()]).collect();
         let output = run(&node, &options, "true");
         let error = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(!output.status.success() && error.contains(words), "{error}");
+        assert!(!output.status.success() && error.contains(expected), "{error}");
     }
     assert_eq!(node.ok(&["ps", "-aq"]), "", "no container is left behind");
 }

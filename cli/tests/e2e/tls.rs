@@ -9,15 +9,15 @@ use rcgen::{
 
 use crate::support::Node;
 
-struct Authority(CertifiedIssuer<'static, KeyPair>);
+struct TestCa(CertifiedIssuer<'static, KeyPair>);
 
 /// The parameters of a test certificate.
-struct Wanted<'a> {
+struct CertSpec<'a> {
     name: &'a str,
     expired: bool,
 }
 
-impl Authority {
+impl TestCa {
     fn new(name: &str) -> Self {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -26,12 +26,12 @@ impl Authority {
     }
 
     /// Issues a certificate, writes `cert.pem`, `key.pem` and the `ca.pem` of `trusted` to `dir`, and returns `dir`.
-    fn issue(&self, dir: &Path, trusted: &Authority, wanted: Wanted<'_>) -> PathBuf {
+    fn issue(&self, dir: &Path, trusted: &TestCa, spec: CertSpec<'_>) -> PathBuf {
         let key = KeyPair::generate().unwrap();
-        let mut params = CertificateParams::new(vec![wanted.name.to_owned()]).unwrap();
+        let mut params = CertificateParams::new(vec![spec.name.to_owned()]).unwrap();
         params.distinguished_name.push(DnType::CommonName, "ci");
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        if wanted.expired {
+        if spec.expired {
             (params.not_before, params.not_after) = (date_time_ymd(2001, 1, 1), date_time_ymd(2002, 1, 1));
         }
         let cert = params.signed_by(&key, &self.0).unwrap();
@@ -43,10 +43,10 @@ impl Authority {
     }
 }
 
-const FINE: Wanted<'static> = Wanted { name: "127.0.0.1", expired: false };
+const VALID: CertSpec<'static> = CertSpec { name: "127.0.0.1", expired: false };
 
 /// Returns the daemon or client TLS flags for a certificate directory.
-fn flags(dir: &Path) -> Vec<String> {
+fn tls_flags(dir: &Path) -> Vec<String> {
     let file = |flag: &str, name: &str| format!("{flag}={}", dir.join(name).display());
     vec![
         "--tlsverify".into(),
@@ -66,15 +66,15 @@ fn orca(node: &Node, env: &[(&str, &str)], args: &[&str]) -> (Option<i32>, Strin
 }
 
 #[test]
-fn certificates_of_both_sides_are_demanded() {
+fn tcp_listener_requires_mutual_tls() {
     let mut node = Node::prepare(&[]);
-    let (own, other) = (Authority::new("own"), Authority::new("other"));
+    let (ca, other) = (TestCa::new("own"), TestCa::new("other"));
     let files = node.files();
     let dir = |name: &str| files.join(name);
-    let server = own.issue(&dir("server"), &own, FINE);
-    let client = own.issue(&dir("client"), &own, FINE);
+    let server = ca.issue(&dir("server"), &ca, VALID);
+    let client = ca.issue(&dir("client"), &ca, VALID);
     let listen = ["-H".to_owned(), "tcp://127.0.0.1:2376".to_owned()];
-    let args: Vec<String> = listen.into_iter().chain(flags(&server)).collect();
+    let args: Vec<String> = listen.into_iter().chain(tls_flags(&server)).collect();
     node.add_args(&args.iter().map(String::as_str).collect::<Vec<_>>());
     node.start_daemon();
     let node = node.with_busybox();
@@ -95,7 +95,7 @@ fn certificates_of_both_sides_are_demanded() {
     assert_eq!(node.ok(&["system", "audit", "--filter", "name=note", "--format", "{{.By}}"]), "ci\n");
     // Configure the client through flags.
     let by_flags = |dir: &Path, host: &str| {
-        let flags = flags(dir);
+        let flags = tls_flags(dir);
         let mut args: Vec<&str> = flags.iter().map(String::as_str).collect();
         args.extend(["-H", host, "ps", "-q"]);
         orca(&node, &[], &args)
@@ -124,16 +124,16 @@ fn certificates_of_both_sides_are_demanded() {
     }
 
     // Each kind of failure has its own error message.
-    let refused = |dir: &Path, host: &str, words: &str| {
+    let assert_rejected = |dir: &Path, host: &str, expected: &str| {
         let (code, text) = by_flags(dir, host);
-        assert!(code == Some(1) && text.contains(words) && text.contains("127.0.0"), "{words}: {code:?} {text}");
+        assert!(code == Some(1) && text.contains(expected) && text.contains("127.0.0"), "{expected}: {code:?} {text}");
     };
     let address = "tcp://127.0.0.1:2376";
-    refused(&own.issue(&dir("distrusting"), &other, FINE), address, "was not issued by the trusted CA");
-    refused(&other.issue(&dir("stranger"), &own, FINE), address, "does not trust this client's certificate");
-    let late = Wanted { expired: true, ..FINE };
-    refused(&own.issue(&dir("late"), &own, late), address, "this client's certificate has expired");
-    refused(&client, "tcp://127.0.0.2:2376", "onnection refused");
+    assert_rejected(&ca.issue(&dir("distrusting"), &other, VALID), address, "was not issued by the trusted CA");
+    assert_rejected(&other.issue(&dir("stranger"), &ca, VALID), address, "does not trust this client's certificate");
+    let expired_cert = CertSpec { expired: true, ..VALID };
+    assert_rejected(&ca.issue(&dir("late"), &ca, expired_cert), address, "this client's certificate has expired");
+    assert_rejected(&client, "tcp://127.0.0.2:2376", "onnection refused");
     let (code, text) = orca(&node, &[("ORCA_HOST", address)], &["ps"]);
     assert!(code == Some(1) && text.contains("TLS certificates are required"), "{text}");
     let (_, text) = orca(&node, &[], &["context", "create", "bare", "--docker", "host=tcp://127.0.0.1:2376"]);
@@ -146,17 +146,19 @@ fn certificates_of_both_sides_are_demanded() {
 }
 
 #[test]
-fn a_daemons_own_certificate_must_be_right_too() {
+fn invalid_daemon_certificate_is_rejected() {
     let node = Node::prepare(&[]);
-    let own = Authority::new("own");
+    let ca = TestCa::new("own");
     let files = node.files();
     let dir = |name: &str| files.join(name);
-    let client = own.issue(&dir("client"), &own, FINE);
-    let late = own.issue(&dir("late"), &own, Wanted { expired: true, ..FINE });
-    let named = own.issue(&dir("named"), &own, Wanted { name: "elsewhere.test", expired: false });
-    for (server, words) in [(&late, "the daemon's certificate has expired"), (&named, "is for another name")] {
+    let client = ca.issue(&dir("client"), &ca, VALID);
+    let expired_cert = ca.issue(&dir("late"), &ca, CertSpec { expired: true, ..VALID });
+    let wrong_name = ca.issue(&dir("named"), &ca, CertSpec { name: "elsewhere.test", expired: false });
+    for (server, expected) in
+        [(&expired_cert, "the daemon's certificate has expired"), (&wrong_name, "is for another name")]
+    {
         let mut daemon = node.host_command(env!("CARGO_BIN_EXE_orca"));
-        daemon.args(["daemon", "-H", "tcp://127.0.0.1:2376"]).args(flags(server)).stderr(Stdio::null());
+        daemon.args(["daemon", "-H", "tcp://127.0.0.1:2376"]).args(tls_flags(server)).stderr(Stdio::null());
         daemon.arg("--data-dir").arg(node.data_dir()).arg("--run-dir").arg(node.run_dir());
         let mut daemon = daemon.spawn().unwrap();
         node.wait_for("the daemon answers", || node.orca(&["ps"]).status.success());
@@ -166,12 +168,12 @@ fn a_daemons_own_certificate_must_be_right_too() {
             ("ORCA_HOST", "tcp://127.0.0.1:2376"),
         ];
         let (code, text) = orca(&node, &certs, &["ps"]);
-        assert!(code == Some(1) && text.contains(words), "{words}: {text}");
+        assert!(code == Some(1) && text.contains(expected), "{expected}: {text}");
         node.ok(&["system", "reset", "--force"]);
         daemon.wait().unwrap();
     }
     // The daemon does not listen on TCP without certificates.
-    for (args, words) in [
+    for (args, expected) in [
         (&["-H", "tcp://127.0.0.1:2376"][..], "anyone who can reach the port would have root access"),
         (&["-H", "unix:///x.sock"], "orca.sock in --run-dir"),
         (&["-H", "tcp://127.0.0.1:2376", "--tlsverify", "--tlscacert", "/nonexistent.pem"], "/nonexistent.pem"),
@@ -180,6 +182,6 @@ fn a_daemons_own_certificate_must_be_right_too() {
         daemon.arg("daemon").args(args).arg("--data-dir").arg(node.data_dir()).arg("--run-dir").arg(node.run_dir());
         let output = daemon.output().unwrap();
         let text = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success() && text.contains(words), "{args:?}: {text}");
+        assert!(!output.status.success() && text.contains(expected), "{args:?}: {text}");
     }
 }

@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::cluster::{places, start, with_busybox};
+use crate::cluster::{start, task_nodes, with_busybox};
 use crate::hosts::{Cluster, Host};
-use crate::load::Load;
+use crate::load::LoadGenerator;
 
 /// HTTP server script that responds after a delay, keeps connections alive, and has no graceful shutdown. In a bad
 /// release, replica 4 fails to start.
@@ -28,7 +28,7 @@ Server(('', 80), Handler).serve_forever()
 
 /// Server script that sends its random name in reply to each datagram, and repeatedly on each connection until two
 /// seconds after SIGTERM. It exits when all connections are finished and no more datagrams arrive.
-const SLOW: &str = r#"
+const SLOW_SERVER: &str = r#"
 import os, signal, socket, threading, time
 name, ends, answering, asked = os.urandom(4).hex().encode() + b'\n', threading.Event(), set(), 0
 def on(kind):
@@ -54,9 +54,9 @@ while True:
     c, _ = t.accept(); answering.add(c); threading.Thread(target=answer, args=(c,), daemon=True).start()
 "#;
 
-/// Client script for [`SLOW`]. For each address it reads one TCP connection to its end, and meanwhile sends datagrams
-/// from a fixed port. It prints one line of replies per connection or socket, without consecutive duplicates.
-const LISTENER: &str = r#"
+/// Client script for [`SLOW_SERVER`]. For each address it reads one TCP connection to its end, and meanwhile sends
+/// datagrams from a fixed port. It prints one line of replies per connection or socket, without consecutive duplicates.
+const SLOW_CLIENT: &str = r#"
 import socket, sys, threading, time
 heard, over = {}, threading.Event()
 def note(key, word):
@@ -90,21 +90,21 @@ for key in sorted(heard): print(key.split()[0], *heard[key])
 
 /// Checks that flows to a stopping task stay with that task and finish within its grace period, whichever node they
 /// entered through.
-fn what_is_long_is_heard_out(cluster: &Cluster) {
+fn check_long_connections_are_drained(cluster: &Cluster) {
     let first = cluster.host(1);
     let options = "service create -q --name slow --update-order start-first --update-monitor 0s --stop-grace-period 40s \
         -p 8081:80 -p 8081:80/udp --mount type=bind,src=/,dst=/host,ro busybox chroot /host python3 -c";
-    first.ok(&options.split_whitespace().chain([SLOW]).collect::<Vec<_>>());
+    first.ok(&options.split_whitespace().chain([SLOW_SERVER]).collect::<Vec<_>>());
     let mut command = cluster.outside_command("python3");
-    command.args(["-c", LISTENER]).args(cluster.hosts.iter().map(Host::address)).stdout(Stdio::piped());
+    command.args(["-c", SLOW_CLIENT]).args(cluster.hosts.iter().map(Host::address)).stdout(Stdio::piped());
     let mut listener = command.spawn().unwrap();
-    let mut said = BufReader::new(listener.stdout.take().unwrap());
+    let mut stdout = BufReader::new(listener.stdout.take().unwrap());
     let mut text = String::new();
-    said.read_line(&mut text).unwrap();
+    stdout.read_line(&mut text).unwrap();
     assert_eq!(text, "ready\n");
     first.ok(&["service", "update", "-q", "--force", "slow"]);
     text.clear();
-    said.read_to_string(&mut text).unwrap();
+    stdout.read_to_string(&mut text).unwrap();
     assert!(listener.wait().unwrap().success());
     let name = text.split_whitespace().nth(1).unwrap_or_default();
     let expected = format!("tcp {name} whole\n").repeat(3) + &format!("udp {name}\n").repeat(3);
@@ -114,7 +114,7 @@ fn what_is_long_is_heard_out(cluster: &Cluster) {
 
 /// Returns the stack file for a release. `migrate` exits with `code`. `web` starts after `migrate` succeeds, and has a
 /// `post_start` hook.
-fn stack(release: &str, code: u8) -> String {
+fn stack_file(release: &str, code: u8) -> String {
     let server = serde_json::to_string(SERVER).unwrap();
     format!(
         r#"
@@ -157,7 +157,7 @@ fn deploy(host: &Host, text: &str) -> (Option<i32>, String) {
 }
 
 /// Returns the release of each running `web` container.
-fn releases(cluster: &Cluster) -> Vec<String> {
+fn running_releases(cluster: &Cluster) -> Vec<String> {
     let on = |host: &Host| {
         let ids = host.ok(&["ps", "-q", "--filter", "name=shop_web"]);
         let ids: Vec<&str> = ids.lines().collect();
@@ -169,7 +169,7 @@ fn releases(cluster: &Cluster) -> Vec<String> {
 }
 
 /// Script that connects to an address, waits for data, and prints how the connection ended.
-const WAIT: &str = "
+const IDLE_CLIENT: &str = "
 import socket, sys
 s = socket.create_connection((sys.argv[1], 80), 30); print('ready', flush=True)
 try: print(s.recv(1))
@@ -177,94 +177,95 @@ except OSError as e: print(type(e).__name__)
 ";
 
 /// Opens an idle connection from a task to the task on host `other`, using that task's own address.
-fn wait_for(cluster: &Cluster, other: usize) -> Child {
+fn open_idle_connection(cluster: &Cluster, other: usize) -> Child {
     let on = |host: &Host| host.ok(&["ps", "-q", "--filter", "name=shop_web"]).lines().next().map(str::to_owned);
-    let there = cluster.host(other);
+    let target = cluster.host(other);
     let address = "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}";
-    let address = there.ok(&["inspect", "-f", address, &on(there).unwrap()]);
-    let mut here = cluster.hosts.iter().filter(|host| host.name() != there.name());
-    let (host, id) = here.find_map(|host| Some((host, on(host)?))).unwrap();
-    let mut command = host.orca_command(&["exec", &id, "chroot", "/host", "python3", "-c", WAIT, address.trim()]);
+    let address = target.ok(&["inspect", "-f", address, &on(target).unwrap()]);
+    let mut other_hosts = cluster.hosts.iter().filter(|host| host.name() != target.name());
+    let (host, id) = other_hosts.find_map(|host| Some((host, on(host)?))).unwrap();
+    let mut command =
+        host.orca_command(&["exec", &id, "chroot", "/host", "python3", "-c", IDLE_CLIENT, address.trim()]);
     let mut client = command.stdout(Stdio::piped()).spawn().unwrap();
     client.stdout.as_mut().unwrap().read_exact(&mut [0; "ready\n".len()]).unwrap();
     client
 }
 
 /// Starts external clients that send requests to port 8080 on `hosts`.
-pub fn load(cluster: &Cluster, hosts: &[usize]) -> Load {
+pub fn start_load(cluster: &Cluster, hosts: &[usize]) -> LoadGenerator {
     let target = |number: &usize| SocketAddr::new(cluster.host(*number).address().parse().unwrap(), 8080);
-    Load::start(cluster.outside_network(), hosts.iter().map(target).collect())
+    LoadGenerator::start(cluster.outside_network(), hosts.iter().map(target).collect())
 }
 
 #[test]
-fn no_request_is_lost_while_tasks_come_and_go() {
+fn no_request_is_lost_during_updates_and_scaling() {
     let mut cluster = start(3);
     with_busybox(&cluster);
     cluster.form(1, 2);
     cluster.outside("10.77.0.200/24", "fd77::200/64");
     let first = cluster.host(1);
-    let (code, told) = deploy(first, &stack("one", 0));
-    assert_eq!(code, Some(0), "{told}");
-    let clients = load(&cluster, &[1, 2, 3]);
-    let begin = Instant::now();
-    let did = |what: &str| eprintln!("{what} after {:?}", begin.elapsed());
+    let (code, stderr) = deploy(first, &stack_file("one", 0));
+    assert_eq!(code, Some(0), "{stderr}");
+    let clients = start_load(&cluster, &[1, 2, 3]);
+    let started = Instant::now();
+    let log_step = |what: &str| eprintln!("{what} after {:?}", started.elapsed());
 
     // A failing migration blocks the release. A successful one lets it proceed.
-    let (code, told) = deploy(first, &stack("two", 3));
-    assert_eq!(code, Some(3), "{told}");
-    assert_eq!(releases(&cluster), ["one"; 4]);
-    did("the release failed");
-    let (code, told) = deploy(first, &stack("two", 0));
-    assert_eq!(code, Some(0), "{told}");
-    cluster.wait_for("the old tasks have stopped", || releases(&cluster) == ["two"; 4]);
-    did("the release was rolled out");
+    let (code, stderr) = deploy(first, &stack_file("two", 3));
+    assert_eq!(code, Some(3), "{stderr}");
+    assert_eq!(running_releases(&cluster), ["one"; 4]);
+    log_step("the release failed");
+    let (code, stderr) = deploy(first, &stack_file("two", 0));
+    assert_eq!(code, Some(0), "{stderr}");
+    cluster.wait_for("the old tasks have stopped", || running_releases(&cluster) == ["two"; 4]);
+    log_step("the release was rolled out");
     first.ok(&["service", "rollback", "-q", "shop_web"]);
-    cluster.wait_for("the newer tasks have stopped", || releases(&cluster) == ["one"; 4]);
-    did("the release was rolled back");
+    cluster.wait_for("the newer tasks have stopped", || running_releases(&cluster) == ["one"; 4]);
+    log_step("the release was rolled back");
     // The managers roll back an update that fails halfway, while tasks of both releases are running.
     let bad = ["--update-failure-action", "rollback", "--env-add", "RELEASE=bad-{{.Task.Slot}}", "shop_web"];
     let output = first.orca(&[&["service", "update", "-q"], &bad[..]].concat());
     assert_eq!(output.status.code(), Some(123), "{}", String::from_utf8_lossy(&output.stderr));
-    cluster.wait_for("the bad release's tasks have stopped", || releases(&cluster) == ["one"; 4]);
-    did("a bad release was rolled back");
+    cluster.wait_for("the bad release's tasks have stopped", || running_releases(&cluster) == ["one"; 4]);
+    log_step("a bad release was rolled back");
     first.ok(&["service", "update", "-q", "--update-order", "stop-first", "--env-add", "RELEASE=three", "shop_web"]);
-    did("a stop-first release was rolled out");
+    log_step("a stop-first release was rolled out");
     first.ok(&["service", "scale", "shop_web=6"]);
     first.ok(&["service", "scale", "shop_web=3"]);
-    did("the service was scaled up and down");
+    log_step("the service was scaled up and down");
     first.ok(&["node", "update", "--availability", "drain", "host3"]);
-    cluster.wait_for("host3 has no tasks", || !places(first).contains(&"host3".to_owned()));
+    cluster.wait_for("host3 has no tasks", || !task_nodes(first).contains(&"host3".to_owned()));
     first.ok(&["node", "update", "--availability", "active", "host3"]);
-    did("a node was drained");
-    what_is_long_is_heard_out(&cluster);
-    did("long connections were drained");
-    let tally = clients.end();
-    assert!(tally.lost.is_empty(), "{:?}", tally.lost);
+    log_step("a node was drained");
+    check_long_connections_are_drained(&cluster);
+    log_step("long connections were drained");
+    let stats = clients.finish();
+    assert!(stats.lost.is_empty(), "{:?}", stats.lost);
 
     // A node that loses power drops the requests it was serving. New requests go to other nodes as soon as the failure
     // is detected.
     first.ok(&["service", "update", "-q", "--force", "shop_web"]);
-    assert!(places(first).contains(&"host3".to_owned()));
-    let waits = wait_for(&cluster, 3);
-    let clients = load(&cluster, &[1, 2]);
+    assert!(task_nodes(first).contains(&"host3".to_owned()));
+    let idle_client = open_idle_connection(&cluster, 3);
+    let clients = start_load(&cluster, &[1, 2]);
     std::thread::sleep(Duration::from_millis(300));
     cluster.cut_power(3);
     let cut = Instant::now();
     let first = cluster.host(1);
     cluster.wait_for("host3's tasks are rescheduled", || {
-        !places(first).contains(&"host3".to_owned()) && places(first).len() == 3
+        !task_nodes(first).contains(&"host3".to_owned()) && task_nodes(first).len() == 3
     });
-    let known = cut.elapsed();
-    let tally = clients.end();
-    let new: Vec<_> = tally.lost.iter().filter(|lost| lost.connected.is_none_or(|at| at > cut)).collect();
+    let failover_time = cut.elapsed();
+    let stats = clients.finish();
+    let new: Vec<_> = stats.lost.iter().filter(|lost| lost.connected.is_none_or(|at| at > cut)).collect();
     assert!(new.is_empty(), "{new:?}");
     // Clients do not keep waiting for the lost node. Connections to it are reset as soon as its tasks are rescheduled.
     assert!(
-        tally.silence < known + Duration::from_secs(5),
-        "waited {:?}, but the failover took only {known:?}",
-        tally.silence
+        stats.max_wait < failover_time + Duration::from_secs(5),
+        "waited {:?}, but the failover took only {failover_time:?}",
+        stats.max_wait
     );
-    let end = waits.wait_with_output().unwrap().stdout;
+    let end = idle_client.wait_with_output().unwrap().stdout;
     assert_eq!(
         String::from_utf8_lossy(&end),
         "ConnectionResetError\n",

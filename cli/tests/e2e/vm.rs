@@ -8,78 +8,81 @@ use crate::kernel;
 const START: (&str, &str) = ("start.sh", include_str!("vm/start.sh"));
 
 #[test]
-fn a_node_with_apparmor_and_every_kind_of_device() {
-    let dir = kernel::files("vm", &[START, ("init.sh", include_str!("vm/apparmor.sh"))]);
-    let seen = kernel::debian(dir.path(), "security=apparmor apparmor=1");
-    let all = |name: &str, lines: &[&str]| assert_eq!(seen.lines(name), lines, "{name}: {seen}");
+fn apparmor_network_drivers_and_nfs_work_on_debian_kernel() {
+    let dir = kernel::guest_files("vm", &[START, ("init.sh", include_str!("vm/apparmor.sh"))]);
+    let guest = kernel::run_in_vm(dir.path(), "security=apparmor apparmor=1");
+    let assert_lines = |name: &str, lines: &[&str]| assert_eq!(guest.lines(name), lines, "{name}: {guest}");
     let profile = "docker-default (enforce)";
 
-    seen.holds("default-profile", &["name=apparmor", "profile docker-default", "no-mount", "no-ptrace", "no-write"]);
-    seen.holds("default-profile", &["/bin/busybox", "own-are-free"]);
-    assert_eq!(seen.section("default-profile").matches(profile).count(), 3, "{seen}");
-    all("unloaded", &[profile]);
-    all("unconfined", &["unconfined", "mounted", "unconfined"]);
-    seen.holds(
+    guest.assert_contains(
+        "default-profile",
+        &["name=apparmor", "profile docker-default", "no-mount", "no-ptrace", "no-write"],
+    );
+    guest.assert_contains("default-profile", &["/bin/busybox", "own-are-free"]);
+    assert_eq!(guest.section("default-profile").matches(profile).count(), 3, "{guest}");
+    assert_lines("unloaded", &[profile]);
+    assert_lines("unconfined", &["unconfined", "mounted", "unconfined"]);
+    guest.assert_contains(
         "named",
         &["orca-test (enforce)", "can't open '/etc/passwd'", "invalid apparmor profile \"absent\"", "code 125"],
     );
-    all("cpuset", &["1"]);
+    assert_lines("cpuset", &["1"]);
 
     let passwd = "root:x:0:0";
-    seen.holds("macvlan", &[passwd]);
-    seen.holds("ipvlan", &["ipvlan  mode l2", "ipvlan  mode l3"]);
-    assert_eq!(seen.section("ipvlan").matches(passwd).count(), 2, "{seen}");
+    guest.assert_contains("macvlan", &[passwd]);
+    guest.assert_contains("ipvlan", &["ipvlan  mode l2", "ipvlan  mode l3"]);
+    assert_eq!(guest.section("ipvlan").matches(passwd).count(), 2, "{guest}");
     // ipvlan containers have the parent interface's MAC address, and report it.
     let after = |prefix: &str| {
-        seen.lines("ipvlan").into_iter().filter_map(|line| line.strip_prefix(prefix)).collect::<Vec<_>>()
+        guest.lines("ipvlan").into_iter().filter_map(|line| line.strip_prefix(prefix)).collect::<Vec<_>>()
     };
-    assert_eq!(after("parent "), after("link/ether "), "{seen}");
-    assert_eq!(after("mac "), [".", "."], "{seen}");
-    all("vlan", &["vlan protocol 802.1Q id 50", "tagged", "Device \"lan0.50\" does not exist.", "gone"]);
-    seen.holds("ports", &[passwd]);
+    assert_eq!(after("parent "), after("link/ether "), "{guest}");
+    assert_eq!(after("mac "), [".", "."], "{guest}");
+    assert_lines("vlan", &["vlan protocol 802.1Q id 50", "tagged", "Device \"lan0.50\" does not exist.", "gone"]);
+    guest.assert_contains("ports", &[passwd]);
 
     let nfs = ["four", "three", "from the server", "written", "written", "read-only", "nowhere.invalid", "code 125"];
-    seen.holds("nfs", &nfs);
-    assert_eq!(seen.lines("nfs").last(), Some(&"0"), "nothing stays mounted: {seen}");
+    guest.assert_contains("nfs", &nfs);
+    assert_eq!(guest.lines("nfs").last(), Some(&"0"), "nothing stays mounted: {guest}");
 }
 
 #[test]
-fn a_node_with_selinux_and_cgroups_of_both_versions() {
+fn selinux_labels_and_hybrid_cgroups_work() {
     let scripts = [START, ("init.sh", include_str!("vm/selinux.sh")), ("policy.cil", include_str!("vm/policy.cil"))];
-    let dir = kernel::files("vm", &scripts);
-    let seen = kernel::debian(dir.path(), "security=selinux selinux=1");
-    let all = |name: &str, lines: &[&str]| assert_eq!(seen.lines(name), lines, "{name}: {seen}");
+    let dir = kernel::guest_files("vm", &scripts);
+    let guest = kernel::run_in_vm(dir.path(), "security=selinux selinux=1");
+    let assert_lines = |name: &str, lines: &[&str]| assert_eq!(guest.lines(name), lines, "{name}: {guest}");
     let label = |role: &str, level: &str| format!("system_u:{role}:{level}");
     let (process, own) = (label("system_r:container_t", "s0:c1,c2"), label("object_r:container_file_t", "s0:c1,c2"));
     let (shared, host) = (label("object_r:container_file_t", "s0"), label("object_r:host_t", "s0"));
 
-    seen.holds("enforcing", &["enforcing 1", "name=selinux"]);
-    all("process", &[&format!("{process} {own}"), &process]);
+    guest.assert_contains("enforcing", &["enforcing 1", "name=selinux"]);
+    assert_lines("process", &[&format!("{process} {own}"), &process]);
     let inside = [&process, "shared", "private", "closed-to-it", "volume-is-open", "root-is-open", "hosts-are-open"];
     let inside: Vec<&str> = inside.into_iter().chain([&*shared, &*own, &*host, &*shared]).collect();
     let quiet =
-        |name: &str| seen.lines(name).into_iter().filter(|line| !line.contains("can't open")).collect::<Vec<_>>();
-    assert_eq!(quiet("files"), inside, "{seen}");
-    assert_eq!(quiet("others"), ["shared", "x", "closed-to-it", "hosts-are-open"], "{seen}");
-    all("plain", &["system_u:system_r:kernel_t:s0", "system_u:system_r:kernel_t:s0"]);
-    seen.holds("refused", &["absent_t", "label=odd:x", "/etc", "AppArmor is not active"]);
-    assert_eq!(seen.section("refused").matches("code 125").count(), 4, "{seen}");
+        |name: &str| guest.lines(name).into_iter().filter(|line| !line.contains("can't open")).collect::<Vec<_>>();
+    assert_eq!(quiet("files"), inside, "{guest}");
+    assert_eq!(quiet("others"), ["shared", "x", "closed-to-it", "hosts-are-open"], "{guest}");
+    assert_lines("plain", &["system_u:system_r:kernel_t:s0", "system_u:system_r:kernel_t:s0"]);
+    guest.assert_contains("refused", &["absent_t", "label=odd:x", "/etc", "AppArmor is not active"]);
+    assert_eq!(guest.section("refused").matches("code 125").count(), 4, "{guest}");
 
     let memory = (64 << 20).to_string();
     let limits = [&*memory, "512", "33", "1", "kmsg-denied", "nothing-more"];
-    assert_eq!(quiet("limits"), limits, "{seen}");
+    assert_eq!(quiet("limits"), limits, "{guest}");
 }
 
 #[test]
-fn two_nodes_of_which_one_has_the_kernels_wireguard() {
-    let dir = kernel::files("vm", &[START, ("init.sh", include_str!("vm/mesh.sh"))]);
-    let seen = kernel::debian(dir.path(), "");
-    assert_eq!(seen.lines("devices"), ["1", "1"], "{seen}");
+fn kernel_and_userspace_wireguard_interoperate() {
+    let dir = kernel::guest_files("vm", &[START, ("init.sh", include_str!("vm/mesh.sh"))]);
+    let guest = kernel::run_in_vm(dir.path(), "");
+    assert_eq!(guest.lines("devices"), ["1", "1"], "{guest}");
     let passwd = "root:x:0:0:root:/root:/bin/sh";
-    assert_eq!(seen.lines("containers"), [passwd; 2], "{seen}");
-    let mended = ["back", "back", "was removed from the node", "was changed in the node", passwd, passwd];
-    assert_eq!(seen.lines("mended"), mended, "{seen}");
-    assert_eq!(seen.lines("published"), [passwd; 32], "the port works whichever task it is routed to: {seen}");
-    assert_eq!(seen.lines("sctp"), ["heard"; 3], "{seen}");
-    assert_eq!(seen.lines("full"), ["True"; 4], "{seen}");
+    assert_eq!(guest.lines("containers"), [passwd; 2], "{guest}");
+    let repaired = ["back", "back", "was removed from the node", "was changed in the node", passwd, passwd];
+    assert_eq!(guest.lines("mended"), repaired, "{guest}");
+    assert_eq!(guest.lines("published"), [passwd; 32], "the port works whichever task it is routed to: {guest}");
+    assert_eq!(guest.lines("sctp"), ["heard"; 3], "{guest}");
+    assert_eq!(guest.lines("full"), ["True"; 4], "{guest}");
 }

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::attach::Session;
+use crate::attach::PtySession;
 use crate::support::Node;
 
 /// Returns whether `path`, relative to the node's data directory, is a mount point.
@@ -13,7 +13,7 @@ fn is_mounted(node: &Node, path: &str) -> bool {
 }
 
 #[test]
-fn a_volume_with_a_file_system_is_mounted_while_it_is_used() {
+fn volume_with_file_system_is_mounted_only_while_in_use() {
     let mut node = Node::start().with_busybox();
     node.ok(&["volume", "create", "-o", "type=tmpfs", "-o", "o=size=1m,uid=1000", "-o", "device=tmpfs", "fast"]);
     let mounted = |node: &Node| is_mounted(node, "volumes/fast/_data");
@@ -34,10 +34,10 @@ fn a_volume_with_a_file_system_is_mounted_while_it_is_used() {
     node.kill_daemon();
     let pid = fs::read_dir("/proc").unwrap().flatten().find_map(|entry| {
         let line = fs::read(entry.path().join("cmdline")).ok()?;
-        let own = fs::read_link(entry.path().join("root")).ok()?;
+        let root = fs::read_link(entry.path().join("root")).ok()?;
         let table = fs::read_to_string(entry.path().join("mountinfo")).ok()?;
-        let its = table.contains(" /f ") && table.contains("size=1024k");
-        (line.starts_with(b"sleep\0") && own.to_str() == Some("/") && its).then(|| entry.file_name())
+        let has_volume = table.contains(" /f ") && table.contains("size=1024k");
+        (line.starts_with(b"sleep\0") && root.to_str() == Some("/") && has_volume).then(|| entry.file_name())
     });
     std::process::Command::new("kill").arg("-9").arg(pid.unwrap()).status().unwrap();
     node.start_daemon();
@@ -61,7 +61,7 @@ fn a_volume_with_a_file_system_is_mounted_while_it_is_used() {
 }
 
 #[test]
-fn parts_of_volumes_and_images() {
+fn volume_and_image_mounts_support_subpaths() {
     let node = Node::start().with_busybox();
     node.ok(&[
         "run",
@@ -103,7 +103,7 @@ fn parts_of_volumes_and_images() {
 }
 
 #[test]
-fn mounts_of_other_containers() {
+fn volumes_from_inherits_mounts() {
     let node = Node::start().with_busybox();
     let shared = node.file("shared/file", "bound\n");
     let bind = format!("{}:/bound", shared.parent().unwrap().display());
@@ -151,7 +151,7 @@ fn mounts_of_other_containers() {
 }
 
 #[test]
-fn binds_and_tmpfs_with_their_options() {
+fn bind_and_tmpfs_options_are_applied() {
     let node = Node::start().with_busybox();
     node.file("dir/file", "x\n");
     let run =
@@ -183,12 +183,12 @@ fn binds_and_tmpfs_with_their_options() {
     assert!(unmounted.unwrap().success());
     assert_eq!(results, ["1\n", "1\n", "1\nwritten\n", "0\n"]);
     // A bind mount can replace `/dev`, and terminals still work.
-    let made = "mkdir -p dev/pts dev/shm dev/mqueue && cp -a /dev/null /dev/ptmx dev";
-    assert!(std::process::Command::new("sh").args(["-c", made]).current_dir(node.files()).status().unwrap().success());
+    let setup = "mkdir -p dev/pts dev/shm dev/mqueue && cp -a /dev/null /dev/ptmx dev";
+    assert!(std::process::Command::new("sh").args(["-c", setup]).current_dir(node.files()).status().unwrap().success());
     node.ok(&["run", "-dit", "--name", "dev", "-v", "./dev:/dev", "busybox"]);
-    let session = Session::of(node.orca_command(&["exec", "-it", "dev", "sh", "-c", "ls /dev | wc -l; tty"]));
+    let session = PtySession::spawn(node.orca_command(&["exec", "-it", "dev", "sh", "-c", "ls /dev | wc -l; tty"]));
     session.wait_for("5\r\n/dev/pts/1");
-    assert_eq!(session.code(), Some(0));
+    assert_eq!(session.exit_code(), Some(0));
     // With `rshared`, mounts propagate in both directions. The host's mount must be shared.
     let mount =
         |args: &[&str]| assert!(std::process::Command::new("mount").args(args).arg(&dir).status().unwrap().success());
@@ -234,15 +234,15 @@ fn volumes_are_listed_filtered_and_pruned() {
     node.ok(&["rm", "user"]);
     assert!(node.ok(&["volume", "prune", "-f", "-a"]).contains("named"));
     assert_eq!(node.ok(&["volume", "ls", "-q"]), "mounted\n", "prune keeps a volume that has driver options");
-    let told = |action: &str| {
+    let event_count = |action: &str| {
         let events = node.ok(&["events", "--since", "1", "--until", "0s", "-f", "type=volume", "-f", action]);
         events.lines().count()
     };
-    assert_eq!((told("event=create"), told("event=destroy")), (4, 3));
+    assert_eq!((event_count("event=create"), event_count("event=destroy")), (4, 3));
 }
 
 #[test]
-fn compose_carries_its_mounts() {
+fn compose_supports_all_mount_types() {
     let node = Node::start().with_busybox();
     node.file("host/file", "bound\n");
     node.file(

@@ -4,17 +4,17 @@ pub mod ports;
 pub mod volume;
 
 use crate::error::{Error, Warning};
-use crate::merge::names_form;
+use crate::key_path::KeyPath;
+use crate::merge::names_to_mapping;
 use crate::node::{Map, Node, Span, Value};
-use crate::path::Path;
 
 /// Expands all short syntax in a model that has passed the schema check. If `lenient` is set, values that do not parse
 /// are left unchanged, because they may contain an uninterpolated variable.
 ///
 /// # Errors
 /// Returns [`Error::Invalid`] for short syntax that does not parse.
-pub fn canonical(model: &mut Node, warnings: &mut Vec<Warning>, lenient: bool) -> Result<(), Error> {
-    let root = Path::ROOT;
+pub fn canonicalize(model: &mut Node, warnings: &mut Vec<Warning>, lenient: bool) -> Result<(), Error> {
+    let root = KeyPath::ROOT;
     let Some(top) = model.as_map_mut() else { return Ok(()) };
     if let Some(services) = top.get_mut("services").and_then(Node::as_map_mut) {
         let path = root.key("services");
@@ -37,17 +37,17 @@ pub fn canonical(model: &mut Node, warnings: &mut Vec<Warning>, lenient: bool) -
     Ok(())
 }
 
-fn service(service: &mut Map, path: &Path, lenient: bool) -> Result<(), Error> {
+fn service(service: &mut Map, path: &KeyPath, lenient: bool) -> Result<(), Error> {
     if let Some(build) = service.get_mut("build") {
         self::build(build, &path.key("build"), lenient)?;
     }
     for key in ["networks", "models"] {
         if let Some(node) = service.get_mut(key) {
-            replace(node, |node| names_form(node, false));
+            replace(node, |node| names_to_mapping(node, false));
         }
     }
     if let Some(node) = service.get_mut("depends_on") {
-        replace(node, |node| names_form(node, true));
+        replace(node, |node| names_to_mapping(node, true));
         depends_on(node);
     }
     for key in ["label_file", "dns"] {
@@ -60,7 +60,7 @@ fn service(service: &mut Map, path: &Path, lenient: bool) -> Result<(), Error> {
     }
     if let Some(node) = service.get_mut("env_file") {
         string_as_list(node);
-        each(
+        for_each_item(
             node,
             |item, _| {
                 env_file(item);
@@ -79,14 +79,14 @@ fn service(service: &mut Map, path: &Path, lenient: bool) -> Result<(), Error> {
         node.value = Value::List(vec![device]);
     }
     if let Some(node) = service.get_mut("volumes") {
-        each(node, |item, path| attempt(item, path, lenient, volume::canonical), &path.key("volumes"))?;
+        for_each_item(node, |item, path| try_expand(item, path, lenient, volume::canonicalize), &path.key("volumes"))?;
     }
     if let Some(node) = service.get_mut("devices") {
-        each(node, |item, path| attempt(item, path, lenient, device), &path.key("devices"))?;
+        for_each_item(node, |item, path| try_expand(item, path, lenient, device), &path.key("devices"))?;
     }
     for key in ["secrets", "configs"] {
         if let Some(node) = service.get_mut(key) {
-            each(
+            for_each_item(
                 node,
                 |item, _| {
                     string_as_field(item, "source");
@@ -97,7 +97,7 @@ fn service(service: &mut Map, path: &Path, lenient: bool) -> Result<(), Error> {
         }
     }
     if let Some(node) = service.get_mut("ports") {
-        attempt(node, &path.key("ports"), lenient, ports::canonical)?;
+        try_expand(node, &path.key("ports"), lenient, ports::canonicalize)?;
     }
     if let Some(watch) =
         service.get_mut("develop").and_then(|develop| develop.get_mut("watch")).and_then(Node::as_list_mut)
@@ -113,11 +113,11 @@ fn service(service: &mut Map, path: &Path, lenient: bool) -> Result<(), Error> {
     Ok(())
 }
 
-fn build(build: &mut Node, path: &Path, lenient: bool) -> Result<(), Error> {
+fn build(build: &mut Node, path: &KeyPath, lenient: bool) -> Result<(), Error> {
     string_as_field(build, "context");
     let Some(map) = build.as_map_mut() else { return Ok(()) };
     if let Some(node) = map.get_mut("secrets") {
-        each(
+        for_each_item(
             node,
             |item, _| {
                 string_as_field(item, "source");
@@ -134,7 +134,7 @@ fn build(build: &mut Node, path: &Path, lenient: bool) -> Result<(), Error> {
         }
     }
     if let Some(node) = map.get_mut("additional_contexts") {
-        attempt(node, &path.key("additional_contexts"), lenient, |node, path| key_values(node, path, false))?;
+        try_expand(node, &path.key("additional_contexts"), lenient, |node, path| key_values(node, path, false))?;
     }
     if let Some(node) = map.get_mut("ssh") {
         key_values(node, &path.key("ssh"), true)?;
@@ -143,11 +143,11 @@ fn build(build: &mut Node, path: &Path, lenient: bool) -> Result<(), Error> {
 }
 
 /// Applies `change` to `node`. In lenient mode, a failure leaves the node unchanged and is not an error.
-fn attempt(
+fn try_expand(
     node: &mut Node,
-    path: &Path,
+    path: &KeyPath,
     lenient: bool,
-    change: impl FnOnce(&mut Node, &Path) -> Result<(), Error>,
+    change: impl FnOnce(&mut Node, &KeyPath) -> Result<(), Error>,
 ) -> Result<(), Error> {
     if !lenient {
         return change(node, path);
@@ -160,7 +160,7 @@ fn attempt(
 }
 
 /// Converts `[K=V]` to `{K: V}`. A bare `default` is allowed for `ssh`.
-fn key_values(node: &mut Node, path: &Path, ssh: bool) -> Result<(), Error> {
+fn key_values(node: &mut Node, path: &KeyPath, ssh: bool) -> Result<(), Error> {
     let Value::List(items) = &node.value else { return Ok(()) };
     let mut map = Map::new();
     for (index, item) in items.iter().enumerate() {
@@ -199,7 +199,7 @@ fn env_file(item: &mut Node) {
     }
 }
 
-fn device(item: &mut Node, path: &Path) -> Result<(), Error> {
+fn device(item: &mut Node, path: &KeyPath) -> Result<(), Error> {
     let Some(text) = item.as_str() else { return Ok(()) };
     let parts: Vec<&str> = text.split(':').collect();
     let (source, target, permissions) = match parts[..] {
@@ -221,7 +221,7 @@ fn device(item: &mut Node, path: &Path) -> Result<(), Error> {
 }
 
 /// Converts the deprecated `external: {name: X}` to `external: true` and `name: X`.
-fn external(map: &mut Map, path: &Path, warnings: &mut Vec<Warning>) -> Result<(), Error> {
+fn external(map: &mut Map, path: &KeyPath, warnings: &mut Vec<Warning>) -> Result<(), Error> {
     let Some(external) = map.get_mut("external") else { return Ok(()) };
     let Value::Map(old) = &external.value else { return Ok(()) };
     let (span, name) = (external.span, old.get("name").cloned());
@@ -231,7 +231,7 @@ fn external(map: &mut Map, path: &Path, warnings: &mut Vec<Warning>) -> Result<(
         .push(Warning::new(span, format!("{path}: external.name is deprecated. Please set name and external: true")));
     match map.get("name") {
         Some(other) if *other != name => {
-            Err(Error::invalid(name.key, path, "name and external.name conflict; only use name"))
+            Err(Error::invalid(name.key_span, path, "name and external.name conflict; only use name"))
         }
         Some(_) => Ok(()),
         None => {
@@ -247,10 +247,10 @@ pub(crate) fn object<const N: usize>(span: Span, fields: [(&str, Value); N]) -> 
     Node::new(Value::Map(map), span)
 }
 
-fn each(
+fn for_each_item(
     node: &mut Node,
-    mut change: impl FnMut(&mut Node, &Path) -> Result<(), Error>,
-    path: &Path,
+    mut change: impl FnMut(&mut Node, &KeyPath) -> Result<(), Error>,
+    path: &KeyPath,
 ) -> Result<(), Error> {
     for (index, item) in node.as_list_mut().into_iter().flatten().enumerate() {
         change(item, &path.index(index))?;

@@ -4,8 +4,8 @@ use std::net::IpAddr;
 
 use crate::canonical::object;
 use crate::error::Error;
+use crate::key_path::KeyPath;
 use crate::node::{Node, Value};
-use crate::path::Path;
 
 /// One container port parsed from the short syntax.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub fn parse(spec: &str) -> Result<Vec<ShortPort>, String> {
     if !["tcp", "udp", "sctp"].contains(&protocol.as_str()) {
         return Err(format!("invalid proto: {protocol}"));
     }
-    let (ip, host, container) = parts(address);
+    let (ip, host, container) = split_address(address);
     if container.is_empty() {
         return Err(format!("no port specified: {spec}<empty>"));
     }
@@ -39,10 +39,10 @@ pub fn parse(spec: &str) -> Result<Vec<ShortPort>, String> {
     if !host_ip.is_empty() && host_ip.parse::<IpAddr>().is_err() {
         return Err(format!("invalid IP address: {host_ip}"));
     }
-    let (first, last) = range(container).ok_or_else(|| format!("invalid containerPort: {container}"))?;
+    let (first, last) = parse_range(container).ok_or_else(|| format!("invalid containerPort: {container}"))?;
     let published = match host {
         "" => None,
-        host => Some(range(host).ok_or_else(|| format!("invalid hostPort: {host}"))?),
+        host => Some(parse_range(host).ok_or_else(|| format!("invalid hostPort: {host}"))?),
     };
     if first == 0 {
         return Err(format!("invalid container port 0 in {spec:?}"));
@@ -71,7 +71,7 @@ pub fn parse(spec: &str) -> Result<Vec<ShortPort>, String> {
 }
 
 /// Splits `IP:HOST:CONTAINER` from the right, because an IPv6 address contains colons.
-fn parts(address: &str) -> (&str, &str, &str) {
+fn split_address(address: &str) -> (&str, &str, &str) {
     match address.rsplit_once(':') {
         None => ("", "", address),
         Some((rest, container)) => match rest.rsplit_once(':') {
@@ -81,14 +81,14 @@ fn parts(address: &str) -> (&str, &str, &str) {
     }
 }
 
-fn range(text: &str) -> Option<(u16, u16)> {
+fn parse_range(text: &str) -> Option<(u16, u16)> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let (first, last) = (first.parse().ok()?, last.parse().ok()?);
     (first <= last).then_some((first, last))
 }
 
 /// Expands every item of a `ports` list to long syntax.
-pub fn canonical(node: &mut Node, path: &Path) -> Result<(), Error> {
+pub fn canonicalize(node: &mut Node, path: &KeyPath) -> Result<(), Error> {
     let Some(items) = node.as_list_mut() else { return Ok(()) };
     let mut ports = Vec::with_capacity(items.len());
     for (index, item) in std::mem::take(items).into_iter().enumerate() {
@@ -98,10 +98,10 @@ pub fn canonical(node: &mut Node, path: &Path) -> Result<(), Error> {
                 continue;
             }
             Value::Int(_) | Value::String(_) => item.scalar_text().unwrap_or_default(),
-            _ => return Err(Error::mistyped(&item, path.index(index), "a port")),
+            _ => return Err(Error::wrong_type(&item, path.index(index), "a port")),
         };
         let parsed = parse(&text).map_err(|reason| Error::invalid(item.span, path.index(index), reason))?;
-        ports.extend(parsed.into_iter().map(|port| long(port, &item)));
+        ports.extend(parsed.into_iter().map(|port| long_syntax(port, &item)));
         model::check_port_count(ports.len())
             .map_err(|error| Error::invalid(item.span, path.index(index), error.to_string()))?;
     }
@@ -109,7 +109,7 @@ pub fn canonical(node: &mut Node, path: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-fn long(port: ShortPort, item: &Node) -> Node {
+fn long_syntax(port: ShortPort, item: &Node) -> Node {
     let mut node = object(
         item.span,
         [
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn short_syntax() {
+    fn parses_short_port_syntax() {
         assert_eq!(short("80"), ["||80|tcp"]);
         assert_eq!(short("127.0.0.1:8080-8081:80-81/udp"), ["127.0.0.1|8080|80|udp", "127.0.0.1|8081|81|udp"]);
         assert_eq!(short("[::1]:8080:80"), ["::1|8080|80|tcp"]);

@@ -4,8 +4,8 @@ use model::Propagation;
 
 use crate::canonical::object;
 use crate::error::Error;
+use crate::key_path::KeyPath;
 use crate::node::{Map, Node, Value};
-use crate::path::Path;
 
 /// A volume mount parsed from the short syntax.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -56,7 +56,7 @@ pub fn parse(spec: &str) -> Result<ShortVolume, String> {
                     "ro" => volume.read_only = true,
                     "rw" => volume.read_only = false,
                     "nocopy" => volume.no_copy = true,
-                    word if Propagation::of_word(word).is_some() => volume.propagation = Some(option.to_owned()),
+                    word if Propagation::from_name(word).is_some() => volume.propagation = Some(option.to_owned()),
                     "z" | "Z" => volume.selinux = Some(option.to_owned()),
                     _ => {}
                 }
@@ -93,7 +93,7 @@ fn split(spec: &str) -> Vec<String> {
 }
 
 /// Expands an item of `volumes` to long syntax.
-pub fn canonical(item: &mut Node, path: &Path) -> Result<(), Error> {
+pub fn canonicalize(item: &mut Node, path: &KeyPath) -> Result<(), Error> {
     let Some(text) = item.as_str() else { return Ok(()) };
     let volume = parse(text).map_err(|reason| Error::invalid(item.span, path, reason))?;
     let mut long = object(
@@ -131,7 +131,7 @@ pub fn canonical(item: &mut Node, path: &Path) -> Result<(), Error> {
             put("volume", Value::Map(options));
         }
     }
-    long.key = item.key;
+    long.key_span = item.key_span;
     *item = long;
     Ok(())
 }
@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn short_syntax() {
+    fn parses_short_volume_syntax() {
         let volume = parse("./a:/b:ro,rshared,unknown").unwrap();
         assert!(volume.is_bind() && volume.read_only && volume.propagation.as_deref() == Some("rshared"));
         assert_eq!(parse("v:/v").unwrap().target, "v:/v");
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn cleans() {
+    fn clean_matches_go_path_clean() {
         for (given, expected) in [("/a/../b/", "/b"), ("a/..", "."), ("../a", "../a"), ("/../a", "/a"), ("", "")] {
             assert_eq!(clean(given), expected);
         }

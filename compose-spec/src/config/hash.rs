@@ -7,19 +7,20 @@ use crate::node::{Map, Node, Span, Value};
 use crate::typed;
 
 /// Attributes excluded from the hash, because changing them does not require recreating the container.
-const LEFT_OUT: [&str; 5] = ["build", "pull_policy", "scale", "depends_on", "profiles"];
+const UNHASHED_KEYS: [&str; 5] = ["build", "pull_policy", "scale", "depends_on", "profiles"];
 
-/// Returns the hex SHA-256 of the service's JSON, encoded as Go would encode it. The keys in `more` are also excluded.
-pub fn of_service(service: &Node, more: &[&str]) -> String {
-    hex(go_text(&service_json(service, more)).as_bytes())
+/// Returns the hex SHA-256 of the service's JSON, encoded as Go would encode it. The keys in `excluded` are also
+/// excluded.
+pub fn service_hash(service: &Node, excluded: &[&str]) -> String {
+    sha256_hex(go_json(&service_json(service, excluded)).as_bytes())
 }
 
 /// Converts the service to Docker Compose's JSON form, with the same key order.
-fn service_json(service: &Node, more: &[&str]) -> serde_json::Value {
+fn service_json(service: &Node, excluded: &[&str]) -> serde_json::Value {
     let mut node = service.clone();
     if let Some(map) = node.as_map_mut() {
         map.retain(|key, _| {
-            !LEFT_OUT.contains(&key.as_str()) && !more.contains(&key.as_str()) && !key.starts_with("x-")
+            !UNHASHED_KEYS.contains(&key.as_str()) && !excluded.contains(&key.as_str()) && !key.starts_with("x-")
         });
         if let Some(deploy) = map.get_mut("deploy").and_then(Node::as_map_mut) {
             deploy.shift_remove("replicas");
@@ -28,13 +29,13 @@ fn service_json(service: &Node, more: &[&str]) -> serde_json::Value {
     let span = Span::default();
     let services = Node::new(Value::Map(Map::from_iter([("s".to_owned(), node)])), span);
     let project = Node::new(Value::Map(Map::from_iter([("services".to_owned(), services)])), span);
-    let mut value = json::ordered(&typed::without_extensions(&project, &typed::PROJECT), &typed::PROJECT);
-    json::docker_form(&mut value);
+    let mut value = json::to_ordered_value(&typed::without_extensions(&project, &typed::PROJECT), &typed::PROJECT);
+    json::apply_docker_quirks(&mut value);
     value["services"]["s"].take()
 }
 
 /// Encodes JSON like Go's `encoding/json`, which escapes HTML special characters.
-fn go_text(value: &serde_json::Value) -> String {
+fn go_json(value: &serde_json::Value) -> String {
     let text = value.to_string();
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
@@ -47,7 +48,7 @@ fn go_text(value: &serde_json::Value) -> String {
 }
 
 /// Returns the SHA-256 of `bytes` in hex.
-pub fn hex(bytes: &[u8]) -> String {
+pub fn sha256_hex(bytes: &[u8]) -> String {
     digest(&SHA256, bytes).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
@@ -61,7 +62,7 @@ mod tests {
 
     /// The service and the expected hash come from Docker Compose's own hash test.
     #[test]
-    fn the_hash_is_the_references() {
+    fn hash_matches_docker_compose() {
         let service = service(
             r#"
 annotations: {note: x}
@@ -86,13 +87,13 @@ x-note: not hashed
 "#,
         );
         let expected = "75bc312132c71fac4971d123202631b6978ac9d796336621af744d46611b42a2";
-        assert_eq!(of_service(&service, &[]), expected);
+        assert_eq!(service_hash(&service, &[]), expected);
     }
 
     #[test]
-    fn markup_is_escaped_as_go_escapes_it() {
+    fn html_characters_are_escaped_like_go() {
         let service = service("{command: ['a<b>&c'], image: x}");
-        assert_eq!(go_text(&service_json(&service, &["image"])), r#"{"command":["a\u003cb\u003e\u0026c"]}"#);
-        assert_eq!(go_text(&serde_json::json!("\u{2028}")), r#""\u2028""#);
+        assert_eq!(go_json(&service_json(&service, &["image"])), r#"{"command":["a\u003cb\u003e\u0026c"]}"#);
+        assert_eq!(go_json(&serde_json::json!("\u{2028}")), r#""\u2028""#);
     }
 }

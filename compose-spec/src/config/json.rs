@@ -6,7 +6,7 @@ use crate::node::{Node, Value};
 use crate::typed::Shape;
 
 /// Converts the tree to a JSON value with sorted keys.
-pub fn value(node: &Node) -> serde_json::Value {
+pub fn to_value(node: &Node) -> serde_json::Value {
     match &node.value {
         Value::Null => serde_json::Value::Null,
         Value::Bool(value) => serde_json::Value::Bool(*value),
@@ -18,12 +18,12 @@ pub fn value(node: &Node) -> serde_json::Value {
         Value::Float(value) => Number::from_f64(*value).map_or(serde_json::Value::Null, serde_json::Value::Number),
         Value::Time(time) => serde_json::Value::String(time.rfc3339.clone()),
         Value::String(text) => serde_json::Value::String(text.clone()),
-        Value::List(items) => serde_json::Value::Array(items.iter().map(value).collect()),
+        Value::List(items) => serde_json::Value::Array(items.iter().map(to_value).collect()),
         Value::Map(map) => {
             let mut entries: Vec<_> = map.iter().collect();
             entries.sort_by(|a, b| a.0.cmp(b.0));
             serde_json::Value::Object(
-                entries.into_iter().map(|(key, child)| (key.clone(), value(child))).collect::<Map<_, _>>(),
+                entries.into_iter().map(|(key, child)| (key.clone(), to_value(child))).collect::<Map<_, _>>(),
             )
         }
     }
@@ -31,47 +31,47 @@ pub fn value(node: &Node) -> serde_json::Value {
 
 /// Converts the tree to a JSON value in Docker Compose's key order. The keys listed in `shape` come first, in that
 /// order, and all other keys are sorted.
-pub fn ordered(node: &Node, shape: &'static Shape) -> serde_json::Value {
+pub fn to_ordered_value(node: &Node, shape: &'static Shape) -> serde_json::Value {
     match (shape, &node.value) {
-        (Shape::Same(shape), _) => ordered(node, shape),
-        (Shape::List(items), Value::List(list)) => list.iter().map(|item| ordered(item, items)).collect(),
+        (Shape::Ref(shape), _) => to_ordered_value(node, shape),
+        (Shape::List(items), Value::List(list)) => list.iter().map(|item| to_ordered_value(item, items)).collect(),
         (Shape::Map(values), Value::Map(map)) => {
             let mut entries: Vec<_> = map.iter().collect();
             entries.sort_by(|a, b| a.0.cmp(b.0));
-            entries.into_iter().map(|(key, child)| (key.clone(), ordered(child, values))).collect()
+            entries.into_iter().map(|(key, child)| (key.clone(), to_ordered_value(child, values))).collect()
         }
         (Shape::Object(fields), Value::Map(map)) => {
             let mut out = Map::new();
             for (name, shape) in *fields {
                 if let Some(child) = map.get(*name) {
-                    out.insert((*name).to_owned(), ordered(child, shape));
+                    out.insert((*name).to_owned(), to_ordered_value(child, shape));
                 }
             }
             let mut rest: Vec<_> = map.iter().filter(|(key, _)| !out.contains_key(*key)).collect();
             rest.sort_by(|a, b| a.0.cmp(b.0));
-            out.extend(rest.into_iter().map(|(key, child)| (key.clone(), value(child))).collect::<Map<_, _>>());
+            out.extend(rest.into_iter().map(|(key, child)| (key.clone(), to_value(child))).collect::<Map<_, _>>());
             serde_json::Value::Object(out)
         }
-        (Shape::Ulimit, Value::Map(_)) => ordered(node, &LIMITS),
-        _ => value(node),
+        (Shape::Ulimit, Value::Map(_)) => to_ordered_value(node, &LIMITS),
+        _ => to_value(node),
     }
 }
 
 static LIMITS: Shape = Shape::Object(&[("soft", Shape::OptionalInteger), ("hard", Shape::OptionalInteger)]);
 
 /// Doubles every `$` in string values, so that the output can be loaded again.
-pub fn escape(value: &mut serde_json::Value) {
+pub fn escape_dollars(value: &mut serde_json::Value) {
     match value {
         serde_json::Value::String(text) if text.contains('$') => *text = text.replace('$', "$$"),
-        serde_json::Value::Array(items) => items.iter_mut().for_each(escape),
-        serde_json::Value::Object(map) => map.values_mut().for_each(escape),
+        serde_json::Value::Array(items) => items.iter_mut().for_each(escape_dollars),
+        serde_json::Value::Object(map) => map.values_mut().for_each(escape_dollars),
         _ => {}
     }
 }
 
 /// Applies the differences between Docker Compose's JSON output and the specification: omits `models` and
 /// `pull_refresh_after`, and capitalizes the fields of `blkio_config`.
-pub fn docker_form(project: &mut serde_json::Value) {
+pub fn apply_docker_quirks(project: &mut serde_json::Value) {
     if let Some(top) = project.as_object_mut() {
         top.shift_remove("models");
     }

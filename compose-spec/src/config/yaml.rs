@@ -6,7 +6,7 @@ use serde_json::Value;
 use crate::yaml::plain_is_string;
 
 /// Formats `value` as a YAML document.
-pub fn text(value: &Value) -> String {
+pub fn to_string(value: &Value) -> String {
     let mut out = String::new();
     match value {
         Value::Object(map) if !map.is_empty() => mapping(map, 0, false, &mut out),
@@ -64,7 +64,7 @@ fn sequence(items: &[Value], indent: usize, out: &mut String) {
 
 fn scalar(value: &Value, indent: usize, out: &mut String) {
     match value {
-        Value::String(text) if text.contains('\n') && block_fits(text) => block(text, indent, out),
+        Value::String(text) if text.contains('\n') && is_block_safe(text) => block(text, indent, out),
         Value::String(text) => string(text, out),
         Value::Object(_) => out.push_str("{}"),
         Value::Array(_) => out.push_str("[]"),
@@ -73,7 +73,7 @@ fn scalar(value: &Value, indent: usize, out: &mut String) {
 }
 
 /// Returns whether a literal block scalar (`|`) can represent the text unchanged.
-fn block_fits(text: &str) -> bool {
+fn is_block_safe(text: &str) -> bool {
     !text.starts_with([' ', '\n', '\t'])
         && text.chars().all(|c| c == '\n' || printable(c))
         && !text.split('\n').any(|line| line.starts_with("---") || line.starts_with("..."))
@@ -98,10 +98,10 @@ fn block(text: &str, indent: usize, out: &mut String) {
 }
 
 fn string(text: &str, out: &mut String) {
-    if !text.chars().all(printable) || would_be_no_string(text) {
+    if !text.chars().all(printable) || parses_as_non_string(text) {
         // A JSON string is also a valid double-quoted YAML scalar.
         out.push_str(&Value::String(text.to_owned()).to_string());
-    } else if plain(text) {
+    } else if is_plain_safe(text) {
         out.push_str(text);
     } else {
         out.push('\'');
@@ -117,7 +117,7 @@ fn printable(c: char) -> bool {
 
 /// Returns whether a YAML 1.1 or 1.2 parser would read the unquoted text as a non-string, such as a number or a
 /// boolean.
-fn would_be_no_string(text: &str) -> bool {
+fn parses_as_non_string(text: &str) -> bool {
     let legacy =
         ["y", "Y", "yes", "Yes", "YES", "n", "N", "no", "No", "NO", "on", "On", "ON", "off", "Off", "OFF", "<<"];
     let sexagesimal = text.contains(':')
@@ -127,7 +127,7 @@ fn would_be_no_string(text: &str) -> bool {
 }
 
 /// Returns whether the text can be written without quotes and parse back unchanged.
-fn plain(text: &str) -> bool {
+fn is_plain_safe(text: &str) -> bool {
     let mut chars = text.chars();
     let first = chars.next().unwrap_or(' ');
     let second = chars.next();
@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quotes_where_docker_compose_has_them() {
+    fn quoting_matches_docker_compose() {
         for (text, expected) in [
             ("a b", "a b"),
             ("x: y", "'x: y'"),

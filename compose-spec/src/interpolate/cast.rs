@@ -5,15 +5,15 @@ use crate::node::{Span, Value};
 
 /// The type that a string is cast to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Target {
+pub enum CastType {
     Integer,
     Float,
     Boolean,
 }
 
 /// Returns the type that the specification requires at `path`, or `None` if strings are not cast there.
-pub fn target(path: &[&str]) -> Option<Target> {
-    use Target::{Boolean, Float, Integer};
+pub fn target(path: &[&str]) -> Option<CastType> {
+    use CastType::{Boolean, Float, Integer};
     match path {
         ["services", _, rest @ ..] => match rest {
             [
@@ -42,13 +42,13 @@ pub fn target(path: &[&str]) -> Option<Target> {
 }
 
 /// Casts `text` to `target`. Warns about YAML 1.1 booleans such as `yes`, which YAML 1.2 dropped.
-pub fn apply(target: Target, text: &str, at: Span, warnings: &mut Vec<Warning>) -> Result<Value, String> {
+pub fn apply(target: CastType, text: &str, at: Span, warnings: &mut Vec<Warning>) -> Result<Value, String> {
     match target {
-        Target::Integer => {
+        CastType::Integer => {
             text.parse::<i64>().map(|value| Value::Int(value.into())).map_err(|_| format!("{text:?} is not an integer"))
         }
-        Target::Float => text.parse().map(Value::Float).map_err(|_| format!("{text:?} is not a number")),
-        Target::Boolean => match text.to_lowercase().as_str() {
+        CastType::Float => text.parse().map(Value::Float).map_err(|_| format!("{text:?} is not a number")),
+        CastType::Boolean => match text.to_lowercase().as_str() {
             "true" => Ok(Value::Bool(true)),
             "false" => Ok(Value::Bool(false)),
             word @ ("y" | "yes" | "on" | "n" | "no" | "off") => {

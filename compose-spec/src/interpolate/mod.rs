@@ -5,8 +5,8 @@ pub mod template;
 pub mod variables;
 
 use crate::error::{Error, Errors, Warning};
+use crate::key_path::KeyPath;
 use crate::node::{Node, Value};
-use crate::path::Path;
 use template::TemplateError;
 
 /// A function that returns the value of a variable, or `None` if it is unset.
@@ -17,21 +17,21 @@ pub type Lookup<'a> = dyn Fn(&str) -> Option<String> + 'a;
 /// # Errors
 /// Returns all [`Error::InvalidTemplate`] and [`Error::Interpolation`] errors, sorted by path.
 pub fn interpolate(root: &mut Node, lookup: &Lookup, warnings: &mut Vec<Warning>) -> Result<(), Errors> {
-    let mut pass = Pass { lookup, warnings, errors: Vec::new() };
-    pass.node(root, &Path::ROOT);
-    let mut errors = pass.errors;
+    let mut interpolator = Interpolator { lookup, warnings, errors: Vec::new() };
+    interpolator.node(root, &KeyPath::ROOT);
+    let mut errors = interpolator.errors;
     errors.sort_by(|a, b| a.0.cmp(&b.0));
     Errors(errors.into_iter().map(|(_, error)| error).collect()).into_result()
 }
 
-struct Pass<'a> {
+struct Interpolator<'a> {
     lookup: &'a Lookup<'a>,
     warnings: &'a mut Vec<Warning>,
     errors: Vec<(String, Error)>,
 }
 
-impl Pass<'_> {
-    fn node(&mut self, node: &mut Node, path: &Path) {
+impl Interpolator<'_> {
+    fn node(&mut self, node: &mut Node, path: &KeyPath) {
         match &mut node.value {
             Value::Map(map) => {
                 for (key, child) in map {
@@ -48,7 +48,7 @@ impl Pass<'_> {
         }
     }
 
-    fn string(&mut self, node: &mut Node, path: &Path) {
+    fn string(&mut self, node: &mut Node, path: &KeyPath) {
         let Value::String(text) = &node.value else { return };
         let target = path.matches(cast::target);
         if target.is_none() && !text.contains('$') {
@@ -63,24 +63,24 @@ impl Pass<'_> {
                 self.warnings.push(Warning::new(node.span, message));
             }
         }
-        let (at, place) = (node.span.into(), path.to_string());
+        let (at, key_path) = (node.span.into(), path.to_string());
         let is_plain = !text.contains('$');
         let cast = match result {
             Ok(text) => match target {
                 None => Ok(Value::String(text)),
                 Some(target) => cast::apply(target, &text, node.span, self.warnings).map_err(|reason| match is_plain {
-                    true => Error::invalid(node.span, &place, reason),
-                    false => Error::Interpolation { at, path: place.clone(), reason },
+                    true => Error::invalid(node.span, &key_path, reason),
+                    false => Error::Interpolation { at, path: key_path.clone(), reason },
                 }),
             },
             Err(TemplateError::Invalid) => {
-                Err(Error::InvalidTemplate { at, path: place.clone(), template: text.clone() })
+                Err(Error::InvalidTemplate { at, path: key_path.clone(), template: text.clone() })
             }
-            Err(error) => Err(Error::Interpolation { at, path: place.clone(), reason: error.to_string() }),
+            Err(error) => Err(Error::Interpolation { at, path: key_path.clone(), reason: error.to_string() }),
         };
         match cast {
             Ok(value) => node.value = value,
-            Err(error) => self.errors.push((place, error)),
+            Err(error) => self.errors.push((key_path, error)),
         }
     }
 }

@@ -38,10 +38,15 @@ impl std::fmt::Display for TemplateError {
 /// Substitutes all variables in `text`. Adds to `missing` the names of unset variables that were replaced by an empty
 /// string.
 pub fn substitute(text: &str, lookup: &Lookup, missing: &mut Vec<String>) -> Result<String, TemplateError> {
-    at_depth(text, lookup, missing, 0)
+    substitute_at_depth(text, lookup, missing, 0)
 }
 
-fn at_depth(text: &str, lookup: &Lookup, missing: &mut Vec<String>, depth: usize) -> Result<String, TemplateError> {
+fn substitute_at_depth(
+    text: &str,
+    lookup: &Lookup,
+    missing: &mut Vec<String>,
+    depth: usize,
+) -> Result<String, TemplateError> {
     if depth > DEPTH_LIMIT {
         return Err(TemplateError::TooDeep);
     }
@@ -56,16 +61,16 @@ fn at_depth(text: &str, lookup: &Lookup, missing: &mut Vec<String>, depth: usize
                 &after[1..]
             }
             Some(b'{') => {
-                let (expression, tail) = braced(after)?;
+                let (expression, tail) = split_braced(after)?;
                 out.push_str(&evaluate(expression, lookup, missing, depth)?);
                 tail
             }
             _ => {
-                let name = name(after);
+                let name = leading_name(after);
                 if name.is_empty() {
                     out.push('$');
                 } else {
-                    out.push_str(&plain(name, lookup, missing));
+                    out.push_str(&lookup_or_empty(name, lookup, missing));
                 }
                 &after[name.len()..]
             }
@@ -75,7 +80,7 @@ fn at_depth(text: &str, lookup: &Lookup, missing: &mut Vec<String>, depth: usize
     Ok(out)
 }
 
-fn plain(name: &str, lookup: &Lookup, missing: &mut Vec<String>) -> String {
+fn lookup_or_empty(name: &str, lookup: &Lookup, missing: &mut Vec<String>) -> String {
     lookup(name).unwrap_or_else(|| {
         missing.push(name.to_owned());
         String::new()
@@ -83,7 +88,7 @@ fn plain(name: &str, lookup: &Lookup, missing: &mut Vec<String>) -> String {
 }
 
 /// Returns the longest variable name at the start of `text`, or an empty string if there is none.
-pub(super) fn name(text: &str) -> &str {
+pub(super) fn leading_name(text: &str) -> &str {
     let bytes = text.as_bytes();
     if !bytes.first().is_some_and(|byte| byte.is_ascii_alphabetic() || *byte == b'_') {
         return "";
@@ -96,10 +101,10 @@ pub(super) fn name(text: &str) -> &str {
 ///
 /// Finds the closing brace the same way as compose-go: braces must balance, but the character after an opening brace is
 /// skipped. If they do not balance, the last closing brace on the line ends the expression.
-pub(super) fn braced(text: &str) -> Result<(&str, &str), TemplateError> {
+pub(super) fn split_braced(text: &str) -> Result<(&str, &str), TemplateError> {
     let line = text.split('\n').next().unwrap_or_default();
     let last = line.rfind('}').ok_or(TemplateError::Invalid)?;
-    let after_name = 1 + name(&text[1..]).len();
+    let after_name = 1 + leading_name(&text[1..]).len();
     if text.as_bytes().get(after_name) == Some(&b'}') {
         return Ok((&text[1..after_name], &text[after_name + 1..]));
     }
@@ -131,13 +136,13 @@ fn evaluate(
     missing: &mut Vec<String>,
     depth: usize,
 ) -> Result<String, TemplateError> {
-    let name = name(expression);
+    let name = leading_name(expression);
     if name.is_empty() {
         return Err(TemplateError::Invalid);
     }
     let rest = &expression[name.len()..];
     if rest.is_empty() {
-        return Ok(plain(name, lookup, missing));
+        return Ok(lookup_or_empty(name, lookup, missing));
     }
     let (blank_is_unset, operation) = match rest.strip_prefix(':') {
         Some(operation) => (true, operation),
@@ -147,10 +152,10 @@ fn evaluate(
     let value = lookup(name).filter(|value| !(blank_is_unset && value.is_empty()));
     match (operator, value) {
         ("-", Some(value)) | ("?", Some(value)) => Ok(value),
-        ("-", None) | ("+", Some(_)) => at_depth(word, lookup, missing, depth + 1),
+        ("-", None) | ("+", Some(_)) => substitute_at_depth(word, lookup, missing, depth + 1),
         ("+", None) => Ok(String::new()),
         ("?", None) => {
-            let reason = at_depth(word, lookup, missing, depth + 1)?;
+            let reason = substitute_at_depth(word, lookup, missing, depth + 1)?;
             Err(TemplateError::Required { name: name.to_owned(), reason })
         }
         _ => Err(TemplateError::Invalid),
@@ -176,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn the_grammar() {
+    fn substitutes_all_variable_forms() {
         for (text, expected) in [
             ("$$", "$"),
             ("$FOO-x", "first-x"),
@@ -199,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn the_errors() {
+    fn rejects_invalid_templates_and_missing_required_variables() {
         for text in ["${", "${}", "${ x}", "${x!}", "${U:-${}}", "${FOO:}", "${FOO:é}", "${U:-a\n}", "${A:-{}}${FOO}"]
         {
             assert_eq!(sub(text), Err(TemplateError::Invalid), "{text}");
@@ -210,7 +215,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn never_panics(text in r"[\PC\n]{0,40}", braces in r"[${}:?+\-FOU é]{0,40}") {
+        fn arbitrary_input_never_panics(text in r"[\PC\n]{0,40}", braces in r"[${}:?+\-FOU é]{0,40}") {
             let _ = sub(&text);
             let _ = sub(&braces);
         }

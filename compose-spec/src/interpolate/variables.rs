@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::template::{braced, name};
+use super::template::{leading_name, split_braced};
 use crate::node::{Node, Value};
 
 /// Maximum depth to which nested default values are scanned.
@@ -22,7 +22,7 @@ pub struct Variable {
 
 /// Returns the variables referenced by all values under `node`, sorted by name. If a variable appears more than once,
 /// the last reference wins.
-pub fn of(node: &Node) -> Vec<Variable> {
+pub fn extract(node: &Node) -> Vec<Variable> {
     let mut found = BTreeMap::new();
     collect(node, &mut found);
     found.into_values().collect()
@@ -30,7 +30,7 @@ pub fn of(node: &Node) -> Vec<Variable> {
 
 fn collect(node: &Node, found: &mut BTreeMap<String, Variable>) {
     match &node.value {
-        Value::String(text) => in_text(text, found, 0),
+        Value::String(text) => collect_from_text(text, found, 0),
         Value::List(items) => items.iter().for_each(|item| collect(item, found)),
         Value::Map(map) => map.values().for_each(|child| collect(child, found)),
         _ => {}
@@ -39,34 +39,34 @@ fn collect(node: &Node, found: &mut BTreeMap<String, Variable>) {
 
 /// Collects the variables in `text`. If a variable appears more than once, the precedence follows compose-go: nested
 /// references, then earlier ones up to the last brace on the line, then later ones.
-fn in_text(text: &str, found: &mut BTreeMap<String, Variable>, depth: usize) {
+fn collect_from_text(text: &str, found: &mut BTreeMap<String, Variable>, depth: usize) {
     if depth > DEPTH_LIMIT {
         return;
     }
     let mut rest = text;
     // The pending expressions of the current line, and the offset just after that line's last brace.
-    let (mut waiting, mut later) = (Vec::new(), text.len());
+    let (mut pending, mut later) = (Vec::new(), text.len());
     while let Some(dollar) = rest.find('$') {
         let at = text.len() - rest.len() + dollar;
         if at >= later {
-            waiting.drain(..).rev().for_each(|expression| in_expression(expression, found, depth));
+            pending.drain(..).rev().for_each(|expression| collect_from_expression(expression, found, depth));
         }
         let after = &rest[dollar + 1..];
         rest = match after.as_bytes().first() {
             Some(b'$') => &after[1..],
-            Some(b'{') => match braced(after) {
+            Some(b'{') => match split_braced(after) {
                 Ok((expression, tail)) => {
-                    if waiting.is_empty() {
+                    if pending.is_empty() {
                         let line = tail.split('\n').next().unwrap_or_default();
                         later = text.len() - tail.len() + line.rfind('}').map_or(0, |at| at + 1);
                     }
-                    waiting.push(expression);
+                    pending.push(expression);
                     tail
                 }
                 Err(_) => &after[1..],
             },
             _ => {
-                let name = name(after);
+                let name = leading_name(after);
                 if !name.is_empty() {
                     found.insert(name.to_owned(), Variable { name: name.to_owned(), ..Variable::default() });
                 }
@@ -74,11 +74,11 @@ fn in_text(text: &str, found: &mut BTreeMap<String, Variable>, depth: usize) {
             }
         };
     }
-    waiting.drain(..).rev().for_each(|expression| in_expression(expression, found, depth));
+    pending.drain(..).rev().for_each(|expression| collect_from_expression(expression, found, depth));
 }
 
-fn in_expression(expression: &str, found: &mut BTreeMap<String, Variable>, depth: usize) {
-    let name = name(expression);
+fn collect_from_expression(expression: &str, found: &mut BTreeMap<String, Variable>, depth: usize) {
+    let name = leading_name(expression);
     if name.is_empty() {
         return;
     }
@@ -95,7 +95,7 @@ fn in_expression(expression: &str, found: &mut BTreeMap<String, Variable>, depth
     let nested = !variable.required;
     found.insert(name.to_owned(), variable);
     if nested {
-        in_text(word, found, depth + 1);
+        collect_from_text(word, found, depth + 1);
     }
 }
 
@@ -105,9 +105,9 @@ mod tests {
     use crate::node::Span;
 
     #[test]
-    fn names_defaults_and_nesting() {
+    fn extracts_names_defaults_and_nested_variables() {
         let text = "$A ${B:-b} ${C?why} ${D+d} $$E ${F:-${G:-g}} ${H";
-        let found = of(&Node::string(text, Span::default()));
+        let found = extract(&Node::string(text, Span::default()));
         let row = |v: &Variable| format!("{}|{}|{}|{}", v.name, v.required, v.default, v.alternate);
         let rows: Vec<String> = found.iter().map(row).collect();
         assert_eq!(rows, ["A|false||", "B|false|b|", "C|true||", "D|false||d", "F|false|${G:-g}|", "G|false|g|"]);

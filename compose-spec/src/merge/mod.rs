@@ -6,8 +6,8 @@ pub mod reset;
 pub mod unicity;
 
 use crate::error::Error;
+use crate::key_path::KeyPath;
 use crate::node::{Map, Node, Value};
-use crate::path::Path;
 
 enum Rule {
     Plain,
@@ -55,8 +55,8 @@ fn rule(path: &[&str]) -> Rule {
 ///
 /// # Errors
 /// Returns [`Error::Unmergeable`] if a mapping or list is overridden by a value of a different kind.
-pub fn merge(earlier: Node, later: Node, path: &Path) -> Result<Node, Error> {
-    let place = (later.key, later.span);
+pub fn merge(earlier: Node, later: Node, path: &KeyPath) -> Result<Node, Error> {
+    let spans = (later.key_span, later.span);
     let conflict = |earlier: &Node, later: &Node| Error::Unmergeable {
         at: later.span.into(),
         path: path.to_string(),
@@ -66,9 +66,9 @@ pub fn merge(earlier: Node, later: Node, path: &Path) -> Result<Node, Error> {
     let (earlier, later) = match path.matches(rule) {
         Rule::Replace => return Ok(later),
         Rule::KeyValues => return Ok(append(earlier, later)),
-        Rule::Hosts => return Ok(append_new(earlier, later)),
-        Rule::Build => (build_form(earlier), build_form(later)),
-        Rule::Names { dependency } => (names_form(earlier, dependency), names_form(later, dependency)),
+        Rule::Hosts => return Ok(append_unique(earlier, later)),
+        Rule::Build => (expand_build(earlier), expand_build(later)),
+        Rule::Names { dependency } => (names_to_mapping(earlier, dependency), names_to_mapping(later, dependency)),
         Rule::Logging if !same_driver(&earlier, &later) => return Ok(later),
         Rule::IpamConfig => return ipam_config(earlier, later, path),
         Rule::Plain | Rule::Logging => (earlier, later),
@@ -78,14 +78,14 @@ pub fn merge(earlier: Node, later: Node, path: &Path) -> Result<Node, Error> {
     }
     match (earlier.value, later.value) {
         (Value::Map(into), Value::Map(from)) => {
-            let mut merged = Node::new(Value::Map(merge_maps(into, from, path)?), place.1);
-            merged.key = place.0;
+            let mut merged = Node::new(Value::Map(merge_maps(into, from, path)?), spans.1);
+            merged.key_span = spans.0;
             Ok(merged)
         }
         (Value::List(mut into), Value::List(from)) => {
             into.extend(from);
-            let mut merged = Node::new(Value::List(into), place.1);
-            merged.key = place.0;
+            let mut merged = Node::new(Value::List(into), spans.1);
+            merged.key_span = spans.0;
             Ok(merged)
         }
         (before @ (Value::Map(_) | Value::List(_)), after) => {
@@ -96,7 +96,7 @@ pub fn merge(earlier: Node, later: Node, path: &Path) -> Result<Node, Error> {
 }
 
 /// Merges the entries of `from` into `into`.
-pub fn merge_maps(mut into: Map, from: Map, path: &Path) -> Result<Map, Error> {
+pub fn merge_maps(mut into: Map, from: Map, path: &KeyPath) -> Result<Map, Error> {
     for (key, node) in from {
         let merged = match into.get_mut(&key) {
             Some(slot) => {
@@ -111,25 +111,25 @@ pub fn merge_maps(mut into: Map, from: Map, path: &Path) -> Result<Map, Error> {
 }
 
 fn append(earlier: Node, later: Node) -> Node {
-    let (key, span) = (later.key, later.span);
-    let mut items = sequence(earlier);
-    items.extend(sequence(later));
-    Node { value: Value::List(items), span, key, directive: None }
+    let (key_span, span) = (later.key_span, later.span);
+    let mut items = into_items(earlier);
+    items.extend(into_items(later));
+    Node { value: Value::List(items), span, key_span, directive: None }
 }
 
-fn append_new(earlier: Node, later: Node) -> Node {
-    let (key, span) = (later.key, later.span);
-    let mut items = sequence(earlier);
-    for item in sequence(later) {
+fn append_unique(earlier: Node, later: Node) -> Node {
+    let (key_span, span) = (later.key_span, later.span);
+    let mut items = into_items(earlier);
+    for item in into_items(later) {
         if !items.contains(&item) {
             items.push(item);
         }
     }
-    Node { value: Value::List(items), span, key, directive: None }
+    Node { value: Value::List(items), span, key_span, directive: None }
 }
 
 /// Converts a node to list items. A mapping becomes sorted `K=V` items, and a string becomes a single item.
-fn sequence(node: Node) -> Vec<Node> {
+fn into_items(node: Node) -> Vec<Node> {
     match node.value {
         Value::List(items) => items,
         Value::String(text) => vec![Node::string(text, node.span)],
@@ -145,8 +145,8 @@ fn sequence(node: Node) -> Vec<Node> {
                                 .map(|text| Node::string(format!("{key}={text}"), value.span)),
                         );
                     }
-                    (_, Some(text)) => items.push(Node::string(format!("{key}={text}"), value.key)),
-                    (Value::Null, _) => items.push(Node::string(key, value.key)),
+                    (_, Some(text)) => items.push(Node::string(format!("{key}={text}"), value.key_span)),
+                    (Value::Null, _) => items.push(Node::string(key, value.key_span)),
                     (_, None) => items.push(value),
                 }
             }
@@ -157,11 +157,11 @@ fn sequence(node: Node) -> Vec<Node> {
     }
 }
 
-fn build_form(node: Node) -> Node {
+fn expand_build(node: Node) -> Node {
     match node.value {
         Value::String(text) => {
             let mut build = Node::map(node.span);
-            build.key = node.key;
+            build.key_span = node.key_span;
             if let Some(map) = build.as_map_mut() {
                 map.insert("context".into(), Node::string(text, node.span));
             }
@@ -172,7 +172,7 @@ fn build_form(node: Node) -> Node {
 }
 
 /// Converts a list of names, `[a, b]`, to a mapping, `{a: …, b: …}`.
-pub fn names_form(node: Node, dependency: bool) -> Node {
+pub fn names_to_mapping(node: Node, dependency: bool) -> Node {
     let Value::List(items) = node.value else { return node };
     let mut map = Map::new();
     for item in items {
@@ -187,7 +187,7 @@ pub fn names_form(node: Node, dependency: bool) -> Node {
         }
         map.insert(name, value);
     }
-    Node { value: Value::Map(map), span: node.span, key: node.key, directive: None }
+    Node { value: Value::Map(map), span: node.span, key_span: node.key_span, directive: None }
 }
 
 fn same_driver(earlier: &Node, later: &Node) -> bool {
@@ -198,10 +198,10 @@ fn same_driver(earlier: &Node, later: &Node) -> bool {
 }
 
 /// Merges IPAM pools by subnet. Pools with the same subnet are merged, and other pools are appended.
-fn ipam_config(earlier: Node, later: Node, path: &Path) -> Result<Node, Error> {
-    let (key, span) = (later.key, later.span);
+fn ipam_config(earlier: Node, later: Node, path: &KeyPath) -> Result<Node, Error> {
+    let (key_span, span) = (later.key_span, later.span);
     let (Value::List(originals), Value::List(overrides)) = (earlier.value, later.value) else {
-        return Err(Error::mistyped(&Node::new(Value::Null, span), path, "a list in every file"));
+        return Err(Error::wrong_type(&Node::new(Value::Null, span), path, "a list in every file"));
     };
     let mut pools: Vec<Node> = originals;
     for pool in overrides {
@@ -213,5 +213,5 @@ fn ipam_config(earlier: Node, later: Node, path: &Path) -> Result<Node, Error> {
             None => pools.push(pool),
         }
     }
-    Ok(Node { value: Value::List(pools), span, key, directive: None })
+    Ok(Node { value: Value::List(pools), span, key_span, directive: None })
 }

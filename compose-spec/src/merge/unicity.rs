@@ -5,8 +5,8 @@ use std::collections::HashMap;
 
 use crate::canonical::volume;
 use crate::error::Error;
+use crate::key_path::KeyPath;
 use crate::node::{Node, Value};
-use crate::path::Path;
 
 #[derive(Clone, Copy)]
 enum Identity {
@@ -48,7 +48,7 @@ fn identity(path: &[&str]) -> Option<Identity> {
 ///
 /// # Errors
 /// Returns [`Error::Invalid`] for an item that has no identity, such as a volume without a target.
-pub fn enforce(node: &mut Node, path: &Path) -> Result<(), Error> {
+pub fn enforce(node: &mut Node, path: &KeyPath) -> Result<(), Error> {
     match &mut node.value {
         Value::Map(map) => {
             for (key, child) in map {
@@ -57,14 +57,14 @@ pub fn enforce(node: &mut Node, path: &Path) -> Result<(), Error> {
         }
         Value::List(items) => {
             let Some(identity) = path.matches(identity) else { return Ok(()) };
-            let mut places: HashMap<String, usize> = HashMap::with_capacity(items.len());
+            let mut positions: HashMap<String, usize> = HashMap::with_capacity(items.len());
             let mut unique: Vec<Node> = Vec::with_capacity(items.len());
             for (index, item) in std::mem::take(items).into_iter().enumerate() {
                 let key = key(identity, &item, &path.index(index))?;
-                match places.get(&key) {
-                    Some(place) => unique[*place] = item,
+                match positions.get(&key) {
+                    Some(position) => unique[*position] = item,
                     None => {
-                        places.insert(key, unique.len());
+                        positions.insert(key, unique.len());
                         unique.push(item);
                     }
                 }
@@ -76,17 +76,17 @@ pub fn enforce(node: &mut Node, path: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-fn key(identity: Identity, item: &Node, path: &Path) -> Result<String, Error> {
+fn key(identity: Identity, item: &Node, path: &KeyPath) -> Result<String, Error> {
     let field = |name: &str| item.get(name).and_then(Node::scalar_text);
     let missing = |name: &str| Error::invalid(item.span, path, format!("is missing {name}"));
     match (identity, &item.value) {
         (Identity::KeyValue, Value::String(text)) => {
             Ok(text.split_once('=').map_or(text.as_str(), |(key, _)| key).to_owned())
         }
-        (Identity::KeyValue, _) => Err(Error::mistyped(item, path, "a string")),
+        (Identity::KeyValue, _) => Err(Error::wrong_type(item, path, "a string")),
         (Identity::Expose, Value::String(text)) => Ok(text.clone()),
         (Identity::Expose, Value::Int(port)) => Ok(port.to_string()),
-        (Identity::Expose, _) => Err(Error::mistyped(item, path, "a port or a range of ports")),
+        (Identity::Expose, _) => Err(Error::wrong_type(item, path, "a port or a range of ports")),
         (Identity::Port, Value::Map(_)) => {
             let target = field("target").ok_or_else(|| missing("a target port"))?;
             // As in compose-go, the number 8080 differs from the string "8080" that the short syntax produces.

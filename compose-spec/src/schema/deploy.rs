@@ -3,21 +3,24 @@
 use super::rule::*;
 
 pub static DEPLOY: Rule = object(&[
-    ("mode", of(STR)),
-    ("endpoint_mode", of(STR)),
-    ("replicas", of(INT.or(STR))),
-    ("labels", Rule::Same(&LIST_OR_DICT)),
-    ("rollback_config", Rule::Same(&UPDATE)),
-    ("update_config", Rule::Same(&UPDATE)),
+    ("mode", scalar(STR)),
+    ("endpoint_mode", scalar(STR)),
+    ("replicas", scalar(INT.or(STR))),
+    ("labels", Rule::Ref(&LIST_OR_DICT)),
+    ("rollback_config", Rule::Ref(&UPDATE)),
+    ("update_config", Rule::Ref(&UPDATE)),
     (
         "resources",
         object(&[
-            ("limits", object(&[("cpus", of(NUM.or(STR))), ("memory", of(STR)), ("pids", of(INT.or(STR)))])),
+            (
+                "limits",
+                object(&[("cpus", scalar(NUM.or(STR))), ("memory", scalar(STR)), ("pids", scalar(INT.or(STR)))]),
+            ),
             (
                 "reservations",
                 object(&[
-                    ("cpus", of(NUM.or(STR))),
-                    ("memory", of(STR)),
+                    ("cpus", scalar(NUM.or(STR))),
+                    ("memory", scalar(STR)),
                     ("generic_resources", list(&GENERIC_RESOURCE)),
                     ("devices", list(&RESERVED_DEVICE)),
                 ]),
@@ -26,85 +29,90 @@ pub static DEPLOY: Rule = object(&[
     ),
     (
         "restart_policy",
-        object(&[("condition", of(STR)), ("delay", of(STR)), ("max_attempts", of(INT.or(STR))), ("window", of(STR))]),
+        object(&[
+            ("condition", scalar(STR)),
+            ("delay", scalar(STR)),
+            ("max_attempts", scalar(INT.or(STR))),
+            ("window", scalar(STR)),
+        ]),
     ),
     (
         "placement",
         object(&[
-            ("constraints", Rule::Same(&STRINGS)),
+            ("constraints", Rule::Ref(&STRINGS)),
             ("preferences", list(&PREFERENCE)),
-            ("max_replicas_per_node", of(INT.or(STR))),
+            ("max_replicas_per_node", scalar(INT.or(STR))),
         ]),
     ),
 ]);
 
 static UPDATE: Rule = object(&[
-    ("parallelism", of(INT.or(STR))),
-    ("delay", of(STR)),
-    ("failure_action", of(STR)),
-    ("monitor", of(STR)),
-    ("max_failure_ratio", of(NUM.or(STR))),
-    ("order", Rule::Scalar(STR, Check::Words(&["start-first", "stop-first"]))),
+    ("parallelism", scalar(INT.or(STR))),
+    ("delay", scalar(STR)),
+    ("failure_action", scalar(STR)),
+    ("monitor", scalar(STR)),
+    ("max_failure_ratio", scalar(NUM.or(STR))),
+    ("order", Rule::Scalar(STR, Constraint::Enum(&["start-first", "stop-first"]))),
 ]);
 
-static PREFERENCE: Rule = object(&[("spread", of(STR))]);
+static PREFERENCE: Rule = object(&[("spread", scalar(STR))]);
 
 static GENERIC_RESOURCE: Rule =
-    object(&[("discrete_resource_spec", object(&[("kind", of(STR)), ("value", of(NUM.or(STR)))]))]);
+    object(&[("discrete_resource_spec", object(&[("kind", scalar(STR)), ("value", scalar(NUM.or(STR)))]))]);
 
-static RESERVED_DEVICE: Rule = requiring(
+static RESERVED_DEVICE: Rule = object_with_required(
     &["capabilities"],
     &[
-        ("capabilities", Rule::Same(&STRING_SET)),
-        ("count", of(STR.or(INT))),
-        ("device_ids", Rule::Same(&STRING_SET)),
-        ("driver", of(STR)),
-        ("options", Rule::Same(&LIST_OR_DICT)),
+        ("capabilities", Rule::Ref(&STRING_SET)),
+        ("count", scalar(STR.or(INT))),
+        ("device_ids", Rule::Ref(&STRING_SET)),
+        ("driver", scalar(STR)),
+        ("options", Rule::Ref(&LIST_OR_DICT)),
     ],
 );
 
 static GPU: Rule = object(&[
-    ("capabilities", Rule::Same(&STRING_SET)),
-    ("count", of(STR.or(INT))),
-    ("device_ids", Rule::Same(&STRING_SET)),
-    ("driver", of(STR)),
-    ("options", Rule::Same(&LIST_OR_DICT)),
+    ("capabilities", Rule::Ref(&STRING_SET)),
+    ("count", scalar(STR.or(INT))),
+    ("device_ids", Rule::Ref(&STRING_SET)),
+    ("driver", scalar(STR)),
+    ("options", Rule::Ref(&LIST_OR_DICT)),
 ]);
 
-pub static GPUS: Rule = Rule::OneOf(&[Rule::Scalar(STR, Check::Words(&["all"])), list(&GPU)]);
+pub static GPUS: Rule = Rule::OneOf(&[Rule::Scalar(STR, Constraint::Enum(&["all"])), list(&GPU)]);
 
 pub static DEVELOP: Rule = object(&[("watch", list(&WATCH))]);
 
-static WATCH: Rule = requiring(
+static WATCH: Rule = object_with_required(
     &["path", "action"],
     &[
-        ("ignore", Rule::Same(&STRING_OR_LIST)),
-        ("include", Rule::Same(&STRING_OR_LIST)),
-        ("path", of(STR)),
-        ("action", Rule::Scalar(STR, Check::Words(&["rebuild", "sync", "restart", "sync+restart", "sync+exec"]))),
-        ("target", of(STR)),
-        ("exec", Rule::Same(&HOOK)),
-        ("initial_sync", of(BOOL)),
+        ("ignore", Rule::Ref(&STRING_OR_LIST)),
+        ("include", Rule::Ref(&STRING_OR_LIST)),
+        ("path", scalar(STR)),
+        ("action", Rule::Scalar(STR, Constraint::Enum(&["rebuild", "sync", "restart", "sync+restart", "sync+exec"]))),
+        ("target", scalar(STR)),
+        ("exec", Rule::Ref(&HOOK)),
+        ("initial_sync", scalar(BOOL)),
     ],
 );
 
-pub static HOOK: Rule = requiring(
+pub static HOOK: Rule = object_with_required(
     &["command"],
     &[
-        ("command", Rule::Same(&COMMAND)),
-        ("user", of(STR)),
-        ("privileged", of(BOOL.or(STR))),
-        ("working_dir", of(STR)),
-        ("environment", Rule::Same(&LIST_OR_DICT)),
+        ("command", Rule::Ref(&COMMAND)),
+        ("user", scalar(STR)),
+        ("privileged", scalar(BOOL.or(STR))),
+        ("working_dir", scalar(STR)),
+        ("environment", Rule::Ref(&LIST_OR_DICT)),
     ],
 );
 
 pub static PRE_START_HOOK: Rule = object(&[
-    ("command", Rule::Same(&COMMAND)),
-    ("image", of(STR)),
-    ("user", of(STR)),
-    ("privileged", of(BOOL.or(STR))),
-    ("working_dir", of(STR)),
-    ("environment", Rule::Same(&LIST_OR_DICT)),
-    ("per_replica", of(BOOL.or(STR))),
+    ("command", Rule::Ref(&COMMAND)),
+    ("image", scalar(STR)),
+    ("user", scalar(STR)),
+    ("privileged", scalar(BOOL.or(STR))),
+    ("working_dir", scalar(STR)),
+    ("environment", Rule::Ref(&LIST_OR_DICT)),
+    ("per_replica", scalar(BOOL.or(STR))),
 ]);

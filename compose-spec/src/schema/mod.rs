@@ -36,7 +36,7 @@ fn collect(rule: &'static rule::Rule, path: &str, paths: &mut Vec<String>) {
         rule::Rule::Map { values, .. } => collect(values, &below("*"), paths),
         rule::Rule::List { items, .. } => collect(items, path, paths),
         rule::Rule::OneOf(rules) => rules.iter().for_each(|rule| collect(rule, path, paths)),
-        rule::Rule::Same(rule) => collect(rule, path, paths),
+        rule::Rule::Ref(rule) => collect(rule, path, paths),
         rule::Rule::Any | rule::Rule::Scalar(..) => {}
     }
 }

@@ -23,10 +23,10 @@ impl Types {
 
 /// A constraint on a scalar in addition to its type.
 #[derive(Debug, Clone, Copy)]
-pub enum Check {
+pub enum Constraint {
     None,
     /// The value must be one of these strings.
-    Words(&'static [&'static str]),
+    Enum(&'static [&'static str]),
     /// The value must be in this inclusive range.
     Range(i64, i64),
     /// The value must contain two characters that form the start of a valid container name.
@@ -37,7 +37,7 @@ pub enum Check {
 
 /// The keys allowed in a mapping with user-defined keys.
 #[derive(Debug, Clone, Copy)]
-pub enum Names {
+pub enum KeyPattern {
     /// Any non-empty key.
     Any,
     /// Names of services, volumes and other resources: letters, digits, `.`, `_` and `-`.
@@ -61,31 +61,31 @@ pub struct Object {
 #[derive(Debug)]
 pub enum Rule {
     Any,
-    Scalar(Types, Check),
+    Scalar(Types, Constraint),
     List {
         items: &'static Rule,
         unique: bool,
     },
     Map {
         values: &'static Rule,
-        names: Names,
+        names: KeyPattern,
     },
     Object(Object),
     /// One of several alternatives. They have different types, so the value's type selects the rule.
     OneOf(&'static [Rule]),
     /// A reference to a rule that is defined separately.
-    Same(&'static Rule),
+    Ref(&'static Rule),
 }
 
-pub const fn of(types: Types) -> Rule {
-    Rule::Scalar(types, Check::None)
+pub const fn scalar(types: Types) -> Rule {
+    Rule::Scalar(types, Constraint::None)
 }
 
 pub const fn object(fields: &'static [(&'static str, Rule)]) -> Rule {
     Rule::Object(Object { fields, required: &[], extensions: true })
 }
 
-pub const fn requiring(required: &'static [&'static str], fields: &'static [(&'static str, Rule)]) -> Rule {
+pub const fn object_with_required(required: &'static [&'static str], fields: &'static [(&'static str, Rule)]) -> Rule {
     Rule::Object(Object { fields, required, extensions: true })
 }
 
@@ -97,26 +97,33 @@ pub const fn set(items: &'static Rule) -> Rule {
     Rule::List { items, unique: true }
 }
 
-pub static STRING: Rule = of(STR);
+pub static STRING: Rule = scalar(STR);
 pub static STRINGS: Rule = list(&STRING);
 pub static STRING_SET: Rule = set(&STRING);
-pub static STRING_OR_LIST: Rule = Rule::OneOf(&[of(STR), set(&STRING)]);
-pub static FLAG: Rule = of(BOOL.or(STR));
-pub static INTEGER: Rule = of(INT.or(STR));
-pub static NUMBER: Rule = of(NUM.or(STR));
-pub static LIST_OR_DICT: Rule = Rule::OneOf(&[Rule::Map { values: &SCALAR, names: Names::Any }, set(&STRING)]);
-static SCALAR: Rule = of(STR.or(NUM).or(BOOL).or(NULL));
-pub static OPTIONS: Rule = Rule::Map { values: &NUMBER, names: Names::Any };
-pub static COMMAND: Rule = Rule::OneOf(&[of(NULL.or(STR)), list(&STRING)]);
-pub static EXTRA_HOSTS: Rule = Rule::OneOf(&[Rule::Map { values: &HOST_ADDRESSES, names: Names::Any }, set(&STRING)]);
-static HOST_ADDRESSES: Rule = Rule::OneOf(&[of(STR), list(&STRING)]);
-pub static ULIMITS: Rule = Rule::Map { values: &ULIMIT, names: Names::Ulimit };
+pub static STRING_OR_LIST: Rule = Rule::OneOf(&[scalar(STR), set(&STRING)]);
+pub static FLAG: Rule = scalar(BOOL.or(STR));
+pub static INTEGER: Rule = scalar(INT.or(STR));
+pub static NUMBER: Rule = scalar(NUM.or(STR));
+pub static LIST_OR_DICT: Rule = Rule::OneOf(&[Rule::Map { values: &SCALAR, names: KeyPattern::Any }, set(&STRING)]);
+static SCALAR: Rule = scalar(STR.or(NUM).or(BOOL).or(NULL));
+pub static OPTIONS: Rule = Rule::Map { values: &NUMBER, names: KeyPattern::Any };
+pub static COMMAND: Rule = Rule::OneOf(&[scalar(NULL.or(STR)), list(&STRING)]);
+pub static EXTRA_HOSTS: Rule =
+    Rule::OneOf(&[Rule::Map { values: &HOST_ADDRESSES, names: KeyPattern::Any }, set(&STRING)]);
+static HOST_ADDRESSES: Rule = Rule::OneOf(&[scalar(STR), list(&STRING)]);
+pub static ULIMITS: Rule = Rule::Map { values: &ULIMIT, names: KeyPattern::Ulimit };
 static ULIMIT: Rule = Rule::OneOf(&[
-    of(INT.or(STR)),
-    requiring(&["soft", "hard"], &[("hard", of(INT.or(STR))), ("soft", of(INT.or(STR)))]),
+    scalar(INT.or(STR)),
+    object_with_required(&["soft", "hard"], &[("hard", scalar(INT.or(STR))), ("soft", scalar(INT.or(STR)))]),
 ]);
 pub static FILE_MOUNTS: Rule = list(&FILE_MOUNT);
 static FILE_MOUNT: Rule = Rule::OneOf(&[
-    of(STR),
-    object(&[("source", of(STR)), ("target", of(STR)), ("uid", of(STR)), ("gid", of(STR)), ("mode", of(NUM.or(STR)))]),
+    scalar(STR),
+    object(&[
+        ("source", scalar(STR)),
+        ("target", scalar(STR)),
+        ("uid", scalar(STR)),
+        ("gid", scalar(STR)),
+        ("mode", scalar(NUM.or(STR))),
+    ]),
 ]);

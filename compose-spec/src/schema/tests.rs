@@ -8,7 +8,7 @@ fn errors(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn several_errors_in_one_go_with_places_and_the_likely_key() {
+fn reports_all_errors_with_positions_and_suggestions() {
     let found = errors("services:\n  web:\n    imgae: nginx\n    ports: 80\n    tty: [1]\nvolums: {}\n");
     assert_eq!(
         found,
@@ -22,7 +22,7 @@ fn several_errors_in_one_go_with_places_and_the_likely_key() {
 }
 
 #[test]
-fn words_ranges_and_patterns() {
+fn checks_enums_ranges_and_patterns() {
     for (attribute, expected) in [
         ("depends_on: {a: {condition: healthy}}", "must be one of service_started"),
         ("depends_on: {a: {}}", "missing property 'condition'"),

@@ -4,90 +4,95 @@ use super::rule::*;
 use super::service::SERVICE;
 
 pub static ROOT: Rule = object(&[
-    ("version", of(STR)),
-    ("name", of(STR)),
+    ("version", scalar(STR)),
+    ("name", scalar(STR)),
     ("include", list(&INCLUDE)),
-    ("services", Rule::Map { values: &SERVICE, names: Names::Resource }),
-    ("models", Rule::Map { values: &MODEL, names: Names::ResourceOrAny }),
-    ("networks", Rule::Map { values: &NETWORK, names: Names::ResourceOrAny }),
-    ("volumes", Rule::Map { values: &VOLUME, names: Names::Resource }),
-    ("secrets", Rule::Map { values: &SECRET, names: Names::Resource }),
-    ("configs", Rule::Map { values: &CONFIG, names: Names::Resource }),
+    ("services", Rule::Map { values: &SERVICE, names: KeyPattern::Resource }),
+    ("models", Rule::Map { values: &MODEL, names: KeyPattern::ResourceOrAny }),
+    ("networks", Rule::Map { values: &NETWORK, names: KeyPattern::ResourceOrAny }),
+    ("volumes", Rule::Map { values: &VOLUME, names: KeyPattern::Resource }),
+    ("secrets", Rule::Map { values: &SECRET, names: KeyPattern::Resource }),
+    ("configs", Rule::Map { values: &CONFIG, names: KeyPattern::Resource }),
 ]);
 
 static INCLUDE: Rule = Rule::OneOf(&[
-    of(STR),
+    scalar(STR),
     Rule::Object(Object {
         fields: &[
-            ("path", Rule::Same(&STRING_OR_LIST)),
-            ("env_file", Rule::Same(&STRING_OR_LIST)),
-            ("project_directory", of(STR)),
+            ("path", Rule::Ref(&STRING_OR_LIST)),
+            ("env_file", Rule::Ref(&STRING_OR_LIST)),
+            ("project_directory", scalar(STR)),
         ],
         required: &[],
         extensions: false,
     }),
 ]);
 
-static MODEL: Rule = requiring(
+static MODEL: Rule = object_with_required(
     &["model"],
-    &[("name", of(STR)), ("model", of(STR)), ("context_size", of(INT)), ("runtime_flags", Rule::Same(&STRINGS))],
+    &[
+        ("name", scalar(STR)),
+        ("model", scalar(STR)),
+        ("context_size", scalar(INT)),
+        ("runtime_flags", Rule::Ref(&STRINGS)),
+    ],
 );
 
-static EXTERNAL: Rule = Rule::OneOf(&[of(BOOL.or(STR)), object(&[("name", of(STR))])]);
+static EXTERNAL: Rule = Rule::OneOf(&[scalar(BOOL.or(STR)), object(&[("name", scalar(STR))])]);
 
-static STRING_MAP: Rule = Rule::Map { values: &STRING, names: Names::Any };
+static STRING_MAP: Rule = Rule::Map { values: &STRING, names: KeyPattern::Any };
 
 static POOL: Rule = object(&[
-    ("subnet", of(STR)),
-    ("ip_range", of(STR)),
-    ("gateway", of(STR)),
-    ("aux_addresses", Rule::Same(&STRING_MAP)),
+    ("subnet", scalar(STR)),
+    ("ip_range", scalar(STR)),
+    ("gateway", scalar(STR)),
+    ("aux_addresses", Rule::Ref(&STRING_MAP)),
 ]);
 
 static NETWORK: Rule = Rule::OneOf(&[
-    of(NULL),
+    scalar(NULL),
     object(&[
-        ("name", of(STR)),
-        ("driver", of(STR)),
-        ("driver_opts", Rule::Same(&OPTIONS)),
-        ("ipam", object(&[("driver", of(STR)), ("config", list(&POOL)), ("options", Rule::Same(&STRING_MAP))])),
-        ("external", Rule::Same(&EXTERNAL)),
-        ("internal", of(BOOL.or(STR))),
-        ("enable_ipv4", of(BOOL.or(STR))),
-        ("enable_ipv6", of(BOOL.or(STR))),
-        ("attachable", of(BOOL.or(STR))),
-        ("labels", Rule::Same(&LIST_OR_DICT)),
+        ("name", scalar(STR)),
+        ("driver", scalar(STR)),
+        ("driver_opts", Rule::Ref(&OPTIONS)),
+        ("ipam", object(&[("driver", scalar(STR)), ("config", list(&POOL)), ("options", Rule::Ref(&STRING_MAP))])),
+        ("external", Rule::Ref(&EXTERNAL)),
+        ("internal", scalar(BOOL.or(STR))),
+        ("enable_ipv4", scalar(BOOL.or(STR))),
+        ("enable_ipv6", scalar(BOOL.or(STR))),
+        ("attachable", scalar(BOOL.or(STR))),
+        ("labels", Rule::Ref(&LIST_OR_DICT)),
     ]),
 ]);
 
 static VOLUME: Rule = Rule::OneOf(&[
-    of(NULL),
+    scalar(NULL),
     object(&[
-        ("name", of(STR)),
-        ("driver", of(STR)),
-        ("driver_opts", Rule::Same(&OPTIONS)),
-        ("external", Rule::Same(&EXTERNAL)),
-        ("labels", Rule::Same(&LIST_OR_DICT)),
+        ("name", scalar(STR)),
+        ("driver", scalar(STR)),
+        ("driver_opts", Rule::Ref(&OPTIONS)),
+        ("external", Rule::Ref(&EXTERNAL)),
+        ("labels", Rule::Ref(&LIST_OR_DICT)),
     ]),
 ]);
 
 static SECRET: Rule = object(&[
-    ("name", of(STR)),
-    ("environment", of(STR)),
-    ("file", of(STR)),
-    ("external", Rule::Same(&EXTERNAL)),
-    ("labels", Rule::Same(&LIST_OR_DICT)),
-    ("driver", of(STR)),
-    ("driver_opts", Rule::Same(&OPTIONS)),
-    ("template_driver", of(STR)),
+    ("name", scalar(STR)),
+    ("environment", scalar(STR)),
+    ("file", scalar(STR)),
+    ("external", Rule::Ref(&EXTERNAL)),
+    ("labels", Rule::Ref(&LIST_OR_DICT)),
+    ("driver", scalar(STR)),
+    ("driver_opts", Rule::Ref(&OPTIONS)),
+    ("template_driver", scalar(STR)),
 ]);
 
 static CONFIG: Rule = object(&[
-    ("name", of(STR)),
-    ("content", of(STR)),
-    ("environment", of(STR)),
-    ("file", of(STR)),
-    ("external", Rule::Same(&EXTERNAL)),
-    ("labels", Rule::Same(&LIST_OR_DICT)),
-    ("template_driver", of(STR)),
+    ("name", scalar(STR)),
+    ("content", scalar(STR)),
+    ("environment", scalar(STR)),
+    ("file", scalar(STR)),
+    ("external", Rule::Ref(&EXTERNAL)),
+    ("labels", Rule::Ref(&LIST_OR_DICT)),
+    ("template_driver", scalar(STR)),
 ]);

@@ -15,7 +15,7 @@ use crate::service::Service;
 
 /// The settings for building a service's image.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Build {
+pub struct BuildConfig {
     /// The image name: the service's `image`, or `PROJECT-SERVICE` by default.
     pub image: String,
     /// The build context.
@@ -23,7 +23,7 @@ pub struct Build {
     /// Path of the Dockerfile, relative to the context.
     pub dockerfile: String,
     /// Inline Dockerfile text, used instead of `dockerfile`.
-    pub inline: Option<String>,
+    pub dockerfile_inline: Option<String>,
     /// Build arguments (`ARG` values).
     pub args: BTreeMap<String, String>,
     /// The target build stage.
@@ -47,7 +47,7 @@ pub struct Build {
     /// Additional named contexts: directories or `docker-image://NAME`.
     pub contexts: BTreeMap<String, String>,
     /// Services whose images are used as contexts and must therefore be built first.
-    pub needs: BTreeSet<String>,
+    pub depends_on: BTreeSet<String>,
     /// Secrets available to `RUN --mount=type=secret`.
     pub secrets: BTreeMap<String, SecretData>,
     /// SSH agents available to `RUN`, as `ID` or `ID=SOCKET`.
@@ -70,11 +70,11 @@ pub struct Build {
 ///
 /// # Errors
 /// Reports each unsupported or invalid key.
-pub fn build(project: &Project, service: Service, files: &dyn Files) -> Result<Option<Build>, Errors> {
+pub fn build(project: &Project, service: Service, files: &dyn Files) -> Result<Option<BuildConfig>, Errors> {
     let mut errors = Vec::new();
     let fields = Fields::new(service.node, format!("services.{}", service.name));
     let found = spec(project, service, &fields, files, &mut errors);
-    Errors(errors).into_result().map_err(|errors| errors.locate(&project.sources))?;
+    Errors(errors).into_result().map_err(|errors| errors.with_file_names(&project.sources))?;
     Ok(found)
 }
 
@@ -85,14 +85,18 @@ pub(super) fn spec(
     service_fields: &Fields,
     files: &dyn Files,
     errors: &mut Vec<Error>,
-) -> Option<Build> {
+) -> Option<BuildConfig> {
     let fields = service_fields.nested("build")?;
-    refuse(&fields, errors);
+    reject_unsupported(&fields, errors);
     let entitlements = fields.texts("entitlements");
-    if entitlements.iter().any(|own| !["device", "network.host", "security.insecure"].contains(&own.as_str())) {
-        fields.refuse("entitlements", Some("only device, network.host and security.insecure are supported"), errors);
+    if entitlements.iter().any(|item| !["device", "network.host", "security.insecure"].contains(&item.as_str())) {
+        fields.unsupported(
+            "entitlements",
+            Some("only device, network.host and security.insecure are supported"),
+            errors,
+        );
     }
-    let (contexts, needs) = contexts(project, &fields);
+    let (contexts, depends_on) = contexts(project, &fields);
     let container = ContainerSpec {
         extra_hosts: extra_hosts(&fields, errors),
         shm_size: fields.bytes("shm_size"),
@@ -101,13 +105,13 @@ pub(super) fn spec(
     };
     let network = fields.text("network");
     if network.as_deref().is_some_and(|network| !["default", "none", "host"].contains(&network)) {
-        fields.refuse("network", Some("the build network must be default, none or host"), errors);
+        fields.unsupported("network", Some("the build network must be default, none or host"), errors);
     }
-    let found = Build {
+    let found = BuildConfig {
         image: project.image_name(service),
         context: fields.text("context").unwrap_or_else(|| ".".to_owned()),
         dockerfile: fields.text("dockerfile").unwrap_or_else(|| "Dockerfile".to_owned()),
-        inline: fields.text("dockerfile_inline"),
+        dockerfile_inline: fields.text("dockerfile_inline"),
         args: fields.strings("args"),
         target: fields.text("target"),
         labels: fields.strings("labels"),
@@ -119,37 +123,41 @@ pub(super) fn spec(
         platform: service.text("platform").map(str::to_owned),
         platforms: fields.texts("platforms"),
         contexts,
-        needs,
+        depends_on,
         secrets: secrets(project, &fields, files, errors),
-        ssh: agents(&fields),
+        ssh: ssh_agents(&fields),
         cache_from: fields.texts("cache_from"),
         cache_to: fields.texts("cache_to"),
         container,
-        insecure: entitlements.iter().any(|own| own == "security.insecure"),
-        host_network: entitlements.iter().any(|own| own == "network.host"),
-        devices: entitlements.iter().any(|own| own == "device"),
+        insecure: entitlements.iter().any(|item| item == "security.insecure"),
+        host_network: entitlements.iter().any(|item| item == "network.host"),
+        devices: entitlements.iter().any(|item| item == "device"),
     };
     fields.finish(errors);
     Some(found)
 }
 
 /// Rejects the build attributes that the builder does not support.
-fn refuse(fields: &Fields, errors: &mut Vec<Error>) {
+fn reject_unsupported(fields: &Fields, errors: &mut Vec<Error>) {
     if fields.flag("privileged") {
-        fields.refuse("privileged", Some("use entitlements: [security.insecure] and RUN --security=insecure"), errors);
+        fields.unsupported(
+            "privileged",
+            Some("use entitlements: [security.insecure] and RUN --security=insecure"),
+            errors,
+        );
     }
     for key in ["provenance", "sbom"] {
         let value = fields.take(key);
         if value.is_some_and(|value| value.as_bool() != Some(false) && value.as_str() != Some("false")) {
-            fields.refuse(key, Some("the builder does not generate attestations"), errors);
+            fields.unsupported(key, Some("the builder does not generate attestations"), errors);
         }
     }
     if fields.text("isolation").is_some_and(|isolation| isolation != "default") {
-        fields.refuse("isolation", Some("it applies only to Windows containers"), errors);
+        fields.unsupported("isolation", Some("it applies only to Windows containers"), errors);
     }
 }
 
-fn agents(fields: &Fields) -> Vec<String> {
+fn ssh_agents(fields: &Fields) -> Vec<String> {
     let agents = fields.take("ssh").and_then(Node::as_map).into_iter().flatten();
     agents.map(|(id, socket)| format!("{id}={}", socket.as_str().unwrap_or_default())).collect()
 }
@@ -178,20 +186,20 @@ fn secrets(
 ) -> BTreeMap<String, SecretData> {
     let mut found = BTreeMap::new();
     for (index, node) in fields.list("secrets").iter().enumerate() {
-        let own = Fields::new(node, format!("{}[{index}]", fields.path("secrets")));
-        let source = own.text("source").unwrap_or_default();
-        let id = own.text("target").unwrap_or_else(|| source.clone());
+        let item = Fields::new(node, format!("{}[{index}]", fields.path("secrets")));
+        let source = item.text("source").unwrap_or_default();
+        let id = item.text("target").unwrap_or_else(|| source.clone());
         for key in ["uid", "gid", "mode"] {
-            if own.take(key).is_some() {
-                own.refuse(key, Some("set uid, gid and mode on --mount=type=secret in the Dockerfile"), errors);
+            if item.take(key).is_some() {
+                item.unsupported(key, Some("set uid, gid and mode on --mount=type=secret in the Dockerfile"), errors);
             }
         }
         let object = project.secrets.get(&source);
-        let data = object.and_then(|object| file_objects::held(project, &source, object, files, errors));
+        let data = object.and_then(|object| file_objects::secret_content(project, &source, object, files, errors));
         match data {
             Some(data) => drop(found.insert(id, SecretData::new(data))),
             None if object.is_some_and(|object| object.get("external").and_then(Node::as_bool) == Some(true)) => {
-                own.invalid(
+                item.invalid(
                     "source",
                     format!(
                         "secret {source:?} is external: a build secret must come from a file or an environment variable"
@@ -201,7 +209,7 @@ fn secrets(
             }
             None => {}
         }
-        own.finish(errors);
+        item.finish(errors);
     }
     found
 }

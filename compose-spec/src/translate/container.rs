@@ -22,24 +22,24 @@ pub fn spec(
     errors: &mut Vec<Error>,
 ) -> ContainerSpec {
     let image = fields.text("image");
-    let mut own = Vec::new();
-    let is_built = build::spec(project, service, fields, files, &mut own).is_some();
+    let mut build_errors = Vec::new();
+    let is_built = build::spec(project, service, fields, files, &mut build_errors).is_some();
     // Report an unreadable secret only once.
-    let told: Vec<String> = errors.iter().map(ToString::to_string).collect();
-    errors.extend(own.into_iter().filter(|error| !told.contains(&error.to_string())));
+    let reported: Vec<String> = errors.iter().map(ToString::to_string).collect();
+    errors.extend(build_errors.into_iter().filter(|error| !reported.contains(&error.to_string())));
     if image.is_none() && !is_built {
         fields.invalid("image", format!("service {:?} has no image", service.name), errors);
     }
-    let (resources, reserved) = resources::all(fields, errors);
+    let (resources, reserved) = resources::translate_resources(fields, errors);
     let (devices, mut device_requests) = devices(fields, errors);
-    device_requests.extend(resources::device_requests(fields, "gpus", errors).into_iter().map(gpu));
+    device_requests.extend(resources::device_requests(fields, "gpus", errors).into_iter().map(with_gpu_capability));
     device_requests.extend(reserved);
     ContainerSpec {
         image: project.image_name(service),
         entrypoint: fields.take("entrypoint").map(|_| fields.texts("entrypoint")),
         command: fields.take("command").map(|_| fields.texts("command")),
         env: fields.strings("environment"),
-        unset_env: fields.nulls("environment"),
+        unset_env: fields.null_keys("environment"),
         working_dir: fields.text("working_dir"),
         user: fields.text("user"),
         group_add: fields.texts("group_add"),
@@ -58,7 +58,7 @@ pub fn spec(
         cap_add: fields.texts("cap_add"),
         cap_drop: fields.texts("cap_drop"),
         security: isolation::security(project, fields, files, errors),
-        mounts: mounts::all(project, fields, errors),
+        mounts: mounts::translate_mounts(project, fields, errors),
         secrets: file_objects::secret_files(project, fields),
         configs: file_objects::config_files(project, fields),
         healthcheck: policies::healthcheck(fields, errors),
@@ -73,18 +73,18 @@ pub fn spec(
         device_requests,
         resources,
         device_cgroup_rules: fields.texts("device_cgroup_rules"),
-        pid: isolation::mode(project, fields, "pid", errors),
-        ipc: isolation::mode(project, fields, "ipc", errors),
-        uts: isolation::mode(project, fields, "uts", errors),
-        userns: isolation::mode(project, fields, "userns_mode", errors),
-        cgroupns: isolation::mode(project, fields, "cgroup", errors),
+        pid: isolation::namespace_mode(project, fields, "pid", errors),
+        ipc: isolation::namespace_mode(project, fields, "ipc", errors),
+        uts: isolation::namespace_mode(project, fields, "uts", errors),
+        userns: isolation::namespace_mode(project, fields, "userns_mode", errors),
+        cgroupns: isolation::namespace_mode(project, fields, "cgroup", errors),
         cgroup_parent: fields.text("cgroup_parent"),
         runtime: fields.text("runtime"),
         oom_score_adj: oom_score_adj(fields, errors),
         restart: policies::restart(fields, errors),
         log: policies::log(fields, errors),
-        post_start: hooks::of(fields, "post_start", errors),
-        pre_stop: hooks::of(fields, "pre_stop", errors),
+        post_start: hooks::translate_hooks(fields, "post_start", errors),
+        pre_stop: hooks::translate_hooks(fields, "pre_stop", errors),
     }
 }
 
@@ -135,7 +135,7 @@ pub(super) fn ulimits(fields: &Fields) -> BTreeMap<String, Ulimit> {
 }
 
 /// Adds the `gpu` capability, which every request under `gpus` implies.
-fn gpu(mut request: DeviceRequest) -> DeviceRequest {
+fn with_gpu_capability(mut request: DeviceRequest) -> DeviceRequest {
     if !request.capabilities.iter().any(|capability| capability == "gpu") {
         request.capabilities.push("gpu".into());
     }
@@ -149,7 +149,7 @@ fn devices(fields: &Fields, errors: &mut Vec<Error>) -> (Vec<Device>, Vec<Device
         let source = device.text("source").unwrap_or_default();
         let request = DeviceRequest::cdi(&source);
         if request.is_none() && !source.starts_with('/') {
-            device.refuse(
+            device.unsupported(
                 "source",
                 Some("use a path such as /dev/fuse, or a CDI device such as vendor.com/class=name"),
                 errors,

@@ -44,15 +44,15 @@ impl<'a> Fields<'a> {
         self.take(key).and_then(Node::as_bool).unwrap_or(false)
     }
 
-    /// Reads an Orca extension key that has two valid values, `usual` and `other`. Returns whether it is set to
-    /// `other`.
-    pub fn chooses(&self, key: &'static str, usual: &str, other: &str, errors: &mut Vec<Error>) -> bool {
+    /// Reads an Orca extension key that has two valid values, `default` and `alternative`. Returns whether it is set to
+    /// `alternative`.
+    pub fn is_alternative(&self, key: &'static str, default: &str, alternative: &str, errors: &mut Vec<Error>) -> bool {
         let Some(node) = self.take(key) else { return false };
         let value = node.as_str().unwrap_or_default();
-        if value != usual && value != other {
-            self.invalid(key, format!("expected {usual} or {other}"), errors);
+        if value != default && value != alternative {
+            self.invalid(key, format!("expected {default} or {alternative}"), errors);
         }
-        value == other
+        value == alternative
     }
 
     pub fn integer(&self, key: &'static str) -> Option<i64> {
@@ -82,7 +82,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Returns the keys whose value is null in the mapping under `key`.
-    pub fn nulls(&self, key: &'static str) -> Vec<String> {
+    pub fn null_keys(&self, key: &'static str) -> Vec<String> {
         let map = self.take(key).and_then(Node::as_map);
         map.into_iter().flat_map(Map::iter).filter(|(_, node)| node.is_null()).map(|(key, _)| key.clone()).collect()
     }
@@ -90,7 +90,7 @@ impl<'a> Fields<'a> {
     /// Reads a non-negative duration.
     pub fn duration(&self, key: &'static str, errors: &mut Vec<Error>) -> Option<Duration> {
         let node = self.take(key)?;
-        match units::duration(node.as_str().unwrap_or_default()) {
+        match units::parse_non_negative_duration(node.as_str().unwrap_or_default()) {
             Ok(duration) => Some(duration),
             Err(reason) => {
                 errors.push(Error::invalid(node.span, self.path(key), reason));
@@ -100,14 +100,14 @@ impl<'a> Fields<'a> {
     }
 
     /// Reports `key`, or its value, as unsupported.
-    pub fn refuse(&self, key: &str, hint: Option<&'static str>, errors: &mut Vec<Error>) {
-        let at = self.node.get(key).map_or(self.node.key, |node| node.key);
+    pub fn unsupported(&self, key: &str, hint: Option<&'static str>, errors: &mut Vec<Error>) {
+        let at = self.node.get(key).map_or(self.node.key_span, |node| node.key_span);
         errors.push(Error::Unsupported { at: at.into(), path: self.path(key), hint });
     }
 
     /// Reports the value of `key` as invalid.
     pub fn invalid(&self, key: &str, reason: impl Into<String>, errors: &mut Vec<Error>) {
-        let at = self.node.get(key).map_or(self.node.key, |node| node.span);
+        let at = self.node.get(key).map_or(self.node.key_span, |node| node.span);
         errors.push(Error::invalid(at, self.path(key), reason));
     }
 
@@ -122,7 +122,7 @@ impl<'a> Fields<'a> {
         for key in self.node.as_map().into_iter().flat_map(Map::keys) {
             // Skip third-party extensions, but reject unknown `x-orca-` keys, which are probably typos.
             if !taken.contains(key.as_str()) && (!key.starts_with("x-") || key.starts_with("x-orca-")) {
-                self.refuse(key, hint, errors);
+                self.unsupported(key, hint, errors);
             }
         }
     }

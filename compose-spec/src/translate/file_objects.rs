@@ -30,7 +30,7 @@ pub fn declare(project: &Project, files: &dyn Files, stack: &mut Stack, errors: 
 }
 
 /// The name, labels and content of a secret or config, and whether the content is a template.
-type Object = (String, BTreeMap<String, String>, Vec<u8>, bool);
+type FileObject = (String, BTreeMap<String, String>, Vec<u8>, bool);
 
 /// Translates one secret or config. Returns `None` if it is external or its content is rejected.
 fn object(
@@ -40,7 +40,7 @@ fn object(
     node: &Node,
     files: &dyn Files,
     errors: &mut Vec<Error>,
-) -> Option<Object> {
+) -> Option<FileObject> {
     let fields = Fields::new(node, format!("{section}.{key}"));
     let name = fields.text("name").unwrap_or_else(|| key.to_owned());
     let mut labels = fields.strings("labels");
@@ -49,7 +49,7 @@ fn object(
     let data = if external { None } else { content(project, &format!("{section}.{key}"), &fields, files, errors) };
     for key in ["driver", "driver_opts"] {
         if fields.take(key).is_some() {
-            fields.refuse(key, Some("Orca uses its built-in secret store and has no driver plugins"), errors);
+            fields.unsupported(key, Some("Orca uses its built-in secret store and has no driver plugins"), errors);
         }
     }
     let template = fields.text("template_driver");
@@ -59,7 +59,11 @@ fn object(
     fields.finish(errors);
     let data = data?;
     if data.len() > CONTENT_LIMIT {
-        errors.push(Error::invalid(node.key, format!("{section}.{key}"), format!("larger than {CONTENT_LIMIT} bytes")));
+        errors.push(Error::invalid(
+            node.key_span,
+            format!("{section}.{key}"),
+            format!("larger than {CONTENT_LIMIT} bytes"),
+        ));
         return None;
     }
     Some((name, labels, data, template.is_some()))
@@ -76,8 +80,8 @@ fn content(
         return Some(text.into_bytes());
     }
     if let Some(variable) = fields.text("environment") {
-        let of = (path.to_owned(), variable.clone());
-        let value = project.contents.get(&of).or_else(|| project.environment.get(&variable)).cloned();
+        let content_key = (path.to_owned(), variable.clone());
+        let value = project.env_contents.get(&content_key).or_else(|| project.environment.get(&variable)).cloned();
         if value.is_none() {
             fields.invalid("environment", format!("environment variable {variable:?} is not set"), errors);
         }
@@ -95,7 +99,13 @@ fn content(
 }
 
 /// Returns the content of a secret, or `None` if it is external or cannot be read.
-pub fn held(project: &Project, key: &str, node: &Node, files: &dyn Files, errors: &mut Vec<Error>) -> Option<Vec<u8>> {
+pub fn secret_content(
+    project: &Project,
+    key: &str,
+    node: &Node,
+    files: &dyn Files,
+    errors: &mut Vec<Error>,
+) -> Option<Vec<u8>> {
     let path = format!("secrets.{key}");
     let fields = Fields::new(node, path.clone());
     if fields.flag("external") { None } else { content(project, &path, &fields, files, errors) }

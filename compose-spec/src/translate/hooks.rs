@@ -6,7 +6,7 @@ use super::fields::Fields;
 use crate::error::Error;
 
 /// Translates the hooks under `key`, which is `post_start` or `pre_stop`.
-pub fn of(fields: &Fields, key: &'static str, errors: &mut Vec<Error>) -> Vec<Hook> {
+pub fn translate_hooks(fields: &Fields, key: &'static str, errors: &mut Vec<Error>) -> Vec<Hook> {
     let mut hooks = Vec::new();
     for (index, node) in fields.list(key).iter().enumerate() {
         let hook = Fields::new(node, format!("{}[{index}]", fields.path(key)));

@@ -11,7 +11,7 @@ use crate::files::{Files, join};
 use crate::project::Project;
 
 /// Parses the namespace mode under `key`. As in Compose, `service:NAME` refers to the first container of that service.
-pub fn mode<T>(project: &Project, fields: &Fields, key: &'static str, errors: &mut Vec<Error>) -> T
+pub fn namespace_mode<T>(project: &Project, fields: &Fields, key: &'static str, errors: &mut Vec<Error>) -> T
 where
     T: FromStr<Err = UnknownMode> + Default,
 {
@@ -20,7 +20,7 @@ where
         None => text,
         Some(name) => match project.service(name) {
             Some(service) => {
-                let first = project.made_name(&[name, "1"]);
+                let first = project.scoped_name(&[name, "1"]);
                 format!("container:{}", service.text("container_name").unwrap_or(&first))
             }
             None => {
@@ -53,17 +53,21 @@ pub fn security(project: &Project, fields: &Fields, files: &dyn Files, errors: &
 }
 
 /// Rejects attributes that require Windows containers or storage driver plugins, and explains why.
-pub fn refuse_others(fields: &Fields, errors: &mut Vec<Error>) {
+pub fn reject_unsupported(fields: &Fields, errors: &mut Vec<Error>) {
     if fields.text("isolation").is_some_and(|mode| mode != "default") {
-        fields.refuse("isolation", Some("isolation modes other than default apply only to Windows containers"), errors);
+        fields.unsupported(
+            "isolation",
+            Some("isolation modes other than default apply only to Windows containers"),
+            errors,
+        );
     }
     for key in ["cpu_count", "cpu_percent", "credential_spec"] {
         if fields.take(key).is_some() {
-            fields.refuse(key, Some("it applies only to Windows containers"), errors);
+            fields.unsupported(key, Some("it applies only to Windows containers"), errors);
         }
     }
     if fields.take("storage_opt").is_some() {
         let reason = "the size of the writable layer cannot be limited; use read_only and a tmpfs with a size";
-        fields.refuse("storage_opt", Some(reason), errors);
+        fields.unsupported("storage_opt", Some(reason), errors);
     }
 }

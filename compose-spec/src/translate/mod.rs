@@ -12,10 +12,10 @@ mod isolation;
 mod mounts;
 mod networks;
 mod policies;
-mod programs;
+mod pre_start;
+mod providers;
 mod report;
 mod resources;
-mod steps;
 #[cfg(test)]
 mod tests;
 
@@ -25,7 +25,7 @@ use model::{ServiceMode, ServiceSpec, Stack, StackMember, VolumeSpec};
 use ring::digest::{SHA256, digest};
 
 use crate::error::{Error, Errors};
-use crate::files::{Files, text};
+use crate::files::{Files, path_string};
 use crate::node::Node;
 use crate::profiles;
 use crate::project::Project;
@@ -33,11 +33,11 @@ use crate::service::Service;
 use crate::validate::dependency_order;
 use fields::Fields;
 
-pub use build::{Build, build};
-pub use programs::{
-    Model as AiModel, Provider, Variables, all_dependents, dependents, model_variables, models, providers,
+pub use build::{BuildConfig, build};
+pub use providers::{
+    AiModel, Provider, ServiceVariables, all_dependents, dependents, model_variables, models, providers,
 };
-pub use report::{ELSEWHERE, Outcome, Row, only_for_stacks, report};
+pub use report::{NON_CONTAINER_ATTRIBUTES, ReportRow, Support, report, stack_only_warning};
 
 /// Orca's extension attribute that marks a service as a singleton.
 const SINGLETON: &str = "x-orca-singleton";
@@ -52,11 +52,11 @@ pub struct TranslateOptions {
     /// Replica count overrides (`--scale SERVICE=N`).
     pub scale: BTreeMap<String, u32>,
     /// Environment variables that services receive from providers and models. They override those in the Compose file.
-    pub variables: Variables,
+    pub variables: ServiceVariables,
     /// Whether a model runner is available. If not, `models` is rejected.
-    pub models: bool,
+    pub has_model_runner: bool,
     /// Whether the project is deployed as a stack, whose tasks get rolling updates according to `update_config`.
-    pub rolls: bool,
+    pub is_stack: bool,
 }
 
 /// Translates a project into a stack. The contents of secrets and configs are read through `files`.
@@ -66,13 +66,13 @@ pub struct TranslateOptions {
 /// unknown services.
 pub fn translate(project: &Project, options: &TranslateOptions, files: &dyn Files) -> Result<Stack, Errors> {
     let mut project = project.clone();
-    let stack = stack(&mut project, options, files);
-    stack.map_err(|errors| errors.locate(&project.sources))
+    let stack = build_stack(&mut project, options, files);
+    stack.map_err(|errors| errors.with_file_names(&project.sources))
 }
 
 /// The networks and volumes of a project that no service uses.
 #[derive(Debug, Default)]
-pub struct Unused {
+pub struct UnusedResources {
     /// Network names.
     pub networks: Vec<String>,
     /// Volume names and specs.
@@ -84,24 +84,26 @@ pub struct Unused {
 ///
 /// # Errors
 /// Reports each unsupported attribute of an unused volume.
-pub fn unused(project: &Project) -> Result<Unused, Errors> {
+pub fn unused_resources(project: &Project) -> Result<UnusedResources, Errors> {
     let mut used = project.clone();
     profiles::prune(&mut used);
     let name = |key: &str, node: &Node| node.get("name").and_then(Node::as_str).unwrap_or(key).to_owned();
-    let is_ours = |node: &Node| node.get("external").and_then(Node::as_bool) != Some(true);
-    let (mut unused, mut errors) = (Unused::default(), Vec::new());
-    for (key, node) in project.networks.iter().filter(|(key, node)| !used.networks.contains_key(*key) && is_ours(node))
+    let is_managed = |node: &Node| node.get("external").and_then(Node::as_bool) != Some(true);
+    let (mut unused, mut errors) = (UnusedResources::default(), Vec::new());
+    for (key, node) in
+        project.networks.iter().filter(|(key, node)| !used.networks.contains_key(*key) && is_managed(node))
     {
         unused.networks.push(name(key, node));
     }
-    for (key, node) in project.volumes.iter().filter(|(key, node)| !used.volumes.contains_key(*key) && is_ours(node)) {
+    for (key, node) in project.volumes.iter().filter(|(key, node)| !used.volumes.contains_key(*key) && is_managed(node))
+    {
         unused.volumes.push((name(key, node), mounts::volume_spec(project, key, node, &mut errors)));
     }
-    Errors(errors).into_result().map_err(|errors| errors.locate(&project.sources))?;
+    Errors(errors).into_result().map_err(|errors| errors.with_file_names(&project.sources))?;
     Ok(unused)
 }
 
-fn stack(project: &mut Project, options: &TranslateOptions, files: &dyn Files) -> Result<Stack, Errors> {
+fn build_stack(project: &mut Project, options: &TranslateOptions, files: &dyn Files) -> Result<Stack, Errors> {
     profiles::select(project, &options.services, !options.no_deps)?;
     profiles::prune(project);
     if let Some(name) = options.scale.keys().find(|name| !project.services.contains_key(*name)) {
@@ -109,17 +111,17 @@ fn stack(project: &mut Project, options: &TranslateOptions, files: &dyn Files) -
     }
     let mut errors = Vec::new();
     let mut stack = Stack { name: project.name.clone(), ..Stack::default() };
-    networks::declare(project, options.rolls, &mut stack, &mut errors);
+    networks::declare(project, options.is_stack, &mut stack, &mut errors);
     file_objects::declare(project, files, &mut stack, &mut errors);
-    programs::check_models(project, options.models, &mut errors);
+    providers::check_models(project, options.has_model_runner, &mut errors);
     for name in dependency_order(project)? {
         let Some(service) = project.service(name) else { continue };
-        if programs::is_provided(project, name) {
+        if providers::has_provider(project, name) {
             let fields = Fields::new(service.node, format!("services.{name}"));
-            programs::check_provider(service, fields, &mut errors);
+            providers::check_provider(service, fields, &mut errors);
         } else {
-            let mut spec = self::service(project, service, options, files, &stack, &mut errors);
-            stack.services.extend(steps::of(project, service, &mut spec, &mut errors));
+            let mut spec = self::service_spec(project, service, options, files, &stack, &mut errors);
+            stack.services.extend(pre_start::hook_services(project, service, &mut spec, &mut errors));
             stack.services.push(spec);
         }
     }
@@ -127,7 +129,7 @@ fn stack(project: &mut Project, options: &TranslateOptions, files: &dyn Files) -
     Ok(stack)
 }
 
-fn service(
+fn service_spec(
     project: &Project,
     service: Service,
     options: &TranslateOptions,
@@ -136,7 +138,7 @@ fn service(
     errors: &mut Vec<Error>,
 ) -> ServiceSpec {
     let fields = Fields::new(service.node, format!("services.{}", service.name));
-    without_effect(&fields, errors);
+    check_untranslated(&fields, errors);
     let container_name = fields.text("container_name");
     if let Some(reason) = container_name.as_ref().and_then(|name| model::check_object_name("container", name).err()) {
         fields.invalid("container_name", reason.to_string(), errors);
@@ -147,15 +149,15 @@ fn service(
         container_name,
         container_prefix: container_prefix(project, service.name),
         // A provider service is set up before the containers that depend on it.
-        depends_on: programs::dependencies(project, service),
-        network: networks::mode(project, &fields, errors),
+        depends_on: providers::dependencies(project, service),
+        network: networks::network_mode(project, &fields, errors),
         ports: networks::ports(&fields, errors),
         container: container::spec(project, service, &fields, files, errors),
         ..ServiceSpec::default()
     };
     spec.container.env.extend(options.variables.get(service.name).cloned().unwrap_or_default());
-    networks::check_way_in(&spec, stack, &fields, errors);
-    policies::deploy(&fields, options.rolls, &mut spec, errors);
+    networks::check_ports_reachable(&spec, stack, &fields, errors);
+    policies::deploy(&fields, options.is_stack, &mut spec, errors);
     let replicas = options.scale.get(service.name).copied().or_else(|| u32::try_from(service.replicas()).ok());
     match replicas {
         Some(replicas) => spec.mode = mode(service, replicas),
@@ -172,7 +174,7 @@ fn service(
     fields.take("x-orca-replicas");
     spec.singleton = singleton(&fields, errors);
     fields.finish(errors);
-    labels(project, service, stack, &mut spec);
+    add_compose_labels(project, service, stack, &mut spec);
     spec
 }
 
@@ -187,12 +189,12 @@ fn singleton(fields: &Fields, errors: &mut Vec<Error>) -> bool {
 
 /// Returns the container name prefix for a service, or `None` if the default applies.
 fn container_prefix(project: &Project, key: &str) -> Option<String> {
-    (project.separator != '-').then(|| project.made_name(&[key, ""]))
+    (project.separator != '-').then(|| project.scoped_name(&[key, ""]))
 }
 
 /// Returns the service mode for `deploy.mode` with the given replica count.
 fn mode(service: Service, replicas: u32) -> ServiceMode {
-    match service.node.at(&["deploy", "mode"]).and_then(Node::as_str) {
+    match service.node.get_path(&["deploy", "mode"]).and_then(Node::as_str) {
         Some("global") => ServiceMode::Global,
         Some("global-job") => ServiceMode::GlobalJob,
         Some("replicated-job") => ServiceMode::ReplicatedJob { max_concurrent: replicas, total_completions: replicas },
@@ -202,14 +204,14 @@ fn mode(service: Service, replicas: u32) -> ServiceMode {
 
 /// Marks as read and validates the attributes that are not translated here, because normalization already applied them
 /// or other commands read them.
-fn without_effect(fields: &Fields, errors: &mut Vec<Error>) {
-    for (key, _) in report::ELSEWHERE {
+fn check_untranslated(fields: &Fields, errors: &mut Vec<Error>) {
+    for (key, _) in report::NON_CONTAINER_ATTRIBUTES {
         fields.take(key);
     }
     match fields.text("pull_policy").as_deref() {
         Some("build") if fields.take("build").is_some() => {}
-        Some("build") => fields.refuse("pull_policy", Some("the service has no build section"), errors),
-        Some("refresh") if fields.take("pull_refresh_after").is_none() => fields.refuse(
+        Some("build") => fields.unsupported("pull_policy", Some("the service has no build section"), errors),
+        Some("refresh") if fields.take("pull_refresh_after").is_none() => fields.unsupported(
             "pull_policy",
             Some("refresh needs an interval: set pull_refresh_after, or use daily, weekly or every_<duration>"),
             errors,
@@ -223,20 +225,20 @@ fn without_effect(fields: &Fields, errors: &mut Vec<Error>) {
         }
         Some("refresh") => {}
         _ if fields.take("pull_refresh_after").is_some() => {
-            fields.refuse("pull_refresh_after", Some("it requires pull_policy: refresh"), errors);
+            fields.unsupported("pull_refresh_after", Some("it requires pull_policy: refresh"), errors);
         }
         _ => {}
     }
     // `pre_start` hooks are translated into separate services.
     fields.take("pre_start");
     if fields.flag("use_api_socket") {
-        fields.refuse(
+        fields.unsupported(
             "use_api_socket",
             Some("access to Orca's API is equivalent to root on the node; bind-mount the socket explicitly if you need it"),
             errors,
         );
     }
-    isolation::refuse_others(fields, errors);
+    isolation::reject_unsupported(fields, errors);
 }
 
 /// Returns whether `text` is a duration such as `1w2d12h30m10s`, in which any unit may be omitted.
@@ -248,7 +250,7 @@ fn is_period(text: &str) -> bool {
 }
 
 /// Adds Docker Compose's container labels, which other tools rely on.
-fn labels(project: &Project, service: Service, stack: &Stack, spec: &mut ServiceSpec) {
+fn add_compose_labels(project: &Project, service: Service, stack: &Stack, spec: &mut ServiceSpec) {
     let mut dependencies: Vec<String> = service
         .map("depends_on")
         .map(|(name, node)| {
@@ -258,7 +260,7 @@ fn labels(project: &Project, service: Service, stack: &Stack, spec: &mut Service
         })
         .collect();
     dependencies.sort();
-    let hash = hash(project, service, stack, spec);
+    let hash = config_hash(project, service, stack, spec);
     let labels = &mut spec.container.labels;
     let mut put = |key: &str, value: String| {
         labels.insert(format!("com.docker.compose.{key}"), value);
@@ -267,19 +269,19 @@ fn labels(project: &Project, service: Service, stack: &Stack, spec: &mut Service
     put("service", service.name.to_owned());
     put("oneoff", "False".into());
     put("config-hash", hash);
-    put("project.working_dir", text(&project.directory));
+    put("project.working_dir", path_string(&project.directory));
     put("project.config_files", project.files.join(","));
     put("depends_on", dependencies.join(","));
 }
 
 /// Returns the config hash over a service's attributes and the contents of its configs. Secret contents are excluded,
 /// because a hash in a label would let anyone test guesses.
-fn hash(project: &Project, service: Service, stack: &Stack, spec: &ServiceSpec) -> String {
-    let own = project.label_hash(service.name).unwrap_or_default();
+fn config_hash(project: &Project, service: Service, stack: &Stack, spec: &ServiceSpec) -> String {
+    let service_hash = project.label_hash(service.name).unwrap_or_default();
     if spec.container.configs.is_empty() {
-        return own;
+        return service_hash;
     }
-    let mut covered = own.into_bytes();
+    let mut covered = service_hash.into_bytes();
     for file in &spec.container.configs {
         if let Some(config) = stack.configs.iter().find(|config| config.name == file.config) {
             covered.extend(digest(&SHA256, &config.data).as_ref());

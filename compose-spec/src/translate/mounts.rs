@@ -10,15 +10,15 @@ use crate::project::Project;
 use crate::typed::units;
 
 /// Returns all mounts of the service.
-pub fn all(project: &Project, fields: &Fields, errors: &mut Vec<Error>) -> Vec<Mount> {
+pub fn translate_mounts(project: &Project, fields: &Fields, errors: &mut Vec<Error>) -> Vec<Mount> {
     let mut mounts = Vec::new();
     for (index, node) in fields.list("volumes").iter().enumerate() {
         let mount = Fields::new(node, format!("{}[{index}]", fields.path("volumes")));
-        mounts.extend(one(project, &mount, errors));
+        mounts.extend(translate_mount(project, &mount, errors));
         mount.finish(errors);
     }
     for line in fields.texts("tmpfs") {
-        mounts.extend(tmpfs_line(fields, &line, errors));
+        mounts.extend(parse_tmpfs_entry(fields, &line, errors));
     }
     for item in fields.texts("volumes_from") {
         let (name, read_only) = match item.rsplit_once(':') {
@@ -35,7 +35,7 @@ pub fn all(project: &Project, fields: &Fields, errors: &mut Vec<Error>) -> Vec<M
     mounts
 }
 
-fn one(project: &Project, mount: &Fields, errors: &mut Vec<Error>) -> Option<Mount> {
+fn translate_mount(project: &Project, mount: &Fields, errors: &mut Vec<Error>) -> Option<Mount> {
     let target = mount.text("target").unwrap_or_default();
     if !target.starts_with('/') {
         mount.invalid("target", format!("{target:?} is not an absolute path in the container"), errors);
@@ -51,7 +51,7 @@ fn one(project: &Project, mount: &Fields, errors: &mut Vec<Error>) -> Option<Mou
         "tmpfs" => tmpfs(mount, errors),
         "image" => image(mount, source.unwrap_or_default(), errors),
         _ => {
-            mount.refuse("type", Some("use volume, bind, tmpfs or image"), errors);
+            mount.unsupported("type", Some("use volume, bind, tmpfs or image"), errors);
             return None;
         }
     };
@@ -79,12 +79,12 @@ pub fn volume_spec(project: &Project, key: &str, node: &Node, errors: &mut Vec<E
     let fields = Fields::new(node, format!("volumes.{key}"));
     fields.take("name");
     if fields.text("driver").is_some_and(|driver| driver != "local") {
-        fields.refuse("driver", Some("only the local driver is available"), errors);
+        fields.unsupported("driver", Some("only the local driver is available"), errors);
     }
     let external = fields.flag("external");
     let driver_opts = fields.strings("driver_opts");
     for option in driver_opts.keys().filter(|option| !["type", "o", "device"].contains(&option.as_str())) {
-        fields.refuse(
+        fields.unsupported(
             &format!("driver_opts.{option}"),
             Some("the local driver accepts only type, o and device"),
             errors,
@@ -105,14 +105,14 @@ fn bind(mount: &Fields, path: String, errors: &mut Vec<Error>) -> MountSource {
     if let Some(options) = mount.nested("bind") {
         // The canonical form omits `true`, so a missing value means true.
         create = options.take("create_host_path").and_then(Node::as_bool).unwrap_or(true);
-        propagation = options.text("propagation").map_or(Propagation::Rprivate, |word| {
-            Propagation::of_word(&word).unwrap_or_else(|| {
-                options.invalid("propagation", format!("invalid mount propagation {word:?}"), errors);
+        propagation = options.text("propagation").map_or(Propagation::Rprivate, |value| {
+            Propagation::from_name(&value).unwrap_or_else(|| {
+                options.invalid("propagation", format!("invalid mount propagation {value:?}"), errors);
                 Propagation::Rprivate
             })
         });
         // The schema check has already rejected invalid values.
-        recursive = options.text("recursive").and_then(|word| Recursive::parse(&word).ok()).unwrap_or_default();
+        recursive = options.text("recursive").and_then(|value| Recursive::parse(&value).ok()).unwrap_or_default();
         relabel = match options.text("selinux").as_deref() {
             Some("z") => Some(Relabel::Shared),
             Some(_) => Some(Relabel::Private),
@@ -156,13 +156,13 @@ fn image(mount: &Fields, image: String, errors: &mut Vec<Error>) -> MountSource 
 
 /// Parses one `PATH[:OPTION,…]` entry of the `tmpfs` attribute. Docker's defaults are `noexec,nosuid,nodev`, which
 /// `exec`, `suid` and `dev` override.
-fn tmpfs_line(fields: &Fields, line: &str, errors: &mut Vec<Error>) -> Option<Mount> {
+fn parse_tmpfs_entry(fields: &Fields, line: &str, errors: &mut Vec<Error>) -> Option<Mount> {
     let (target, options) = line.split_once(':').unwrap_or((line, ""));
     if !target.starts_with('/') {
         fields.invalid("tmpfs", format!("{target:?} is not an absolute path in the container"), errors);
         return None;
     }
-    let (mut size, mut mode, mut read_only, mut further) = (None, None, false, Vec::new());
+    let (mut size, mut mode, mut read_only, mut extra_options) = (None, None, false, Vec::new());
     for option in options.split(',').filter(|option| !option.is_empty()) {
         let (name, value) = option.split_once('=').unwrap_or((option, ""));
         match name {
@@ -176,9 +176,9 @@ fn tmpfs_line(fields: &Fields, line: &str, errors: &mut Vec<Error>) -> Option<Mo
             },
             "ro" => read_only = true,
             "rw" => read_only = false,
-            _ if is_tmpfs_option(option) => further.push(option.to_owned()),
-            _ => fields.refuse("tmpfs", Some("use the options listed in tmpfs(5) and mount(8)"), errors),
+            _ if is_tmpfs_option(option) => extra_options.push(option.to_owned()),
+            _ => fields.unsupported("tmpfs", Some("use the options listed in tmpfs(5) and mount(8)"), errors),
         }
     }
-    Some(Mount { target: clean(target), read_only, source: MountSource::Tmpfs { size, mode, options: further } })
+    Some(Mount { target: clean(target), read_only, source: MountSource::Tmpfs { size, mode, options: extra_options } })
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use model::{
-    AttachmentSpec, EndpointOptions, IpSubnet, Ipam, LinkOptions, NetworkMode, NetworkSpec, PortRange, PortSpec,
+    AttachmentSpec, DriverOptions, EndpointOptions, IpSubnet, Ipam, NetworkMode, NetworkSpec, PortRange, PortSpec,
     Protocol, PublishMode, ServiceSpec, Stack,
 };
 
@@ -31,7 +31,7 @@ pub fn declare(project: &Project, is_stack: bool, stack: &mut Stack, errors: &mu
             let mut spec = network(project, key, name, &fields, errors);
             // As in Docker, a Compose network is attachable by default, but a stack network is not.
             spec.attachable = fields.take("attachable").and_then(Node::as_bool).unwrap_or(!is_stack);
-            if fields.text("driver").as_deref() == Some("overlay") && !spec.is_link() {
+            if fields.text("driver").as_deref() == Some("overlay") && !spec.is_shared_link() {
                 spec.driver = "overlay".into();
             }
             stack.networks.push(spec);
@@ -46,14 +46,14 @@ fn network(project: &Project, key: &str, name: String, fields: &Fields, errors: 
         Some(driver @ ("macvlan" | "ipvlan")) => driver.into(),
         Some(_) => {
             let hint = "use bridge, overlay, macvlan or ipvlan (bridge and overlay are equivalent here)";
-            fields.refuse("driver", Some(hint), errors);
+            fields.unsupported("driver", Some(hint), errors);
             String::new()
         }
     };
     let options = fields.strings("driver_opts");
-    match LinkOptions::parse(&driver, &options) {
+    match DriverOptions::parse(&driver, &options) {
         Err(error) => fields.invalid("driver_opts", error.to_string(), errors),
-        Ok(LinkOptions { host_binding: Some(_), .. }) => {
+        Ok(DriverOptions { host_binding: Some(_), .. }) => {
             let reason = "a default host binding address is not supported on project networks; set the address on each port: ports: [\"ADDRESS:PORT:PORT\"]";
             fields.invalid("driver_opts", reason, errors);
         }
@@ -84,10 +84,10 @@ fn subnets(fields: &Fields, ipam: &mut Ipam, errors: &mut Vec<Error>) -> Vec<IpS
     let mut subnets: Vec<IpSubnet> = Vec::new();
     let Some(config) = fields.nested("ipam") else { return subnets };
     if config.text("driver").is_some_and(|driver| driver != "default") {
-        config.refuse("driver", Some("only the default IPAM driver is available"), errors);
+        config.unsupported("driver", Some("only the default IPAM driver is available"), errors);
     }
     if config.take("options").is_some() {
-        config.refuse("options", Some("the default IPAM driver has no options"), errors);
+        config.unsupported("options", Some("the default IPAM driver has no options"), errors);
     }
     for (index, node) in config.list("config").iter().enumerate() {
         let pool = Fields::new(node, format!("{}[{index}]", config.path("config")));
@@ -109,9 +109,9 @@ fn subnets(fields: &Fields, ipam: &mut Ipam, errors: &mut Vec<Error>) -> Vec<IpS
 
 /// Translates one IPAM pool. Returns its subnet, and adds its range, gateway and auxiliary addresses to `ipam`.
 fn pool(pool: &Fields, ipam: &mut Ipam, errors: &mut Vec<Error>) -> Option<IpSubnet> {
-    let subnet: Option<IpSubnet> = parsed(pool, "subnet", errors);
-    let range: Option<IpSubnet> = parsed(pool, "ip_range", errors);
-    let gateway: Option<IpAddr> = parsed(pool, "gateway", errors);
+    let subnet: Option<IpSubnet> = parse_field(pool, "subnet", errors);
+    let range: Option<IpSubnet> = parse_field(pool, "ip_range", errors);
+    let gateway: Option<IpAddr> = parse_field(pool, "gateway", errors);
     let auxiliary = pool.strings("aux_addresses");
     let Some(subnet) = subnet else {
         let key = if range.is_some() {
@@ -158,7 +158,7 @@ fn pool(pool: &Fields, ipam: &mut Ipam, errors: &mut Vec<Error>) -> Option<IpSub
     Some(subnet)
 }
 
-fn parsed<T: std::str::FromStr<Err: std::fmt::Display>>(
+fn parse_field<T: std::str::FromStr<Err: std::fmt::Display>>(
     fields: &Fields,
     key: &'static str,
     errors: &mut Vec<Error>,
@@ -168,7 +168,7 @@ fn parsed<T: std::str::FromStr<Err: std::fmt::Display>>(
 }
 
 /// Returns the network mode of the service's containers. The network that provides the default route is listed first.
-pub fn mode(project: &Project, fields: &Fields, errors: &mut Vec<Error>) -> NetworkMode {
+pub fn network_mode(project: &Project, fields: &Fields, errors: &mut Vec<Error>) -> NetworkMode {
     let networks = fields.take("networks").and_then(Node::as_map);
     let links = links(fields);
     let mac = mac_address(fields, errors);
@@ -198,7 +198,7 @@ pub fn mode(project: &Project, fields: &Fields, errors: &mut Vec<Error>) -> Netw
             _ => {
                 let hint =
                     "use none, host, bridge, service:NAME or container:NAME, or list other networks under networks";
-                fields.refuse("network_mode", Some(hint), errors);
+                fields.unsupported("network_mode", Some(hint), errors);
                 return NetworkMode::None;
             }
         },
@@ -221,7 +221,8 @@ pub fn mode(project: &Project, fields: &Fields, errors: &mut Vec<Error>) -> Netw
         }
         first.mac_address = Some(mac);
     }
-    let linked = |(_, attachment): (Order, AttachmentSpec)| AttachmentSpec { links: links.clone(), ..attachment };
+    let linked =
+        |(_, attachment): (AttachmentOrder, AttachmentSpec)| AttachmentSpec { links: links.clone(), ..attachment };
     NetworkMode::Networks(attachments.into_iter().map(linked).collect())
 }
 
@@ -235,16 +236,21 @@ fn links(fields: &Fields) -> BTreeMap<String, String> {
 
 /// Sort key for network attachments: gateway priority, then priority, then name. Docker chooses the default route in
 /// this order.
-type Order = (Reverse<i64>, Reverse<i64>, String);
+type AttachmentOrder = (Reverse<i64>, Reverse<i64>, String);
 
-fn attachment(project: &Project, key: &str, fields: Fields, errors: &mut Vec<Error>) -> (Order, AttachmentSpec) {
+fn attachment(
+    project: &Project,
+    key: &str,
+    fields: Fields,
+    errors: &mut Vec<Error>,
+) -> (AttachmentOrder, AttachmentSpec) {
     let network = project.networks.get(key).and_then(|node| node.get("name")).and_then(Node::as_str).unwrap_or(key);
     let gateway = fields.integer("gw_priority").unwrap_or(0);
     let priority = fields.integer("priority").unwrap_or(0);
     let options = endpoint_options(&fields, errors);
-    let mut address = |field: &'static str, fits: fn(&IpAddr) -> bool| {
+    let mut address = |field: &'static str, has_family: fn(&IpAddr) -> bool| {
         let text = fields.text(field)?;
-        let ip = text.parse().ok().filter(fits);
+        let ip = text.parse().ok().filter(has_family);
         if ip.is_none() {
             fields.invalid(field, format!("{text:?} is not a valid address of this IP version"), errors);
         }
@@ -271,9 +277,9 @@ fn attachment(project: &Project, key: &str, fields: Fields, errors: &mut Vec<Err
 fn endpoint_options(fields: &Fields, errors: &mut Vec<Error>) -> EndpointOptions {
     let mut options = EndpointOptions::default();
     for (key, value) in fields.strings("driver_opts") {
-        if !EndpointOptions::has(&key) {
+        if !EndpointOptions::supports(&key) {
             let hint = "the options are com.docker.network.endpoint.ifname and com.docker.network.endpoint.sysctls";
-            fields.refuse(&format!("driver_opts.{key}"), Some(hint), errors);
+            fields.unsupported(&format!("driver_opts.{key}"), Some(hint), errors);
         } else if let Err(reason) = options.set(&key, &value) {
             fields.invalid("driver_opts", reason, errors);
         }
@@ -306,11 +312,12 @@ fn mac_address(fields: &Fields, errors: &mut Vec<Error>) -> Option<model::MacAdd
 
 /// Rejects published ports on a service that is attached only to macvlan or ipvlan networks. Published ports are
 /// forwarded by the host, and traffic on those networks bypasses the host.
-pub fn check_way_in(spec: &ServiceSpec, stack: &Stack, fields: &Fields, errors: &mut Vec<Error>) {
+pub fn check_ports_reachable(spec: &ServiceSpec, stack: &Stack, fields: &Fields, errors: &mut Vec<Error>) {
     let attachments = spec.network.attachments();
     let network = |name: &str| stack.networks.iter().find(|network| network.name == name);
-    let is_elsewhere = |on: &AttachmentSpec| network(&on.network).is_some_and(NetworkSpec::is_elsewhere);
-    if !spec.ports.is_empty() && !attachments.is_empty() && attachments.iter().all(is_elsewhere) {
+    let bypasses_host =
+        |attachment: &AttachmentSpec| network(&attachment.network).is_some_and(NetworkSpec::bypasses_host);
+    if !spec.ports.is_empty() && !attachments.is_empty() && attachments.iter().all(bypasses_host) {
         let reason = "cannot publish ports of a service that has only macvlan or ipvlan networks: remove ports and connect to the container's address directly";
         fields.invalid("ports", reason, errors);
     }
@@ -341,7 +348,7 @@ fn port(fields: &Fields, errors: &mut Vec<Error>) -> Option<PortSpec> {
     // `app_protocol` is only a hint for other tools.
     fields.take("app_protocol");
     let name = fields.text("name");
-    let snat = fields.chooses("x-orca-source", "client", "snat", errors);
+    let snat = fields.is_alternative("x-orca-source", "client", "snat", errors);
     let target = fields.integer("target").and_then(|port| u16::try_from(port).ok()).filter(|port| *port > 0);
     let Some(target) = target else {
         fields.invalid("target", "expected a port from 1 to 65535", errors);
@@ -363,7 +370,7 @@ fn port(fields: &Fields, errors: &mut Vec<Error>) -> Option<PortSpec> {
         Some("udp") => Protocol::Udp,
         Some("sctp") => Protocol::Sctp,
         Some(_) => {
-            fields.refuse("protocol", Some("use tcp, udp or sctp"), errors);
+            fields.unsupported("protocol", Some("use tcp, udp or sctp"), errors);
             return None;
         }
     };

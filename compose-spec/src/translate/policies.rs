@@ -1,8 +1,8 @@
 //! Translates the restart policy, health check, logging and `deploy` settings.
 
 use model::{
-    Balancing, EndpointMode, FailureAction, HealthTest, Healthcheck, LogConfig, LogDriver, LogError, RestartCondition,
-    RestartPolicy, ServiceSpec, UpdateConfig,
+    EndpointMode, FailureAction, HealthTest, Healthcheck, LoadBalancingPolicy, LogConfig, LogDriver, LogError,
+    RestartCondition, RestartPolicy, ServiceSpec, UpdateConfig,
 };
 
 use super::fields::Fields;
@@ -99,7 +99,7 @@ pub fn log(fields: &Fields, errors: &mut Vec<Error>) -> LogConfig {
         None => LogDriver::Default,
         Some(Ok(driver)) => driver,
         Some(Err(_)) => {
-            logging.refuse("driver", Some("use json-file, local, journald, syslog or none"), errors);
+            logging.unsupported("driver", Some("use json-file, local, journald, syslog or none"), errors);
             LogDriver::Default
         }
     };
@@ -107,7 +107,7 @@ pub fn log(fields: &Fields, errors: &mut Vec<Error>) -> LogConfig {
     let log = LogConfig { driver, options };
     match log.check() {
         Err(LogError::Option { option, .. }) => {
-            logging.refuse(&format!("options.{option}"), Some("unknown option for this logging driver"), errors);
+            logging.unsupported(&format!("options.{option}"), Some("unknown option for this logging driver"), errors);
         }
         Err(LogError::Value { option, value, reason }) => {
             logging.invalid(&format!("options.{option}"), format!("{value:?}: {reason}"), errors);
@@ -119,8 +119,8 @@ pub fn log(fields: &Fields, errors: &mut Vec<Error>) -> LogConfig {
 }
 
 /// Applies the service-level settings of `deploy` to `spec`.
-pub fn deploy(fields: &Fields, rolls: bool, spec: &mut ServiceSpec, errors: &mut Vec<Error>) {
-    if rolls {
+pub fn deploy(fields: &Fields, is_stack: bool, spec: &mut ServiceSpec, errors: &mut Vec<Error>) {
+    if is_stack {
         (spec.update, spec.rollback) = (Some(UpdateConfig::default()), Some(UpdateConfig::default()));
     }
     let Some(deploy) = fields.nested("deploy") else { return };
@@ -134,8 +134,8 @@ pub fn deploy(fields: &Fields, rolls: bool, spec: &mut ServiceSpec, errors: &mut
         let reason = format!("{mode:?} must be one of replicated, global, replicated-job, global-job");
         deploy.invalid("mode", reason, errors);
     }
-    let ends = matches!(spec.container.restart.condition, RestartCondition::No | RestartCondition::OnFailure);
-    if mode.ends_with("-job") && !ends {
+    let can_complete = matches!(spec.container.restart.condition, RestartCondition::No | RestartCondition::OnFailure);
+    if mode.ends_with("-job") && !can_complete {
         deploy.invalid("mode", "the restart condition of a job must be on-failure or none", errors);
     }
     spec.endpoint_mode = match deploy.text("endpoint_mode").as_deref() {
@@ -146,12 +146,12 @@ pub fn deploy(fields: &Fields, rolls: bool, spec: &mut ServiceSpec, errors: &mut
             EndpointMode::Vip
         }
     };
-    spec.balancing = Balancing {
-        affinity: deploy.chooses("x-orca-affinity", "none", "client", errors),
-        local_first: deploy.chooses("x-orca-prefer", "any", "local", errors),
+    spec.balancing = LoadBalancingPolicy {
+        affinity: deploy.is_alternative("x-orca-affinity", "none", "client", errors),
+        local_first: deploy.is_alternative("x-orca-prefer", "any", "local", errors),
     };
     let is_balanced = spec.endpoint_mode == EndpointMode::Vip || !spec.ports.is_empty();
-    if spec.balancing != Balancing::default() && !is_balanced {
+    if spec.balancing != LoadBalancingPolicy::default() && !is_balanced {
         let reason = "x-orca-affinity and x-orca-prefer have no effect with dnsrr and no published ports, because clients choose the backend: remove them";
         deploy.invalid("endpoint_mode", reason, errors);
     }
@@ -166,8 +166,8 @@ pub fn deploy(fields: &Fields, rolls: bool, spec: &mut ServiceSpec, errors: &mut
             section.invalid("failure_action", "the failure action of a rollback must be pause or continue", errors);
         }
         section.finish(errors);
-        // Otherwise the section has no effect, and `only_for_stacks` warns the user.
-        if rolls {
+        // Otherwise the section has no effect, and `stack_only_warning` warns the user.
+        if is_stack {
             *slot = Some(config);
         }
     }
@@ -192,7 +192,7 @@ fn placement(section: &Fields, spec: &mut ServiceSpec, errors: &mut Vec<Error>) 
     }
     match section.integer("max_replicas_per_node").map(u32::try_from) {
         None => {}
-        Some(Ok(most)) => spec.placement.max_replicas = most,
+        Some(Ok(max)) => spec.placement.max_replicas = max,
         Some(Err(_)) => section.invalid("max_replicas_per_node", "must be from 0 to 4294967295", errors),
     }
 }

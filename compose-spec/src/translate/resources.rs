@@ -12,7 +12,7 @@ const NANO: f64 = 1e9;
 
 /// Returns the service's limits and reservations, and its reserved devices. Validation has already checked that values
 /// set in both locations are equal.
-pub fn all(fields: &Fields, errors: &mut Vec<Error>) -> (Resources, Vec<DeviceRequest>) {
+pub fn translate_resources(fields: &Fields, errors: &mut Vec<Error>) -> (Resources, Vec<DeviceRequest>) {
     let mut limits = Limits {
         nano_cpus: nano_cpus(fields, "cpus", errors).filter(|cpus| *cpus > 0),
         cpu_shares: unsigned(fields, "cpu_shares", errors),

@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 
 use model::*;
 
-use super::{TranslateOptions, only_for_stacks, translate};
+use super::{TranslateOptions, stack_only_warning, translate};
 use crate::{Errors, FileError, Files, LoadOptions, Project, load};
 
-struct One(&'static str);
+struct SingleFile(&'static str);
 
-impl Files for One {
+impl Files for SingleFile {
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, FileError> {
         Ok(match path.to_str() {
             Some("/p/compose.yaml") => Some(self.0.as_bytes().to_vec()),
@@ -22,18 +22,18 @@ impl Files for One {
 
 fn project(text: &'static str) -> Result<Project, Errors> {
     let options = LoadOptions { working_dir: PathBuf::from("/p"), ..LoadOptions::default() };
-    Ok(load(&options, &One(text))?.project)
+    Ok(load(&options, &SingleFile(text))?.project)
 }
 
 fn stack_of(text: &'static str, options: &TranslateOptions) -> Result<Stack, Errors> {
-    translate(&project(text)?, options, &One(text))
+    translate(&project(text)?, options, &SingleFile(text))
 }
 
 fn stack(text: &'static str) -> Stack {
     stack_of(text, &TranslateOptions::default()).unwrap()
 }
 
-fn refusals(text: &'static str) -> Vec<String> {
+fn translation_errors(text: &'static str) -> Vec<String> {
     stack_of(text, &TranslateOptions::default()).unwrap_err().0.iter().map(ToString::to_string).collect()
 }
 
@@ -67,7 +67,7 @@ configs: {motd: {content: "hello"}}
 "#;
 
 #[test]
-fn a_whole_app() {
+fn translates_complete_project() {
     let stack = stack(APP);
     assert_eq!(stack.services.iter().map(|service| service.name.as_str()).collect::<Vec<_>>(), ["shop-db", "shop-web"]);
     let db = &stack.services[0];
@@ -113,7 +113,7 @@ fn a_whole_app() {
 }
 
 #[test]
-fn mounts_secrets_and_configs() {
+fn translates_mounts_secrets_and_configs() {
     let stack = stack(APP);
     let web = &stack.services[1].container;
     let [data, conf, anonymous, long_tmpfs, short_tmpfs] = &web.mounts[..] else { panic!("{:?}", web.mounts) };
@@ -147,8 +147,8 @@ fn mounts_secrets_and_configs() {
 }
 
 #[test]
-fn what_cant_be_carried_is_refused_by_name_and_place() {
-    let found = refusals(
+fn unsupported_attributes_are_reported_with_key_and_position() {
+    let found = translation_errors(
         "services:\n  a:\n    image: x\n    storage_opt: {size: 1G}\n    volumes: [{type: npipe, source: /a, target: /b}]\n    deploy: {mode: sometimes}\n    network_mode: weave\n",
     );
     let expected = [
@@ -161,7 +161,7 @@ fn what_cant_be_carried_is_refused_by_name_and_place() {
 }
 
 #[test]
-fn what_a_cluster_does_with_a_service() {
+fn translates_deploy_settings_for_stacks() {
     let text = r#"
 name: shop
 services:
@@ -175,37 +175,37 @@ services:
   job: {image: x, deploy: {mode: replicated-job, replicas: 4}}
   other: {image: x, deploy: {rollback_config: {parallelism: 0, delay: 3s, failure_action: continue, order: start-first}}}
 "#;
-    let stack = stack_of(text, &TranslateOptions { rolls: true, ..TranslateOptions::default() }).unwrap();
+    let stack = stack_of(text, &TranslateOptions { is_stack: true, ..TranslateOptions::default() }).unwrap();
     let a = &stack.services[0];
     assert_eq!((a.mode, a.placement.max_replicas), (ServiceMode::Global, 2));
     assert_eq!(a.placement.constraints[0].to_string(), "node.role==worker");
     assert_eq!(a.placement.preferences[0].to_string(), "node.labels.rack");
     let update = a.update.unwrap();
-    assert_eq!((update.parallelism, update.max_failure_ratio, update.order.word()), (3, 250_000, "start-first"));
-    assert_eq!((update.failure_action.word(), update.delay.as_secs()), ("rollback", 2));
+    assert_eq!((update.parallelism, update.max_failure_ratio, update.order.as_str()), (3, 250_000, "start-first"));
+    assert_eq!((update.failure_action.as_str(), update.delay.as_secs()), ("rollback", 2));
     assert_eq!(a.rollback, Some(model::UpdateConfig::default()));
     assert_eq!(a.container.resources.reservations.generic["gpu"], 2);
     // Outside a stack, the update settings have no effect and produce a warning.
     assert_eq!(self::stack(text).services[0].update, None);
-    let told = only_for_stacks(&project(text).unwrap()).unwrap().to_string();
+    let rendered = stack_only_warning(&project(text).unwrap()).unwrap().to_string();
     let paths = "services.a.deploy.update_config, services.other.deploy.rollback_config: applies only to stacks";
-    assert!(told.starts_with("/p/compose.yaml:") && told.contains(paths), "{told}");
+    assert!(rendered.starts_with("/p/compose.yaml:") && rendered.contains(paths), "{rendered}");
     let job = ServiceMode::ReplicatedJob { max_concurrent: 4, total_completions: 4 };
     assert_eq!(stack.services[1].mode, job);
-    let (update, back) = (stack.services[2].update, stack.services[2].rollback.unwrap());
-    assert_eq!((update, back.parallelism, back.delay.as_secs()), (Some(model::UpdateConfig::default()), 0, 3));
-    assert_eq!((back.failure_action.word(), back.order.word()), ("continue", "start-first"));
+    let (update, rollback) = (stack.services[2].update, stack.services[2].rollback.unwrap());
+    assert_eq!((update, rollback.parallelism, rollback.delay.as_secs()), (Some(model::UpdateConfig::default()), 0, 3));
+    assert_eq!((rollback.failure_action.as_str(), rollback.order.as_str()), ("continue", "start-first"));
     let bad = "services: {a: {image: x, deploy: {rollback_config: {failure_action: rollback}}}}";
-    let refused = stack_of(bad, &TranslateOptions { rolls: true, ..TranslateOptions::default() }).unwrap_err();
-    assert!(refused.to_string().contains("must be pause or continue"), "{refused}");
+    let error = stack_of(bad, &TranslateOptions { is_stack: true, ..TranslateOptions::default() }).unwrap_err();
+    assert!(error.to_string().contains("must be pause or continue"), "{error}");
     let bad = "services: {a: {image: x, deploy: {mode: global-job, restart_policy: {condition: any}}}}";
-    assert!(refusals(bad)[0].contains("the restart condition of a job must be on-failure or none"));
+    assert!(translation_errors(bad)[0].contains("the restart condition of a job must be on-failure or none"));
     let bad = "services: {a: {image: x, deploy: {placement: {constraints: [node.colour==red]}}}}";
-    assert!(refusals(bad)[0].contains("node.colour"));
+    assert!(translation_errors(bad)[0].contains("node.colour"));
 }
 
 #[test]
-fn networks_say_how_addresses_are_given_out() {
+fn translates_network_ipam_settings() {
     let stack = stack(
         r#"
 name: shop
@@ -231,13 +231,13 @@ networks:
         auxiliary: [("router".to_owned(), "10.7.0.129".parse().unwrap())].into(),
     };
     assert_eq!(dual.ipam, expected);
-    let options = LinkOptions::parse(&dual.driver, &dual.options).unwrap();
-    assert_eq!((options.mtu, options.apart), (Some(1400), true));
+    let options = DriverOptions::parse(&dual.driver, &dual.options).unwrap();
+    assert_eq!((options.mtu, options.disable_icc), (Some(1400), true));
     assert!(stack.networks[1].ipam.no_ipv4 && stack.networks[1].ipam.ipv6);
 }
 
 #[test]
-fn links_are_the_services_own_names() {
+fn link_aliases_are_added_to_every_attachment() {
     let stack = stack(
         r#"
 name: shop
@@ -252,12 +252,13 @@ networks: {front: {}}
         let links: Vec<_> = attachment.links.iter().map(|(alias, name)| format!("{alias}={name}")).collect();
         assert_eq!(links, ["database=db", "other=theirs"]);
     }
-    let found = refusals("name: p\nservices: {a: {image: a}, b: {image: a, network_mode: host, links: ['a:x']}}\n");
+    let found =
+        translation_errors("name: p\nservices: {a: {image: a}, b: {image: a, network_mode: host, links: ['a:x']}}\n");
     assert!(found[0].contains("services.b.links") || found[0].contains("links: cannot be combined"), "{found:?}");
 }
 
 #[test]
-fn devices_are_told_what_the_service_says() {
+fn translates_network_interface_settings() {
     let text = |more: &str| {
         format!(
             r#"
@@ -279,11 +280,11 @@ networks: {{front: {{}}, back: {{}}}}
         )
     };
     let stack = stack(text("").leak());
-    let [front, back] = stack.services[0].network.attachments() else { panic!("{:?}", stack.services) };
-    assert_eq!((front.mac_address, back.mac_address), (None, Some("02:42:00:00:00:09".parse().unwrap())));
-    assert_eq!((back.interface_name.as_deref(), back.link_local.len()), (Some("lan"), 2));
-    assert_eq!(back.sysctls, [("net.ipv4.conf.IFNAME.log_martians".to_owned(), "1".to_owned())].into());
-    for (more, words) in [
+    let [front, rollback] = stack.services[0].network.attachments() else { panic!("{:?}", stack.services) };
+    assert_eq!((front.mac_address, rollback.mac_address), (None, Some("02:42:00:00:00:09".parse().unwrap())));
+    assert_eq!((rollback.interface_name.as_deref(), rollback.link_local.len()), (Some("lan"), 2));
+    assert_eq!(rollback.sysctls, [("net.ipv4.conf.IFNAME.log_martians".to_owned(), "1".to_owned())].into());
+    for (more, expected) in [
         (
             "        mac_address: 02:42:00:00:00:08",
             "mac_address: conflicts with the mac_address set for network shop_back",
@@ -302,15 +303,15 @@ networks: {{front: {{}}, back: {{}}}}
             "conflicts with the interface name set in driver_opts",
         ),
     ] {
-        let found = refusals(text(more).leak());
-        assert!(found.iter().any(|line| line.contains(words)), "{words} is not in {found:#?}");
+        let found = translation_errors(text(more).leak());
+        assert!(found.iter().any(|line| line.contains(expected)), "{expected} is not in {found:#?}");
     }
 }
 
 #[test]
-fn ports_need_a_network_by_way_of_the_host() {
+fn published_ports_require_host_routed_network() {
     let text = "name: p\nservices:\n  a: {image: a, ports: ['80:80'], networks: [lan]}\n  b: {image: a, ports: ['81:80'], networks: [lan, default]}\nnetworks: {lan: {driver: ipvlan, driver_opts: {parent: eth0, ipvlan_mode: l3}}}\n";
-    let found = refusals(text);
+    let found = translation_errors(text);
     assert_eq!(found.len(), 1, "{found:#?}");
     assert!(
         found[0]
@@ -320,8 +321,8 @@ fn ports_need_a_network_by_way_of_the_host() {
 }
 
 #[test]
-fn addresses_that_make_no_sense_are_refused_where_they_stand() {
-    let found = refusals(
+fn invalid_ipam_settings_are_reported_with_key_path() {
+    let found = translation_errors(
         r#"
 name: shop
 services: {a: {image: a, networks: [a, b, c, d]}}
@@ -337,7 +338,7 @@ networks:
   d: {ipam: {config: [{gateway: 10.7.0.1}]}}
 "#,
     );
-    for words in [
+    for expected in [
         "networks.a.enable_ipv4: a network without IPv4",
         "networks.b.ipam.config[0].subnet: fd00:7::/64 is IPv6: set enable_ipv6",
         "networks.c.driver_opts: option com.docker.network.bridge.default_bridge=true",
@@ -347,13 +348,13 @@ networks:
         "networks.c.ipam.config[1].subnet: cannot add 10.9.0.0/24",
         "networks.d.ipam.config[0].gateway: subnet must also be set",
     ] {
-        assert!(found.iter().any(|line| line.contains(words)), "{words} is not in {found:#?}");
+        assert!(found.iter().any(|line| line.contains(expected)), "{expected} is not in {found:#?}");
     }
     assert_eq!(found.len(), 8, "{found:#?}");
 }
 
 #[test]
-fn isolation_is_carried_over() {
+fn translates_isolation_and_resource_settings() {
     let text = "name: p\nservices:\n  donor: {image: x, ipc: shareable}\n  named: {image: x, container_name: own}\n  a:\n    image: x\n    pid: service:named\n    ipc: service:donor\n    uts: host\n    userns_mode: host\n    cgroup: private\n    cgroup_parent: /batch\n    runtime: crun\n    device_cgroup_rules: ['c 189:* rwm']\n    security_opt: [seccomp:p.json, apparmor=x, systempaths=unconfined]\n    oom_kill_disable: true\n    mem_swappiness: 10\n    cpu_period: 50000\n    cpu_quota: 25000\n    cpu_rt_runtime: 400\n    blkio_config:\n      weight: 300\n      weight_device: [{path: /dev/sda, weight: 400}]\n      device_read_bps: [{path: /dev/sda, rate: 12mb}]\n      device_write_iops: [{path: /dev/sda, rate: 30}]\n";
     let a = stack(text).services.into_iter().find(|service| service.name == "p-a").unwrap().container;
     assert_eq!((a.pid.to_string(), a.ipc.to_string()), ("container:own".into(), "container:p-donor-1".into()));
@@ -371,7 +372,7 @@ fn isolation_is_carried_over() {
 }
 
 #[test]
-fn extensions_say_how_connections_are_balanced() {
+fn extensions_configure_load_balancing() {
     let text = |source: &str, affinity: &str, prefer: &str| {
         let text = format!(
             "services:\n  a:\n    image: x\n    ports: [{{target: 80, published: '80', x-orca-source: {source}, x-other: 1}}]\n    \
@@ -382,9 +383,9 @@ fn extensions_say_how_connections_are_balanced() {
     for (on, text) in [(true, text("snat", "client", "local")), (false, text("client", "none", "any"))] {
         let service = stack(text).services.remove(0);
         assert_eq!(service.ports[0].snat, on);
-        assert_eq!(service.balancing, model::Balancing { affinity: on, local_first: on });
+        assert_eq!(service.balancing, model::LoadBalancingPolicy { affinity: on, local_first: on });
     }
-    let found = refusals(text("hidden", "1", "local-first"));
+    let found = translation_errors(text("hidden", "1", "local-first"));
     for expected in [
         "services.a.ports[0].x-orca-source: expected client or snat",
         "services.a.deploy.x-orca-affinity: expected none or client",
@@ -393,19 +394,20 @@ fn extensions_say_how_connections_are_balanced() {
         assert!(found.iter().any(|line| line.contains(expected)), "{expected}: {found:?}");
     }
     let unbalanced = "services:\n  a:\n    image: x\n    deploy: {endpoint_mode: dnsrr, x-orca-affinity: client}\n";
-    assert!(refusals(unbalanced)[0].contains("clients choose"), "{:?}", refusals(unbalanced));
+    assert!(translation_errors(unbalanced)[0].contains("clients choose"), "{:?}", translation_errors(unbalanced));
 }
 
 #[test]
-fn an_extension_that_orca_knows_is_not_passed_over() {
-    let found = refusals("services:\n  a:\n    image: x\n    x-orca-singelton: true\n    x-orca-singleton: maybe\n");
+fn invalid_or_misspelled_orca_extensions_are_rejected() {
+    let found =
+        translation_errors("services:\n  a:\n    image: x\n    x-orca-singelton: true\n    x-orca-singleton: maybe\n");
     assert!(found.iter().any(|text| text.contains("a.x-orca-singelton: not supported")), "{found:?}");
     assert!(found.iter().any(|text| text.ends_with("a.x-orca-singleton: expected true or false")), "{found:?}");
 }
 
 #[test]
-fn modes_and_options_that_there_are_none_of_are_refused() {
-    let found = refusals(
+fn unknown_namespace_modes_and_security_options_are_rejected() {
+    let found = translation_errors(
         "services:\n  a:\n    image: x\n    pid: sharable\n    ipc: sharable\n    uts: private-ish\n    security_opt: [seccomp=none.json, proc=unmask]\n    cpu_count: 2\n    isolation: hyperv\n",
     );
     for expected in [
@@ -422,7 +424,7 @@ fn modes_and_options_that_there_are_none_of_are_refused() {
 }
 
 #[test]
-fn selection_and_scale() {
+fn applies_service_selection_and_scale() {
     let only = TranslateOptions {
         services: vec!["web".into()],
         no_deps: true,
@@ -438,7 +440,7 @@ fn selection_and_scale() {
 }
 
 #[test]
-fn hashes_change_with_the_service_and_its_configs_only() {
+fn config_hash_tracks_service_and_configs_but_not_scale() {
     let hash = |text: &'static str| {
         stack(text).services.last().unwrap().container.labels["com.docker.compose.config-hash"].clone()
     };
@@ -452,7 +454,7 @@ fn hashes_change_with_the_service_and_its_configs_only() {
 }
 
 #[test]
-fn devices_by_request() {
+fn translates_device_requests() {
     let text = "name: p\nservices:\n  a:\n    image: x\n    devices: [/dev/fuse, 'v.com/c=one']\n    gpus: all\n    deploy: {resources: {reservations: {devices: [{capabilities: [gpu, utility], device_ids: ['0', '2'], driver: nvidia}, {driver: cdi, capabilities: [any], device_ids: ['v.com/c=two']}]}}}\n  b: {image: x, gpus: [{count: 2}]}\n";
     let stack = stack(text);
     let of = |name: &str| {
@@ -461,7 +463,7 @@ fn devices_by_request() {
     };
     let (devices, requests) = of("a");
     assert_eq!(devices.len(), 1);
-    let told = |requests: &[model::DeviceRequest]| -> Vec<(String, i64, String, String)> {
+    let rendered = |requests: &[model::DeviceRequest]| -> Vec<(String, i64, String, String)> {
         let one = |request: &model::DeviceRequest| {
             (request.driver.clone(), request.count, request.device_ids.join(","), request.capabilities.join(","))
         };
@@ -470,7 +472,7 @@ fn devices_by_request() {
     let text =
         |driver: &str, count, ids: &str, capabilities: &str| (driver.into(), count, ids.into(), capabilities.into());
     assert_eq!(
-        told(&requests),
+        rendered(&requests),
         [
             text("cdi", 0, "v.com/c=one", ""),
             text("", -1, "", "gpu"),
@@ -478,11 +480,11 @@ fn devices_by_request() {
             text("cdi", 0, "v.com/c=two", "any")
         ]
     );
-    assert_eq!(told(&of("b").1), [text("", 2, "", "gpu")]);
+    assert_eq!(rendered(&of("b").1), [text("", 2, "", "gpu")]);
 }
 
 #[test]
-fn steps_before_the_start_are_services_that_their_service_waits_for() {
+fn pre_start_hooks_become_dependency_services() {
     let stack = stack(
         "name: p\nservices:\n  app:\n    image: web\n    user: '7'\n    container_name: own\n    ports: ['80:80']\n    networks: {n: {aliases: [a], ipv4_address: 10.1.0.9}}\n    depends_on: {db: {condition: service_healthy}}\n    volumes: [data:/d, /anonymous, ./b:/b]\n    tmpfs: /t\n    environment: {A: 1, B: 2}\n    pre_start:\n      - {command: one, environment: {B: 3}}\n      - {image: other, privileged: true}\n  db: {image: x, network_mode: none}\nnetworks: {n: {ipam: {config: [{subnet: 10.1.0.0/24}]}}}\nvolumes: {data: {}}\n",
     );
@@ -509,22 +511,22 @@ fn steps_before_the_start_are_services_that_their_service_waits_for() {
     }
     assert_eq!((first.container.env["A"].as_str(), first.container.env["B"].as_str()), ("1", "3"));
     assert_eq!((second.container.command.as_ref(), second.container.privileged), (None, true));
-    let told = refusals(
+    let rendered = translation_errors(
         "services:\n  a: {image: x, pre_start: [{command: c, per_replica: true}]}\n  a-pre_start-0: {image: x}\n",
     );
     assert!(
-        told.iter().any(|line| line.contains("name conflicts with service"))
-            && told.iter().any(|line| line.contains("per_replica")),
-        "{told:?}"
+        rendered.iter().any(|line| line.contains("name conflicts with service"))
+            && rendered.iter().any(|line| line.contains("per_replica")),
+        "{rendered:?}"
     );
 }
 
 #[test]
-fn networks_of_a_stack_are_attachable_only_on_request() {
+fn stack_networks_are_not_attachable_by_default() {
     let text =
         "services: {web: {image: x, networks: [a, b]}}\nnetworks: {a: {}, b: {driver: overlay, attachable: true}}";
-    let networks = |rolls| {
-        let stack = stack_of(text, &TranslateOptions { rolls, ..TranslateOptions::default() }).unwrap();
+    let networks = |is_stack| {
+        let stack = stack_of(text, &TranslateOptions { is_stack, ..TranslateOptions::default() }).unwrap();
         stack.networks.iter().map(|network| (network.attachable, network.driver == "overlay")).collect::<Vec<_>>()
     };
     assert_eq!(networks(true), [(false, false), (true, true)]);

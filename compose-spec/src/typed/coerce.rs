@@ -3,8 +3,8 @@
 use super::Shape;
 use super::scalars;
 use crate::error::{Error, Errors};
+use crate::key_path::KeyPath;
 use crate::node::{Map, Node, Value};
-use crate::path::Path;
 
 /// Coerces the model to `shape` in place.
 ///
@@ -12,34 +12,34 @@ use crate::path::Path;
 /// Reports every value that cannot be converted.
 pub fn coerce(model: &mut Node, shape: &'static Shape) -> Result<(), Errors> {
     let mut errors = Vec::new();
-    shaped(model, shape, &Path::ROOT, &mut errors);
+    coerce_node(model, shape, &KeyPath::ROOT, &mut errors);
     Errors(errors).into_result()
 }
 
-fn shaped(node: &mut Node, shape: &'static Shape, path: &Path, errors: &mut Vec<Error>) {
+fn coerce_node(node: &mut Node, shape: &'static Shape, path: &KeyPath, errors: &mut Vec<Error>) {
     match shape {
-        Shape::Same(shape) => shaped(node, shape, path, errors),
+        Shape::Ref(shape) => coerce_node(node, shape, path, errors),
         Shape::Object(fields) => object(node, fields, path, errors),
         Shape::Map(values) => {
             for (key, child) in node.as_map_mut().into_iter().flatten() {
                 if !child.is_null() {
-                    shaped(child, values, &path.key(key), errors);
+                    coerce_node(child, values, &path.key(key), errors);
                 }
             }
         }
         Shape::List(items) => {
             for (index, child) in node.as_list_mut().into_iter().flatten().enumerate() {
-                shaped(child, items, &path.index(index), errors);
+                coerce_node(child, items, &path.index(index), errors);
             }
         }
-        _ => match scalars::value(node, shape, path) {
+        _ => match scalars::coerce_value(node, shape, path) {
             Ok(value) => node.value = value,
             Err(error) => errors.push(error),
         },
     }
 }
 
-fn object(node: &mut Node, fields: &'static [(&'static str, Shape)], path: &Path, errors: &mut Vec<Error>) {
+fn object(node: &mut Node, fields: &'static [(&'static str, Shape)], path: &KeyPath, errors: &mut Vec<Error>) {
     let span = node.span;
     let Some(map) = node.as_map_mut() else { return };
     map.retain(|key, child| {
@@ -47,7 +47,7 @@ fn object(node: &mut Node, fields: &'static [(&'static str, Shape)], path: &Path
         if child.is_null() && !matches!(shape, Shape::Command) {
             return false;
         }
-        shaped(child, shape, &path.key(name), errors);
+        coerce_node(child, shape, &path.key(name), errors);
         !is_zero(child, shape)
     });
     // An absent command becomes null, which selects the image's default.
@@ -59,7 +59,7 @@ fn object(node: &mut Node, fields: &'static [(&'static str, Shape)], path: &Path
 /// Returns whether an attribute has its zero value and is therefore omitted.
 fn is_zero(node: &Node, shape: &Shape) -> bool {
     match (shape, &node.value) {
-        (Shape::Same(shape), _) => is_zero(node, shape),
+        (Shape::Ref(shape), _) => is_zero(node, shape),
         (Shape::OptOut, Value::Bool(value)) => *value,
         (Shape::Flag, Value::Bool(value)) => !value,
         (Shape::Integer | Shape::DeviceCount, Value::Int(value)) => *value == 0,
@@ -68,7 +68,7 @@ fn is_zero(node: &Node, shape: &Shape) -> bool {
         (Shape::Bytes, Value::String(text)) => text == "0",
         (Shape::Duration, Value::String(text)) => text == "0s",
         (
-            Shape::Texts
+            Shape::TextList
             | Shape::Environment
             | Shape::Labels
             | Shape::MultiOptions
@@ -93,7 +93,7 @@ pub fn without_extensions(node: &Node, shape: &'static Shape) -> Node {
 
 fn strip(node: &mut Node, shape: &'static Shape, top: bool) {
     match (shape, &mut node.value) {
-        (Shape::Same(shape), _) => strip(node, shape, top),
+        (Shape::Ref(shape), _) => strip(node, shape, top),
         (Shape::Map(values), Value::Map(map)) => map.values_mut().for_each(|child| strip(child, values, false)),
         (Shape::List(items), Value::List(list)) => list.iter_mut().for_each(|child| strip(child, items, false)),
         (Shape::Object(fields), Value::Map(map)) => {

@@ -2,12 +2,12 @@
 
 use super::{Shape, shellwords, units};
 use crate::error::Error;
+use crate::key_path::KeyPath;
 use crate::node::{Map, Node, Span, Value};
-use crate::path::Path;
 
 /// Converts the value of `node` to the representation of `shape`.
-pub fn value(node: &Node, shape: &Shape, path: &Path) -> Result<Value, Error> {
-    let refused = |reason: String| Error::invalid(node.span, path, reason);
+pub fn coerce_value(node: &Node, shape: &Shape, path: &KeyPath) -> Result<Value, Error> {
+    let invalid = |reason: String| Error::invalid(node.span, path, reason);
     match shape {
         Shape::Text => text(node, path).map(Value::String),
         Shape::Flag | Shape::OptionalFlag | Shape::OptOut => flag(node, path).map(Value::Bool),
@@ -16,11 +16,11 @@ pub fn value(node: &Node, shape: &Shape, path: &Path) -> Result<Value, Error> {
         Shape::Cpus => cpus(node, path),
         Shape::Bytes => bytes(node, path).map(|bytes| Value::String(bytes.to_string())),
         Shape::Duration | Shape::OptionalDuration => {
-            let nanos = units::parse_duration(&text(node, path)?).map_err(refused)?;
-            Ok(Value::String(units::duration_text(nanos)))
+            let nanos = units::parse_duration(&text(node, path)?).map_err(invalid)?;
+            Ok(Value::String(units::format_duration(nanos)))
         }
         Shape::Mode => mode(node, path),
-        Shape::Texts => texts(node, path),
+        Shape::TextList => texts(node, path),
         Shape::Environment => mapping(node, path, true),
         Shape::Labels => mapping(node, path, false),
         Shape::MultiOptions => multi_options(node, path),
@@ -30,18 +30,18 @@ pub fn value(node: &Node, shape: &Shape, path: &Path) -> Result<Value, Error> {
         Shape::Ssh => ssh(node, path),
         Shape::Ulimit => ulimit(node, path),
         Shape::DeviceCount => device_count(node, path),
-        Shape::List(_) | Shape::Map(_) | Shape::Object(_) | Shape::Same(_) => Ok(node.value.clone()),
+        Shape::List(_) | Shape::Map(_) | Shape::Object(_) | Shape::Ref(_) => Ok(node.value.clone()),
     }
 }
 
-fn text(node: &Node, path: &Path) -> Result<String, Error> {
+fn text(node: &Node, path: &KeyPath) -> Result<String, Error> {
     match node.value {
-        Value::Time(_) => Err(Error::mistyped(node, path, "a string: quote it")),
-        _ => node.scalar_text().ok_or_else(|| Error::mistyped(node, path, "a string")),
+        Value::Time(_) => Err(Error::wrong_type(node, path, "a string: quote it")),
+        _ => node.scalar_text().ok_or_else(|| Error::wrong_type(node, path, "a string")),
     }
 }
 
-fn flag(node: &Node, path: &Path) -> Result<bool, Error> {
+fn flag(node: &Node, path: &KeyPath) -> Result<bool, Error> {
     match &node.value {
         Value::Bool(value) => Ok(*value),
         Value::String(word) => match word.to_lowercase().as_str() {
@@ -49,11 +49,11 @@ fn flag(node: &Node, path: &Path) -> Result<bool, Error> {
             "false" | "n" | "no" | "off" => Ok(false),
             _ => Err(Error::invalid(node.span, path, format!("invalid boolean: {word}"))),
         },
-        _ => Err(Error::mistyped(node, path, "a boolean")),
+        _ => Err(Error::wrong_type(node, path, "a boolean")),
     }
 }
 
-fn integer(node: &Node, path: &Path) -> Result<i64, Error> {
+fn integer(node: &Node, path: &KeyPath) -> Result<i64, Error> {
     match &node.value {
         Value::Int(value) => {
             i64::try_from(*value).map_err(|_| Error::invalid(node.span, path, format!("{value} is out of range")))
@@ -62,16 +62,16 @@ fn integer(node: &Node, path: &Path) -> Result<i64, Error> {
         Value::String(text) => {
             text.parse().map_err(|_| Error::invalid(node.span, path, format!("{text:?} is not an integer")))
         }
-        _ => Err(Error::mistyped(node, path, "an integer")),
+        _ => Err(Error::wrong_type(node, path, "an integer")),
     }
 }
 
-fn float(node: &Node, path: &Path) -> Result<Value, Error> {
+fn float(node: &Node, path: &KeyPath) -> Result<Value, Error> {
     let value = match &node.value {
         Value::String(text) => text.parse().ok().filter(|value: &f64| value.is_finite()),
         _ => node.as_float().filter(|value| value.is_finite()),
     };
-    let value = value.ok_or_else(|| Error::mistyped(node, path, "a finite number"))?;
+    let value = value.ok_or_else(|| Error::wrong_type(node, path, "a finite number"))?;
     Ok(if value.fract() == 0.0 && value.abs() < 1e15 { Value::Int(value as i128) } else { Value::Float(value) })
 }
 
@@ -80,7 +80,7 @@ fn int(value: i64) -> Value {
 }
 
 /// Parses a CPU count, rounded to 32-bit float precision as in compose-go.
-fn cpus(node: &Node, path: &Path) -> Result<Value, Error> {
+fn cpus(node: &Node, path: &KeyPath) -> Result<Value, Error> {
     match float(node, path)? {
         Value::Float(value) => {
             let short = (value as f32).to_string().parse().ok();
@@ -90,7 +90,7 @@ fn cpus(node: &Node, path: &Path) -> Result<Value, Error> {
     }
 }
 
-fn bytes(node: &Node, path: &Path) -> Result<i64, Error> {
+fn bytes(node: &Node, path: &KeyPath) -> Result<i64, Error> {
     match &node.value {
         Value::String(text) => units::parse_bytes(text).map_err(|reason| Error::invalid(node.span, path, reason)),
         _ => integer(node, path),
@@ -98,11 +98,11 @@ fn bytes(node: &Node, path: &Path) -> Result<i64, Error> {
 }
 
 /// Parses a file mode. `0440`, `"0440"` and 288 all yield the mode 0440.
-fn mode(node: &Node, path: &Path) -> Result<Value, Error> {
+fn mode(node: &Node, path: &KeyPath) -> Result<Value, Error> {
     let bits = match &node.value {
         Value::String(text) => i64::from_str_radix(text, 8)
             .map_err(|_| Error::invalid(node.span, path, format!("{text:?} is not an octal mode")))?,
-        Value::Float(_) => return Err(Error::mistyped(node, path, "an octal mode")),
+        Value::Float(_) => return Err(Error::wrong_type(node, path, "an octal mode")),
         _ => integer(node, path)?,
     };
     if !(0..=0o7777).contains(&bits) {
@@ -111,12 +111,12 @@ fn mode(node: &Node, path: &Path) -> Result<Value, Error> {
     Ok(Value::String(format!("0{bits:o}")))
 }
 
-fn texts(node: &Node, path: &Path) -> Result<Value, Error> {
+fn texts(node: &Node, path: &KeyPath) -> Result<Value, Error> {
     let Value::List(items) = &node.value else {
         return Ok(Value::List(vec![Node::string(text(node, path)?, node.span)]));
     };
     let item = |(index, item): (usize, &Node)| match item.value {
-        Value::Float(_) => Err(Error::mistyped(item, path.index(index), "a string or an integer")),
+        Value::Float(_) => Err(Error::wrong_type(item, path.index(index), "a string or an integer")),
         _ => Ok(Node::string(text(item, &path.index(index))?, item.span)),
     };
     items.iter().enumerate().map(item).collect::<Result<_, Error>>().map(Value::List)
@@ -124,24 +124,24 @@ fn texts(node: &Node, path: &Path) -> Result<Value, Error> {
 
 /// Converts `{K: V}` or `[K=V]` to a mapping of strings. Null values are kept if `keep_null` is set, and otherwise
 /// become empty strings.
-fn mapping(node: &Node, path: &Path, keep_null: bool) -> Result<Value, Error> {
+fn mapping(node: &Node, path: &KeyPath, keep_null: bool) -> Result<Value, Error> {
     let mut out = Map::new();
-    let mut put = |key: &str, value: Option<String>, place: (Span, Span)| {
+    let mut put = |key: &str, value: Option<String>, spans: (Span, Span)| {
         let value = match (value, keep_null) {
             (Some(text), _) => Value::String(text),
             (None, true) => Value::Null,
             (None, false) => Value::String(String::new()),
         };
-        let mut entry = Node::new(value, place.1);
-        entry.key = place.0;
+        let mut entry = Node::new(value, spans.1);
+        entry.key_span = spans.0;
         out.insert(key.to_owned(), entry);
     };
     match &node.value {
         Value::Map(map) => {
             for (key, value) in map {
-                let scalar = || value.scalar_text().ok_or_else(|| Error::mistyped(value, path.key(key), "a string"));
+                let scalar = || value.scalar_text().ok_or_else(|| Error::wrong_type(value, path.key(key), "a string"));
                 let text = if value.is_null() { None } else { Some(scalar()?) };
-                put(key, text, (value.key, value.span));
+                put(key, text, (value.key_span, value.span));
             }
         }
         Value::List(items) => {
@@ -158,12 +158,12 @@ fn mapping(node: &Node, path: &Path, keep_null: bool) -> Result<Value, Error> {
                 put(key, value, (item.span, item.span));
             }
         }
-        _ => return Err(Error::mistyped(node, path, "a mapping or a list")),
+        _ => return Err(Error::wrong_type(node, path, "a mapping or a list")),
     }
     Ok(Value::Map(out))
 }
 
-fn multi_options(node: &Node, path: &Path) -> Result<Value, Error> {
+fn multi_options(node: &Node, path: &KeyPath) -> Result<Value, Error> {
     let mut out = Map::new();
     for (key, value) in node.as_map().into_iter().flatten() {
         let items = value.as_list().unwrap_or(std::slice::from_ref(value));
@@ -176,7 +176,7 @@ fn multi_options(node: &Node, path: &Path) -> Result<Value, Error> {
     Ok(Value::Map(out))
 }
 
-fn command(node: &Node, path: &Path) -> Result<Value, Error> {
+fn command(node: &Node, path: &KeyPath) -> Result<Value, Error> {
     match &node.value {
         Value::Null => Ok(Value::Null),
         Value::String(line) => {
@@ -187,7 +187,7 @@ fn command(node: &Node, path: &Path) -> Result<Value, Error> {
     }
 }
 
-fn health_test(node: &Node, path: &Path) -> Result<Value, Error> {
+fn health_test(node: &Node, path: &KeyPath) -> Result<Value, Error> {
     match &node.value {
         Value::String(line) => {
             Ok(Value::List(vec![Node::string("CMD-SHELL", node.span), Node::string(line, node.span)]))
@@ -197,7 +197,7 @@ fn health_test(node: &Node, path: &Path) -> Result<Value, Error> {
 }
 
 /// Converts `extra_hosts` to a sorted list of `HOST=IP` strings.
-fn hosts(node: &Node, path: &Path) -> Result<Value, Error> {
+fn hosts(node: &Node, path: &KeyPath) -> Result<Value, Error> {
     let mut lines: Vec<(String, String, Span)> = Vec::new();
     match &node.value {
         Value::Map(map) => {
@@ -230,7 +230,7 @@ fn hosts(node: &Node, path: &Path) -> Result<Value, Error> {
     Ok(Value::List(out))
 }
 
-fn ssh(node: &Node, path: &Path) -> Result<Value, Error> {
+fn ssh(node: &Node, path: &KeyPath) -> Result<Value, Error> {
     let mut out = Vec::new();
     for (id, value) in node.as_map().into_iter().flatten() {
         let line = if value.is_null() { id.clone() } else { format!("{id}={}", text(value, &path.key(id))?) };
@@ -239,7 +239,7 @@ fn ssh(node: &Node, path: &Path) -> Result<Value, Error> {
     Ok(Value::List(out))
 }
 
-fn ulimit(node: &Node, path: &Path) -> Result<Value, Error> {
+fn ulimit(node: &Node, path: &KeyPath) -> Result<Value, Error> {
     let Value::Map(map) = &node.value else { return integer(node, path).map(int) };
     let mut out = Map::new();
     for (key, value) in map {
@@ -250,7 +250,7 @@ fn ulimit(node: &Node, path: &Path) -> Result<Value, Error> {
 }
 
 /// Parses a device count. `all` becomes -1.
-fn device_count(node: &Node, path: &Path) -> Result<Value, Error> {
+fn device_count(node: &Node, path: &KeyPath) -> Result<Value, Error> {
     match &node.value {
         Value::String(word) if word.eq_ignore_ascii_case("all") => Ok(Value::Int(-1)),
         Value::String(text) => text.parse().map(int).map_err(|_| {

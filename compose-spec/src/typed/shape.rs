@@ -22,7 +22,7 @@ pub enum Shape {
     /// Permission bits, as an octal string.
     Mode,
     /// A list of strings. A single string becomes a one-item list.
-    Texts,
+    TextList,
     /// A mapping of strings that preserves null values.
     Environment,
     /// A mapping of strings in which null becomes the empty string.
@@ -38,5 +38,5 @@ pub enum Shape {
     /// A mapping with user-defined keys, whose values may be null.
     Map(&'static Shape),
     Object(&'static [(&'static str, Shape)]),
-    Same(&'static Shape),
+    Ref(&'static Shape),
 }

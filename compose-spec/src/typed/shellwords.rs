@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words() {
+    fn splits_command_lines_with_shell_quoting() {
         for (line, expected) in [
             ("sh -c 'a b'  \"c \\\" d\" e\\ f ''", &["sh", "-c", "a b", "c \" d", "e f", ""][..]),
             ("", &[]),

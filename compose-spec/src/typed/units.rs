@@ -45,7 +45,7 @@ pub fn parse_duration(text: &str) -> Result<i64, String> {
 }
 
 /// Formats nanoseconds like Go's `time.Duration`: `1m30s`, `1.5s`, `0s`.
-pub fn duration_text(nanos: i64) -> String {
+pub fn format_duration(nanos: i64) -> String {
     let sign = if nanos < 0 { "-" } else { "" };
     let nanos = nanos.unsigned_abs();
     let fraction = |value: u64, unit: u64| {
@@ -70,7 +70,7 @@ pub fn duration_text(nanos: i64) -> String {
 }
 
 /// Parses a duration and rejects negative values.
-pub fn duration(text: &str) -> Result<Duration, String> {
+pub fn parse_non_negative_duration(text: &str) -> Result<Duration, String> {
     let nanos = parse_duration(text)?;
     u64::try_from(nanos).map(Duration::from_nanos).map_err(|_| format!("duration {text:?} must not be negative"))
 }
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations() {
+    fn parses_and_formats_durations() {
         for (given, expected) in [
             ("90s", "1m30s"),
             ("1h", "1h0m0s"),
@@ -120,7 +120,7 @@ mod tests {
             ("1m30.5s", "1m30.5s"),
             ("-2s", "-2s"),
         ] {
-            assert_eq!(duration_text(parse_duration(given).unwrap()), expected, "{given}");
+            assert_eq!(format_duration(parse_duration(given).unwrap()), expected, "{given}");
         }
         for bad in ["", "10", "1x", "s", "9999999999w", "é"] {
             assert!(parse_duration(bad).is_err(), "{bad}");
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes() {
+    fn parses_byte_sizes() {
         for (given, expected) in [
             ("64m", 64 << 20),
             ("1gb", 1 << 30),

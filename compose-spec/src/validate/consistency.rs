@@ -9,21 +9,21 @@ use crate::project::Project;
 use crate::service::Service;
 use crate::suggest;
 
-/// Checks the enabled services of a project. Services listed in `asked` count as available regardless of their
+/// Checks the enabled services of a project. Services listed in `requested` count as available regardless of their
 /// profiles, because selecting them enables them.
 ///
 /// # Errors
 /// Returns all errors found. A dependency cycle is reported only if there are no other errors.
-pub fn consistency(project: &Project, asked: &[String]) -> Result<(), Errors> {
+pub fn check_consistency(project: &Project, requested: &[String]) -> Result<(), Errors> {
     let mut errors = Vec::new();
     let mut names: HashMap<&str, &str> = HashMap::new();
     for service in project.services() {
-        build(project, service, &mut errors);
-        references(project, asked, service, &mut errors);
-        replicas(service, &mut errors);
-        distinct_limits(service, &mut errors);
-        mount_targets(service, &mut errors);
-        attributes(service, &mut errors);
+        check_build(project, service, &mut errors);
+        check_references(project, requested, service, &mut errors);
+        check_replicas(service, &mut errors);
+        check_duplicate_limits(service, &mut errors);
+        check_mount_targets(service, &mut errors);
+        check_attributes(service, &mut errors);
         if let Some(name) = service.text("container_name")
             && let Some(other) = names.insert(name, service.name)
         {
@@ -35,7 +35,7 @@ pub fn consistency(project: &Project, asked: &[String]) -> Result<(), Errors> {
         let external = secret.get("external").and_then(Node::as_bool) == Some(true);
         if !external && secret.get("file").is_none() && secret.get("environment").is_none() {
             let reason = format!("secret {name:?} must declare either `file` or `environment`");
-            errors.push(Error::invalid(secret.key, format!("secrets.{name}"), reason));
+            errors.push(Error::invalid(secret.key_span, format!("secrets.{name}"), reason));
         }
     }
     Errors(errors).into_result()?;
@@ -46,11 +46,11 @@ fn invalid(service: Service, key: &str, reason: impl Into<String>) -> Error {
     Error::invalid(service.span(key), format!("services.{}", service.name), reason)
 }
 
-fn build(project: &Project, service: Service, errors: &mut Vec<Error>) {
+fn check_build(project: &Project, service: Service, errors: &mut Vec<Error>) {
     let Some(build) = service.node.get("build") else {
         if service.image().is_none() && service.node.get("provider").is_none() {
             let reason = format!("service {:?} has neither an image nor a build context specified", service.name);
-            errors.push(Error::invalid(service.node.key, format!("services.{}", service.name), reason));
+            errors.push(Error::invalid(service.node.key_span, format!("services.{}", service.name), reason));
         }
         return;
     };
@@ -84,14 +84,14 @@ fn build(project: &Project, service: Service, errors: &mut Vec<Error>) {
 }
 
 /// The resource names that a service references, each with its node for error positions.
-type Names<'a> = Vec<(&'a str, &'a Node)>;
+type References<'a> = Vec<(&'a str, &'a Node)>;
 
-fn references(project: &Project, asked: &[String], service: Service, errors: &mut Vec<Error>) {
+fn check_references(project: &Project, requested: &[String], service: Service, errors: &mut Vec<Error>) {
     let mut undefined = |node: &Node, relation: &'static str, name: &str, hint: String| {
-        let (at, service, name) = (node.key.into(), service.name.to_owned(), name.to_owned());
+        let (at, service, name) = (node.key_span.into(), service.name.to_owned(), name.to_owned());
         errors.push(Error::Undefined { at, service, relation, name, hint });
     };
-    let resources: [(&Map, &str, &'static str, Names); 6] = [
+    let resources: [(&Map, &str, &'static str, References); 6] = [
         (&project.networks, "networks", "refers to undefined network", service.networks().collect()),
         (&project.volumes, "volumes", "refers to undefined volume", service.volumes().collect()),
         (&project.secrets, "secrets", "refers to undefined secret", service.sources(&["secrets"]).collect()),
@@ -114,25 +114,25 @@ fn references(project: &Project, asked: &[String], service: Service, errors: &mu
         }
     }
     for ((name, dependency), (_, node)) in service.dependencies().zip(service.map("depends_on")) {
-        let is_asked = asked.iter().any(|other| other == name);
-        let may_be_off = (is_asked || !dependency.required) && project.disabled.contains_key(name);
-        if !project.services.contains_key(name) && !may_be_off {
-            undefined(node, "depends on undefined service", name, missing_service(project, name));
+        let is_requested = requested.iter().any(|other| other == name);
+        let may_be_disabled = (is_requested || !dependency.required) && project.disabled.contains_key(name);
+        if !project.services.contains_key(name) && !may_be_disabled {
+            undefined(node, "depends on undefined service", name, missing_service_hint(project, name));
         }
     }
     // Normalization turns shared namespaces into dependencies, which were checked above. `network_mode` must be checked
     // even without normalization.
     let shared = service.text("network_mode").and_then(|mode| mode.strip_prefix("service:"));
-    let told = |name: &str| service.dependencies().any(|(other, _)| other == name);
-    if let Some(name) = shared.filter(|name| !project.services.contains_key(*name) && !told(name))
+    let is_dependency = |name: &str| service.dependencies().any(|(other, _)| other == name);
+    if let Some(name) = shared.filter(|name| !project.services.contains_key(*name) && !is_dependency(name))
         && let Some(node) = service.node.get("network_mode")
     {
-        undefined(node, "shares the network of undefined service", name, missing_service(project, name));
+        undefined(node, "shares the network of undefined service", name, missing_service_hint(project, name));
     }
 }
 
 /// Returns a hint for an undefined service: the profile that enables it, or a similar service name.
-fn missing_service(project: &Project, name: &str) -> String {
+fn missing_service_hint(project: &Project, name: &str) -> String {
     match project.disabled.get(name) {
         Some(node) => {
             let profiles: Vec<&str> = Service { name, node }.texts("profiles").collect();
@@ -142,9 +142,9 @@ fn missing_service(project: &Project, name: &str) -> String {
     }
 }
 
-fn replicas(service: Service, errors: &mut Vec<Error>) {
+fn check_replicas(service: Service, errors: &mut Vec<Error>) {
     let scale = service.node.get("scale").and_then(Node::as_int);
-    let replicas = service.node.at(&["deploy", "replicas"]).and_then(Node::as_int);
+    let replicas = service.node.get_path(&["deploy", "replicas"]).and_then(Node::as_int);
     if let (Some(scale), Some(replicas)) = (scale, replicas)
         && scale != replicas
     {
@@ -168,26 +168,26 @@ fn replicas(service: Service, errors: &mut Vec<Error>) {
 }
 
 /// Checks that limits set both on the service and under `deploy.resources` are equal.
-fn distinct_limits(service: Service, errors: &mut Vec<Error>) {
+fn check_duplicate_limits(service: Service, errors: &mut Vec<Error>) {
     for (key, section, name) in [
         ("cpus", "limits", "cpus"),
         ("mem_limit", "limits", "memory"),
         ("mem_reservation", "reservations", "memory"),
         ("pids_limit", "limits", "pids"),
     ] {
-        let (Some(own), Some(section_node)) =
-            (service.node.get(key), service.node.at(&["deploy", "resources", section]))
+        let (Some(value), Some(section_node)) =
+            (service.node.get(key), service.node.get_path(&["deploy", "resources", section]))
         else {
             continue;
         };
-        if section_node.get(name) != Some(own) {
+        if section_node.get(name) != Some(value) {
             let reason = format!("can't set distinct values on '{key}' and 'deploy.resources.{section}.{name}'");
             errors.push(invalid(service, key, reason));
         }
     }
 }
 
-fn mount_targets(service: Service, errors: &mut Vec<Error>) {
+fn check_mount_targets(service: Service, errors: &mut Vec<Error>) {
     let mut seen: HashMap<&str, String> = HashMap::new();
     let tmpfs = service.list(&["tmpfs"]).iter().enumerate().map(|(index, node)| {
         let text = node.as_str().unwrap_or_default();
@@ -196,15 +196,15 @@ fn mount_targets(service: Service, errors: &mut Vec<Error>) {
     let volumes = service.list(&["volumes"]).iter().enumerate().map(|(index, node)| {
         (node.get("target").and_then(Node::as_str).unwrap_or_default(), format!("volumes[{index}]"), node)
     });
-    for (target, place, node) in tmpfs.chain(volumes) {
-        let path = format!("services.{}.{place}", service.name);
+    for (target, key, node) in tmpfs.chain(volumes) {
+        let path = format!("services.{}.{key}", service.name);
         if let Some(other) = seen.insert(target, path.clone()) {
             errors.push(Error::invalid(node.span, path, format!("target {target} already mounted as {other}")));
         }
     }
 }
 
-fn attributes(service: Service, errors: &mut Vec<Error>) {
+fn check_attributes(service: Service, errors: &mut Vec<Error>) {
     if service.node.get("network_mode").is_some() && service.networks().next().is_some() {
         errors.push(invalid(service, "network_mode", "declares mutually exclusive `network_mode` and `networks`"));
     }

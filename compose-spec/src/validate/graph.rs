@@ -6,8 +6,8 @@ use crate::error::Error;
 use crate::project::Project;
 
 #[derive(Clone, Copy, PartialEq)]
-enum Mark {
-    Open,
+enum VisitState {
+    InProgress,
     Done,
 }
 
@@ -24,7 +24,7 @@ pub fn check_cycles(project: &Project) -> Result<(), Error> {
 /// # Errors
 /// Returns [`Error::DependencyCycle`] if there is a cycle.
 pub fn dependency_order(project: &Project) -> Result<Vec<&str>, Error> {
-    let mut marks: HashMap<&str, Mark> = HashMap::new();
+    let mut marks: HashMap<&str, VisitState> = HashMap::new();
     let mut order = Vec::with_capacity(project.services.len());
     for name in project.service_names() {
         visit(project, name, &mut marks, &mut order)?;
@@ -36,7 +36,7 @@ pub fn dependency_order(project: &Project) -> Result<Vec<&str>, Error> {
 fn visit<'a>(
     project: &'a Project,
     from: &'a str,
-    marks: &mut HashMap<&'a str, Mark>,
+    marks: &mut HashMap<&'a str, VisitState>,
     order: &mut Vec<&'a str>,
 ) -> Result<(), Error> {
     let next = |name: &'a str| -> Vec<&'a str> {
@@ -53,27 +53,30 @@ fn visit<'a>(
     if marks.contains_key(from) {
         return Ok(());
     }
-    marks.insert(from, Mark::Open);
+    marks.insert(from, VisitState::InProgress);
     let mut stack = vec![(from, next(from))];
     while let Some((name, pending)) = stack.last_mut() {
         let Some(child) = pending.pop() else {
-            marks.insert(name, Mark::Done);
+            marks.insert(name, VisitState::Done);
             order.push(name);
             stack.pop();
             continue;
         };
         match marks.get(child) {
-            Some(Mark::Done) => {}
-            Some(Mark::Open) => {
+            Some(VisitState::Done) => {}
+            Some(VisitState::InProgress) => {
                 let name = *name;
-                let begin = stack.iter().position(|(name, _)| *name == child).unwrap_or(0);
+                let start = stack.iter().position(|(name, _)| *name == child).unwrap_or(0);
                 let chain =
-                    stack[begin..].iter().map(|(name, _)| (*name).to_owned()).chain([child.to_owned()]).collect();
-                let at = project.service(name).and_then(|service| service.node.at(&["depends_on", child]));
-                return Err(Error::DependencyCycle { at: at.map(|node| node.key).unwrap_or_default().into(), chain });
+                    stack[start..].iter().map(|(name, _)| (*name).to_owned()).chain([child.to_owned()]).collect();
+                let at = project.service(name).and_then(|service| service.node.get_path(&["depends_on", child]));
+                return Err(Error::DependencyCycle {
+                    at: at.map(|node| node.key_span).unwrap_or_default().into(),
+                    chain,
+                });
             }
             None => {
-                marks.insert(child, Mark::Open);
+                marks.insert(child, VisitState::InProgress);
                 let children = next(child);
                 stack.push((child, children));
             }

@@ -4,6 +4,6 @@ mod consistency;
 mod graph;
 mod structure;
 
-pub use consistency::consistency;
+pub use consistency::check_consistency;
 pub use graph::dependency_order;
-pub use structure::structure;
+pub use structure::check_structure;

@@ -1,7 +1,7 @@
 //! Parses YAML into [`Node`] trees with go-yaml's scalar rules. Supports merge keys, `!reset` and `!override`, rejects
 //! non-string and duplicate keys, and limits alias expansion to stop alias bombs.
 
-mod compose;
+mod builder;
 mod scalar;
 #[cfg(test)]
 mod tests;
@@ -28,7 +28,7 @@ pub fn parse(bytes: &[u8], source: SourceId) -> Result<Vec<Node>, Error> {
             return Err(Error::Yaml { at: at.into(), reason: "the file is not valid UTF-8".into() });
         }
     };
-    compose::Composer::new(source).documents(text)
+    builder::TreeBuilder::new(source).documents(text)
 }
 
 /// Returns whether `text` parses as a string when written as a plain scalar.

@@ -71,15 +71,15 @@ fn float(text: &str) -> Option<Value> {
         None => (unsigned, None),
     };
     let digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
-    let mantissa_fits = match mantissa.split_once('.') {
+    let mantissa_valid = match mantissa.split_once('.') {
         Some((whole, part)) => digits(whole) && digits(part) && !(whole.is_empty() && part.is_empty()),
         None => !mantissa.is_empty() && digits(mantissa),
     };
-    let exponent_fits = exponent.is_none_or(|exponent| {
+    let exponent_valid = exponent.is_none_or(|exponent| {
         let exponent = exponent.strip_prefix(['-', '+']).unwrap_or(exponent);
         !exponent.is_empty() && digits(exponent)
     });
-    if !mantissa_fits || !exponent_fits {
+    if !mantissa_valid || !exponent_valid {
         return None;
     }
     plain.parse().ok().map(Value::Float)

@@ -1,17 +1,17 @@
 use super::*;
 use crate::node::{Directive, Value};
 
-fn one(text: &str) -> Node {
+fn parse_one(text: &str) -> Node {
     parse(text.as_bytes(), SourceId::default()).unwrap().remove(0)
 }
 
-fn fails(text: &str) -> String {
+fn parse_error(text: &str) -> String {
     parse(text.as_bytes(), SourceId::default()).unwrap_err().to_string()
 }
 
 #[test]
 fn scalars_follow_go_yaml() {
-    let node = one(
+    let node = parse_one(
         "a: 0440\nb: 0o440\nc: yes\nd: 22:22\ne: 1_000\nf: 0x10\ng: ~\nh: 1e3\ni: '1'\nj: True\nk: !!str 5\nl: 08\nm: 1.10\nn: -7\no: 2024-01-02\np: 1.2.3\n",
     );
     let expected = [
@@ -38,28 +38,28 @@ fn scalars_follow_go_yaml() {
 }
 
 #[test]
-fn keys_and_values_know_their_place() {
-    let node = one("services:\n  web:\n    image: nginx\n");
-    let image = node.at(&["services", "web", "image"]).unwrap();
-    assert_eq!((image.key.line, image.key.column, image.span.column), (3, 5, 12));
+fn keys_and_values_record_source_positions() {
+    let node = parse_one("services:\n  web:\n    image: nginx\n");
+    let image = node.get_path(&["services", "web", "image"]).unwrap();
+    assert_eq!((image.key_span.line, image.key_span.column, image.span.column), (3, 5, 12));
 }
 
 #[test]
-fn merge_keys() {
-    let node = one("a: &a {x: 1, y: 1}\nb: &b {x: 2, z: 2}\nc: {y: 3, <<: [*a, *b]}\n");
+fn merge_keys_prefer_local_then_earlier_values() {
+    let node = parse_one("a: &a {x: 1, y: 1}\nb: &b {x: 2, z: 2}\nc: {y: 3, <<: [*a, *b]}\n");
     let c = node.get("c").unwrap();
     assert_eq!(["x", "y", "z"].map(|key| c.get(key).unwrap().as_int().unwrap()), [1, 3, 2]);
 }
 
 #[test]
-fn refusals_name_the_place() {
-    assert_eq!(fails("a: 1\nb: 2\na: 3\n"), "line 3:1: mapping key \"a\" already defined at line 1");
-    assert_eq!(fails("services:\n  a:\n    1: x\n"), "line 3:5: non-string key in services.a: 1");
-    assert_eq!(fails("123: x\n"), "line 1:1: non-string key at top level: 123");
-    assert!(fails("a: &a [*a]\n").contains("cycle"));
-    assert!(fails("a: [1,\n").contains("not valid YAML"));
-    assert!(fails("a: {<<: 1}\n").contains("<< needs"));
-    assert!(fails(&"[".repeat(5000)).contains("line 1"));
+fn parse_errors_include_position() {
+    assert_eq!(parse_error("a: 1\nb: 2\na: 3\n"), "line 3:1: mapping key \"a\" already defined at line 1");
+    assert_eq!(parse_error("services:\n  a:\n    1: x\n"), "line 3:5: non-string key in services.a: 1");
+    assert_eq!(parse_error("123: x\n"), "line 1:1: non-string key at top level: 123");
+    assert!(parse_error("a: &a [*a]\n").contains("cycle"));
+    assert!(parse_error("a: [1,\n").contains("not valid YAML"));
+    assert!(parse_error("a: {<<: 1}\n").contains("<< needs"));
+    assert!(parse_error(&"[".repeat(5000)).contains("line 1"));
 }
 
 #[test]
@@ -69,27 +69,27 @@ fn alias_bombs_are_bounded() {
         let row = vec![format!("*a{}", level - 1); 9].join(",");
         bomb.push_str(&format!("a{level}: &a{level} [{row}]\n"));
     }
-    assert!(fails(&bomb).contains("excessive aliasing"));
+    assert!(parse_error(&bomb).contains("excessive aliasing"));
 }
 
 #[test]
-fn aliases_cannot_nest_deeper_than_text() {
+fn aliases_cannot_exceed_depth_limit() {
     let mut chain = format!("a0: &a0 {}1{}\n", "[".repeat(90), "]".repeat(90));
     for level in 1..60 {
         chain.push_str(&format!("a{level}: &a{level} {}*a{}{}\n", "[".repeat(90), level - 1, " ]".repeat(90)));
     }
-    assert!(fails(&chain).contains("aliases nest deeper"));
+    assert!(parse_error(&chain).contains("aliases nest deeper"));
 }
 
 #[test]
-fn directives_travel_with_aliases() {
-    let node = one("a: &a !reset\nb: *a\nc: !override [1]\n");
+fn aliases_preserve_merge_directives() {
+    let node = parse_one("a: &a !reset\nb: *a\nc: !override [1]\n");
     assert_eq!(node.get("b").unwrap().directive, Some(Directive::Reset));
     assert_eq!(node.get("c").unwrap().directive, Some(Directive::Override));
 }
 
 #[test]
-fn documents_and_emptiness() {
+fn handles_empty_multi_document_and_non_utf8_input() {
     assert!(parse(b"", SourceId::default()).unwrap().is_empty());
     assert!(parse(b"# only a comment\n", SourceId::default()).unwrap().is_empty());
     assert_eq!(parse(b"a: 1\n---\nb: 2\n", SourceId::default()).unwrap().len(), 2);

@@ -33,14 +33,14 @@ pub(crate) struct Entry {
 
 /// Character devices that grant no privileges: null, zero, full, random, urandom, tty, console and ptmx (see Linux's
 /// `devices.txt`). Root filesystems built by distributions contain them.
-const HARMLESS: [(u32, u32); 8] = [(1, 3), (1, 5), (1, 7), (1, 8), (1, 9), (5, 0), (5, 1), (5, 2)];
+const ALLOWED_DEVICES: [(u32, u32); 8] = [(1, 3), (1, 5), (1, 7), (1, 8), (1, 9), (5, 0), (5, 1), (5, 2)];
 
 impl Kind {
     /// Returns whether this is a device node that archives may not contain, such as a disk, memory, or 0:0 (the
     /// overlayfs whiteout).
-    pub(crate) fn is_refused_device(&self) -> bool {
+    pub(crate) fn is_forbidden_device(&self) -> bool {
         match self {
-            Kind::CharDevice(major, minor) => !HARMLESS.contains(&(*major, *minor)),
+            Kind::CharDevice(major, minor) => !ALLOWED_DEVICES.contains(&(*major, *minor)),
             Kind::BlockDevice(..) => true,
             _ => false,
         }

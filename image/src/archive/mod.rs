@@ -1,28 +1,28 @@
 //! Reads and writes tar archives. Input is untrusted: compression is detected from magic bytes, and all sizes and
 //! counts are limited.
 
-mod ahead;
 mod compression;
 mod entry;
-mod foreign;
 mod pax;
-mod proportion;
+mod ratio_limit;
+mod read_ahead;
 mod reader;
 #[cfg(test)]
 mod tests;
 mod writer;
+mod xz_bzip2;
 
 use std::io::{self, Read};
 
 use tar::{EntryType, Header};
 
-pub(crate) use ahead::read_ahead;
 pub(crate) use compression::{Compression, Decoder};
 pub(crate) use entry::{Entry, Kind};
-pub(crate) use foreign::familiar;
-pub(crate) use proportion::{Counted, Proportionate};
+pub(crate) use ratio_limit::{CountingReader, RatioLimited};
+pub(crate) use read_ahead::read_ahead;
 pub(crate) use reader::TarReader;
 pub(crate) use writer::TarWriter;
+pub(crate) use xz_bzip2::decode_xz_or_bzip2;
 
 use crate::error::Error;
 
@@ -48,34 +48,36 @@ pub(crate) const PATH_LIMIT: usize = 4096;
 pub(crate) const DEPTH_LIMIT: usize = 256;
 
 /// Maximum compression ratio. Real layers stay below it; only the runs of zeros in a decompression bomb exceed it.
-const RATIO: u64 = 200;
+const MAX_COMPRESSION_RATIO: u64 = 200;
 /// Uncompressed size, in bytes, that is accepted regardless of the compression ratio.
-const FREE: u64 = 1 << 30;
+const RATIO_EXEMPT_BYTES: u64 = 1 << 30;
 
 /// Returns the maximum uncompressed size allowed for `compressed` bytes of input.
-pub(crate) fn most_uncompressed(compressed: u64) -> u64 {
-    compressed.saturating_mul(RATIO).max(FREE)
+pub(crate) fn max_uncompressed_size(compressed: u64) -> u64 {
+    compressed.saturating_mul(MAX_COMPRESSION_RATIO).max(RATIO_EXEMPT_BYTES)
 }
 
 /// A reader that fails with [`Error::LimitExceeded`] after `limit` bytes.
-pub(crate) struct Limited<R> {
+pub(crate) struct LimitedReader<R> {
     inner: R,
-    left: u64,
+    remaining: u64,
     limit: u64,
     what: &'static str,
 }
 
-impl<R: Read> Limited<R> {
-    pub(crate) fn new(inner: R, limit: u64, what: &'static str) -> Limited<R> {
-        Limited { inner, left: limit, limit, what }
+impl<R: Read> LimitedReader<R> {
+    pub(crate) fn new(inner: R, limit: u64, what: &'static str) -> LimitedReader<R> {
+        LimitedReader { inner, remaining: limit, limit, what }
     }
 }
 
-impl<R: Read> Read for Limited<R> {
+impl<R: Read> Read for LimitedReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.inner.read(buffer)?;
-        self.left =
-            self.left.checked_sub(count as u64).ok_or(Error::LimitExceeded { what: self.what, limit: self.limit })?;
+        self.remaining = self
+            .remaining
+            .checked_sub(count as u64)
+            .ok_or(Error::LimitExceeded { what: self.what, limit: self.limit })?;
         Ok(count)
     }
 }

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_read() {
+    fn parses_path_mtime_and_xattr_records() {
         let mut extensions = Extensions::default();
         let mut text = record("path", "a=b");
         text.extend(record("mtime", "-1.25"));
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_records_are_refused() {
+    fn malformed_records_are_rejected() {
         for bad in [
             &b"x"[..],
             b"5 a=",
@@ -140,7 +140,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+        fn arbitrary_bytes_do_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
             let _ = Extensions::default().add_pax(&bytes);
         }
     }

@@ -18,7 +18,7 @@ pub(crate) struct TarReader<R> {
     inner: R,
     limits: Limits,
     entries: u64,
-    taken: u64,
+    total_bytes: u64,
     /// Unread bytes of the current entry's content. `padding` more bytes follow them.
     content_left: u64,
     padding: u64,
@@ -26,7 +26,7 @@ pub(crate) struct TarReader<R> {
 
 impl<R: Read> TarReader<R> {
     pub(crate) fn new(inner: R, limits: Limits) -> TarReader<R> {
-        TarReader { inner, limits, entries: 0, taken: 0, content_left: 0, padding: 0 }
+        TarReader { inner, limits, entries: 0, total_bytes: 0, content_left: 0, padding: 0 }
     }
 
     /// Returns the number of entries read so far, excluding extension headers.
@@ -138,8 +138,8 @@ impl<R: Read> TarReader<R> {
     }
 
     fn begin_content(&mut self, size: u64) -> Result<()> {
-        self.taken = self.taken.saturating_add(size);
-        if self.taken > self.limits.bytes {
+        self.total_bytes = self.total_bytes.saturating_add(size);
+        if self.total_bytes > self.limits.bytes {
             return Err(Error::LimitExceeded { what: "bytes", limit: self.limits.bytes });
         }
         self.content_left = size;
@@ -269,7 +269,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_millionth_file_is_refused() {
+    fn millionth_entry_is_rejected() {
         let mut header = crate::archive::header(EntryType::Regular, 0o644, 0);
         header.set_path("file").unwrap();
         header.set_cksum();

@@ -16,7 +16,7 @@ fn archive(entries: &[(&str, &[u8])]) -> Vec<u8> {
     builder.into_inner().unwrap()
 }
 
-fn all(bytes: &[u8], limits: Limits) -> Result<Vec<(Entry, Vec<u8>)>> {
+fn read_all(bytes: &[u8], limits: Limits) -> Result<Vec<(Entry, Vec<u8>)>> {
     let mut reader = TarReader::new(bytes, limits);
     let mut entries = Vec::new();
     while let Some(entry) = reader.next_entry()? {
@@ -28,9 +28,10 @@ fn all(bytes: &[u8], limits: Limits) -> Result<Vec<(Entry, Vec<u8>)>> {
 }
 
 #[test]
-fn long_names_and_contents_come_back() {
+fn reads_long_names_and_contents() {
     let long = format!("{}/{}", "d".repeat(150), "f".repeat(150));
-    let entries = all(&archive(&[("a", b"hello"), (&long, &[1; 513]), ("empty", b"")]), Limits::default()).unwrap();
+    let entries =
+        read_all(&archive(&[("a", b"hello"), (&long, &[1; 513]), ("empty", b"")]), Limits::default()).unwrap();
     assert_eq!(entries[0].1, b"hello");
     assert_eq!(entries[1].0.path, long.as_bytes());
     assert_eq!(entries[1].1, [1; 513]);
@@ -38,10 +39,10 @@ fn long_names_and_contents_come_back() {
 }
 
 #[test]
-fn every_truncation_is_an_error_or_a_clean_prefix() {
+fn truncation_yields_error_or_complete_entries() {
     let bytes = archive(&[("a", &[7; 700]), ("b", b"x")]);
     for length in 0..bytes.len() - 1024 {
-        match all(&bytes[..length], Limits::default()) {
+        match read_all(&bytes[..length], Limits::default()) {
             Err(error) => assert!(error.to_string().contains("archive"), "{error}"),
             // Truncation at a block boundary between entries looks like the end of the archive.
             Ok(entries) => assert!(
@@ -53,39 +54,39 @@ fn every_truncation_is_an_error_or_a_clean_prefix() {
 }
 
 #[test]
-fn limits_are_named() {
+fn limit_errors_name_the_limit() {
     let bytes = archive(&[("a", &[7; 700]), ("b", b"x")]);
-    let message = |limits| all(&bytes, limits).unwrap_err().to_string();
+    let message = |limits| read_all(&bytes, limits).unwrap_err().to_string();
     assert_eq!(message(Limits { entries: 1, bytes: 9999 }), "archive exceeds the limit of 1 entries");
     assert_eq!(message(Limits { entries: 9, bytes: 700 }), "archive exceeds the limit of 700 bytes");
 }
 
 #[test]
-fn a_huge_declared_size_costs_nothing() {
+fn huge_declared_size_is_rejected_without_allocating() {
     let mut header = tar::Header::new_gnu();
     header.set_path("huge").unwrap();
     header.set_size(u64::MAX / 2);
     header.set_cksum();
-    assert!(matches!(all(header.as_bytes(), Limits::default()), Err(Error::LimitExceeded { .. })));
+    assert!(matches!(read_all(header.as_bytes(), Limits::default()), Err(Error::LimitExceeded { .. })));
     header.set_entry_type(tar::EntryType::XHeader);
     header.set_cksum();
-    assert!(all(header.as_bytes(), Limits::default()).unwrap_err().to_string().contains("extension header"));
+    assert!(read_all(header.as_bytes(), Limits::default()).unwrap_err().to_string().contains("extension header"));
 }
 
 #[test]
-fn what_is_no_archive_says_so() {
-    assert!(all(b"", Limits::default()).unwrap_err().to_string().contains("empty"));
-    assert!(all(&[b'x'; 1024], Limits::default()).unwrap_err().to_string().contains("not a tar archive"));
+fn empty_and_non_tar_input_is_rejected() {
+    assert!(read_all(b"", Limits::default()).unwrap_err().to_string().contains("empty"));
+    assert!(read_all(&[b'x'; 1024], Limits::default()).unwrap_err().to_string().contains("not a tar archive"));
 }
 
 #[test]
-fn sparse_files_are_refused_by_name() {
+fn sparse_file_error_names_the_entry() {
     let mut header = tar::Header::new_gnu();
     header.set_path("holes").unwrap();
     header.set_size(0);
     header.set_entry_type(tar::EntryType::GNUSparse);
     header.set_cksum();
-    let message = all(header.as_bytes(), Limits::default()).unwrap_err().to_string();
+    let message = read_all(header.as_bytes(), Limits::default()).unwrap_err().to_string();
     assert!(message.contains("holes") && message.contains("sparse"), "{message}");
 }
 
@@ -106,10 +107,10 @@ fn compression_is_detected_and_drained() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
-    fn no_damage_panics(at in 0usize..2048, value in any::<u8>()) {
+    fn corrupt_archive_does_not_panic(at in 0usize..2048, value in any::<u8>()) {
         let mut bytes = archive(&[("a", b"hello"), ("b", b"x")]);
         let at = at % bytes.len();
         bytes[at] = value;
-        let _ = all(&bytes, Limits { entries: 100, bytes: 1 << 20 });
+        let _ = read_all(&bytes, Limits { entries: 100, bytes: 1 << 20 });
     }
 }

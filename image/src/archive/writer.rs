@@ -36,7 +36,7 @@ impl<W: Write> TarWriter<W> {
             return Err(Error::entry(&entry.path, "it has more than 1 MiB of extended attributes"));
         }
         if !records.is_empty() {
-            let mut header = blank(EntryType::XHeader, b"PaxHeaders/entry");
+            let mut header = blank_header(EntryType::XHeader, b"PaxHeaders/entry");
             header.set_size(records.len() as u64);
             header.set_mode(0o644);
             self.header(&mut header, &entry.path)?;
@@ -97,19 +97,19 @@ fn write_failed(path: &[u8], error: io::Error) -> Error {
     Error::io("write the archive at", String::from_utf8_lossy(path), error)
 }
 
-fn blank(kind: EntryType, name: &[u8]) -> Header {
+fn blank_header(kind: EntryType, name: &[u8]) -> Header {
     let mut header = Header::new_ustar();
     header.set_entry_type(kind);
     header.set_uid(0);
     header.set_gid(0);
     header.set_mtime(0);
     header.set_size(0);
-    put(&mut header.as_old_mut().name, name);
+    copy_truncated(&mut header.as_old_mut().name, name);
     header
 }
 
 /// Copies `value` into `field`, truncating it to fit.
-fn put(field: &mut [u8], value: &[u8]) {
+fn copy_truncated(field: &mut [u8], value: &[u8]) {
     let length = value.len().min(field.len());
     field[..length].copy_from_slice(&value[..length]);
 }
@@ -124,14 +124,14 @@ fn main_header(entry: &Entry) -> Result<Header> {
         Kind::CharDevice(..) => (EntryType::Char, 0, None),
         Kind::BlockDevice(..) => (EntryType::Block, 0, None),
     };
-    let mut header = blank(kind, &entry.path);
+    let mut header = blank_header(kind, &entry.path);
     header.set_size(size.min(SIZE_LIMIT));
     header.set_mode(entry.mode & 0o7777);
     header.set_uid(u64::from(entry.uid).min(ID_LIMIT));
     header.set_gid(u64::from(entry.gid).min(ID_LIMIT));
     header.set_mtime(u64::try_from(entry.mtime.0).unwrap_or(0).min(SIZE_LIMIT));
     if let Some(target) = link {
-        put(&mut header.as_old_mut().linkname, target);
+        copy_truncated(&mut header.as_old_mut().linkname, target);
     }
     if let Kind::CharDevice(major, minor) | Kind::BlockDevice(major, minor) = entry.kind {
         let set = header.set_device_major(major).and_then(|()| header.set_device_minor(minor));
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn written_entries_round_trip() {
         let long = [b"directory/".repeat(20), b"name".to_vec()].concat();
         let mut entries = vec![
             entry(b"dir/", Kind::Directory),

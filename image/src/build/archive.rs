@@ -3,7 +3,7 @@
 use std::io::{self, Read, Write};
 
 use super::context::{ContextEntry, ContextKind};
-use crate::archive::{Decoder, Kind, Limits, TarReader, familiar};
+use crate::archive::{Decoder, Kind, Limits, TarReader, decode_xz_or_bzip2};
 use crate::digest::{Digest, Hasher};
 use crate::error::{Error, Result};
 
@@ -21,8 +21,9 @@ pub struct TarFile {
 /// # Errors
 /// Fails if the archive is invalid, or with [`Error::Io`].
 pub fn read_archive(source: impl Read, spool: &mut impl Write) -> Result<Vec<TarFile>> {
-    let decoder =
-        familiar(source).and_then(Decoder::detect).map_err(|error| Error::io("read", "the archive", error))?;
+    let decoder = decode_xz_or_bzip2(source)
+        .and_then(Decoder::detect)
+        .map_err(|error| Error::io("read", "the archive", error))?;
     let mut tar = TarReader::new(decoder, Limits::default());
     let mut files = Vec::new();
     let mut offset = 0;

@@ -32,7 +32,7 @@ impl Chmod {
         }
         let mut clauses = Vec::new();
         for clause in text.split(',') {
-            clauses.extend(clauses_of(clause).ok_or_else(invalid)?);
+            clauses.extend(parse_clauses(clause).ok_or_else(invalid)?);
         }
         Ok(Chmod::Symbolic(clauses))
     }
@@ -46,7 +46,7 @@ impl Chmod {
     }
 }
 
-fn clauses_of(text: &str) -> Option<Vec<Clause>> {
+fn parse_clauses(text: &str) -> Option<Vec<Clause>> {
     let end = text.find(['+', '-', '='])?;
     let mut who = 0;
     for c in text[..end].chars() {
@@ -76,7 +76,7 @@ fn clauses_of(text: &str) -> Option<Vec<Clause>> {
 
 impl Clause {
     fn apply(&self, mode: u32, is_dir: bool) -> u32 {
-        let thrice = |bits: u32| bits * 0o111;
+        let for_all = |bits: u32| bits * 0o111;
         let mut bits = 0;
         for c in self.permissions.chars() {
             bits |= match c {
@@ -86,9 +86,9 @@ impl Clause {
                 'X' if is_dir || mode & 0o111 != 0 => 0o111,
                 's' => 0o6000,
                 't' => 0o1000,
-                'u' => thrice(mode >> 6 & 7),
-                'g' => thrice(mode >> 3 & 7),
-                'o' => thrice(mode & 7),
+                'u' => for_all(mode >> 6 & 7),
+                'g' => for_all(mode >> 3 & 7),
+                'o' => for_all(mode & 7),
                 _ => 0,
             };
         }

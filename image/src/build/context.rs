@@ -8,7 +8,7 @@ use std::io::{self, Read, Write};
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 
-use super::files::{Files, Seen};
+use super::files::{FileInfo, FileTree};
 use super::spool::Spool;
 use crate::archive::Kind;
 use crate::digest::{Digest, Hasher};
@@ -17,31 +17,31 @@ use crate::snapshot::components;
 
 /// The remaining quota of files and path bytes for a build context. It limits the memory used for metadata.
 #[derive(Clone, Debug)]
-pub struct Allowance {
+pub struct ContextLimits {
     files: usize,
-    names: usize,
+    name_bytes: usize,
 }
 
-impl Default for Allowance {
+impl Default for ContextLimits {
     /// Allows two million files and 256 MiB of paths.
-    fn default() -> Allowance {
-        Allowance::new(2_000_000, 256 << 20)
+    fn default() -> ContextLimits {
+        ContextLimits::new(2_000_000, 256 << 20)
     }
 }
 
-impl Allowance {
-    /// Creates a quota of `files` files and directories, and `names` bytes of paths and link targets.
-    pub fn new(files: usize, names: usize) -> Allowance {
-        Allowance { files, names }
+impl ContextLimits {
+    /// Creates a quota of `files` files and directories, and `name_bytes` bytes of paths and link targets.
+    pub fn new(files: usize, name_bytes: usize) -> ContextLimits {
+        ContextLimits { files, name_bytes }
     }
 
-    /// Deducts one file with `names` bytes of path data from the quota.
+    /// Deducts one file with `name_bytes` bytes of path data from the quota.
     ///
     /// # Errors
     /// Returns [`Error::ContextTooLarge`] if the quota is exhausted.
-    pub fn take(&mut self, names: usize) -> Result<()> {
-        let left = self.files.checked_sub(1).zip(self.names.checked_sub(names));
-        (self.files, self.names) = left.ok_or(Error::ContextTooLarge)?;
+    pub fn consume(&mut self, name_bytes: usize) -> Result<()> {
+        let left = self.files.checked_sub(1).zip(self.name_bytes.checked_sub(name_bytes));
+        (self.files, self.name_bytes) = left.ok_or(Error::ContextTooLarge)?;
         Ok(())
     }
 }
@@ -74,25 +74,25 @@ pub enum ContextKind {
 
 /// The files of a client's build context.
 pub struct Context {
-    pub(super) allowance: Allowance,
-    files: BTreeMap<Vec<u8>, (u32, Seen)>,
-    names: HashMap<Vec<u8>, BTreeSet<Vec<u8>>>,
+    pub(super) limits: ContextLimits,
+    files: BTreeMap<Vec<u8>, (u32, FileInfo)>,
+    children: HashMap<Vec<u8>, BTreeSet<Vec<u8>>>,
     /// Directory that holds the file contents, each named by its file number.
     spool: PathBuf,
     digests: Mutex<BTreeMap<u32, Digest>>,
-    held: Mutex<BTreeSet<u32>>,
+    received: Mutex<BTreeSet<u32>>,
 }
 
 impl Context {
     /// Creates an empty context. `spool` must be an existing directory that only this context uses.
     pub fn new(spool: PathBuf) -> Context {
         Context {
-            allowance: Allowance::default(),
+            limits: ContextLimits::default(),
             files: BTreeMap::new(),
-            names: HashMap::new(),
+            children: HashMap::new(),
             spool,
             digests: Mutex::default(),
-            held: Mutex::default(),
+            received: Mutex::default(),
         }
     }
 
@@ -110,7 +110,7 @@ impl Context {
             ContextKind::Symlink(target) | ContextKind::HardLink(target) => target.len(),
             ContextKind::Directory | ContextKind::File(_) => 0,
         };
-        self.allowance.take(entry.path.len() + target)?;
+        self.limits.consume(entry.path.len() + target)?;
         let path = parts.join(&b'/');
         let (mut number, mut content) = (number, None);
         let kind = match entry.kind {
@@ -119,40 +119,40 @@ impl Context {
             ContextKind::Symlink(target) => Kind::Symlink(target),
             ContextKind::HardLink(target) => {
                 let target = components(&target)?.join(&b'/');
-                let Some((first, seen)) = self.files.get(&target).filter(|(_, seen)| seen.is_file()) else {
+                let Some((first, info)) = self.files.get(&target).filter(|(_, info)| info.is_file()) else {
                     return Err(Error::entry(
                         &entry.path,
                         "the hard link target is not a regular file in the build context",
                     ));
                 };
                 number = *first;
-                content = Some(seen.kind.clone());
+                content = Some(info.kind.clone());
                 Kind::Fifo
             }
         };
         let kind = content.unwrap_or(kind);
         let (mode, uid, gid, mtime) = (entry.mode & 0o7777, entry.uid, entry.gid, entry.mtime);
-        let seen = Seen { kind, mode, uid, gid, mtime, xattrs: Vec::new(), identity: None };
+        let info = FileInfo { kind, mode, uid, gid, mtime, xattrs: Vec::new(), inode: None };
         for depth in 1..parts.len() {
             let dir = parts[..depth].join(&b'/');
             let known = match self.files.entry(dir) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(new) => {
-                    self.allowance.take(new.key().len())?;
-                    new.insert((u32::MAX, directory()))
+                    self.limits.consume(new.key().len())?;
+                    new.insert((u32::MAX, implicit_directory()))
                 }
             };
             if !known.1.is_dir() {
                 return Err(Error::entry(&entry.path, "its parent is not a directory"));
             }
-            self.names.entry(parts[..depth - 1].join(&b'/')).or_default().insert(parts[depth - 1].to_vec());
+            self.children.entry(parts[..depth - 1].join(&b'/')).or_default().insert(parts[depth - 1].to_vec());
         }
         let (name, dirs) = (parts[parts.len() - 1].to_vec(), parts[..parts.len() - 1].join(&b'/'));
-        if !seen.is_dir() && self.names.contains_key(&path) {
+        if !info.is_dir() && self.children.contains_key(&path) {
             return Err(Error::entry(&entry.path, "the path is used for both a directory and a non-directory"));
         }
-        self.names.entry(dirs).or_default().insert(name);
-        self.files.insert(path, (number, seen));
+        self.children.entry(dirs).or_default().insert(name);
+        self.files.insert(path, (number, info));
         Ok(())
     }
 
@@ -164,11 +164,11 @@ impl Context {
 
     /// Returns the file number and size of each regular file in `paths` whose content has not been received yet.
     pub fn without_content<'a>(&self, paths: impl IntoIterator<Item = &'a Vec<u8>>) -> Vec<(u32, u64)> {
-        let held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
+        let received = self.received.lock().unwrap_or_else(PoisonError::into_inner);
         let mut sizes: BTreeMap<u32, u64> = BTreeMap::new();
         for path in paths {
-            if let Some((number, Seen { kind: Kind::File(size), .. })) = self.files.get(path)
-                && !held.contains(number)
+            if let Some((number, FileInfo { kind: Kind::File(size), .. })) = self.files.get(path)
+                && !received.contains(number)
             {
                 sizes.insert(*number, *size);
             }
@@ -177,7 +177,7 @@ impl Context {
     }
 
     fn numbers<'a>(&self, paths: impl IntoIterator<Item = &'a Vec<u8>>) -> impl Iterator<Item = u32> {
-        let files = paths.into_iter().filter_map(|path| self.files.get(path)).filter(|(_, seen)| seen.is_file());
+        let files = paths.into_iter().filter_map(|path| self.files.get(path)).filter(|(_, info)| info.is_file());
         let numbers: BTreeSet<u32> = files.map(|(number, _)| *number).collect();
         numbers.into_iter()
     }
@@ -213,40 +213,40 @@ impl Context {
             }
         }
         let digest = hasher.finish();
-        let told = self.digests.lock().unwrap_or_else(PoisonError::into_inner).insert(number, digest);
-        if let Some(expected) = told.filter(|told| *told != digest) {
+        let reported = self.digests.lock().unwrap_or_else(PoisonError::into_inner).insert(number, digest);
+        if let Some(expected) = reported.filter(|reported| *reported != digest) {
             let path = self.files.iter().find(|(_, (own, _))| *own == number).map(|(path, _)| path.as_slice());
             let name = String::from_utf8_lossy(path.unwrap_or_default()).into_owned();
             let what = format!("{name} in the build context (the file has changed while being read)");
             return Err(Error::DigestMismatch { what, expected, actual: digest });
         }
-        self.held.lock().unwrap_or_else(PoisonError::into_inner).insert(number);
+        self.received.lock().unwrap_or_else(PoisonError::into_inner).insert(number);
         Ok(())
     }
 }
 
 /// Returns default metadata for a directory that the client did not list.
-fn directory() -> Seen {
-    Seen { kind: Kind::Directory, mode: 0o755, uid: 0, gid: 0, mtime: 0, xattrs: Vec::new(), identity: None }
+fn implicit_directory() -> FileInfo {
+    FileInfo { kind: Kind::Directory, mode: 0o755, uid: 0, gid: 0, mtime: 0, xattrs: Vec::new(), inode: None }
 }
 
-impl Files for Context {
-    fn look(&self, path: &[u8]) -> Result<Option<Seen>> {
+impl FileTree for Context {
+    fn stat(&self, path: &[u8]) -> Result<Option<FileInfo>> {
         if path.is_empty() {
-            return Ok(Some(directory()));
+            return Ok(Some(implicit_directory()));
         }
-        Ok(self.files.get(path).map(|(_, seen)| seen.clone()))
+        Ok(self.files.get(path).map(|(_, info)| info.clone()))
     }
 
-    fn names(&self, path: &[u8]) -> Result<Vec<Vec<u8>>> {
-        Ok(self.names.get(path).map(|names| names.iter().cloned().collect()).unwrap_or_default())
+    fn read_dir(&self, path: &[u8]) -> Result<Vec<Vec<u8>>> {
+        Ok(self.children.get(path).map(|name_bytes| name_bytes.iter().cloned().collect()).unwrap_or_default())
     }
 
     fn open(&self, path: &[u8]) -> Result<Box<dyn Read + '_>> {
-        let shown = || String::from_utf8_lossy(path).into_owned();
-        let (number, _) = self.files.get(path).ok_or_else(|| Error::NotFoundInRootfs { path: shown() })?;
+        let display_path = || String::from_utf8_lossy(path).into_owned();
+        let (number, _) = self.files.get(path).ok_or_else(|| Error::NotFoundInRootfs { path: display_path() })?;
         let file = File::open(self.spool.join(number.to_string()));
-        Ok(Box::new(file.map_err(|error| Error::io("open", shown(), error))?))
+        Ok(Box::new(file.map_err(|error| Error::io("open", display_path(), error))?))
     }
 
     fn digest(&self, path: &[u8]) -> Result<Digest> {

@@ -6,13 +6,13 @@ use super::archive::hash;
 use crate::archive::Kind;
 use crate::digest::Digest;
 use crate::error::{Error, Result};
-use crate::links::{Stop, follow};
-use crate::rootfs::{Found, MergedDir, MergedRoot};
-use crate::tree::describe;
+use crate::fs_archive::entry_from_fd;
+use crate::rootfs::{MergedDir, MergedEntry, MergedRoot};
+use crate::symlink::{ResolveError, follow};
 
 /// The metadata of a file in a tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub struct FileInfo {
     pub(crate) kind: Kind,
     pub(crate) mode: u32,
     pub(crate) uid: u32,
@@ -20,10 +20,10 @@ pub struct Seen {
     pub(crate) mtime: i64,
     pub(crate) xattrs: Vec<(Vec<u8>, Vec<u8>)>,
     /// Device and inode number, if the file has several hard links.
-    pub(crate) identity: Option<(u64, u64)>,
+    pub(crate) inode: Option<(u64, u64)>,
 }
 
-impl Seen {
+impl FileInfo {
     pub fn is_dir(&self) -> bool {
         self.kind == Kind::Directory
     }
@@ -36,12 +36,12 @@ impl Seen {
 
 /// A read-only file tree. Paths have no leading or trailing slash and no `.` or `..` components; the root is the empty
 /// path. Symlinks are not followed.
-pub trait Files {
+pub trait FileTree {
     /// Returns the metadata of `path`, or `None` if it does not exist.
-    fn look(&self, path: &[u8]) -> Result<Option<Seen>>;
+    fn stat(&self, path: &[u8]) -> Result<Option<FileInfo>>;
 
     /// Returns the sorted entry names of a directory. The list is empty if `path` is not a directory.
-    fn names(&self, path: &[u8]) -> Result<Vec<Vec<u8>>>;
+    fn read_dir(&self, path: &[u8]) -> Result<Vec<Vec<u8>>>;
 
     /// Opens a file for reading.
     ///
@@ -52,25 +52,25 @@ pub trait Files {
     /// Returns the digest of a file's content.
     ///
     /// # Errors
-    /// See [`Files::open`].
+    /// See [`FileTree::open`].
     fn digest(&self, path: &[u8]) -> Result<Digest> {
         hash(self.open(path)?).map_err(|error| Error::io("read", String::from_utf8_lossy(path), error))
     }
 }
 
 /// Resolves the symlinks in `path` without leaving the tree. Components that do not exist are appended unchanged. A
-/// symlink in the final component is followed only if `last` is set.
+/// symlink in the final component is followed only if `follow_last` is set.
 ///
 /// # Errors
 /// Returns [`Error::Rootfs`] for a symlink loop, or [`Error::Io`].
-pub fn resolve(files: &dyn Files, path: &[u8], last: bool) -> Result<Vec<u8>> {
-    let link = |here: &[u8]| match files.look(here)? {
-        Some(Seen { kind: Kind::Symlink(target), .. }) => Ok(Some(target)),
+pub fn resolve(files: &dyn FileTree, path: &[u8], follow_last: bool) -> Result<Vec<u8>> {
+    let link = |here: &[u8]| match files.stat(here)? {
+        Some(FileInfo { kind: Kind::Symlink(target), .. }) => Ok(Some(target)),
         _ => Ok(None),
     };
-    follow(path, last, link).map_err(|stop| match stop {
-        Stop::Failed(error) => error,
-        Stop::TooMany => {
+    follow(path, follow_last, link).map_err(|failure| match failure {
+        ResolveError::Failed(error) => error,
+        ResolveError::TooManyLinks => {
             let path = String::from_utf8_lossy(path).into_owned();
             Error::Rootfs { path, reason: "too many levels of symlinks".to_owned() }
         }
@@ -81,20 +81,20 @@ pub fn resolve(files: &dyn Files, path: &[u8], last: bool) -> Result<Vec<u8>> {
 ///
 /// # Errors
 /// See [`resolve`].
-pub fn exists(files: &dyn Files, path: &[u8]) -> Result<bool> {
-    Ok(files.look(&resolve(files, path, true)?)?.is_some_and(|seen| seen.is_dir()))
+pub fn dir_exists(files: &dyn FileTree, path: &[u8]) -> Result<bool> {
+    Ok(files.stat(&resolve(files, path, true)?)?.is_some_and(|info| info.is_dir()))
 }
 
 impl MergedRoot {
-    fn find(&self, path: &[u8]) -> Result<Option<Found>> {
+    fn find(&self, path: &[u8]) -> Result<Option<MergedEntry>> {
         if self.is_empty() {
             return Ok(None);
         }
-        let shown = String::from_utf8_lossy(path);
-        let mut found = Found::Dir(MergedDir::root(self.layers())?);
+        let display_path = String::from_utf8_lossy(path);
+        let mut found = MergedEntry::Dir(MergedDir::root(self.layers())?);
         for part in path.split(|&b| b == b'/').filter(|part| !part.is_empty()) {
-            let Found::Dir(dir) = &found else { return Ok(None) };
-            match dir.lookup(part, &shown)? {
+            let MergedEntry::Dir(dir) = &found else { return Ok(None) };
+            match dir.lookup(part, &display_path)? {
                 Some(next) => found = next,
                 None => return Ok(None),
             }
@@ -103,35 +103,35 @@ impl MergedRoot {
     }
 }
 
-impl Files for MergedRoot {
-    fn look(&self, path: &[u8]) -> Result<Option<Seen>> {
-        let shown = String::from_utf8_lossy(path);
-        let (entry, identity) = match self.find(path)? {
+impl FileTree for MergedRoot {
+    fn stat(&self, path: &[u8]) -> Result<Option<FileInfo>> {
+        let display_path = String::from_utf8_lossy(path);
+        let (entry, inode) = match self.find(path)? {
             None if path.is_empty() => return Ok(Some(empty_root())),
             None => return Ok(None),
-            Some(Found::Dir(dir)) => (describe(dir.open_path(&shown)?, path)?, None),
-            Some(Found::Leaf(leaf)) => {
-                let identity = (leaf.stat.st_nlink > 1).then_some((leaf.stat.st_dev, leaf.stat.st_ino));
-                (describe(leaf.open_path(&shown)?, path)?, identity)
+            Some(MergedEntry::Dir(dir)) => (entry_from_fd(dir.open_path(&display_path)?, path)?, None),
+            Some(MergedEntry::Leaf(leaf)) => {
+                let inode = (leaf.stat.st_nlink > 1).then_some((leaf.stat.st_dev, leaf.stat.st_ino));
+                (entry_from_fd(leaf.open_path(&display_path)?, path)?, inode)
             }
         };
-        Ok(entry.map(|entry| Seen {
+        Ok(entry.map(|entry| FileInfo {
             kind: entry.kind,
             mode: entry.mode,
             uid: entry.uid,
             gid: entry.gid,
             mtime: entry.mtime.0,
             xattrs: entry.xattrs,
-            identity,
+            inode,
         }))
     }
 
-    fn names(&self, path: &[u8]) -> Result<Vec<Vec<u8>>> {
-        let Some(Found::Dir(dir)) = self.find(path)? else { return Ok(Vec::new()) };
-        let shown = String::from_utf8_lossy(path);
+    fn read_dir(&self, path: &[u8]) -> Result<Vec<Vec<u8>>> {
+        let Some(MergedEntry::Dir(dir)) = self.find(path)? else { return Ok(Vec::new()) };
+        let display_path = String::from_utf8_lossy(path);
         let mut names = Vec::new();
-        for name in dir.names(&shown)? {
-            if dir.lookup(&name, &shown)?.is_some() {
+        for name in dir.names(&display_path)? {
+            if dir.lookup(&name, &display_path)?.is_some() {
                 names.push(name);
             }
         }
@@ -139,15 +139,17 @@ impl Files for MergedRoot {
     }
 
     fn open(&self, path: &[u8]) -> Result<Box<dyn Read + '_>> {
-        let shown = String::from_utf8_lossy(path);
+        let display_path = String::from_utf8_lossy(path);
         match self.find(path)? {
-            Some(Found::Leaf(leaf)) => Ok(Box::new(crate::tree::content(leaf.open_path(&shown)?, path)?)),
-            _ => Err(Error::NotFoundInRootfs { path: shown.into_owned() }),
+            Some(MergedEntry::Leaf(leaf)) => {
+                Ok(Box::new(crate::fs_archive::open_content(leaf.open_path(&display_path)?, path)?))
+            }
+            _ => Err(Error::NotFoundInRootfs { path: display_path.into_owned() }),
         }
     }
 }
 
 /// Returns metadata for the root directory of an image without layers.
-fn empty_root() -> Seen {
-    Seen { kind: Kind::Directory, mode: 0o755, uid: 0, gid: 0, mtime: 0, xattrs: Vec::new(), identity: None }
+fn empty_root() -> FileInfo {
+    FileInfo { kind: Kind::Directory, mode: 0o755, uid: 0, gid: 0, mtime: 0, xattrs: Vec::new(), inode: None }
 }

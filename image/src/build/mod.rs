@@ -1,33 +1,33 @@
 //! Turns Dockerfile steps into layers: selects and writes the files of COPY and ADD, and computes cache keys.
 //!
-//! - [`Files`]: a file tree to copy from or to
+//! - [`FileTree`]: a file tree to copy from or to
 //! - [`Context`]: the client's build context, held as metadata until content is needed
 //! - [`select`]: selects the sources of a COPY
 //! - [`write`]: writes the resulting layer
 //! - [`Spool`]: temporary storage for received files
 //! - [`chmod`]: `--chmod` modes
-//! - [`Key`]: the cache key of a step
-//! - [`steps`]: cache keys embedded in images
+//! - [`CacheKey`]: the cache key of a step
+//! - [`inline_cache`]: cache keys embedded in images
 
 mod archive;
+mod cache_key;
 mod chmod;
 mod context;
 mod files;
-mod key;
+pub mod inline_cache;
 mod redact;
 mod select;
 mod spool;
-pub mod steps;
 #[cfg(test)]
 mod tests;
 mod write;
 
 pub use archive::{TarFile, hash, read_archive};
+pub use cache_key::{CacheKey, KeyWriter, key_with_epoch};
 pub use chmod::Chmod;
-pub use context::{Allowance, Context, ContextEntry, ContextKind};
-pub use files::{Files, Seen, exists, resolve};
-pub use key::{Key, KeyWriter, dated};
+pub use context::{Context, ContextEntry, ContextKind, ContextLimits};
+pub use files::{FileInfo, FileTree, dir_exists, resolve};
 pub use redact::redact_url;
-pub use select::{Item, Selection, select, select_path};
+pub use select::{Selection, SourceItem, select, select_path};
 pub use spool::Spool;
-pub use write::{CopyTo, Text, make_dirs, pack_trees, write};
+pub use write::{CopyOptions, InlineFile, create_dirs, pack_trees, write};

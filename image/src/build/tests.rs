@@ -6,7 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use super::*;
 use crate::archive::{Kind, Limits, TarReader, TarWriter};
 use crate::digest::Digest;
-use crate::dockerfile::Ignore;
+use crate::dockerfile::IgnoreRules;
 use crate::rootfs::MergedRoot;
 
 /// Creates a context with these files. The content of each file is its path.
@@ -30,7 +30,7 @@ fn context(dir: &std::path::Path, paths: &[&str]) -> Context {
 fn selected(context: &Context, sources: &[&str], parents: bool, exclude: &[&str]) -> Result<Selection, crate::Error> {
     let sources: Vec<String> = sources.iter().map(|source| (*source).to_owned()).collect();
     let exclude: Vec<String> = exclude.iter().map(|source| (*source).to_owned()).collect();
-    select(context, &sources, parents, &Ignore::of(&exclude).unwrap())
+    select(context, &sources, parents, &IgnoreRules::from_patterns(&exclude).unwrap())
 }
 
 /// Formats each entry of a layer as its name, mode, owner and content.
@@ -51,22 +51,22 @@ fn entries(layer: &[u8]) -> Vec<String> {
     found
 }
 
-fn layer(from: &Context, selection: &Selection, below: &Context, to: &CopyTo) -> Result<Vec<String>, crate::Error> {
+fn layer(from: &Context, selection: &Selection, base: &Context, to: &CopyOptions) -> Result<Vec<String>, crate::Error> {
     let mut out = Vec::new();
-    write(from, selection, &[], below, to, &mut out)?;
+    write(from, selection, &[], base, to, &mut out)?;
     Ok(entries(&out))
 }
 
-fn to(destination: &str) -> CopyTo {
-    CopyTo { destination: destination.to_owned(), owner: Some((0, 0)), ..CopyTo::default() }
+fn to(destination: &str) -> CopyOptions {
+    CopyOptions { destination: destination.to_owned(), owner: Some((0, 0)), ..CopyOptions::default() }
 }
 
 #[test]
-fn sources_are_files_directories_patterns_and_links() {
+fn selects_files_directories_patterns_and_symlinks() {
     let dir = tempfile::tempdir().unwrap();
-    let own = context(dir.path(), &["a.txt", "b.txt", "d/x", "d/y/z", "l -> d", "out -> ../../etc"]);
+    let build_context = context(dir.path(), &["a.txt", "b.txt", "d/x", "d/y/z", "l -> d", "out -> ../../etc"]);
     let names = |sources: &[&str]| -> Vec<String> {
-        let selection = selected(&own, sources, false, &[]).unwrap();
+        let selection = selected(&build_context, sources, false, &[]).unwrap();
         selection.paths().map(|path| String::from_utf8_lossy(path).into_owned()).collect()
     };
     assert_eq!(names(&["a.txt"]), ["a.txt"]);
@@ -75,20 +75,21 @@ fn sources_are_files_directories_patterns_and_links() {
     assert_eq!(names(&["d"]), ["d", "d/x", "d/y", "d/y/z"]);
     assert_eq!(names(&["/l/y/../x"]), ["d/x"]);
     assert_eq!(names(&["../../../a.txt"]), ["a.txt"]);
-    let error = selected(&own, &["missing"], false, &[]).unwrap_err().to_string();
+    let error = selected(&build_context, &["missing"], false, &[]).unwrap_err().to_string();
     assert_eq!(error, "no such file or directory: /missing");
     // A symlink that points outside the context resolves inside its root, where the target does not exist.
-    assert!(selected(&own, &["out/passwd"], false, &[]).is_err());
-    let without = selected(&own, &["d"], false, &["**/z", "x"]).unwrap();
+    assert!(selected(&build_context, &["out/passwd"], false, &[]).is_err());
+    let without = selected(&build_context, &["d"], false, &["**/z", "x"]).unwrap();
     assert_eq!(without.paths().count(), 2);
 }
 
 #[test]
-fn two_stars_are_any_number_of_directories_where_parents_are_kept() {
+fn double_star_is_recursive_only_with_parents() {
     let dir = tempfile::tempdir().unwrap();
-    let own = context(dir.path(), &["p.json", "a/p.json", "a/b/p.json", "a/b/src/x", "a/b/src/src/y", "l -> a"]);
+    let build_context =
+        context(dir.path(), &["p.json", "a/p.json", "a/b/p.json", "a/b/src/x", "a/b/src/src/y", "l -> a"]);
     let names = |source: &str, parents: bool| -> Vec<String> {
-        let selection = selected(&own, &[source], parents, &[]).unwrap();
+        let selection = selected(&build_context, &[source], parents, &[]).unwrap();
         selection.paths().map(|path| String::from_utf8_lossy(path).into_owned()).collect()
     };
     assert_eq!(names("**/p.json", true), ["a/b/p.json", "a/p.json", "p.json"]);
@@ -102,12 +103,12 @@ fn two_stars_are_any_number_of_directories_where_parents_are_kept() {
 }
 
 #[test]
-fn what_is_copied_lands_where_docker_puts_it() {
-    let (from, below) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let own = context(from.path(), &["a", "d/x", "d/l -> x"]);
-    let image = context(below.path(), &["app/", "lib -> usr/lib", "usr/lib/", "file"]);
+fn copy_destinations_match_docker() {
+    let (from, base) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let build_context = context(from.path(), &["a", "d/x", "d/l -> x"]);
+    let image = context(base.path(), &["app/", "lib -> usr/lib", "usr/lib/", "file"]);
     let copied = |sources: &[&str], destination: &str| {
-        layer(&own, &selected(&own, sources, false, &[]).unwrap(), &image, &to(destination))
+        layer(&build_context, &selected(&build_context, sources, false, &[]).unwrap(), &image, &to(destination))
     };
     assert_eq!(copied(&["a"], "/new/name").unwrap(), ["new/ 755 0:0", "new/name 644 0:0 a"]);
     assert_eq!(copied(&["a"], "/new/").unwrap(), ["new/ 755 0:0", "new/a 644 0:0 a"]);
@@ -119,16 +120,16 @@ fn what_is_copied_lands_where_docker_puts_it() {
         ["n/ 755 0:0", "n/a 644 0:0 a", "n/l 644 0:0 -> x", "n/x 644 0:0 d/x"]
     );
     assert!(copied(&["d"], "/file").unwrap_err().to_string().contains("not a directory"));
-    let linked = CopyTo { link: true, ..to("/lib/") };
-    let selection = selected(&own, &["a"], false, &[]).unwrap();
-    assert_eq!(layer(&own, &selection, &image, &linked).unwrap(), ["lib/a 644 0:0 a"]);
+    let linked = CopyOptions { link: true, ..to("/lib/") };
+    let selection = selected(&build_context, &["a"], false, &[]).unwrap();
+    assert_eq!(layer(&build_context, &selection, &image, &linked).unwrap(), ["lib/a 644 0:0 a"]);
 }
 
 #[test]
-fn a_context_fills_no_memory_with_names() {
+fn context_limits_file_count_and_path_bytes() {
     let add = |files, names| {
         let mut context = Context::new(std::path::PathBuf::new());
-        context.allowance = Allowance::new(files, names);
+        context.limits = ContextLimits::new(files, names);
         let (path, kind) = (b"a/b".to_vec(), ContextKind::Symlink(b"c".to_vec()));
         context.add(0, ContextEntry { path, kind, mode: 0o777, uid: 0, gid: 0, mtime: 0 })
     };
@@ -140,41 +141,41 @@ fn a_context_fills_no_memory_with_names() {
 }
 
 #[test]
-fn owners_modes_times_and_parents() {
-    let (from, below) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let own = context(from.path(), &["x/y/z.txt", "x/y/w"]);
-    let image = context(below.path(), &[]);
-    let selection = selected(&own, &["x/y/*.txt"], true, &[]).unwrap();
-    let with = CopyTo { owner: Some((5, 6)), chmod: Some(Chmod::parse("u+x,go=").unwrap()), ..to("/o/") };
+fn copy_applies_chown_chmod_and_parents() {
+    let (from, base) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let build_context = context(from.path(), &["x/y/z.txt", "x/y/w"]);
+    let image = context(base.path(), &[]);
+    let selection = selected(&build_context, &["x/y/*.txt"], true, &[]).unwrap();
+    let with = CopyOptions { owner: Some((5, 6)), chmod: Some(Chmod::parse("u+x,go=").unwrap()), ..to("/o/") };
     assert_eq!(
-        layer(&own, &selection, &image, &with).unwrap(),
+        layer(&build_context, &selection, &image, &with).unwrap(),
         ["o/ 755 5:6", "o/x/ 755 5:6", "o/x/y/ 755 5:6", "o/x/y/z.txt 700 5:6 x/y/z.txt"]
     );
-    let pivoted = selected(&own, &["x/./y/w"], true, &[]).unwrap();
-    assert_eq!(layer(&own, &pivoted, &image, &to("/")).unwrap(), ["y/ 755 0:0", "y/w 644 0:0 x/y/w"]);
+    let pivoted = selected(&build_context, &["x/./y/w"], true, &[]).unwrap();
+    assert_eq!(layer(&build_context, &pivoted, &image, &to("/")).unwrap(), ["y/ 755 0:0", "y/w 644 0:0 x/y/w"]);
     // A directory keeps its name too, and exclude patterns match the whole preserved path.
-    let whole = selected(&own, &["x"], true, &["x/y/w"]).unwrap();
+    let whole = selected(&build_context, &["x"], true, &["x/y/w"]).unwrap();
     assert_eq!(
-        layer(&own, &whole, &image, &to("/o")).unwrap(),
+        layer(&build_context, &whole, &image, &to("/o")).unwrap(),
         ["o/ 755 0:0", "o/x/ 755 0:0", "o/x/y/ 755 0:0", "o/x/y/z.txt 644 0:0 x/y/z.txt"]
     );
     // `--chmod` applies to the destination directory but not to its parents.
-    let with = CopyTo { chmod: Some(Chmod::parse("700").unwrap()), ..to("/a/b") };
-    let files = selected(&own, &["x/y"], false, &["w"]).unwrap();
+    let with = CopyOptions { chmod: Some(Chmod::parse("700").unwrap()), ..to("/a/b") };
+    let files = selected(&build_context, &["x/y"], false, &["w"]).unwrap();
     assert_eq!(
-        layer(&own, &files, &image, &with).unwrap(),
+        layer(&build_context, &files, &image, &with).unwrap(),
         ["a/ 755 0:0", "a/b/ 700 0:0", "a/b/z.txt 700 0:0 x/y/z.txt"]
     );
-    let nothing = selected(&own, &["*.none"], true, &[]).unwrap();
-    assert_eq!(layer(&own, &nothing, &image, &to("/n")).unwrap(), ["n/ 755 0:0"]);
-    let kept = CopyTo { owner: None, ..to("/k") };
-    let one = selected(&own, &["x/y/w"], false, &[]).unwrap();
-    assert_eq!(layer(&own, &one, &image, &kept).unwrap(), ["k 644 7:8 x/y/w"]);
+    let nothing = selected(&build_context, &["*.none"], true, &[]).unwrap();
+    assert_eq!(layer(&build_context, &nothing, &image, &to("/n")).unwrap(), ["n/ 755 0:0"]);
+    let kept = CopyOptions { owner: None, ..to("/k") };
+    let one = selected(&build_context, &["x/y/w"], false, &[]).unwrap();
+    assert_eq!(layer(&build_context, &one, &image, &kept).unwrap(), ["k 644 7:8 x/y/w"]);
 }
 
 #[test]
-fn hard_links_of_an_image_stay_what_they_are() {
-    let (tree, below) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+fn copy_from_image_preserves_hard_links() {
+    let (tree, base) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let path = |name: &str| tree.path().join(name);
     for name in ["a", "c"] {
         std::fs::write(path(name), name).unwrap();
@@ -183,9 +184,9 @@ fn hard_links_of_an_image_stay_what_they_are() {
     let root = MergedRoot::new(vec![tree.path().to_owned()]);
     let copied = |sources: &[&str]| {
         let sources: Vec<String> = sources.iter().map(|source| (*source).to_owned()).collect();
-        let selection = select(&root, &sources, false, &Ignore::default()).unwrap();
+        let selection = select(&root, &sources, false, &IgnoreRules::default()).unwrap();
         let mut out = Vec::new();
-        write(&root, &selection, &[], &context(below.path(), &["d/"]), &to("/d/"), &mut out).unwrap();
+        write(&root, &selection, &[], &context(base.path(), &["d/"]), &to("/d/"), &mut out).unwrap();
         let last = |entry: String| entry.rsplit(' ').next().unwrap_or_default().to_owned();
         entries(&out).into_iter().map(last).collect::<Vec<_>>()
     };
@@ -195,7 +196,7 @@ fn hard_links_of_an_image_stay_what_they_are() {
 }
 
 #[test]
-fn modes_are_octal_or_symbolic() {
+fn chmod_accepts_octal_and_symbolic_modes() {
     for (text, mode, is_dir, expected) in [
         ("755", 0o600, false, 0o755),
         ("0644", 0o755, false, 0o644),
@@ -216,9 +217,9 @@ fn modes_are_octal_or_symbolic() {
 }
 
 #[test]
-fn archives_are_unpacked_through_the_images_links_and_never_out() {
-    let (from, below) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let image = context(below.path(), &["lib -> usr/lib", "usr/lib/", "etc -> /usr"]);
+fn add_follows_image_symlinks_without_escaping_root() {
+    let (from, base) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let image = context(base.path(), &["lib -> usr/lib", "usr/lib/", "etc -> /usr"]);
     let archive = |paths: &[(&str, Kind)]| {
         let mut tar = TarWriter::new(Vec::new());
         for (path, kind) in paths {
@@ -236,14 +237,14 @@ fn archives_are_unpacked_through_the_images_links_and_never_out() {
         tar.finish().unwrap()
     };
     let added = |bytes: &[u8]| {
-        let mut own = Context::new(from.path().to_owned());
+        let mut build_context = Context::new(from.path().to_owned());
         let kind = ContextKind::File(bytes.len() as u64);
         let entry = ContextEntry { path: b"t.tar".to_vec(), kind, mode: 0o644, uid: 7, gid: 8, mtime: 0 };
-        own.add(0, entry).unwrap();
-        own.receive(0, bytes.len() as u64, &mut &bytes[..]).unwrap();
-        let selection = selected(&own, &["t.tar"], false, &[]).unwrap();
-        let with = CopyTo { unpack: true, ..to("/") };
-        layer(&own, &selection, &image, &with)
+        build_context.add(0, entry).unwrap();
+        build_context.receive(0, bytes.len() as u64, &mut &bytes[..]).unwrap();
+        let selection = selected(&build_context, &["t.tar"], false, &[]).unwrap();
+        let with = CopyOptions { unpack: true, ..to("/") };
+        layer(&build_context, &selection, &image, &with)
     };
     let whole = archive(&[
         ("lib/a", Kind::File(0)),
@@ -284,18 +285,19 @@ fn archives_are_unpacked_through_the_images_links_and_never_out() {
 }
 
 #[test]
-fn keys_depend_on_names_modes_and_contents_but_not_on_times() {
+fn cache_key_covers_names_and_modes_but_not_mtimes() {
     let key = |paths: &[&str], mtime: i64, mode: u32| {
         let dir = tempfile::tempdir().unwrap();
-        let mut own = Context::new(dir.path().to_owned());
+        let mut build_context = Context::new(dir.path().to_owned());
         for (number, path) in (0..).zip(paths) {
             let kind = ContextKind::File(path.len() as u64);
-            own.add(number, ContextEntry { path: path.as_bytes().to_vec(), kind, mode, uid: 0, gid: 0, mtime })
+            build_context
+                .add(number, ContextEntry { path: path.as_bytes().to_vec(), kind, mode, uid: 0, gid: 0, mtime })
                 .unwrap();
-            own.receive(number, path.len() as u64, &mut path.as_bytes()).unwrap();
+            build_context.receive(number, path.len() as u64, &mut path.as_bytes()).unwrap();
         }
         let mut key = KeyWriter::new("copy");
-        selected(&own, &["."], false, &[]).unwrap().describe(&own, &mut key).unwrap();
+        selected(&build_context, &["."], false, &[]).unwrap().hash_into(&build_context, &mut key).unwrap();
         key.finish()
     };
     let first = key(&["a", "b"], 1, 0o644);
@@ -308,22 +310,25 @@ fn keys_depend_on_names_modes_and_contents_but_not_on_times() {
         key.finish()
     };
     assert_ne!(joined(&["ab", "c"]), joined(&["a", "bc"]));
-    assert_ne!(dated(&first, 1), dated(&first, 2));
+    assert_ne!(key_with_epoch(&first, 1), key_with_epoch(&first, 2));
 }
 
 #[test]
-fn a_context_refuses_what_is_no_tree_and_files_that_change() {
+fn context_rejects_invalid_paths_and_changed_files() {
     let dir = tempfile::tempdir().unwrap();
-    let mut own = context(dir.path(), &["f", "d/"]);
+    let mut build_context = context(dir.path(), &["f", "d/"]);
     let mut add = |path: &str, kind: ContextKind| {
-        own.add(9, ContextEntry { path: path.into(), kind, mode: 0, uid: 0, gid: 0, mtime: 0 }).unwrap_err().to_string()
+        build_context
+            .add(9, ContextEntry { path: path.into(), kind, mode: 0, uid: 0, gid: 0, mtime: 0 })
+            .unwrap_err()
+            .to_string()
     };
     assert!(add("../x", ContextKind::File(1)).contains("\"..\""));
     assert!(add("f/x", ContextKind::File(1)).contains("parent is not a directory"));
     assert!(add("h", ContextKind::HardLink(b"none".to_vec())).contains("hard link"));
-    own.set_digest(5, Digest::of(b"told"));
-    assert!(own.receive(5, 3, &mut &b"lie"[..]).unwrap_err().to_string().contains("has changed"));
-    assert!(own.receive(6, 9, &mut &b"short"[..]).is_err());
+    build_context.set_digest(5, Digest::sha256(b"told"));
+    assert!(build_context.receive(5, 3, &mut &b"lie"[..]).unwrap_err().to_string().contains("has changed"));
+    assert!(build_context.receive(6, 9, &mut &b"short"[..]).is_err());
 }
 
 #[test]
@@ -345,7 +350,13 @@ fn patterns_over_symlink_cycles_are_bounded() {
     let dir = tempfile::tempdir().unwrap();
     let context = context(dir.path(), &["a -> .", "b -> .", "c -> ."]);
     let select = |pattern: String| {
-        super::select::select_within(&context, &[pattern], false, &Ignore::default(), Allowance::new(1000, 1 << 20))
+        super::select::select_with_limits(
+            &context,
+            &[pattern],
+            false,
+            &IgnoreRules::default(),
+            ContextLimits::new(1000, 1 << 20),
+        )
     };
     assert_eq!(select("*/*".into()).unwrap().items.len(), 9);
     let error = select("*/".repeat(30)).unwrap_err();

@@ -1,7 +1,7 @@
 //! Maps image names to images: lookup, tagging and Docker's removal rules. Pure. [`crate::store`] persists the catalog.
 
+mod cluster_tags;
 mod prune;
-mod published;
 mod remove;
 #[cfg(test)]
 mod tests;
@@ -10,9 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-pub use prune::{Filter, PruneRules};
-pub use published::{Meaning, Published, missed};
-pub use remove::{Removal, User, Users};
+pub use cluster_tags::{ClusterTags, TagRecord, missed_updates};
+pub use prune::{Filter, PruneOptions};
+pub use remove::{ImageUser, ImageUsers, Removal};
 
 use crate::digest::Digest;
 use crate::error::{Error, Result};
@@ -24,7 +24,7 @@ pub const VERSION: u64 = 1;
 
 /// The catalog entry of one image.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Record {
+pub struct ImageRecord {
     /// The image's manifest.
     pub manifest: Descriptor,
     /// The image's manifests from before its layers were compressed. Services may still reference them, and nodes
@@ -58,7 +58,7 @@ pub struct Record {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Catalog {
     version: u64,
-    images: BTreeMap<Digest, Record>,
+    images: BTreeMap<Digest, ImageRecord>,
     /// When each removed `registry.orca` tag was removed, in seconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     withdrawn: BTreeMap<String, i64>,
@@ -99,29 +99,29 @@ impl Catalog {
     }
 
     /// Returns all images with their IDs.
-    pub fn images(&self) -> impl Iterator<Item = (&Digest, &Record)> {
+    pub fn images(&self) -> impl Iterator<Item = (&Digest, &ImageRecord)> {
         self.images.iter()
     }
 
-    /// Returns up to `most` manifest and index digests of the most recently tagged images.
-    pub fn latest(&self, most: usize) -> BTreeSet<Digest> {
-        let mut tagged: Vec<&Record> = self.images.values().filter(|record| !record.tags.is_empty()).collect();
-        tagged.sort_by_key(|record| std::cmp::Reverse(record.tags.iter().map(|tag| record.named_at(tag)).max()));
-        let digests = |record: &Record| {
-            let own = record.manifests().map(|manifest| manifest.digest);
-            own.chain(record.registry_digests()).chain(record.whole.values().copied()).collect::<Vec<_>>()
+    /// Returns up to `limit` manifest and index digests of the most recently tagged images.
+    pub fn recent_digests(&self, limit: usize) -> BTreeSet<Digest> {
+        let mut tagged: Vec<&ImageRecord> = self.images.values().filter(|record| !record.tags.is_empty()).collect();
+        tagged.sort_by_key(|record| std::cmp::Reverse(record.tags.iter().map(|tag| record.tagged_at(tag)).max()));
+        let digests = |record: &ImageRecord| {
+            let candidate = record.manifests().map(|manifest| manifest.digest);
+            candidate.chain(record.registry_digests()).chain(record.whole.values().copied()).collect::<Vec<_>>()
         };
-        tagged.into_iter().flat_map(digests).take(most).collect()
+        tagged.into_iter().flat_map(digests).take(limit).collect()
     }
 
-    pub fn get(&self, id: &Digest) -> Option<&Record> {
+    pub fn get(&self, id: &Digest) -> Option<&ImageRecord> {
         self.images.get(id)
     }
 
     /// Adds an image at time `now`. `layer_sizes` are the uncompressed sizes, bottom first. An existing image keeps its
     /// manifest, names and time added.
     pub fn add(&mut self, id: Digest, manifest: Descriptor, layer_sizes: Vec<u64>, now: i64) {
-        let record = self.images.entry(id).or_insert_with(|| Record {
+        let record = self.images.entry(id).or_insert_with(|| ImageRecord {
             manifest,
             earlier: Vec::new(),
             size: layer_sizes.iter().sum(),
@@ -159,7 +159,7 @@ impl Catalog {
     /// Returns the canonical tags of `repository` (a canonical name without a tag), each with its image ID.
     pub fn tags_of(&self, repository: &str) -> Vec<(String, Digest)> {
         let prefix = format!("{repository}:");
-        let tags = |(id, record): (&Digest, &Record)| {
+        let tags = |(id, record): (&Digest, &ImageRecord)| {
             let of_repository = record.tags.iter().filter(|tag| tag.starts_with(&prefix));
             of_repository.map(|tag| (tag.clone(), *id)).collect::<Vec<_>>()
         };
@@ -231,8 +231,8 @@ impl Catalog {
             Some(digest) => {
                 let name = reference.at_digest(*digest).to_string();
                 self.images.iter().find(|(id, record)| {
-                    let is_own = record.has_manifest(digest) || *id == digest || record.keeps_whole(digest);
-                    record.digests.contains(&name) || (is_own && record.has_repository(&reference))
+                    let has_digest = record.has_manifest(digest) || *id == digest || record.has_top_digest(digest);
+                    record.digests.contains(&name) || (has_digest && record.has_repository(&reference))
                 })
             }
             None => {
@@ -244,7 +244,7 @@ impl Catalog {
     }
 }
 
-impl Record {
+impl ImageRecord {
     /// Returns the digests under which registries store the image.
     pub fn registry_digests(&self) -> impl Iterator<Item = Digest> {
         self.digests.iter().filter_map(|name| name.rsplit_once('@')?.1.parse().ok())
@@ -261,29 +261,31 @@ impl Record {
 
     /// Returns whether `digest` is one of the image's manifest, registry or top-level digests.
     pub fn has_digest(&self, digest: &Digest) -> bool {
-        self.has_manifest(digest) || self.registry_digests().any(|own| own == *digest) || self.keeps_whole(digest)
+        self.has_manifest(digest)
+            || self.registry_digests().any(|candidate| candidate == *digest)
+            || self.has_top_digest(digest)
     }
 
     /// Returns whether one of the image's tags has `digest` as its top-level manifest or index.
-    fn keeps_whole(&self, digest: &Digest) -> bool {
-        self.whole.values().any(|own| own == digest)
+    fn has_top_digest(&self, digest: &Digest) -> bool {
+        self.whole.values().any(|candidate| candidate == digest)
     }
 
     /// Returns the image's digests in the repository of `name`.
     pub fn digests_of(&self, name: &Reference) -> Vec<Digest> {
         let prefix = format!("{}@", name.name());
-        self.digests.iter().filter_map(|own| own.strip_prefix(&prefix)?.parse().ok()).collect()
+        self.digests.iter().filter_map(|candidate| candidate.strip_prefix(&prefix)?.parse().ok()).collect()
     }
 
     /// Returns when the canonical `tag` was assigned to the image.
-    pub fn named_at(&self, tag: &str) -> i64 {
+    pub fn tagged_at(&self, tag: &str) -> i64 {
         self.tag_times.get(tag).copied().or(self.tagged).unwrap_or(self.added)
     }
 
     /// Records that the image was received or tagged at `now`.
     fn touch(&mut self, now: i64) {
         // Tags from older records fall back to the record's time. Save that time per tag before it changes.
-        self.tag_times = self.tags.iter().map(|tag| (tag.clone(), self.named_at(tag))).collect();
+        self.tag_times = self.tags.iter().map(|tag| (tag.clone(), self.tagged_at(tag))).collect();
         self.tagged = Some(now);
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Catalog, Record, Removal, Users, familiar};
+use super::{Catalog, ImageRecord, ImageUsers, Removal, familiar};
 use crate::digest::Digest;
 use crate::error::{Error, Result};
 use crate::reference::CLUSTER_DOMAIN;
@@ -20,7 +20,7 @@ pub enum Filter {
 
 /// The options of `image prune`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PruneRules {
+pub struct PruneOptions {
     /// Whether to also remove tagged images that no container uses.
     pub all: bool,
     /// An image is removed only if it matches all filters.
@@ -51,7 +51,7 @@ impl Filter {
     }
 
     /// Returns whether an image with this creation time and these labels matches the filter.
-    pub fn passes(&self, created: i64, labels: &BTreeMap<String, String>) -> bool {
+    pub fn matches(&self, created: i64, labels: &BTreeMap<String, String>) -> bool {
         let has = |key: &String, value: &Option<String>| {
             labels.get(key).is_some_and(|found| value.as_ref().is_none_or(|value| found == value))
         };
@@ -65,15 +65,17 @@ impl Filter {
 
 impl Catalog {
     /// Removes untagged images and, with `all`, tagged images too. Keeps images that a container uses, that have a
-    /// `registry.orca` tag (other nodes depend on them), or that `passes` rejects.
-    pub fn prune(&mut self, users: &Users, all: bool, passes: impl Fn(&Digest) -> bool) -> Vec<Removal> {
+    /// `registry.orca` tag (other nodes depend on them), or that `filter` rejects.
+    pub fn prune(&mut self, users: &ImageUsers, all: bool, filter: impl Fn(&Digest) -> bool) -> Vec<Removal> {
         let published = format!("{CLUSTER_DOMAIN}/");
-        let goes = |record: &Record| match all {
+        let is_candidate = |record: &ImageRecord| match all {
             true => !record.tags.iter().any(|tag| tag.starts_with(&published)),
             false => record.tags.is_empty(),
         };
-        let free = |id: &Digest, record: &Record| !users.contains_key(id) && goes(record) && passes(id);
-        let ids: Vec<Digest> = self.images.iter().filter(|(id, record)| free(id, record)).map(|(id, _)| *id).collect();
+        let is_prunable =
+            |id: &Digest, record: &ImageRecord| !users.contains_key(id) && is_candidate(record) && filter(id);
+        let ids: Vec<Digest> =
+            self.images.iter().filter(|(id, record)| is_prunable(id, record)).map(|(id, _)| *id).collect();
         let mut removals = Vec::new();
         for id in ids {
             let Some(record) = self.images.remove(&id) else { continue };

@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Catalog, Record, familiar};
+use super::{Catalog, ImageRecord, familiar};
 use crate::digest::Digest;
 use crate::error::{Error, Result};
 use crate::reference::Reference;
 
 /// A container that uses an image.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct User {
+pub struct ImageUser {
     /// The short container ID.
     pub container: String,
     /// Whether the container is running. A stopped container may still be started again.
@@ -17,7 +17,7 @@ pub struct User {
 }
 
 /// One container per image in use, preferably a running container.
-pub type Users = BTreeMap<Digest, User>;
+pub type ImageUsers = BTreeMap<Digest, ImageUser>;
 
 /// One effect of removing an image, as Docker reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,9 +38,9 @@ impl Catalog {
     /// its names, and removal by ID fails while the container is running.
     ///
     /// # Errors
-    /// Returns [`Error::NoSuchImage`], [`Error::AmbiguousId`], [`Error::ManyNames`], [`Error::NameInUse`] or
+    /// Returns [`Error::NoSuchImage`], [`Error::AmbiguousId`], [`Error::MultipleNames`], [`Error::NameInUse`] or
     /// [`Error::InUse`]. The catalog is then unchanged.
-    pub fn remove(&mut self, text: &str, users: &Users, force: bool) -> Result<Vec<Removal>> {
+    pub fn remove(&mut self, text: &str, users: &ImageUsers, force: bool) -> Result<Vec<Removal>> {
         let id = self.resolve(text)?;
         let name = self.by_name(text).and_then(|_| text.parse::<Reference>().ok()).map(Reference::with_default_tag);
         let user = users.get(&id);
@@ -49,9 +49,9 @@ impl Catalog {
             Some(name) => record.drop_name(text, &id, &name, user, force)?,
             None => record.drop_all(&id, user, force)?,
         };
-        let is_free = user.is_none() && record.tags.is_empty() && record.digests.is_empty();
+        let is_unreferenced = user.is_none() && record.tags.is_empty() && record.digests.is_empty();
         let mut removals: Vec<Removal> = untagged.iter().map(|name| Removal::Untagged(familiar(name))).collect();
-        if is_free {
+        if is_unreferenced {
             self.images.remove(&id);
             removals.push(Removal::Deleted(id));
         }
@@ -59,13 +59,13 @@ impl Catalog {
     }
 }
 
-impl Record {
+impl ImageRecord {
     fn drop_name(
         &mut self,
         text: &str,
         id: &Digest,
         name: &Reference,
-        user: Option<&User>,
+        user: Option<&ImageUser>,
         force: bool,
     ) -> Result<Vec<String>> {
         if let Some(user) = user
@@ -89,18 +89,18 @@ impl Record {
         if !tagged {
             // Without a tag in this repository, its digests would keep the image alive for no reason.
             let prefix = format!("{repository}@");
-            let (gone, kept): (BTreeSet<_>, BTreeSet<_>) =
+            let (removed, kept): (BTreeSet<_>, BTreeSet<_>) =
                 std::mem::take(&mut self.digests).into_iter().partition(|digest| digest.starts_with(&prefix));
             self.digests = kept;
-            dropped.extend(gone);
+            dropped.extend(removed);
         }
         Ok(dropped)
     }
 
-    fn drop_all(&mut self, id: &Digest, user: Option<&User>, force: bool) -> Result<Vec<String>> {
+    fn drop_all(&mut self, id: &Digest, user: Option<&ImageUser>, force: bool) -> Result<Vec<String>> {
         if !force && !self.has_one_name() {
             let names = self.tags.iter().map(|name| familiar(name)).collect();
-            return Err(Error::ManyNames { id: id.short(), names });
+            return Err(Error::MultipleNames { id: id.short(), names });
         }
         if let Some(user) = user.filter(|user| user.running || !force) {
             let (how, state) =

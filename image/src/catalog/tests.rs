@@ -4,7 +4,7 @@ use crate::manifest::MEDIA_MANIFEST;
 const NOW: i64 = 1_700_000_000;
 
 fn id(number: u8) -> Digest {
-    Digest::of(&[number])
+    Digest::sha256(&[number])
 }
 
 fn name(text: &str) -> Reference {
@@ -43,12 +43,12 @@ fn images_are_found_by_name_id_prefix_and_digest() {
 }
 
 #[test]
-fn the_latest_images_are_those_that_got_a_name_last() {
+fn recent_digests_follow_tag_time() {
     let mut catalog = catalog();
     catalog.add(id(3), Descriptor::new(MEDIA_MANIFEST, id(103), 7), vec![], NOW + 9);
-    assert_eq!(catalog.latest(9), BTreeSet::from([id(101), id(102)]), "the third image is untagged");
+    assert_eq!(catalog.recent_digests(9), BTreeSet::from([id(101), id(102)]), "the third image is untagged");
     catalog.tag(&name("example.com/db:3"), &id(2), NOW + 5).unwrap();
-    assert_eq!(catalog.latest(1), BTreeSet::from([id(102)]));
+    assert_eq!(catalog.recent_digests(1), BTreeSet::from([id(102)]));
 }
 
 #[test]
@@ -63,8 +63,8 @@ fn an_ambiguous_prefix_is_an_error() {
     assert!(ambiguous > 0);
 }
 
-fn used(running: bool) -> Users {
-    Users::from([(id(1), User { container: "c0ffee".to_owned(), running })])
+fn used(running: bool) -> ImageUsers {
+    ImageUsers::from([(id(1), ImageUser { container: "c0ffee".to_owned(), running })])
 }
 
 fn untagged(text: &str) -> Removal {
@@ -72,8 +72,8 @@ fn untagged(text: &str) -> Removal {
 }
 
 #[test]
-fn a_name_goes_and_with_the_last_one_the_image() {
-    let none = Users::new();
+fn removing_last_name_deletes_image() {
+    let none = ImageUsers::new();
     // If another name remains, untagging succeeds even though a container uses the image.
     assert_eq!(catalog().remove("app", &used(true), false).unwrap(), [untagged("app:latest")]);
     let mut one_name = catalog();
@@ -90,13 +90,13 @@ fn a_name_goes_and_with_the_last_one_the_image() {
 }
 
 #[test]
-fn an_id_takes_one_name_along_and_more_only_by_force() {
-    let none = Users::new();
-    assert!(matches!(catalog().remove(&id(1).hex(), &none, false), Err(Error::ManyNames { .. })));
+fn remove_by_id_needs_force_for_multiple_tags() {
+    let none = ImageUsers::new();
+    assert!(matches!(catalog().remove(&id(1).hex(), &none, false), Err(Error::MultipleNames { .. })));
     let all = [untagged("app:latest"), untagged("app:v1"), Removal::Deleted(id(1))];
     assert_eq!(catalog().remove(&id(1).hex(), &none, true).unwrap(), all);
-    let gone = [untagged("example.com/db:2"), Removal::Deleted(id(2))];
-    assert_eq!(catalog().remove(&id(2).hex()[..12], &none, false).unwrap(), gone);
+    let removed = [untagged("example.com/db:2"), Removal::Deleted(id(2))];
+    assert_eq!(catalog().remove(&id(2).hex()[..12], &none, false).unwrap(), removed);
 
     let error = |force, running| catalog().remove(&id(1).hex(), &used(running), force).unwrap_err().to_string();
     assert!(error(true, true).contains("(cannot be forced) - image is being used by running container c0ffee"));
@@ -109,8 +109,8 @@ fn an_id_takes_one_name_along_and_more_only_by_force() {
 }
 
 #[test]
-fn digests_of_a_repository_go_with_its_last_tag() {
-    let none = Users::new();
+fn repo_digests_are_removed_with_last_tag() {
+    let none = ImageUsers::new();
     let mut catalog = catalog();
     catalog.add_digest(&name("app"), id(200), &id(1));
     let digest = format!("app@{}", id(200));
@@ -122,8 +122,8 @@ fn digests_of_a_repository_go_with_its_last_tag() {
 }
 
 #[test]
-fn prune_takes_what_has_no_tag_and_no_container() {
-    let none = Users::new();
+fn prune_removes_untagged_unused_images() {
+    let none = ImageUsers::new();
     let mut catalog = catalog();
     assert_eq!(catalog.prune(&none, false, |_| true), []);
     catalog.remove("app", &none, false).unwrap();
@@ -141,7 +141,7 @@ fn prune_takes_what_has_no_tag_and_no_container() {
 }
 
 #[test]
-fn filters_are_read_and_pass_what_they_say() {
+fn prune_filters_parse_and_match() {
     let parse = |text: &str| Filter::parse(text, |value| value.parse().ok());
     let labels = std::collections::BTreeMap::from([("a".to_owned(), "1".to_owned())]);
     for (text, passes) in [
@@ -153,7 +153,7 @@ fn filters_are_read_and_pass_what_they_say() {
         ("until=11", true),
         ("until=10", false),
     ] {
-        assert_eq!(parse(text).unwrap().passes(10, &labels), passes, "{text}");
+        assert_eq!(parse(text).unwrap().matches(10, &labels), passes, "{text}");
     }
     for bad in ["label", "until=soon", "dangling=true", ""] {
         assert!(matches!(parse(bad), Err(Error::InvalidFilter { .. })), "{bad}");
@@ -161,7 +161,7 @@ fn filters_are_read_and_pass_what_they_say() {
 }
 
 #[test]
-fn an_image_is_known_by_the_manifest_that_it_had() {
+fn old_manifest_digest_still_resolves() {
     let mut catalog = catalog();
     catalog.replace_manifest(&id(1), Descriptor::new(MEDIA_MANIFEST, id(200), 7));
     // A concurrent push of the same image may already have replaced the manifest.
@@ -178,7 +178,7 @@ fn an_image_is_known_by_the_manifest_that_it_had() {
 }
 
 #[test]
-fn a_tag_moves() {
+fn tagging_moves_tag_between_images() {
     let mut catalog = catalog();
     catalog.tag(&name("app"), &id(2), NOW).unwrap();
     assert_eq!(catalog.resolve("app").unwrap(), id(2));
@@ -190,7 +190,7 @@ fn a_tag_moves() {
 
 /// The released version 1 format must always be readable, and must be written back byte for byte.
 #[test]
-fn golden_file_of_version_1() {
+fn version_1_golden_file_round_trips() {
     let golden = include_bytes!("../../tests/golden/index-v1.json");
     let path = std::path::Path::new("index.json");
     let mut expected = catalog();
@@ -206,7 +206,7 @@ fn golden_file_of_version_1() {
     let mut newer = expected;
     newer.tag(&name("other"), &id(1), NOW + 1).unwrap();
     newer.add(id(3), Descriptor::new(MEDIA_MANIFEST, id(103), 7), vec![1000], NOW + 1);
-    assert_eq!(newer.get(&id(1)).unwrap().named_at("docker.io/library/app:latest"), NOW);
+    assert_eq!(newer.get(&id(1)).unwrap().tagged_at("docker.io/library/app:latest"), NOW);
     assert_eq!(Catalog::parse(path, &newer.to_bytes().unwrap()).unwrap(), newer);
     let newer = Catalog::parse(path, br#"{"version":2,"whatever":1}"#);
     assert!(matches!(newer, Err(Error::StoreVersion { found: 2, known: 1, .. })));

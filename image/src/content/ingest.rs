@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 use std::rc::Rc;
 
 use super::{ContentStore, StagedBlob};
-use crate::archive::{Compression, Counted, Decoder, Limited, Proportionate};
+use crate::archive::{Compression, CountingReader, Decoder, LimitedReader, RatioLimited};
 use crate::digest::{Digest, HashingReader, drain};
 use crate::error::{Error, Result};
 use crate::manifest::Descriptor;
@@ -41,31 +41,31 @@ type Diff = Result<(Digest, u64), String>;
 /// Returns [`Error::LimitExceeded`] or [`Error::Io`]. A decompression failure is not an error here, because not all
 /// blobs are layers.
 pub(crate) fn ingest(store: &ContentStore, source: impl Read, limit: u64) -> Result<Ingested> {
-    let (writer, compression, diff) = pass(source, store.writer()?, limit)?;
+    let (writer, compression, diff) = copy_and_hash(source, store.writer()?, limit)?;
     let blob = writer.finish()?;
     let diff = diff.unwrap_or(Ok((blob.digest, blob.size)));
     Ok(Ingested { blob, compression, diff })
 }
 
-/// Computes the uncompressed digest and size of the stored blob `own` without writing it again. `source` must verify
-/// the content.
+/// Computes the uncompressed digest and size of the stored blob `descriptor` without writing it again. `source` must
+/// verify the content.
 ///
 /// # Errors
 /// See [`ingest`].
-pub(crate) fn measure(source: impl Read, own: &Descriptor, limit: u64) -> Result<Diff> {
-    Ok(pass(source, io::sink(), limit)?.2.unwrap_or(Ok((own.digest, own.size))))
+pub(crate) fn compute_diff(source: impl Read, descriptor: &Descriptor, limit: u64) -> Result<Diff> {
+    Ok(copy_and_hash(source, io::sink(), limit)?.2.unwrap_or(Ok((descriptor.digest, descriptor.size))))
 }
 
 /// Copies `source` to `into`. If the content is compressed, also returns its uncompressed digest and size. The caller
 /// computes the digest of the raw bytes.
-fn pass<W: Write>(source: impl Read, into: W, limit: u64) -> Result<(W, Compression, Option<Diff>)> {
-    let bounded = Limited::new(source, limit, "bytes");
-    let (counted, taken) = Counted::new(bounded);
+fn copy_and_hash<W: Write>(source: impl Read, into: W, limit: u64) -> Result<(W, Compression, Option<Diff>)> {
+    let bounded = LimitedReader::new(source, limit, "bytes");
+    let (counted, bytes_read) = CountingReader::new(bounded);
     let mut tee = Tee { from: counted, into };
     let (compression, head) = Compression::detect(&mut tee).map_err(|error| Error::io("read", "the archive", error))?;
     let diff = match compression {
         Compression::None => None,
-        _ => Some(uncompressed(compression, head, &mut tee, limit, taken)?),
+        _ => Some(hash_uncompressed(compression, head, &mut tee, limit, bytes_read)?),
     };
     // Trailing bytes that the decoder did not read are still part of the blob.
     drain(&mut tee).map_err(|error| Error::io("store", "the archive's content", error))?;
@@ -86,16 +86,16 @@ impl<R: Read, W: Write> Read for Tee<R, W> {
     }
 }
 
-fn uncompressed(
+fn hash_uncompressed(
     compression: Compression,
     head: Vec<u8>,
     tee: &mut impl Read,
     limit: u64,
-    taken: Rc<Cell<u64>>,
+    bytes_read: Rc<Cell<u64>>,
 ) -> Result<Diff> {
     let decoder = Decoder::new(compression, io::Cursor::new(head).chain(tee))
         .map_err(|error| Error::io("read", "the archive", error))?;
-    let decoder = Limited::new(Proportionate::new(decoder, taken), limit, "uncompressed bytes");
+    let decoder = LimitedReader::new(RatioLimited::new(decoder, bytes_read), limit, "uncompressed bytes");
     let mut hashing = HashingReader::new(decoder);
     match drain(&mut hashing).map_err(|error| Error::io("decompress", "the blob", error)) {
         Ok(()) => Ok(Ok(hashing.finish())),

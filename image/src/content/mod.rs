@@ -3,13 +3,13 @@
 //! A blob is hashed while it is written to a staging file, then fsynced and renamed into place. A file in `blobs/` is
 //! therefore always complete and verified. Reads verify the digest and size again to detect disk corruption.
 
-mod behind;
-mod coming;
+mod disk_reserve;
+mod in_flight;
 mod ingest;
 mod reader;
-mod room;
 #[cfg(test)]
 mod tests;
+mod writeback;
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write};
@@ -17,13 +17,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-pub(crate) use ingest::{Ingested, ingest, measure};
+pub(crate) use disk_reserve::DiskBudget;
+pub(crate) use ingest::{Ingested, compute_diff, ingest};
 pub(crate) use reader::VerifiedReader;
-pub(crate) use room::Room;
 
-use self::behind::Behind;
-use self::coming::{Arrivals, Coming};
-use crate::digest::{Digest, Hasher, PIECE};
+use self::in_flight::{InFlightBlob, InFlightBlobs};
+use self::writeback::Writeback;
+use crate::digest::{CHUNK_SIZE, Digest, Hasher};
 use crate::error::{Error, Result};
 
 /// The on-disk blob store. It is safe for concurrent use, because each write has a separate staging file.
@@ -31,7 +31,7 @@ pub struct ContentStore {
     blobs: PathBuf,
     staging: PathBuf,
     next: AtomicU64,
-    arrivals: Arrivals,
+    in_flight: InFlightBlobs,
 }
 
 impl ContentStore {
@@ -44,17 +44,17 @@ impl ContentStore {
         for dir in [&blobs, staging] {
             fs::create_dir_all(dir).map_err(|error| Error::io("create", dir.display(), error))?;
         }
-        Ok(ContentStore::of(blobs, staging))
+        Ok(ContentStore::new(blobs, staging))
     }
 
     /// Opens the store under `root` for reading, without creating any directories.
-    pub(crate) fn at(root: &Path) -> ContentStore {
-        ContentStore::of(root.join("blobs/sha256"), &root.join("staging"))
+    pub(crate) fn open_read_only(root: &Path) -> ContentStore {
+        ContentStore::new(root.join("blobs/sha256"), &root.join("staging"))
     }
 
-    fn of(blobs: PathBuf, staging: &Path) -> ContentStore {
-        let (next, arrivals) = (AtomicU64::new(0), Arrivals::default());
-        ContentStore { blobs, staging: staging.to_owned(), next, arrivals }
+    fn new(blobs: PathBuf, staging: &Path) -> ContentStore {
+        let (next, in_flight) = (AtomicU64::new(0), InFlightBlobs::default());
+        ContentStore { blobs, staging: staging.to_owned(), next, in_flight }
     }
 
     /// Returns the path of the blob `digest`, whether or not it exists.
@@ -72,27 +72,27 @@ impl ContentStore {
         let path = self.staging.join(format!("blob-{}", self.next.fetch_add(1, Ordering::Relaxed)));
         let file = File::options().write(true).create_new(true).open(&path);
         let file = file.map_err(|error| Error::io("create", path.display(), error))?;
-        let (hasher, room, behind) = (Hasher::new(), Room::default(), Behind::default());
-        Ok(BlobWriter { file, staged: Staged { path }, hasher, room, behind, coming: None })
+        let (hasher, budget, writeback) = (Hasher::new(), DiskBudget::default(), Writeback::default());
+        Ok(BlobWriter { file, staged: StagingFile { path }, hasher, budget, writeback, in_flight: None })
     }
 
     /// Returns a writer for a blob with a known digest and size. Other readers can access the partial content while it
     /// is written.
-    pub(crate) fn writer_of(&self, digest: &Digest, size: u64) -> Result<BlobWriter> {
+    pub(crate) fn shared_writer(&self, digest: &Digest, size: u64) -> Result<BlobWriter> {
         let writer = self.writer()?;
         let path = &writer.staged.path;
         let file = File::open(path).map_err(|error| Error::io("open", path.display(), error))?;
-        Ok(BlobWriter { coming: Some(self.arrivals.add(*digest, file, size)), ..writer })
+        Ok(BlobWriter { in_flight: Some(self.in_flight.add(*digest, file, size)), ..writer })
     }
 
     /// Returns the blob if it is currently being written.
-    pub(crate) fn coming(&self, digest: &Digest) -> Option<Arc<Coming>> {
-        self.arrivals.get(digest)
+    pub(crate) fn get_in_flight(&self, digest: &Digest) -> Option<Arc<InFlightBlob>> {
+        self.in_flight.get(digest)
     }
 
     /// Stores `bytes` and returns their digest.
     pub fn put(&self, bytes: &[u8]) -> Result<Digest> {
-        let digest = Digest::of(bytes);
+        let digest = Digest::sha256(bytes);
         if self.contains(&digest) {
             return Ok(digest);
         }
@@ -108,17 +108,17 @@ impl ContentStore {
     /// Returns [`Error::DigestMismatch`] with both digests, [`Error::SizeMismatch`] or [`Error::Io`]. Nothing is stored
     /// on error.
     pub fn put_expected(&self, source: impl Read, expected: &Digest, size: u64) -> Result<()> {
-        self.fill(self.writer()?, source, expected, size)
+        self.write_verified(self.writer()?, source, expected, size)
     }
 
     /// Like [`Self::put_expected`], but other readers can access the partial content while it is written.
-    pub(crate) fn put_coming(&self, source: impl Read, expected: &Digest, size: u64) -> Result<()> {
-        self.fill(self.writer_of(expected, size)?, source, expected, size)
+    pub(crate) fn put_shared(&self, source: impl Read, expected: &Digest, size: u64) -> Result<()> {
+        self.write_verified(self.shared_writer(expected, size)?, source, expected, size)
     }
 
-    fn fill(&self, mut writer: BlobWriter, source: impl Read, expected: &Digest, size: u64) -> Result<()> {
+    fn write_verified(&self, mut writer: BlobWriter, source: impl Read, expected: &Digest, size: u64) -> Result<()> {
         // One extra byte is enough to detect an oversized blob.
-        let mut source = BufReader::with_capacity(PIECE, source.take(size.saturating_add(1)));
+        let mut source = BufReader::with_capacity(CHUNK_SIZE, source.take(size.saturating_add(1)));
         io::copy(&mut source, &mut writer).map_err(|error| Error::io("store", expected, error))?;
         let blob = writer.finish()?;
         verify(&format!("blob {expected}"), expected, size, &blob.digest, blob.size)?;
@@ -221,11 +221,11 @@ pub(crate) fn sync_dir(dir: &Path) -> Result<()> {
 }
 
 /// A staging file that is deleted on drop, unless it was renamed.
-pub(crate) struct Staged {
+pub(crate) struct StagingFile {
     path: PathBuf,
 }
 
-impl Drop for Staged {
+impl Drop for StagingFile {
     fn drop(&mut self) {
         // A published file no longer exists at this path. Files left by a crash are removed when the store is opened.
         let _ = fs::remove_file(&self.path);
@@ -235,18 +235,18 @@ impl Drop for Staged {
 /// Writes one blob to a staging file and computes its digest.
 pub struct BlobWriter {
     file: File,
-    staged: Staged,
+    staged: StagingFile,
     hasher: Hasher,
-    room: Room,
-    behind: Behind,
-    coming: Option<Arc<Coming>>,
+    budget: DiskBudget,
+    writeback: Writeback,
+    in_flight: Option<Arc<InFlightBlob>>,
 }
 
 /// A complete blob in the staging directory that is not yet published.
 pub(crate) struct StagedBlob {
-    staged: Staged,
+    staged: StagingFile,
     /// Keeps the blob available to other readers until it is published.
-    _coming: Option<Arc<Coming>>,
+    _in_flight: Option<Arc<InFlightBlob>>,
     pub(crate) digest: Digest,
     pub(crate) size: u64,
 }
@@ -274,24 +274,24 @@ impl BlobWriter {
 
     /// Syncs the content to disk and computes its digest.
     pub(crate) fn finish(self) -> Result<StagedBlob> {
-        self.behind.finish(&self.file).map_err(|error| Error::io("sync", self.staged.path.display(), error))?;
+        self.writeback.finish(&self.file).map_err(|error| Error::io("sync", self.staged.path.display(), error))?;
         let size = self.hasher.size();
-        Ok(StagedBlob { staged: self.staged, _coming: self.coming, digest: self.hasher.finish(), size })
+        Ok(StagedBlob { staged: self.staged, _in_flight: self.in_flight, digest: self.hasher.finish(), size })
     }
 }
 
 impl Write for BlobWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.room.take(&self.file, &self.staged.path, bytes.len() as u64)?;
+        self.budget.consume(&self.file, &self.staged.path, bytes.len() as u64)?;
         let count = self.file.write(bytes).map_err(|error| match error.kind() {
             io::ErrorKind::Interrupted => error,
             // Add the path. Otherwise a caller that tees an archive into this writer would report a read error on the
             // archive.
             _ => Error::io("write", self.staged.path.display(), error).into(),
         })?;
-        self.behind.wrote(&self.file, count);
+        self.writeback.record_write(&self.file, count);
         self.hasher.update(&bytes[..count]);
-        self.coming.iter().for_each(|coming| coming.grow(self.hasher.size()));
+        self.in_flight.iter().for_each(|in_flight| in_flight.set_written(self.hasher.size()));
         Ok(count)
     }
 

@@ -16,7 +16,7 @@ fn fixture() -> Fixture {
 }
 
 #[test]
-fn what_is_put_is_read() {
+fn blobs_can_be_stored_read_and_removed() {
     let f = fixture();
     let digest = f.store.put(b"hello").unwrap();
     assert_eq!(f.store.read(&digest, 5).unwrap(), b"hello");
@@ -28,9 +28,9 @@ fn what_is_put_is_read() {
 }
 
 #[test]
-fn a_wrong_digest_names_both_and_stores_nothing() {
+fn digest_mismatch_reports_both_digests_and_stores_nothing() {
     let f = fixture();
-    let (wrong, right) = (Digest::of(b"other"), Digest::of(b"hello"));
+    let (wrong, right) = (Digest::sha256(b"other"), Digest::sha256(b"hello"));
     let message = f.store.put_expected(&b"hello"[..], &wrong, 5).unwrap_err().to_string();
     assert!(message.contains(&wrong.to_string()) && message.contains(&right.to_string()), "{message}");
     assert!(f.store.put_expected(&b"hello"[..], &right, 4).is_err());
@@ -41,7 +41,7 @@ fn a_wrong_digest_names_both_and_stores_nothing() {
 }
 
 #[test]
-fn content_that_rots_on_disk_is_found_when_read() {
+fn read_detects_on_disk_corruption() {
     let f = fixture();
     let digest = f.store.put(b"hello").unwrap();
     fs::write(f.store.path(&digest), b"jello").unwrap();
@@ -54,7 +54,7 @@ fn content_that_rots_on_disk_is_found_when_read() {
 }
 
 #[test]
-fn ingesting_learns_the_uncompressed_digest() {
+fn ingest_computes_uncompressed_digest() {
     let f = fixture();
     let plain = vec![7; 300_000];
     let gzip = {
@@ -65,11 +65,11 @@ fn ingesting_learns_the_uncompressed_digest() {
     let zstd = zstd::encode_all(&plain[..], 1).unwrap();
     for blob in [&plain, &gzip, &zstd] {
         let ingested = ingest(&f.store, &blob[..], 1 << 20).unwrap();
-        assert_eq!(ingested.blob.digest, Digest::of(blob));
-        assert_eq!(ingested.diff, Ok((Digest::of(&plain), plain.len() as u64)));
+        assert_eq!(ingested.blob.digest, Digest::sha256(blob));
+        assert_eq!(ingested.diff, Ok((Digest::sha256(&plain), plain.len() as u64)));
     }
     let truncated = ingest(&f.store, &gzip[..gzip.len() - 4], 1 << 20).unwrap();
     assert!(truncated.diff.is_err());
-    assert_eq!(truncated.blob.digest, Digest::of(&gzip[..gzip.len() - 4]));
+    assert_eq!(truncated.blob.digest, Digest::sha256(&gzip[..gzip.len() - 4]));
     assert!(matches!(ingest(&f.store, &zstd[..], 299_999), Err(Error::LimitExceeded { .. })));
 }

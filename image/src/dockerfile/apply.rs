@@ -13,19 +13,19 @@ pub fn apply(config: &mut RunConfig, kind: &Kind, expander: &Expander<'_>) -> Re
         Kind::Cmd(own) => config.cmd = Some(command(config, own)),
         Kind::Entrypoint(own) => config.entrypoint = Some(command(config, own)),
         Kind::Env(pairs) => {
-            for (key, value) in expanded(pairs, expander, config)? {
+            for (key, value) in expand_pairs(pairs, expander, config)? {
                 config.set_env(&key, &value);
             }
         }
         Kind::Label(pairs) => {
-            let labels = expanded(pairs, expander, config)?;
+            let labels = expand_pairs(pairs, expander, config)?;
             config.labels.extend(labels);
         }
         Kind::Expose(words) => {
             let mut count = 0;
             // A variable may expand to several ports.
-            for port in expander.all(words)?.iter().flat_map(|word| word.split_whitespace()) {
-                let ports = ports(port)?;
+            for port in expander.expand_words(words)?.iter().flat_map(|word| word.split_whitespace()) {
+                let ports = parse_ports(port)?;
                 count += ports.len();
                 if count > PORT_LIMIT {
                     return Err(format!("EXPOSE lists more than {PORT_LIMIT} ports"));
@@ -35,12 +35,12 @@ pub fn apply(config: &mut RunConfig, kind: &Kind, expander: &Expander<'_>) -> Re
         }
         Kind::Healthcheck(check) => config.healthcheck = Some(check.clone()),
         Kind::Onbuild(trigger) => config.on_build.push(trigger.clone()),
-        Kind::Stopsignal(text) => config.stop_signal = Some(signal(&expander.word(text)?)?),
+        Kind::Stopsignal(text) => config.stop_signal = Some(parse_signal(&expander.expand_word(text)?)?),
         Kind::Shell(shell) => config.shell = Some(shell.clone()),
-        Kind::User(text) => config.user = single("USER", &expander.word(text)?)?,
+        Kind::User(text) => config.user = single_argument("USER", &expander.expand_word(text)?)?,
         Kind::Volume(words) => {
             for word in words {
-                let path = expander.word(word)?;
+                let path = expander.expand_word(word)?;
                 if path.trim().is_empty() {
                     return Err("VOLUME specified can not be an empty string".to_owned());
                 }
@@ -49,7 +49,7 @@ pub fn apply(config: &mut RunConfig, kind: &Kind, expander: &Expander<'_>) -> Re
             }
         }
         Kind::Workdir(text) => {
-            let path = expander.word(text)?;
+            let path = expander.expand_word(text)?;
             check_size(size(config) + path.len())?;
             set_working_dir(config, &path);
         }
@@ -65,17 +65,17 @@ fn size(config: &RunConfig) -> usize {
 }
 
 /// Expands names and values. Fails if adding them would make `config` exceed the size limit.
-fn expanded(
+fn expand_pairs(
     pairs: &[(String, String)],
     expander: &Expander<'_>,
     config: &RunConfig,
 ) -> Result<Vec<(String, String)>, Reason> {
     let pair = |(key, value): &(String, String)| {
-        let key = expander.word(key)?;
+        let key = expander.expand_word(key)?;
         if key.is_empty() {
             return Err("names can not be blank".to_owned());
         }
-        Ok((key, expander.word(value)?))
+        Ok((key, expander.expand_word(value)?))
     };
     let pairs: Vec<(String, String)> = pairs.iter().map(pair).collect::<Result<_, Reason>>()?;
     check_size(size(config) + pairs.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>())?;
@@ -99,10 +99,10 @@ pub fn shell_form(config: &RunConfig, line: &str) -> Vec<String> {
 
 /// Parses `80`, `80/udp` or `8000-8010/tcp` into `port/protocol` keys. As in BuildKit, a host port prefix is ignored; a
 /// build check warns about it.
-fn ports(text: &str) -> Result<Vec<String>, Reason> {
+fn parse_ports(text: &str) -> Result<Vec<String>, Reason> {
     let invalid = || format!("{text:?} is not a port, port/protocol or first-last/protocol");
-    let own = text.rsplit(':').next().unwrap_or_default();
-    let (range, protocol) = own.split_once('/').unwrap_or((own, "tcp"));
+    let value = text.rsplit(':').next().unwrap_or_default();
+    let (range, protocol) = value.split_once('/').unwrap_or((value, "tcp"));
     let protocol = protocol.to_ascii_lowercase();
     if !matches!(protocol.as_str(), "tcp" | "udp" | "sctp") {
         return Err(format!("invalid protocol {protocol:?}: expected tcp, udp or sctp"));
@@ -116,7 +116,7 @@ fn ports(text: &str) -> Result<Vec<String>, Reason> {
     Ok((first..=last).map(|port| format!("{port}/{protocol}")).collect())
 }
 
-fn signal(text: &str) -> Result<String, Reason> {
+fn parse_signal(text: &str) -> Result<String, Reason> {
     let number = text.parse::<u8>().is_ok_and(|number| (1..=64).contains(&number));
     let bare = text.to_ascii_uppercase();
     let bare = bare.strip_prefix("SIG").unwrap_or(&bare);
@@ -135,7 +135,7 @@ const SIGNALS: [&str; 33] = [
     "USR2", "VTALRM", "WINCH", "XCPU",
 ];
 
-fn single(name: &str, text: &str) -> Result<String, Reason> {
+fn single_argument(name: &str, text: &str) -> Result<String, Reason> {
     if text.is_empty() || text.contains(char::is_whitespace) {
         return Err(format!("{name} requires exactly one argument"));
     }
@@ -145,13 +145,13 @@ fn single(name: &str, text: &str) -> Result<String, Reason> {
 /// Sets the working directory to `path`. A relative path is resolved against the current working directory.
 pub fn set_working_dir(config: &mut RunConfig, path: &str) {
     config.working_dir = match path.starts_with('/') {
-        true => clean(path),
-        false => clean(&format!("{}/{path}", config.working_dir)),
+        true => clean_path(path),
+        false => clean_path(&format!("{}/{path}", config.working_dir)),
     };
 }
 
 /// Returns `path` as an absolute path, normalized like Go's `path.Clean`.
-pub fn clean(path: &str) -> String {
+pub fn clean_path(path: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
     for part in path.split('/') {
         match part {

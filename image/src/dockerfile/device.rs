@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn devices_are_named_as_in_buildkit() {
+    fn parses_buildkit_device_syntax() {
         for (text, name, required) in [
             ("v.com/gpu=0", "v.com/gpu=0", false),
             ("v.com/gpu,required", "v.com/gpu", true),

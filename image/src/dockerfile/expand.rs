@@ -73,7 +73,7 @@ pub struct Expander<'a> {
     lookup: &'a dyn Fn(&str) -> Option<String>,
     escape: char,
     /// Total number of bytes that variables have expanded to so far.
-    given: Cell<usize>,
+    expanded_bytes: Cell<usize>,
 }
 
 /// The parts of a `${name<operator>word}` expression, with the variable's value.
@@ -87,11 +87,11 @@ struct Braced<'a> {
 impl<'a> Expander<'a> {
     /// Creates an expander with the given variable lookup and escape character.
     pub fn new(lookup: &'a dyn Fn(&str) -> Option<String>, escape: char) -> Expander<'a> {
-        Expander { lookup, escape, given: Cell::new(0) }
+        Expander { lookup, escape, expanded_bytes: Cell::new(0) }
     }
 
     /// Creates an expander in which no variables are set.
-    pub(super) fn nothing(escape: char) -> Expander<'static> {
+    pub(super) fn without_variables(escape: char) -> Expander<'static> {
         Expander::new(&|_| None, escape)
     }
 
@@ -99,7 +99,7 @@ impl<'a> Expander<'a> {
     ///
     /// # Errors
     /// Fails on an unclosed quote or brace, an unknown operator, or `${name:?message}` with an unset variable.
-    pub fn word(&self, text: &str) -> Result<String, Reason> {
+    pub fn expand_word(&self, text: &str) -> Result<String, Reason> {
         self.expand(text, 0, true)
     }
 
@@ -107,13 +107,13 @@ impl<'a> Expander<'a> {
     ///
     /// # Errors
     /// See [`Expander::word`].
-    pub fn text(&self, text: &str) -> Result<String, Reason> {
+    pub fn expand_heredoc(&self, text: &str) -> Result<String, Reason> {
         self.expand(text, 0, false)
     }
 
     /// Expands each word and drops the empty results.
-    pub(super) fn all<'t>(&self, words: impl IntoIterator<Item = &'t String>) -> Result<Vec<String>, Reason> {
-        let words: Result<Vec<String>, Reason> = words.into_iter().map(|word| self.word(word)).collect();
+    pub(super) fn expand_words<'t>(&self, words: impl IntoIterator<Item = &'t String>) -> Result<Vec<String>, Reason> {
+        let words: Result<Vec<String>, Reason> = words.into_iter().map(|word| self.expand_word(word)).collect();
         Ok(words?.into_iter().filter(|word| !word.is_empty()).collect())
     }
 
@@ -165,8 +165,8 @@ impl<'a> Expander<'a> {
     /// Expands the variable at the start of `text`, which follows a `$`. Returns its value and the remaining text.
     fn variable<'t>(&self, text: &'t str, depth: usize) -> Result<(String, &'t str), Reason> {
         let (value, rest) = self.value(text, depth)?;
-        self.given.set(self.given.get().saturating_add(value.len()));
-        check_size(self.given.get()).map(|()| (value, rest))
+        self.expanded_bytes.set(self.expanded_bytes.get().saturating_add(value.len()));
+        check_size(self.expanded_bytes.get()).map(|()| (value, rest))
     }
 
     fn value<'t>(&self, text: &'t str, depth: usize) -> Result<(String, &'t str), Reason> {
@@ -222,24 +222,24 @@ impl<'a> Expander<'a> {
 
     fn operate(&self, braced: Braced<'_>, depth: usize) -> Result<String, Reason> {
         let Braced { name, value, operator, word } = braced;
-        let is_there = match operator.starts_with(':') {
+        let is_set = match operator.starts_with(':') {
             true => value.as_deref().is_some_and(|value| !value.is_empty()),
             false => value.is_some(),
         };
         let value = value.unwrap_or_default();
         match operator {
-            ":-" | "-" if is_there => Ok(value),
+            ":-" | "-" if is_set => Ok(value),
             ":-" | "-" => self.expand(word, depth, true),
-            ":+" | "+" if is_there => self.expand(word, depth, true),
+            ":+" | "+" if is_set => self.expand(word, depth, true),
             ":+" | "+" => Ok(String::new()),
-            ":?" | "?" if is_there => Ok(value),
+            ":?" | "?" if is_set => Ok(value),
             ":?" | "?" => {
                 let message = self.expand(word, depth, true)?;
                 let message = if message.is_empty() { "is not allowed to be unset".to_owned() } else { message };
                 Err(format!("{name}: {message}"))
             }
             "//" | "/" => {
-                let (pattern, replacement) = self.halves(word);
+                let (pattern, replacement) = self.split_replacement(word);
                 let pattern = ShellPattern::new(&self.pattern(pattern, depth)?, self.escape);
                 pattern.replace(&value, &self.expand(replacement, depth, true)?, operator == "//")
             }
@@ -283,7 +283,7 @@ impl<'a> Expander<'a> {
     }
 
     /// Splits `pattern/replacement` at the first unescaped slash.
-    fn halves<'t>(&self, text: &'t str) -> (&'t str, &'t str) {
+    fn split_replacement<'t>(&self, text: &'t str) -> (&'t str, &'t str) {
         let mut chars = text.char_indices();
         while let Some((at, c)) = chars.next() {
             match c {

@@ -1,7 +1,7 @@
 //! Parses a complete Dockerfile into global arguments and stages.
 
 use super::instruction::{self, Instruction, Kind};
-use super::lines::{self, Directives};
+use super::lexer::{self, Directives};
 use super::{ParseError, Span};
 
 /// Maximum number of instructions in a Dockerfile.
@@ -17,7 +17,7 @@ pub struct Dockerfile {
     /// The build stages. There is at least one.
     pub stages: Vec<Stage>,
     /// The last line number of each instruction that contains an empty continuation line.
-    pub gaps: Vec<usize>,
+    pub empty_continuations: Vec<usize>,
 }
 
 /// A build stage: a FROM instruction and the instructions that follow it.
@@ -43,18 +43,18 @@ impl Dockerfile {
     /// # Errors
     /// Returns the error and location of the first invalid instruction.
     pub fn parse(text: &str) -> Result<Dockerfile, ParseError> {
-        let (directives, lines) = lines::split(text)?;
+        let (directives, lines) = lexer::split(text)?;
         if lines.len() > INSTRUCTION_LIMIT {
             let message = format!("the Dockerfile has more than {INSTRUCTION_LIMIT} instructions");
             return Err(ParseError::at(lines[INSTRUCTION_LIMIT].span, message));
         }
-        let gaps = lines.iter().filter_map(|line| line.gap).collect();
-        let mut file = Dockerfile { directives, arguments: Vec::new(), stages: Vec::new(), gaps };
+        let empty_continuations = lines.iter().filter_map(|line| line.empty_continuation).collect();
+        let mut file = Dockerfile { directives, arguments: Vec::new(), stages: Vec::new(), empty_continuations };
         for line in lines {
             let (span, text) = (line.span, line.text);
             let kind = instruction::parse(&text, line.heredocs, file.directives.escape);
             let kind = kind.map_err(|message| ParseError::at(span, message))?;
-            file.take(Instruction { span, text, kind })?;
+            file.add_instruction(Instruction { span, text, kind })?;
         }
         if file.stages.is_empty() {
             let what =
@@ -64,7 +64,7 @@ impl Dockerfile {
         Ok(file)
     }
 
-    fn take(&mut self, instruction: Instruction) -> Result<(), ParseError> {
+    fn add_instruction(&mut self, instruction: Instruction) -> Result<(), ParseError> {
         let span = instruction.span;
         match (instruction.kind, self.stages.last_mut()) {
             (Kind::From { image, platform, name }, _) => {
@@ -73,7 +73,7 @@ impl Dockerfile {
             }
             (kind @ Kind::Arg(_), None) => self.arguments.push(Instruction { span, text: instruction.text, kind }),
             (_, None) => {
-                let name = lines::command(&instruction.text).0.to_ascii_uppercase();
+                let name = lexer::split_keyword(&instruction.text).0.to_ascii_uppercase();
                 let message = format!("no build stage in current context: {name} comes before the first FROM");
                 return Err(ParseError::at(span, message));
             }

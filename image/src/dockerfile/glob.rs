@@ -6,10 +6,10 @@ use super::Reason;
 const WORK_LIMIT: usize = 5_000_000;
 
 /// A pattern of `*`, `?` and literal characters that is matched against parts of a variable's value.
-pub(super) struct ShellPattern(Vec<Piece>);
+pub(super) struct ShellPattern(Vec<Token>);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Piece {
+enum Token {
     Any,
     One,
     Char(char),
@@ -17,32 +17,32 @@ enum Piece {
 
 impl ShellPattern {
     pub(super) fn new(text: &str, escape: char) -> ShellPattern {
-        let mut pieces = Vec::new();
+        let mut tokens = Vec::new();
         let mut chars = text.chars();
         while let Some(c) = chars.next() {
-            pieces.push(match c {
-                '*' => Piece::Any,
-                '?' => Piece::One,
-                c if c == escape => Piece::Char(chars.next().unwrap_or(c)),
-                c => Piece::Char(c),
+            tokens.push(match c {
+                '*' => Token::Any,
+                '?' => Token::One,
+                c if c == escape => Token::Char(chars.next().unwrap_or(c)),
+                c => Token::Char(c),
             });
         }
-        pieces.dedup_by(|a, b| *a == Piece::Any && *b == Piece::Any);
-        ShellPattern(pieces)
+        tokens.dedup_by(|a, b| *a == Token::Any && *b == Token::Any);
+        ShellPattern(tokens)
     }
 
-    fn check(&self, value: &str, rounds: usize) -> Result<(), Reason> {
+    fn check_cost(&self, value: &str, rounds: usize) -> Result<(), Reason> {
         let work = value.len().saturating_mul(self.0.len() + 1).saturating_mul(rounds);
         if work > WORK_LIMIT { Err("the variable's value is too long for pattern matching".to_owned()) } else { Ok(()) }
     }
 
     /// Returns the lengths of all prefixes of `chars` that match the pattern, computed in one pass.
-    fn ends(&self, chars: impl Iterator<Item = char>) -> Vec<usize> {
+    fn match_lengths(&self, chars: impl Iterator<Item = char>) -> Vec<usize> {
         let length = self.0.len();
         let mut at = vec![false; length + 1];
         let skip = |at: &mut Vec<bool>| {
             for index in 0..length {
-                if at[index] && self.0[index] == Piece::Any {
+                if at[index] && self.0[index] == Token::Any {
                     at[index + 1] = true;
                 }
             }
@@ -57,10 +57,10 @@ impl ShellPattern {
             let mut next = vec![false; length + 1];
             for index in (0..length).filter(|index| at[*index]) {
                 match self.0[index] {
-                    Piece::Any => next[index] = true,
-                    Piece::One => next[index + 1] = true,
-                    Piece::Char(own) if own == c => next[index + 1] = true,
-                    Piece::Char(_) => {}
+                    Token::Any => next[index] = true,
+                    Token::One => next[index + 1] = true,
+                    Token::Char(ch) if ch == c => next[index + 1] = true,
+                    Token::Char(_) => {}
                 }
             }
             skip(&mut next);
@@ -81,26 +81,26 @@ impl ShellPattern {
     }
 
     pub(super) fn without_prefix(&self, value: &str, longest: bool) -> Result<String, Reason> {
-        self.check(value, 1)?;
-        let count = Self::pick(&self.ends(value.chars()), longest);
+        self.check_cost(value, 1)?;
+        let count = Self::pick(&self.match_lengths(value.chars()), longest);
         Ok(value.chars().skip(count).collect())
     }
 
     pub(super) fn without_suffix(&self, value: &str, longest: bool) -> Result<String, Reason> {
-        self.check(value, 1)?;
+        self.check_cost(value, 1)?;
         let reversed = ShellPattern(self.0.iter().rev().copied().collect());
-        let count = Self::pick(&reversed.ends(value.chars().rev()), longest);
+        let count = Self::pick(&reversed.match_lengths(value.chars().rev()), longest);
         let all = value.chars().count();
         Ok(value.chars().take(all - count).collect())
     }
 
     pub(super) fn replace(&self, value: &str, with: &str, all: bool) -> Result<String, Reason> {
-        self.check(value, value.len().max(1))?;
+        self.check_cost(value, value.len().max(1))?;
         let chars: Vec<char> = value.chars().collect();
         let mut out = String::new();
         let mut at = 0;
         while at < chars.len() {
-            let count = Self::pick(&self.ends(chars[at..].iter().copied()), true);
+            let count = Self::pick(&self.match_lengths(chars[at..].iter().copied()), true);
             if count == 0 {
                 out.push(chars[at]);
                 at += 1;
@@ -135,7 +135,7 @@ pub fn matches(pattern: &[u8], name: &[u8]) -> Result<bool, Reason> {
             continue;
         }
         if n < name.len() {
-            if let Some((next, length)) = (p < pattern.len()).then(|| one(pattern, p, &name[n..])).flatten() {
+            if let Some((next, length)) = (p < pattern.len()).then(|| match_element(pattern, p, &name[n..])).flatten() {
                 (p, n) = (next, n + length);
                 continue;
             }
@@ -154,22 +154,22 @@ pub fn matches(pattern: &[u8], name: &[u8]) -> Result<bool, Reason> {
 
 /// Matches the pattern element at `p` against the start of `name`. Returns the next pattern position and the number of
 /// bytes matched.
-fn one(pattern: &[u8], p: usize, name: &[u8]) -> Option<(usize, usize)> {
+fn match_element(pattern: &[u8], p: usize, name: &[u8]) -> Option<(usize, usize)> {
     match pattern[p] {
-        b'?' => character(name).filter(|(found, _)| *found != '/').map(|(_, length)| (p + 1, length)),
+        b'?' => decode_char(name).filter(|(found, _)| *found != '/').map(|(_, length)| (p + 1, length)),
         b'\\' => (pattern.get(p + 1) == name.first()).then_some((p + 2, 1)),
         b'[' => {
-            let (own, length) = character(name)?;
-            let (found, end) = class(pattern, p, own)?;
-            (found && own != '/').then_some((end, length))
+            let (ch, length) = decode_char(name)?;
+            let (found, end) = match_class(pattern, p, ch)?;
+            (found && ch != '/').then_some((end, length))
         }
-        own => (name.first() == Some(&own)).then_some((p + 1, 1)),
+        ch => (name.first() == Some(&ch)).then_some((p + 1, 1)),
     }
 }
 
 /// Decodes the first character of `text` and returns it with its length. As in Go, an invalid UTF-8 byte counts as one
 /// character.
-fn character(text: &[u8]) -> Option<(char, usize)> {
+fn decode_char(text: &[u8]) -> Option<(char, usize)> {
     let length = match text.first()? {
         0xc0..=0xdf => 2,
         0xe0..=0xef => 3,
@@ -181,9 +181,9 @@ fn character(text: &[u8]) -> Option<(char, usize)> {
     Some(found.map_or((char::REPLACEMENT_CHARACTER, 1), |found| (found, length)))
 }
 
-/// Returns whether the character class at `p` contains `own`, and the position after the class. Returns `None` if the
+/// Returns whether the character class at `p` contains `ch`, and the position after the class. Returns `None` if the
 /// class is malformed.
-fn class(pattern: &[u8], p: usize, own: char) -> Option<(bool, usize)> {
+fn match_class(pattern: &[u8], p: usize, ch: char) -> Option<(bool, usize)> {
     let mut at = p + 1;
     let negated = pattern.get(at) == Some(&b'^');
     at += usize::from(negated);
@@ -193,23 +193,23 @@ fn class(pattern: &[u8], p: usize, own: char) -> Option<(bool, usize)> {
         if pattern.get(at) == Some(&b']') && ranges > 0 {
             return Some((found != negated, at + 1));
         }
-        let (low, next) = member(pattern, at)?;
+        let (low, next) = class_member(pattern, at)?;
         let (mut high, mut end) = (low, next);
         if pattern.get(next) == Some(&b'-') {
-            (high, end) = member(pattern, next + 1)?;
+            (high, end) = class_member(pattern, next + 1)?;
         }
-        found |= (low..=high).contains(&own);
+        found |= (low..=high).contains(&ch);
         (at, ranges) = (end, ranges + 1);
     }
 }
 
-fn member(pattern: &[u8], at: usize) -> Option<(char, usize)> {
+fn class_member(pattern: &[u8], at: usize) -> Option<(char, usize)> {
     let at = match pattern.get(at)? {
         b'-' | b']' => return None,
         b'\\' => at + 1,
         _ => at,
     };
-    character(pattern.get(at..)?).map(|(found, length)| (found, at + length))
+    decode_char(pattern.get(at..)?).map(|(found, length)| (found, at + length))
 }
 
 /// Checks that a pattern for [`matches`] is well-formed.
@@ -220,7 +220,7 @@ pub fn check(pattern: &[u8]) -> Result<(), Reason> {
         at = match byte {
             b'\\' if at + 1 == pattern.len() => return Err(malformed()),
             b'\\' => at + 2,
-            b'[' => class(pattern, at, '\0').ok_or_else(malformed)?.1,
+            b'[' => match_class(pattern, at, '\0').ok_or_else(malformed)?.1,
             _ => at + 1,
         };
     }

@@ -51,7 +51,7 @@ pub enum Base {
 
 /// The source that a `--from` value refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum SourceOf {
+pub enum FromSource {
     /// A stage, by index.
     Stage(usize),
     /// A named context (`--build-context`).
@@ -62,12 +62,12 @@ pub enum SourceOf {
 
 /// A stage that the target needs, with its resolved dependencies.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Planned {
+pub struct PlannedStage {
     pub base: Base,
     /// The stage's target platform.
     pub platform: Platform,
     /// The stages that must be built first.
-    pub needs: BTreeSet<usize>,
+    pub dependencies: BTreeSet<usize>,
     /// The images that the stage uses as its base or copies from.
     pub images: BTreeSet<String>,
 }
@@ -76,7 +76,7 @@ pub struct Planned {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Graph {
     /// The plan of each stage by index, or `None` if the stage is not needed.
-    pub stages: Vec<Option<Planned>>,
+    pub stages: Vec<Option<PlannedStage>>,
     /// The needed stages in dependency order. Stages that only ONBUILD triggers need may follow their dependents.
     pub order: Vec<usize>,
     /// The index of the target stage.
@@ -92,9 +92,9 @@ impl Graph {
     /// Fails if the target does not exist, a base name is empty, or stages have a circular dependency.
     pub fn plan(file: &Dockerfile, options: &Options) -> Result<Graph, ParseError> {
         let target = target(file, options)?;
-        let global = global(file, options)?;
+        let global = global_scope(file, options)?;
         let mut graph = Graph { stages: vec![None; file.stages.len()], order: Vec::new(), target, global };
-        graph.need(file, options, target)?;
+        graph.add_stage(file, options, target)?;
         Ok(graph)
     }
 
@@ -102,7 +102,7 @@ impl Graph {
     ///
     /// # Errors
     /// See [`Graph::plan`].
-    pub fn need(&mut self, file: &Dockerfile, options: &Options, stage: usize) -> Result<(), ParseError> {
+    pub fn add_stage(&mut self, file: &Dockerfile, options: &Options, stage: usize) -> Result<(), ParseError> {
         self.visit(file, options, stage, &mut Vec::new())
     }
 
@@ -110,7 +110,7 @@ impl Graph {
     ///
     /// # Errors
     /// See [`Graph::plan`]. Also fails if a trigger makes the stage depend on itself.
-    pub fn trigger(
+    pub fn add_triggers(
         &mut self,
         file: &Dockerfile,
         options: &Options,
@@ -118,10 +118,10 @@ impl Graph {
         triggers: &[Instruction],
     ) -> Result<(), ParseError> {
         let Some(mut planned) = self.stages[stage].clone() else { return Ok(()) };
-        planned.take(file, options, triggers)?;
-        for need in &planned.needs {
-            self.need(file, options, *need)?;
-            if self.reaches(*need, stage) {
+        planned.add_sources(file, options, triggers)?;
+        for dependency in &planned.dependencies {
+            self.add_stage(file, options, *dependency)?;
+            if self.depends_on(*dependency, stage) {
                 return Err(circular(file, stage));
             }
         }
@@ -130,14 +130,14 @@ impl Graph {
     }
 
     /// Returns whether `stage` is `other` or depends on it transitively.
-    fn reaches(&self, stage: usize, other: usize) -> bool {
+    fn depends_on(&self, stage: usize, other: usize) -> bool {
         let (mut open, mut seen) = (vec![stage], BTreeSet::new());
         while let Some(at) = open.pop() {
             if at == other {
                 return true;
             }
             if seen.insert(at) {
-                open.extend(self.stages[at].iter().flat_map(|planned| &planned.needs));
+                open.extend(self.stages[at].iter().flat_map(|planned| &planned.dependencies));
             }
         }
         false
@@ -157,9 +157,9 @@ impl Graph {
             return Err(circular(file, at));
         }
         open.push(at);
-        let planned = self.planned(file, options, at)?;
-        for need in &planned.needs {
-            self.visit(file, options, *need, open)?;
+        let planned = self.plan_stage(file, options, at)?;
+        for dependency in &planned.dependencies {
+            self.visit(file, options, *dependency, open)?;
         }
         open.pop();
         self.stages[at] = Some(planned);
@@ -167,22 +167,22 @@ impl Graph {
         Ok(())
     }
 
-    fn planned(&self, file: &Dockerfile, options: &Options, at: usize) -> Result<Planned, ParseError> {
+    fn plan_stage(&self, file: &Dockerfile, options: &Options, at: usize) -> Result<PlannedStage, ParseError> {
         let stage = &file.stages[at];
         let base = self.base(file, options, at)?;
         let platform = self.platform(file, options, stage)?;
-        let mut planned = Planned { base, platform, needs: BTreeSet::new(), images: BTreeSet::new() };
+        let mut planned = PlannedStage { base, platform, dependencies: BTreeSet::new(), images: BTreeSet::new() };
         if let Base::Context(_) = planned.base
             && stage.name.as_ref().is_some_and(|name| options.contexts.contains(name))
         {
             return Ok(planned);
         }
         match &planned.base {
-            Base::Stage(base) => drop(planned.needs.insert(*base)),
+            Base::Stage(base) => drop(planned.dependencies.insert(*base)),
             Base::Image(image) => drop(planned.images.insert(image.clone())),
             Base::Scratch | Base::Context(_) => {}
         }
-        planned.take(file, options, &stage.instructions)?;
+        planned.add_sources(file, options, &stage.instructions)?;
         Ok(planned)
     }
 
@@ -222,28 +222,33 @@ impl Graph {
     fn expanded(&self, file: &Dockerfile, stage: &Stage, text: &str) -> Result<String, ParseError> {
         let lookup = |name: &str| self.global.value(&RunConfig::default(), name);
         let expander = Expander::new(&lookup, file.directives.escape);
-        expander.word(text).map_err(|message| ParseError::at(stage.span, message))
+        expander.expand_word(text).map_err(|message| ParseError::at(stage.span, message))
     }
 
     /// Resolves the `--from` value of an instruction in a planned stage.
     ///
     /// # Errors
     /// Fails if `from` contains a variable or is an out-of-range stage number.
-    pub fn source(file: &Dockerfile, options: &Options, from: &str) -> Result<SourceOf, String> {
+    pub fn source(file: &Dockerfile, options: &Options, from: &str) -> Result<FromSource, String> {
         source(file, options, from)
     }
 }
 
-impl Planned {
+impl PlannedStage {
     /// Adds the stages and images that `instructions` reference with `--from`.
-    fn take(&mut self, file: &Dockerfile, options: &Options, instructions: &[Instruction]) -> Result<(), ParseError> {
+    fn add_sources(
+        &mut self,
+        file: &Dockerfile,
+        options: &Options,
+        instructions: &[Instruction],
+    ) -> Result<(), ParseError> {
         for instruction in instructions {
             for from in sources(&instruction.kind) {
                 let source = source(file, options, &from);
                 match source.map_err(|message| ParseError::at(instruction.span, message))? {
-                    SourceOf::Stage(stage) => drop(self.needs.insert(stage)),
-                    SourceOf::Image(image) => drop(self.images.insert(image)),
-                    SourceOf::Context(_) => {}
+                    FromSource::Stage(stage) => drop(self.dependencies.insert(stage)),
+                    FromSource::Image(image) => drop(self.images.insert(image)),
+                    FromSource::Context(_) => {}
                 }
             }
         }
@@ -268,7 +273,7 @@ fn target(file: &Dockerfile, options: &Options) -> Result<usize, ParseError> {
 }
 
 /// Returns the global scope: the platform arguments and the ARGs before the first FROM.
-pub(super) fn global(file: &Dockerfile, options: &Options) -> Result<Scope, ParseError> {
+pub(super) fn global_scope(file: &Dockerfile, options: &Options) -> Result<Scope, ParseError> {
     let mut global = Scope::default();
     for (name, value) in platform_args(&options.platform, &options.host) {
         let value = options.args.get(&name).cloned().unwrap_or(value);
@@ -288,32 +293,32 @@ pub(super) fn global(file: &Dockerfile, options: &Options) -> Result<Scope, Pars
 fn sources(kind: &Kind) -> Vec<String> {
     match kind {
         Kind::Copy(copy) => copy.from.iter().cloned().collect(),
-        Kind::Run(run) => run.mounts.iter().flat_map(|mount| mount.split(',')).filter_map(mounted).collect(),
+        Kind::Run(run) => run.mounts.iter().flat_map(|mount| mount.split(',')).filter_map(mount_from_value).collect(),
         _ => Vec::new(),
     }
 }
 
 /// Returns the value of a mount's `from=` field. Other fields are not parsed, because their variables have no values
 /// yet.
-fn mounted(field: &str) -> Option<String> {
+fn mount_from_value(field: &str) -> Option<String> {
     let (_, from) = field.split_once('=').filter(|(key, _)| key.trim().eq_ignore_ascii_case("from"))?;
-    if from.contains('$') { Some(from.to_owned()) } else { Expander::nothing('\\').word(from).ok() }
+    if from.contains('$') { Some(from.to_owned()) } else { Expander::without_variables('\\').expand_word(from).ok() }
 }
 
-fn source(file: &Dockerfile, options: &Options, from: &str) -> Result<SourceOf, String> {
+fn source(file: &Dockerfile, options: &Options, from: &str) -> Result<FromSource, String> {
     if from.contains('$') {
         return Err(format!(
             "variables are not expanded in --from={from}: define a stage that uses the variable in its FROM, and refer to that stage"
         ));
     }
     if let Some(context) = options.context(from) {
-        return Ok(SourceOf::Context(context));
+        return Ok(FromSource::Context(context));
     }
     if let Some(stage) = file.stage(from) {
-        return Ok(SourceOf::Stage(stage));
+        return Ok(FromSource::Stage(stage));
     }
     if from.bytes().all(|b| b.is_ascii_digit()) {
         return Err(format!("invalid --from={from}: there are {} stages, counted from 0", file.stages.len()));
     }
-    Ok(SourceOf::Image(from.to_owned()))
+    Ok(FromSource::Image(from.to_owned()))
 }

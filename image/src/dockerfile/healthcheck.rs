@@ -1,14 +1,14 @@
 //! Parses `HEALTHCHECK [--interval=…] CMD …` and `HEALTHCHECK NONE`.
 
 use super::instruction::json_form;
-use super::{Healthcheck, Reason, lines};
+use super::{Healthcheck, Reason, lexer};
 
 /// The minimum duration that Docker accepts: one millisecond.
-const SHORTEST_NS: i64 = 1_000_000;
+const MIN_DURATION_NS: i64 = 1_000_000;
 
 pub(super) fn parse(text: &str, escape: char) -> Result<Healthcheck, Reason> {
     let mut check = Healthcheck::default();
-    let (flags, rest) = lines::flags(text, escape)?;
+    let (flags, rest) = lexer::flags(text, escape)?;
     for (name, value) in flags {
         let value = value.ok_or_else(|| format!("--{name} needs a value, as in --{name}=30s"))?;
         apply_flag(&mut check, &name, &value)?;
@@ -83,7 +83,7 @@ fn duration(text: &str) -> Result<i64, Reason> {
         return Err(format!("{text:?} is too long"));
     }
     let total = total.round() as i64;
-    if total != 0 && total < SHORTEST_NS {
+    if total != 0 && total < MIN_DURATION_NS {
         return Err(format!("{text:?} is shorter than 1ms"));
     }
     Ok(total)

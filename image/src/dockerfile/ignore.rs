@@ -6,35 +6,35 @@ use super::glob;
 /// Maximum size of a `.dockerignore` file, in bytes.
 pub const SIZE_LIMIT: u64 = 1 << 20;
 /// Maximum number of patterns that one pattern may expand to.
-const SPREAD_LIMIT: usize = 64;
+const EXPANSION_LIMIT: usize = 64;
 
 /// The rules of a `.dockerignore` file, in order. The last rule that matches a path wins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Ignore {
+pub struct IgnoreRules {
     rules: Vec<Rule>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Rule {
     /// Whether the rule starts with `!`, which re-includes matching paths.
-    excepts: bool,
+    negated: bool,
     parts: Vec<Part>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Part {
     /// `**`, which matches zero or more directories.
-    Deep,
+    DoubleStar,
     /// A glob pattern for one path component.
     Name(Vec<u8>),
 }
 
-impl Ignore {
+impl IgnoreRules {
     /// Parses the text of a `.dockerignore` file.
     ///
     /// # Errors
     /// Fails on a malformed pattern, and reports its line number.
-    pub fn parse(text: &str) -> Result<Ignore, Reason> {
+    pub fn parse(text: &str) -> Result<IgnoreRules, Reason> {
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         let mut rules = Vec::new();
         for (index, line) in text.lines().enumerate() {
@@ -44,16 +44,16 @@ impl Ignore {
             let at = |reason: Reason| format!("line {}: {reason}", index + 1);
             rules.extend(Rule::parse(line.trim()).map_err(at)?);
         }
-        Ok(Ignore { rules })
+        Ok(IgnoreRules { rules })
     }
 
     /// Creates rules from `--exclude` patterns. A pattern that starts with `!` re-includes paths.
     ///
     /// # Errors
     /// Fails on a malformed pattern.
-    pub fn of<'a>(patterns: impl IntoIterator<Item = &'a String>) -> Result<Ignore, Reason> {
+    pub fn from_patterns<'a>(patterns: impl IntoIterator<Item = &'a String>) -> Result<IgnoreRules, Reason> {
         let rules: Result<Vec<Vec<Rule>>, Reason> = patterns.into_iter().map(|text| Rule::parse(text)).collect();
-        Ok(Ignore { rules: rules?.into_iter().flatten().collect() })
+        Ok(IgnoreRules { rules: rules?.into_iter().flatten().collect() })
     }
 
     /// Returns whether there are no rules.
@@ -71,8 +71,8 @@ impl Ignore {
     fn decide(&self, names: &[&[u8]]) -> bool {
         let mut ignored = false;
         for rule in &self.rules {
-            if rule.excepts == ignored && (1..=names.len()).any(|depth| rule.matches(&names[..depth])) {
-                ignored = !rule.excepts;
+            if rule.negated == ignored && (1..=names.len()).any(|depth| rule.matches(&names[..depth])) {
+                ignored = !rule.negated;
             }
         }
         ignored
@@ -82,14 +82,14 @@ impl Ignore {
     /// skip it.
     pub fn prunes(&self, path: &[u8]) -> bool {
         let names: Vec<&[u8]> = path.split(|&b| b == b'/').filter(|name| !name.is_empty()).collect();
-        self.ignores(path) && !self.rules.iter().filter(|rule| rule.excepts).any(|rule| rule.reaches_below(&names))
+        self.ignores(path) && !self.rules.iter().filter(|rule| rule.negated).any(|rule| rule.may_match_below(&names))
     }
 }
 
 impl Rule {
     /// Parses one line into zero or more rules.
     fn parse(line: &str) -> Result<Vec<Rule>, Reason> {
-        let (excepts, pattern) = match line.strip_prefix('!') {
+        let (negated, pattern) = match line.strip_prefix('!') {
             Some(rest) => (true, rest.trim()),
             None => (false, line),
         };
@@ -113,7 +113,10 @@ impl Rule {
         if names.is_empty() {
             return Ok(Vec::new());
         }
-        spread(&names.join("/"))?.iter().map(|pattern| Ok(Rule { excepts, parts: parts(pattern)? })).collect()
+        expand_double_stars(&names.join("/"))?
+            .iter()
+            .map(|pattern| Ok(Rule { negated, parts: parts(pattern)? }))
+            .collect()
     }
 
     fn matches(&self, names: &[&[u8]]) -> bool {
@@ -121,11 +124,11 @@ impl Rule {
     }
 
     /// Returns whether the rule could match a path below the directory with the components `names`.
-    fn reaches_below(&self, names: &[&[u8]]) -> bool {
+    fn may_match_below(&self, names: &[&[u8]]) -> bool {
         let mut parts = self.parts.as_slice();
         for name in names {
             match parts.split_first() {
-                Some((Part::Deep, _)) => return true,
+                Some((Part::DoubleStar, _)) => return true,
                 Some((Part::Name(pattern), rest)) if glob::matches(pattern, name).unwrap_or(false) => parts = rest,
                 _ => return false,
             }
@@ -140,8 +143,8 @@ fn parts(pattern: &str) -> Result<Vec<Part>, Reason> {
         if name != "**" {
             glob::check(name.as_bytes())?;
             parts.push(Part::Name(name.as_bytes().to_vec()));
-        } else if parts.last() != Some(&Part::Deep) {
-            parts.push(Part::Deep);
+        } else if parts.last() != Some(&Part::DoubleStar) {
+            parts.push(Part::DoubleStar);
         }
     }
     Ok(parts)
@@ -151,37 +154,37 @@ fn parts(pattern: &str) -> Result<Vec<Part>, Reason> {
 ///
 /// As in Docker, `a**b` matches `ab`, and `b` at any depth below `a*`. A leading `**b` matches every name that ends
 /// with `b`; if `b` contains wildcards, it must match the whole name.
-fn spread(pattern: &str) -> Result<Vec<String>, Reason> {
+fn expand_double_stars(pattern: &str) -> Result<Vec<String>, Reason> {
     let (mut found, mut rest) = (vec![String::new()], pattern);
-    while let Some(at) = stars(rest) {
+    while let Some(at) = find_double_star(rest) {
         let (before, after) = (&rest[..at], &rest[at + 2..]);
-        found.iter_mut().for_each(|own| own.push_str(before));
-        let begins_name = |own: &String| own.is_empty() || own.ends_with('/');
+        found.iter_mut().for_each(|prefix| prefix.push_str(before));
+        let begins_name = |prefix: &String| prefix.is_empty() || prefix.ends_with('/');
         if after.is_empty() {
-            found.iter_mut().for_each(|own| own.push_str(if begins_name(own) { "**" } else { "*" }));
+            found.iter_mut().for_each(|prefix| prefix.push_str(if begins_name(prefix) { "**" } else { "*" }));
             return Ok(found);
         }
         let is_first = at == 0 && rest.len() == pattern.len();
         let is_end = is_first && !after.starts_with('/') && !after.contains(['*', '?', '[', ']', '\\']);
         let mut further = Vec::new();
-        for own in &mut found {
-            match begins_name(own) {
-                true => own.push_str(if is_end { "**/*" } else { "**/" }),
-                false => further.push(format!("{own}*/**/")),
+        for prefix in &mut found {
+            match begins_name(prefix) {
+                true => prefix.push_str(if is_end { "**/*" } else { "**/" }),
+                false => further.push(format!("{prefix}*/**/")),
             }
         }
         found.extend(further);
-        if found.len() > SPREAD_LIMIT {
+        if found.len() > EXPANSION_LIMIT {
             return Err("the pattern has too many ** inside path components".to_owned());
         }
         rest = after.strip_prefix('/').unwrap_or(after);
     }
-    found.iter_mut().for_each(|own| own.push_str(rest));
+    found.iter_mut().for_each(|prefix| prefix.push_str(rest));
     Ok(found)
 }
 
 /// Returns the position of the first `**` that is neither escaped nor inside a character class.
-fn stars(text: &str) -> Option<usize> {
+fn find_double_star(text: &str) -> Option<usize> {
     let (bytes, mut at, mut in_class) = (text.as_bytes(), 0, false);
     while at + 1 < bytes.len() {
         match bytes[at] {
@@ -203,7 +206,7 @@ fn parts_match(parts: &[Part], names: &[&[u8]]) -> bool {
     let skip = |at: &mut Vec<bool>| {
         for index in 0..parts.len() {
             // As in Docker, a trailing `**` must match at least one component: `a/**` matches only the contents of `a`.
-            if at[index] && parts[index] == Part::Deep && index + 1 < parts.len() {
+            if at[index] && parts[index] == Part::DoubleStar && index + 1 < parts.len() {
                 at[index + 1] = true;
             }
         }
@@ -213,7 +216,7 @@ fn parts_match(parts: &[Part], names: &[&[u8]]) -> bool {
         let mut next = vec![false; parts.len() + 1];
         for index in (0..parts.len()).filter(|index| at[*index]) {
             match &parts[index] {
-                Part::Deep => {
+                Part::DoubleStar => {
                     next[index] = true;
                     next[index + 1] |= index + 1 == parts.len();
                 }

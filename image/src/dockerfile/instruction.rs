@@ -2,7 +2,7 @@
 
 use super::device::Device;
 use super::healthcheck;
-use super::lines::{self, Heredoc};
+use super::lexer::{self, Heredoc};
 use super::mount::Mount;
 use super::suggest::hint;
 use super::{Expander, Reason, Span};
@@ -127,7 +127,7 @@ pub fn parse_trigger(text: &str, span: Span) -> Result<Instruction, Reason> {
     let mut parts = text.split_inclusive('\n');
     let first = parts.next().unwrap_or_default().trim_end().to_owned();
     let mut rest: Vec<&str> = parts.map(|line| line.trim_end_matches('\n')).collect();
-    let mut heredocs = lines::openings(&first, '\\');
+    let mut heredocs = lexer::heredoc_markers(&first, '\\');
     for heredoc in &mut heredocs {
         let end = rest.iter().position(|line| *line == heredoc.name).unwrap_or(rest.len());
         heredoc.content = rest[..end].iter().map(|line| format!("{line}\n")).collect();
@@ -138,10 +138,10 @@ pub fn parse_trigger(text: &str, span: Span) -> Result<Instruction, Reason> {
 
 /// Parses one instruction.
 pub(super) fn parse(text: &str, heredocs: Vec<Heredoc>, escape: char) -> Result<Kind, Reason> {
-    let (name, rest) = lines::command(text);
+    let (name, rest) = lexer::split_keyword(text);
     let name = name.to_ascii_uppercase();
     if !NAMES.contains(&name.as_str()) {
-        return Err(format!("unknown instruction: {}{}", lines::command(text).0, hint(&name, &NAMES)));
+        return Err(format!("unknown instruction: {}{}", lexer::split_keyword(text).0, hint(&name, &NAMES)));
     }
     if rest.is_empty() {
         return Err(format!("{name} needs an argument"));
@@ -153,10 +153,10 @@ pub(super) fn parse(text: &str, heredocs: Vec<Heredoc>, escape: char) -> Result<
     if name == "ONBUILD" {
         return trigger(rest, &heredocs, escape).map(Kind::Onbuild);
     }
-    let (flags, rest) = lines::flags(rest, escape)?;
+    let (flags, rest) = lexer::flags(rest, escape)?;
     let mut flags = Flags { name: &name, flags };
     let kind = with_flags(&name, &mut flags, rest, heredocs, escape)?;
-    flags.none_left()?;
+    flags.reject_unknown()?;
     Ok(kind)
 }
 
@@ -198,11 +198,11 @@ fn with_flags(
 /// The flags of an instruction that the parser has not consumed yet.
 struct Flags<'a> {
     name: &'a str,
-    flags: Vec<lines::Flag>,
+    flags: Vec<lexer::Flag>,
 }
 
 impl Flags<'_> {
-    fn all(&mut self, name: &str) -> Result<Vec<String>, Reason> {
+    fn take_all(&mut self, name: &str) -> Result<Vec<String>, Reason> {
         let mut values = Vec::new();
         let mut kept = Vec::new();
         for (flag, value) in std::mem::take(&mut self.flags) {
@@ -216,15 +216,15 @@ impl Flags<'_> {
         Ok(values)
     }
 
-    fn one(&mut self, name: &str) -> Result<Option<String>, Reason> {
-        let mut values = self.all(name)?;
+    fn take_one(&mut self, name: &str) -> Result<Option<String>, Reason> {
+        let mut values = self.take_all(name)?;
         if values.len() > 1 {
             return Err(format!("duplicate flag specified: --{name}"));
         }
         Ok(values.pop())
     }
 
-    fn switch(&mut self, name: &str) -> Result<Option<bool>, Reason> {
+    fn take_bool(&mut self, name: &str) -> Result<Option<bool>, Reason> {
         let Some(at) = self.flags.iter().position(|(flag, _)| flag == name) else { return Ok(None) };
         match self.flags.remove(at).1.as_deref() {
             None | Some("true") => Ok(Some(true)),
@@ -233,7 +233,7 @@ impl Flags<'_> {
         }
     }
 
-    fn none_left(&self) -> Result<(), Reason> {
+    fn reject_unknown(&self) -> Result<(), Reason> {
         let known: &[&str] = match self.name {
             "FROM" => &["platform"],
             "RUN" => &["mount", "network", "security", "device"],
@@ -264,7 +264,7 @@ fn from(flags: &mut Flags<'_>, rest: &str) -> Result<Kind, Reason> {
             ));
         }
     }
-    Ok(Kind::From { image: (*image).to_owned(), platform: flags.one("platform")?, name })
+    Ok(Kind::From { image: (*image).to_owned(), platform: flags.take_one("platform")?, name })
 }
 
 fn args(rest: &str, escape: char) -> Result<Vec<Arg>, Reason> {
@@ -283,19 +283,19 @@ fn args(rest: &str, escape: char) -> Result<Vec<Arg>, Reason> {
 }
 
 fn run(flags: &mut Flags<'_>, rest: &str, heredocs: Vec<Heredoc>, escape: char) -> Result<Run, Reason> {
-    let mounts = flags.all("mount")?;
+    let mounts = flags.take_all("mount")?;
     for mount in mounts.iter().filter(|mount| !mount.contains('$')) {
-        Mount::parse(mount, &Expander::nothing(escape))?;
+        Mount::parse(mount, &Expander::without_variables(escape))?;
     }
-    let network = flags.one("network")?;
+    let network = flags.take_one("network")?;
     if let Some(other) = network.as_deref().filter(|network| !["default", "none", "host"].contains(network)) {
         return Err(format!("invalid network mode {other:?}: expected default, none or host"));
     }
-    let security = flags.one("security")?;
+    let security = flags.take_one("security")?;
     if let Some(other) = security.as_deref().filter(|mode| !["sandbox", "insecure"].contains(mode)) {
         return Err(format!("security {other:?} is not valid: expected sandbox or insecure"));
     }
-    let devices = flags.all("device")?.iter().map(|text| Device::parse(text)).collect::<Result<_, _>>()?;
+    let devices = flags.take_all("device")?.iter().map(|text| Device::parse(text)).collect::<Result<_, _>>()?;
     let command = if heredocs.is_empty() { command(rest) } else { Command::Shell(rest.to_owned()) };
     Ok(Run { command, mounts, network, security, devices, heredocs })
 }
@@ -304,25 +304,25 @@ fn copy(name: &str, flags: &mut Flags<'_>, rest: &str, heredocs: Vec<Heredoc>, e
     let is_add = name == "ADD";
     let mut copy = Copy {
         is_add,
-        chown: flags.one("chown")?,
-        chmod: flags.one("chmod")?,
-        link: flags.switch("link")?.unwrap_or(false),
-        exclude: flags.all("exclude")?,
+        chown: flags.take_one("chown")?,
+        chmod: flags.take_one("chmod")?,
+        link: flags.take_bool("link")?.unwrap_or(false),
+        exclude: flags.take_all("exclude")?,
         ..Copy::default()
     };
     if is_add {
-        copy.checksum = flags.one("checksum")?;
-        copy.keep_git_dir = flags.switch("keep-git-dir")?.unwrap_or(false);
-        copy.unpack = flags.switch("unpack")?;
+        copy.checksum = flags.take_one("checksum")?;
+        copy.keep_git_dir = flags.take_bool("keep-git-dir")?.unwrap_or(false);
+        copy.unpack = flags.take_bool("unpack")?;
     } else {
-        copy.from = flags.one("from")?;
-        copy.parents = flags.switch("parents")?.unwrap_or(false);
+        copy.from = flags.take_one("from")?;
+        copy.parents = flags.take_bool("parents")?.unwrap_or(false);
     }
     let mut words = match json_form(rest) {
         Some(words) => words,
-        None => lines::joined(rest.split_whitespace().map(str::to_owned).collect()),
+        None => lexer::join_heredoc_markers(rest.split_whitespace().map(str::to_owned).collect()),
     };
-    words.retain(|word| !is_opening(word, &heredocs, escape));
+    words.retain(|word| !is_heredoc_marker(word, &heredocs, escape));
     copy.destination = words.pop().unwrap_or_default();
     if copy.destination.is_empty() || (words.is_empty() && heredocs.is_empty()) {
         return Err(format!(
@@ -343,8 +343,8 @@ fn copy(name: &str, flags: &mut Flags<'_>, rest: &str, heredocs: Vec<Heredoc>, e
     Ok(copy)
 }
 
-fn is_opening(word: &str, heredocs: &[Heredoc], escape: char) -> bool {
-    !heredocs.is_empty() && !lines::openings(word, escape).is_empty()
+fn is_heredoc_marker(word: &str, heredocs: &[Heredoc], escape: char) -> bool {
+    !heredocs.is_empty() && !lexer::heredoc_markers(word, escape).is_empty()
 }
 
 /// Parses a command. As in Docker, text that is not a JSON array of strings is treated as shell form.
@@ -383,7 +383,7 @@ pub(super) fn is_legacy(words: &[String]) -> bool {
 
 /// Validates an ONBUILD trigger and returns the text to store, including its heredocs.
 fn trigger(text: &str, heredocs: &[Heredoc], escape: char) -> Result<String, Reason> {
-    let name = lines::command(text).0.to_ascii_uppercase();
+    let name = lexer::split_keyword(text).0.to_ascii_uppercase();
     match name.as_str() {
         "ONBUILD" => return Err("chaining ONBUILD via `ONBUILD ONBUILD` isn't allowed".to_owned()),
         "FROM" | "MAINTAINER" => return Err(format!("{name} isn't allowed as an ONBUILD trigger")),

@@ -3,18 +3,17 @@
 //! Syntax and semantics follow the Dockerfile reference (<https://docs.docker.com/reference/dockerfile/>), and BuildKit
 //! where the reference is silent.
 //!
-//! - [`lines`]: splits text into logical lines
+//! - [`lexer`]: splits text into logical lines
 //! - [`instruction`]: parses one line into an [`Instruction`]
 //! - [`file`]: groups instructions into stages
 //! - [`expand`] and [`glob`]: variables and patterns
 //! - [`apply`]: applies instructions to an image config
 //! - [`graph`]: finds and orders the stages that a target needs
 //! - [`scope`]: the variables of a stage
-//! - [`check`]: build checks (lint rules)
+//! - [`lint`]: build checks (lint rules)
 //! - [`ignore`]: `.dockerignore`
 
 mod apply;
-mod check;
 mod device;
 mod excerpt;
 mod expand;
@@ -24,24 +23,25 @@ mod graph;
 mod healthcheck;
 mod ignore;
 mod instruction;
-mod lines;
+mod lexer;
+mod lint;
 mod mount;
 mod scope;
 mod suggest;
 #[cfg(test)]
 mod tests;
 
-pub use apply::{apply, clean, set_working_dir, shell_form};
-pub use check::{Checks, Finding, Subject, check};
+pub use apply::{apply, clean_path, set_working_dir, shell_form};
 pub use device::Device;
 pub use excerpt::excerpt;
 pub use expand::Expander;
 pub use file::{Dockerfile, Stage};
 pub use glob::{is_pattern, matches};
-pub use graph::{Base, Graph, Options, Planned, SourceOf};
-pub use ignore::{Ignore, SIZE_LIMIT as IGNORE_SIZE_LIMIT};
+pub use graph::{Base, FromSource, Graph, Options, PlannedStage};
+pub use ignore::{IgnoreRules, SIZE_LIMIT as IGNORE_SIZE_LIMIT};
 pub use instruction::{Arg, Command, Copy, Instruction, Kind, Run, parse_trigger};
-pub use lines::{Directives, Heredoc, SIZE_LIMIT};
+pub use lexer::{Directives, Heredoc, SIZE_LIMIT};
+pub use lint::{Finding, LintConfig, LintInput, lint};
 pub use mount::{Mount, MountKind, Sharing};
 pub use scope::{CACHE_NAMESPACE, HOSTNAME, Scope, platform_args};
 
@@ -49,7 +49,8 @@ use crate::error::{Error, Result};
 use crate::manifest::{Healthcheck, RunConfig};
 
 /// The instructions that `--change` accepts.
-const CHANGES: &str = "CMD, ENTRYPOINT, ENV, EXPOSE, HEALTHCHECK, LABEL, ONBUILD, STOPSIGNAL, USER, VOLUME and WORKDIR";
+const CHANGE_INSTRUCTIONS: &str =
+    "CMD, ENTRYPOINT, ENV, EXPOSE, HEALTHCHECK, LABEL, ONBUILD, STOPSIGNAL, USER, VOLUME and WORKDIR";
 /// Maximum length of a `--change` instruction, in bytes.
 const LENGTH_LIMIT: usize = 64 << 10;
 
@@ -101,9 +102,9 @@ fn change(config: &mut RunConfig, text: &str) -> Result<(), Reason> {
     if text.is_empty() {
         return Err("it is empty".to_owned());
     }
-    let name = lines::command(text).0.to_ascii_uppercase();
-    if !CHANGES.split([',', ' ']).any(|known| known == name) {
-        return Err(format!("{name} is not a valid change command: only {CHANGES} are supported"));
+    let name = lexer::split_keyword(text).0.to_ascii_uppercase();
+    if !CHANGE_INSTRUCTIONS.split([',', ' ']).any(|known| known == name) {
+        return Err(format!("{name} is not a valid change command: only {CHANGE_INSTRUCTIONS} are supported"));
     }
     let kind = instruction::parse(text, Vec::new(), '\\')?;
     let before = config.clone();

@@ -71,7 +71,7 @@ const KEYS: [&str; 18] = [
 
 /// The options of one `--mount` flag, before validation.
 #[derive(Default)]
-struct Given {
+struct MountOptions {
     kind: String,
     from: Option<String>,
     source: Option<String>,
@@ -93,13 +93,13 @@ impl Mount {
     /// # Errors
     /// Returns a message that names the invalid key.
     pub fn parse(text: &str, expander: &Expander<'_>) -> Result<Mount, Reason> {
-        let mut given = Given { kind: "bind".to_owned(), ..Given::default() };
+        let mut given = MountOptions { kind: "bind".to_owned(), ..MountOptions::default() };
         for field in text.split(',') {
             let (key, value) = field.split_once('=').map_or((field, None), |(key, value)| (key, Some(value)));
-            let value = value.map(|value| expander.word(value)).transpose()?;
+            let value = value.map(|value| expander.expand_word(value)).transpose()?;
             given.set(&key.trim().to_ascii_lowercase(), value)?;
         }
-        given.mount()
+        given.into_mount()
     }
 }
 
@@ -109,7 +109,7 @@ fn is_variable(name: &str) -> bool {
     name.bytes().all(is_word) && name.bytes().next().is_some_and(|first| !first.is_ascii_digit())
 }
 
-impl Given {
+impl MountOptions {
     fn set(&mut self, key: &str, value: Option<String>) -> Result<(), Reason> {
         let flag = |value: Option<&str>| match value {
             None | Some("true" | "1") => Ok(true),
@@ -165,28 +165,29 @@ impl Given {
     }
 
     /// Returns a key that was specified but that this mount type does not support.
-    fn stray(&self) -> Option<&'static str> {
-        let of_owners: &[&str] = &["cache", "secret", "ssh"];
+    fn unsupported_key(&self) -> Option<&'static str> {
+        let owner_types: &[&str] = &["cache", "secret", "ssh"];
         // Without `from`, a cache is always mounted from its root, so `source` cannot select a subpath.
-        let has_part =
+        let has_subpath =
             self.from.is_none() && self.source.as_ref().is_some_and(|part| !matches!(part.as_str(), "/" | "."));
         let given: [(&'static str, bool, &[&str]); 9] = [
-            ("source", has_part, &["bind", "secret"]),
-            ("uid", self.uid.is_some(), of_owners),
-            ("gid", self.gid.is_some(), of_owners),
-            ("mode", self.mode.is_some(), of_owners),
+            ("source", has_subpath, &["bind", "secret"]),
+            ("uid", self.uid.is_some(), owner_types),
+            ("gid", self.gid.is_some(), owner_types),
+            ("mode", self.mode.is_some(), owner_types),
             ("size", self.size.is_some(), &["tmpfs"]),
             ("sharing", self.sharing.is_some(), &["cache"]),
             ("from", self.from.is_some(), &["bind", "cache"]),
             ("required", self.required, &["secret", "ssh"]),
             ("env", self.env.is_some(), &["secret"]),
         ];
-        let stray = given.into_iter().find(|(_, is_given, kinds)| *is_given && !kinds.contains(&self.kind.as_str()));
-        stray.map(|(key, ..)| key)
+        let unsupported =
+            given.into_iter().find(|(_, is_given, kinds)| *is_given && !kinds.contains(&self.kind.as_str()));
+        unsupported.map(|(key, ..)| key)
     }
 
-    fn mount(self) -> Result<Mount, Reason> {
-        let stray = self.stray();
+    fn into_mount(self) -> Result<Mount, Reason> {
+        let unsupported = self.unsupported_key();
         let needs_target = matches!(self.kind.as_str(), "cache" | "tmpfs");
         if needs_target && self.target.as_deref().unwrap_or_default().is_empty() {
             return Err(format!("--mount=type={} needs a target", self.kind));
@@ -207,8 +208,8 @@ impl Given {
             },
             "tmpfs" => MountKind::Tmpfs { size: self.size },
             "secret" => {
-                let of_target = || self.target.as_deref().and_then(|path| path.rsplit('/').next()).map(str::to_owned);
-                let id = self.id.or(self.source).or_else(of_target);
+                let from_target = || self.target.as_deref().and_then(|path| path.rsplit('/').next()).map(str::to_owned);
+                let id = self.id.or(self.source).or_else(from_target);
                 let id = id.filter(|id| !id.is_empty()).ok_or("--mount=type=secret needs an id or a target")?;
                 MountKind::Secret {
                     id,
@@ -228,7 +229,7 @@ impl Given {
                 return Err(format!("unsupported mount type {other:?}{}", hint(other, &known)));
             }
         };
-        match stray {
+        match unsupported {
             Some(key) => Err(format!("--mount=type={} does not support {key}", self.kind)),
             None => Ok(Mount { kind, target: self.target }),
         }

@@ -14,7 +14,7 @@ pub const CACHE_NAMESPACE: &str = "BUILDKIT_CACHE_MOUNT_NS";
 /// The build argument that sets the hostname of RUN containers.
 pub const HOSTNAME: &str = "BUILDKIT_SANDBOX_HOSTNAME";
 /// Build arguments that need no ARG. The last two have no effect: they request behavior that is always on.
-const KNOWN: [&str; 7] = [
+const PREDEFINED_ARGS: [&str; 7] = [
     "SOURCE_DATE_EPOCH",
     "BUILDKIT_CONTEXT_KEEP_GIT_DIR",
     "BUILDKIT_DOCKERFILE_CHECK",
@@ -33,13 +33,13 @@ pub struct Scope {
 impl Scope {
     /// Returns the value of a variable. An ARG takes precedence over an environment variable that was set before it.
     pub fn value(&self, config: &RunConfig, name: &str) -> Option<String> {
-        let own = self.args.iter().find(|(known, _)| known == name).and_then(|(_, value)| value.clone());
-        own.or_else(|| config.env_value(name).map(str::to_owned))
+        let current = self.args.iter().find(|(declared, _)| declared == name).and_then(|(_, value)| value.clone());
+        current.or_else(|| config.env_value(name).map(str::to_owned))
     }
 
     /// Clears the value of each argument for which `is_set` is true, so that the environment variable with that name
     /// wins. Call this after ENV, and when a stage inherits an environment.
-    pub fn give_way(&mut self, is_set: impl Fn(&str) -> bool) {
+    pub fn unset_overridden(&mut self, is_set: impl Fn(&str) -> bool) {
         self.args.iter_mut().filter(|(name, _)| is_set(name)).for_each(|(_, value)| *value = None);
     }
 
@@ -51,7 +51,7 @@ impl Scope {
     pub fn declare(
         &mut self,
         args: &[Arg],
-        given: &BTreeMap<String, String>,
+        build_args: &BTreeMap<String, String>,
         global: &Scope,
         config: &RunConfig,
         escape: char,
@@ -59,16 +59,18 @@ impl Scope {
         for Arg { name, default } in args {
             let lookup = |name: &str| self.value(config, name);
             let expander = Expander::new(&lookup, escape);
-            let name = expander.word(name)?;
-            let value = match (given.get(&name), default) {
+            let name = expander.expand_word(name)?;
+            let value = match (build_args.get(&name), default) {
                 (Some(value), _) => Some(value.clone()),
-                (None, Some(default)) => Some(expander.word(default)?),
+                (None, Some(default)) => Some(expander.expand_word(default)?),
                 (None, None) => {
                     global.value(&RunConfig::default(), &name).or_else(|| self.value(&RunConfig::default(), &name))
                 }
             };
-            let others =
-                self.values().filter(|(known, _)| *known != name).map(|(known, value)| known.len() + value.len());
+            let others = self
+                .values()
+                .filter(|(declared, _)| *declared != name)
+                .map(|(declared, value)| declared.len() + value.len());
             check_size(others.sum::<usize>() + name.len() + value.as_ref().map_or(0, String::len))?;
             self.set(&name, value);
         }
@@ -77,8 +79,8 @@ impl Scope {
 
     /// Sets the value of an argument, declaring it if necessary.
     pub fn set(&mut self, name: &str, value: Option<String>) {
-        match self.args.iter_mut().find(|(known, _)| known == name) {
-            Some((_, own)) => *own = value,
+        match self.args.iter_mut().find(|(declared, _)| declared == name) {
+            Some((_, current)) => *current = value,
             None => self.args.push((name.to_owned(), value)),
         }
     }
@@ -99,8 +101,8 @@ impl Scope {
     }
 
     /// Returns whether the builder recognizes the build argument `name` without an ARG.
-    pub fn is_known(name: &str) -> bool {
-        Scope::is_proxy(name) || KNOWN.contains(&name)
+    pub fn is_predefined(name: &str) -> bool {
+        Scope::is_proxy(name) || PREDEFINED_ARGS.contains(&name)
     }
 }
 

@@ -7,7 +7,7 @@ pub(super) fn nearest<'a>(word: &str, known: &[&'a str]) -> Option<&'a str> {
         return None;
     }
     let distances =
-        known.iter().map(|known| (distance(word.as_bytes(), known.to_ascii_lowercase().as_bytes()), *known));
+        known.iter().map(|known| (edit_distance(word.as_bytes(), known.to_ascii_lowercase().as_bytes()), *known));
     let (distance, best) = distances.min_by_key(|(distance, _)| *distance)?;
     (distance <= 2 && distance < best.len()).then_some(best)
 }
@@ -17,7 +17,7 @@ pub(super) fn hint(word: &str, known: &[&str]) -> String {
     nearest(word, known).map(|best| format!(" (did you mean {best}?)")).unwrap_or_default()
 }
 
-fn distance(a: &[u8], b: &[u8]) -> usize {
+fn edit_distance(a: &[u8], b: &[u8]) -> usize {
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, x) in a.iter().enumerate() {
         let mut diagonal = row[0];

@@ -20,7 +20,7 @@ use crate::manifest::{DOCUMENT_LIMIT, Descriptor, Index, Manifest, parse_json, t
 use crate::reference::Reference;
 use crate::snapshot::remove_tree;
 use crate::store::load::oci::{FULL_NAME, REF_NAME, check_marker, index};
-use crate::store::load::{Files, docker};
+use crate::store::load::{ArchiveFiles, docker};
 use crate::store::save::{docker_entry, marker, write_layout};
 
 /// URL prefix of a build context that is an OCI layout.
@@ -28,9 +28,9 @@ pub const SCHEME: &str = "oci-layout://";
 
 /// The name of an image in a layout.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Label {
+pub enum LayoutRef {
     /// An OCI `ref.name` annotation, which may be any string.
-    Word(String),
+    RefName(String),
     /// A full image reference, which `docker load` uses to tag the image.
     Name(Reference),
 }
@@ -42,12 +42,12 @@ pub struct Layout {
     /// The contents of `index.json`, including fields written by other tools.
     index: Mutex<Value>,
     /// A temporary directory that is deleted on drop.
-    passing: Option<PathBuf>,
+    temp_dir: Option<PathBuf>,
 }
 
 impl Drop for Layout {
     fn drop(&mut self) {
-        if let Some(Err(error)) = self.passing.as_deref().map(remove_tree) {
+        if let Some(Err(error)) = self.temp_dir.as_deref().map(remove_tree) {
             tracing::warn!(%error, "failed to remove temporary directory");
         }
     }
@@ -60,12 +60,12 @@ impl Layout {
     /// Fails with [`Error::Io`], or if `oci-layout` or `index.json` is invalid.
     pub fn open(dir: &Path) -> Result<Layout> {
         check_marker(&read(&dir.join("oci-layout"))?)?;
-        let index = parsed(&read(&dir.join("index.json"))?)?;
+        let index = parse_index(&read(&dir.join("index.json"))?)?;
         Ok(Layout {
             dir: dir.to_owned(),
-            content: Arc::new(ContentStore::at(dir)),
+            content: Arc::new(ContentStore::open_read_only(dir)),
             index: Mutex::new(index),
-            passing: None,
+            temp_dir: None,
         })
     }
 
@@ -80,18 +80,18 @@ impl Layout {
         };
         let staging = dir.join(format!(".orca-{}", std::process::id()));
         let content = Arc::new(ContentStore::open(dir, &staging)?);
-        Ok(Layout { dir: dir.to_owned(), content, index: Mutex::new(index), passing: Some(staging) })
+        Ok(Layout { dir: dir.to_owned(), content, index: Mutex::new(index), temp_dir: Some(staging) })
     }
 
     /// Creates an empty temporary layout in `parent`, which is deleted on drop.
-    pub fn passing(parent: &Path) -> Result<Layout> {
+    pub fn temporary(parent: &Path) -> Result<Layout> {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let dir = parent.join(format!(".orca-images-{}-{number}", std::process::id()));
         // The directory must not exist yet, and other users must not be able to read it.
         DirBuilder::new().mode(0o700).create(&dir).map_err(|error| Error::io("create", dir.display(), error))?;
         let mut layout = Layout::create(&dir).inspect_err(|_| drop(remove_tree(&dir)))?;
-        layout.passing = Some(dir);
+        layout.temp_dir = Some(dir);
         Ok(layout)
     }
 
@@ -101,17 +101,18 @@ impl Layout {
     /// # Errors
     /// Fails on [`Error::LimitExceeded`], a truncated or malformed archive, or a digest mismatch. No files are left
     /// behind.
-    pub fn of_archive(source: impl Read, parent: &Path) -> Result<Layout> {
-        let layout = Layout::passing(parent)?;
-        let files = Files::stage(&layout.content, source, Limits::default())?;
+    pub fn from_archive(source: impl Read, parent: &Path) -> Result<Layout> {
+        let layout = Layout::temporary(parent)?;
+        let files = ArchiveFiles::stage(&layout.content, source, Limits::default())?;
         if files.is_layout()? {
-            *layout.locked() = parsed(&index(&files)?)?;
+            *layout.locked() = parse_index(&index(&files)?)?;
         } else {
             for image in docker::images(&files, None)? {
                 layout.content.put(&image.manifest_bytes)?;
-                let names: Vec<Option<Label>> = image.names.into_iter().map(|name| Some(Label::Name(name))).collect();
+                let names: Vec<Option<LayoutRef>> =
+                    image.names.into_iter().map(|name| Some(LayoutRef::Name(name))).collect();
                 let names = if names.is_empty() { vec![None] } else { names };
-                names.iter().for_each(|name| layout.list(image.manifest.clone(), name.as_ref()));
+                names.iter().for_each(|name| layout.add_to_index(image.manifest.clone(), name.as_ref()));
             }
         }
         files.publish(&layout.content)?;
@@ -122,16 +123,16 @@ impl Layout {
     ///
     /// # Errors
     /// Returns [`Error::InvalidDocument`], which lists the available names.
-    pub fn find(&self, label: Option<&Label>) -> Result<Descriptor> {
+    pub fn find(&self, label: Option<&LayoutRef>) -> Result<Descriptor> {
         let images = self.images()?;
         let mut found: Vec<&Descriptor> =
-            images.iter().filter(|image| label.is_none_or(|label| label.is_of(image))).collect();
+            images.iter().filter(|image| label.is_none_or(|label| label.matches(image))).collect();
         found.sort_by_key(|image| image.digest);
         found.dedup_by_key(|image| image.digest);
         if let [image] = found.as_slice() {
             return Ok((*image).clone());
         }
-        let mut names: Vec<&str> = images.iter().filter_map(shown).collect();
+        let mut names: Vec<&str> = images.iter().filter_map(display_name).collect();
         names.dedup();
         let names = if names.is_empty() { "all are unnamed".to_owned() } else { names.join(", ") };
         let what = label
@@ -140,8 +141,8 @@ impl Layout {
     }
 
     /// Returns whether the layout has an image with this name.
-    pub fn has(&self, label: &Label) -> bool {
-        self.images().is_ok_and(|images| images.iter().any(|image| label.is_of(image)))
+    pub fn has(&self, label: &LayoutRef) -> bool {
+        self.images().is_ok_and(|images| images.iter().any(|image| label.matches(image)))
     }
 
     fn images(&self) -> Result<Vec<Descriptor>> {
@@ -173,8 +174,8 @@ impl Layout {
 
     /// Adds an image to `index.json` under `label`, replacing any image with that name. The image's content must
     /// already be in the layout.
-    pub(crate) fn name(&self, image: Descriptor, label: Option<&Label>) -> Result<()> {
-        self.list(image, label);
+    pub(crate) fn tag(&self, image: Descriptor, label: Option<&LayoutRef>) -> Result<()> {
+        self.add_to_index(image, label);
         for (name, document) in [("oci-layout", &marker()), ("index.json", &*self.locked())] {
             let staged = self.dir.join(format!(".{name}-{}", std::process::id()));
             let written =
@@ -184,8 +185,8 @@ impl Layout {
         Ok(())
     }
 
-    fn list(&self, image: Descriptor, label: Option<&Label>) {
-        let annotations = label.map(Label::annotations);
+    fn add_to_index(&self, image: Descriptor, label: Option<&LayoutRef>) {
+        let annotations = label.map(LayoutRef::annotations);
         let name = annotations.as_ref().and_then(|annotations| annotations.get(REF_NAME).cloned());
         let mut index = self.locked();
         let mut images = index["manifests"].as_array().cloned().unwrap_or_default();
@@ -225,45 +226,46 @@ impl Layout {
     }
 }
 
-impl Label {
+impl LayoutRef {
     fn text(&self) -> String {
         match self {
-            Label::Word(word) => word.clone(),
-            Label::Name(name) => name.familiar(),
+            LayoutRef::RefName(ref_name) => ref_name.clone(),
+            LayoutRef::Name(name) => name.familiar(),
         }
     }
 
     fn annotations(&self) -> BTreeMap<String, String> {
         let short = match self {
-            Label::Word(word) => return BTreeMap::from([(REF_NAME.to_owned(), word.clone())]),
-            Label::Name(name) => name.tag().unwrap_or(crate::reference::DEFAULT_TAG),
+            LayoutRef::RefName(ref_name) => return BTreeMap::from([(REF_NAME.to_owned(), ref_name.clone())]),
+            LayoutRef::Name(name) => name.tag().unwrap_or(crate::reference::DEFAULT_TAG),
         };
-        let name = self.whole().map(|name| name.to_string()).unwrap_or_default();
+        let name = self.to_reference().map(|name| name.to_string()).unwrap_or_default();
         BTreeMap::from([(FULL_NAME.to_owned(), name), (REF_NAME.to_owned(), short.to_owned())])
     }
 
     /// Returns the name as an image reference, if it parses as one.
-    fn whole(&self) -> Option<Reference> {
+    fn to_reference(&self) -> Option<Reference> {
         match self {
-            Label::Word(word) => word.parse().ok(),
-            Label::Name(name) => Some(name.clone()),
+            LayoutRef::RefName(ref_name) => ref_name.parse().ok(),
+            LayoutRef::Name(name) => Some(name.clone()),
         }
         .map(Reference::with_default_tag)
     }
 
-    fn is_of(&self, image: &Descriptor) -> bool {
-        let is_word = matches!(self, Label::Word(word) if image.annotation(REF_NAME) == Some(word));
-        let own = [FULL_NAME, REF_NAME].into_iter().find_map(|key| image.annotation(key)?.parse().ok());
-        is_word || own.is_some_and(|own: Reference| self.whole() == Some(own.with_default_tag()))
+    fn matches(&self, image: &Descriptor) -> bool {
+        let is_ref_name = matches!(self, LayoutRef::RefName(ref_name) if image.annotation(REF_NAME) == Some(ref_name));
+        let annotated = [FULL_NAME, REF_NAME].into_iter().find_map(|key| image.annotation(key)?.parse().ok());
+        is_ref_name
+            || annotated.is_some_and(|annotated: Reference| self.to_reference() == Some(annotated.with_default_tag()))
     }
 }
 
-fn shown(image: &Descriptor) -> Option<&str> {
+fn display_name(image: &Descriptor) -> Option<&str> {
     image.annotation(FULL_NAME).or_else(|| image.annotation(REF_NAME))
 }
 
 /// Validates `index.json` and parses it with all its fields, including unknown ones.
-fn parsed(bytes: &[u8]) -> Result<Value> {
+fn parse_index(bytes: &[u8]) -> Result<Value> {
     Index::parse("index.json", bytes)?;
     // A JSON array also deserializes as an index, but keys cannot be inserted into it, so require an object.
     parse_json("index.json", bytes).map(Value::Object)

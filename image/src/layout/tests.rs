@@ -5,7 +5,7 @@ use crate::Digest;
 use crate::manifest::{MEDIA_CONFIG, MEDIA_LAYER, MEDIA_MANIFEST};
 
 /// Adds a single-layer image to a layout.
-fn image(layout: &Layout, layer: &[u8], name: Option<Label>) -> Descriptor {
+fn image(layout: &Layout, layer: &[u8], name: Option<LayoutRef>) -> Descriptor {
     let content = layout.content();
     let diff_id = content.put(layer).unwrap();
     let config = json!({"architecture": "amd64", "os": "linux", "config": {}, "rootfs": {"type": "layers", "diff_ids": [diff_id]}});
@@ -14,40 +14,44 @@ fn image(layout: &Layout, layer: &[u8], name: Option<Label>) -> Descriptor {
     let manifest = Manifest::new(config, vec![Descriptor::new(MEDIA_LAYER, diff_id, layer.len() as u64)]);
     let manifest = to_json("manifest", &manifest).unwrap();
     let image = Descriptor::new(MEDIA_MANIFEST, content.put(&manifest).unwrap(), manifest.len() as u64);
-    layout.name(image.clone(), name.as_ref()).unwrap();
+    layout.tag(image.clone(), name.as_ref()).unwrap();
     image
 }
 
-fn word(text: &str) -> Label {
-    Label::Word(text.to_owned())
+fn ref_name(text: &str) -> LayoutRef {
+    LayoutRef::RefName(text.to_owned())
 }
 
 #[test]
-fn images_are_named_found_and_archived() {
+fn images_can_be_tagged_found_and_archived() {
     let dir = tempfile::tempdir().unwrap();
     let layout = Layout::create(&dir.path().join("layout")).unwrap();
-    let (first, second) = (image(&layout, b"first", Some(word("1"))), image(&layout, b"second", Some(word("2"))));
-    let found = |layout: &Layout, name: Label| layout.find(Some(&name)).map(|image| image.digest);
-    assert_eq!(found(&layout, word("2")).unwrap(), second.digest);
+    let (first, second) =
+        (image(&layout, b"first", Some(ref_name("1"))), image(&layout, b"second", Some(ref_name("2"))));
+    let found = |layout: &Layout, name: LayoutRef| layout.find(Some(&name)).map(|image| image.digest);
+    assert_eq!(found(&layout, ref_name("2")).unwrap(), second.digest);
     let several = layout.find(None).unwrap_err().to_string();
     assert!(several.contains("2 images") && several.contains("1, 2"), "{several}");
     // Reusing a name moves it to the new image.
-    let third = image(&layout, b"third", Some(word("2")));
+    let third = image(&layout, b"third", Some(ref_name("2")));
     drop(layout);
     let layout = Layout::open(&dir.path().join("layout")).unwrap();
-    assert_eq!((found(&layout, word("1")).unwrap(), found(&layout, word("2")).unwrap()), (first.digest, third.digest));
+    assert_eq!(
+        (found(&layout, ref_name("1")).unwrap(), found(&layout, ref_name("2")).unwrap()),
+        (first.digest, third.digest)
+    );
     assert_eq!(fs::read_dir(dir.path().join("layout")).unwrap().count(), 3, "no temporary files should remain");
 
     // Both archive formats are detected: an OCI layout, and Docker's legacy format without manifests.
-    let one = Layout::passing(dir.path()).unwrap();
-    let name = Label::Name("team/app:1".parse().unwrap());
-    let image = image(&one, &tar_of_nothing(), Some(name.clone()));
+    let one = Layout::temporary(dir.path()).unwrap();
+    let name = LayoutRef::Name("team/app:1".parse().unwrap());
+    let image = image(&one, &empty_tar(), Some(name.clone()));
     let mut archive = Vec::new();
     one.pack(true, &mut archive).unwrap();
-    let read = Layout::of_archive(archive.as_slice(), dir.path()).unwrap();
+    let read = Layout::from_archive(archive.as_slice(), dir.path()).unwrap();
     assert_eq!(found(&read, name.clone()).unwrap(), image.digest);
-    assert!(read.has(&word("team/app:1")) && !read.has(&word("team/app:2")));
-    let old = Layout::of_archive(without(&archive, "oci-layout").as_slice(), dir.path()).unwrap();
+    assert!(read.has(&ref_name("team/app:1")) && !read.has(&ref_name("team/app:2")));
+    let old = Layout::from_archive(without(&archive, "oci-layout").as_slice(), dir.path()).unwrap();
     let again = old.find(Some(&name)).unwrap();
     assert_eq!(Manifest::parse("", &old.document(&again).unwrap()).unwrap().layers.len(), 1);
     drop((one, read, old));
@@ -56,27 +60,27 @@ fn images_are_named_found_and_archived() {
 }
 
 #[test]
-fn archives_that_are_none_or_lack_something_leave_nothing() {
+fn invalid_or_incomplete_archives_leave_no_files() {
     let dir = tempfile::tempdir().unwrap();
-    let passing = Layout::passing(dir.path()).unwrap();
-    let image = image(&passing, &tar_of_nothing(), None);
-    fs::remove_file(passing.content().path(&image.digest)).unwrap();
+    let layout = Layout::temporary(dir.path()).unwrap();
+    let image = image(&layout, &empty_tar(), None);
+    fs::remove_file(layout.content().path(&image.digest)).unwrap();
     let mut archive = Vec::new();
-    passing.pack(false, &mut archive).unwrap();
-    drop(passing);
-    let read = Layout::of_archive(archive.as_slice(), dir.path()).unwrap();
+    layout.pack(false, &mut archive).unwrap();
+    drop(layout);
+    let read = Layout::from_archive(archive.as_slice(), dir.path()).unwrap();
     let error = read.document(&read.find(None).unwrap()).unwrap_err().to_string();
     assert!(error.contains("is missing"), "{error}");
     drop(read);
     let neither = without(&archive, "oci-layout");
     for bad in [&archive[..700], b"no archive".as_slice(), neither.as_slice()] {
-        assert!(Layout::of_archive(bad, dir.path()).is_err());
+        assert!(Layout::from_archive(bad, dir.path()).is_err());
     }
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     assert!(Layout::open(dir.path()).is_err());
 }
 
-fn tar_of_nothing() -> Vec<u8> {
+fn empty_tar() -> Vec<u8> {
     tar::Builder::new(Vec::new()).into_inner().unwrap()
 }
 
@@ -93,7 +97,7 @@ fn without(archive: &[u8], name: &str) -> Vec<u8> {
 }
 
 #[test]
-fn a_document_must_be_what_its_name_says() {
+fn invalid_index_and_mismatched_documents_are_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let layout = Layout::create(dir.path()).unwrap();
     let image = image(&layout, b"layer", None);
@@ -101,9 +105,9 @@ fn a_document_must_be_what_its_name_says() {
         fs::write(dir.path().join("index.json"), bad).unwrap();
         assert!(Layout::open(dir.path()).is_err() && Layout::create(dir.path()).is_err(), "{bad}");
     }
-    let lie = Descriptor { size: image.size + 1, ..image.clone() };
-    assert!(layout.document(&lie).is_err());
+    let wrong_size = Descriptor { size: image.size + 1, ..image.clone() };
+    assert!(layout.document(&wrong_size).is_err());
     fs::write(layout.content().path(&image.digest), "other").unwrap();
     assert!(matches!(layout.document(&image), Err(Error::DigestMismatch { .. })));
-    assert!(layout.document(&Descriptor { digest: Digest::of(b"none"), ..image }).is_err());
+    assert!(layout.document(&Descriptor { digest: Digest::sha256(b"none"), ..image }).is_err());
 }

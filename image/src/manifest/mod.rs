@@ -131,9 +131,12 @@ impl Manifest {
     /// # Errors
     /// Returns [`Error::InvalidDocument`].
     pub fn check_config(&self, what: &str, config: &ImageConfig) -> Result<()> {
-        let (own, other) = (self.layers.len(), config.rootfs.diff_ids.len());
-        if own != other {
-            return Err(Error::document(what, format!("its config has {other} layers, but its manifest has {own}")));
+        let (manifest_layers, config_layers) = (self.layers.len(), config.rootfs.diff_ids.len());
+        if manifest_layers != config_layers {
+            return Err(Error::document(
+                what,
+                format!("its config has {config_layers} layers, but its manifest has {manifest_layers}"),
+            ));
         }
         config.check_limits(what)
     }
@@ -182,9 +185,11 @@ impl Index {
     /// # Errors
     /// Returns [`Error::NoPlatform`], which lists the available platforms.
     pub fn pick(&self, image: &str, platform: &Platform) -> Result<&Descriptor> {
-        let fits = |descriptor: &&Descriptor| descriptor.platform.as_ref().is_some_and(|own| platform.runs(own));
+        let compatible = |descriptor: &&Descriptor| {
+            descriptor.platform.as_ref().is_some_and(|manifest_layers| platform.can_run(manifest_layers))
+        };
         let exact = |descriptor: &&Descriptor| descriptor.platform.as_ref() == Some(platform);
-        let chosen = self.images().find(exact).or_else(|| self.images().find(fits));
+        let chosen = self.images().find(exact).or_else(|| self.images().find(compatible));
         let chosen = chosen.or_else(|| self.images().find(|descriptor| descriptor.platform.is_none()));
         chosen.filter(|descriptor| descriptor.size <= DOCUMENT_LIMIT).ok_or_else(|| {
             let mut available: Vec<String> =
@@ -231,7 +236,7 @@ impl Shape {
 
 /// The descriptors that a manifest or index references.
 #[derive(Deserialize)]
-pub(crate) struct Holds {
+pub(crate) struct References {
     pub(crate) config: Option<Descriptor>,
     #[serde(default)]
     pub(crate) layers: Vec<Descriptor>,
@@ -239,7 +244,7 @@ pub(crate) struct Holds {
     pub(crate) manifests: Vec<Descriptor>,
 }
 
-impl Holds {
+impl References {
     /// Returns the config and layers, but not the child manifests.
     pub(crate) fn blobs(&self) -> impl Iterator<Item = &Descriptor> {
         self.config.iter().chain(&self.layers)

@@ -19,14 +19,14 @@ pub struct Platform {
 impl Platform {
     /// Returns the platform that this binary was compiled for.
     pub fn host() -> Platform {
-        let architecture = normal_architecture(std::env::consts::ARCH);
+        let architecture = normalize_architecture(std::env::consts::ARCH);
         Platform { os: std::env::consts::OS.to_owned(), architecture: architecture.to_owned(), variant: None }
     }
 
     /// Normalizes the variant as BuildKit does: `arm` defaults to `v7`, and the baseline variants of `arm64` and
     /// `amd64` are omitted.
     #[must_use]
-    pub fn normal(self) -> Platform {
+    pub fn normalize(self) -> Platform {
         let variant = match (self.architecture.as_str(), self.variant.as_deref()) {
             ("arm64", Some("v8" | "8")) | ("amd64", Some("v1")) => None,
             ("arm", None) => Some("v7".to_owned()),
@@ -38,8 +38,8 @@ impl Platform {
     /// Returns whether a node of this platform can run an image built for `image`. The OS and architecture must match.
     /// The image's variant must be absent or equal to the node's; a node without a variant accepts the baseline (`v8`
     /// for arm64, `v1` for amd64).
-    pub fn runs(&self, image: &Platform) -> bool {
-        if self.os != image.os || self.architecture != normal_architecture(&image.architecture) {
+    pub fn can_run(&self, image: &Platform) -> bool {
+        if self.os != image.os || self.architecture != normalize_architecture(&image.architecture) {
             return false;
         }
         match (&self.variant, image.variant.as_deref()) {
@@ -53,7 +53,7 @@ impl Platform {
 }
 
 /// Maps the kernel's and Rust's architecture names to Go's.
-fn normal_architecture(name: &str) -> &str {
+fn normalize_architecture(name: &str) -> &str {
     match name {
         "x86_64" | "x86-64" => "amd64",
         "aarch64" => "arm64",
@@ -88,7 +88,7 @@ impl FromStr for Platform {
         }
         Ok(Platform {
             os: parts[0].to_ascii_lowercase(),
-            architecture: normal_architecture(&parts[1].to_ascii_lowercase()).to_owned(),
+            architecture: normalize_architecture(&parts[1].to_ascii_lowercase()).to_owned(),
             variant: parts.get(2).map(|variant| variant.to_ascii_lowercase()),
         })
     }

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn docker_configs_with_nulls_are_read() {
+fn parses_docker_configs_with_nulls() {
     let text = br#"{"architecture":"amd64","os":"linux","created":"2024-01-02T03:04:05Z",
         "config":{"User":"","Env":null,"Cmd":["sh"],"Entrypoint":null,"Labels":null,"Volumes":{"/data":{}},
                   "ExposedPorts":{"80/tcp":{}},"Healthcheck":{"Test":["CMD-SHELL","true"],"Interval":5000000000},
@@ -37,12 +37,12 @@ fn unknown_properties_are_skipped() {
 
 /// Removes each required field in turn.
 #[test]
-fn what_must_be_there_is_demanded() {
-    let whole = serde_json::json!({"schemaVersion": 2, "layers": [], "config": {"size": 2,
+fn missing_required_fields_are_rejected() {
+    let complete = serde_json::json!({"schemaVersion": 2, "layers": [], "config": {"size": 2,
         "mediaType": "application/vnd.oci.image.config.v1+json",
         "digest": "sha256:44136fa355b3678a1146ad16f7e8649e94fb4fc21fe77e8310c060f61caaff8a"}});
-    let reads = |document: &serde_json::Value| Manifest::parse("m", document.to_string().as_bytes()).is_ok();
-    assert!(reads(&whole));
+    let parses = |document: &serde_json::Value| Manifest::parse("m", document.to_string().as_bytes()).is_ok();
+    assert!(parses(&complete));
     for (parent, key) in [
         ("", "schemaVersion"),
         ("", "config"),
@@ -51,14 +51,14 @@ fn what_must_be_there_is_demanded() {
         ("/config", "digest"),
         ("/config", "size"),
     ] {
-        let mut part = whole.clone();
+        let mut part = complete.clone();
         part.pointer_mut(parent).unwrap().as_object_mut().unwrap().remove(key);
-        assert!(!reads(&part), "without {parent}/{key}");
+        assert!(!parses(&part), "without {parent}/{key}");
     }
     for (pointer, value) in [("/config/digest", "sha256:44"), ("/config/digest", "odd"), ("/config/size", "2")] {
-        let mut odd = whole.clone();
+        let mut odd = complete.clone();
         *odd.pointer_mut(pointer).unwrap() = value.into();
-        assert!(!reads(&odd), "{pointer} {value}");
+        assert!(!parses(&odd), "{pointer} {value}");
     }
     assert!(
         Index::parse("i", br#"{"schemaVersion":2}"#).is_err() && Index::parse("i", br#"{"manifests":[]}"#).is_err()
@@ -66,7 +66,7 @@ fn what_must_be_there_is_demanded() {
 }
 
 #[test]
-fn documents_of_other_shapes_are_refused_by_name() {
+fn unsupported_schema_and_rootfs_type_are_rejected() {
     assert!(Manifest::parse("m", br#"{"schemaVersion":1}"#).unwrap_err().to_string().contains("invalid m"));
     let windows = br#"{"rootfs":{"type":"layers+base","diff_ids":[]}}"#;
     assert!(ImageConfig::parse("c", windows).unwrap_err().to_string().contains("layers+base"));
@@ -75,11 +75,11 @@ fn documents_of_other_shapes_are_refused_by_name() {
 #[test]
 fn platforms_match_by_variant() {
     let p = |text: &str| text.parse::<Platform>().unwrap();
-    assert!(p("linux/arm64").runs(&p("linux/arm64/v8")));
-    assert!(p("linux/x86_64").runs(&p("linux/amd64")));
-    assert!(!p("linux/amd64").runs(&p("linux/amd64/v3")));
-    assert!(!p("linux/amd64").runs(&p("linux/arm64")));
-    assert!(!p("linux/amd64").runs(&p("windows/amd64")));
+    assert!(p("linux/arm64").can_run(&p("linux/arm64/v8")));
+    assert!(p("linux/x86_64").can_run(&p("linux/amd64")));
+    assert!(!p("linux/amd64").can_run(&p("linux/amd64/v3")));
+    assert!(!p("linux/amd64").can_run(&p("linux/arm64")));
+    assert!(!p("linux/amd64").can_run(&p("windows/amd64")));
     for bad in ["", "linux", "linux/", "/amd64", "linux/amd64/v1/x", "li nux/amd64"] {
         assert!(bad.parse::<Platform>().is_err(), "{bad}");
     }
@@ -101,7 +101,7 @@ fn env_is_set_in_place() {
 fn document_that_is_both_manifest_and_index_is_rejected() {
     use serde_json::json;
 
-    let blob = Descriptor::new(MEDIA_MANIFEST, Digest::of(b"x"), 1);
+    let blob = Descriptor::new(MEDIA_MANIFEST, Digest::sha256(b"x"), 1);
     let parse = |document: serde_json::Value| {
         let bytes = document.to_string().into_bytes();
         [Manifest::parse("x", &bytes).map(drop), Index::parse("x", &bytes).map(drop)]
@@ -119,7 +119,7 @@ fn document_that_is_both_manifest_and_index_is_rejected() {
 /// Regression test for moby CVE-2021-21285.
 #[test]
 fn manifest_with_too_many_layers_or_a_malformed_digest_is_rejected() {
-    let blob = Descriptor::new(MEDIA_LAYER, Digest::of(b"x"), 1);
+    let blob = Descriptor::new(MEDIA_LAYER, Digest::sha256(b"x"), 1);
     let text = |layers| serde_json::to_string(&Manifest::new(blob.clone(), vec![blob.clone(); layers])).unwrap();
     Manifest::parse("x", text(LAYER_LIMIT).as_bytes()).unwrap();
     let error = |text: String| Manifest::parse("x", text.as_bytes()).unwrap_err().to_string();

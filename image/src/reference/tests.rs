@@ -10,7 +10,7 @@ fn canonical(text: &str) -> String {
 
 /// The examples from the tests of distribution/reference, with their normalized forms.
 #[test]
-fn known_good_references() {
+fn valid_references_are_normalized() {
     for (text, expected) in [
         ("test_com", "docker.io/library/test_com"),
         ("test.com:tag", "docker.io/library/test.com:tag"),
@@ -42,7 +42,7 @@ fn known_good_references() {
 }
 
 #[test]
-fn known_bad_references() {
+fn invalid_references_are_rejected() {
     let too_long = format!("x/{}a", "a/".repeat(128));
     let long_tag = format!("a:{}", "t".repeat(129));
     let id = "f".repeat(64);
@@ -82,7 +82,7 @@ fn known_bad_references() {
 }
 
 #[test]
-fn familiar_forms() {
+fn familiar_form_omits_default_prefixes() {
     for (text, familiar) in [
         ("docker.io/library/busybox:latest", "busybox:latest"),
         ("docker.io/user/app", "user/app"),
@@ -95,7 +95,7 @@ fn familiar_forms() {
 }
 
 #[test]
-fn the_default_tag_comes_only_where_nothing_is_given() {
+fn default_tag_is_added_only_without_tag_or_digest() {
     let tagged = |text: &str| text.parse::<Reference>().unwrap().with_default_tag().to_string();
     assert_eq!(tagged("busybox"), "docker.io/library/busybox:latest");
     assert_eq!(tagged("busybox:1"), "docker.io/library/busybox:1");
@@ -104,12 +104,12 @@ fn the_default_tag_comes_only_where_nothing_is_given() {
 
 proptest! {
     #[test]
-    fn any_text_is_parsed_or_refused_and_never_panics(text in ".{0,80}") {
+    fn parsing_arbitrary_text_does_not_panic(text in ".{0,80}") {
         let _ = text.parse::<Reference>();
     }
 
     #[test]
-    fn canonical_and_familiar_forms_mean_the_same(
+    fn canonical_and_familiar_forms_round_trip(
         text in "([a-z]{1,8}(\\.[a-z]{1,3})?(:[0-9]{1,4})?/)?[a-z0-9]{1,6}([._-][a-z0-9]{1,4}){0,2}(/[a-z0-9]{1,5}){0,2}(:[A-Za-z0-9_][A-Za-z0-9_.-]{0,9})?"
     ) {
         // Some inputs are invalid: a first component with a dot must be a host name, which cannot contain '_'.

@@ -3,24 +3,24 @@
 use std::time::Duration;
 
 /// Maximum number of consecutive attempts without progress.
-pub const ATTEMPTS: u32 = 6;
+pub const MAX_ATTEMPTS: u32 = 6;
 /// The longest `Retry-After` that is honored. If a registry requests a longer delay, the error is reported to the user
 /// instead.
 pub const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
-const FIRST: Duration = Duration::from_millis(250);
-const MAX: Duration = Duration::from_secs(15);
+const INITIAL_DELAY: Duration = Duration::from_millis(250);
+const MAX_DELAY: Duration = Duration::from_secs(15);
 
 /// Returns the delay after failure number `failures` (counted from 1), or `None` to give up.
 ///
 /// The delay doubles with each failure. `jitter` (0 to 1) scales it to between 50% and 100%, so that clients do not
 /// retry in lockstep. The delay is never shorter than the registry's `retry_after`.
-pub fn wait(failures: u32, retry_after: Option<Duration>, jitter: f64) -> Option<Duration> {
-    if failures >= ATTEMPTS || retry_after.is_some_and(|asked| asked > RETRY_AFTER_MAX) {
+pub fn delay(failures: u32, retry_after: Option<Duration>, jitter: f64) -> Option<Duration> {
+    if failures >= MAX_ATTEMPTS || retry_after.is_some_and(|requested| requested > RETRY_AFTER_MAX) {
         return None;
     }
-    let doubled = FIRST.saturating_mul(1 << failures.saturating_sub(1).min(16)).min(MAX);
-    let own = doubled.mul_f64(0.5 + jitter.clamp(0.0, 1.0) / 2.0);
-    Some(retry_after.map_or(own, |asked| asked.max(own)))
+    let doubled = INITIAL_DELAY.saturating_mul(1 << failures.saturating_sub(1).min(16)).min(MAX_DELAY);
+    let jittered = doubled.mul_f64(0.5 + jitter.clamp(0.0, 1.0) / 2.0);
+    Some(retry_after.map_or(jittered, |requested| requested.max(jittered)))
 }
 
 /// Parses a `Retry-After` header, which holds seconds or a date (RFC 9110, section 10.2.3). `now` is in seconds since
@@ -50,12 +50,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_double_and_end() {
-        let waits: Vec<Option<Duration>> = (1..=ATTEMPTS).map(|failures| wait(failures, None, 1.0)).collect();
+    fn delay_doubles_until_attempts_are_exhausted() {
+        let waits: Vec<Option<Duration>> = (1..=MAX_ATTEMPTS).map(|failures| delay(failures, None, 1.0)).collect();
         let millis = |millis| Some(Duration::from_millis(millis));
         assert_eq!(waits, [millis(250), millis(500), millis(1000), millis(2000), millis(4000), None]);
-        assert_eq!(wait(1, Some(Duration::from_secs(3)), 0.0), Some(Duration::from_secs(3)));
-        assert_eq!(wait(1, Some(Duration::from_secs(61)), 0.0), None);
+        assert_eq!(delay(1, Some(Duration::from_secs(3)), 0.0), Some(Duration::from_secs(3)));
+        assert_eq!(delay(1, Some(Duration::from_secs(61)), 0.0), None);
     }
 
     #[test]
@@ -70,10 +70,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_wait_is_bounded(failures in 1u32..100, asked in proptest::option::of(0u64..100), jitter in 0f64..1.0) {
-            let wait = wait(failures, asked.map(Duration::from_secs), jitter);
-            prop_assert!(wait.is_none_or(|wait| wait >= FIRST / 2 && wait <= RETRY_AFTER_MAX));
-            prop_assert_eq!(wait.is_none(), failures >= ATTEMPTS || asked.is_some_and(|asked| asked > 60));
+        fn delay_is_bounded(failures in 1u32..100, requested in proptest::option::of(0u64..100), jitter in 0f64..1.0) {
+            let wait = delay(failures, requested.map(Duration::from_secs), jitter);
+            prop_assert!(wait.is_none_or(|wait| wait >= INITIAL_DELAY / 2 && wait <= RETRY_AFTER_MAX));
+            prop_assert_eq!(wait.is_none(), failures >= MAX_ATTEMPTS || requested.is_some_and(|requested| requested > 60));
         }
     }
 }

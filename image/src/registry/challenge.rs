@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn the_forms_that_registries_send() {
+    fn parses_challenges_sent_by_real_registries() {
         let hub = r#"Bearer realm="https://auth.docker.io/token",service="registry.docker.io",scope="repository:a/b:pull,push""#;
         assert_eq!(
             parse(hub),
@@ -115,12 +115,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_value_is_read_or_left(value in "[ -~\\t]{0,60}|.{0,40}") {
+        fn arbitrary_header_does_not_panic(value in "[ -~\\t]{0,60}|.{0,40}") {
             let _ = parse(&value);
         }
 
         #[test]
-        fn what_is_quoted_comes_back(realm in "[ -~]{1,30}", service in "[ -~]{0,30}") {
+        fn quoted_parameters_round_trip(realm in "[ -~]{1,30}", service in "[ -~]{0,30}") {
             let quote = |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"");
             let value = format!("Bearer realm=\"{}\",service=\"{}\"", quote(&realm), quote(&service));
             prop_assert_eq!(parse(&value), [bearer(&realm, Some(&service), None)]);

@@ -52,9 +52,9 @@ impl Credentials {
 
 /// The location of a registry's credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Source {
+pub enum CredentialSource {
     /// No credentials are stored.
-    Nowhere,
+    Missing,
     /// The credentials are stored in `config.json`.
     File(Credentials),
     /// The credentials are stored by the helper `docker-credential-<NAME>`.
@@ -95,32 +95,33 @@ impl DockerConfig {
     }
 
     /// Returns where the credentials for the registry `domain` are stored.
-    pub fn find(&self, domain: &str) -> Source {
+    pub fn find(&self, domain: &str) -> CredentialSource {
         match self.helper(domain) {
-            Some(program) => Source::Helper(program),
-            None => self.own(domain).map_or(Source::Nowhere, Source::File),
+            Some(program) => CredentialSource::Helper(program),
+            None => self.inline_credentials(domain).map_or(CredentialSource::Missing, CredentialSource::File),
         }
     }
 
     /// Returns the credentials for the registry `domain` that are stored in the file itself.
-    pub fn own(&self, domain: &str) -> Option<Credentials> {
-        let own = |(key, entry): (&String, &Value)| names(key, domain).then(|| credentials(entry)).flatten();
+    pub fn inline_credentials(&self, domain: &str) -> Option<Credentials> {
+        let matching = |(key, entry): (&String, &Value)| key_matches(key, domain).then(|| credentials(entry)).flatten();
         let auths = self.document.get("auths").and_then(Value::as_object);
-        auths.into_iter().flatten().find_map(own)
+        auths.into_iter().flatten().find_map(matching)
     }
 
     /// Returns the credential helper for `domain`, if one is configured.
     pub fn helper(&self, domain: &str) -> Option<String> {
         let helpers = self.document.get("credHelpers").and_then(Value::as_object);
-        let own = helpers.into_iter().flatten().find(|(key, _)| names(key, domain)).map(|(_, program)| program);
-        let program = own.or_else(|| self.document.get("credsStore"))?.as_str()?;
+        let matching =
+            helpers.into_iter().flatten().find(|(key, _)| key_matches(key, domain)).map(|(_, program)| program);
+        let program = matching.or_else(|| self.document.get("credsStore"))?.as_str()?;
         Some(program.to_owned()).filter(|program| !program.is_empty())
     }
 
     /// Returns whether `auths` has an entry for `domain`.
-    pub fn mentions(&self, domain: &str) -> bool {
+    pub fn has_entry(&self, domain: &str) -> bool {
         let auths = self.document.get("auths").and_then(Value::as_object);
-        auths.is_some_and(|auths| auths.keys().any(|key| names(key, domain)))
+        auths.is_some_and(|auths| auths.keys().any(|key| key_matches(key, domain)))
     }
 
     /// Stores `credentials` in the config. `None` writes an empty entry, which indicates that a helper stores them.
@@ -145,7 +146,7 @@ impl DockerConfig {
     /// Removes the `auths` entries for `domain`.
     pub fn erase(&mut self, domain: &str) {
         if let Some(auths) = self.document.get_mut("auths").and_then(Value::as_object_mut) {
-            auths.retain(|key, _| !names(key, domain));
+            auths.retain(|key, _| !key_matches(key, domain));
         }
     }
 }
@@ -156,7 +157,7 @@ pub fn key(domain: &str) -> &str {
 }
 
 /// Returns whether a key in `auths` or `credHelpers` refers to `domain`. Older files use URLs as keys.
-fn names(key: &str, domain: &str) -> bool {
+fn key_matches(key: &str, domain: &str) -> bool {
     let bare = key.strip_prefix("https://").or_else(|| key.strip_prefix("http://")).unwrap_or(key);
     let host = bare.split('/').next().unwrap_or_default();
     let host = if matches!(host, "index.docker.io" | "registry-1.docker.io") { DEFAULT_DOMAIN } else { host };
@@ -215,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn credentials_are_found_in_every_form_that_docker_wrote() {
+    fn finds_credentials_in_all_docker_formats() {
         let config = config(
             r#"{"auths": {"https://index.docker.io/v1/": {"auth": "dTpwOnE="}, "r.example:5000": {"username": "a", "password": "b"},
                 "https://old.example/v1/": {"auth": "dTpwAAA="}, "t.example": {"auth": "dTo=", "identitytoken": "T"},
@@ -223,21 +224,21 @@ mod tests {
                 "credHelpers": {"gcr.io": "gcloud"}}"#,
         );
         for (domain, source) in [
-            ("docker.io", Source::File(password("u", "p:q"))),
-            ("r.example:5000", Source::File(password("a", "b"))),
-            ("old.example", Source::File(password("u", "p"))),
-            ("t.example", Source::File(Credentials::IdentityToken("T".into()))),
-            ("gcr.io", Source::Helper("gcloud".into())),
-            ("broken.example", Source::Nowhere),
-            ("empty.example", Source::Nowhere),
-            ("r.example", Source::Nowhere),
+            ("docker.io", CredentialSource::File(password("u", "p:q"))),
+            ("r.example:5000", CredentialSource::File(password("a", "b"))),
+            ("old.example", CredentialSource::File(password("u", "p"))),
+            ("t.example", CredentialSource::File(Credentials::IdentityToken("T".into()))),
+            ("gcr.io", CredentialSource::Helper("gcloud".into())),
+            ("broken.example", CredentialSource::Missing),
+            ("empty.example", CredentialSource::Missing),
+            ("r.example", CredentialSource::Missing),
         ] {
             assert_eq!(config.find(domain), source, "{domain}");
         }
     }
 
     #[test]
-    fn the_rest_of_the_file_stays() {
+    fn editing_credentials_preserves_other_settings() {
         let mut config = config(r#"{"psFormat": "x", "auths": {"a.example": {"auth": "dTpw"}}, "credsStore": ""}"#);
         config.set("b.example", Some(&password("u", "s")));
         config.set("docker.io", Some(&Credentials::IdentityToken("T".into())));
@@ -245,15 +246,15 @@ mod tests {
         let text = config.to_text();
         assert!(text.starts_with("{\n\t\"psFormat\": \"x\""), "{text}");
         let again = DockerConfig::parse("x", text.as_bytes()).unwrap();
-        assert_eq!(again.find("b.example"), Source::File(password("u", "s")));
-        assert_eq!(again.find("docker.io"), Source::File(Credentials::IdentityToken("T".into())));
-        assert!(!again.mentions("a.example") && again.mentions("b.example"));
+        assert_eq!(again.find("b.example"), CredentialSource::File(password("u", "s")));
+        assert_eq!(again.find("docker.io"), CredentialSource::File(Credentials::IdentityToken("T".into())));
+        assert!(!again.has_entry("a.example") && again.has_entry("b.example"));
         assert_eq!(DockerConfig::parse("x", b" \n").unwrap(), DockerConfig::default());
         assert!(DockerConfig::parse("x", b"[]").is_err());
     }
 
     #[test]
-    fn helpers_speak_json() {
+    fn helper_input_and_output_are_json() {
         assert_eq!(parse_helper(br#"{"ServerURL":"x","Username":"u","Secret":"s"}"#), Ok(password("u", "s")));
         assert_eq!(parse_helper(br#"{"Username":"<token>","Secret":"s"}"#), Ok(Credentials::IdentityToken("s".into())));
         assert!(parse_helper(b"no").is_err() && parse_helper(b"{}").is_err());
@@ -261,22 +262,22 @@ mod tests {
     }
 
     #[test]
-    fn debug_shows_no_secret() {
+    fn debug_output_omits_secrets() {
         let shown = format!("{:?} {:?}", password("u", "hunter2"), Credentials::IdentityToken("hunter2".into()));
         assert!(!shown.contains("hunter2"), "{shown}");
     }
 
     proptest! {
         #[test]
-        fn what_is_kept_is_found(domain in "[a-z]{1,8}\\.example(:[0-9]{1,4})?", name in "[^:\\x00]{1,20}", secret in "[^\\x00]{0,30}") {
+        fn stored_credentials_round_trip(domain in "[a-z]{1,8}\\.example(:[0-9]{1,4})?", name in "[^:\\x00]{1,20}", secret in "[^\\x00]{0,30}") {
             let mut config = DockerConfig::default();
             config.set(&domain, Some(&password(&name, &secret)));
             let again = DockerConfig::parse("x", config.to_text().as_bytes()).unwrap();
-            prop_assert_eq!(again.find(&domain), Source::File(password(&name, &secret)));
+            prop_assert_eq!(again.find(&domain), CredentialSource::File(password(&name, &secret)));
         }
 
         #[test]
-        fn any_bytes_are_read_or_refused(bytes in proptest::collection::vec(any::<u8>(), 0..80)) {
+        fn arbitrary_config_bytes_do_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..80)) {
             if let Ok(config) = DockerConfig::parse("x", &bytes) {
                 let _ = config.find("docker.io");
             }

@@ -8,10 +8,10 @@ use http::{HeaderMap, HeaderName, Method, Response, StatusCode};
 use hyper::body::Incoming;
 use url::Url;
 
-use super::http::{Call, Http};
-use super::origin::{authority, shown};
-use super::retry::persist;
-use super::{Error, Place, Registries, Result};
+use super::endpoint::{authority, display_url};
+use super::http::{HttpClient, HttpRequest};
+use super::retry::with_retries;
+use super::{Error, Registries, RemoteRef, Result};
 use crate::archive::Limits;
 use crate::build::Spool;
 use crate::digest::Digest;
@@ -30,18 +30,18 @@ pub struct WebFile {
 impl Registries {
     /// Returns the metadata of the file at `url` without downloading its content.
     pub async fn web_file(&self, url: &Url) -> Result<WebFile> {
-        let http = Http::new(self.settings.clone());
-        persist(|| async { Ok(WebFile::of(url, open(&http, url).await?.headers())) }).await
+        let http = HttpClient::new(self.settings.clone());
+        with_retries(|| async { Ok(WebFile::from_headers(url, open(&http, url).await?.headers())) }).await
     }
 
-    /// Downloads a blob from the repository of `place` into the empty file `to`. The caller must verify the content.
-    pub async fn blob(&self, place: &Place, digest: &Digest, to: &File) -> Result<()> {
-        let repository = self.single(place)?;
-        let fetch = persist(|| async {
+    /// Downloads a blob from the repository of `remote` into the empty file `to`. The caller must verify the content.
+    pub async fn blob(&self, remote: &RemoteRef, digest: &Digest, to: &File) -> Result<()> {
+        let repository = self.repository_client(remote)?;
+        let fetch = with_retries(|| async {
             let (url, response) = repository.blob(digest, 0).await?;
-            keep(repository.http(), &url, response, to).await
+            save_body(repository.http(), &url, response, to).await
         });
-        fetch.await.map_err(|error| error.of_pull(&place.reference))
+        fetch.await.map_err(|error| error.for_pull(&remote.reference))
     }
 
     /// Downloads `url` into the empty file `to`.
@@ -49,11 +49,11 @@ impl Registries {
     /// # Errors
     /// Fails if the request fails, or with [`Error::Image`] if the file exceeds the archive size limit.
     pub async fn download(&self, url: &Url, to: &File) -> Result<WebFile> {
-        let http = Http::new(self.settings.clone());
-        persist(|| async {
+        let http = HttpClient::new(self.settings.clone());
+        with_retries(|| async {
             let response = open(&http, url).await?;
-            let file = WebFile::of(url, response.headers());
-            keep(&http, url, response, to).await?;
+            let file = WebFile::from_headers(url, response.headers());
+            save_body(&http, url, response, to).await?;
             Ok(file)
         })
         .await
@@ -61,42 +61,43 @@ impl Registries {
 }
 
 /// Writes a response body to `file`, replacing its contents.
-async fn keep(http: &Http, url: &Url, response: Response<Incoming>, mut file: &File) -> Result<()> {
-    let failed = |error| crate::Error::io("store", shown(url), error);
+async fn save_body(http: &HttpClient, url: &Url, response: Response<Incoming>, mut file: &File) -> Result<()> {
+    let failed = |error| crate::Error::io("store", display_url(url), error);
     file.set_len(0).and_then(|()| file.rewind()).map_err(failed)?;
     let mut to = Spool::new(file);
     let (mut body, mut size, limit) = (response.into_body(), 0, Limits::default().bytes);
     while let Some(chunk) = http.chunk(url, &mut body).await? {
         size += chunk.len() as u64;
         if size > limit {
-            return Err(crate::Error::TooLarge { what: shown(url), actual: size, limit }.into());
+            return Err(crate::Error::TooLarge { what: display_url(url), actual: size, limit }.into());
         }
         to.write_all(&chunk).map_err(failed)?;
     }
     Ok(())
 }
 
-async fn open(http: &Http, url: &Url) -> Result<Response<Incoming>> {
-    let response = http.get(&Call::new(Method::GET, url.clone(), false)).await?;
+async fn open(http: &HttpClient, url: &Url) -> Result<Response<Incoming>> {
+    let response = http.get(&HttpRequest::new(Method::GET, url.clone(), false)).await?;
     match response.status() {
         StatusCode::OK => Ok(response),
         // Any success status other than 200 means that the response lacks the complete file.
         status if status.is_success() => {
             Err(Error::Protocol { host: authority(url), reason: format!("unexpected status {status}") })
         }
-        _ => Err(http.unexpected("GET", url, response).await),
+        _ => Err(http.status_error("GET", url, response).await),
     }
 }
 
 impl WebFile {
-    fn of(url: &Url, headers: &HeaderMap) -> WebFile {
+    fn from_headers(url: &Url, headers: &HeaderMap) -> WebFile {
         let text = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
         let modified = text(LAST_MODIFIED).and_then(|text| httpdate::parse_http_date(text).ok());
         let modified = modified.and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
-        let told = text(CONTENT_DISPOSITION).and_then(file_name);
-        let last = url.path_segments().and_then(Iterator::last).map(str::to_owned).filter(|name| is_plain(name));
+        let header_name = text(CONTENT_DISPOSITION).and_then(file_name);
+        let last =
+            url.path_segments().and_then(Iterator::last).map(str::to_owned).filter(|name| is_safe_file_name(name));
         WebFile {
-            name: told.or(last).unwrap_or_else(|| "download".to_owned()),
+            name: header_name.or(last).unwrap_or_else(|| "download".to_owned()),
             // A weak ETag does not guarantee identical bytes.
             version: text(ETAG).filter(|tag| !tag.starts_with("W/")).map(str::to_owned),
             modified: modified.and_then(|time| i64::try_from(time.as_secs()).ok()),
@@ -107,10 +108,10 @@ impl WebFile {
 /// Returns the file name in `attachment; filename="NAME"` (RFC 6266).
 fn file_name(value: &str) -> Option<String> {
     let name = value.split(';').find_map(|part| part.trim().strip_prefix("filename="))?;
-    Some(name.trim_matches('"').to_owned()).filter(|name| is_plain(name))
+    Some(name.trim_matches('"').to_owned()).filter(|name| is_safe_file_name(name))
 }
 
-fn is_plain(name: &str) -> bool {
+fn is_safe_file_name(name: &str) -> bool {
     !matches!(name, "" | "." | "..") && name.len() < 256 && !name.contains(|c: char| c == '/' || c.is_control())
 }
 
@@ -119,10 +120,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_have_plain_names() {
+    fn file_names_never_contain_paths() {
         let named = |url: &str, disposition: &str| {
             let headers = HeaderMap::from_iter([(CONTENT_DISPOSITION, disposition.parse().unwrap())]);
-            WebFile::of(&Url::parse(url).unwrap(), &headers).name
+            WebFile::from_headers(&Url::parse(url).unwrap(), &headers).name
         };
         assert_eq!(named("https://h/a/b.tar.gz?x=/y", ""), "b.tar.gz");
         assert_eq!(named("https://h/get?id=1", "attachment; filename=\"tool.deb\""), "tool.deb");
@@ -131,11 +132,11 @@ mod tests {
     }
 
     #[test]
-    fn only_strong_tags_tell_contents_apart() {
+    fn only_strong_etags_identify_content() {
         let url = Url::parse("https://h/x").unwrap();
         let of = |tag: &str| {
             let time = (LAST_MODIFIED, "Wed, 21 Oct 2015 07:28:00 GMT".parse().unwrap());
-            WebFile::of(&url, &HeaderMap::from_iter([(ETAG, tag.parse().unwrap()), time]))
+            WebFile::from_headers(&url, &HeaderMap::from_iter([(ETAG, tag.parse().unwrap()), time]))
         };
         assert_eq!((of("\"a\"").version.as_deref(), of("W/\"a\"").version), (Some("\"a\""), None));
         assert_eq!(of("x").modified, Some(1_445_412_480));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use url::Url;
 
-use super::origin::authority;
+use super::endpoint::authority;
 use crate::reference::Reference;
 
 /// Shorthand for results of this module.
@@ -24,7 +24,7 @@ pub enum Error {
     #[error(
         "{host} is rate-limiting requests for {image} (429: {message}){wait}; run 'orca login' or use a mirror to get a higher limit"
     )]
-    Busy { host: String, image: String, message: String, wait: String },
+    RateLimited { host: String, image: String, message: String, wait: String },
     #[error("cannot pull {image}: {error}")]
     Pull { image: String, error: Box<Error> },
     #[error("login attempt to {registry} failed with status: {message}")]
@@ -40,13 +40,13 @@ pub enum Error {
     #[error(
         "{host} does not use TLS (server gave HTTP response to HTTPS client); to allow this, add it to the daemon's --insecure-registry"
     )]
-    Plain { host: String },
+    PlainHttp { host: String },
     #[error("{what} from {host} was interrupted: {reason}")]
-    Broken { host: String, what: String, reason: String },
+    Interrupted { host: String, what: String, reason: String },
     #[error("invalid response from {host}: {reason}")]
     Protocol { host: String, reason: String },
     #[error("the transfer from the node at {host} is too slow")]
-    Slow { host: String },
+    TooSlow { host: String },
     #[error("redirect of {url} refused: {reason}")]
     Redirect { url: String, reason: &'static str },
     #[error(
@@ -58,27 +58,27 @@ pub enum Error {
     )]
     PlainRealm { host: String, realm: String },
     #[error("{text:?}: {reason}")]
-    Setting { text: String, reason: &'static str },
+    InvalidSetting { text: String, reason: &'static str },
     #[error("{path}: {reason}")]
     File { path: String, reason: String },
     #[error("credential helper {program}: {reason}")]
     Helper { program: String, reason: String },
     #[error("An image does not exist locally with the tag: {0}")]
-    NotHere(String),
+    NoLocalImage(String),
     #[error(
         "no such image: {image}: none of the {nodes} other nodes has it, and pulling it from its registry failed: {reason}"
     )]
-    Nowhere { image: String, nodes: usize, reason: String },
+    NotFoundAnywhere { image: String, nodes: usize, reason: String },
     #[error("internal error while {0}")]
-    Thread(&'static str),
+    Internal(&'static str),
 }
 
 impl Error {
     /// Returns whether a retry may succeed. Connection failures are not retried, because a server that was never
     /// reached probably does not exist.
-    pub(super) fn is_passing(&self) -> bool {
+    pub(super) fn is_transient(&self) -> bool {
         match self {
-            Error::Broken { .. } => true,
+            Error::Interrupted { .. } => true,
             Error::Status { status, .. } => matches!(status, 408 | 425 | 429 | 500 | 502 | 503 | 504),
             _ => false,
         }
@@ -86,7 +86,7 @@ impl Error {
 
     /// Returns whether the registry rejected the request because of its content, as opposed to authorization, timing or
     /// rate limits.
-    pub fn is_refusal(&self) -> bool {
+    pub fn is_rejection(&self) -> bool {
         matches!(self, Error::Status { status: 400..=499, .. })
             && !matches!(self, Error::Status { status: 401 | 403 | 408 | 425 | 429, .. })
     }
@@ -100,18 +100,20 @@ impl Error {
     }
 
     /// Converts a connection failure during a download into a retryable error, since the server was reachable before.
-    pub(super) fn in_the_middle(self) -> Error {
+    pub(super) fn during_transfer(self) -> Error {
         match self {
-            Error::Connect { host, reason } => Error::Broken { host, what: "a layer download".to_owned(), reason },
+            Error::Connect { host, reason } => Error::Interrupted { host, what: "a layer download".to_owned(), reason },
             other => other,
         }
     }
 
     /// Appends the number of attempts to the error message.
-    pub(super) fn after(self, attempts: u32) -> Error {
+    pub(super) fn with_attempts(self, attempts: u32) -> Error {
         let tried = |text: String| format!("{text} (tried {attempts} times)").trim_start().to_owned();
         match self {
-            Error::Broken { host, what, reason } if attempts > 1 => Error::Broken { host, what, reason: tried(reason) },
+            Error::Interrupted { host, what, reason } if attempts > 1 => {
+                Error::Interrupted { host, what, reason: tried(reason) }
+            }
             Error::Status { method, url, status, message, retry_after } if attempts > 1 => {
                 Error::Status { method, url, status, message: tried(message), retry_after }
             }
@@ -120,25 +122,26 @@ impl Error {
     }
 
     /// Converts the error into a user-facing error for a pull of `reference`.
-    pub(super) fn of_pull(self, reference: &Reference) -> Error {
+    pub(super) fn for_pull(self, reference: &Reference) -> Error {
         match self {
             Error::Status { status: 401 | 403, message, .. } => {
-                Error::PullDenied { name: reference.familiar_name(), message: or(message, "access denied") }
+                Error::PullDenied { name: reference.familiar_name(), message: message_or(message, "access denied") }
             }
-            Error::Status { status: 404, message, .. } => {
-                Error::ManifestUnknown { reference: reference.familiar(), message: or(message, "manifest unknown") }
-            }
-            Error::Status { status: 429, url, message, retry_after, .. } => Error::Busy {
+            Error::Status { status: 404, message, .. } => Error::ManifestUnknown {
+                reference: reference.familiar(),
+                message: message_or(message, "manifest unknown"),
+            },
+            Error::Status { status: 429, url, message, retry_after, .. } => Error::RateLimited {
                 host: Url::parse(&url).map_or(url, |url| authority(&url)),
                 image: reference.familiar(),
-                message: or(message, "too many requests"),
+                message: message_or(message, "too many requests"),
                 wait: retry_after.map(|wait| format!("; retry in {} s", wait.as_secs())).unwrap_or_default(),
             },
             error @ (Error::Status { .. }
             | Error::Connect { .. }
             | Error::Certificate { .. }
-            | Error::Plain { .. }
-            | Error::Broken { .. }
+            | Error::PlainHttp { .. }
+            | Error::Interrupted { .. }
             | Error::Protocol { .. }
             | Error::ForeignChallenge { .. }
             | Error::PlainRealm { .. }
@@ -148,16 +151,16 @@ impl Error {
     }
 
     /// Converts the error into a user-facing error for a push of `reference`.
-    pub(super) fn of_push(self, reference: &Reference) -> Error {
+    pub(super) fn for_push(self, reference: &Reference) -> Error {
         match self {
             Error::Status { status: 401 | 403, message, .. } => {
-                Error::PushDenied { name: reference.familiar_name(), message: or(message, "access denied") }
+                Error::PushDenied { name: reference.familiar_name(), message: message_or(message, "access denied") }
             }
             other => other,
         }
     }
 }
 
-fn or(message: String, otherwise: &str) -> String {
+fn message_or(message: String, otherwise: &str) -> String {
     if message.is_empty() { otherwise.to_owned() } else { message }
 }

@@ -17,46 +17,46 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use url::Url;
 
-use super::origin::{authority, redirect, shown};
-use super::proxy::{Connector, Proxies, Way};
-use super::resolve::{Names, is_private};
+use super::dns::{DnsResolver, is_private};
+use super::endpoint::{authority, display_url, redirect};
+use super::proxy::{Connector, Proxies, TunnelDialer};
 use super::search::MinimumRate;
 use super::throughput::RateMeter;
-use super::{Error, Result, Settings, backoff, origin, problem, tls};
+use super::{Error, Result, Settings, backoff, endpoint, error_body, tls};
 
 /// A request's body.
 pub type Body = UnsyncBoxBody<Bytes, io::Error>;
 type Https = Client<HttpsConnector<Connector>, Body>;
 
 /// Timeout for connecting to a registry.
-const CONNECT: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for connecting to another node of the cluster.
-const CONNECT_NODE: Duration = Duration::from_secs(2);
+const NODE_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of redirects to follow.
-const REDIRECTS: usize = 8;
+const MAX_REDIRECTS: usize = 8;
 /// Maximum size of an error, token or tag list response, in bytes.
-pub const ANSWER_MAX: u64 = 1 << 20;
+pub const MAX_RESPONSE_BYTES: u64 = 1 << 20;
 
 /// The error message for a redirect from a public server to a private address.
-pub const PRIVATE: &str = "a public server may not redirect to a private address; a registry that stores layers on a private network must itself have a private address";
+pub const PRIVATE_REDIRECT: &str = "a public server may not redirect to a private address; a registry that stores layers on a private network must itself have a private address";
 
 /// The HTTP client for one pull, push or login. It reuses connections between requests.
-pub struct Http {
+pub struct HttpClient {
     settings: Arc<Settings>,
-    names: Names,
+    resolver: DnsResolver,
     /// Clients keyed by host, whether the host may be insecure, and whether only public addresses are allowed.
     clients: Mutex<HashMap<(String, bool, bool), Https>>,
     /// The transport to a cluster node, or `None` if this client talks to registries.
-    node: Option<Node>,
+    node: Option<NodeTransport>,
     meter: Option<RateMeter>,
 }
 
 /// The transport to another node of the cluster.
-enum Node {
+enum NodeTransport {
     /// A direct connection to the node's port, with the TLS config for that node.
-    Near(Arc<rustls::ClientConfig>),
+    Direct(Arc<rustls::ClientConfig>),
     /// A tunnel through other nodes.
-    Far(Way),
+    Tunnel(TunnelDialer),
 }
 
 /// Response extension: the `host[:port]` that responded, if a redirect left the origin of the request.
@@ -65,7 +65,7 @@ struct RedirectedTo(String);
 
 /// A request that can be sent again. It is not `Debug` because it holds credentials.
 #[derive(Clone)]
-pub struct Call {
+pub struct HttpRequest {
     pub method: Method,
     pub url: Url,
     pub headers: Vec<(HeaderName, String)>,
@@ -73,18 +73,18 @@ pub struct Call {
     /// Whether the host may be used without verified TLS.
     pub insecure: bool,
     /// Whether a public server directed the client here, so that only public addresses are allowed.
-    pub public: bool,
+    pub public_only: bool,
 }
 
-impl Call {
+impl HttpRequest {
     /// Creates a request without headers.
-    pub fn new(method: Method, url: Url, insecure: bool) -> Call {
-        Call { method, url, headers: Vec::new(), authorization: None, insecure, public: false }
+    pub fn new(method: Method, url: Url, insecure: bool) -> HttpRequest {
+        HttpRequest { method, url, headers: Vec::new(), authorization: None, insecure, public_only: false }
     }
 
     /// Adds a header.
     #[must_use]
-    pub fn header(mut self, name: HeaderName, value: impl Into<String>) -> Call {
+    pub fn header(mut self, name: HeaderName, value: impl Into<String>) -> HttpRequest {
         self.headers.push((name, value.into()));
         self
     }
@@ -96,14 +96,17 @@ impl Call {
             request = request.header(name, value);
         }
         if let Some(authorization) = &self.authorization {
-            let mut value = http::HeaderValue::from_str(authorization)
-                .map_err(|_| Error::Setting { text: "credentials".into(), reason: "contain a control character" })?;
+            let mut value = http::HeaderValue::from_str(authorization).map_err(|_| Error::InvalidSetting {
+                text: "credentials".into(),
+                reason: "contain a control character",
+            })?;
             value.set_sensitive(true);
             request = request.header(AUTHORIZATION, value);
         }
-        request
-            .body(body)
-            .map_err(|_| Error::Setting { text: shown(&self.url), reason: "cannot build an HTTP request for this URL" })
+        request.body(body).map_err(|_| Error::InvalidSetting {
+            text: display_url(&self.url),
+            reason: "cannot build an HTTP request for this URL",
+        })
     }
 }
 
@@ -117,25 +120,25 @@ pub fn full(bytes: impl Into<Bytes>) -> Body {
     Full::new(bytes.into()).map_err(|never| match never {}).boxed_unsync()
 }
 
-impl Http {
-    pub fn new(settings: Arc<Settings>) -> Http {
-        Http { settings, names: Names::default(), clients: Mutex::default(), node: None, meter: None }
+impl HttpClient {
+    pub fn new(settings: Arc<Settings>) -> HttpClient {
+        HttpClient { settings, resolver: DnsResolver::default(), clients: Mutex::default(), node: None, meter: None }
     }
 
     /// Creates a client for the cluster node that `config` authenticates. It does not use proxies.
-    pub fn of_node(settings: Arc<Settings>, config: Arc<rustls::ClientConfig>) -> Http {
-        Http { node: Some(Node::Near(config)), ..Http::new(settings) }
+    pub fn for_node(settings: Arc<Settings>, config: Arc<rustls::ClientConfig>) -> HttpClient {
+        HttpClient { node: Some(NodeTransport::Direct(config)), ..HttpClient::new(settings) }
     }
 
-    /// Creates a client for the node that `way` connects to.
-    pub fn by_way(settings: Arc<Settings>, way: Way) -> Http {
-        Http { node: Some(Node::Far(way)), ..Http::new(settings) }
+    /// Creates a client for the node that `dialer` connects to.
+    pub fn via_tunnel(settings: Arc<Settings>, dialer: TunnelDialer) -> HttpClient {
+        HttpClient { node: Some(NodeTransport::Tunnel(dialer)), ..HttpClient::new(settings) }
     }
 
-    /// Makes all requests fail with [`Error::Slow`] once responses have fallen behind `minimum`.
+    /// Makes all requests fail with [`Error::TooSlow`] once responses have fallen behind `minimum`.
     #[must_use]
-    pub fn with_minimum_rate(self, minimum: Option<MinimumRate>) -> Http {
-        Http { meter: minimum.map(RateMeter::new), ..self }
+    pub fn with_minimum_rate(self, minimum: Option<MinimumRate>) -> HttpClient {
+        HttpClient { meter: minimum.map(RateMeter::new), ..self }
     }
 
     /// Returns whether responses have fallen behind the minimum rate.
@@ -145,7 +148,7 @@ impl Http {
 
     async fn metered<T>(&self, url: &Url, work: impl Future<Output = T>, bytes: impl FnOnce(&T) -> usize) -> Result<T> {
         match &self.meter {
-            Some(meter) => meter.measure(work, bytes).await.ok_or_else(|| Error::Slow { host: authority(url) }),
+            Some(meter) => meter.measure(work, bytes).await.ok_or_else(|| Error::TooSlow { host: authority(url) }),
             None => Ok(work.await),
         }
     }
@@ -159,10 +162,10 @@ impl Http {
     /// Once a redirect leaves the origin of `call`, no `Authorization` is sent and `WWW-Authenticate` is removed from
     /// the response, so no caller can mistake a third party's challenge for the registry's (containerd CVE-2020-15157).
     /// Redirects and challenges of another node are ignored: a worker could use them to make this node send requests.
-    pub async fn get(&self, call: &Call) -> Result<Response<Incoming>> {
+    pub async fn get(&self, call: &HttpRequest) -> Result<Response<Incoming>> {
         let (mut call, mut left_origin) = (call.clone(), false);
-        for _ in 0..REDIRECTS {
-            let mut response = self.bounded(&call, self.send(&call, empty())).await?;
+        for _ in 0..MAX_REDIRECTS {
+            let mut response = self.with_timeout(&call, self.send(&call, empty())).await?;
             if self.node.is_some() {
                 for name in [WWW_AUTHENTICATE, RETRY_AFTER] {
                     response.headers_mut().remove(name);
@@ -176,15 +179,15 @@ impl Http {
             let location = response.headers().get(LOCATION).and_then(|value| value.to_str().ok());
             let Some(location) = location.filter(|_| response.status().is_redirection()) else { return Ok(response) };
             let next = redirect(&call.url, location, call.insecure);
-            let next = next.map_err(|reason| Error::Redirect { url: shown(&call.url), reason })?;
+            let next = next.map_err(|reason| Error::Redirect { url: display_url(&call.url), reason })?;
             if !next.same_origin {
-                call.public = self.led(&call.url, &next.url, call.public).await?;
+                call.public_only = self.check_redirect(&call.url, &next.url, call.public_only).await?;
                 (call.authorization, left_origin) = (None, true);
-                call.insecure = origin::may_be_insecure(&next.url, &self.settings.insecure);
+                call.insecure = endpoint::may_be_insecure(&next.url, &self.settings.insecure);
             }
             call.url = next.url;
         }
-        Err(Error::Redirect { url: shown(&call.url), reason: "too many redirects" })
+        Err(Error::Redirect { url: display_url(&call.url), reason: "too many redirects" })
     }
 
     /// Checks a URL `to` that the server `from` supplied in a redirect, token realm or upload location. A public server
@@ -196,73 +199,75 @@ impl Http {
     /// # Errors
     /// Returns [`Error::Redirect`] if `to` is a forbidden IP address. Host names are checked later, when they are
     /// resolved.
-    pub async fn led(&self, from: &Url, to: &Url, public: bool) -> Result<bool> {
+    pub async fn check_redirect(&self, from: &Url, to: &Url, public: bool) -> Result<bool> {
         let public = public || self.is_public(from).await;
-        match public && origin::address(to).is_some_and(is_private) {
-            true => Err(Error::Redirect { url: shown(from), reason: PRIVATE }),
+        match public && endpoint::address(to).is_some_and(is_private) {
+            true => Err(Error::Redirect { url: display_url(from), reason: PRIVATE_REDIRECT }),
             false => Ok(public),
         }
     }
 
     /// Sends a request with a small body.
-    pub async fn post(&self, call: &Call, body: impl Into<Bytes>) -> Result<Response<Incoming>> {
-        self.bounded(call, self.send(call, full(body))).await
+    pub async fn post(&self, call: &HttpRequest, body: impl Into<Bytes>) -> Result<Response<Incoming>> {
+        self.with_timeout(call, self.send(call, full(body))).await
     }
 
     /// Sends a request without a response timeout. The caller must apply one.
-    pub async fn send(&self, call: &Call, body: Body) -> Result<Response<Incoming>> {
+    pub async fn send(&self, call: &HttpRequest, body: Body) -> Result<Response<Incoming>> {
         let client = self.client(call)?;
         let mut request = call.request(body)?;
         let proxies = self.node.is_none().then_some(&self.settings.proxies);
         if let Some(value) = proxies.and_then(|proxies| proxies.authorization(request.uri())) {
             request.headers_mut().insert(PROXY_AUTHORIZATION, value);
         }
-        client.request(request).await.map_err(|error| failure(&call.url, &error))
+        client.request(request).await.map_err(|error| classify_error(&call.url, &error))
     }
 
-    async fn bounded<T>(&self, call: &Call, work: impl Future<Output = Result<T>>) -> Result<T> {
-        let patience = self.settings.patience.max(CONNECT);
-        let work = tokio::time::timeout(patience, Box::pin(work));
+    async fn with_timeout<T>(&self, call: &HttpRequest, work: impl Future<Output = Result<T>>) -> Result<T> {
+        let timeout = self.settings.timeout.max(CONNECT_TIMEOUT);
+        let work = tokio::time::timeout(timeout, Box::pin(work));
         self.metered(&call.url, work, |_| 0).await?.unwrap_or_else(|_| {
             let (host, what) = (authority(&call.url), format!("the response to {} {}", call.method, call.url.path()));
-            Err(Error::Broken { host, what, reason: silence(patience) })
+            Err(Error::Interrupted { host, what, reason: timeout_message(timeout) })
         })
     }
 
     /// Returns whether a server has no private address, as far as local DNS can determine.
     async fn is_public(&self, url: &Url) -> bool {
-        if let Some(address) = origin::address(url) {
+        if let Some(address) = endpoint::address(url) {
             return !is_private(address);
         }
-        let found = self.names.clone().addresses(url.host_str().unwrap_or_default().to_owned()).await;
+        let found = self.resolver.clone().resolve(url.host_str().unwrap_or_default().to_owned()).await;
         // Behind a proxy, the name may not resolve locally.
         found.map_or(true, |mut addresses| !addresses.any(|address| is_private(address.ip())))
     }
 
-    fn client(&self, call: &Call) -> Result<Https> {
+    fn client(&self, call: &HttpRequest) -> Result<Https> {
         let (host, insecure) = (authority(&call.url), call.insecure);
-        let key = (host.clone(), insecure, call.public);
+        let key = (host.clone(), insecure, call.public_only);
         let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(client) = clients.get(&key) {
             return Ok(client.clone());
         }
-        let public = call.public && !self.settings.proxies.lead_to(&call.url);
-        let mut tcp = HttpConnector::new_with_resolver(self.names.only(public));
+        let public = call.public_only && !self.settings.proxies.applies_to(&call.url);
+        let mut tcp = HttpConnector::new_with_resolver(self.resolver.with_public_only(public));
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
-        let (config, proxies, patience) = match &self.node {
-            Some(Node::Near(config)) => (rustls::ClientConfig::clone(config), Proxies::default(), CONNECT_NODE),
+        let (config, proxies, timeout) = match &self.node {
+            Some(NodeTransport::Direct(config)) => {
+                (rustls::ClientConfig::clone(config), Proxies::default(), NODE_CONNECT_TIMEOUT)
+            }
             // Connections through a tunnel do not use TLS.
-            Some(Node::Far(_)) => (tls::config(&host, true, &[])?, Proxies::default(), CONNECT),
+            Some(NodeTransport::Tunnel(_)) => (tls::config(&host, true, &[])?, Proxies::default(), CONNECT_TIMEOUT),
             None => {
                 let config = tls::config(&host, insecure, &self.settings.certificates)?;
-                (config, self.settings.proxies.clone(), CONNECT)
+                (config, self.settings.proxies.clone(), CONNECT_TIMEOUT)
             }
         };
-        tcp.set_connect_timeout(Some(patience));
+        tcp.set_connect_timeout(Some(timeout));
         let connector = HttpsConnectorBuilder::new().with_tls_config(config).https_or_http().enable_http1();
-        let way = if let Some(Node::Far(way)) = &self.node { Some(Arc::clone(way)) } else { None };
-        let connector = connector.wrap_connector(Connector { proxies, tcp, way });
+        let dialer = if let Some(NodeTransport::Tunnel(dialer)) = &self.node { Some(Arc::clone(dialer)) } else { None };
+        let connector = connector.wrap_connector(Connector { proxies, tcp, dialer });
         let client = Client::builder(TokioExecutor::new()).build(connector);
         clients.insert(key, Https::clone(&client));
         Ok(client)
@@ -270,17 +275,18 @@ impl Http {
 
     /// Returns the next chunk of a body, or `None` at its end. Fails if no data arrives within the timeout.
     pub async fn chunk(&self, url: &Url, body: &mut Incoming) -> Result<Option<Bytes>> {
-        let broken = |reason: String| Error::Broken { host: authority(url), what: "the response".to_owned(), reason };
+        let interrupted =
+            |reason: String| Error::Interrupted { host: authority(url), what: "the response".to_owned(), reason };
         loop {
-            let next = tokio::time::timeout(self.settings.patience, body.frame());
+            let next = tokio::time::timeout(self.settings.timeout, body.frame());
             let bytes = |next: &Result<Option<hyper::Result<Frame<Bytes>>>, _>| match next {
                 Ok(Some(Ok(frame))) => frame.data_ref().map_or(0, Bytes::len),
                 _ => 0,
             };
             match self.metered(url, next, bytes).await? {
-                Err(_) => return Err(broken(silence(self.settings.patience))),
+                Err(_) => return Err(interrupted(timeout_message(self.settings.timeout))),
                 Ok(None) => return Ok(None),
-                Ok(Some(Err(error))) => return Err(broken(reasons(&error))),
+                Ok(Some(Err(error))) => return Err(interrupted(error_chain(&error))),
                 // Trailers are not needed.
                 Ok(Some(Ok(frame))) => match frame.into_data() {
                     Ok(data) => return Ok(Some(data)),
@@ -304,7 +310,7 @@ impl Http {
     }
 
     /// Converts a response with an unexpected status into an error.
-    pub async fn unexpected(&self, method: &'static str, url: &Url, response: Response<Incoming>) -> Error {
+    pub async fn status_error(&self, method: &'static str, url: &Url, response: Response<Incoming>) -> Error {
         let status = response.status().as_u16();
         if response.status() == StatusCode::UNAUTHORIZED
             && let Some(RedirectedTo(target)) = response.extensions().get()
@@ -313,8 +319,9 @@ impl Http {
         }
         let retry_after = retry_after(response.headers());
         // Report the status even if the error body cannot be read.
-        let body = self.read(url, response.into_body(), ANSWER_MAX, "the error response").await.unwrap_or_default();
-        Error::Status { method, url: shown(url), status, message: problem::message(&body), retry_after }
+        let body =
+            self.read(url, response.into_body(), MAX_RESPONSE_BYTES, "the error response").await.unwrap_or_default();
+        Error::Status { method, url: display_url(url), status, message: error_body::message(&body), retry_after }
     }
 }
 
@@ -323,19 +330,19 @@ fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     backoff::retry_after(headers.get(RETRY_AFTER)?.to_str().ok()?, i64::try_from(now.as_secs()).unwrap_or(i64::MAX))
 }
 
-pub fn silence(patience: Duration) -> String {
-    format!("no data received for {} s", patience.as_secs_f64())
+pub fn timeout_message(timeout: Duration) -> String {
+    format!("no data received for {} s", timeout.as_secs_f64())
 }
 
 /// Classifies a failed request as an untrusted certificate, missing TLS, a connection failure or an interrupted
 /// response.
-fn failure(url: &Url, error: &hyper_util::client::legacy::Error) -> Error {
+fn classify_error(url: &Url, error: &hyper_util::client::legacy::Error) -> Error {
     let host = authority(url);
     match tls_error(error) {
         Some(rustls::Error::InvalidCertificate(reason)) => Error::Certificate { host, reason: format!("{reason}") },
-        Some(rustls::Error::InvalidMessage(_)) => Error::Plain { host },
-        _ if error.is_connect() => Error::Connect { host, reason: reasons(error) },
-        _ => Error::Broken { host, what: format!("the response to {}", url.path()), reason: reasons(error) },
+        Some(rustls::Error::InvalidMessage(_)) => Error::PlainHttp { host },
+        _ if error.is_connect() => Error::Connect { host, reason: error_chain(error) },
+        _ => Error::Interrupted { host, what: format!("the response to {}", url.path()), reason: error_chain(error) },
     }
 }
 
@@ -357,7 +364,7 @@ fn tls_error<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a rustls::Erro
 }
 
 /// Formats an error and its causes on one line.
-fn reasons(error: &(dyn StdError + 'static)) -> String {
+fn error_chain(error: &(dyn StdError + 'static)) -> String {
     let mut texts: Vec<String> = Vec::new();
     let mut next = Some(error);
     while let Some(error) = next {

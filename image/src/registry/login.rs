@@ -6,31 +6,31 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use super::credentials::{Credentials, DockerConfig, Source, helper_input, key, parse_helper};
+use super::credentials::{CredentialSource, Credentials, DockerConfig, helper_input, key, parse_helper};
 use super::{Error, Result};
 
 /// Maximum size of `config.json` and of a credential helper's output, in bytes.
-const FILE_MAX: u64 = 4 << 20;
+const MAX_FILE_BYTES: u64 = 4 << 20;
 
 /// A user's credentials for all registries.
 #[derive(Clone, Debug)]
-pub struct Logins {
+pub struct CredentialStore {
     path: PathBuf,
 }
 
 /// The result of a logout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LoggedOut {
+pub enum LogoutResult {
     /// The credentials were removed.
     Removed,
     /// No credentials were stored.
     NotLoggedIn,
 }
 
-impl Logins {
+impl CredentialStore {
     /// Creates a store for `config.json` in `dir`. The file does not have to exist.
-    pub fn new(dir: &Path) -> Logins {
-        Logins { path: dir.join("config.json") }
+    pub fn new(dir: &Path) -> CredentialStore {
+        CredentialStore { path: dir.join("config.json") }
     }
 
     /// Returns the path of `config.json`.
@@ -44,9 +44,9 @@ impl Logins {
     /// Returns [`Error::File`] or [`Error::Helper`].
     pub fn get(&self, domain: &str) -> Result<Option<Credentials>> {
         match self.read()?.find(domain) {
-            Source::Nowhere => Ok(None),
-            Source::File(credentials) => Ok(Some(credentials)),
-            Source::Helper(program) => ask(&program, domain),
+            CredentialSource::Missing => Ok(None),
+            CredentialSource::File(credentials) => Ok(Some(credentials)),
+            CredentialSource::Helper(program) => get_from_helper(&program, domain),
         }
     }
 
@@ -60,7 +60,7 @@ impl Logins {
         let helper = config.helper(domain);
         match &helper {
             Some(program) => {
-                run(program, "store", &helper_input(domain, credentials))?;
+                run_helper(program, "store", &helper_input(domain, credentials))?;
                 config.set(domain, None);
             }
             None => config.set(domain, Some(credentials)),
@@ -73,24 +73,24 @@ impl Logins {
     ///
     /// # Errors
     /// Returns [`Error::File`] or [`Error::Helper`].
-    pub fn erase(&self, domain: &str) -> Result<LoggedOut> {
+    pub fn erase(&self, domain: &str) -> Result<LogoutResult> {
         let mut config = self.read()?;
         let helper = config.helper(domain);
-        let known = config.mentions(domain)
-            || helper.as_ref().is_some_and(|program| matches!(ask(program, domain), Ok(Some(_))));
-        if !known {
-            return Ok(LoggedOut::NotLoggedIn);
+        let is_logged_in = config.has_entry(domain)
+            || helper.as_ref().is_some_and(|program| matches!(get_from_helper(program, domain), Ok(Some(_))));
+        if !is_logged_in {
+            return Ok(LogoutResult::NotLoggedIn);
         }
         if let Some(program) = helper {
-            match run(&program, "erase", key(domain)) {
+            match run_helper(&program, "erase", key(domain)) {
                 // The credentials were already removed from the helper.
-                Err(error) if is_unknown(&error) => {}
+                Err(error) if is_not_found(&error) => {}
                 done => drop(done?),
             }
         }
         config.erase(domain);
         self.write(&config)?;
-        Ok(LoggedOut::Removed)
+        Ok(LogoutResult::Removed)
     }
 
     fn read(&self) -> Result<DockerConfig> {
@@ -104,7 +104,7 @@ impl Logins {
             Err(error) => return Err(failed(error)),
         };
         let mut bytes = Vec::new();
-        file.take(FILE_MAX).read_to_end(&mut bytes).map_err(failed)?;
+        file.take(MAX_FILE_BYTES).read_to_end(&mut bytes).map_err(failed)?;
         DockerConfig::parse(&path, &bytes)
     }
 
@@ -130,39 +130,39 @@ impl Logins {
     }
 }
 
-fn ask(program: &str, domain: &str) -> Result<Option<Credentials>> {
-    match run(program, "get", key(domain)) {
+fn get_from_helper(program: &str, domain: &str) -> Result<Option<Credentials>> {
+    match run_helper(program, "get", key(domain)) {
         Ok(output) => {
-            let failed = |reason| Error::Helper { program: name(program), reason };
+            let failed = |reason| Error::Helper { program: helper_name(program), reason };
             let credentials = parse_helper(&output).map_err(failed)?;
             // Some helpers return an empty username if they have no credentials.
             Ok(Some(credentials).filter(
                 |credentials| !matches!(credentials, Credentials::Password { username, .. } if username.is_empty()),
             ))
         }
-        Err(error) if is_unknown(&error) => Ok(None),
+        Err(error) if is_not_found(&error) => Ok(None),
         Err(error) => Err(error),
     }
 }
 
 /// Returns whether a helper reported that it has no credentials for the server.
-fn is_unknown(error: &Error) -> bool {
+fn is_not_found(error: &Error) -> bool {
     matches!(error, Error::Helper { reason, .. } if reason.contains("credentials not found"))
 }
 
-fn name(program: &str) -> String {
+fn helper_name(program: &str) -> String {
     format!("docker-credential-{program}")
 }
 
 /// Runs a credential helper (<https://github.com/docker/docker-credential-helpers>). The helper reads `input` from
 /// stdin and writes its result or error to stdout. Secrets are passed by pipe, never as arguments.
-fn run(program: &str, verb: &str, input: &str) -> Result<Vec<u8>> {
-    let failed = |reason: String| Error::Helper { program: name(program), reason };
+fn run_helper(program: &str, action: &str, input: &str) -> Result<Vec<u8>> {
+    let failed = |reason: String| Error::Helper { program: helper_name(program), reason };
     if program.contains('/') {
         return Err(failed("a helper name must not contain a slash".to_owned()));
     }
-    let mut child = Command::new(name(program))
-        .arg(verb)
+    let mut child = Command::new(helper_name(program))
+        .arg(action)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::inherit())
@@ -174,14 +174,14 @@ fn run(program: &str, verb: &str, input: &str) -> Result<Vec<u8>> {
     }
     let mut output = Vec::new();
     if let Some(stdout) = child.stdout.take() {
-        stdout.take(FILE_MAX).read_to_end(&mut output).map_err(|error| failed(error.to_string()))?;
+        stdout.take(MAX_FILE_BYTES).read_to_end(&mut output).map_err(|error| failed(error.to_string()))?;
     }
     let status = child.wait().map_err(|error| failed(error.to_string()))?;
     if status.success() {
         return Ok(output);
     }
-    let said = super::problem::message(&output);
-    Err(failed(if said.is_empty() { format!("failed with {status}") } else { said }))
+    let message = super::error_body::message(&output);
+    Err(failed(if message.is_empty() { format!("failed with {status}") } else { message }))
 }
 
 #[cfg(test)]
@@ -195,11 +195,11 @@ mod tests {
     }
 
     #[test]
-    fn a_login_is_kept_where_only_its_owner_reads_it() {
+    fn credentials_file_is_readable_only_by_owner() {
         let dir = tempfile::tempdir().unwrap();
-        let logins = Logins::new(&dir.path().join("new/.docker"));
+        let logins = CredentialStore::new(&dir.path().join("new/.docker"));
         assert_eq!(logins.get("r.example").unwrap(), None);
-        assert_eq!(logins.erase("r.example").unwrap(), LoggedOut::NotLoggedIn);
+        assert_eq!(logins.erase("r.example").unwrap(), LogoutResult::NotLoggedIn);
         assert!(!logins.path().exists());
         assert!(logins.set("r.example", &password("s")).unwrap());
         assert_eq!(logins.get("r.example").unwrap(), Some(password("s")));
@@ -207,15 +207,15 @@ mod tests {
         logins.set("other.example", &password("t")).unwrap();
         assert_eq!(fs::metadata(logins.path()).unwrap().permissions().mode() & 0o777, 0o600);
         assert_eq!(fs::read_dir(logins.path().parent().unwrap()).unwrap().count(), 1);
-        assert_eq!(logins.erase("r.example").unwrap(), LoggedOut::Removed);
+        assert_eq!(logins.erase("r.example").unwrap(), LogoutResult::Removed);
         assert_eq!(logins.get("r.example").unwrap(), None);
         assert_eq!(logins.get("other.example").unwrap(), Some(password("t")));
     }
 
     #[test]
-    fn a_helper_that_is_missing_is_named() {
+    fn errors_name_the_missing_helper_or_invalid_file() {
         let dir = tempfile::tempdir().unwrap();
-        let logins = Logins::new(dir.path());
+        let logins = CredentialStore::new(dir.path());
         fs::write(logins.path(), r#"{"credsStore": "not-there"}"#).unwrap();
         assert!(logins.get("r.example").unwrap_err().to_string().contains("docker-credential-not-there"));
         fs::write(logins.path(), r#"{"credsStore": "../sh"}"#).unwrap();

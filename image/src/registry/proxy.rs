@@ -24,7 +24,7 @@ use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 use tower_service::Service;
 use url::Url;
 
-use super::resolve::Names;
+use super::dns::DnsResolver;
 
 /// The rules that select a proxy for a URL.
 #[derive(Clone, Default)]
@@ -38,7 +38,7 @@ impl fmt::Debug for Proxies {
 }
 
 /// Returns the value of a proxy environment variable, in upper or lower case, with the username and password masked.
-pub fn proxy_shown(variable: &str) -> String {
+pub fn masked_proxy_env(variable: &str) -> String {
     let value = [variable.to_owned(), variable.to_lowercase()].into_iter().find_map(|name| std::env::var(name).ok());
     masked(&value.unwrap_or_default())
 }
@@ -60,52 +60,52 @@ impl Proxies {
     }
 
     /// Returns the proxy for `uri`. Loopback hosts never use a proxy.
-    fn to(&self, uri: &Uri) -> Option<Intercept> {
+    fn proxy_for(&self, uri: &Uri) -> Option<Intercept> {
         let host = uri.host()?.trim_start_matches('[').trim_end_matches(']');
-        let is_own = host == "localhost"
+        let is_local = host == "localhost"
             || host.ends_with(".localhost")
             || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
-        self.0.as_ref().filter(|_| !is_own)?.intercept(uri)
+        self.0.as_ref().filter(|_| !is_local)?.intercept(uri)
     }
 
     /// Returns whether requests to `url` go through a proxy, which then resolves the host name.
-    pub fn lead_to(&self, url: &Url) -> bool {
-        url.as_str().parse().is_ok_and(|uri| self.to(&uri).is_some())
+    pub fn applies_to(&self, url: &Url) -> bool {
+        url.as_str().parse().is_ok_and(|uri| self.proxy_for(&uri).is_some())
     }
 
     /// Returns the `Proxy-Authorization` value for a plain HTTP request that the proxy forwards.
     pub fn authorization(&self, uri: &Uri) -> Option<HeaderValue> {
         let plain = uri.scheme_str() == Some("http");
-        self.to(uri).filter(|_| plain)?.basic_auth().cloned()
+        self.proxy_for(uri).filter(|_| plain)?.basic_auth().cloned()
     }
 }
 
 /// Opens connections to a node through a tunnel via other nodes.
-pub type Way = Arc<dyn Fn() -> BoxFuture<'static, io::Result<DuplexStream>> + Send + Sync>;
+pub type TunnelDialer = Arc<dyn Fn() -> BoxFuture<'static, io::Result<DuplexStream>> + Send + Sync>;
 
 /// Opens connections, through a proxy if one applies.
 #[derive(Clone)]
 pub struct Connector {
     pub proxies: Proxies,
-    pub tcp: HttpConnector<Names>,
+    pub tcp: HttpConnector<DnsResolver>,
     /// If set, all connections use this dialer instead of TCP.
-    pub way: Option<Way>,
+    pub dialer: Option<TunnelDialer>,
 }
 
 /// A connection to a server or to its proxy.
 pub struct Stream {
-    inner: TokioIo<Box<dyn Wire>>,
-    by_proxy: bool,
+    inner: TokioIo<Box<dyn Transport>>,
+    via_proxy: bool,
 }
 
 /// A bidirectional byte stream.
-trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
+trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
 
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Wire for T {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
 
 impl Stream {
-    fn new(wire: impl Wire + 'static, by_proxy: bool) -> Stream {
-        Stream { inner: TokioIo::new(Box::new(wire)), by_proxy }
+    fn new(transport: impl Transport + 'static, via_proxy: bool) -> Stream {
+        Stream { inner: TokioIo::new(Box::new(transport)), via_proxy }
     }
 }
 
@@ -121,24 +121,24 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        if let Some(way) = &self.way {
-            let opening = way();
+        if let Some(dialer) = &self.dialer {
+            let opening = dialer();
             return Box::pin(async { Ok(Stream::new(opening.await?, false)) });
         }
         let mut tcp = self.tcp.clone();
-        let Some(proxy) = self.proxies.to(&uri) else {
+        let Some(proxy) = self.proxies.proxy_for(&uri) else {
             let connecting = tcp.call(uri);
             return Box::pin(async { Ok(Stream::new(connecting.await?.into_inner(), false)) });
         };
         Box::pin(async move {
             let address = proxy.uri().clone();
-            let shown =
+            let proxy_name =
                 format!("the proxy {}:{}", address.host().unwrap_or_default(), address.port_u16().unwrap_or(80));
             if address.scheme_str() != Some("http") {
                 let scheme = address.scheme_str().unwrap_or_default();
-                return Err(format!("{shown} uses {scheme}://, but only http:// proxies are supported").into());
+                return Err(format!("{proxy_name} uses {scheme}://, but only http:// proxies are supported").into());
             }
-            let failed = |error: BoxError| -> BoxError { io::Error::other(format!("{shown}: {error}")).into() };
+            let failed = |error: BoxError| -> BoxError { io::Error::other(format!("{proxy_name}: {error}")).into() };
             if uri.scheme_str() != Some("https") {
                 let inner = tcp.call(address).await.map_err(|error| failed(error.into()))?;
                 return Ok(Stream::new(inner.into_inner(), true));
@@ -155,7 +155,7 @@ impl Service<Uri> for Connector {
 
 impl Connection for Stream {
     fn connected(&self) -> Connected {
-        Connected::new().proxy(self.by_proxy)
+        Connected::new().proxy(self.via_proxy)
     }
 }
 
@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_shown_has_no_password() {
+    fn proxy_credentials_are_masked() {
         assert_eq!(masked("http://me:secret@proxy:3128/"), "http://xxxxx:xxxxx@proxy:3128/");
         assert_eq!(masked("me:s3:@cret@proxy"), "xxxxx:xxxxx@proxy");
         assert_eq!((masked("http://proxy:3128").as_str(), masked("").as_str()), ("http://proxy:3128", ""));
@@ -196,12 +196,13 @@ mod tests {
     }
 
     #[test]
-    fn the_environment_says_who_is_asked() {
+    fn proxy_selection_honors_scheme_and_no_proxy() {
         let all = proxies("corp.test,10.0.0.0/8");
-        let to = |uri: &str| all.to(&uri.parse().unwrap()).map(|proxy| proxy.uri().to_string()).unwrap_or_default();
+        let to =
+            |uri: &str| all.proxy_for(&uri.parse().unwrap()).map(|proxy| proxy.uri().to_string()).unwrap_or_default();
         assert!(to("http://r.test/v2/").contains("plain:3128"));
         assert!(to("https://r.test/v2/").contains("tls:8080"));
-        for own in [
+        for direct in [
             "https://corp.test/",
             "https://a.corp.test/",
             "https://10.1.2.3:5000/",
@@ -209,7 +210,7 @@ mod tests {
             "http://127.0.0.1:5000/",
             "http://[::1]:5000/",
         ] {
-            assert_eq!(to(own), "", "{own}");
+            assert_eq!(to(direct), "", "{direct}");
         }
         assert_eq!(
             all.authorization(&"https://r.test/".parse().unwrap()),
@@ -217,6 +218,6 @@ mod tests {
             "HTTPS credentials belong in the CONNECT request"
         );
         assert!(!format!("{all:?}").contains("secret"));
-        assert!(Proxies::default().to(&"http://r.test/".parse().unwrap()).is_none());
+        assert!(Proxies::default().proxy_for(&"http://r.test/".parse().unwrap()).is_none());
     }
 }

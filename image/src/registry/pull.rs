@@ -6,16 +6,16 @@ use std::sync::{Arc, mpsc};
 
 use futures::stream::{FuturesOrdered, TryStreamExt};
 
-use super::choose::{Choice, Chosen};
 use super::client::{Document, Repository};
-use super::event::{Done, Event, LayerState, Reporter};
-use super::shares::Sources;
+use super::multi_source::LayerSources;
+use super::progress::{Event, LayerState, Reporter, TransferResult};
+use super::select_platform::{ManifestSelector, SelectedManifest};
 use super::{Credentials, Error, Registries, Result};
 use crate::digest::{Digest, chain_ids};
 use crate::manifest::{Descriptor, Platform};
 use crate::reference::Reference;
 use crate::snapshot::Unpacker;
-use crate::store::{Image, Pulled, Store};
+use crate::store::{Image, PulledImage, Store};
 
 /// The parameters of a pull.
 #[derive(Clone, Debug)]
@@ -58,12 +58,12 @@ impl Registries {
         request: PullRequest,
         reporter: &Reporter,
     ) -> Result<()> {
-        self.pull_behind(&[], store, unpacker, request, reporter).await
+        self.pull_with_peers(&[], store, unpacker, request, reporter).await
     }
 
     /// Pulls from the registry, but also fetches partial content from the nodes `ahead`, which may be pulling the same
     /// image.
-    pub(super) async fn pull_behind(
+    pub(super) async fn pull_with_peers(
         &self,
         ahead: &[Arc<Repository>],
         store: &Arc<Store>,
@@ -80,7 +80,7 @@ impl Registries {
             let mut rest = repositories.iter();
             loop {
                 // The registry itself is always the last endpoint.
-                let Some(repository) = rest.next() else { return Err(Error::Thread("looking for a registry")) };
+                let Some(repository) = rest.next() else { return Err(Error::Internal("looking for a registry")) };
                 let (sources, request) = (std::slice::from_ref(repository), &request);
                 let pull = Pull { registries: self, sources, ahead, repository, store, unpacker, reporter, request };
                 match pull.run(&name).await {
@@ -88,7 +88,7 @@ impl Registries {
                     Err(error) if repository.is_mirror() => {
                         tracing::warn!(mirror = repository.host(), image = %name, %error, "request to mirror failed, trying the next endpoint");
                     }
-                    Err(error) => return Err(error.of_pull(&name)),
+                    Err(error) => return Err(error.for_pull(&name)),
                 }
             }
         }
@@ -105,7 +105,7 @@ impl Registries {
         request: &PullRequest,
         reporter: &Reporter,
     ) -> Result<()> {
-        let repository = sources.first().ok_or(Error::Thread("looking for a node"))?;
+        let repository = sources.first().ok_or(Error::Internal("looking for a node"))?;
         let pull = Pull { registries: self, sources, ahead, repository, store, unpacker, reporter, request };
         pull.run(&request.reference).await
     }
@@ -113,7 +113,7 @@ impl Registries {
 
 async fn all_tags(repositories: &[Arc<Repository>], reference: &Reference) -> Result<Vec<Reference>> {
     let Some(repository) = repositories.last() else { return Ok(Vec::new()) };
-    let tags = repository.tags().await.map_err(|error| error.of_pull(reference))?;
+    let tags = repository.tags().await.map_err(|error| error.for_pull(reference))?;
     let name = |tag: &String| format!("{}:{tag}", reference.name()).parse::<Reference>();
     let names: crate::Result<Vec<Reference>> = tags.iter().map(name).collect();
     Ok(names?)
@@ -121,34 +121,36 @@ async fn all_tags(repositories: &[Arc<Repository>], reference: &Reference) -> Re
 
 impl Pull<'_> {
     async fn run(&self, name: &Reference) -> Result<()> {
-        let wanted = name.digest().map_or_else(|| name.tag().unwrap_or_default().to_owned(), ToString::to_string);
-        let message = format!("{wanted}: Pulling from {}", name.path());
-        self.reporter.tell(Event::Message(message)).await;
-        self.reporter.tell(Event::From(self.sources.iter().map(|source| source.host()).collect())).await;
-        let top = self.repository.manifest(&wanted).await?;
+        let tag_or_digest =
+            name.digest().map_or_else(|| name.tag().unwrap_or_default().to_owned(), ToString::to_string);
+        let message = format!("{tag_or_digest}: Pulling from {}", name.path());
+        self.reporter.emit(Event::Message(message)).await;
+        self.reporter.emit(Event::Sources(self.sources.iter().map(|source| source.host()).collect())).await;
+        let top = self.repository.manifest(&tag_or_digest).await?;
         let digest = top.descriptor.digest;
         // Store the top-level document, because other nodes, including those of other architectures, request it.
-        let (keeper, bytes) = (Arc::clone(self.store), top.bytes.clone());
+        let (top_store, bytes) = (Arc::clone(self.store), top.bytes.clone());
         let _top = blocking("storing a manifest", move || {
-            let lease = keeper.lease([digest]);
-            keeper.keep_document(&bytes)?;
+            let lease = top_store.lease([digest]);
+            top_store.put_document(&bytes)?;
             Ok(lease)
         })
         .await?;
-        let choice = Choice { repository: self.repository, store: self.store, platform: &self.request.platform };
-        let chosen = choice.choose(name, top).await?;
-        let Chosen { document, manifest, config, config_bytes } = chosen;
+        let selector =
+            ManifestSelector { repository: self.repository, store: self.store, platform: &self.request.platform };
+        let selected = selector.select(name, top).await?;
+        let SelectedManifest { document, manifest, config, config_bytes } = selected;
         let id = manifest.config.digest;
         let layers = manifest.layers.iter().map(|layer| layer.digest);
-        let held = layers.chain([document.descriptor.digest, id]).chain(chain_ids(&config.rootfs.diff_ids));
+        let leased = layers.chain([document.descriptor.digest, id]).chain(chain_ids(&config.rootfs.diff_ids));
         // The lease protects both existing and new content of the image from garbage collection until the pull ends.
         let store = Arc::clone(self.store);
-        let held: Vec<Digest> = held.collect();
-        let _lease = blocking("acquiring a lease", move || Ok(store.lease(held))).await?;
+        let leased: Vec<Digest> = leased.collect();
+        let _lease = blocking("acquiring a lease", move || Ok(store.lease(leased))).await?;
         let image = Image { id, manifest, config };
         let sizes = self.layers(&image).await?;
         let done = self.finish(name, digest, document, config_bytes, image, sizes).await?;
-        self.reporter.tell(Event::Done(done)).await;
+        self.reporter.emit(Event::Done(done)).await;
         Ok(())
     }
 
@@ -167,18 +169,18 @@ impl Pull<'_> {
         for layer in layers {
             self.reporter.layer(layer.digest, LayerState::Waiting, layer.size).await;
         }
-        let (arrive, arrivals) = mpsc::channel();
+        let (ready_tx, ready_rx) = mpsc::channel();
         let fetching = async move {
             let fetches = layers.iter().enumerate().map(|(index, layer)| self.layer(index, layer));
             let mut fetches: FuturesOrdered<_> = fetches.collect();
             while let Some(is_new) = fetches.try_next().await? {
                 // The send fails if unpacking has stopped. That error is reported below.
-                let _ = arrive.send(is_new);
+                let _ = ready_tx.send(is_new);
             }
             Ok::<_, Error>(())
         };
         let (image, reporter) = (image.clone(), self.reporter.clone());
-        let work = move || unpack(&store, &image, &unpacker, arrivals, &reporter);
+        let work = move || unpack(&store, &image, &unpacker, ready_rx, &reporter);
         let mut unpacking = pin!(blocking("unpacking an image", work));
         tokio::select! {
             biased;
@@ -200,8 +202,8 @@ impl Pull<'_> {
             return Ok(false);
         }
         // Start each layer at a different source to spread the load.
-        let mut sources = Sources { whole: self.sources.to_vec(), ahead: self.ahead.to_vec() };
-        sources.whole.rotate_left(index % self.sources.len().max(1));
+        let mut sources = LayerSources { complete: self.sources.to_vec(), partial: self.ahead.to_vec() };
+        sources.complete.rotate_left(index % self.sources.len().max(1));
         self.registries.transfers.fetch(&sources, self.store, layer, self.reporter).await?;
         self.reporter.layer(layer.digest, LayerState::Downloaded, layer.size).await;
         Ok(true)
@@ -216,35 +218,35 @@ impl Pull<'_> {
         config_bytes: Vec<u8>,
         image: Image,
         sizes: Vec<u64>,
-    ) -> Result<Done> {
+    ) -> Result<TransferResult> {
         let (store, name, now) = (Arc::clone(self.store), name.clone(), self.request.now);
         blocking("tagging an image", move || {
-            store.keep_document(&document.bytes)?;
-            store.keep_document(&config_bytes)?;
+            store.put_document(&document.bytes)?;
+            store.put_document(&config_bytes)?;
             let manifest = &document.descriptor;
-            let changed = store.add_pulled(Pulled { image: &image, manifest, sizes, name: &name, digest }, now)?;
-            Ok(Done { reference: name.to_string(), digest, changed, id: image.id, size: manifest.size })
+            let changed = store.add_pulled(PulledImage { image: &image, manifest, sizes, name: &name, digest }, now)?;
+            Ok(TransferResult { reference: name.to_string(), digest, changed, id: image.id, size: manifest.size })
         })
         .await
     }
 }
 
-/// Unpacks each layer once `arrivals` signals that its blob is stored. The signal's value is true for a newly
+/// Unpacks each layer once `ready_rx` signals that its blob is stored. The signal's value is true for a newly
 /// downloaded blob. Returns the uncompressed size of each layer.
 fn unpack(
     store: &Store,
     image: &Image,
     unpacker: &Unpacker,
-    arrivals: mpsc::Receiver<bool>,
+    ready_rx: mpsc::Receiver<bool>,
     reporter: &Reporter,
 ) -> Result<Vec<u64>> {
-    let mut steps = store.unpacking_pulled(image, unpacker);
+    let mut steps = store.unpack_pulled_layers(image, unpacker);
     let unpack = |layer: &Descriptor| {
-        let is_new = arrivals.recv().map_err(|_| Error::Thread("waiting for a layer"))?;
-        let tell = |state| is_new.then(|| reporter.bytes(layer.digest, state, layer.size, layer.size));
-        tell(LayerState::Extracting);
-        let size = steps.next().ok_or(Error::Thread("looking for a layer in its image"))??;
-        tell(LayerState::Pulled);
+        let is_new = ready_rx.recv().map_err(|_| Error::Internal("waiting for a layer"))?;
+        let report = |state| is_new.then(|| reporter.bytes(layer.digest, state, layer.size, layer.size));
+        report(LayerState::Extracting);
+        let size = steps.next().ok_or(Error::Internal("looking for a layer in its image"))??;
+        report(LayerState::Pulled);
         Ok(size)
     };
     image.manifest.layers.iter().map(unpack).collect()
@@ -255,5 +257,5 @@ pub(super) async fn blocking<T: Send + 'static>(
     what: &'static str,
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(|_| Error::Thread(what))?
+    tokio::task::spawn_blocking(work).await.map_err(|_| Error::Internal(what))?
 }

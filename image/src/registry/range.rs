@@ -2,42 +2,42 @@
 
 /// How to handle the body of a response to a range request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Body {
+pub enum BodyAction {
     /// Skip this many bytes, which were already downloaded, and use the rest.
     Skip(u64),
     /// Reject the response for the given reason.
-    Refuse(&'static str),
+    Reject(&'static str),
 }
 
 /// Returns the `Range` header that resumes a download after `have` bytes, or `None` if the whole blob is needed.
-pub fn request(have: u64) -> Option<String> {
+pub fn resume_header(have: u64) -> Option<String> {
     (have > 0).then(|| format!("bytes={have}-"))
 }
 
 /// Returns the `Range` header that requests `length` bytes starting at offset `first`.
-pub fn share(first: u64, length: u64) -> String {
+pub fn range_header(first: u64, length: u64) -> String {
     format!("bytes={first}-{}", (first + length).saturating_sub(1))
 }
 
 /// Returns whether a response is partial content (206) that starts at offset `first` of a blob of `size` bytes.
-pub fn is_share(status: u16, content_range: Option<&str>, first: u64, size: u64) -> bool {
+pub fn is_expected_range(status: u16, content_range: Option<&str>, first: u64, size: u64) -> bool {
     status == 206 && content_range.and_then(parse) == Some((first, Some(size)))
 }
 
 /// Decides how to handle a 200 or 206 response to a request for a blob of `size` bytes, of which `have` are already
 /// downloaded.
-pub fn judge(status: u16, content_range: Option<&str>, have: u64, size: u64) -> Body {
+pub fn check_response(status: u16, content_range: Option<&str>, have: u64, size: u64) -> BodyAction {
     if status == 200 {
         // The server does not support ranges and sends the whole blob.
-        return Body::Skip(have);
+        return BodyAction::Skip(have);
     }
     match content_range.and_then(parse) {
-        None => Body::Refuse("the partial response has no valid Content-Range header"),
+        None => BodyAction::Reject("the partial response has no valid Content-Range header"),
         Some((_, Some(total))) if total != size => {
-            Body::Refuse("the size in Content-Range does not match the manifest")
+            BodyAction::Reject("the size in Content-Range does not match the manifest")
         }
-        Some((first, _)) if first > have => Body::Refuse("Content-Range starts after the requested offset"),
-        Some((first, _)) => Body::Skip(have - first),
+        Some((first, _)) if first > have => BodyAction::Reject("Content-Range starts after the requested offset"),
+        Some((first, _)) => BodyAction::Skip(have - first),
     }
 }
 
@@ -45,7 +45,7 @@ pub fn judge(status: u16, content_range: Option<&str>, have: u64, size: u64) -> 
 ///
 /// Returns `None` if the header is invalid or ambiguous (`0-0` can mean zero bytes or one), or if nothing is left to
 /// send.
-pub fn uploaded(range: &str, size: u64) -> Option<u64> {
+pub fn uploaded_bytes(range: &str, size: u64) -> Option<u64> {
     let range = range.trim();
     let (first, last) = range.strip_prefix("bytes=").unwrap_or(range).split_once('-')?;
     let have = number(last)?.checked_add(1)?;
@@ -74,48 +74,51 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_continues_is_taken() {
-        assert_eq!((request(0), request(7).as_deref()), (None, Some("bytes=7-")));
+    fn resume_accepts_only_contiguous_responses() {
+        assert_eq!((resume_header(0), resume_header(7).as_deref()), (None, Some("bytes=7-")));
         for (status, range, body) in [
-            (200, None, Body::Skip(7)),
-            (200, Some("bytes 7-9/10"), Body::Skip(7)),
-            (206, Some("bytes 7-9/10"), Body::Skip(0)),
-            (206, Some("bytes 7-9/*"), Body::Skip(0)),
-            (206, Some("bytes 5-9/10"), Body::Skip(2)),
+            (200, None, BodyAction::Skip(7)),
+            (200, Some("bytes 7-9/10"), BodyAction::Skip(7)),
+            (206, Some("bytes 7-9/10"), BodyAction::Skip(0)),
+            (206, Some("bytes 7-9/*"), BodyAction::Skip(0)),
+            (206, Some("bytes 5-9/10"), BodyAction::Skip(2)),
         ] {
-            assert_eq!(judge(status, range, 7, 10), body, "{range:?}");
+            assert_eq!(check_response(status, range, 7, 10), body, "{range:?}");
         }
         for bad in
             [None, Some(""), Some("bytes 8-9/10"), Some("bytes 7-9/11"), Some("bytes 9-7/10"), Some("bytes +7-9/10")]
         {
-            assert!(matches!(judge(206, bad, 7, 10), Body::Refuse(_)), "{bad:?}");
+            assert!(matches!(check_response(206, bad, 7, 10), BodyAction::Reject(_)), "{bad:?}");
         }
     }
 
     #[test]
-    fn a_share_is_what_was_asked_for() {
-        assert_eq!((share(0, 4), share(8, 4)), ("bytes=0-3".to_owned(), "bytes=8-11".to_owned()));
-        assert!(is_share(206, Some("bytes 8-11/20"), 8, 20));
+    fn range_response_must_match_request() {
+        assert_eq!((range_header(0, 4), range_header(8, 4)), ("bytes=0-3".to_owned(), "bytes=8-11".to_owned()));
+        assert!(is_expected_range(206, Some("bytes 8-11/20"), 8, 20));
         for (status, range) in [(200, None), (200, Some("bytes 8-11/20")), (206, None), (206, Some("bytes 7-11/20"))] {
-            assert!(!is_share(status, range, 8, 20), "{status} {range:?}");
+            assert!(!is_expected_range(status, range, 8, 20), "{status} {range:?}");
         }
-        assert!(!is_share(206, Some("bytes 8-11/21"), 8, 20) && !is_share(206, Some("bytes 8-11/*"), 8, 20));
+        assert!(
+            !is_expected_range(206, Some("bytes 8-11/21"), 8, 20)
+                && !is_expected_range(206, Some("bytes 8-11/*"), 8, 20)
+        );
     }
 
     #[test]
-    fn what_is_uploaded_is_told_or_not() {
-        assert_eq!((uploaded("0-9", 20), uploaded("bytes=0-9", 20)), (Some(10), Some(10)));
+    fn uploaded_bytes_rejects_invalid_or_ambiguous_ranges() {
+        assert_eq!((uploaded_bytes("0-9", 20), uploaded_bytes("bytes=0-9", 20)), (Some(10), Some(10)));
         for bad in ["0-0", "1-9", "0-19", "0-20", "", "0-", "x-9", "0-18446744073709551615"] {
-            assert_eq!(uploaded(bad, 20), None, "{bad}");
+            assert_eq!(uploaded_bytes(bad, 20), None, "{bad}");
         }
     }
 
     proptest! {
         #[test]
-        fn no_more_is_skipped_than_is_here(value in "bytes [0-9]{0,4}-[0-9]{0,4}/[0-9*]{0,3}|.{0,30}", have in 0u64..2000) {
-            match judge(206, Some(&value), have, 2000) {
-                Body::Skip(count) => prop_assert!(count <= have),
-                Body::Refuse(_) => {}
+        fn never_skips_more_than_already_downloaded(value in "bytes [0-9]{0,4}-[0-9]{0,4}/[0-9*]{0,3}|.{0,30}", have in 0u64..2000) {
+            match check_response(206, Some(&value), have, 2000) {
+                BodyAction::Skip(count) => prop_assert!(count <= have),
+                BodyAction::Reject(_) => {}
             }
         }
     }

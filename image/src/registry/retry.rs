@@ -8,7 +8,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 use super::{Error, Result, backoff};
 
 /// Runs `attempt` until it succeeds, fails with a permanent error, or reaches the retry limit.
-pub async fn persist<T, F>(mut attempt: impl FnMut() -> F) -> Result<T>
+pub async fn with_retries<T, F>(mut attempt: impl FnMut() -> F) -> Result<T>
 where
     F: Future<Output = Result<T>>,
 {
@@ -18,26 +18,27 @@ where
             Ok(done) => return Ok(done),
             Err(error) => {
                 failures += 1;
-                pause(failures, error).await?;
+                wait_before_retry(failures, error).await?;
             }
         }
     }
 }
 
 /// Sleeps before the next attempt. Returns `error` instead if it is permanent or the retry limit is reached.
-pub async fn pause(failures: u32, error: Error) -> Result<()> {
-    let Some(wait) = error.is_passing().then(|| backoff::wait(failures, error.retry_after(), jitter())).flatten()
+pub async fn wait_before_retry(failures: u32, error: Error) -> Result<()> {
+    let Some(wait) = error.is_transient().then(|| backoff::delay(failures, error.retry_after(), jitter())).flatten()
     else {
-        return Err(error.after(failures));
+        return Err(error.with_attempts(failures));
     };
     tracing::info!(%error, failures, ?wait, "retrying");
     tokio::time::sleep(wait).await;
     Ok(())
 }
 
-/// Returns the longest delay that [`pause`] could choose, for progress messages, or `None` if there will be no retry.
-pub fn outlook(failures: u32, error: &Error) -> Option<Duration> {
-    error.is_passing().then(|| backoff::wait(failures, error.retry_after(), 1.0)).flatten()
+/// Returns the longest delay that [`wait_before_retry`] could choose, for progress messages, or `None` if there will be
+/// no retry.
+pub fn max_delay(failures: u32, error: &Error) -> Option<Duration> {
+    error.is_transient().then(|| backoff::delay(failures, error.retry_after(), 1.0)).flatten()
 }
 
 fn jitter() -> f64 {

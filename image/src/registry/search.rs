@@ -32,7 +32,7 @@ const ROUNDS_MAX: usize = 8;
 
 /// A node that claimed to have the image and did not deliver it.
 #[derive(Clone, Copy, Debug)]
-pub struct Failure {
+pub struct PeerFailure {
     pub address: SocketAddr,
     /// Whether the node fell below the minimum rate.
     pub was_slow: bool,
@@ -40,9 +40,9 @@ pub struct Failure {
 
 /// The next step after a round that did not deliver the image.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Next {
+pub enum NextStep {
     /// Query the current candidate nodes.
-    Ask,
+    Query,
     /// Wait, then query the nodes and the registry again.
     Wait(Duration),
     GiveUp,
@@ -78,9 +78,9 @@ impl Search {
     }
 
     /// Records a round that did not deliver the image. `failures` is empty if no candidate claimed to have it.
-    pub fn step(&mut self, failures: &[Failure], some_were_silent: bool) -> Next {
+    pub fn step(&mut self, failures: &[PeerFailure], some_unresponsive: bool) -> NextStep {
         if failures.is_empty() {
-            return self.widen(some_were_silent);
+            return self.widen(some_unresponsive);
         }
         self.excluded.extend(failures.iter().map(|failure| failure.address));
         if failures.iter().any(|failure| failure.was_slow) && self.rate + 1 < RATES.len() {
@@ -89,21 +89,21 @@ impl Search {
         }
         self.rounds += 1;
         self.managers_only = true;
-        if self.rounds < ROUNDS_MAX { Next::Ask } else { Next::GiveUp }
+        if self.rounds < ROUNDS_MAX { NextStep::Query } else { NextStep::GiveUp }
     }
 
-    fn widen(&mut self, some_were_silent: bool) -> Next {
+    fn widen(&mut self, some_unresponsive: bool) -> NextStep {
         if std::mem::take(&mut self.managers_only) {
-            return Next::Ask;
+            return NextStep::Query;
         }
         let slow = std::mem::take(&mut self.slow);
         if !slow.is_empty() {
             self.excluded.retain(|address| !slow.contains(address));
-            return Next::Ask;
+            return NextStep::Query;
         }
-        let delay = DELAYS.get(self.delays).filter(|_| some_were_silent);
+        let delay = DELAYS.get(self.delays).filter(|_| some_unresponsive);
         self.delays += 1;
-        delay.map_or(Next::GiveUp, |delay| Next::Wait(*delay))
+        delay.map_or(NextStep::GiveUp, |delay| NextStep::Wait(*delay))
     }
 }
 
@@ -125,8 +125,8 @@ mod tests {
             if first.and_then(&rate).is_some_and(|rate| rate >= search.minimum_rate().bytes_per_second) {
                 return (tried, true);
             }
-            let failure = first.map(|node| Failure { address: address(node), was_slow: rate(node).is_some() });
-            if search.step(failure.as_slice(), false) == Next::GiveUp {
+            let failure = first.map(|node| PeerFailure { address: address(node), was_slow: rate(node).is_some() });
+            if search.step(failure.as_slice(), false) == NextStep::GiveUp {
                 return (tried, false);
             }
         }
@@ -150,7 +150,7 @@ mod tests {
         assert_eq!(search(&[1], |_| Some(1)), (vec![1, 1, 1], false));
         assert_eq!(search(&(1..100).collect::<Vec<u8>>(), |_| None).0.len(), ROUNDS_MAX);
         let mut search = Search::default();
-        assert_eq!(DELAYS.map(|_| search.step(&[], true)), DELAYS.map(Next::Wait));
-        assert_eq!(search.step(&[], true), Next::GiveUp);
+        assert_eq!(DELAYS.map(|_| search.step(&[], true)), DELAYS.map(NextStep::Wait));
+        assert_eq!(search.step(&[], true), NextStep::GiveUp);
     }
 }

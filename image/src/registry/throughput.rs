@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fast_start_does_not_pay_for_a_later_trickle() {
+    fn fast_start_does_not_offset_later_slow_transfer() {
         let second = Duration::from_secs(1);
         let meter = RateMeter::new(MinimumRate { bytes_per_second: 1000, grace: 3 * second });
         meter.record(Duration::ZERO, 1 << 30);

@@ -25,57 +25,57 @@ pub fn config(host: &str, insecure: bool, dirs: &[PathBuf]) -> Result<ClientConf
     let failed = |reason: String| Error::Connect { host: host.to_owned(), reason };
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| failed(error.to_string()))?;
-    let own = Own::read(host, dirs)?;
-    let builder = if insecure && own.authorities.is_empty() {
-        builder.dangerous().with_custom_certificate_verifier(Arc::new(Unverified(provider)))
+    let host_certs = HostCerts::read(host, dirs)?;
+    let builder = if insecure && host_certs.ca_certs.is_empty() {
+        builder.dangerous().with_custom_certificate_verifier(Arc::new(InsecureVerifier(provider)))
     } else {
-        builder.with_root_certificates(roots(own.authorities))
+        builder.with_root_certificates(roots(host_certs.ca_certs))
     };
-    match own.client {
+    match host_certs.client {
         None => Ok(builder.with_no_client_auth()),
         Some((chain, key)) => builder.with_client_auth_cert(chain, key).map_err(|error| failed(error.to_string())),
     }
 }
 
-fn roots(own: Vec<CertificateDer<'static>>) -> RootCertStore {
+fn roots(host_certs: Vec<CertificateDer<'static>>) -> RootCertStore {
     let mut roots = RootCertStore::empty();
     // Unreadable system certificates are ignored. If there are none at all, every registry fails as untrusted.
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    roots.add_parsable_certificates(own);
+    roots.add_parsable_certificates(host_certs);
     roots
 }
 
 /// The CAs and the client certificate in one host's `certs.d` directory.
 #[derive(Default)]
-struct Own {
-    authorities: Vec<CertificateDer<'static>>,
+struct HostCerts {
+    ca_certs: Vec<CertificateDer<'static>>,
     client: Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>,
 }
 
-impl Own {
-    fn read(host: &str, dirs: &[PathBuf]) -> Result<Own> {
+impl HostCerts {
+    fn read(host: &str, dirs: &[PathBuf]) -> Result<HostCerts> {
         let Some(dir) = dirs.iter().map(|dir| dir.join(host)).find(|dir| dir.is_dir()) else {
-            return Ok(Own::default());
+            return Ok(HostCerts::default());
         };
         let failed = |path: &Path, reason: String| Error::File { path: path.display().to_string(), reason };
         let entries = fs::read_dir(&dir).map_err(|error| failed(&dir, error.to_string()))?;
         let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
         paths.sort();
-        let mut own = Own::default();
+        let mut host_certs = HostCerts::default();
         for path in paths {
-            match path.extension().and_then(|ending| ending.to_str()) {
-                Some("crt") => own.authorities.extend(certificates(&path)?),
+            match path.extension().and_then(|extension| extension.to_str()) {
+                Some("crt") => host_certs.ca_certs.extend(certificates(&path)?),
                 Some("cert") => {
                     let key = path.with_extension("key");
                     let read = PrivateKeyDer::from_pem_slice(&read(&key)?);
                     let read = read
                         .map_err(|error| failed(&key, format!("the file contains no valid private key: {error:?}")))?;
-                    own.client = Some((certificates(&path)?, read));
+                    host_certs.client = Some((certificates(&path)?, read));
                 }
                 _ => {}
             }
         }
-        Ok(own)
+        Ok(host_certs)
     }
 }
 
@@ -100,9 +100,9 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
 
 /// A verifier that accepts any server certificate. Used for registries that are configured as insecure.
 #[derive(Debug)]
-struct Unverified(Arc<CryptoProvider>);
+struct InsecureVerifier(Arc<CryptoProvider>);
 
-impl ServerCertVerifier for Unverified {
+impl ServerCertVerifier for InsecureVerifier {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,

@@ -10,9 +10,9 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::AbortHandle;
 
 use super::client::Repository;
-use super::event::{Event, LayerState, Reporter};
-use super::rest::Rest;
-use super::shares::{Sources, shares};
+use super::multi_source::{LayerSources, download_ranges};
+use super::progress::{Event, LayerState, Reporter};
+use super::resume::ResumedBody;
 use super::{Error, Result, retry};
 use crate::content::ContentStore;
 use crate::digest::Digest;
@@ -20,13 +20,13 @@ use crate::manifest::Descriptor;
 use crate::store::Store;
 
 /// Maximum number of chunks buffered between the network and the disk.
-const AHEAD: usize = 32;
+const BUFFERED_CHUNKS: usize = 32;
 /// Number of downloaded bytes after which the count of consecutive failures is reset.
-const PROGRESS: u64 = 1 << 20;
+const RETRY_RESET_BYTES: u64 = 1 << 20;
 /// Maximum total number of failures for one layer, regardless of progress between them.
 const FAILURES_MAX: u32 = 60;
 /// Minimum interval between progress reports.
-const NEWS: Duration = Duration::from_millis(100);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The layer downloads that are in progress.
 pub struct Transfers {
@@ -36,7 +36,7 @@ pub struct Transfers {
 
 /// One layer download. It is aborted when the last pull that waits for it is dropped.
 struct Transfer {
-    step: watch::Receiver<Step>,
+    state: watch::Receiver<TransferState>,
     task: AbortHandle,
 }
 
@@ -48,7 +48,7 @@ impl Drop for Transfer {
 
 /// The state of a layer download.
 #[derive(Clone, Debug)]
-pub enum Step {
+pub enum TransferState {
     Waiting,
     Downloading(u64),
     Retrying(String),
@@ -64,32 +64,32 @@ impl Transfers {
     /// Downloads `layer` into `store`, or joins a download of the same layer that is already in progress.
     pub async fn fetch(
         &self,
-        sources: &Sources,
+        sources: &LayerSources,
         store: &Arc<Store>,
         layer: &Descriptor,
         reporter: &Reporter,
     ) -> Result<()> {
         loop {
-            let (transfer, own) = self.join(sources, store, layer);
-            match follow(&transfer, own, layer, reporter).await {
+            let (transfer, is_owner) = self.join(sources, store, layer);
+            match report_progress(&transfer, is_owner, layer, reporter).await {
                 // A download started by another pull may have failed because of that pull's registry or credentials, so
                 // try again.
-                Err(_) if !own => self.forget(&layer.digest, &transfer),
+                Err(_) if !is_owner => self.remove(&layer.digest, &transfer),
                 result => {
-                    self.forget(&layer.digest, &transfer);
+                    self.remove(&layer.digest, &transfer);
                     return result;
                 }
             }
         }
     }
 
-    fn join(&self, sources: &Sources, store: &Arc<Store>, layer: &Descriptor) -> (Arc<Transfer>, bool) {
+    fn join(&self, sources: &LayerSources, store: &Arc<Store>, layer: &Descriptor) -> (Arc<Transfer>, bool) {
         let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(transfer) = running.get(&layer.digest).and_then(Weak::upgrade) {
             return (transfer, false);
         }
         running.retain(|_, transfer| transfer.strong_count() > 0);
-        let (sender, step) = watch::channel(Step::Waiting);
+        let (sender, state) = watch::channel(TransferState::Waiting);
         let (sources, store, slots) = (sources.clone(), Arc::clone(store), Arc::clone(&self.slots));
         let layer = layer.clone();
         let digest = layer.digest;
@@ -97,18 +97,18 @@ impl Transfers {
             // The semaphore is never closed.
             let _slot = slots.acquire_owned().await;
             let end = match download(&sources, store, &layer, &sender).await {
-                Ok(()) => Step::Done,
-                Err(error) => Step::Failed(Arc::new(Mutex::new(Some(error)))),
+                Ok(()) => TransferState::Done,
+                Err(error) => TransferState::Failed(Arc::new(Mutex::new(Some(error)))),
             };
             sender.send_replace(end);
         });
-        let transfer = Arc::new(Transfer { step, task: task.abort_handle() });
+        let transfer = Arc::new(Transfer { state, task: task.abort_handle() });
         running.insert(digest, Arc::downgrade(&transfer));
         (transfer, true)
     }
 
     /// Unregisters a download, so that the next pull of the layer starts a new one.
-    fn forget(&self, digest: &Digest, transfer: &Arc<Transfer>) {
+    fn remove(&self, digest: &Digest, transfer: &Arc<Transfer>) {
         let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
         if running.get(digest).is_some_and(|known| Weak::ptr_eq(known, &Arc::downgrade(transfer))) {
             running.remove(digest);
@@ -117,80 +117,85 @@ impl Transfers {
 }
 
 /// Reports the progress of a download until it finishes, and returns its result.
-async fn follow(transfer: &Transfer, own: bool, layer: &Descriptor, reporter: &Reporter) -> Result<()> {
-    let mut step = transfer.step.clone();
-    let mut told: Option<Instant> = None;
+async fn report_progress(transfer: &Transfer, is_owner: bool, layer: &Descriptor, reporter: &Reporter) -> Result<()> {
+    let mut state_channel = transfer.state.clone();
+    let mut last_report: Option<Instant> = None;
     loop {
-        let now = step.borrow_and_update().clone();
+        let now = state_channel.borrow_and_update().clone();
         match now {
-            Step::Waiting => {}
-            Step::Downloading(current) => {
-                if told.is_none_or(|told| told.elapsed() >= NEWS) {
-                    told = Some(Instant::now());
+            TransferState::Waiting => {}
+            TransferState::Downloading(current) => {
+                if last_report.is_none_or(|last_report| last_report.elapsed() >= PROGRESS_INTERVAL) {
+                    last_report = Some(Instant::now());
                     reporter.bytes(layer.digest, LayerState::Downloading, current, layer.size);
                 }
             }
-            Step::Retrying(why) => {
+            TransferState::Retrying(reason) => {
                 let (digest, total) = (layer.digest, layer.size);
                 let state = LayerState::Retrying;
-                reporter.tell(Event::Layer { digest, state, current: 0, total, detail: Some(why) }).await;
+                reporter.emit(Event::Layer { digest, state, current: 0, total, detail: Some(reason) }).await;
             }
-            Step::Done => return Ok(()),
-            Step::Failed(error) => {
+            TransferState::Done => return Ok(()),
+            TransferState::Failed(error) => {
                 // The error belongs to the pull that started the download. The other pulls retry on their own.
-                let error = if own { error.lock().unwrap_or_else(PoisonError::into_inner).take() } else { None };
-                return Err(error.unwrap_or(Error::Thread("downloading a layer for another pull")));
+                let error = if is_owner { error.lock().unwrap_or_else(PoisonError::into_inner).take() } else { None };
+                return Err(error.unwrap_or(Error::Internal("downloading a layer for another pull")));
             }
         }
-        if step.changed().await.is_err() {
+        if state_channel.changed().await.is_err() {
             // The final state may have been sent just before the channel closed.
-            if matches!(*step.borrow(), Step::Done | Step::Failed(_)) {
+            if matches!(*state_channel.borrow(), TransferState::Done | TransferState::Failed(_)) {
                 continue;
             }
-            return Err(Error::Thread("downloading a layer"));
+            return Err(Error::Internal("downloading a layer"));
         }
     }
 }
 
-async fn download(sources: &Sources, store: Arc<Store>, layer: &Descriptor, step: &watch::Sender<Step>) -> Result<()> {
+async fn download(
+    sources: &LayerSources,
+    store: Arc<Store>,
+    layer: &Descriptor,
+    state_channel: &watch::Sender<TransferState>,
+) -> Result<()> {
     // Another download of this layer may have finished since the caller checked the store.
-    let (looking, wanted) = (Arc::clone(&store), layer.clone());
-    if tokio::task::spawn_blocking(move || looking.has_layer(&wanted)).await.unwrap_or_default() {
+    let (lookup_store, wanted) = (Arc::clone(&store), layer.clone());
+    if tokio::task::spawn_blocking(move || lookup_store.has_layer(&wanted)).await.unwrap_or_default() {
         return Ok(());
     }
     let expected = layer.clone();
-    receive(sources, layer, step, move |pieces| store.take_blob(pieces, &expected)).await
+    receive(sources, layer, state_channel, move |reader| store.ingest_blob(reader, &expected)).await
 }
 
 /// Downloads a blob into a content store, without sharing the download with concurrent pulls.
-pub async fn keep(source: &Arc<Repository>, content: &Arc<ContentStore>, blob: &Descriptor) -> Result<()> {
+pub async fn download_blob(source: &Arc<Repository>, content: &Arc<ContentStore>, blob: &Descriptor) -> Result<()> {
     let (content, digest, size) = (Arc::clone(content), blob.digest, blob.size);
-    let (step, _) = watch::channel(Step::Waiting);
-    let sources = Sources { whole: vec![Arc::clone(source)], ahead: Vec::new() };
-    receive(&sources, blob, &step, move |pieces| content.put_expected(pieces, &digest, size)).await
+    let (state_channel, _) = watch::channel(TransferState::Waiting);
+    let sources = LayerSources { complete: vec![Arc::clone(source)], partial: Vec::new() };
+    receive(&sources, blob, &state_channel, move |reader| content.put_expected(reader, &digest, size)).await
 }
 
-/// Downloads `layer` and passes a reader of its bytes to `take`, which runs on a blocking thread.
+/// Downloads `layer` and passes a reader of its bytes to `consume`, which runs on a blocking thread.
 async fn receive<T: Send + 'static>(
-    sources: &Sources,
+    sources: &LayerSources,
     layer: &Descriptor,
-    step: &watch::Sender<Step>,
-    take: impl FnOnce(Pieces) -> crate::Result<T> + Send + 'static,
+    state_channel: &watch::Sender<TransferState>,
+    consume: impl FnOnce(ChunkReader) -> crate::Result<T> + Send + 'static,
 ) -> Result<T> {
-    let (sender, receiver) = mpsc::channel(AHEAD);
-    let taking = tokio::task::spawn_blocking(move || take(Pieces::new(receiver)));
-    let sent = stream(sources, layer, &sender, step).await;
+    let (sender, receiver) = mpsc::channel(BUFFERED_CHUNKS);
+    let consumer = tokio::task::spawn_blocking(move || consume(ChunkReader::new(receiver)));
+    let sent = stream(sources, layer, &sender, state_channel).await;
     if sent.is_ok() {
-        let _ = sender.send(Piece::End).await;
+        let _ = sender.send(LayerChunk::End).await;
     }
     drop(sender);
-    let taken = taking.await.map_err(|_| Error::Thread("storing a layer"))?;
+    let consumed = consumer.await.map_err(|_| Error::Internal("storing a layer"))?;
     sent?;
-    Ok(taken?)
+    Ok(consumed?)
 }
 
 /// A message from the download task to the thread that writes the layer to disk.
-pub enum Piece {
+pub enum LayerChunk {
     Data(Bytes),
     End,
 }
@@ -198,91 +203,92 @@ pub enum Piece {
 /// Sends all bytes of `layer` to `sender`. After a failure, resumes from the current offset with the next source. Once
 /// every source has failed, waits before each retry.
 async fn stream(
-    sources: &Sources,
+    sources: &LayerSources,
     layer: &Descriptor,
-    sender: &mpsc::Sender<Piece>,
-    step: &watch::Sender<Step>,
+    sender: &mpsc::Sender<LayerChunk>,
+    state_channel: &watch::Sender<TransferState>,
 ) -> Result<()> {
     // Large layers are first downloaded from several sources concurrently. The remainder is downloaded sequentially,
     // with retries.
-    let mut have = shares(sources, layer, sender, step).await;
-    let sources = &sources.whole;
-    let (mut counted_from, mut failures, mut in_all) = (have, 0, 0);
-    for (turn, repository) in (1..).zip(sources.iter().cycle()) {
-        let error = match piece(repository, layer, &mut have, sender, step).await {
+    let mut have = download_ranges(sources, layer, sender, state_channel).await;
+    let sources = &sources.complete;
+    let (mut counted_from, mut failures, mut total_failures) = (have, 0, 0);
+    for (attempt, repository) in (1..).zip(sources.iter().cycle()) {
+        let error = match download_remainder(repository, layer, &mut have, sender, state_channel).await {
             Ok(()) => return Ok(()),
             Err(error) => error,
         };
-        in_all += 1;
-        if have - counted_from >= PROGRESS {
+        total_failures += 1;
+        if have - counted_from >= RETRY_RESET_BYTES {
             (counted_from, failures) = (have, 0);
         }
         failures += 1;
-        if in_all >= FAILURES_MAX {
+        if total_failures >= FAILURES_MAX {
             return Err(error);
         }
-        if turn < sources.len() {
+        if attempt < sources.len() {
             tracing::info!(host = repository.host(), layer = %layer.digest, %error, "failed to download the layer, trying the next source");
             continue;
         }
-        if let Some(wait) = retry::outlook(failures, &error) {
-            step.send_replace(Step::Retrying(format!("{error}; retrying in {} s", wait.as_secs_f64().ceil())));
+        if let Some(wait) = retry::max_delay(failures, &error) {
+            state_channel
+                .send_replace(TransferState::Retrying(format!("{error}; retrying in {} s", wait.as_secs_f64().ceil())));
         }
-        retry::pause(failures, error).await?;
+        retry::wait_before_retry(failures, error).await?;
     }
-    Err(Error::Thread("looking for a registry"))
+    Err(Error::Internal("looking for a registry"))
 }
 
 /// Downloads the rest of a layer with a single request. Succeeds once all bytes have arrived or the receiver is
 /// dropped.
-async fn piece(
+async fn download_remainder(
     repository: &Arc<Repository>,
     layer: &Descriptor,
     have: &mut u64,
-    sender: &mpsc::Sender<Piece>,
-    step: &watch::Sender<Step>,
+    sender: &mpsc::Sender<LayerChunk>,
+    state_channel: &watch::Sender<TransferState>,
 ) -> Result<()> {
     if *have == layer.size && *have > 0 {
         return Ok(());
     }
-    let mut rest = Rest::of(repository, layer, *have).await?;
-    while let Some(chunk) = rest.next().await? {
+    let mut body = ResumedBody::request(repository, layer, *have).await?;
+    while let Some(chunk) = body.next().await? {
         *have += chunk.len() as u64;
         if *have > layer.size {
             let reason = format!("layer {} has more bytes than its manifest says", layer.digest);
             return Err(Error::Protocol { host: repository.host(), reason });
         }
-        if sender.send(Piece::Data(chunk)).await.is_err() {
+        if sender.send(LayerChunk::Data(chunk)).await.is_err() {
             return Ok(());
         }
-        step.send_replace(Step::Downloading(*have));
+        state_channel.send_replace(TransferState::Downloading(*have));
     }
     if *have == layer.size {
         return Ok(());
     }
     let (host, what) = (repository.host(), format!("layer {}", layer.digest.short()));
-    Err(Error::Broken { host, what, reason: format!("received only {have} of {} bytes", layer.size) })
+    Err(Error::Interrupted { host, what, reason: format!("received only {have} of {} bytes", layer.size) })
 }
 
-/// A blocking reader over a channel of layer chunks. Fails if the channel closes before [`Piece::End`].
-struct Pieces {
-    receiver: mpsc::Receiver<Piece>,
+/// A blocking reader over a channel of layer chunks. Fails if the channel closes before [`LayerChunk::End`].
+struct ChunkReader {
+    receiver: mpsc::Receiver<LayerChunk>,
     current: Bytes,
     ended: bool,
 }
 
-impl Pieces {
-    fn new(receiver: mpsc::Receiver<Piece>) -> Pieces {
-        Pieces { receiver, current: Bytes::new(), ended: false }
+impl ChunkReader {
+    fn new(receiver: mpsc::Receiver<LayerChunk>) -> ChunkReader {
+        ChunkReader { receiver, current: Bytes::new(), ended: false }
     }
 }
 
-impl Read for Pieces {
+impl Read for ChunkReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.current.is_empty() && !self.ended {
             match self.receiver.blocking_recv() {
-                Some(Piece::Data(data)) => self.current = data,
-                Some(Piece::End) => self.ended = true,
+                Some(LayerChunk::Data(data)) => self.current = data,
+                Some(LayerChunk::End) => self.ended = true,
                 None => return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the download was interrupted")),
             }
         }
@@ -297,8 +303,8 @@ impl Read for Pieces {
                 return Ok(filled);
             }
             match self.receiver.try_recv() {
-                Ok(Piece::Data(data)) => self.current = data,
-                Ok(Piece::End) => self.ended = true,
+                Ok(LayerChunk::Data(data)) => self.current = data,
+                Ok(LayerChunk::End) => self.ended = true,
                 // If the channel is closed, the next read reports the error.
                 Err(_) => return Ok(filled),
             }

@@ -8,25 +8,25 @@ use crate::manifest::Descriptor;
 
 /// Number of failures after which a rejected resume is treated as a final error, instead of restarting the upload from
 /// the beginning.
-const FRESH_STARTS: u32 = 3;
+const RESTARTS_MAX: u32 = 3;
 
 /// The state of one blob upload across attempts.
-pub struct Uploading<'a> {
+pub struct BlobUpload<'a> {
     to: &'a Repository,
     /// The blob to upload.
     pub blob: &'a Descriptor,
     /// The upload URL for the first attempt, if a failed mount has already started an upload session.
-    first: Option<Url>,
+    initial_url: Option<Url>,
     /// The upload URL of the last attempt.
-    begun: Option<Url>,
+    last_url: Option<Url>,
     /// Number of failed attempts.
     pub failures: u32,
 }
 
-impl<'a> Uploading<'a> {
+impl<'a> BlobUpload<'a> {
     /// Creates an upload that has not started yet.
-    pub fn new(to: &'a Repository, blob: &'a Descriptor) -> Uploading<'a> {
-        Uploading { to, blob, first: None, begun: None, failures: 0 }
+    pub fn new(to: &'a Repository, blob: &'a Descriptor) -> BlobUpload<'a> {
+        BlobUpload { to, blob, initial_url: None, last_url: None, failures: 0 }
     }
 
     /// Tries to mount the blob from each of `repositories` in the same registry, and returns the repository it was
@@ -34,47 +34,47 @@ impl<'a> Uploading<'a> {
     pub async fn mount(&mut self, repositories: impl IntoIterator<Item = String>) -> Option<String> {
         for from in repositories {
             // The client may lack pull access to that repository. If no mount succeeds, the blob is uploaded.
-            let Ok(begun) = self.to.begin(&self.blob.digest, Some(&from)).await else { continue };
+            let Ok(started) = self.to.start_upload(&self.blob.digest, Some(&from)).await else { continue };
             // Cancel the unused session: registries retain abandoned uploads for a long time and limit their number.
-            if let Some(before) = self.first.take() {
-                self.to.cancel(&before).await;
+            if let Some(previous) = self.initial_url.take() {
+                self.to.cancel_upload(&previous).await;
             }
-            match begun {
+            match started {
                 Upload::Mounted => return Some(from),
-                Upload::To(url) => self.first = Some(url),
+                Upload::Started(url) => self.initial_url = Some(url),
             }
         }
         None
     }
 
     /// Returns the upload URL and the offset to send from, or `None` if the registry already has the whole blob.
-    pub async fn place(&mut self) -> Result<Option<(Url, u64)>> {
-        if let Some(first) = self.first.take() {
+    pub async fn resume_point(&mut self) -> Result<Option<(Url, u64)>> {
+        if let Some(first) = self.initial_url.take() {
             // This query also ensures that the client is authorized, because the mount request used a different token.
-            let place = self.to.progress(&first, self.blob.size).await;
-            return Ok(Some(place.unwrap_or((first, 0))));
+            let position = self.to.upload_status(&first, self.blob.size).await;
+            return Ok(Some(position.unwrap_or((first, 0))));
         }
-        if let Some(begun) = &self.begun {
-            if let Some(place) = self.to.progress(begun, self.blob.size).await {
-                return Ok(Some(place));
+        if let Some(started) = &self.last_url {
+            if let Some(position) = self.to.upload_status(started, self.blob.size).await {
+                return Ok(Some(position));
             }
             // The upload may have succeeded, with only the response lost.
             if self.to.has_blob(&self.blob.digest).await? {
                 return Ok(None);
             }
         }
-        match self.to.begin(&self.blob.digest, None).await? {
+        match self.to.start_upload(&self.blob.digest, None).await? {
             Upload::Mounted => Ok(None),
-            Upload::To(url) => Ok(Some((url, 0))),
+            Upload::Started(url) => Ok(Some((url, 0))),
         }
     }
 
     /// Records a failed attempt that started at byte `offset`. Returns whether to restart immediately from the
     /// beginning, because some registries do not support resuming.
-    pub fn failed(&mut self, to: Url, offset: u64, error: &Error) -> bool {
+    pub fn record_failure(&mut self, to: Url, offset: u64, error: &Error) -> bool {
         self.failures += 1;
-        let is_refused = offset > 0 && !error.is_passing() && self.failures < FRESH_STARTS;
-        self.begun = Some(to).filter(|_| !is_refused);
-        is_refused
+        let should_restart = offset > 0 && !error.is_transient() && self.failures < RESTARTS_MAX;
+        self.last_url = Some(to).filter(|_| !should_restart);
+        should_restart
     }
 }

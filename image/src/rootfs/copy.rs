@@ -13,7 +13,7 @@ use rustix::fs::{
 use rustix::io::Errno;
 
 use super::MergedRoot;
-use super::merged::{Found, Leaf, MergedDir};
+use super::merged::{Leaf, MergedDir, MergedEntry};
 use crate::error::{Error, Result};
 
 /// Maximum directory depth that is copied.
@@ -34,8 +34,8 @@ impl MergedRoot {
     /// Returns [`Error::Rootfs`] if `path` is not a directory or the tree is too deep, or [`Error::Io`].
     pub fn copy_tree(&self, path: &str, dst: &Path) -> Result<bool> {
         let source = match self.resolve(path) {
-            Ok(Found::Dir(dir)) => dir,
-            Ok(Found::Leaf(_)) => {
+            Ok(MergedEntry::Dir(dir)) => dir,
+            Ok(MergedEntry::Leaf(_)) => {
                 return Err(Error::Rootfs { path: path.to_owned(), reason: "not a directory".to_owned() });
             }
             Err(Error::NotFoundInRootfs { .. }) => return Ok(false),
@@ -49,18 +49,18 @@ impl MergedRoot {
         )
         .map_err(|error| Error::io("open", dst.display(), error))?;
         let root = target.try_clone().map_err(|error| Error::io("open", dst.display(), error))?;
-        Copy { root, links: HashMap::new() }.directory(&source, &target, path, &mut Vec::new())?;
+        TreeCopier { root, links: HashMap::new() }.directory(&source, &target, path, &mut Vec::new())?;
         Ok(true)
     }
 }
 
-struct Copy {
+struct TreeCopier {
     root: OwnedFd,
     /// Hard-linked files copied so far: maps device and inode to the path of the first copy, relative to `root`.
     links: HashMap<(u64, u64), Vec<u8>>,
 }
 
-impl Copy {
+impl TreeCopier {
     fn directory(&mut self, source: &MergedDir, target: &OwnedFd, path: &str, at: &mut Vec<Vec<u8>>) -> Result<()> {
         if at.len() > DEPTH_LIMIT {
             return Err(Error::Rootfs {
@@ -74,21 +74,21 @@ impl Copy {
             let Some(found) = source.lookup(&name, &child_path)? else { continue };
             at.push(name.clone());
             match found {
-                Found::Dir(dir) => {
+                MergedEntry::Dir(dir) => {
                     let name = CString::new(name).map_err(|_| failed(Errno::INVAL))?;
                     rustix::fs::mkdirat(target, &name, Mode::RWXU).map_err(failed)?;
                     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-                    let made = rustix::fs::openat(target, &name, flags, Mode::empty()).map_err(failed)?;
-                    self.directory(&dir, &made, &child_path, at)?;
+                    let created = rustix::fs::openat(target, &name, flags, Mode::empty()).map_err(failed)?;
+                    self.directory(&dir, &created, &child_path, at)?;
                 }
-                Found::Leaf(leaf) => {
+                MergedEntry::Leaf(leaf) => {
                     self.leaf(&leaf, target, at).map_err(|error| Error::io("copy", &child_path, error))?
                 }
             }
             at.pop();
         }
         let stat = source.stat(path)?;
-        dress(&source.fds[0], target, &stat).map_err(|error| Error::io("copy", path, error))
+        copy_metadata(&source.fds[0], target, &stat).map_err(|error| Error::io("copy", path, error))
     }
 
     fn leaf(&mut self, leaf: &Leaf, target: &OwnedFd, at: &[Vec<u8>]) -> io::Result<()> {
@@ -137,11 +137,11 @@ fn copy_file(leaf: &Leaf, target: &OwnedFd) -> io::Result<()> {
         Mode::empty(),
     )?;
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let made = rustix::fs::openat(target, &leaf.name, flags, Mode::RUSR | Mode::WUSR)?;
-    let (mut source, mut made) = (File::from(source), File::from(made));
+    let created = rustix::fs::openat(target, &leaf.name, flags, Mode::RUSR | Mode::WUSR)?;
+    let (mut source, mut created) = (File::from(source), File::from(created));
     // Between two files, `io::copy` uses `copy_file_range`, which shares or copies blocks inside the kernel.
-    io::copy(&mut source, &mut made)?;
-    dress(&source, &made, &leaf.stat)?;
+    io::copy(&mut source, &mut created)?;
+    copy_metadata(&source, &created, &leaf.stat)?;
     Ok(())
 }
 
@@ -161,8 +161,8 @@ fn copy_special(leaf: &Leaf, target: &OwnedFd, name: &CStr) -> io::Result<()> {
     }
     let from = proc_path(&leaf.dir, name);
     let to = proc_path(target, name);
-    for key in attribute_names(|buffer| rustix::fs::llistxattr(from.as_slice(), buffer))? {
-        let value = attribute(|buffer| rustix::fs::lgetxattr(from.as_slice(), key.as_slice(), buffer))?;
+    for key in xattr_names(|buffer| rustix::fs::llistxattr(from.as_slice(), buffer))? {
+        let value = read_xattr(|buffer| rustix::fs::lgetxattr(from.as_slice(), key.as_slice(), buffer))?;
         rustix::fs::lsetxattr(to.as_slice(), key.as_slice(), &value, XattrFlags::empty())?;
     }
     rustix::fs::utimensat(target, name, &times(stat), AtFlags::SYMLINK_NOFOLLOW)?;
@@ -171,26 +171,26 @@ fn copy_special(leaf: &Leaf, target: &OwnedFd, name: &CStr) -> io::Result<()> {
 
 /// Copies the owner, mode, xattrs and timestamps of `source` to `target`. The owner is set first, because chown clears
 /// setuid bits and capabilities.
-fn dress(source: impl AsFd, target: impl AsFd, stat: &Stat) -> Result<(), Errno> {
+fn copy_metadata(source: impl AsFd, target: impl AsFd, stat: &Stat) -> Result<(), Errno> {
     let (uid, gid) = owner(stat);
     rustix::fs::fchown(&target, uid, gid)?;
     rustix::fs::fchmod(&target, Mode::from_raw_mode(stat.st_mode & 0o7777))?;
-    for key in attribute_names(|buffer| rustix::fs::flistxattr(&source, buffer))? {
-        let value = attribute(|buffer| rustix::fs::fgetxattr(&source, key.as_slice(), buffer))?;
+    for key in xattr_names(|buffer| rustix::fs::flistxattr(&source, buffer))? {
+        let value = read_xattr(|buffer| rustix::fs::fgetxattr(&source, key.as_slice(), buffer))?;
         rustix::fs::fsetxattr(&target, key.as_slice(), &value, XattrFlags::empty())?;
     }
     rustix::fs::futimens(&target, &times(stat))
 }
 
 /// Lists a file's xattr names, excluding those that belong to overlayfs.
-fn attribute_names(list: impl Fn(&mut [u8]) -> Result<usize, Errno>) -> Result<Vec<Vec<u8>>, Errno> {
-    let names = attribute(list)?;
+fn xattr_names(list: impl Fn(&mut [u8]) -> Result<usize, Errno>) -> Result<Vec<Vec<u8>>, Errno> {
+    let names = read_xattr(list)?;
     let names = names.split(|&b| b == 0).filter(|name| !name.is_empty() && !name.starts_with(b"trusted.overlay."));
     Ok(names.map(<[u8]>::to_vec).collect())
 }
 
 /// Reads an xattr value or name list of at most 64 KiB, which is the Linux limit.
-fn attribute(read: impl Fn(&mut [u8]) -> Result<usize, Errno>) -> Result<Vec<u8>, Errno> {
+fn read_xattr(read: impl Fn(&mut [u8]) -> Result<usize, Errno>) -> Result<Vec<u8>, Errno> {
     for size in [512, 64 << 10] {
         let mut buffer = vec![0; size];
         match read(&mut buffer) {

@@ -11,7 +11,7 @@ use rustix::io::Errno;
 
 use super::{OPAQUE_XATTR, is_whiteout};
 use crate::error::{Error, Result};
-use crate::links::SYMLINK_LIMIT;
+use crate::symlink::SYMLINK_LIMIT;
 
 /// A directory in the merged view, made up of the matching directories of each layer, top first. The list is never
 /// empty.
@@ -35,7 +35,7 @@ impl Leaf {
     }
 }
 
-pub(crate) enum Found {
+pub(crate) enum MergedEntry {
     Dir(MergedDir),
     Leaf(Leaf),
 }
@@ -71,7 +71,7 @@ impl MergedDir {
     }
 
     /// Looks up `name` in this directory without following symlinks.
-    pub(crate) fn lookup(&self, name: &[u8], path: &str) -> Result<Option<Found>> {
+    pub(crate) fn lookup(&self, name: &[u8], path: &str) -> Result<Option<MergedEntry>> {
         let failed = |error: Errno| Error::io("look up", path, error);
         let name = CString::new(name)
             .map_err(|_| Error::Rootfs { path: path.to_owned(), reason: "the path contains a NUL byte".to_owned() })?;
@@ -87,7 +87,7 @@ impl MergedDir {
             }
             if FileType::from_raw_mode(stat.st_mode) != FileType::Directory {
                 if merged.is_empty() {
-                    return Ok(Some(Found::Leaf(Leaf { dir: Rc::clone(dir), name, stat })));
+                    return Ok(Some(MergedEntry::Leaf(Leaf { dir: Rc::clone(dir), name, stat })));
                 }
                 break;
             }
@@ -98,7 +98,7 @@ impl MergedDir {
                 break;
             }
         }
-        Ok(if merged.is_empty() { None } else { Some(Found::Dir(MergedDir { fds: merged })) })
+        Ok(if merged.is_empty() { None } else { Some(MergedEntry::Dir(MergedDir { fds: merged })) })
     }
 
     /// Returns the entry names from all layers. Some may be hidden by whiteouts, in which case [`MergedDir::lookup`]
@@ -120,9 +120,9 @@ impl MergedDir {
 }
 
 /// Resolves `path` from the root, following symlinks as a process chrooted there would.
-pub(super) fn resolve(layers: &[PathBuf], path: &str) -> Result<Found> {
+pub(super) fn resolve(layers: &[PathBuf], path: &str) -> Result<MergedEntry> {
     let not_found = || Error::NotFoundInRootfs { path: path.to_owned() };
-    let refused = |reason: &str| Error::Rootfs { path: path.to_owned(), reason: reason.to_owned() };
+    let invalid = |reason: &str| Error::Rootfs { path: path.to_owned(), reason: reason.to_owned() };
     let mut stack = vec![MergedDir::root(layers)?];
     let mut todo: Vec<Vec<u8>> = Vec::new();
     push_components(&mut todo, path.as_bytes());
@@ -136,11 +136,11 @@ pub(super) fn resolve(layers: &[PathBuf], path: &str) -> Result<Found> {
         }
         let current = stack.last().ok_or_else(not_found)?;
         match current.lookup(&part, path)?.ok_or_else(not_found)? {
-            Found::Dir(dir) => stack.push(dir),
-            Found::Leaf(leaf) if FileType::from_raw_mode(leaf.stat.st_mode) == FileType::Symlink => {
+            MergedEntry::Dir(dir) => stack.push(dir),
+            MergedEntry::Leaf(leaf) if FileType::from_raw_mode(leaf.stat.st_mode) == FileType::Symlink => {
                 symlinks += 1;
                 if symlinks > SYMLINK_LIMIT {
-                    return Err(refused("too many levels of symlinks"));
+                    return Err(invalid("too many levels of symlinks"));
                 }
                 let target = rustix::fs::readlinkat(leaf.dir.as_ref(), &leaf.name, Vec::new());
                 let target = target.map_err(|error| Error::io("read link", path, error))?;
@@ -149,11 +149,11 @@ pub(super) fn resolve(layers: &[PathBuf], path: &str) -> Result<Found> {
                 }
                 push_components(&mut todo, target.to_bytes());
             }
-            Found::Leaf(leaf) if todo.is_empty() => return Ok(Found::Leaf(leaf)),
-            Found::Leaf(_) => return Err(refused("a path component is not a directory")),
+            MergedEntry::Leaf(leaf) if todo.is_empty() => return Ok(MergedEntry::Leaf(leaf)),
+            MergedEntry::Leaf(_) => return Err(invalid("a path component is not a directory")),
         }
     }
-    stack.pop().map(Found::Dir).ok_or_else(not_found)
+    stack.pop().map(MergedEntry::Dir).ok_or_else(not_found)
 }
 
 /// Pushes the components of `path` onto the stack `todo` in reverse order, so that the first one is popped first.

@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use rustix::fs::{FileType, Mode, OFlags, Stat};
 
 use crate::error::{Error, Result};
-pub(crate) use merged::{Found, MergedDir};
+pub(crate) use merged::{MergedDir, MergedEntry};
 
 /// The xattr that marks a directory as opaque: overlayfs then hides its contents in lower layers.
 pub(crate) const OPAQUE_XATTR: &str = "trusted.overlay.opaque";
@@ -39,7 +39,7 @@ pub struct Metadata {
 }
 
 impl Metadata {
-    fn of(stat: &Stat) -> Metadata {
+    fn from_stat(stat: &Stat) -> Metadata {
         let kind = FileType::from_raw_mode(stat.st_mode);
         Metadata {
             is_dir: kind == FileType::Directory,
@@ -79,7 +79,7 @@ impl MergedRoot {
     /// Returns [`Error::NotFoundInRootfs`], [`Error::TooLarge`], [`Error::Rootfs`] if the path is not a regular file,
     /// or [`Error::Io`].
     pub fn read_file(&self, path: &str, max_bytes: u64) -> Result<Vec<u8>> {
-        let Found::Leaf(leaf) = self.resolve(path)? else {
+        let MergedEntry::Leaf(leaf) = self.resolve(path)? else {
             return Err(Error::Rootfs { path: path.to_owned(), reason: "is a directory".to_owned() });
         };
         if FileType::from_raw_mode(leaf.stat.st_mode) != FileType::RegularFile {
@@ -106,12 +106,12 @@ impl MergedRoot {
     /// Returns [`Error::Rootfs`] for a symlink loop, or [`Error::Io`].
     pub fn metadata(&self, path: &str) -> Result<Option<Metadata>> {
         let stat = match self.resolve(path) {
-            Ok(Found::Dir(dir)) => dir.stat(path)?,
-            Ok(Found::Leaf(leaf)) => leaf.stat,
+            Ok(MergedEntry::Dir(dir)) => dir.stat(path)?,
+            Ok(MergedEntry::Leaf(leaf)) => leaf.stat,
             Err(Error::NotFoundInRootfs { .. }) => return Ok(None),
             Err(error) => return Err(error),
         };
-        Ok(Some(Metadata::of(&stat)))
+        Ok(Some(Metadata::from_stat(&stat)))
     }
 
     /// Returns the metadata of the directory at `path` without following symlinks, or `None` if there is no such
@@ -120,7 +120,7 @@ impl MergedRoot {
     /// # Errors
     /// Returns [`Error::Io`] if a layer cannot be read.
     pub fn directory(&self, path: &str) -> Result<Option<Metadata>> {
-        Ok(self.stat_dir(path.as_bytes())?.as_ref().map(Metadata::of))
+        Ok(self.stat_dir(path.as_bytes())?.as_ref().map(Metadata::from_stat))
     }
 
     /// Returns the `stat` of the topmost directory at `path`, as overlayfs would show it. Does not follow symlinks.
@@ -132,14 +132,14 @@ impl MergedRoot {
         let mut dir = MergedDir::root(&self.layers)?;
         for part in path.split(|&b| b == b'/').filter(|part| !part.is_empty()) {
             match dir.lookup(part, &shown)? {
-                Some(Found::Dir(next)) => dir = next,
+                Some(MergedEntry::Dir(next)) => dir = next,
                 _ => return Ok(None),
             }
         }
         dir.stat(&shown).map(Some)
     }
 
-    fn resolve(&self, path: &str) -> Result<Found> {
+    fn resolve(&self, path: &str) -> Result<MergedEntry> {
         merged::resolve(&self.layers, path)
     }
 }

@@ -12,7 +12,7 @@ use std::process::{Command, ExitCode, Stdio};
 use serde::{Deserialize, Serialize};
 
 use super::unpack::unpack_layer;
-use super::{Layer, Unpacked};
+use super::{Layer, UnpackStats};
 use crate::archive::Limits;
 use crate::digest::Digest;
 use crate::error::{Error, Result};
@@ -23,7 +23,7 @@ const REPORT_LIMIT: u64 = 64 << 10;
 
 /// The request that the child receives as its only argument. Parent and child are always the same executable.
 #[derive(Serialize, Deserialize)]
-struct Order {
+struct UnpackRequest {
     parent_pid: u32,
     blob: PathBuf,
     digest: Digest,
@@ -39,7 +39,7 @@ struct Order {
 /// The result that the child prints to stdout.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Report {
+enum UnpackReport {
     Unpacked { entries: u64, bytes: u64 },
     Invalid(String),
     Failed(String),
@@ -49,10 +49,10 @@ enum Report {
 /// stdout as one JSON line. Exits with 0 if the layer was unpacked completely, and 1 otherwise. `args` excludes the
 /// executable and subcommand names.
 pub fn unpack_main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let (report, code) = match obey(args) {
-        Ok(Unpacked { entries, bytes }) => (Report::Unpacked { entries, bytes }, ExitCode::SUCCESS),
-        Err(error) if error.is_invalid() => (Report::Invalid(error.to_string()), ExitCode::FAILURE),
-        Err(error) => (Report::Failed(error.to_string()), ExitCode::FAILURE),
+    let (report, code) = match handle_request(args) {
+        Ok(UnpackStats { entries, bytes }) => (UnpackReport::Unpacked { entries, bytes }, ExitCode::SUCCESS),
+        Err(error) if error.is_invalid() => (UnpackReport::Invalid(error.to_string()), ExitCode::FAILURE),
+        Err(error) => (UnpackReport::Failed(error.to_string()), ExitCode::FAILURE),
     };
     match to_json("report", &report) {
         Ok(line) => println!("{}", String::from_utf8_lossy(&line)),
@@ -61,33 +61,33 @@ pub fn unpack_main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     code
 }
 
-fn obey(args: impl IntoIterator<Item = OsString>) -> Result<Unpacked> {
+fn handle_request(args: impl IntoIterator<Item = OsString>) -> Result<UnpackStats> {
     let args: Vec<OsString> = args.into_iter().collect();
-    let [order] = args.as_slice() else {
+    let [request] = args.as_slice() else {
         return Err(Error::document("unpack request", "expected exactly one argument"));
     };
-    let order: Order = parse_json("unpack request", order.as_encoded_bytes())?;
+    let request: UnpackRequest = parse_json("unpack request", request.as_encoded_bytes())?;
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))
         .map_err(|error| Error::io("set", "the parent death signal", error))?;
     let parent = rustix::process::getppid().map(|pid| pid.as_raw_nonzero().get().unsigned_abs());
-    if parent != Some(order.parent_pid) {
+    if parent != Some(request.parent_pid) {
         return Err(Error::document("unpack request", "the parent process has exited"));
     }
     let layer = Layer {
-        blob: order.blob,
-        digest: order.digest,
-        size: order.size,
-        diff_id: order.diff_id,
-        chain_id: order.chain_id,
-        parents: &order.parents,
+        blob: request.blob,
+        digest: request.digest,
+        size: request.size,
+        diff_id: request.diff_id,
+        chain_id: request.chain_id,
+        parents: &request.parents,
     };
-    unpack_layer(&layer, &order.into, Limits { entries: order.entry_limit, bytes: order.byte_limit })
+    unpack_layer(&layer, &request.into, Limits { entries: request.entry_limit, bytes: request.byte_limit })
 }
 
 /// Starts `program unpack …` for `layer` and waits for the child's report.
-pub(super) fn run(program: &Path, layer: &Layer<'_>, into: &Path, limits: Limits) -> Result<Unpacked> {
+pub(super) fn run(program: &Path, layer: &Layer<'_>, into: &Path, limits: Limits) -> Result<UnpackStats> {
     let failed = |reason: String| Error::Unpack { layer: layer.diff_id, reason };
-    let order = Order {
+    let request = UnpackRequest {
         parent_pid: std::process::id(),
         blob: layer.blob.clone(),
         digest: layer.digest,
@@ -99,10 +99,10 @@ pub(super) fn run(program: &Path, layer: &Layer<'_>, into: &Path, limits: Limits
         entry_limit: limits.entries,
         byte_limit: limits.bytes,
     };
-    let order = String::from_utf8_lossy(&to_json("unpack request", &order)?).into_owned();
+    let request = String::from_utf8_lossy(&to_json("unpack request", &request)?).into_owned();
     let mut child = Command::new(program)
         .arg("unpack")
-        .arg(order)
+        .arg(request)
         .env_clear()
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
@@ -115,9 +115,9 @@ pub(super) fn run(program: &Path, layer: &Layer<'_>, into: &Path, limits: Limits
         return Err(failed(format!("cannot read the unpack process's report: {error}")));
     }
     match serde_json::from_slice(&line) {
-        Ok(Report::Unpacked { entries, bytes }) if status.success() => Ok(Unpacked { entries, bytes }),
-        Ok(Report::Invalid(reason)) => Err(Error::InvalidLayer { layer: layer.diff_id, reason }),
-        Ok(Report::Failed(reason)) => Err(failed(reason)),
+        Ok(UnpackReport::Unpacked { entries, bytes }) if status.success() => Ok(UnpackStats { entries, bytes }),
+        Ok(UnpackReport::Invalid(reason)) => Err(Error::InvalidLayer { layer: layer.diff_id, reason }),
+        Ok(UnpackReport::Failed(reason)) => Err(failed(reason)),
         _ => Err(failed(format!("the unpack process terminated with {status}"))),
     }
 }

@@ -6,8 +6,8 @@
 //! `redirect_dir` or `metacopy`.
 
 mod child;
-mod place;
 mod remove;
+mod safe_path;
 #[cfg(test)]
 mod tests;
 mod unpack;
@@ -19,8 +19,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex, PoisonError};
 
 pub use child::unpack_main;
-pub(crate) use place::{c_string, components};
 pub(crate) use remove::{remove_at, remove_tree};
+pub(crate) use safe_path::{c_string, components};
 #[cfg(test)]
 pub(crate) use unpack::unpack_layer as unpack_in_process;
 
@@ -42,7 +42,7 @@ pub(crate) struct Layer<'a> {
 
 /// Statistics about an unpacked layer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Unpacked {
+pub(crate) struct UnpackStats {
     pub(crate) entries: u64,
     /// Uncompressed size of the archive.
     pub(crate) bytes: u64,
@@ -80,7 +80,7 @@ impl Snapshots {
 
     /// Unpacks `layer` unless its snapshot already exists, in which case the blob is not read and `None` is returned.
     /// Concurrent calls for the same layer wait for the first.
-    pub(crate) fn ensure(&self, layer: &Layer<'_>, limits: Limits, unpacker: &Unpacker) -> Result<Option<Unpacked>> {
+    pub(crate) fn ensure(&self, layer: &Layer<'_>, limits: Limits, unpacker: &Unpacker) -> Result<Option<UnpackStats>> {
         let target = self.dir(&layer.chain_id);
         let mut busy = self.busy.lock().unwrap_or_else(PoisonError::into_inner);
         loop {
@@ -99,7 +99,7 @@ impl Snapshots {
         result.map(Some)
     }
 
-    fn unpack(&self, layer: &Layer<'_>, limits: Limits, unpacker: &Unpacker) -> Result<Unpacked> {
+    fn unpack(&self, layer: &Layer<'_>, limits: Limits, unpacker: &Unpacker) -> Result<UnpackStats> {
         let staging = self.staging.join(format!("layer-{}", self.next.fetch_add(1, Ordering::Relaxed)));
         let into = staging.join("fs");
         fs::create_dir_all(&into).map_err(|error| Error::io("create", into.display(), error))?;

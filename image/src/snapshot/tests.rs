@@ -71,28 +71,28 @@ impl Fixture {
         self.dir.path().join(name)
     }
 
-    fn unpack(&self, name: &str, blob: &[u8], diff: &[u8], parents: &[PathBuf], limits: Limits) -> Result<Unpacked> {
+    fn unpack(&self, name: &str, blob: &[u8], diff: &[u8], parents: &[PathBuf], limits: Limits) -> Result<UnpackStats> {
         let (file, into) = (self.path(&format!("{name}.blob")), self.path(name));
         fs::write(&file, blob).unwrap();
         fs::create_dir(&into).unwrap();
-        let digest = Digest::of(blob);
-        let diff_id = Digest::of(diff);
+        let digest = Digest::sha256(blob);
+        let diff_id = Digest::sha256(diff);
         let layer = Layer { blob: file, digest, size: blob.len() as u64, diff_id, chain_id: diff_id, parents };
         unpack::unpack_layer(&layer, &into, limits)
     }
 
-    fn plain(&self, name: &str, tar: Tar) -> Result<Unpacked> {
+    fn plain(&self, name: &str, tar: Tar) -> Result<UnpackStats> {
         let bytes = tar.end();
         self.unpack(name, &bytes, &bytes, &[], Limits::default())
     }
 }
 
-fn message(result: Result<Unpacked>) -> String {
+fn message(result: Result<UnpackStats>) -> String {
     result.unwrap_err().to_string()
 }
 
 #[test]
-fn names_that_lead_out_are_refused_or_contained() {
+fn path_traversal_is_rejected_and_absolute_paths_are_contained() {
     let u = Fixture::new();
     for (case, path) in ["../outside", "a/../../outside", "a/.."].iter().enumerate() {
         let text = message(u.plain(&format!("dots{case}"), Tar::new().file(path, "evil")));
@@ -104,7 +104,7 @@ fn names_that_lead_out_are_refused_or_contained() {
 }
 
 #[test]
-fn symlinked_parents_stay_inside() {
+fn symlinked_parents_cannot_escape_root() {
     let u = Fixture::new();
     let up = Tar::new().dir("d").symlink("d/up", "../..").file("d/up/outside", "evil");
     u.plain("up", up).unwrap();
@@ -120,7 +120,7 @@ fn symlinked_parents_stay_inside() {
 }
 
 #[test]
-fn hard_links_stay_inside_and_name_what_is_missing() {
+fn escaping_or_invalid_hard_links_are_rejected() {
     let u = Fixture::new();
     assert!(message(u.plain("dots", Tar::new().hard_link("l", "../outside"))).contains("escapes the image"));
     let through = Tar::new().symlink("s", "..").hard_link("l", "s/outside");
@@ -133,7 +133,7 @@ fn hard_links_stay_inside_and_name_what_is_missing() {
 }
 
 #[test]
-fn owners_modes_and_times_are_kept() {
+fn owners_modes_and_mtimes_are_preserved() {
     let u = Fixture::new();
     u.plain("m", Tar::new().dir("d").file("d/f", "x").symlink("d/s", "f").entry(EntryType::Fifo, "p", "", b""))
         .unwrap();
@@ -145,7 +145,7 @@ fn owners_modes_and_times_are_kept() {
 }
 
 #[test]
-fn directories_keep_their_times_whatever_comes_into_them_later() {
+fn directory_mtimes_survive_later_entries() {
     let u = Fixture::new();
     let tar = Tar::new()
         .dir("./")
@@ -166,7 +166,7 @@ fn directories_keep_their_times_whatever_comes_into_them_later() {
 }
 
 #[test]
-fn whiteouts_become_overlayfs_own() {
+fn whiteouts_are_converted_to_overlayfs_format() {
     let u = Fixture::new();
     let tar = Tar::new()
         .file(".wh.gone", "")
@@ -192,7 +192,7 @@ fn whiteouts_become_overlayfs_own() {
 /// The OCI image specification says that a whiteout hides entries of lower layers only, never those of the same layer,
 /// regardless of their order.
 #[test]
-fn whiteouts_hide_nothing_of_their_own_layer() {
+fn whiteouts_do_not_hide_entries_of_same_layer() {
     let u = Fixture::new();
     let tar = Tar::new()
         .file("first", "1")
@@ -210,7 +210,7 @@ fn whiteouts_hide_nothing_of_their_own_layer() {
 }
 
 #[test]
-fn implied_parents_keep_the_lower_layers_owner_and_mode() {
+fn implicit_parents_inherit_lower_layer_owner_and_mode() {
     let u = Fixture::new();
     u.plain("low", Tar::new().dir("tmp")).unwrap();
     fs::set_permissions(u.path("low/tmp"), fs::Permissions::from_mode(0o1777)).unwrap();
@@ -221,7 +221,7 @@ fn implied_parents_keep_the_lower_layers_owner_and_mode() {
 }
 
 #[test]
-fn bombs_and_wrong_digests_are_named() {
+fn exceeded_limits_and_digest_mismatches_are_reported() {
     let u = Fixture::new();
     let tar = Tar::new().entry(EntryType::Regular, "zeros", "", &vec![0; 4 << 20]).end();
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
@@ -231,7 +231,7 @@ fn bombs_and_wrong_digests_are_named() {
     assert!(message(u.unpack("bomb", &gzip, &tar, &[], small)).contains("limit of 1048576 bytes"));
     let wrong = u.unpack("wrong", &gzip, b"other", &[], Limits::default());
     assert!(
-        matches!(&wrong, Err(Error::DigestMismatch { expected, actual, .. }) if *expected == Digest::of(b"other") && *actual == Digest::of(&tar))
+        matches!(&wrong, Err(Error::DigestMismatch { expected, actual, .. }) if *expected == Digest::sha256(b"other") && *actual == Digest::sha256(&tar))
     );
     assert!(message(u.unpack("cut", &gzip[..gzip.len() / 2], &tar, &[], Limits::default())).contains("truncated"));
     let many = (0..11).fold(Tar::new(), |tar, n| tar.file(&format!("f{n}"), "")).end();
@@ -239,7 +239,7 @@ fn bombs_and_wrong_digests_are_named() {
 }
 
 #[test]
-fn overlayfs_attributes_in_an_archive_are_refused() {
+fn overlayfs_xattrs_in_archive_are_rejected() {
     let u = Fixture::new();
     let record = "43 SCHILY.xattr.trusted.overlay.redirect=/\n";
     assert_eq!(record.len(), 43);
@@ -248,7 +248,7 @@ fn overlayfs_attributes_in_an_archive_are_refused() {
 }
 
 #[test]
-fn what_gnu_tar_packs_comes_back() {
+fn gnu_tar_archive_round_trips() {
     let u = Fixture::new();
     let source = u.path("source");
     let script = r#"set -e; mkdir -p "$1/d/e"; cd "$1"; echo hello > d/f; ln d/f d/hard; ln -s ../f d/e/sym; mkfifo d/p
@@ -271,7 +271,7 @@ fn what_gnu_tar_packs_comes_back() {
 
 /// Uses a real overlay mount, in a separate mount namespace that is destroyed when the command exits.
 #[test]
-fn the_kernel_understands_the_whiteouts() {
+fn whiteouts_work_in_real_overlay_mount() {
     let u = Fixture::new();
     u.plain("low", Tar::new().dir("d").file("d/old", "1").file("gone", "1").file("kept", "1")).unwrap();
     u.plain("high", Tar::new().dir("d").file("d/.wh..wh..opq", "").file("d/new", "2").file(".wh.gone", "")).unwrap();

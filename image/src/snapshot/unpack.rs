@@ -9,11 +9,11 @@ use std::path::Path;
 use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Timespec, Timestamps, Uid, XattrFlags};
 use rustix::io::Errno;
 
-use super::place::{Placer, c_string, components, stat};
 use super::remove::remove_at;
-use super::{Layer, Unpacked};
-use crate::archive::{Decoder, Entry, Kind, Limited, Limits, TarReader, most_uncompressed, read_ahead};
-use crate::content::{Room, VerifiedReader, verify};
+use super::safe_path::{DirOpener, c_string, components, stat};
+use super::{Layer, UnpackStats};
+use crate::archive::{Decoder, Entry, Kind, LimitedReader, Limits, TarReader, max_uncompressed_size, read_ahead};
+use crate::content::{DiskBudget, VerifiedReader, verify};
 use crate::digest::{HashingReader, drain};
 use crate::error::{Error, Result};
 use crate::rootfs::{OPAQUE_XATTR, is_whiteout};
@@ -28,15 +28,15 @@ const WHITEOUT_META: &[u8] = b".wh..wh.";
 /// # Errors
 /// The [`Error`] names the invalid entry, the exceeded limit, or the mismatched digests. Files already written are left
 /// in place, so the caller must remove `into`.
-pub(crate) fn unpack_layer(layer: &Layer<'_>, into: &Path, limits: Limits) -> Result<Unpacked> {
+pub(crate) fn unpack_layer(layer: &Layer<'_>, into: &Path, limits: Limits) -> Result<UnpackStats> {
     let read_failed = |error| Error::io("read layer", layer.digest, error);
     let file = File::open(&layer.blob).map_err(|error| Error::io("open", layer.blob.display(), error))?;
     let source = VerifiedReader::new(file, layer.digest, layer.size);
     let mut decoder = Decoder::detect(source).map_err(read_failed)?;
     // For an uncompressed layer, verifying the blob's digest also verifies the diff ID.
     let is_plain = matches!(decoder, Decoder::None(_)) && layer.digest == layer.diff_id;
-    let limits = Limits { bytes: limits.bytes.min(most_uncompressed(layer.size)), ..limits };
-    let limited = Limited::new(decoder.by_ref(), limits.bytes, "bytes");
+    let limits = Limits { bytes: limits.bytes.min(max_uncompressed_size(layer.size)), ..limits };
+    let limited = LimitedReader::new(decoder.by_ref(), limits.bytes, "bytes");
     let unpacked = read_ahead(limited, |content| -> Result<_> {
         if is_plain {
             return Ok((unpack(TarReader::new(content, limits), layer, into)?.0, (layer.diff_id, layer.size)));
@@ -47,7 +47,7 @@ pub(crate) fn unpack_layer(layer: &Layer<'_>, into: &Path, limits: Limits) -> Re
     let (entries, (diff_id, size)) = unpacked.map_err(read_failed)??;
     decoder.drain().map_err(read_failed)?;
     verify(&format!("layer {} uncompressed", layer.digest), &layer.diff_id, size, &diff_id, size)?;
-    Ok(Unpacked { entries, bytes: size })
+    Ok(UnpackStats { entries, bytes: size })
 }
 
 /// Unpacks all entries and drains the underlying reader. Returns the number of entries and the reader.
@@ -56,12 +56,12 @@ fn unpack<R: Read>(mut tar: TarReader<R>, layer: &Layer<'_>, into: &Path) -> Res
         .map_err(|error| Error::io("open", into.display(), error))?;
     // If the layer has no entry for the root, the root inherits owner and mode from the layer below, or defaults to
     // root:root and 0755.
-    let mut unpacking = Unpacking::new(Placer::new(root, layer.parents), into);
-    unpacking.inherit_root(layer.parents)?;
+    let mut writer = LayerWriter::new(DirOpener::new(root, layer.parents), into);
+    writer.inherit_root(layer.parents)?;
     while let Some(entry) = tar.next_entry()? {
-        unpacking.apply(&entry, &mut tar)?;
+        writer.apply(&entry, &mut tar)?;
     }
-    unpacking.placer.leave()?;
+    writer.dirs.close_parent()?;
 
     let entries = tar.entries();
     let mut rest = tar.into_inner();
@@ -69,19 +69,19 @@ fn unpack<R: Read>(mut tar: TarReader<R>, layer: &Layer<'_>, into: &Path) -> Res
     Ok((entries, rest))
 }
 
-struct Unpacking<'a> {
-    placer: Placer,
-    contents: Contents<'a>,
+struct LayerWriter<'a> {
+    dirs: DirOpener,
+    contents: ContentWriter<'a>,
 }
 
 /// Writes file contents, and fails if the disk of `into` runs low on space.
-struct Contents<'a> {
+struct ContentWriter<'a> {
     into: &'a Path,
-    room: Room,
+    disk_budget: DiskBudget,
     buffer: Vec<u8>,
 }
 
-impl Contents<'_> {
+impl ContentWriter<'_> {
     fn copy(&mut self, entry: &Entry, content: &mut impl Read, mut file: &File) -> Result<()> {
         loop {
             let count = match content.read(&mut self.buffer) {
@@ -90,19 +90,22 @@ impl Contents<'_> {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) => return Err(Error::io("read content of", String::from_utf8_lossy(&entry.path), error)),
             };
-            self.room.take(file, self.into, count as u64)?;
-            file.write_all(&self.buffer[..count]).map_err(|error| failed(entry, error))?;
+            self.disk_budget.consume(file, self.into, count as u64)?;
+            file.write_all(&self.buffer[..count]).map_err(|error| unpack_error(entry, error))?;
         }
     }
 }
 
-impl<'a> Unpacking<'a> {
-    fn new(placer: Placer, into: &'a Path) -> Self {
-        Unpacking { placer, contents: Contents { into, room: Room::default(), buffer: vec![0; COPY_BUFFER] } }
+impl<'a> LayerWriter<'a> {
+    fn new(dirs: DirOpener, into: &'a Path) -> Self {
+        LayerWriter {
+            dirs,
+            contents: ContentWriter { into, disk_budget: DiskBudget::default(), buffer: vec![0; COPY_BUFFER] },
+        }
     }
 
     fn inherit_root(&self, parents: &[std::path::PathBuf]) -> Result<()> {
-        let root = self.placer.root();
+        let root = self.dirs.root();
         let (mode, uid, gid) = match parents.first() {
             Some(parent) => {
                 let stat = rustix::fs::stat(parent).map_err(|error| Error::io("stat", parent.display(), error))?;
@@ -116,7 +119,7 @@ impl<'a> Unpacking<'a> {
     }
 
     fn apply(&mut self, entry: &Entry, content: &mut impl Read) -> Result<()> {
-        if entry.kind.is_refused_device() {
+        if entry.kind.is_forbidden_device() {
             return Err(Error::entry(
                 &entry.path,
                 "this device node is not allowed in an image (a disk, memory or whiteout device)",
@@ -133,20 +136,20 @@ impl<'a> Unpacking<'a> {
             return self.whiteout(entry, dirs, name);
         }
         let name = c_string(name)?;
-        let before = self.make_room(entry, dirs, &name)?;
+        let existing = self.remove_existing(entry, dirs, &name)?;
         if let Kind::HardLink(target) = &entry.kind {
             return self.hard_link(entry, target, dirs, &name);
         }
-        let parent = self.placer.parent(&entry.path, dirs)?;
-        let made = match &entry.kind {
-            Kind::Directory => make_dir(parent, &name, entry, before),
+        let parent = self.dirs.parent(&entry.path, dirs)?;
+        let created = match &entry.kind {
+            Kind::Directory => create_dir(parent, &name, entry, existing),
             Kind::File(_) => {
-                make_file(parent, &name, entry, |file| self.contents.copy(entry, content, file))?;
+                create_file(parent, &name, entry, |file| self.contents.copy(entry, content, file))?;
                 Ok(())
             }
-            _ => make_special(parent, &name, entry),
+            _ => create_special(parent, &name, entry),
         };
-        made.map_err(|error| failed(entry, error))
+        created.map_err(|error| unpack_error(entry, error))
     }
 
     fn apply_root(&mut self, entry: &Entry) -> Result<()> {
@@ -154,36 +157,38 @@ impl<'a> Unpacking<'a> {
             return Err(Error::entry(&entry.path, "the root must be a directory"));
         }
         check_xattrs(entry)?;
-        self.placer.leave()?;
-        let root = self.placer.root();
-        dress(root, entry)
+        self.dirs.close_parent()?;
+        let root = self.dirs.root();
+        apply_metadata(root, entry)
             .and_then(|()| rustix::fs::futimens(root, &times(entry.mtime)))
-            .map_err(|error| failed(entry, error))
+            .map_err(|error| unpack_error(entry, error))
     }
 
     /// Removes whatever an earlier entry created at `name`, unless both entries are directories.
-    fn make_room(&mut self, entry: &Entry, dirs: &[&[u8]], name: &CString) -> Result<Before> {
+    fn remove_existing(&mut self, entry: &Entry, dirs: &[&[u8]], name: &CString) -> Result<Existing> {
         check_xattrs(entry)?;
-        let parent = self.placer.parent(&entry.path, dirs)?;
-        let Some(old) = stat(parent, name).map_err(|error| failed(entry, error))? else { return Ok(Before::Nothing) };
+        let parent = self.dirs.parent(&entry.path, dirs)?;
+        let Some(old) = stat(parent, name).map_err(|error| unpack_error(entry, error))? else {
+            return Ok(Existing::Nothing);
+        };
         let is_dir = FileType::from_raw_mode(old.st_mode) == FileType::Directory;
         if is_dir && entry.kind == Kind::Directory {
-            return Ok(Before::Directory);
+            return Ok(Existing::Directory);
         }
         if let Kind::HardLink(target) = &entry.kind
             && components(target)?.split_last() == Some((&name.to_bytes(), dirs))
         {
             return Err(Error::entry(&entry.path, "it is a hard link to itself"));
         }
-        remove_at(parent, name).map_err(|error| failed(entry, error))?;
-        self.placer.leave()?;
-        Ok(if is_whiteout(&old) { Before::Whiteout } else { Before::Nothing })
+        remove_at(parent, name).map_err(|error| unpack_error(entry, error))?;
+        self.dirs.close_parent()?;
+        Ok(if is_whiteout(&old) { Existing::Whiteout } else { Existing::Nothing })
     }
 
     fn whiteout(&mut self, entry: &Entry, dirs: &[&[u8]], name: &[u8]) -> Result<()> {
-        let parent = self.placer.parent(&entry.path, dirs)?;
+        let parent = self.dirs.parent(&entry.path, dirs)?;
         if name == OPAQUE {
-            return set_opaque(parent).map_err(|error| failed(entry, error));
+            return set_opaque(parent).map_err(|error| unpack_error(entry, error));
         }
         if name.starts_with(WHITEOUT_META) {
             // AUFS metadata. The layer format reserves this prefix, and Docker skips such entries.
@@ -194,15 +199,15 @@ impl<'a> Unpacking<'a> {
             return Err(Error::entry(&entry.path, "the whiteout has no valid target name"));
         }
         let hidden = c_string(hidden)?;
-        let result = match stat(parent, &hidden).map_err(|error| failed(entry, error))? {
+        let result = match stat(parent, &hidden).map_err(|error| unpack_error(entry, error))? {
             None => rustix::fs::mknodat(parent, &hidden, FileType::CharacterDevice, Mode::empty(), 0),
             // Whiteouts only hide entries of lower layers. This layer's directory stays, but is made opaque.
-            Some(own) if FileType::from_raw_mode(own.st_mode) == FileType::Directory => {
+            Some(current) if FileType::from_raw_mode(current.st_mode) == FileType::Directory => {
                 open_dir(parent, &hidden).and_then(|dir| set_opaque(&dir))
             }
             Some(_) => Ok(()),
         };
-        result.map_err(|error| failed(entry, error))
+        result.map_err(|error| unpack_error(entry, error))
     }
 
     fn hard_link(&mut self, entry: &Entry, target: &[u8], dirs: &[&[u8]], name: &CString) -> Result<()> {
@@ -211,9 +216,9 @@ impl<'a> Unpacking<'a> {
         let Some((target_name, target_dirs)) = target_parts.split_last() else {
             return Err(Error::entry(&entry.path, "it is a hard link to the root"));
         };
-        let from = self.placer.existing(&entry.path, target_dirs)?;
+        let from = self.dirs.open_existing(&entry.path, target_dirs)?;
         let target_name = c_string(target_name)?;
-        let parent = self.placer.parent(&entry.path, dirs)?;
+        let parent = self.dirs.parent(&entry.path, dirs)?;
         rustix::fs::linkat(&from, &target_name, parent, name, AtFlags::empty()).map_err(|error| {
             let target = String::from_utf8_lossy(target);
             let reason = match error {
@@ -228,37 +233,38 @@ impl<'a> Unpacking<'a> {
 
 /// The kind of file that previously existed at an entry's path.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Before {
+enum Existing {
     Nothing,
     Whiteout,
     Directory,
 }
 
-fn make_dir(parent: &OwnedFd, name: &CStr, entry: &Entry, before: Before) -> Result<(), Errno> {
-    if before != Before::Directory {
+fn create_dir(parent: &OwnedFd, name: &CStr, entry: &Entry, existing: Existing) -> Result<(), Errno> {
+    if existing != Existing::Directory {
         rustix::fs::mkdirat(parent, name, Mode::RWXU)?;
     }
     let dir = open_dir(parent, name)?;
-    if before == Before::Whiteout {
+    if existing == Existing::Whiteout {
         set_opaque(&dir)?;
     }
-    dress(&dir, entry)?;
+    apply_metadata(&dir, entry)?;
     rustix::fs::futimens(&dir, &times(entry.mtime))
 }
 
-fn make_file(parent: &OwnedFd, name: &CStr, entry: &Entry, fill: impl FnOnce(&File) -> Result<()>) -> Result<()> {
+fn create_file(parent: &OwnedFd, name: &CStr, entry: &Entry, fill: impl FnOnce(&File) -> Result<()>) -> Result<()> {
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let fd = rustix::fs::openat(parent, name, flags, Mode::RUSR | Mode::WUSR).map_err(|error| failed(entry, error))?;
+    let fd =
+        rustix::fs::openat(parent, name, flags, Mode::RUSR | Mode::WUSR).map_err(|error| unpack_error(entry, error))?;
     let file = File::from(fd);
     fill(&file)?;
-    dress(&file, entry)
+    apply_metadata(&file, entry)
         .and_then(|()| rustix::fs::futimens(&file, &times(entry.mtime)))
-        .map_err(|error| failed(entry, error))
+        .map_err(|error| unpack_error(entry, error))
 }
 
 /// Creates a symlink, FIFO or device. Their metadata cannot be set through a descriptor, so this uses paths, which is
 /// safe because no other process writes to the directory.
-fn make_special(parent: &OwnedFd, name: &CStr, entry: &Entry) -> Result<(), Errno> {
+fn create_special(parent: &OwnedFd, name: &CStr, entry: &Entry) -> Result<(), Errno> {
     let node = |kind, device| rustix::fs::mknodat(parent, name, kind, Mode::empty(), device);
     match &entry.kind {
         Kind::Symlink(target) => rustix::fs::symlinkat(target.as_slice(), parent, name)?,
@@ -283,7 +289,7 @@ fn make_special(parent: &OwnedFd, name: &CStr, entry: &Entry) -> Result<(), Errn
 }
 
 /// Sets the owner, mode and xattrs, in that order, because chown clears setuid bits and file capabilities.
-fn dress(fd: impl AsFd, entry: &Entry) -> Result<(), Errno> {
+fn apply_metadata(fd: impl AsFd, entry: &Entry) -> Result<(), Errno> {
     let (uid, gid) = owner(entry);
     rustix::fs::fchown(&fd, uid, gid)?;
     rustix::fs::fchmod(&fd, Mode::from_raw_mode(entry.mode))?;
@@ -295,8 +301,8 @@ fn dress(fd: impl AsFd, entry: &Entry) -> Result<(), Errno> {
 
 /// Rejects an entry that has overlayfs xattrs, which would let an archive redirect lookups and forge whiteouts.
 fn check_xattrs(entry: &Entry) -> Result<()> {
-    let own = |name: &[u8]| name.starts_with(b"trusted.overlay.") || name.starts_with(b"user.overlay.");
-    match entry.xattrs.iter().find(|(name, _)| own(name)) {
+    let current = |name: &[u8]| name.starts_with(b"trusted.overlay.") || name.starts_with(b"user.overlay.");
+    match entry.xattrs.iter().find(|(name, _)| current(name)) {
         Some((name, _)) => Err(Error::entry(
             &entry.path,
             format!("the xattr {} is reserved for overlayfs", String::from_utf8_lossy(name)),
@@ -327,6 +333,6 @@ fn times((seconds, nanos): (i64, u32)) -> Timestamps {
     Timestamps { last_access: time, last_modification: time }
 }
 
-fn failed(entry: &Entry, error: impl Into<io::Error>) -> Error {
+fn unpack_error(entry: &Entry, error: impl Into<io::Error>) -> Error {
     Error::io("unpack", String::from_utf8_lossy(&entry.path), error)
 }

@@ -26,36 +26,36 @@ pub struct BuiltLayer {
 }
 
 /// A guard for a temporary image, which exists only in this process and only until the guard is dropped.
-pub struct HeldImage {
+pub struct TempImage {
     store: Arc<Store>,
     id: Digest,
     _lease: Lease,
 }
 
-impl HeldImage {
+impl TempImage {
     /// Returns the image ID, which [`Store::get`] accepts.
     pub fn id(&self) -> Digest {
         self.id
     }
 }
 
-impl Drop for HeldImage {
+impl Drop for TempImage {
     fn drop(&mut self) {
-        self.store.let_go(&self.id);
+        self.store.release_temp_image(&self.id);
     }
 }
 
 /// A temporary directory in the store, for unfinished or discarded data. It is removed on drop, or else when the daemon
 /// next starts.
-pub struct Scratch(PathBuf);
+pub struct ScratchDir(PathBuf);
 
-impl Scratch {
+impl ScratchDir {
     pub fn path(&self) -> &std::path::Path {
         &self.0
     }
 }
 
-impl Drop for Scratch {
+impl Drop for ScratchDir {
     fn drop(&mut self) {
         if let Err(error) = crate::snapshot::remove_tree(&self.0) {
             tracing::warn!(%error, "failed to remove a temporary directory; it will be removed when the daemon restarts");
@@ -65,11 +65,11 @@ impl Drop for Scratch {
 
 impl Store {
     /// Creates an empty temporary directory in the store's staging area.
-    pub fn scratch(&self) -> Result<Scratch> {
+    pub fn scratch(&self) -> Result<ScratchDir> {
         let number = self.next_scratch.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         let path = self.root.join(format!("staging/build-{number}"));
         std::fs::create_dir_all(&path).map_err(|error| Error::io("create", path.display(), error))?;
-        Ok(Scratch(path))
+        Ok(ScratchDir(path))
     }
 
     /// Stores the archive from `source` as a layer. The returned lease protects the layer from garbage collection. An
@@ -111,13 +111,13 @@ impl Store {
         let record = self.find(&image.id.to_string()).ok();
         let sizes = record.map(|(_, record)| self.layer_sizes(&record, image)).unwrap_or_default();
         // Layers that were pulled only for a build are recorded in the build cache, keyed by digest.
-        let kept = |digest: &Digest| Some(self.cached(digest)?.0.layer?.size);
+        let cached_size = |digest: &Digest| Some(self.cache_get(digest)?.0.layer?.size);
         let layers = image.manifest.layers.iter().zip(&image.config.rootfs.diff_ids).enumerate();
         layers
             .map(|(index, (descriptor, diff_id))| BuiltLayer {
                 descriptor: descriptor.clone(),
                 diff_id: *diff_id,
-                size: sizes.get(index).copied().or_else(|| kept(&descriptor.digest)).unwrap_or(descriptor.size),
+                size: sizes.get(index).copied().or_else(|| cached_size(&descriptor.digest)).unwrap_or(descriptor.size),
             })
             .collect()
     }
@@ -130,7 +130,7 @@ impl Store {
         let mut config = config.clone();
         config.rootfs.diff_ids = layers.iter().map(|layer| layer.diff_id).collect();
         let bytes = config.to_checked_json()?;
-        let id = Digest::of(&bytes);
+        let id = Digest::sha256(&bytes);
         let descriptors = layers.iter().map(|layer| layer.descriptor.clone()).collect();
         let manifest = Manifest::new(Descriptor::new(MEDIA_CONFIG, id, bytes.len() as u64), descriptors);
         // Parse the manifest again to enforce the usual manifest limits.
@@ -140,28 +140,28 @@ impl Store {
 
     /// Registers a temporary image. Until the returned guard is dropped, [`Store::get`] finds the image by ID and its
     /// content is protected from garbage collection.
-    pub fn hold(self: &Arc<Store>, image: Image) -> HeldImage {
+    pub fn add_temp_image(self: &Arc<Store>, image: Image) -> TempImage {
         let id = image.id;
         let blobs = image.manifest.layers.iter().map(|layer| layer.digest);
         let lease = self.lease(blobs.chain(chain_ids(&image.config.rootfs.diff_ids)));
-        let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
-        held.entry(id).or_insert((image, 0)).1 += 1;
-        HeldImage { store: Arc::clone(self), id, _lease: lease }
+        let mut images = self.temp_images.lock().unwrap_or_else(PoisonError::into_inner);
+        images.entry(id).or_insert((image, 0)).1 += 1;
+        TempImage { store: Arc::clone(self), id, _lease: lease }
     }
 
-    fn let_go(&self, id: &Digest) {
-        let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, count)) = held.get_mut(id) {
+    fn release_temp_image(&self, id: &Digest) {
+        let mut images = self.temp_images.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, count)) = images.get_mut(id) {
             *count -= 1;
             if *count == 0 {
-                held.remove(id);
+                images.remove(id);
             }
         }
     }
 
-    pub(super) fn held_image(&self, text: &str) -> Option<Image> {
+    pub(super) fn temp_image(&self, text: &str) -> Option<Image> {
         let id: Digest = text.parse().ok()?;
-        self.held.lock().unwrap_or_else(PoisonError::into_inner).get(&id).map(|(image, _)| image.clone())
+        self.temp_images.lock().unwrap_or_else(PoisonError::into_inner).get(&id).map(|(image, _)| image.clone())
     }
 
     /// Stores the result of a build as an image and tags it with `names`. Returns the image ID and the manifest digest.
@@ -179,11 +179,11 @@ impl Store {
             return Err(Error::TagNeeded { reference: name.familiar() });
         }
         let image = Store::assemble(config, layers)?;
-        let _shared = self.collecting.read().unwrap_or_else(PoisonError::into_inner);
+        let _shared = self.gc_lock.read().unwrap_or_else(PoisonError::into_inner);
         let descriptors = image.manifest.layers;
         let sizes = layers.iter().map(|layer| layer.size).collect();
         let id = self.add_commit(None, &image.config, descriptors, sizes, now)?;
-        names.iter().try_for_each(|name| self.change(|catalog| catalog.tag(name, &id, now)))?;
+        names.iter().try_for_each(|name| self.update_catalog(|catalog| catalog.tag(name, &id, now)))?;
         let (_, record) = self.find(&id.to_string())?;
         Ok((id, record.manifest.digest))
     }

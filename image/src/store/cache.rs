@@ -15,18 +15,18 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 
 use super::{BuiltLayer, Lease, Store};
-use crate::build::Key;
+use crate::build::CacheKey;
 use crate::content::verify;
 use crate::digest::Digest;
 use crate::error::{Error, Result};
-use crate::gc::Holdings;
+use crate::gc::GcRefs;
 use crate::manifest::to_json;
 
 const VERSION: u32 = 1;
 /// The `version` of alias records, which point to another record.
-const LEADING: u32 = 2;
+const ALIAS_VERSION: u32 = 2;
 /// The `version` of records for cache mounts.
-const MOUNT: u32 = 3;
+const MOUNT_VERSION: u32 = 3;
 /// Lower bound of the cache size limit in bytes, regardless of the disk size.
 const CACHE_MIN: u64 = 2 << 30;
 
@@ -45,7 +45,7 @@ pub struct CacheRecord {
     /// The cache key of an equivalent step. That step has the same input content, however it was produced, and
     /// therefore the same result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub same: Option<Key>,
+    pub same: Option<CacheKey>,
 }
 
 impl CacheRecord {
@@ -56,14 +56,18 @@ impl CacheRecord {
 
     /// Returns an alias record that points to the record with the key `same`.
     #[must_use]
-    pub fn leading(&self, same: Key) -> CacheRecord {
+    pub fn alias_to(&self, same: CacheKey) -> CacheRecord {
         let description = self.description.clone();
-        CacheRecord { version: LEADING, same: Some(same), ..CacheRecord::new(description, None, None, self.created) }
+        CacheRecord {
+            version: ALIAS_VERSION,
+            same: Some(same),
+            ..CacheRecord::new(description, None, None, self.created)
+        }
     }
 
     /// Returns whether this record describes a cache mount (`RUN --mount=type=cache`).
     pub fn is_mount(&self) -> bool {
-        self.version == MOUNT
+        self.version == MOUNT_VERSION
     }
 
     fn digests(&self) -> impl Iterator<Item = Digest> {
@@ -75,10 +79,10 @@ impl CacheRecord {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CacheEntry {
     /// The step's cache key.
-    pub key: Key,
+    pub key: CacheKey,
     pub record: CacheRecord,
     /// Time of last use, in seconds since the Unix epoch.
-    pub used: i64,
+    pub last_used: i64,
     /// Size in bytes of the layer, or of the files in the cache mount.
     pub size: u64,
 }
@@ -95,11 +99,14 @@ impl Store {
     /// Returns the directory of the cache mount `id` (`RUN --mount=type=cache`), and a lease that protects it from
     /// pruning. The caller creates the directory if it does not exist.
     pub fn cache_mount(&self, id: &str, now: i64) -> Result<(PathBuf, Lease)> {
-        let key = Digest::of(id.as_bytes());
+        let key = Digest::sha256(id.as_bytes());
         let lease = self.lease([key]);
-        if self.used(&key).is_none() {
+        if self.touch_record(&key).is_none() {
             let description = format!("RUN --mount=type=cache,id={id}");
-            self.remember(&key, &CacheRecord { version: MOUNT, ..CacheRecord::new(description, None, None, now) })?;
+            self.cache_put(
+                &key,
+                &CacheRecord { version: MOUNT_VERSION, ..CacheRecord::new(description, None, None, now) },
+            )?;
         }
         Ok((self.cache_mounts().join(key.hex()), lease))
     }
@@ -109,16 +116,16 @@ impl Store {
         crate::snapshot::remove_tree(&self.cache_mounts())
     }
 
-    fn cache_path(&self, key: &Key) -> PathBuf {
+    fn cache_path(&self, key: &CacheKey) -> PathBuf {
         self.cache_dir().join(format!("{}.json", key.hex()))
     }
 
     /// Looks up the cached result of a step, following an alias. Returns `None` if the record or its layer is missing.
     /// The lease protects the layer from garbage collection.
-    pub fn cached(&self, key: &Key) -> Option<(CacheRecord, Lease)> {
-        let record = match self.used(key)? {
-            CacheRecord { version: LEADING, same: Some(same), .. } => {
-                CacheRecord { same: Some(same), ..self.used(&same)? }
+    pub fn cache_get(&self, key: &CacheKey) -> Option<(CacheRecord, Lease)> {
+        let record = match self.touch_record(key)? {
+            CacheRecord { version: ALIAS_VERSION, same: Some(same), .. } => {
+                CacheRecord { same: Some(same), ..self.touch_record(&same)? }
             }
             record => record,
         };
@@ -126,12 +133,12 @@ impl Store {
             return None;
         }
         let lease = self.lease(record.digests());
-        let is_here = record.layer.as_ref().is_none_or(|layer| self.content.contains(&layer.descriptor.digest));
-        is_here.then_some((record, lease))
+        let layer_exists = record.layer.as_ref().is_none_or(|layer| self.content.contains(&layer.descriptor.digest));
+        layer_exists.then_some((record, lease))
     }
 
     /// Reads a record and updates its time of last use.
-    fn used(&self, key: &Key) -> Option<CacheRecord> {
+    fn touch_record(&self, key: &CacheKey) -> Option<CacheRecord> {
         let path = self.cache_path(key);
         let record = serde_json::from_slice(&fs::read(&path).ok()?).ok()?;
         // The time of last use only affects pruning, so errors are ignored.
@@ -140,7 +147,7 @@ impl Store {
     }
 
     /// Stores the result of a build step in the cache.
-    pub fn remember(&self, key: &Key, record: &CacheRecord) -> Result<()> {
+    pub fn cache_put(&self, key: &CacheKey, record: &CacheRecord) -> Result<()> {
         let dir = self.cache_dir();
         let path = self.cache_path(key);
         // Use a unique temporary name, because concurrent builds may write the same record.
@@ -158,27 +165,27 @@ impl Store {
     /// # Errors
     /// Returns [`Error::DigestMismatch`] or another error if the layer is invalid. The record is not stored in that
     /// case.
-    pub fn take_step(&self, key: &Key, mut record: CacheRecord, source: impl Read) -> Result<()> {
+    pub fn import_cache_record(&self, key: &CacheKey, mut record: CacheRecord, source: impl Read) -> Result<()> {
         // Use a lease rather than the lock: `source` may be slow, and the lock would block garbage collection
         // meanwhile.
         let _lease = self.lease(record.digests());
         if let Some(layer) = &mut record.layer {
-            let facts = match self.known_layer(&layer.descriptor).ok().flatten() {
-                Some(facts) => facts,
-                None => self.take_layer(source, &layer.descriptor)?,
+            let info = match self.layer_info(&layer.descriptor).ok().flatten() {
+                Some(info) => info,
+                None => self.ingest_layer(source, &layer.descriptor)?,
             };
             let what = format!("layer {} uncompressed", layer.descriptor.digest);
-            verify(&what, &layer.diff_id, facts.size, &facts.diff_id, facts.size)?;
-            layer.size = facts.size;
+            verify(&what, &layer.diff_id, info.size, &info.diff_id, info.size)?;
+            layer.size = info.size;
         }
-        self.remember(key, &record)
+        self.cache_put(key, &record)
     }
 
     /// Returns all build cache records, most recently used first.
-    pub fn cache(&self) -> Result<Vec<CacheEntry>> {
+    pub fn cache_entries(&self) -> Result<Vec<CacheEntry>> {
         let mut entries = self.cache_records()?;
         for entry in entries.iter_mut().filter(|entry| entry.record.is_mount()) {
-            entry.size = crate::tree::bytes(&self.cache_mounts().join(entry.key.hex()));
+            entry.size = crate::fs_archive::dir_size(&self.cache_mounts().join(entry.key.hex()));
         }
         Ok(entries)
     }
@@ -201,71 +208,71 @@ impl Store {
                     fs::metadata(&path).and_then(|metadata| metadata.modified()).unwrap_or(SystemTime::UNIX_EPOCH);
                 let used = used.duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO).as_secs();
                 let size = record.layer.as_ref().map_or(0, |layer| layer.size);
-                entries.push(CacheEntry { key, record, used: i64::try_from(used).unwrap_or(i64::MAX), size });
+                entries.push(CacheEntry { key, record, last_used: i64::try_from(used).unwrap_or(i64::MAX), size });
             }
         }
-        entries.sort_by(|a, b| b.used.cmp(&a.used).then_with(|| a.key.cmp(&b.key)));
+        entries.sort_by(|a, b| b.last_used.cmp(&a.last_used).then_with(|| a.key.cmp(&b.key)));
         Ok(entries)
     }
 
     /// Returns the keys of the most recently used records whose total size is at most `bytes`. A record that exceeds
     /// the remaining budget is skipped.
-    pub fn recent_cache(&self, bytes: u64) -> Result<BTreeSet<Key>> {
+    pub fn recent_cache(&self, bytes: u64) -> Result<BTreeSet<CacheKey>> {
         let mut sum = 0u64;
         let fits = |entry: &CacheEntry| {
-            let with = sum.saturating_add(entry.size);
-            let fits = with <= bytes;
-            sum = if fits { with } else { sum };
+            let total = sum.saturating_add(entry.size);
+            let fits = total <= bytes;
+            sum = if fits { total } else { sum };
             fits
         };
-        Ok(self.cache()?.into_iter().filter(fits).map(|entry| entry.key).collect())
+        Ok(self.cache_entries()?.into_iter().filter(fits).map(|entry| entry.key).collect())
     }
 
     /// Evicts the least recently used records if the cache exceeds both 10% of the filesystem and 2 GiB.
     pub fn trim_cache(&self) -> Result<()> {
         let disk = rustix::fs::statvfs(&self.root)
             .map_err(|error| Error::io("stat the filesystem of", self.root.display(), error))?;
-        let most = (disk.f_blocks.saturating_mul(disk.f_frsize) / 10).max(CACHE_MIN);
-        let kept = self.recent_cache(most)?;
+        let limit = (disk.f_blocks.saturating_mul(disk.f_frsize) / 10).max(CACHE_MIN);
+        let kept = self.recent_cache(limit)?;
         if kept.len() < self.cache_records()?.len() {
             self.prune_cache(|entry| !kept.contains(&entry.key))?;
         }
         Ok(())
     }
 
-    /// Removes the records that `goes` selects, except cache mounts that a `RUN` is using, and then the layers that are
-    /// no longer referenced. Returns the removed records.
-    pub fn prune_cache(&self, goes: impl Fn(&CacheEntry) -> bool) -> Result<Vec<CacheEntry>> {
+    /// Removes the records that `should_remove` selects, except cache mounts that a `RUN` is using, and then the layers
+    /// that are no longer referenced. Returns the removed records.
+    pub fn prune_cache(&self, should_remove: impl Fn(&CacheEntry) -> bool) -> Result<Vec<CacheEntry>> {
         // Cache mounts are measured before the lock is taken and deleted after it is released, so that other operations
         // do not wait for that.
-        let mut gone: Vec<CacheEntry> = self.cache()?.into_iter().filter(goes).collect();
+        let mut removed: Vec<CacheEntry> = self.cache_entries()?.into_iter().filter(should_remove).collect();
         let trash = self.trash();
-        let _alone = self.collecting.write().unwrap_or_else(PoisonError::into_inner);
-        let used = self.leases.held();
-        gone.retain(|entry| !(entry.record.is_mount() && used.contains(&entry.key)));
-        for entry in &gone {
+        let _alone = self.gc_lock.write().unwrap_or_else(PoisonError::into_inner);
+        let used = self.leases.digests();
+        removed.retain(|entry| !(entry.record.is_mount() && used.contains(&entry.key)));
+        for entry in &removed {
             if entry.record.is_mount() {
-                trash.take(&self.cache_mounts().join(entry.key.hex()))?;
+                trash.discard(&self.cache_mounts().join(entry.key.hex()))?;
             }
             let path = self.cache_path(&entry.key);
-            or_gone(fs::remove_file(&path)).map_err(|error| Error::io("remove", path.display(), error))?;
+            ignore_not_found(fs::remove_file(&path)).map_err(|error| Error::io("remove", path.display(), error))?;
         }
         self.sweep(&BTreeSet::new(), &trash)?;
-        Ok(gone)
+        Ok(removed)
     }
 
     /// Returns the blobs and snapshots that the cache records reference.
-    pub(super) fn cache_holdings(&self) -> Result<Holdings> {
+    pub(super) fn cache_refs(&self) -> Result<GcRefs> {
         let digests: BTreeSet<Digest> = self.cache_records()?.iter().flat_map(|entry| entry.record.digests()).collect();
-        Ok(Holdings { blobs: digests.clone(), snapshots: digests })
+        Ok(GcRefs { blobs: digests.clone(), snapshots: digests })
     }
 }
 
 /// Treats a `NotFound` error as success.
-fn or_gone(done: io::Result<()>) -> io::Result<()> {
-    match done {
+fn ignore_not_found(result: io::Result<()>) -> io::Result<()> {
+    match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        done => done,
+        result => result,
     }
 }
 
@@ -274,7 +281,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn directories_that_last_count_and_go_but_for_those_in_use() {
+    fn cache_mounts_count_towards_size_and_are_pruned_unless_in_use() {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(dir.path()).unwrap();
         let (first, used) = store.cache_mount("first", 7).unwrap();
@@ -284,28 +291,28 @@ mod tests {
             fs::create_dir_all(mount).unwrap();
             fs::write(mount.join("file"), [0; 100]).unwrap();
         }
-        assert_eq!(store.cache().unwrap().iter().map(|entry| entry.size).collect::<Vec<_>>(), [100, 100]);
+        assert_eq!(store.cache_entries().unwrap().iter().map(|entry| entry.size).collect::<Vec<_>>(), [100, 100]);
         assert_eq!(store.recent_cache(150).unwrap().len(), 1);
-        let gone = store.prune_cache(|_| true).unwrap();
-        assert_eq!((gone.len(), gone[0].size, first.exists(), second.exists()), (1, 100, true, false));
+        let removed = store.prune_cache(|_| true).unwrap();
+        assert_eq!((removed.len(), removed[0].size, first.exists(), second.exists()), (1, 100, true, false));
         drop(used);
         assert_eq!((store.prune_cache(|_| true).unwrap().len(), first.exists()), (1, false));
         assert_eq!(fs::read_dir(dir.path().join("image/staging")).unwrap().count(), 0);
     }
 
     #[test]
-    fn a_record_leads_to_that_of_a_step_that_made_the_same() {
+    fn alias_record_resolves_to_target_record() {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(dir.path()).unwrap();
-        let [first, second] = [b"a", b"b"].map(|key| Digest::of(key));
+        let [first, second] = [b"a", b"b"].map(|key| Digest::sha256(key));
         let record = CacheRecord::new("COPY".to_owned(), None, None, 7);
-        store.remember(&first, &record.leading(second)).unwrap();
-        assert!(store.cached(&first).is_none(), "the alias has no target yet");
-        store.remember(&second, &record).unwrap();
-        let found = store.cached(&first).unwrap().0;
+        store.cache_put(&first, &record.alias_to(second)).unwrap();
+        assert!(store.cache_get(&first).is_none(), "the alias has no target yet");
+        store.cache_put(&second, &record).unwrap();
+        let found = store.cache_get(&first).unwrap().0;
         assert_eq!((found.created, found.same), (7, Some(second)));
-        assert_eq!(store.cached(&second).unwrap().0, record);
-        store.remember(&second, &record.leading(first)).unwrap();
-        assert!(store.cached(&first).is_none(), "a cycle of aliases must be a cache miss");
+        assert_eq!(store.cache_get(&second).unwrap().0, record);
+        store.cache_put(&second, &record.alias_to(first)).unwrap();
+        assert!(store.cache_get(&first).is_none(), "a cycle of aliases must be a cache miss");
     }
 }

@@ -4,7 +4,7 @@ use std::io::Read;
 use std::sync::PoisonError;
 
 use super::{Image, Store};
-use crate::archive::{Decoder, Limited, TarReader};
+use crate::archive::{Decoder, LimitedReader, TarReader};
 use crate::content::{Ingested, StagedBlob, ingest};
 use crate::digest::Digest;
 use crate::dockerfile::apply_change;
@@ -66,15 +66,15 @@ impl Store {
         let below = self.find(&parent.id.to_string()).map(|(_, record)| self.layer_sizes(&record, parent));
         let mut sizes = below.unwrap_or_default();
         sizes.extend(layer.as_ref().and_then(|layer| layer.diff.as_ref().ok()).map(|(_, size)| *size));
-        let _shared = self.collecting.read().unwrap_or_else(PoisonError::into_inner);
+        let _shared = self.gc_lock.read().unwrap_or_else(PoisonError::into_inner);
         let id = self.add_commit(layer, &config, layers, sizes, now)?;
-        name.map_or(Ok(()), |name| self.change(|catalog| catalog.tag(&name, &id, now)))?;
+        name.map_or(Ok(()), |name| self.update_catalog(|catalog| catalog.tag(&name, &id, now)))?;
         Ok(id)
     }
 
     pub(super) fn has_entries(&self, blob: &StagedBlob) -> Result<bool> {
         let decoder = Decoder::detect(blob.open()?).map_err(|error| Error::io("read", "the layer", error))?;
-        let mut tar = TarReader::new(Limited::new(decoder, self.limits.bytes, "bytes"), self.limits);
+        let mut tar = TarReader::new(LimitedReader::new(decoder, self.limits.bytes, "bytes"), self.limits);
         Ok(tar.next_entry()?.is_some())
     }
 
@@ -87,7 +87,7 @@ impl Store {
         now: i64,
     ) -> Result<Digest> {
         let bytes = config.to_checked_json()?;
-        let id = Digest::of(&bytes);
+        let id = Digest::sha256(&bytes);
         let manifest = Manifest::new(Descriptor::new(MEDIA_CONFIG, id, bytes.len() as u64), layers);
         let manifest = to_json("image manifest", &manifest)?;
         // Parse the manifest again to enforce the usual manifest limits.
@@ -95,7 +95,7 @@ impl Store {
         layer.map_or(Ok(()), |layer| self.publish(layer.blob))?;
         self.content.put(&bytes)?;
         let descriptor = Descriptor::new(MEDIA_MANIFEST, self.content.put(&manifest)?, manifest.len() as u64);
-        self.change(|catalog| {
+        self.update_catalog(|catalog| {
             catalog.add(id, descriptor, sizes, now);
             Ok(id)
         })

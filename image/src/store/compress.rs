@@ -20,29 +20,29 @@ impl Store {
     /// # Errors
     /// Returns the errors of [`Store::get`], or [`Error::Io`].
     pub(crate) fn compress(&self, id: &Digest) -> Result<()> {
-        let (mut image, descriptor, _bytes) = self.with_manifest(&id.to_string())?;
+        let (mut image, descriptor, _bytes) = self.get_with_manifest(&id.to_string())?;
         if !image.manifest.layers.iter().any(Descriptor::is_plain_layer) {
             return Ok(());
         }
         let _lease = self.lease(image.manifest.layers.iter().map(|layer| layer.digest));
         let mut staged = Vec::new();
         for layer in image.manifest.layers.iter_mut().filter(|layer| layer.is_plain_layer()) {
-            let blob = self.compressed(layer)?;
+            let blob = self.compress_layer(layer)?;
             *layer = Descriptor::new(MEDIA_LAYER_GZIP, blob.digest, blob.size);
             staged.push(blob);
         }
         let manifest = to_json("image manifest", &image.manifest)?;
-        let _shared = self.collecting.read().unwrap_or_else(PoisonError::into_inner);
+        let _shared = self.gc_lock.read().unwrap_or_else(PoisonError::into_inner);
         staged.into_iter().try_for_each(|blob| self.publish(blob))?;
         let digest = self.content.put(&manifest)?;
         let descriptor = Descriptor::new(&descriptor.media_type, digest, manifest.len() as u64);
-        self.change(|catalog| {
+        self.update_catalog(|catalog| {
             catalog.replace_manifest(id, descriptor);
             Ok(())
         })
     }
 
-    fn compressed(&self, layer: &Descriptor) -> Result<StagedBlob> {
+    fn compress_layer(&self, layer: &Descriptor) -> Result<StagedBlob> {
         let failed = |error| Error::io("compress", format!("layer {}", layer.digest), error);
         let mut content = self.content.open_verified(&layer.digest, layer.size)?;
         let mut encoder = GzEncoder::new(io::BufWriter::new(self.content.writer()?), Compression::default());

@@ -1,7 +1,7 @@
 //! `image history`: lists the steps that built an image.
 
 use super::{Image, Store};
-use crate::catalog::{Record, familiar};
+use crate::catalog::{ImageRecord, familiar};
 use crate::digest::Digest;
 use crate::error::Result;
 use crate::manifest::History;
@@ -47,7 +47,7 @@ impl Store {
 
     /// Returns the uncompressed size of each layer, bottom first. Falls back to the blob sizes for old records that
     /// lack this information.
-    pub(super) fn layer_sizes(&self, record: &Record, image: &Image) -> Vec<u64> {
+    pub(super) fn layer_sizes(&self, record: &ImageRecord, image: &Image) -> Vec<u64> {
         if record.layer_sizes.len() == image.manifest.layers.len() {
             return record.layer_sizes.clone();
         }

@@ -3,7 +3,7 @@
 use std::io::Read;
 
 use super::Store;
-use crate::archive::{Decoder, Limited, TarReader, familiar};
+use crate::archive::{Decoder, LimitedReader, TarReader, decode_xz_or_bzip2};
 use crate::content::ingest;
 use crate::digest::Digest;
 use crate::dockerfile::apply_change;
@@ -41,7 +41,7 @@ impl Store {
         if let Some(name) = options.name.as_ref().filter(|name| name.digest().is_some()) {
             return Err(Error::TagNeeded { reference: name.familiar() });
         }
-        let source = familiar(source).map_err(|error| Error::io("read", "the archive", error))?;
+        let source = decode_xz_or_bzip2(source).map_err(|error| Error::io("read", "the archive", error))?;
         let layer = ingest(&self.content, source, self.limits.bytes)?;
         let (diff_id, _) =
             layer.diff.clone().map_err(|reason| Error::archive(format!("cannot decompress it: {reason}")))?;
@@ -68,7 +68,7 @@ impl Store {
     /// first run.
     fn check_layer(&self, blob: &crate::content::StagedBlob) -> Result<()> {
         let decoder = Decoder::detect(blob.open()?).map_err(|error| Error::io("read", "the archive", error))?;
-        let mut tar = TarReader::new(Limited::new(decoder, self.limits.bytes, "bytes"), self.limits);
+        let mut tar = TarReader::new(LimitedReader::new(decoder, self.limits.bytes, "bytes"), self.limits);
         while tar.next_entry()?.is_some() {}
         Ok(())
     }

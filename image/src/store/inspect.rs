@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use super::Store;
-use crate::catalog::{Record, familiar};
+use crate::catalog::{ImageRecord, familiar};
 use crate::digest::Digest;
 use crate::error::Result;
 use crate::manifest::{History, ImageConfig, RunConfig};
@@ -77,8 +77,9 @@ impl Store {
     /// # Errors
     /// Returns an error if the stored manifest or config of an image is invalid.
     pub fn list(&self) -> Result<Vec<ImageSummary>> {
-        let records: Vec<(Digest, Record)> = self.locked().images().map(|(id, record)| (*id, record.clone())).collect();
-        let summary = |(id, record): (Digest, Record)| {
+        let records: Vec<(Digest, ImageRecord)> =
+            self.lock_catalog().images().map(|(id, record)| (*id, record.clone())).collect();
+        let summary = |(id, record): (Digest, ImageRecord)| {
             let config = self.read_image(id, &record)?.config;
             Ok(ImageSummary {
                 id,
@@ -89,13 +90,13 @@ impl Store {
                 labels: config.config.labels,
             })
         };
-        records.into_iter().filter_map(|(id, record)| self.unless_gone(&id, summary((id, record)))).collect()
+        records.into_iter().filter_map(|(id, record)| self.unless_removed(&id, summary((id, record)))).collect()
     }
 
     /// Passes through the result of reading the image `id`, or returns `None` if the read failed because the image has
     /// been removed.
-    pub fn unless_gone<T, E>(&self, id: &Digest, read: Result<T, E>) -> Option<Result<T, E>> {
-        Some(read).filter(|read| read.is_ok() || self.locked().get(id).is_some())
+    pub fn unless_removed<T, E>(&self, id: &Digest, read: Result<T, E>) -> Option<Result<T, E>> {
+        Some(read).filter(|read| read.is_ok() || self.lock_catalog().get(id).is_some())
     }
 
     /// Returns the details of the image identified by `text`.

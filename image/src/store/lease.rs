@@ -14,12 +14,12 @@ pub(super) struct Leases {
 }
 
 impl Leases {
-    fn locked(&self) -> MutexGuard<'_, BTreeMap<Digest, usize>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Digest, usize>> {
         self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn held(&self) -> BTreeSet<Digest> {
-        self.locked().keys().copied().collect()
+    pub(super) fn digests(&self) -> BTreeSet<Digest> {
+        self.lock().keys().copied().collect()
     }
 }
 
@@ -35,9 +35,9 @@ impl Store {
     pub fn lease(&self, digests: impl IntoIterator<Item = Digest>) -> Lease {
         // A running garbage collection has already read the leases, so wait for it to finish before the caller looks
         // for the leased content.
-        let _shared = self.collecting.read().unwrap_or_else(PoisonError::into_inner);
+        let _shared = self.gc_lock.read().unwrap_or_else(PoisonError::into_inner);
         let digests: BTreeSet<Digest> = digests.into_iter().collect();
-        let mut counts = self.leases.locked();
+        let mut counts = self.leases.lock();
         for digest in &digests {
             *counts.entry(*digest).or_default() += 1;
         }
@@ -47,7 +47,7 @@ impl Store {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        let mut counts = self.leases.locked();
+        let mut counts = self.leases.lock();
         for digest in &self.digests {
             if let Some(count) = counts.get_mut(digest) {
                 *count -= 1;

@@ -13,7 +13,7 @@ use std::io::Read;
 use std::sync::PoisonError;
 
 use super::Store;
-use crate::archive::{Decoder, Kind, Limited, Limits, TarReader, familiar};
+use crate::archive::{Decoder, Kind, LimitedReader, Limits, TarReader, decode_xz_or_bzip2};
 use crate::content::{ContentStore, Ingested, ingest, verify};
 use crate::digest::Digest;
 use crate::error::{Error, Result};
@@ -32,14 +32,14 @@ const LINK_LIMIT: usize = 8;
 
 /// An image that was loaded from an archive.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Loaded {
+pub struct LoadedImage {
     pub id: Digest,
     /// `name:tag` references in familiar (short) form. Empty if the archive gives the image no name.
     pub names: Vec<String>,
 }
 
 /// A complete, verified image found in an archive.
-pub(crate) struct Candidate {
+pub(crate) struct ArchiveImage {
     id: Digest,
     pub(crate) manifest: Descriptor,
     /// The serialized manifest. Generated for `docker save` archives, which contain none.
@@ -57,8 +57,8 @@ impl Store {
     /// # Errors
     /// Returns [`Error::NoPlatform`] with the available platforms, or an error for a digest mismatch or a truncated or
     /// malformed archive. On error, none of the archive's images is added.
-    pub fn load(&self, source: impl Read, platform: &Platform, now: i64) -> Result<Vec<Loaded>> {
-        let files = Files::stage(&self.content, source, self.limits)?;
+    pub fn load(&self, source: impl Read, platform: &Platform, now: i64) -> Result<Vec<LoadedImage>> {
+        let files = ArchiveFiles::stage(&self.content, source, self.limits)?;
         let candidates = match files.is_layout()? {
             true => oci::images(&files, platform)?,
             false => docker::images(&files, Some(platform))?,
@@ -69,8 +69,13 @@ impl Store {
         self.add_candidates(files, candidates, now)
     }
 
-    fn add_candidates(&self, mut files: Files, candidates: Vec<Candidate>, now: i64) -> Result<Vec<Loaded>> {
-        let _shared = self.collecting.read().unwrap_or_else(PoisonError::into_inner);
+    fn add_candidates(
+        &self,
+        mut files: ArchiveFiles,
+        candidates: Vec<ArchiveImage>,
+        now: i64,
+    ) -> Result<Vec<LoadedImage>> {
+        let _shared = self.gc_lock.read().unwrap_or_else(PoisonError::into_inner);
         for digest in candidates.iter().flat_map(|candidate| &candidate.blobs) {
             if let Some(staged) = files.blobs.remove(digest) {
                 self.publish(staged.blob)?;
@@ -79,7 +84,7 @@ impl Store {
         for candidate in &candidates {
             self.content.put(&candidate.manifest_bytes)?;
         }
-        self.change(|catalog| {
+        self.update_catalog(|catalog| {
             for candidate in &candidates {
                 catalog.add(candidate.id, candidate.manifest.clone(), candidate.sizes.clone(), now);
                 candidate.names.iter().try_for_each(|name| catalog.tag(name, &candidate.id, now))?;
@@ -88,13 +93,16 @@ impl Store {
         })?;
         let names =
             |names: Vec<Reference>| names.iter().map(|name| name.clone().with_default_tag().familiar()).collect();
-        Ok(candidates.into_iter().map(|candidate| Loaded { id: candidate.id, names: names(candidate.names) }).collect())
+        Ok(candidates
+            .into_iter()
+            .map(|candidate| LoadedImage { id: candidate.id, names: names(candidate.names) })
+            .collect())
     }
 }
 
 /// The staged files of an image archive, indexed by name and by digest.
 #[derive(Default)]
-pub(crate) struct Files {
+pub(crate) struct ArchiveFiles {
     names: HashMap<String, Digest>,
     links: HashMap<String, String>,
     blobs: BTreeMap<Digest, Ingested>,
@@ -102,20 +110,21 @@ pub(crate) struct Files {
     bytes_read: Cell<u64>,
 }
 
-impl Files {
+impl ArchiveFiles {
     /// Stages all files of an archive without publishing them in `content`. Accepts the same compressions as
     /// [`Store::load`].
     ///
     /// # Errors
     /// Returns [`Error::LimitExceeded`], or an error for a truncated or malformed archive. Nothing is stored on error.
-    pub(crate) fn stage(content: &ContentStore, source: impl Read, limits: Limits) -> Result<Files> {
-        let decoder =
-            familiar(source).and_then(Decoder::detect).map_err(|error| Error::io("read", "the archive", error))?;
+    pub(crate) fn stage(content: &ContentStore, source: impl Read, limits: Limits) -> Result<ArchiveFiles> {
+        let decoder = decode_xz_or_bzip2(source)
+            .and_then(Decoder::detect)
+            .map_err(|error| Error::io("read", "the archive", error))?;
         let bounds = Limits { entries: limits.entries.min(FILE_LIMIT), ..limits };
-        let mut tar = TarReader::new(Limited::new(decoder, limits.bytes, "bytes"), bounds);
-        let mut files = Files::default();
+        let mut tar = TarReader::new(LimitedReader::new(decoder, limits.bytes, "bytes"), bounds);
+        let mut files = ArchiveFiles::default();
         while let Some(entry) = tar.next_entry()? {
-            let Some(name) = normal_name(b"", &entry.path) else {
+            let Some(name) = normalize_path(b"", &entry.path) else {
                 return Err(Error::entry(&entry.path, "its path escapes the archive"));
             };
             match entry.kind {
@@ -164,7 +173,7 @@ impl Files {
             _ => &b""[..],
         };
         let target =
-            normal_name(dir, target).ok_or_else(|| Error::entry(path, "its link target escapes the archive"))?;
+            normalize_path(dir, target).ok_or_else(|| Error::entry(path, "its link target escapes the archive"))?;
         self.links.insert(name, target);
         Ok(())
     }
@@ -175,7 +184,7 @@ impl Files {
 
     /// Finds the file `name`, following links.
     fn find(&self, name: &str) -> Option<&Ingested> {
-        let mut name = normal_name(b"", name.as_bytes())?;
+        let mut name = normalize_path(b"", name.as_bytes())?;
         for _ in 0..LINK_LIMIT {
             if let Some(digest) = self.names.get(&name) {
                 return self.blobs.get(digest);
@@ -216,13 +225,13 @@ impl Files {
     }
 
     /// Verifies the layers of `manifest` against the diff IDs in `config`, and returns the image.
-    fn candidate(
+    fn verify_image(
         &self,
         manifest_bytes: Vec<u8>,
         manifest: &Manifest,
         config: &ImageConfig,
         names: Vec<Reference>,
-    ) -> Result<Candidate> {
+    ) -> Result<ArchiveImage> {
         let what = || names.first().map_or_else(|| "an image".to_owned(), Reference::familiar);
         let diff_ids = &config.rootfs.diff_ids;
         manifest.check_config(&what(), config)?;
@@ -234,9 +243,9 @@ impl Files {
             verify(&format!("layer {} uncompressed", layer.digest), expected, *bytes, actual, *bytes)?;
             sizes.push(*bytes);
         }
-        let digest = Digest::of(&manifest_bytes);
+        let digest = Digest::sha256(&manifest_bytes);
         let layers = manifest.layers.iter().map(|layer| layer.digest);
-        Ok(Candidate {
+        Ok(ArchiveImage {
             id: manifest.config.digest,
             manifest: Descriptor::new(crate::manifest::MEDIA_MANIFEST, digest, manifest_bytes.len() as u64),
             blobs: layers.chain([manifest.config.digest]).collect::<HashSet<_>>().into_iter().collect(),
@@ -249,7 +258,7 @@ impl Files {
 
 /// Resolves `path` relative to `dir`, removing `.`, `..` and empty components. Returns `None` if the path escapes the
 /// archive or is not UTF-8.
-fn normal_name(dir: &[u8], path: &[u8]) -> Option<String> {
+fn normalize_path(dir: &[u8], path: &[u8]) -> Option<String> {
     let from = if path.starts_with(b"/") { &b""[..] } else { dir };
     let mut parts: Vec<&[u8]> = Vec::new();
     for part in from.split(|&b| b == b'/').chain(path.split(|&b| b == b'/')) {

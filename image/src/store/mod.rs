@@ -6,6 +6,7 @@
 
 mod build;
 mod cache;
+mod cluster_tags;
 mod commit;
 mod compress;
 mod history;
@@ -13,14 +14,13 @@ mod import;
 mod inspect;
 mod lease;
 pub(crate) mod load;
-mod published;
-mod pulled;
+mod multi_platform;
+mod pull;
 mod remove;
 pub(crate) mod save;
 #[cfg(test)]
 mod tests;
 mod trash;
-mod whole;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -31,29 +31,29 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use tokio::sync::watch;
 
-pub use build::{BuiltLayer, HeldImage, Scratch};
+pub use build::{BuiltLayer, ScratchDir, TempImage};
 pub use cache::{CacheEntry, CacheRecord};
 pub use commit::CommitOptions;
 pub use history::HistoryEntry;
 pub use import::ImportOptions;
 pub use inspect::{ImageDetails, ImageMetadata, ImageSummary, RootFsDetails};
 pub use lease::Lease;
-pub use load::Loaded;
-pub(crate) use pulled::Pulled;
-pub use pulled::{Known, LayerFacts};
-pub use remove::Pruned;
-pub(crate) use whole::Part;
+pub use load::LoadedImage;
+pub(crate) use multi_platform::ManifestNode;
+pub(crate) use pull::PulledImage;
+pub use pull::{LayerInfo, TagInfo};
+pub use remove::PruneReport;
 
 use crate::archive::Limits;
-use crate::catalog::{Catalog, Record};
+use crate::catalog::{Catalog, ImageRecord};
 use crate::content::{BlobWriter, ContentStore, Ingested, StagedBlob, sync_dir};
 use crate::digest::{Digest, chain_ids};
 use crate::error::{Error, Result};
-use crate::gc::{self, Holdings};
+use crate::gc::{self, GcRefs};
 use crate::manifest::{DOCUMENT_LIMIT, Descriptor, ImageConfig, MEDIA_CONFIG, MEDIA_MANIFEST, Manifest, to_json};
 use crate::reference::Reference;
 use crate::rootfs::MergedRoot;
-use crate::snapshot::{Layer, Snapshots, Unpacked, Unpacker, remove_tree};
+use crate::snapshot::{Layer, Snapshots, UnpackStats, Unpacker, remove_tree};
 
 /// The images of one node. All methods are thread-safe.
 pub struct Store {
@@ -66,11 +66,11 @@ pub struct Store {
     changes: watch::Sender<u64>,
     /// Read-locked while adding content to the catalog, and write-locked during garbage collection. Must only be held
     /// briefly.
-    collecting: RwLock<()>,
+    gc_lock: RwLock<()>,
     /// Protects content from garbage collection during operations that take too long to hold the lock.
     leases: Arc<lease::Leases>,
     /// Temporary images that a build needs for one step, with their reference counts.
-    held: Mutex<BTreeMap<Digest, (Image, usize)>>,
+    temp_images: Mutex<BTreeMap<Digest, (Image, usize)>>,
     next_scratch: AtomicU64,
     _lock: File,
 }
@@ -86,7 +86,7 @@ pub struct Image {
 
 /// The number of blobs and snapshots that garbage collection removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Collected {
+pub struct GcStats {
     pub blobs: usize,
     pub snapshots: usize,
 }
@@ -130,9 +130,9 @@ impl Store {
             limits,
             catalog: Mutex::new(catalog),
             changes: watch::Sender::new(0),
-            collecting: RwLock::new(()),
+            gc_lock: RwLock::new(()),
             leases: Arc::default(),
-            held: Mutex::default(),
+            temp_images: Mutex::default(),
             next_scratch: AtomicU64::new(0),
             _lock: lock,
         })
@@ -144,8 +144,8 @@ impl Store {
     /// Returns [`Error::NoSuchImage`] or [`Error::AmbiguousId`], or an error if the stored manifest or config is
     /// invalid.
     pub fn get(&self, text: &str) -> Result<Image> {
-        if let Some(held) = self.held_image(text) {
-            return Ok(held);
+        if let Some(temporary) = self.temp_image(text) {
+            return Ok(temporary);
         }
         let (id, record) = self.find(text)?;
         self.read_image(id, &record)
@@ -157,7 +157,7 @@ impl Store {
     /// Returns [`Error::NoSuchImage`], or an error if the stored manifest or config is invalid.
     pub fn by_digest(&self, digest: &Digest) -> Result<Image> {
         let found = {
-            let catalog = self.locked();
+            let catalog = self.lock_catalog();
             let mut images = catalog.images();
             images.find(|(_, record)| record.has_digest(digest)).map(|(id, record)| (*id, record.clone()))
         };
@@ -165,9 +165,9 @@ impl Store {
         self.read_image(id, &record)
     }
 
-    /// Returns up to `most` digests of the most recently tagged images. See [`Catalog::latest`].
-    pub fn latest(&self, most: usize) -> BTreeSet<Digest> {
-        self.locked().latest(most)
+    /// Returns up to `limit` digests of the most recently tagged images. See [`Catalog::latest`].
+    pub fn recently_tagged(&self, limit: usize) -> BTreeSet<Digest> {
+        self.lock_catalog().recent_digests(limit)
     }
 
     /// Subscribes to a counter that is incremented whenever images or their tags change.
@@ -180,11 +180,11 @@ impl Store {
     /// # Errors
     /// Returns the errors of [`Catalog::resolve`] and [`Catalog::tag`], or [`Error::Io`].
     pub fn tag(&self, source: &str, name: &Reference, now: i64) -> Result<()> {
-        self.change(|catalog| {
-            let (id, whole) = (catalog.resolve(source)?, catalog.whole(source));
+        self.update_catalog(|catalog| {
+            let (id, root_digest) = (catalog.resolve(source)?, catalog.top_digest(source));
             catalog.tag(name, &id, now)?;
             let tag = name.clone().with_default_tag().to_string();
-            whole.into_iter().for_each(|digest| catalog.keep_whole(&tag, digest));
+            root_digest.into_iter().for_each(|digest| catalog.set_top_digest(&tag, digest));
             Ok(())
         })
     }
@@ -200,13 +200,13 @@ impl Store {
     /// # Errors
     /// Returns an error if a layer is invalid. No partial snapshot is left behind.
     pub fn prepare(&self, image: &Image, unpacker: &Unpacker) -> Result<Vec<PathBuf>> {
-        self.unpacking(image, unpacker).try_for_each(|unpacked| unpacked.map(drop))?;
+        self.unpack_layers(image, unpacker).try_for_each(|unpacked| unpacked.map(drop))?;
         Ok(self.lower_dirs(image))
     }
 
     /// Returns an iterator that unpacks one layer per step, bottom first, and skips layers that are already unpacked.
     /// Do not continue after an error. The iterator protects the image's content from garbage collection.
-    fn unpacking(&self, image: &Image, unpacker: &Unpacker) -> impl Iterator<Item = Result<Option<Unpacked>>> {
+    fn unpack_layers(&self, image: &Image, unpacker: &Unpacker) -> impl Iterator<Item = Result<Option<UnpackStats>>> {
         let diff_ids = &image.config.rootfs.diff_ids;
         let lease = self.lease(image.manifest.layers.iter().map(|layer| layer.digest).chain(chain_ids(diff_ids)));
         let lower = self.lower_dirs(image);
@@ -230,66 +230,67 @@ impl Store {
         MergedRoot::new(self.lower_dirs(image))
     }
 
-    /// Deletes the blobs and snapshots that no image references. `in_use` holds the IDs of the snapshots that
-    /// containers have mounted.
+    /// Deletes the blobs and snapshots that no image references. `effective_context` holds the IDs of the snapshots
+    /// that containers have mounted.
     ///
     /// # Errors
     /// Returns [`Error::Io`], in which case the remaining garbage is deleted by the next run. If an image's manifest or
     /// config cannot be read, nothing is deleted.
-    pub fn collect(&self, in_use: &BTreeSet<Digest>) -> Result<Collected> {
+    pub fn collect_garbage(&self, in_use: &BTreeSet<Digest>) -> Result<GcStats> {
         let trash = self.trash();
-        let _alone = self.collecting.write().unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.gc_lock.write().unwrap_or_else(PoisonError::into_inner);
         self.sweep(in_use, &trash)
     }
 
     /// Like [`Store::collect`], for callers that already hold the write lock. Garbage is only moved into `trash`. Drop
     /// `trash` after releasing the lock, because every container start waits for that lock.
-    fn sweep(&self, in_use: &BTreeSet<Digest>, trash: &trash::Trash<'_>) -> Result<Collected> {
-        let records: Vec<(Digest, Record)> = self.locked().images().map(|(id, record)| (*id, record.clone())).collect();
+    fn sweep(&self, in_use: &BTreeSet<Digest>, trash: &trash::Trash<'_>) -> Result<GcStats> {
+        let records: Vec<(Digest, ImageRecord)> =
+            self.lock_catalog().images().map(|(id, record)| (*id, record.clone())).collect();
         let mut images = Vec::with_capacity(records.len());
         for (id, record) in records {
             let image = self.read_image(id, &record)?;
             let diff_ids = &image.config.rootfs.diff_ids;
-            images.push(Holdings::of(record.manifest.digest, &image.manifest, diff_ids));
+            images.push(GcRefs::new(record.manifest.digest, &image.manifest, diff_ids));
             for manifest in &record.earlier {
-                images.push(Holdings::of(manifest.digest, &self.read_manifest(&id, manifest)?, diff_ids));
+                images.push(GcRefs::new(manifest.digest, &self.read_manifest(&id, manifest)?, diff_ids));
             }
             for digest in record.whole.values() {
-                images.push(Holdings { blobs: self.tree(digest)?, ..Holdings::default() });
+                images.push(GcRefs { blobs: self.reachable_digests(digest)?, ..GcRefs::default() });
             }
         }
-        let leased = self.leases.held();
-        images.push(Holdings { blobs: leased.clone(), snapshots: leased });
-        images.push(self.cache_holdings()?);
-        images.push(Holdings { blobs: self.registry_digests(), ..Holdings::default() });
+        let leased = self.leases.digests();
+        images.push(GcRefs { blobs: leased.clone(), snapshots: leased });
+        images.push(self.cache_refs()?);
+        images.push(GcRefs { blobs: self.registry_digests(), ..GcRefs::default() });
         let blobs = self.content.list()?.into_iter().collect();
         let snapshots = self.snapshots.list()?.into_iter().collect();
         let plan = gc::plan(&images, in_use, &blobs, &snapshots);
         // Blobs first: removing them needs no disk space and frees some.
-        plan.blobs.iter().try_for_each(|digest| trash.take(&self.content.path(digest)))?;
-        plan.snapshots.iter().try_for_each(|chain_id| trash.take(&self.snapshots.path(chain_id)))?;
-        Ok(Collected { blobs: plan.blobs.len(), snapshots: plan.snapshots.len() })
+        plan.blobs.iter().try_for_each(|digest| trash.discard(&self.content.path(digest)))?;
+        plan.snapshots.iter().try_for_each(|chain_id| trash.discard(&self.snapshots.path(chain_id)))?;
+        Ok(GcStats { blobs: plan.blobs.len(), snapshots: plan.snapshots.len() })
     }
 
     /// Returns the IDs of the image's snapshots. While a container uses the image, pass them to [`Store::collect`] as
-    /// `in_use`.
+    /// `effective_context`.
     pub fn snapshot_ids(image: &Image) -> BTreeSet<Digest> {
         chain_ids(&image.config.rootfs.diff_ids).into_iter().collect()
     }
 
     /// Returns the registry digests of all images. These protect any stored indexes from garbage collection.
     fn registry_digests(&self) -> BTreeSet<Digest> {
-        self.locked().images().flat_map(|(_, record)| record.registry_digests().collect::<Vec<_>>()).collect()
+        self.lock_catalog().images().flat_map(|(_, record)| record.registry_digests().collect::<Vec<_>>()).collect()
     }
 
-    fn find(&self, text: &str) -> Result<(Digest, Record)> {
-        let catalog = self.locked();
+    fn find(&self, text: &str) -> Result<(Digest, ImageRecord)> {
+        let catalog = self.lock_catalog();
         let id = catalog.resolve(text)?;
         let record = catalog.get(&id).ok_or_else(|| Error::NoSuchImage(text.to_owned()))?;
         Ok((id, record.clone()))
     }
 
-    fn read_image(&self, id: Digest, record: &Record) -> Result<Image> {
+    fn read_image(&self, id: Digest, record: &ImageRecord) -> Result<Image> {
         let manifest = self.read_manifest(&id, &record.manifest)?;
         let config = self.content.read(&id, DOCUMENT_LIMIT)?;
         let config = ImageConfig::parse(&format!("config of image {}", id.short()), &config)?;
@@ -312,15 +313,15 @@ impl Store {
         let descriptors = layers.iter().map(Ingested::layer_descriptor).collect();
         let sizes = layers.iter().filter_map(|layer| layer.diff.as_ref().ok()).map(|(_, size)| *size).collect();
         let config_bytes = config.to_checked_json()?;
-        let id = Digest::of(&config_bytes);
+        let id = Digest::sha256(&config_bytes);
         let manifest = Manifest::new(Descriptor::new(MEDIA_CONFIG, id, config_bytes.len() as u64), descriptors);
         let manifest = to_json("image manifest", &manifest)?;
-        let _shared = self.collecting.read().unwrap_or_else(PoisonError::into_inner);
+        let _shared = self.gc_lock.read().unwrap_or_else(PoisonError::into_inner);
         layers.into_iter().try_for_each(|layer| self.publish(layer.blob))?;
         self.content.put(&config_bytes)?;
         let digest = self.content.put(&manifest)?;
         let descriptor = Descriptor::new(MEDIA_MANIFEST, digest, manifest.len() as u64);
-        self.change(|catalog| {
+        self.update_catalog(|catalog| {
             catalog.add(id, descriptor, sizes, now);
             name.map_or(Ok(()), |name| catalog.tag(name, &id, now))
         })?;
@@ -346,14 +347,14 @@ impl Store {
         self.content.publish(blob)
     }
 
-    fn locked(&self) -> MutexGuard<'_, Catalog> {
+    fn lock_catalog(&self) -> MutexGuard<'_, Catalog> {
         self.catalog.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Applies `change` to a copy of the catalog and persists the copy. The in-memory catalog is replaced only if both
     /// succeed.
-    fn change<T>(&self, change: impl FnOnce(&mut Catalog) -> Result<T>) -> Result<T> {
-        let mut catalog = self.locked();
+    fn update_catalog<T>(&self, change: impl FnOnce(&mut Catalog) -> Result<T>) -> Result<T> {
+        let mut catalog = self.lock_catalog();
         let mut changed = catalog.clone();
         let outcome = change(&mut changed)?;
         if changed != *catalog {

@@ -19,7 +19,7 @@ use crate::manifest::{Descriptor, MEDIA_INDEX, Manifest, Platform, to_json};
 use crate::reference::Reference;
 
 /// An image to save, with the tags to save it under.
-struct Saved {
+struct ImageToSave {
     image: Image,
     manifest: Descriptor,
     tags: BTreeSet<String>,
@@ -33,9 +33,9 @@ impl Store {
     /// Returns the errors of [`Store::get`] before anything is written, [`Error::NoPlatform`] if an image does not
     /// match `platform`, or [`Error::Io`].
     pub fn save(&self, texts: &[String], platform: Option<&Platform>, writer: impl Write) -> Result<Vec<Digest>> {
-        let chosen = self.choose(texts)?;
+        let chosen = self.select_images(texts)?;
         let blobs = chosen.values().flat_map(|saved| {
-            let Saved { image, manifest, .. } = saved;
+            let ImageToSave { image, manifest, .. } = saved;
             let layers = image.manifest.layers.iter().map(|layer| (layer.digest, layer.size));
             layers.chain([(manifest.digest, manifest.size), (image.manifest.config.digest, image.manifest.config.size)])
         });
@@ -43,14 +43,15 @@ impl Store {
         // Lease the blobs so that they survive even if the images are removed meanwhile.
         let _lease = self.lease(blobs.keys().copied());
         if let Some(wanted) = platform {
-            let name =
-                |saved: &Saved| saved.tags.first().map_or_else(|| saved.image.id.to_string(), |tag| familiar(tag));
+            let name = |saved: &ImageToSave| {
+                saved.tags.first().map_or_else(|| saved.image.id.to_string(), |tag| familiar(tag))
+            };
             chosen.values().try_for_each(|saved| check_platform(&saved.image, &name(saved), wanted))?;
         }
         let mut tar = tar::Builder::new(writer);
         let (index, docker) =
-            (chosen.values().flat_map(Saved::index_entries), chosen.values().map(Saved::docker_entry));
-        let written = self.write(&mut tar, index.collect(), docker.collect(), &blobs);
+            (chosen.values().flat_map(ImageToSave::index_entries), chosen.values().map(ImageToSave::docker_entry));
+        let written = self.write_archive(&mut tar, index.collect(), docker.collect(), &blobs);
         written.map_err(|error| Error::io("write", "the archive", error))?;
         Ok(chosen.into_keys().collect())
     }
@@ -63,13 +64,13 @@ impl Store {
         check_platform(&self.get(text)?, text, wanted)
     }
 
-    fn choose(&self, texts: &[String]) -> Result<BTreeMap<Digest, Saved>> {
-        let mut chosen: BTreeMap<Digest, Saved> = BTreeMap::new();
+    fn select_images(&self, texts: &[String]) -> Result<BTreeMap<Digest, ImageToSave>> {
+        let mut chosen: BTreeMap<Digest, ImageToSave> = BTreeMap::new();
         for text in texts {
-            for (id, tag) in self.meant(text)? {
+            for (id, tag) in self.resolve_for_save(text)? {
                 let (_, record) = self.find(&id.to_string())?;
                 let image = self.read_image(id, &record)?;
-                let saved = chosen.entry(id).or_insert_with(|| Saved {
+                let saved = chosen.entry(id).or_insert_with(|| ImageToSave {
                     image,
                     manifest: record.manifest,
                     tags: BTreeSet::new(),
@@ -81,8 +82,8 @@ impl Store {
     }
 
     /// Resolves `text` to the images to save, each with its tag if it has one.
-    fn meant(&self, text: &str) -> Result<Vec<(Digest, Option<String>)>> {
-        let catalog = self.locked();
+    fn resolve_for_save(&self, text: &str) -> Result<Vec<(Digest, Option<String>)>> {
+        let catalog = self.lock_catalog();
         if let Ok(name) = text.parse::<Reference>() {
             if name.tag().is_none() && name.digest().is_none() {
                 let tags = catalog.tags_of(&name.name());
@@ -97,7 +98,7 @@ impl Store {
         Ok(vec![(catalog.resolve(text)?, None)])
     }
 
-    fn write(
+    fn write_archive(
         &self,
         tar: &mut tar::Builder<impl Write>,
         index: Vec<Value>,
@@ -146,11 +147,11 @@ pub(crate) fn docker_entry<'a>(manifest: &Manifest, tags: impl IntoIterator<Item
     json!({"Config": path(&manifest.config.digest), "RepoTags": tags, "Layers": layers})
 }
 
-impl Saved {
+impl ImageToSave {
     fn index_entries(&self) -> Vec<Value> {
         let entry = json!({"mediaType": self.manifest.media_type, "digest": self.manifest.digest,
             "size": self.manifest.size, "platform": self.image.config.platform()});
-        named(&entry, &self.tags)
+        with_name_annotations(&entry, &self.tags)
     }
 
     fn docker_entry(&self) -> Value {
@@ -159,7 +160,7 @@ impl Saved {
 }
 
 /// Returns one copy of the index entry per tag, with the name annotations that containerd and OCI tools expect.
-fn named(entry: &Value, tags: &BTreeSet<String>) -> Vec<Value> {
+fn with_name_annotations(entry: &Value, tags: &BTreeSet<String>) -> Vec<Value> {
     if tags.is_empty() {
         return vec![entry.clone()];
     }
@@ -173,11 +174,11 @@ fn named(entry: &Value, tags: &BTreeSet<String>) -> Vec<Value> {
 }
 
 fn check_platform(image: &Image, name: &str, wanted: &Platform) -> Result<()> {
-    let own = image.config.platform();
-    if wanted.runs(&own) {
+    let actual = image.config.platform();
+    if wanted.can_run(&actual) {
         return Ok(());
     }
-    Err(Error::NoPlatform { image: name.to_owned(), wanted: wanted.to_string(), available: vec![own.to_string()] })
+    Err(Error::NoPlatform { image: name.to_owned(), wanted: wanted.to_string(), available: vec![actual.to_string()] })
 }
 
 fn path(digest: &Digest) -> String {

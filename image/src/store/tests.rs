@@ -2,7 +2,7 @@ use std::io::Read;
 
 use super::*;
 use crate::builtin::import_static_binary;
-use crate::catalog::{Filter, PruneRules, User, Users};
+use crate::catalog::{Filter, ImageUser, ImageUsers, PruneOptions};
 use crate::manifest::{MEDIA_INDEX, MEDIA_LAYER_GZIP, Platform, RootFs, RunConfig};
 
 const NOW: i64 = 1_700_000_000;
@@ -55,11 +55,11 @@ fn image_blobs(architecture: &str) -> (Vec<Vec<u8>>, Descriptor) {
     let config = ImageConfig {
         architecture: architecture.to_owned(),
         os: "linux".to_owned(),
-        rootfs: RootFs { diff_ids: vec![Digest::of(&layer)], ..RootFs::default() },
+        rootfs: RootFs { diff_ids: vec![Digest::sha256(&layer)], ..RootFs::default() },
         ..ImageConfig::default()
     };
     let (layer, config) = (gzip(&layer), serde_json::to_vec(&config).unwrap());
-    let descriptor = |media: &str, bytes: &[u8]| Descriptor::new(media, Digest::of(bytes), bytes.len() as u64);
+    let descriptor = |media: &str, bytes: &[u8]| Descriptor::new(media, Digest::sha256(bytes), bytes.len() as u64);
     let manifest = Manifest::new(descriptor(MEDIA_CONFIG, &config), vec![descriptor(MEDIA_LAYER_GZIP, &layer)]);
     let manifest = serde_json::to_vec(&manifest).unwrap();
     let mut top = descriptor(MEDIA_MANIFEST, &manifest);
@@ -77,12 +77,12 @@ fn layout(name: &str, architectures: &[&str]) -> Vec<(String, Vec<u8>)> {
     }
     let nested = serde_json::to_vec(&serde_json::json!({"schemaVersion": 2, "manifests": nested})).unwrap();
     let index = serde_json::json!({"schemaVersion": 2, "manifests": [{
-        "mediaType": MEDIA_INDEX, "digest": Digest::of(&nested), "size": nested.len(),
+        "mediaType": MEDIA_INDEX, "digest": Digest::sha256(&nested), "size": nested.len(),
         "annotations": {"io.containerd.image.name": name},
     }]});
     blobs.push(nested);
     let mut files: Vec<(String, Vec<u8>)> =
-        blobs.into_iter().map(|blob| (format!("blobs/sha256/{}", Digest::of(&blob).hex()), blob)).collect();
+        blobs.into_iter().map(|blob| (format!("blobs/sha256/{}", Digest::sha256(&blob).hex()), blob)).collect();
     files.push(("index.json".to_owned(), serde_json::to_vec(&index).unwrap()));
     files.push(("oci-layout".to_owned(), br#"{"imageLayoutVersion":"1.0.0"}"#.to_vec()));
     files
@@ -94,7 +94,7 @@ fn packed(files: &[(String, Vec<u8>)]) -> Vec<u8> {
 }
 
 #[test]
-fn an_imported_image_is_listed_unpacked_removed_and_collected() {
+fn imported_image_can_be_listed_unpacked_and_removed() {
     let (dir, store) = open();
     let tar = tar_of(&[("etc/passwd", b"root:x:0:0::/root:"), ("hello", b"world")]);
     for (name, bytes) in [("a", tar.clone()), ("b", gzip(&tar)), ("c", zstd::encode_all(&tar[..], 1).unwrap())] {
@@ -104,7 +104,7 @@ fn an_imported_image_is_listed_unpacked_removed_and_collected() {
     assert_eq!(details.repo_tags, ["b:latest"]);
     assert_eq!(details.created, "2023-11-14T22:13:20Z");
     assert_eq!((details.size, &details.config.cmd), (tar.len() as u64, &Some(vec!["/hello".to_owned()])));
-    assert_eq!(details.root_fs.layers, [Digest::of(&tar)]);
+    assert_eq!(details.root_fs.layers, [Digest::sha256(&tar)]);
     assert_eq!(details.history[0].comment.as_deref(), Some("Imported from -"));
 
     let image = store.get("a").unwrap();
@@ -117,18 +117,18 @@ fn an_imported_image_is_listed_unpacked_removed_and_collected() {
     drop(store);
     let store = Store::open(dir.path()).unwrap();
     assert_eq!(store.list().unwrap().len(), 3);
-    assert_eq!(store.collect(&BTreeSet::new()).unwrap(), Collected::default());
-    let failed = || store.unless_gone(&image.id, Err::<(), ()>(()));
+    assert_eq!(store.collect_garbage(&BTreeSet::new()).unwrap(), GcStats::default());
+    let failed = || store.unless_removed(&image.id, Err::<(), ()>(()));
     assert_eq!(failed(), Some(Err(())));
     for name in ["a", "b", "c"] {
-        store.remove(name, false, Users::new).unwrap();
+        store.remove(name, false, ImageUsers::new).unwrap();
     }
     assert_eq!(failed(), None);
     assert!(is_empty(&store) && !lower[0].exists());
 }
 
 #[test]
-fn bad_imports_leave_nothing() {
+fn failed_import_leaves_store_empty() {
     let (_dir, store) = open();
     let tar = tar_of(&[("hello", &[7; 5000])]);
     for bytes in [&b""[..], b"not a tar, and long enough to be looked at", &tar[..3000], &gzip(&tar)[..40]] {
@@ -139,7 +139,7 @@ fn bad_imports_leave_nothing() {
 }
 
 #[test]
-fn an_oci_layout_gives_the_nodes_platform() {
+fn load_selects_host_platform_from_oci_layout() {
     let (_dir, store) = open();
     let host_architecture = host().architecture;
     let archive = packed(&layout("docker.io/library/app:1", &["riscv64", &host_architecture]));
@@ -158,7 +158,7 @@ fn an_oci_layout_gives_the_nodes_platform() {
 /// Checks requirements of the OCI image specification: unknown media types in an index are not an error, a layout needs
 /// a valid `oci-layout` file, and descriptors must match their blobs.
 #[test]
-fn the_obligations_of_layouts() {
+fn load_enforces_oci_layout_requirements() {
     let change = |name: &str, change: &dyn Fn(&mut serde_json::Value)| {
         let mut files = layout("app:1", &[&host().architecture]);
         let file = files.iter_mut().find(|(other, _)| other == name).unwrap();
@@ -173,13 +173,13 @@ fn the_obligations_of_layouts() {
     let of_index = |with: &dyn Fn(&mut serde_json::Value)| change("index.json", with);
     assert!(of_index(&|_| {}).is_ok());
     let unknown = |index: &mut serde_json::Value| {
-        let digest = Digest::of(b"{}");
+        let digest = Digest::sha256(b"{}");
         let entry = serde_json::json!({"mediaType": "application/vnd.example+json", "digest": digest, "size": 2});
         index["manifests"].as_array_mut().unwrap().insert(0, entry);
     };
     assert_eq!(of_index(&unknown).unwrap().len(), 1);
     assert!(of_index(&|index| index["manifests"][0]["size"] = 5.into()).is_err(), "a wrong size must be rejected");
-    assert!(of_index(&|index| index["manifests"][0]["digest"] = Digest::of(b"x").to_string().into()).is_err());
+    assert!(of_index(&|index| index["manifests"][0]["digest"] = Digest::sha256(b"x").to_string().into()).is_err());
     assert!(of_index(&|index| index["schemaVersion"] = 1.into()).is_err());
     let of_marker = |value: serde_json::Value| change("oci-layout", &move |marker| *marker = value.clone());
     assert!(of_marker(serde_json::json!({"imageLayoutVersion": "2.0.0"})).unwrap_err().contains("2.0.0"));
@@ -187,7 +187,7 @@ fn the_obligations_of_layouts() {
 }
 
 #[test]
-fn a_missing_platform_names_those_there_are() {
+fn missing_platform_error_lists_available_platforms() {
     let (_dir, store) = open();
     let archive = packed(&layout("app:1", &["riscv64", "s390x"]));
     let message = store.load(&archive[..], &host(), NOW).unwrap_err().to_string();
@@ -196,18 +196,18 @@ fn a_missing_platform_names_those_there_are() {
 }
 
 #[test]
-fn a_docker_archive_with_a_symlinked_layer_is_loaded() {
+fn loads_docker_archive_with_symlinked_layer() {
     let (_dir, store) = open();
     let layer = tar_of(&[("hello", b"docker")]);
     let config = ImageConfig {
         architecture: host().architecture,
         os: "linux".to_owned(),
         config: RunConfig { env: vec!["A=1".to_owned()], ..RunConfig::default() },
-        rootfs: RootFs { diff_ids: vec![Digest::of(&layer); 2], ..RootFs::default() },
+        rootfs: RootFs { diff_ids: vec![Digest::sha256(&layer); 2], ..RootFs::default() },
         ..ImageConfig::default()
     };
     let config = serde_json::to_vec(&config).unwrap();
-    let config_name = format!("{}.json", Digest::of(&config).hex());
+    let config_name = format!("{}.json", Digest::sha256(&config).hex());
     let manifest = serde_json::json!([{"Config": config_name, "RepoTags": ["old:1", "old:2"], "Layers": ["a/layer.tar", "b/layer.tar"]}]);
     let mut builder = tar::Builder::new(tar_of(&[
         (&config_name, &config),
@@ -221,12 +221,15 @@ fn a_docker_archive_with_a_symlinked_layer_is_loaded() {
     link.set_size(0);
     builder.append_link(&mut link, "b/layer.tar", "../a/layer.tar").unwrap();
     let loaded = store.load(&builder.into_inner().unwrap()[..], &host(), NOW).unwrap();
-    assert_eq!(loaded, [Loaded { id: Digest::of(&config), names: vec!["old:1".to_owned(), "old:2".to_owned()] }]);
+    assert_eq!(
+        loaded,
+        [LoadedImage { id: Digest::sha256(&config), names: vec!["old:1".to_owned(), "old:2".to_owned()] }]
+    );
     assert_eq!(store.prepare(&store.get("old:2").unwrap(), &Unpacker::InProcess).unwrap().len(), 2);
 }
 
 #[test]
-fn damaged_archives_load_nothing() {
+fn corrupt_archives_load_nothing() {
     let (_dir, store) = open();
     let architecture = host().architecture;
     let whole = layout("app:1", &[&architecture]);
@@ -246,7 +249,7 @@ fn damaged_archives_load_nothing() {
 }
 
 #[test]
-fn the_builtin_image_is_made_once_a_marker() {
+fn builtin_image_is_rebuilt_only_when_marker_changes() {
     let (_dir, store) = open();
     let name: Reference = "orca/demo".parse().unwrap();
     let name = name.with_default_tag();
@@ -264,7 +267,7 @@ fn the_builtin_image_is_made_once_a_marker() {
 }
 
 #[test]
-fn one_process_owns_the_directory_and_leftovers_go() {
+fn open_locks_directory_cleans_staging_and_checks_version() {
     let (dir, store) = open();
     assert!(matches!(Store::open(dir.path()), Err(Error::StoreBusy { .. })));
     drop(store);
@@ -277,10 +280,10 @@ fn one_process_owns_the_directory_and_leftovers_go() {
 
 /// Managers use the tag time to decide which node has the newest version of a tag.
 #[test]
-fn a_name_keeps_its_time_when_the_image_gets_another() {
+fn adding_tag_does_not_change_time_of_other_tags() {
     let (_dir, store) = open();
     store.import(&tar_of(&[("hello", b"world")])[..], &options("app:1", &[])).unwrap();
-    let named_at = |name: &str| store.known(&name.parse().unwrap()).unwrap().named_at;
+    let named_at = |name: &str| store.resolve_tag(&name.parse().unwrap()).unwrap().tagged_at;
     store.tag("app:1", &"app:2".parse().unwrap(), NOW + 1).unwrap();
     assert_eq!((named_at("app:1"), named_at("app:2")), (NOW, NOW + 1));
     store.tag("app:2", &"app:1".parse().unwrap(), NOW + 2).unwrap();
@@ -290,7 +293,7 @@ fn a_name_keeps_its_time_when_the_image_gets_another() {
 /// The archive contains both formats, like that of `docker save` in version 25 and later, so old and new readers can
 /// load it.
 #[test]
-fn a_saved_archive_is_loaded_again_with_every_name() {
+fn save_and_load_preserve_all_tags() {
     let (_dir, store) = open();
     let tar = tar_of(&[("hello", b"world")]);
     let id = store.import(&tar[..], &options("app:1", &[])).unwrap();
@@ -331,7 +334,7 @@ fn a_saved_archive_is_loaded_again_with_every_name() {
 }
 
 #[test]
-fn history_tells_each_step_and_what_its_layer_takes() {
+fn history_reports_steps_and_layer_sizes() {
     let (_dir, store) = open();
     let tar = tar_of(&[("hello", b"world")]);
     let id = store.import(&gzip(&tar)[..], &options("app:1", &["CMD [\"/hello\"]"])).unwrap();
@@ -342,67 +345,67 @@ fn history_tells_each_step_and_what_its_layer_takes() {
 }
 
 #[test]
-fn pruning_tells_what_it_gave_back() {
+fn prune_reports_reclaimed_bytes() {
     let (_dir, store) = open();
     let (shared, own) = (tar_of(&[("shared", &[1; 3000])]), tar_of(&[("own", &[2; 9000])]));
     for (name, tar) in [("a", &shared), ("b", &shared), ("c", &own)] {
         store.import(&tar[..], &options(name, &[&format!("LABEL name={name}")])).unwrap();
     }
     let rules =
-        |all, filter: &str| PruneRules { all, filters: vec![Filter::parse(filter, |_| Some(NOW + 1)).unwrap()] };
-    assert_eq!(store.prune(&rules(true, "label=name=none"), Users::new).unwrap(), Pruned::default());
+        |all, filter: &str| PruneOptions { all, filters: vec![Filter::parse(filter, |_| Some(NOW + 1)).unwrap()] };
+    assert_eq!(store.prune(&rules(true, "label=name=none"), ImageUsers::new).unwrap(), PruneReport::default());
     // A layer that another image shares is not reclaimed.
-    assert_eq!(store.prune(&rules(true, "label=name=a"), Users::new).unwrap().reclaimed, 0);
-    let pruned = store.prune(&rules(true, "until=now"), Users::new).unwrap();
+    assert_eq!(store.prune(&rules(true, "label=name=a"), ImageUsers::new).unwrap().reclaimed, 0);
+    let pruned = store.prune(&rules(true, "until=now"), ImageUsers::new).unwrap();
     assert_eq!(pruned.reclaimed, (shared.len() + own.len()) as u64);
     assert!(is_empty(&store));
 }
 
 #[test]
-fn garbage_goes_where_no_directory_can_be_made() {
+fn gc_works_when_trash_directory_cannot_be_created() {
     let (_dir, store) = open();
     store.import(&tar_of(&[("hello", b"world")])[..], &options("app:1", &[])).unwrap();
     store.prepare(&store.get("app:1").unwrap(), &Unpacker::InProcess).unwrap();
     // A file at the path of the next scratch directory simulates a full disk.
-    let place = store.scratch().unwrap().path().to_owned();
+    let blocked = store.scratch().unwrap().path().to_owned();
     store.next_scratch.fetch_sub(1, std::sync::atomic::Ordering::Relaxed);
-    fs::write(&place, "").unwrap();
-    store.prune(&PruneRules { all: true, ..PruneRules::default() }, Users::new).unwrap();
-    fs::remove_file(place).unwrap();
+    fs::write(&blocked, "").unwrap();
+    store.prune(&PruneOptions { all: true, ..PruneOptions::default() }, ImageUsers::new).unwrap();
+    fs::remove_file(blocked).unwrap();
     assert!(is_empty(&store) && store.snapshots.list().unwrap().is_empty());
 }
 
 #[test]
-fn what_is_leased_or_used_stays() {
+fn leased_and_in_use_content_survives_gc() {
     let (_dir, store) = open();
     let tar = tar_of(&[("hello", b"world")]);
     let id = store.import(&tar[..], &options("app:1", &[])).unwrap();
     let image = store.get("app:1").unwrap();
     let lease = store.lease([image.manifest.layers[0].digest]);
     let second = store.lease([image.manifest.layers[0].digest]);
-    store.remove("app:1", false, Users::new).unwrap();
+    store.remove("app:1", false, ImageUsers::new).unwrap();
     assert_eq!(store.content.list().unwrap(), [image.manifest.layers[0].digest]);
     drop(lease);
-    store.collect(&BTreeSet::new()).unwrap();
+    store.collect_garbage(&BTreeSet::new()).unwrap();
     assert!(store.content.contains(&image.manifest.layers[0].digest));
     drop(second);
-    store.collect(&BTreeSet::new()).unwrap();
+    store.collect_garbage(&BTreeSet::new()).unwrap();
     assert!(is_empty(&store));
 
     assert_eq!(store.import(&tar[..], &options("app:1", &[])).unwrap(), id);
-    let used = || Users::from([(id, User { container: "c0ffee".to_owned(), running: false })]);
+    let used = || ImageUsers::from([(id, ImageUser { container: "c0ffee".to_owned(), running: false })]);
     store.remove("app:1", true, used).unwrap();
-    assert_eq!(store.prune(&PruneRules::default(), used).unwrap(), Pruned::default());
+    assert_eq!(store.prune(&PruneOptions::default(), used).unwrap(), PruneReport::default());
     assert_eq!(store.get(&id.to_string()).unwrap().id, id);
 }
 
 /// A waiting garbage collection blocks all later readers of the lock, and every container start takes that lock.
 #[test]
-fn nothing_that_takes_long_holds_off_collection() {
+fn slow_operations_do_not_hold_gc_lock() {
     struct Source<'a>(&'a Store, &'a [u8]);
     impl Read for Source<'_> {
         fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
-            assert!(self.0.collecting.try_write().is_ok());
+            assert!(self.0.gc_lock.try_write().is_ok());
             self.1.read(buffer)
         }
     }
@@ -412,24 +415,24 @@ fn nothing_that_takes_long_holds_off_collection() {
     let image = store.get("app:1").unwrap();
     store.commit(&image, Source(&store, &tar), CommitOptions::default()).unwrap();
     store.add_layer(Source(&store, &tar)).unwrap();
-    let mut unpacking = store.unpacking(&image, &Unpacker::InProcess);
-    assert!(store.collecting.try_write().is_ok());
-    store.prune(&PruneRules { all: true, ..PruneRules::default() }, Users::new).unwrap();
+    let mut unpacking = store.unpack_layers(&image, &Unpacker::InProcess);
+    assert!(store.gc_lock.try_write().is_ok());
+    store.prune(&PruneOptions { all: true, ..PruneOptions::default() }, ImageUsers::new).unwrap();
     assert!(unpacking.all(|unpacked| unpacked.unwrap().is_some()));
     drop(unpacking);
     let lower = store.lower_dirs(&image);
     assert!(lower[0].join("hello").exists() && store.list().unwrap().is_empty());
-    store.collect(&BTreeSet::new()).unwrap();
+    store.collect_garbage(&BTreeSet::new()).unwrap();
     assert!(is_empty(&store));
 }
 
 #[test]
-fn plain_layers_are_compressed_once_and_mean_the_same() {
+fn compression_is_idempotent_and_preserves_image_id() {
     let (_dir, store) = open();
     let tar = tar_of(&[("hello", &[7; 50_000])]);
     let id = store.import(&tar[..], &options("app:1", &[])).unwrap();
     let name = "app:1".parse().unwrap();
-    let before = store.known(&name).unwrap().digest;
+    let before = store.resolve_tag(&name).unwrap().digest;
     store.compress(&id).unwrap();
     let image = store.get("app:1").unwrap();
     let layer = &image.manifest.layers[0];
@@ -438,44 +441,44 @@ fn plain_layers_are_compressed_once_and_mean_the_same() {
     store.compress(&id).unwrap();
     assert_eq!(store.get("app:1").unwrap(), image);
     // Services still reference the old manifest, and nodes that lack the image request its original layer.
-    store.collect(&BTreeSet::new()).unwrap();
+    store.collect_garbage(&BTreeSet::new()).unwrap();
     assert_eq!(store.by_digest(&before).unwrap(), image);
-    assert!(store.served_manifest(&before).is_some() && store.served_blob(&Digest::of(&tar)).is_some());
-    let after = Digest::of(&store.with_manifest("app:1").unwrap().2);
-    assert_eq!((store.image_of(&before), store.image_of(&after)), (Some(id), Some(id)));
+    assert!(store.served_manifest(&before).is_some() && store.served_blob(&Digest::sha256(&tar)).is_some());
+    let after = Digest::sha256(&store.get_with_manifest("app:1").unwrap().2);
+    assert_eq!((store.image_id_for(&before), store.image_id_for(&after)), (Some(id), Some(id)));
     // The tag resolves to the old digest until a registry has it under a new one.
-    assert_eq!(store.known(&name).unwrap().digest, before);
-    store.note_digest(&name, after, &id).unwrap();
-    assert_eq!(store.known(&name).unwrap().digest, after);
+    assert_eq!(store.resolve_tag(&name).unwrap().digest, before);
+    store.record_repo_digest(&name, after, &id).unwrap();
+    assert_eq!(store.resolve_tag(&name).unwrap().digest, after);
     store.prepare(&image, &Unpacker::InProcess).unwrap();
     assert_eq!(store.merged_root(&image).read_file("/hello", 1 << 20).unwrap().len(), 50_000);
     let (_other_dir, other) = open();
     other.import(&tar[..], &options("app:1", &[])).unwrap();
     other.compress(&id).unwrap();
     assert_eq!(other.get("app:1").unwrap().manifest, image.manifest);
-    store.remove("app:1", false, Users::new).unwrap();
+    store.remove("app:1", false, ImageUsers::new).unwrap();
     assert!(is_empty(&store), "both the compressed and the uncompressed layer must be removed with the image");
 }
 
 #[test]
-fn a_manifest_is_given_only_with_its_layers() {
+fn manifest_is_served_only_if_its_layers_are_stored() {
     let (_dir, store) = open();
     let tar = tar_of(&[("hello", b"world")]);
     let id = store.import(&tar[..], &options("app:1", &[])).unwrap();
     // Simulate a pull that found the image already stored with a different compression.
-    let (mut image, _, own) = store.with_manifest("app:1").unwrap();
-    image.manifest.layers[0] = Descriptor::new(MEDIA_LAYER_GZIP, Digest::of(b"compressed"), 10);
-    let digest = store.keep_document(&to_json("manifest", &image.manifest).unwrap()).unwrap();
+    let (mut image, _, own) = store.get_with_manifest("app:1").unwrap();
+    image.manifest.layers[0] = Descriptor::new(MEDIA_LAYER_GZIP, Digest::sha256(b"compressed"), 10);
+    let digest = store.put_document(&to_json("manifest", &image.manifest).unwrap()).unwrap();
     let name = "app:1".parse().unwrap();
-    store.note_digest(&name, digest, &id).unwrap();
+    store.record_repo_digest(&name, digest, &id).unwrap();
     assert_eq!(store.by_digest(&digest).unwrap().id, id);
     assert!(store.served_manifest(&digest).is_none());
-    assert_eq!(store.known(&name).unwrap().digest, Digest::of(&own));
+    assert_eq!(store.resolve_tag(&name).unwrap().digest, Digest::sha256(&own));
 }
 
 /// Regression test for containerd CVE-2023-25153.
 #[test]
-fn load_bounds_the_documents_of_an_archive() {
+fn load_limits_size_and_number_of_documents() {
     use serde_json::json;
 
     let (_dir, store) = open();
@@ -485,7 +488,7 @@ fn load_bounds_the_documents_of_an_archive() {
     let mut files = vec![("oci-layout".to_owned(), br#"{"imageLayoutVersion":"1.0.0"}"#.to_vec())];
     let mut index = json!({"schemaVersion": 2, "manifests": []}).to_string().into_bytes();
     for _ in 0..3 {
-        let child = Descriptor::new(MEDIA_INDEX, Digest::of(&index), index.len() as u64);
+        let child = Descriptor::new(MEDIA_INDEX, Digest::sha256(&index), index.len() as u64);
         files.push((format!("blobs/sha256/{}", child.digest.hex()), index));
         index = json!({"schemaVersion": 2, "manifests": vec![child; 1000]}).to_string().into_bytes();
     }

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::{fs, io};
 
-use super::{Scratch, Store};
+use super::{ScratchDir, Store};
 use crate::error::{Error, Result};
 use crate::snapshot::remove_tree;
 
@@ -12,7 +12,7 @@ use crate::snapshot::remove_tree;
 /// directory could not be created, they are deleted immediately instead.
 pub(super) struct Trash<'a> {
     store: &'a Store,
-    dir: Option<Scratch>,
+    dir: Option<ScratchDir>,
 }
 
 impl Store {
@@ -25,7 +25,7 @@ impl Store {
 impl Trash<'_> {
     /// Moves a file or directory to the trash. Succeeds if `path` does not exist. A crash never leaves a partly deleted
     /// directory at `path`.
-    pub(super) fn take(&self, path: &Path) -> Result<()> {
+    pub(super) fn discard(&self, path: &Path) -> Result<()> {
         let name = format!("gone-{}", self.store.next_scratch.fetch_add(1, Ordering::Relaxed));
         if self.dir.as_ref().is_some_and(|dir| fs::rename(path, dir.path().join(&name)).is_ok()) {
             return Ok(());
@@ -33,8 +33,8 @@ impl Trash<'_> {
         // Even on a full disk, one more entry fits into the existing staging directory, which is emptied on the next
         // start.
         let aside = self.store.root.join("staging").join(name);
-        let taken = if path.is_dir() { fs::rename(path, &aside) } else { fs::remove_file(path) };
-        match taken {
+        let result = if path.is_dir() { fs::rename(path, &aside) } else { fs::remove_file(path) };
+        match result {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(Error::io("remove", path.display(), error)),
             _ => remove_tree(&aside),
         }

@@ -5,26 +5,26 @@ use std::net::IpAddr;
 
 use model::{Endpoint, EndpointMode, IpSubnet, Network, NetworkId, PortSpec, Protocol, Service, Task, TaskState, Vip};
 
-use super::leases::services_part;
-use crate::scope::Scope;
+use super::node_blocks::vip_block;
+use crate::dirty_set::DirtySet;
 use crate::state::{BRIDGE, Command, State};
 
 /// The range for dynamically assigned ports. It starts at the same port as Swarm's default range.
-const PORTS: std::ops::RangeInclusive<u16> = 30_000..=32_767;
+const DYNAMIC_PORTS: std::ops::RangeInclusive<u16> = 30_000..=32_767;
 
 /// Addresses and ports that are in use. Those that users chose explicitly take precedence over allocated ones.
-struct Taken {
+struct InUse {
     fixed_addresses: BTreeSet<IpAddr>,
     addresses: BTreeSet<IpAddr>,
     fixed_ports: BTreeSet<(Protocol, u16)>,
     ports: BTreeSet<(Protocol, u16)>,
     /// For each address block, the offset below which no address is free. It saves each service from rescanning the
     /// addresses of the services before it.
-    full: BTreeMap<(NetworkId, IpSubnet), u128>,
+    search_start: BTreeMap<(NetworkId, IpSubnet), u128>,
 }
 
-impl Taken {
-    fn of(state: &State) -> Self {
+impl InUse {
+    fn from_state(state: &State) -> Self {
         let services = || state.services.values();
         Self {
             fixed_addresses: fixed_addresses(state).collect(),
@@ -32,32 +32,37 @@ impl Taken {
             fixed_ports: services()
                 .filter(|service| service.wants_containers())
                 .flat_map(|service| &service.spec.ports)
-                .filter_map(number)
+                .filter_map(port_key)
                 .collect(),
-            ports: services().flat_map(|service| &service.endpoint.ports).filter_map(number).collect(),
-            full: BTreeMap::new(),
+            ports: services().flat_map(|service| &service.endpoint.ports).filter_map(port_key).collect(),
+            search_start: BTreeMap::new(),
         }
     }
 }
 
 /// Updates each service's VIPs and published ports to match its spec.
-pub fn allocate(state: &State, scope: &Scope, commands: &mut Vec<Command>) {
-    let mut claimants = scope.claimants(state).filter(|service| !service.removing && may_claim(service)).peekable();
+pub fn allocate(state: &State, scope: &DirtySet, commands: &mut Vec<Command>) {
+    let mut claimants =
+        scope.services_to_allocate(state).filter(|service| !service.removing && may_need_endpoint(service)).peekable();
     if claimants.peek().is_none() {
         return;
     }
-    let mut taken = Taken::of(state);
+    let mut taken = InUse::from_state(state);
     for service in claimants {
         let endpoint =
             Endpoint { vips: vips(state, service, &mut taken), ports: published(state, service, &mut taken) };
         if endpoint != service.endpoint {
-            commands.push(Command::SetEndpoint { service: service.id, endpoint, seen: service.meta.version });
+            commands.push(Command::SetEndpoint {
+                service: service.id,
+                endpoint,
+                expected_version: service.meta.version,
+            });
         }
     }
 }
 
 /// Returns whether the service has, or may need, a VIP or a published port.
-fn may_claim(service: &Service) -> bool {
+fn may_need_endpoint(service: &Service) -> bool {
     let Service { spec, endpoint, .. } = service;
     !spec.ports.is_empty() || !spec.network.attachments().is_empty() || *endpoint != Endpoint::default()
 }
@@ -70,53 +75,55 @@ pub fn fixed_addresses(state: &State) -> impl Iterator<Item = IpAddr> + '_ {
     of_services.chain(state.claims().map(|claim| claim.address))
 }
 
-fn number(port: &PortSpec) -> Option<(Protocol, u16)> {
+fn port_key(port: &PortSpec) -> Option<(Protocol, u16)> {
     Some((port.protocol, port.published?))
 }
 
-fn vips(state: &State, service: &Service, taken: &mut Taken) -> Vec<Vip> {
+fn vips(state: &State, service: &Service, taken: &mut InUse) -> Vec<Vip> {
     if service.spec.endpoint_mode == EndpointMode::Dnsrr {
         return Vec::new();
     }
     let networks = service.spec.network.attachments().iter().filter_map(|a| state.network_of(a));
-    let families = networks.flat_map(|network| [true, false].map(|four| (network, four)));
-    families.filter_map(|(network, four)| vip(network, four, service, taken)).collect()
+    let families = networks.flat_map(|network| [true, false].map(|is_ipv4| (network, is_ipv4)));
+    families.filter_map(|(network, is_ipv4)| vip(network, is_ipv4, service, taken)).collect()
 }
 
 /// Returns the first network that has no VIP left for a service that has never run.
 ///
 /// A service that has already run continues without a VIP. Its name then resolves to its tasks' addresses, as it always
 /// does for a single-node Compose service.
-pub fn without_address<'a>(state: &'a State, service: &Service) -> Option<&'a Network> {
+pub fn network_missing_vip<'a>(state: &'a State, service: &Service) -> Option<&'a Network> {
     let lacks = |network: &&Network| {
-        let has = |four: bool| {
-            service.endpoint.vips.iter().any(|vip| vip.network == network.id && vip.address.is_ipv4() == four)
+        let has = |is_ipv4: bool| {
+            service.endpoint.vips.iter().any(|vip| vip.network == network.id && vip.address.is_ipv4() == is_ipv4)
         };
-        [true, false].into_iter().any(|four| !has(four) && services_parts(network, four).next().is_some())
+        [true, false].into_iter().any(|is_ipv4| !has(is_ipv4) && vip_blocks(network, is_ipv4).next().is_some())
     };
     let attachments = service.spec.network.attachments().iter().filter(|on| !on.local && on.network != BRIDGE);
     let lacking = attachments.filter_map(|on| state.network_named(&on.network)).find(lacks)?;
     let is_new = || {
-        let place = state.tasks_of(service.id).next().map(Task::place);
-        place.is_none_or(|place| state.tasks_at(service.id, place).all(|task| task.node.is_none()))
+        let place = state.tasks_of(service.id).next().map(Task::slot_key);
+        place.is_none_or(|place| state.tasks_in_slot(service.id, place).all(|task| task.node.is_none()))
     };
     let is_spread = service.spec.placement.node.is_none();
     (is_spread && service.spec.endpoint_mode == EndpointMode::Vip && is_new()).then_some(lacking)
 }
 
 /// Returns the network's VIP blocks for one address family.
-fn services_parts(network: &Network, four: bool) -> impl Iterator<Item = IpSubnet> {
-    let of_family = network.subnets.iter().filter(move |subnet| subnet.is_ipv4() == four && !network.spec.is_link());
+fn vip_blocks(network: &Network, is_ipv4: bool) -> impl Iterator<Item = IpSubnet> {
+    let of_family =
+        network.subnets.iter().filter(move |subnet| subnet.is_ipv4() == is_ipv4 && !network.spec.is_shared_link());
     // Nodes keep blocks that they leased before IPv6 VIPs were introduced.
-    let is_ours = move |part: &IpSubnet| four || !network.leases.values().flatten().any(|block| block.overlaps(part));
-    of_family.filter_map(|subnet| services_part(&network.spec.ipam.range_of(*subnet))).filter(is_ours)
+    let is_ours =
+        move |part: &IpSubnet| is_ipv4 || !network.leases.values().flatten().any(|block| block.overlaps(part));
+    of_family.filter_map(|subnet| vip_block(&network.spec.ipam.range_of(*subnet))).filter(is_ours)
 }
 
 /// Returns the service's current VIP for this network and address family if it is still valid. Otherwise allocates a
 /// free one.
-fn vip(network: &Network, four: bool, service: &Service, taken: &mut Taken) -> Option<Vip> {
+fn vip(network: &Network, is_ipv4: bool, service: &Service, taken: &mut InUse) -> Option<Vip> {
     let ipam = &network.spec.ipam;
-    let parts = || services_parts(network, four);
+    let parts = || vip_blocks(network, is_ipv4);
     let is_reserved = |address: IpAddr| ipam.reserved().any(|reserved| reserved == address);
     let stays = |vip: &&Vip| {
         let is_inside = parts().any(|part| part.contains(vip.address)) && !is_reserved(vip.address);
@@ -134,23 +141,23 @@ fn vip(network: &Network, four: bool, service: &Service, taken: &mut Taken) -> O
 fn free_address(
     network: NetworkId,
     part: IpSubnet,
-    taken: &mut Taken,
+    taken: &mut InUse,
     is_reserved: impl Fn(IpAddr) -> bool,
 ) -> Option<IpAddr> {
-    let Taken { addresses, fixed_addresses, full, .. } = taken;
+    let InUse { addresses, fixed_addresses, search_start, .. } = taken;
     let is_free = |address: &IpAddr| {
         let is_taken = addresses.contains(address) || fixed_addresses.contains(address);
         !is_taken && !is_reserved(*address)
     };
-    let begin = full.entry((network, part)).or_insert(1);
-    let found = (*begin..part.size()).find_map(|number| Some((number, part.nth(number).filter(is_free)?)));
-    *begin = found.map_or(part.size(), |(number, _)| number);
+    let start = search_start.entry((network, part)).or_insert(1);
+    let found = (*start..part.size()).find_map(|number| Some((number, part.nth(number).filter(is_free)?)));
+    *start = found.map_or(part.size(), |(number, _)| number);
     found.map(|(_, address)| address)
 }
 
 /// Returns the service's published ports, allocating dynamic ones as needed. A service without containers releases its
 /// ports to other services.
-fn published(state: &State, service: &Service, taken: &mut Taken) -> Vec<PortSpec> {
+fn published(state: &State, service: &Service, taken: &mut InUse) -> Vec<PortSpec> {
     let runs = |task: &Task| task.desired <= TaskState::Running && !task.intent.stopped;
     if !service.wants_containers() || service.held && !state.tasks_of(service.id).any(runs) {
         return Vec::new();
@@ -161,14 +168,14 @@ fn published(state: &State, service: &Service, taken: &mut Taken) -> Vec<PortSpe
             return port.clone();
         }
         let stays = |held: &&PortSpec| {
-            let is_free = number(held).is_some_and(|number| !taken.fixed_ports.contains(&number));
+            let is_free = port_key(held).is_some_and(|number| !taken.fixed_ports.contains(&number));
             is_free && PortSpec { published: None, ..(*held).clone() } == *port
         };
         if let Some(index) = held.iter().position(stays) {
             return held.remove(index).clone();
         }
         let is_free = |number: &(Protocol, u16)| !taken.ports.contains(number) && !taken.fixed_ports.contains(number);
-        let mut range = port.choose_from.map_or(PORTS, |range| range.first..=range.last);
+        let mut range = port.choose_from.map_or(DYNAMIC_PORTS, |range| range.first..=range.last);
         let given = range.find(|number| is_free(&(port.protocol, *number))).map(|number| (port.protocol, number));
         taken.ports.extend(given);
         PortSpec { published: given.map(|(_, number)| number), ..port.clone() }

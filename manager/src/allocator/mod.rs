@@ -2,23 +2,23 @@
 //! commands.
 
 mod endpoints;
-mod leases;
+mod node_blocks;
 mod subnets;
 #[cfg(test)]
 mod tests;
 
-pub use endpoints::without_address;
-pub use leases::can_lease;
+pub use endpoints::network_missing_vip;
+pub use node_blocks::can_lease;
 pub use subnets::{default_pools, exhausted_pools};
 
-use crate::scope::Scope;
+use crate::dirty_set::DirtySet;
 use crate::state::{Command, State};
 
 /// Returns commands for all missing allocations in `scope` that can be satisfied.
-pub fn allocate(state: &State, scope: &Scope) -> Vec<Command> {
+pub fn allocate(state: &State, scope: &DirtySet) -> Vec<Command> {
     let mut commands = Vec::new();
     subnets::allocate(state, &mut commands);
-    leases::allocate(state, scope, &mut commands);
+    node_blocks::allocate(state, scope, &mut commands);
     endpoints::allocate(state, scope, &mut commands);
     commands
 }

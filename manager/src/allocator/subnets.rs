@@ -8,13 +8,13 @@ use crate::state::{Command, State};
 
 /// The default address pool of a swarm, as (base address, pool prefix length, subnet prefix length). It fits 512
 /// networks, each with 900 nodes and 1,000 services.
-const POOL: ([u8; 4], u8, u8) = ([10, 128, 0, 0], 9, 18);
+const DEFAULT_POOL: ([u8; 4], u8, u8) = ([10, 128, 0, 0], 9, 18);
 /// Prefix lengths of the cluster's IPv6 range and of each subnet in it (RFC 4193, RFC 4291).
 const PREFIXES_V6: (u8, u8) = (48, 64);
 
 /// Returns the address pools to use when the user specifies none.
 pub fn default_pools() -> Vec<AddressPool> {
-    let (address, length, prefix) = POOL;
+    let (address, length, prefix) = DEFAULT_POOL;
     IpSubnet::new(address.into(), length).map(|base| AddressPool { base, prefix }).into_iter().collect()
 }
 
@@ -22,49 +22,50 @@ pub fn default_pools() -> Vec<AddressPool> {
 /// subnets from its unique local prefix.
 pub fn allocate(state: &State, commands: &mut Vec<Command>) {
     let Some(cluster) = &state.cluster else { return };
-    let mut lacking = state.networks.values().filter(|network| !network.spec.is_complete(&network.subnets)).peekable();
+    let mut lacking =
+        state.networks.values().filter(|network| !network.spec.has_required_subnets(&network.subnets)).peekable();
     // Wait for the first node to report its local subnets before choosing any.
     if lacking.peek().is_none() || state.nodes.is_empty() {
         return;
     }
-    let (mut taken, mut barred) = (taken(state), barred(state));
+    let (mut taken, mut forbidden) = (used_subnets(state), trusted_used_subnets(state));
     for network in lacking {
         let mut subnets = network.subnets.clone();
         if !network.spec.ipam.no_ipv4 && !subnets.iter().any(IpSubnet::is_ipv4) {
             let free = |used| cluster.address_pools.iter().find_map(|pool| first_free(pool.base, pool.prefix, used));
-            subnets.extend(free(&taken).or_else(|| free(&barred)));
+            subnets.extend(free(&taken).or_else(|| free(&forbidden)));
         }
         if network.spec.ipam.ipv6 && subnets.iter().all(IpSubnet::is_ipv4) {
-            let free = |used| ula(cluster.id).and_then(|base| first_free(base, PREFIXES_V6.1, used));
-            subnets.extend(free(&taken).or_else(|| free(&barred)));
+            let free = |used| ula_prefix(cluster.id).and_then(|base| first_free(base, PREFIXES_V6.1, used));
+            subnets.extend(free(&taken).or_else(|| free(&forbidden)));
         }
         if subnets != network.subnets {
             taken.extend(subnets.iter().copied());
-            barred.extend(subnets.iter().copied());
-            commands.push(Command::SetSubnets { network: network.id, subnets, seen: network.meta.version });
+            forbidden.extend(subnets.iter().copied());
+            commands.push(Command::SetSubnets { network: network.id, subnets, expected_version: network.meta.version });
         }
     }
 }
 
 /// Returns the subnets that a new one should not overlap: those of other networks, and the local subnets that nodes
 /// report.
-fn taken(state: &State) -> BTreeSet<IpSubnet> {
+fn used_subnets(state: &State) -> BTreeSet<IpSubnet> {
     let of_networks = state.networks.values().flat_map(|network| &network.subnets);
     of_networks.chain(state.nodes.values().flat_map(|node| node.description.subnets.keys())).copied().collect()
 }
 
 /// Like `taken`, but ignores the subnets that workers report, so that one worker cannot exhaust the pools. The
 /// scheduler keeps a network's tasks off any node whose subnets overlap the network.
-fn barred(state: &State) -> BTreeSet<IpSubnet> {
-    let is_open = state.cluster.as_ref().is_some_and(|cluster| cluster.identity.is_some());
-    let is_trusted = |node: &&Node| !is_open || node.spec.role == NodeRole::Manager;
+fn trusted_used_subnets(state: &State) -> BTreeSet<IpSubnet> {
+    let is_initialized = state.cluster.as_ref().is_some_and(|cluster| cluster.identity.is_some());
+    let is_trusted = |node: &&Node| !is_initialized || node.spec.role == NodeRole::Manager;
     let of_nodes = state.nodes.values().filter(is_trusted).flat_map(|node| node.description.subnets.keys());
     state.networks.values().flat_map(|network| &network.subnets).chain(of_nodes).copied().collect()
 }
 
 /// Describes the cluster's address pools for an error message if all of them are exhausted. Returns `None` otherwise.
 pub fn exhausted_pools(state: &State) -> Option<String> {
-    let taken = barred(state);
+    let taken = trusted_used_subnets(state);
     let pools = &state.cluster.as_ref()?.address_pools;
     let has_none = pools.iter().all(|pool| first_free(pool.base, pool.prefix, &taken).is_none());
     let holder = |base: IpSubnet| {
@@ -79,12 +80,12 @@ pub fn exhausted_pools(state: &State) -> Option<String> {
 }
 
 fn first_free(base: IpSubnet, prefix: u8, taken: &BTreeSet<IpSubnet>) -> Option<IpSubnet> {
-    let parts = (0u128..).map_while(|index| base.part(prefix, index));
+    let parts = (0u128..).map_while(|index| base.block(prefix, index));
     parts.into_iter().find(|part| !taken.iter().any(|other| other.overlaps(part)))
 }
 
 /// Returns the cluster's IPv6 unique local prefix: `fd` followed by 40 bits derived from the random cluster ID.
-fn ula(cluster: ClusterId) -> Option<IpSubnet> {
+fn ula_prefix(cluster: ClusterId) -> Option<IpSubnet> {
     let mut octets = [0; 16];
     octets[0] = 0xfd;
     // Hash the ID with FNV-1a, because its first characters alone would have too little entropy.

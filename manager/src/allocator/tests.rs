@@ -9,12 +9,12 @@ use model::{
 };
 
 use super::allocate;
+use crate::dirty_set::DirtySet;
 use crate::scheduler;
-use crate::scope::Scope;
 use crate::state::Command;
-use crate::world::{NET, World, network, node, on, port, replicas, service, stack};
+use crate::test_fixture::{NET, TestCluster, network, node, on, port, replicas, service, stack};
 
-fn net<'a>(world: &'a World, name: &str) -> &'a Network {
+fn net<'a>(world: &'a TestCluster, name: &str) -> &'a Network {
     world.state.network_named(name).unwrap()
 }
 
@@ -31,49 +31,49 @@ fn fixed(key: &str, address: &str) -> ServiceSpec {
     ServiceSpec { network: NetworkMode::Networks(vec![attachment]), ..service(key) }
 }
 
-fn vip(world: &World, key: &str) -> IpAddr {
+fn vip(world: &TestCluster, key: &str) -> IpAddr {
     world.service(key).endpoint.vips[0].address
 }
 
 #[test]
-fn networks_get_the_first_free_subnets_of_the_pool() {
-    let mut world = World::new(1);
+fn networks_get_first_free_subnets_from_pool() {
+    let mut world = TestCluster::new(1);
     let nets = [network("shop_a", &[]), network("shop_mine", &["10.128.16.0/20"]), network("shop_b", &[])];
     let names = nets.iter().map(|spec| on(&spec.name)).collect();
     let web = ServiceSpec { network: NetworkMode::Networks(names), ..service("web") };
     world.up(Stack { networks: nets.to_vec(), ..stack([web]) }).unwrap();
-    world.settle();
+    world.reconcile();
     let subnets = |name: &str| net(&world, name).subnets.clone();
     assert_eq!(subnets("shop_mine"), [subnet("10.128.16.0/20")]);
     let given: BTreeSet<IpSubnet> = ["bridge", "shop_a", "shop_b"].into_iter().flat_map(subnets).collect();
     let expected = ["10.128.0.0/20", "10.128.32.0/20", "10.128.48.0/20"];
     assert_eq!(given, expected.into_iter().map(subnet).collect());
-    assert_eq!(allocate(&world.state, &Scope::everything()), []);
+    assert_eq!(allocate(&world.state, &DirtySet::everything()), []);
 }
 
 #[test]
-fn a_used_up_pool_leaves_a_network_without_a_subnet_and_its_tasks_waiting() {
-    let mut world = World::new(1);
-    world.settle();
+fn exhausted_pool_leaves_tasks_pending() {
+    let mut world = TestCluster::new(1);
+    world.reconcile();
     assert_eq!(net(&world, "bridge").subnets, [subnet("10.128.0.0/20")]);
     // Use up the whole pool except the `bridge` subnet, by repeatedly taking the upper half of what remains.
-    let half = |prefix: u8| IpSubnet::new([10, 128, 0, 0].into(), prefix - 1).unwrap().part(prefix, 1).unwrap();
+    let half = |prefix: u8| IpSubnet::new([10, 128, 0, 0].into(), prefix - 1).unwrap().block(prefix, 1).unwrap();
     let rest = NetworkSpec { subnets: (10..=20).map(half).collect(), ..network("shop_rest", &[]) };
     let both = vec![on("shop_rest"), on(NET)];
     let web = ServiceSpec { network: NetworkMode::Networks(both), ..service("web") };
     world.up(Stack { networks: vec![rest, network(NET, &[])], ..stack([web]) }).unwrap();
-    world.settle();
+    world.reconcile();
     assert!(net(&world, NET).subnets.is_empty());
     let task = world.task("web");
     assert_eq!(task.node, None);
-    let refused = scheduler::schedule(&world.state).refused;
+    let refused = scheduler::schedule(&world.state).unschedulable;
     let expected = "network shop_default has no subnet because the cluster's address pools are exhausted (10.128.0.0/9 split into /20 subnets)";
     assert!(refused[&task.id].starts_with(expected), "{}", refused[&task.id]);
 }
 
 #[test]
-fn leases_are_for_nodes_with_tasks_and_grow_with_them() {
-    let mut world = World::new(3);
+fn leases_grow_with_task_count() {
+    let mut world = TestCluster::new(3);
     let app = |count| {
         let mut web = ServiceSpec { mode: replicas(count), ..service("web") };
         web.placement.node = Some(node(1));
@@ -97,13 +97,13 @@ fn leases_are_for_nodes_with_tasks_and_grow_with_them() {
 }
 
 #[test]
-fn a_default_network_has_room_for_500_nodes_and_1000_services() {
-    let mut world = World::new(500);
+fn default_network_fits_500_nodes_and_1000_services() {
+    let mut world = TestCluster::new(500);
     world.state.cluster_mut().address_pools = super::default_pools();
     let everywhere = ServiceSpec { mode: model::ServiceMode::Global, ..service("agent") };
     let idle = (1..1000).map(|n| ServiceSpec { mode: replicas(0), ..service(&format!("s{n}")) });
     world.up(stack(idle.chain([everywhere]))).unwrap();
-    world.settle();
+    world.reconcile();
     assert_eq!(net(&world, NET).leases.len(), 500);
     assert!(world.tasks("agent").iter().all(|task| task.node.is_some()));
     let vips: BTreeSet<IpAddr> =
@@ -112,45 +112,46 @@ fn a_default_network_has_room_for_500_nodes_and_1000_services() {
 }
 
 #[test]
-fn a_service_that_begins_waits_for_an_address_of_its_own_and_says_so() {
-    let mut world = World::new(1);
+fn new_service_stays_pending_without_free_vip() {
+    let mut world = TestCluster::new(1);
     // A /29 has three VIPs.
     let three = [service("a"), service("b"), service("c")];
     world.up(in_subnet("10.1.0.0/29", three)).unwrap();
-    world.settle();
+    world.reconcile();
     world.up(in_subnet("10.1.0.0/29", [service("d")])).unwrap();
-    world.settle();
+    world.reconcile();
     let task = world.task("d");
     assert_eq!(task.node, None);
-    let refused = scheduler::schedule(&world.state).refused;
+    let refused = scheduler::schedule(&world.state).unschedulable;
     let why = "network shop_default has no address left for the service: ";
     assert!(refused[&task.id].starts_with(why), "{}", refused[&task.id]);
-    let by_names = ServiceSpec { endpoint_mode: EndpointMode::Dnsrr, ..service("d") };
-    world.up(in_subnet("10.1.0.0/29", [by_names])).unwrap();
-    world.settle();
+    let dnsrr = ServiceSpec { endpoint_mode: EndpointMode::Dnsrr, ..service("d") };
+    world.up(in_subnet("10.1.0.0/29", [dnsrr])).unwrap();
+    world.reconcile();
     assert!(world.tasks("d").iter().any(|task| task.node.is_some()));
 }
 
 /// Registers node `id` with these local subnets.
-fn has(world: &mut World, id: u128, subnets: &[(&str, &str)]) {
+fn report_subnets(world: &mut TestCluster, id: u128, subnets: &[(&str, &str)]) {
     let subnets = subnets.iter().map(|(text, holder)| (subnet(text), (*holder).to_owned())).collect();
-    let description = model::NodeDescription { hostname: format!("host{id}"), subnets, ..crate::world::description() };
-    world.take([Command::RegisterNode { node: node(id), description }]);
+    let description =
+        model::NodeDescription { hostname: format!("host{id}"), subnets, ..crate::test_fixture::description() };
+    world.apply([Command::RegisterNode { node: node(id), description }]);
 }
 
 #[test]
-fn chosen_subnets_are_apart_from_what_nodes_have_themselves() {
-    let mut world = World::new(2);
-    has(&mut world, 1, &[("10.128.0.0/20", "device eth0")]);
-    has(&mut world, 2, &[("10.128.18.7/32", "device eth0"), ("172.30.0.0/16", "network bridge")]);
+fn allocated_subnets_avoid_node_local_subnets() {
+    let mut world = TestCluster::new(2);
+    report_subnets(&mut world, 1, &[("10.128.0.0/20", "device eth0")]);
+    report_subnets(&mut world, 2, &[("10.128.18.7/32", "device eth0"), ("172.30.0.0/16", "network bridge")]);
     world.up(stack([service("web")])).unwrap();
-    world.settle();
+    world.reconcile();
     let given: BTreeSet<IpSubnet> =
         ["bridge", NET].into_iter().flat_map(|name| net(&world, name).subnets.clone()).collect();
     assert_eq!(given, ["10.128.32.0/20", "10.128.48.0/20"].map(subnet).into());
     // A user-defined subnet that overlaps is rejected with the node's name, unless the service is pinned to another
     // node.
-    let refused = |world: &mut World, pinned: Option<u128>| {
+    let refused = |world: &mut TestCluster, pinned: Option<u128>| {
         let mut web = service("web");
         web.placement.node = pinned.map(node);
         world.up(in_subnet("172.30.7.0/24", [web])).map_err(|refusal| refusal.to_string())
@@ -163,28 +164,28 @@ fn chosen_subnets_are_apart_from_what_nodes_have_themselves() {
 }
 
 #[test]
-fn a_node_that_comes_to_have_a_networks_subnet_is_passed_over_by_name() {
-    let mut world = World::new(2);
+fn scheduler_skips_node_with_overlapping_subnet() {
+    let mut world = TestCluster::new(2);
     world.up(stack([service("web")])).unwrap();
-    world.settle();
+    world.reconcile();
     let taken = net(&world, NET).subnets[0];
-    has(&mut world, 1, &[(&taken.to_string(), "device tun0")]);
+    report_subnets(&mut world, 1, &[(&taken.to_string(), "device tun0")]);
     world.up(stack([ServiceSpec { mode: replicas(4), ..service("late") }])).unwrap();
-    world.settle();
+    world.reconcile();
     assert!(world.tasks("late").iter().all(|task| task.node == Some(node(2))));
-    has(&mut world, 2, &[(&taken.to_string(), "device eth1")]);
+    report_subnets(&mut world, 2, &[(&taken.to_string(), "device eth1")]);
     world.up(stack([service("last")])).unwrap();
-    world.settle();
-    let refused = scheduler::schedule(&world.state).refused;
+    world.reconcile();
+    let refused = scheduler::schedule(&world.state).unschedulable;
     let why = &refused[&world.task("last").id];
     assert!(why.contains(&format!("subnet {taken} of network {NET} overlaps with {taken}")), "{why}");
     assert!(why.contains("device tun0") && why.contains("device eth1"), "{why}");
 }
 
 #[test]
-fn small_subnets_of_users_have_room_for_addresses_and_containers() {
+fn small_subnets_fit_vips_and_containers() {
     for (text, services, node_part) in [("10.1.0.0/24", 63, 8), ("10.1.0.0/26", 15, 8), ("10.1.0.0/29", 3, 4)] {
-        let mut world = World::new(1);
+        let mut world = TestCluster::new(1);
         world.up(in_subnet(text, [service("web")])).unwrap();
         world.converge();
         let network = net(&world, NET);
@@ -192,14 +193,14 @@ fn small_subnets_of_users_have_room_for_addresses_and_containers() {
         assert!(network.subnets[0].contains(address) && address != network.subnets[0].network());
         let leased: u128 = network.leases[&node(1)].iter().map(IpSubnet::size).sum();
         assert_eq!(leased, node_part, "{text}");
-        let part = super::leases::services_part(&network.subnets[0]).unwrap();
+        let part = super::node_blocks::vip_block(&network.subnets[0]).unwrap();
         assert_eq!(part.size() - 1, services, "{text}");
     }
 }
 
 #[test]
-fn a_service_keeps_its_address_while_others_come_and_go() {
-    let mut world = World::new(1);
+fn vip_is_stable_when_other_services_change() {
+    let mut world = TestCluster::new(1);
     world.up(stack([service("a"), service("b"), service("c")])).unwrap();
     world.converge();
     let before = [vip(&world, "a"), vip(&world, "c")];
@@ -207,16 +208,16 @@ fn a_service_keeps_its_address_while_others_come_and_go() {
     world.up_with(stack([service("a"), service("c"), service("d")]), |apply| apply.remove_orphans = true).unwrap();
     world.converge();
     assert_eq!([vip(&world, "a"), vip(&world, "c")], before);
-    let mut by_names = service("a");
-    by_names.endpoint_mode = EndpointMode::Dnsrr;
-    world.up(stack([by_names])).unwrap();
+    let mut dnsrr = service("a");
+    dnsrr.endpoint_mode = EndpointMode::Dnsrr;
+    world.up(stack([dnsrr])).unwrap();
     world.converge();
     assert!(world.service("a").endpoint.vips.is_empty());
 }
 
 #[test]
-fn fixed_addresses_are_nobody_elses() {
-    let mut world = World::new(1);
+fn static_addresses_are_not_allocated_as_vips() {
+    let mut world = TestCluster::new(1);
     world.up(in_subnet("10.1.0.0/24", [service("a")])).unwrap();
     world.converge();
     let held = vip(&world, "a").to_string();
@@ -231,8 +232,8 @@ fn fixed_addresses_are_nobody_elses() {
 }
 
 #[test]
-fn parts_with_fixed_addresses_are_leased_last() {
-    let mut world = World::new(3);
+fn blocks_with_static_addresses_are_leased_last() {
+    let mut world = TestCluster::new(3);
     let pinned = |key: &str, id| {
         let mut spec = service(key);
         spec.placement.node = Some(node(id));
@@ -240,7 +241,7 @@ fn parts_with_fixed_addresses_are_leased_last() {
     };
     let app = [fixed("x", "10.1.0.70"), fixed("y", "10.1.0.80"), pinned("a", 1)];
     world.up(in_subnet("10.1.0.0/24", app)).unwrap();
-    world.settle();
+    world.reconcile();
     let leases = &net(&world, NET).leases;
     let firsts: BTreeSet<IpSubnet> = leases.values().map(|blocks| blocks[0]).collect();
     assert!(firsts.contains(&subnet("10.1.0.72/29")), "{firsts:?}");
@@ -248,45 +249,45 @@ fn parts_with_fixed_addresses_are_leased_last() {
 }
 
 #[test]
-fn ports_that_orca_chooses_are_free_and_stay() {
-    let mut world = World::new(1);
+fn dynamic_ports_are_unique_and_stable() {
+    let mut world = TestCluster::new(1);
     let any = |target| PortSpec { target, ..port(None) };
     let with = |key: &str, ports: &[PortSpec]| ServiceSpec { ports: ports.to_vec(), ..service(key) };
-    let chosen = |world: &World, key: &str| -> Vec<u16> {
+    let chosen = |world: &TestCluster, key: &str| -> Vec<u16> {
         world.service(key).endpoint.ports.iter().map(|port| port.published.unwrap()).collect()
     };
     world.up(stack([with("a", &[port(Some(30_001))]), with("b", &[any(1), any(2)])])).unwrap();
-    world.settle();
+    world.reconcile();
     assert_eq!((chosen(&world, "a"), chosen(&world, "b")), (vec![30_001], vec![30_000, 30_002]));
     let udp = PortSpec { protocol: Protocol::Udp, ..any(9) };
     world.up(stack([with("b", &[udp, any(2), any(3)])])).unwrap();
-    world.settle();
+    world.reconcile();
     assert_eq!(
         chosen(&world, "b"),
         [30_000, 30_002, 30_003],
         "UDP ports are allocated separately, and target 2 keeps its port"
     );
-    world.settle();
-    assert_eq!(allocate(&world.state, &Scope::everything()), Vec::<Command>::new());
+    world.reconcile();
+    assert_eq!(allocate(&world.state, &DirtySet::everything()), Vec::<Command>::new());
     let range = |target| PortSpec { choose_from: Some(model::PortRange { first: 8000, last: 8001 }), ..any(target) };
     world.up(stack([with("b", &[range(1), range(2)])])).unwrap();
-    world.settle();
+    world.reconcile();
     assert_eq!(chosen(&world, "b"), [8000, 8001], "ports come from the requested range");
 }
 
 #[test]
-fn no_ports_are_left_at_some_point() {
-    let mut world = World::new(1);
+fn port_stays_unassigned_when_range_is_exhausted() {
+    let mut world = TestCluster::new(1);
     let ports = (1..=2_769).map(|target| PortSpec { target, ..port(None) }).collect();
     world.up(stack([ServiceSpec { ports, ..service("web") }])).unwrap();
-    world.settle();
+    world.reconcile();
     let published: Vec<Option<u16>> = world.service("web").endpoint.ports.iter().map(|port| port.published).collect();
     assert_eq!((published[2_767], published[2_768]), (Some(32_767), None));
 }
 
 #[test]
-fn both_families_are_allocated_within_what_is_asked_for() {
-    let mut world = World::new(2);
+fn dual_stack_allocation_respects_ipam_options() {
+    let mut world = TestCluster::new(2);
     let ipam = Ipam {
         ipv6: true,
         ranges: vec![subnet("10.1.0.128/25")],
@@ -329,7 +330,7 @@ fn both_families_are_allocated_within_what_is_asked_for() {
             "the VIP is outside all node blocks"
         );
     }
-    assert_eq!(allocate(&world.state, &Scope::everything()), []);
+    assert_eq!(allocate(&world.state, &DirtySet::everything()), []);
     // Changing the IPAM options reallocates the network.
     let plain = network(NET, &["10.1.0.0/24"]);
     world.up(Stack { networks: vec![plain], ..stack([service("web")]) }).unwrap();
@@ -338,21 +339,21 @@ fn both_families_are_allocated_within_what_is_asked_for() {
 }
 
 #[test]
-fn a_port_without_containers_is_anybodys() {
-    let mut world = World::new(1);
+fn service_without_replicas_releases_its_port() {
+    let mut world = TestCluster::new(1);
     let with = |key: &str, count| ServiceSpec { ports: vec![port(Some(8080))], mode: replicas(count), ..service(key) };
     world.up(stack([with("a", 0), with("b", 1)])).unwrap();
-    world.settle();
+    world.reconcile();
     assert_eq!((world.service("a").endpoint.ports.len(), world.service("b").endpoint.ports.len()), (0, 1));
     assert!(world.up(stack([with("a", 1), with("b", 1)])).is_err());
     world.up(stack([with("a", 1), with("b", 0)])).unwrap();
-    world.settle();
+    world.reconcile();
     assert_eq!((world.service("a").endpoint.ports.len(), world.service("b").endpoint.ports.len()), (1, 0));
 }
 
 #[test]
-fn a_users_subnet_has_room_for_two_dozen_nodes() {
-    let mut world = World::new(24);
+fn slash_24_subnet_fits_24_nodes() {
+    let mut world = TestCluster::new(24);
     let web = ServiceSpec { mode: replicas(24), ..service("web") };
     world.up(in_subnet("10.1.0.0/24", [web])).unwrap();
     world.converge();

@@ -3,19 +3,19 @@
 use std::collections::BTreeMap;
 
 use model::{
-    Attached, AttachmentSpec, ClusterIdentity, Health, MeshEnd, MeshKey, NetworkMode, SecretData, ServiceSpec, Stack,
-    TaskState,
+    AttachmentSpec, Health, MeshKey, NetworkMode, RootCa, SecretData, ServiceSpec, Stack, StandaloneEndpoint,
+    TaskState, WireGuardEndpoint,
 };
 
-use super::{Audience, assignments};
+use super::{AffectedNodes, assignments};
 use crate::state::{Command, IntentAction};
-use crate::world::{
-    NET, World, config, config_file, container, network, node, on, port, replicas, rolling, secret, secret_file,
+use crate::test_fixture::{
+    NET, TestCluster, config, config_file, container, network, node, on, port, replicas, rolling, secret, secret_file,
     service, stack,
 };
 
 /// Builds a cluster with service `a` on node 1 and `b` on node 2. Each has a separate network, secret and config.
-fn apart() -> World {
+fn isolated_services() -> TestCluster {
     let spec = |key: &str, id| {
         let mut spec = service(key);
         spec.placement.node = Some(node(id));
@@ -30,57 +30,57 @@ fn apart() -> World {
         configs: vec![config("a_conf", "a"), config("b_conf", "b")],
         ..stack([spec("a", 1), spec("b", 2)])
     };
-    let mut world = World::new(3);
+    let mut world = TestCluster::new(3);
     world.up(app).unwrap();
     world.converge();
     world
 }
 
 #[test]
-fn a_node_learns_only_what_its_tasks_need() {
-    let world = apart();
-    let told = assignments(&world.state, node(1));
-    assert_eq!(told.tasks.keys().copied().collect::<Vec<_>>(), [world.task("a").id]);
-    assert_eq!(told.secrets.values().map(model::SecretData::reveal).collect::<Vec<_>>(), [b"a"]);
-    assert_eq!(told.configs.values().collect::<Vec<_>>(), [b"a"]);
-    let mut networks: Vec<&str> = told.networks.values().map(|network| network.name.as_str()).collect();
+fn node_receives_only_what_its_tasks_need() {
+    let world = isolated_services();
+    let result = assignments(&world.state, node(1));
+    assert_eq!(result.tasks.keys().copied().collect::<Vec<_>>(), [world.task("a").id]);
+    assert_eq!(result.secrets.values().map(model::SecretData::reveal).collect::<Vec<_>>(), [b"a"]);
+    assert_eq!(result.configs.values().collect::<Vec<_>>(), [b"a"]);
+    let mut networks: Vec<&str> = result.networks.values().map(|network| network.name.as_str()).collect();
     networks.sort_unstable();
     assert_eq!(networks, ["bridge", "shop_a"]);
-    assert!(told.networks.values().all(|network| !network.blocks.is_empty() && !network.subnets.is_empty()));
-    assert_eq!(told.endpoints.keys().copied().collect::<Vec<_>>(), [world.service("a").id]);
+    assert!(result.networks.values().all(|network| !network.blocks.is_empty() && !network.subnets.is_empty()));
+    assert_eq!(result.endpoints.keys().copied().collect::<Vec<_>>(), [world.service("a").id]);
     let idle = assignments(&world.state, node(3));
     assert!(idle.tasks.is_empty() && idle.secrets.is_empty() && idle.configs.is_empty() && idle.endpoints.is_empty());
 }
 
 #[test]
-fn a_node_knows_whose_its_tasks_are_though_nothing_leads_there() {
-    let mut world = World::new(2);
+fn node_receives_metadata_of_unrouted_service() {
+    let mut world = TestCluster::new(2);
     let labels = [("tier".to_owned(), "front".to_owned())].into();
     world.up(stack([ServiceSpec { labels, network: model::NetworkMode::Host, ..service("web") }])).unwrap();
     world.converge();
-    let told = assignments(&world.state, world.task("web").node.unwrap());
-    let endpoint = &told.endpoints[&world.service("web").id];
+    let result = assignments(&world.state, world.task("web").node.unwrap());
+    let endpoint = &result.endpoints[&world.service("web").id];
     assert_eq!((endpoint.labels["tier"].as_str(), endpoint.backends.len()), ("front", 0));
 }
 
 #[test]
-fn agents_know_which_addresses_services_claim() {
-    let mut world = apart();
+fn assignments_include_static_addresses() {
+    let mut world = isolated_services();
     let fixed = model::AttachmentSpec { ipv4_address: Some("10.9.0.7".parse().unwrap()), ..on("shop_lan") };
     let web = ServiceSpec { network: model::NetworkMode::Networks(vec![fixed]), ..service("web") };
     world.up(Stack { networks: vec![network("shop_lan", &["10.9.0.0/24"])], ..stack([web]) }).unwrap();
     world.converge();
-    let told = (1..=3).flat_map(|id| assignments(&world.state, node(id)).networks.into_values().collect::<Vec<_>>());
-    let told: Vec<_> = told.filter(|network| network.name == "shop_lan").collect();
+    let result = (1..=3).flat_map(|id| assignments(&world.state, node(id)).networks.into_values().collect::<Vec<_>>());
+    let result: Vec<_> = result.filter(|network| network.name == "shop_lan").collect();
     assert!(
-        !told.is_empty()
-            && told.iter().all(|network| network.fixed == ["10.9.0.7".parse::<std::net::IpAddr>().unwrap()])
+        !result.is_empty()
+            && result.iter().all(|network| network.fixed == ["10.9.0.7".parse::<std::net::IpAddr>().unwrap()])
     );
 }
 
 #[test]
-fn published_services_are_known_everywhere() {
-    let mut world = apart();
+fn ingress_ports_are_sent_to_all_nodes() {
+    let mut world = isolated_services();
     let web = ServiceSpec { ports: vec![port(Some(80))], ..service("web") };
     let mut own = ServiceSpec { ports: vec![port(Some(81))], ..service("own") };
     own.placement.node = Some(node(2));
@@ -97,8 +97,8 @@ fn published_services_are_known_everywhere() {
 }
 
 #[test]
-fn ports_of_single_nodes_are_known_where_they_are_needed() {
-    let mut world = apart();
+fn host_ports_are_sent_only_to_task_nodes() {
+    let mut world = isolated_services();
     let host = model::PortSpec { mode: model::PublishMode::Host, ..port(Some(80)) };
     // Use a node-local network, so that no other node is attached to it.
     let own = NetworkMode::Networks(vec![AttachmentSpec { local: true, ..on("lan") }]);
@@ -106,37 +106,37 @@ fn ports_of_single_nodes_are_known_where_they_are_needed() {
     world.converge();
     let (task, before) = (world.task("web"), world.state.clone());
     world.run(&task, Health::Unhealthy);
-    let told = Audience::between(&before, &world.state);
+    let result = AffectedNodes::between(&before, &world.state);
     for node in (1..=3).map(node) {
         let endpoint = assignments(&world.state, node).endpoints.remove(&task.service);
-        let leads = endpoint.is_some_and(|endpoint| endpoint.backends.len() == 1 && endpoint.ports.len() == 1);
-        assert_eq!((leads, told.has(node)), (task.node == Some(node), task.node == Some(node)));
+        let is_routed = endpoint.is_some_and(|endpoint| endpoint.backends.len() == 1 && endpoint.ports.len() == 1);
+        assert_eq!((is_routed, result.contains(node)), (task.node == Some(node), task.node == Some(node)));
     }
 }
 
 #[test]
-fn the_addresses_of_a_service_are_told_on_each_network() {
-    let mut world = World::new(1);
+fn endpoints_include_vips_and_aliases_per_network() {
+    let mut world = TestCluster::new(1);
     let mut alias = on(NET);
     alias.aliases = vec!["www".into()];
     let web = ServiceSpec { network: model::NetworkMode::Networks(vec![alias]), ..service("web") };
     let names = ServiceSpec { endpoint_mode: model::EndpointMode::Dnsrr, ..service("names") };
     world.up(stack([web, names])).unwrap();
     world.converge();
-    let told = assignments(&world.state, node(1)).endpoints;
+    let result = assignments(&world.state, node(1)).endpoints;
     let web = world.service("web");
-    let endpoint = &told[&web.id];
+    let endpoint = &result[&web.id];
     assert_eq!((endpoint.networks.len(), endpoint.networks[0].aliases.as_slice()), (1, ["www".to_owned()].as_slice()));
     assert_eq!(endpoint.networks[0].vips, [web.endpoint.vips[0].address]);
-    assert!(told[&world.service("names").id].networks[0].vips.is_empty());
+    assert!(result[&world.service("names").id].networks[0].vips.is_empty());
 }
 
 #[test]
-fn only_running_containers_are_behind_a_service_and_only_healthy_ones_serve() {
-    let mut world = World::new(1);
+fn backends_must_be_running_and_serve_only_when_healthy() {
+    let mut world = TestCluster::new(1);
     world.up(stack([ServiceSpec { mode: replicas(2), ..service("web") }])).unwrap();
-    world.settle();
-    let serving = |world: &World| {
+    world.reconcile();
+    let serving = |world: &TestCluster| {
         let endpoint = assignments(&world.state, node(1)).endpoints.remove(&world.service("web").id).unwrap();
         endpoint.backends.into_iter().map(|backend| backend.serves).collect::<Vec<_>>()
     };
@@ -157,7 +157,7 @@ fn only_running_containers_are_behind_a_service_and_only_healthy_ones_serve() {
         assert_eq!((serves.len(), serves.contains(&true)), (2, expected), "a paused container keeps its connections");
     }
     let ids = world.ids;
-    world.take([Command::SetIntent { tasks: vec![tasks[1].id], action: IntentAction::Stop, ids }]);
+    world.apply([Command::SetIntent { tasks: vec![tasks[1].id], action: IntentAction::Stop, ids }]);
     assert_eq!(serving(&world), [false, false], "a stopping container gets no new traffic");
     world.report(&tasks[1], TaskState::Running, |status| {
         status.container = Some(container(model::ContainerPhase::Exited, Health::None));
@@ -166,8 +166,8 @@ fn only_running_containers_are_behind_a_service_and_only_healthy_ones_serve() {
 }
 
 #[test]
-fn who_was_given_up_with_its_node_is_told_until_that_is_heard_again() {
-    let mut world = World::new(2);
+fn orphaned_addresses_are_sent_until_node_returns() {
+    let mut world = TestCluster::new(2);
     let web = ServiceSpec { ports: vec![port(Some(80))], ..rolling("web", |_| ()) };
     world.up(stack([web])).unwrap();
     world.finish();
@@ -179,21 +179,21 @@ fn who_was_given_up_with_its_node_is_told_until_that_is_heard_again() {
         let network = model::NetworkId::from_random(77);
         attachments.push(model::Attachment { network, addresses: vec![[8, 8, 8, 8].into()] });
     });
-    let lost = |world: &World| assignments(&world.state, node(1)).endpoints[&task.service].lost.clone();
-    world.take([Command::SetNodeState { node: at, state: model::NodeState::Down }]);
+    let lost = |world: &TestCluster| assignments(&world.state, node(1)).endpoints[&task.service].lost.clone();
+    world.apply([Command::SetNodeState { node: at, state: model::NodeState::Down }]);
     assert!(lost(&world).is_empty(), "the task is not orphaned yet");
     world.finish();
     assert_eq!(lost(&world), [address], "only addresses on cluster networks count");
     let before = world.state.clone();
-    world.take([Command::SetNodeState { node: at, state: model::NodeState::Ready }]);
+    world.apply([Command::SetNodeState { node: at, state: model::NodeState::Ready }]);
     assert!(lost(&world).is_empty());
-    let told = Audience::between(&before, &world.state);
-    assert!((1..=2).all(|id| told.has(node(id))));
+    let result = AffectedNodes::between(&before, &world.state);
+    assert!((1..=2).all(|id| result.contains(node(id))));
 }
 
 #[test]
-fn nodes_of_an_open_cluster_know_each_others_ends_and_addresses() {
-    let mut world = World::new(3);
+fn swarm_nodes_receive_peer_endpoints_and_addresses() {
+    let mut world = TestCluster::new(3);
     let fixed = AttachmentSpec { ipv4_address: Some("10.9.0.70".parse().unwrap()), ..on("shop_lan") };
     let pinned = |key: &str, id, attachment: AttachmentSpec| {
         let mut spec = ServiceSpec { network: NetworkMode::Networks(vec![attachment]), ..service(key) };
@@ -204,20 +204,20 @@ fn nodes_of_an_open_cluster_know_each_others_ends_and_addresses() {
     world.up(Stack { networks: vec![network("shop_lan", &["10.9.0.0/24"])], ..stack(app) }).unwrap();
     world.converge();
     let lan = world.state.network_named("shop_lan").unwrap().clone();
-    let told = |world: &World, id| assignments(&world.state, node(id));
-    let foreign = &told(&world, 1).networks[&lan.id].foreign;
+    let result = |world: &TestCluster, id| assignments(&world.state, node(id));
+    let foreign = &result(&world, 1).networks[&lan.id].foreign;
     let mut expected = lan.leases[&node(2)].clone();
     expected.push("10.9.0.70/32".parse().unwrap());
     assert_eq!(foreign, &BTreeMap::from([(node(2), expected)]));
-    assert_eq!(told(&world, 2).networks[&lan.id].foreign, BTreeMap::from([(node(1), lan.leases[&node(1)].clone())]));
-    assert!(!told(&world, 3).networks.contains_key(&lan.id), "node 3 has no task on the network");
+    assert_eq!(result(&world, 2).networks[&lan.id].foreign, BTreeMap::from([(node(1), lan.leases[&node(1)].clone())]));
+    assert!(!result(&world, 3).networks.contains_key(&lan.id), "node 3 has no task on the network");
     // Before `swarm init` a node has no peers.
-    assert_eq!((told(&world, 1).data_path_port, told(&world, 1).peers.len()), (None, 0));
+    assert_eq!((result(&world, 1).data_path_port, result(&world, 1).peers.len()), (None, 0));
     let mut state = world.state.clone();
     let cluster = state.cluster_mut();
     let secret = || SecretData::new(vec![1]);
     let (ca, ca_key, worker_secret, manager_secret) = (String::new(), secret(), secret(), secret());
-    cluster.identity = Some(ClusterIdentity {
+    cluster.identity = Some(RootCa {
         ca,
         ca_key,
         signer: String::new(),
@@ -227,7 +227,7 @@ fn nodes_of_an_open_cluster_know_each_others_ends_and_addresses() {
         next: None,
     });
     for byte in 1..=3 {
-        let end = MeshEnd {
+        let end = WireGuardEndpoint {
             key: MeshKey::new([byte; 32]),
             address: [192, 0, 2, byte].into(),
             port: 2378,
@@ -245,16 +245,19 @@ fn nodes_of_an_open_cluster_know_each_others_ends_and_addresses() {
     // A node receives the standalone containers on its networks, as long as their node is up.
     state.networks.get_mut(&lan.id).unwrap().spec.attachable = true;
     let [own, other] = [2, 1].map(|id| lan.leases[&node(id)][0].nth(5).unwrap());
-    let attached = |network, at| Attached { network, names: vec!["db".into()], addresses: vec![at] };
+    let attached = |network, at| StandaloneEndpoint { network, names: vec!["db".into()], addresses: vec![at] };
     let before = state.clone();
     let second = state.nodes.get_mut(&node(2)).unwrap();
     let strange = attached(model::NetworkId::from_random(77), own);
     second.description.attached = vec![attached(lan.id, own), attached(lan.id, other), strange];
-    assert_eq!(assignments(&state, node(1)).neighbours, BTreeMap::from([(node(2), vec![attached(lan.id, own)])]));
-    assert!(assignments(&state, node(2)).neighbours.is_empty(), "a node does not receive its own containers");
-    let told = Audience::between(&before, &state);
-    assert!(told.has(node(1)) && !told.has(node(3)));
+    assert_eq!(assignments(&state, node(1)).peer_endpoints, BTreeMap::from([(node(2), vec![attached(lan.id, own)])]));
+    assert!(assignments(&state, node(2)).peer_endpoints.is_empty(), "a node does not receive its own containers");
+    let result = AffectedNodes::between(&before, &state);
+    assert!(result.contains(node(1)) && !result.contains(node(3)));
     let before = state.clone();
     state.nodes.get_mut(&node(2)).unwrap().state = model::NodeState::Down;
-    assert!(assignments(&state, node(1)).neighbours.is_empty() && Audience::between(&before, &state).has(node(1)));
+    assert!(
+        assignments(&state, node(1)).peer_endpoints.is_empty()
+            && AffectedNodes::between(&before, &state).contains(node(1))
+    );
 }

@@ -1,37 +1,37 @@
 //! Streams a backup while the cluster keeps running.
 
 use api::control::{BackupChunk, BackupRequest};
-use model::KeptKey;
+use model::UnlockKey;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::{ControlApi, to_status};
 use crate::backup;
-use crate::state::Refusal;
+use crate::state::ApplyError;
 use crate::store::now;
 
 /// The stream of backup chunks sent to a client.
 pub type BackupStream = ReceiverStream<Result<BackupChunk, Status>>;
 
 pub async fn backup(api: &ControlApi, request: BackupRequest) -> Result<BackupStream, Status> {
-    let key: [u8; model::KEPT_KEY_LEN] =
+    let key: [u8; model::UNLOCK_KEY_LEN] =
         request.key.try_into().map_err(|_| Status::invalid_argument("the backup key must be 32 bytes long"))?;
     // Commit an empty entry first. Otherwise a manager that has unknowingly lost leadership would back up a stale
     // state.
     let applied = api.store.propose(Vec::new()).await.map_err(|error| to_status(&error))?;
     let state = applied.after;
     if state.cluster.as_ref().is_none_or(|cluster| cluster.identity.is_none()) {
-        return Err(to_status(&Refusal::NotOpen.into()));
+        return Err(to_status(&ApplyError::NotInSwarm.into()));
     }
-    let shown = api.signers.as_ref().and_then(|signers| signers.shown());
+    let client_identity = api.signers.as_ref().and_then(|signers| signers.client_identity());
     let (sender, receiver) = mpsc::channel(2);
     tokio::task::spawn_blocking(move || {
-        let send = |piece: Result<BackupChunk, Status>| sender.blocking_send(piece).is_ok();
-        match backup::seal(&state, shown.as_deref(), &KeptKey::new(key), now()) {
+        let send = |chunk: Result<BackupChunk, Status>| sender.blocking_send(chunk).is_ok();
+        match backup::create(&state, client_identity.as_deref(), &UnlockKey::new(key), now()) {
             Err(error) => _ = send(Err(to_status(&error))),
-            Ok(mut pieces) => {
-                _ = pieces.all(|piece| send(piece.map(|data| BackupChunk { data }).map_err(|error| to_status(&error))))
+            Ok(mut chunks) => {
+                _ = chunks.all(|chunk| send(chunk.map(|data| BackupChunk { data }).map_err(|error| to_status(&error))))
             }
         }
     });

@@ -1,6 +1,6 @@
 //! Lists and approves the requests of `swarm join --import` (ADR 46).
 
-use api::control::{ImportSummary, ListImportsReply, SetImportApprovalRequest};
+use api::control::{ImportSummary, ListImportsResponse, SetImportApprovalRequest};
 use tonic::Status;
 
 use super::ControlApi;
@@ -38,22 +38,22 @@ fn summaries(api: &ControlApi) -> Vec<ImportSummary> {
     imports
 }
 
-pub fn list(api: &ControlApi, id: &str) -> Result<ListImportsReply, Status> {
+pub fn list(api: &ControlApi, id: &str) -> Result<ListImportsResponse, Status> {
     let mut imports = summaries(api);
     if id.is_empty() {
         imports.iter_mut().for_each(|import| import.description.clear());
     } else {
         imports = vec![imports.into_iter().find(|import| import.id == id).ok_or_else(|| not_found(id))?];
     }
-    Ok(ListImportsReply { imports })
+    Ok(ListImportsResponse { imports })
 }
 
 pub async fn set_approval(api: &ControlApi, request: SetImportApprovalRequest) -> Result<(), Status> {
     let SetImportApprovalRequest { id, approved } = request;
-    if !api.is_done() && !summaries(api).iter().any(|import| import.id == id) {
+    if !api.is_already_applied() && !summaries(api).iter().any(|import| import.id == id) {
         return Err(not_found(&id));
     }
-    api.change(Command::SetImportApproval { id: id.clone(), approved }).await?;
+    api.propose(Command::SetImportApproval { id: id.clone(), approved }).await?;
     if !approved {
         api.imports.remove(&id);
     }

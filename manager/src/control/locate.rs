@@ -1,19 +1,19 @@
 //! Finds the node that runs a task's container.
 
-use api::control::LocateReply;
+use api::control::LocateContainerResponse;
 use model::{Task, TaskState};
 use tonic::Status;
 
 use crate::state::State;
 
 /// Maximum number of characters of a name to include in an error message.
-const SHOWN: usize = 300;
+const MAX_NAME_IN_ERROR: usize = 300;
 /// Minimum length of an ID prefix to match.
-const BEGIN: usize = 3;
+const MIN_ID_PREFIX: usize = 3;
 
 /// Resolves `name` to a container and its node. Tries a full ID first, then a task or container name, then an ID
 /// prefix.
-pub fn locate(state: &State, name: &str) -> Result<LocateReply, Status> {
+pub fn locate(state: &State, name: &str) -> Result<LocateContainerResponse, Status> {
     let bare = name.strip_prefix('/').unwrap_or(name);
     let tasks = state.tasks.in_order();
     let tasks = tasks.filter_map(|task| Some((task, task.status.container.as_ref()?.id.to_string())));
@@ -22,11 +22,11 @@ pub fn locate(state: &State, name: &str) -> Result<LocateReply, Status> {
     let named = || tasks.iter().filter(|(task, _)| is_named(state, task, bare)).max_by_key(|(task, _)| rank(task));
     let (task, container) = match found.or_else(named) {
         Some(found) => found,
-        None => begun(&tasks, bare)?,
+        None => find_by_id_prefix(&tasks, bare)?,
     };
     let node = task.node.and_then(|node| state.nodes.get(&node));
     let node = node.ok_or_else(|| Status::not_found(format!("the node of task {} no longer exists", task.id)))?;
-    Ok(LocateReply {
+    Ok(LocateContainerResponse {
         node: node.id.to_string(),
         hostname: node.description.hostname.clone(),
         container: container.clone(),
@@ -56,17 +56,17 @@ fn is_named(state: &State, task: &Task, name: &str) -> bool {
     slot == task.slot.to_string() && id.is_none_or(|id| id == task.id.to_string())
 }
 
-fn begun<'a>(tasks: &'a [(&'a Task, String)], begin: &str) -> Result<&'a (&'a Task, String), Status> {
-    let fits = |text: &str| begin.len() >= BEGIN && text.starts_with(begin);
-    let mut found = tasks.iter().filter(|(task, container)| fits(&task.id.to_string()) || fits(container));
+fn find_by_id_prefix<'a>(tasks: &'a [(&'a Task, String)], prefix: &str) -> Result<&'a (&'a Task, String), Status> {
+    let has_prefix = |text: &str| prefix.len() >= MIN_ID_PREFIX && text.starts_with(prefix);
+    let mut found = tasks.iter().filter(|(task, container)| has_prefix(&task.id.to_string()) || has_prefix(container));
     match (found.next(), found.count()) {
         (Some(found), 0) => Ok(found),
         (Some(_), more) => {
-            Err(Status::invalid_argument(format!("{begin} is ambiguous: it matches {} containers", more + 1)))
+            Err(Status::invalid_argument(format!("{prefix} is ambiguous: it matches {} containers", more + 1)))
         }
         (None, _) => {
-            let shown: String = begin.chars().take(SHOWN).collect();
-            Err(Status::not_found(format!("No such container: {shown}")))
+            let truncated: String = prefix.chars().take(MAX_NAME_IN_ERROR).collect();
+            Err(Status::not_found(format!("No such container: {truncated}")))
         }
     }
 }
@@ -74,11 +74,11 @@ fn begun<'a>(tasks: &'a [(&'a Task, String)], begin: &str) -> Result<&'a (&'a Ta
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::world::{World, replicas, service, stack};
+    use crate::test_fixture::{TestCluster, replicas, service, stack};
 
     #[test]
-    fn a_container_has_many_names() {
-        let mut world = World::new(2);
+    fn container_is_found_by_id_and_all_name_forms() {
+        let mut world = TestCluster::new(2);
         let mut web = service("web");
         web.mode = replicas(2);
         world.up(stack([web])).unwrap();

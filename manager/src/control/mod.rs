@@ -1,22 +1,22 @@
 //! The control API, which clients call on the managers. It validates requests, proposes them to Raft and converts the
 //! results to protobuf.
 
+mod audit;
 mod backup;
-mod contents;
 mod imports;
-mod journal;
 mod locate;
 mod networks;
 mod nodes;
+mod pending_reason;
 mod plan;
 mod rebalance;
 mod releases;
-mod saved;
+mod saved_plan;
+mod secrets;
 mod services;
 mod stacks;
 mod status;
 mod unlock_key;
-mod waiting;
 mod watch;
 
 use std::collections::BTreeSet;
@@ -24,70 +24,76 @@ use std::sync::Arc;
 
 use api::control::control_server::Control;
 use api::control::{
-    ApplyPlanReply, ApplyPlanRequest, ApplyStackReply, ApplyStackRequest, BackupRequest, CreateConfigReply,
-    CreateConfigRequest, CreateNetworkReply, CreateNetworkRequest, CreateSecretReply, CreateSecretRequest,
-    CreateServiceReply, CreateServiceRequest, GetClusterReply, GetClusterRequest, JoinTokenReply, JoinTokenRequest,
-    ListConfigsReply, ListConfigsRequest, ListNetworksReply, ListNetworksRequest, ListReleasesReply,
-    ListReleasesRequest, ListSecretsReply, ListSecretsRequest, ListServicesReply, ListServicesRequest, ListTasksReply,
-    ListTasksRequest, LocateReply, LocateRequest, PlanReply, PlanRequest, ReadJournalRequest, RebalanceReply,
-    RebalanceRequest, RemoveConfigReply, RemoveConfigRequest, RemoveNetworkReply, RemoveNetworkRequest,
-    RemoveNodeReply, RemoveNodeRequest, RemoveSecretReply, RemoveSecretRequest, RemoveServiceReply,
-    RemoveServiceRequest, RemoveStackReply, RemoveStackRequest, RollbackStackReply, RollbackStackRequest,
-    RotateAuthorityReply, RotateAuthorityRequest, SetFirewallRuleReply, SetFirewallRuleRequest, SetIntentReply,
-    SetIntentRequest, UnlockKeyReply, UnlockKeyRequest, UpdateClusterReply, UpdateClusterRequest, UpdateNodeReply,
-    UpdateNodeRequest, UpdateServiceReply, UpdateServiceRequest, WatchStackRequest,
+    ApplyPlanRequest, ApplyPlanResponse, ApplyStackRequest, ApplyStackResponse, BackupRequest, ControlTasksRequest,
+    ControlTasksResponse, CreateConfigRequest, CreateConfigResponse, CreateNetworkRequest, CreateNetworkResponse,
+    CreateSecretRequest, CreateSecretResponse, CreateServiceRequest, CreateServiceResponse, GetClusterRequest,
+    GetClusterResponse, JoinTokenRequest, JoinTokenResponse, ListConfigsRequest, ListConfigsResponse,
+    ListNetworksRequest, ListNetworksResponse, ListReleasesRequest, ListReleasesResponse, ListSecretsRequest,
+    ListSecretsResponse, ListServicesRequest, ListServicesResponse, ListTasksRequest, ListTasksResponse,
+    LocateContainerRequest, LocateContainerResponse, PlanRequest, PlanResponse, RebalanceRequest, RebalanceResponse,
+    RemoveConfigRequest, RemoveConfigResponse, RemoveNetworkRequest, RemoveNetworkResponse, RemoveNodeRequest,
+    RemoveNodeResponse, RemoveSecretRequest, RemoveSecretResponse, RemoveServiceRequest, RemoveServiceResponse,
+    RemoveStackRequest, RemoveStackResponse, RollbackStackRequest, RollbackStackResponse, RotateCaRequest,
+    RotateCaResponse, SetFirewallRuleRequest, SetFirewallRuleResponse, UnlockKeyRequest, UnlockKeyResponse,
+    UpdateClusterRequest, UpdateClusterResponse, UpdateNodeRequest, UpdateNodeResponse, UpdateServiceRequest,
+    UpdateServiceResponse, WatchAuditLogRequest, WatchStackRequest,
 };
-use api::control::{ListImportsReply, ListImportsRequest, SetImportApprovalReply, SetImportApprovalRequest};
+use api::control::{ListImportsRequest, ListImportsResponse, SetImportApprovalRequest, SetImportApprovalResponse};
 use model::{ServiceId, TaskId};
 use tokio::sync::Mutex;
 use tonic::{Request, Response, Status};
 
 use crate::error::Error;
-use crate::external::Signers;
-use crate::gate::{By, Number};
+use crate::external_ca::OptionalSigner;
 use crate::import::PendingImports;
-use crate::leader::NodeWatch;
+use crate::leader::NodeMonitor;
+use crate::middleware::{Actor, RequestId};
 use crate::state::{Command, IntentAction, State};
-use crate::store::{Asked, Store, id_source};
+use crate::store::{RequestMeta, Store, id_source};
 
 pub(crate) use nodes::check_demotion;
-pub use nodes::{check, token};
+pub use nodes::{token, validate_cluster_spec};
 pub use status::to_status;
-use watch::Scope;
+use watch::WatchTarget;
 
 /// The gRPC service that implements the control API.
 #[derive(Clone)]
 pub struct ControlApi {
     store: Arc<Store>,
-    nodes: Arc<NodeWatch>,
-    asked: Asked,
+    nodes: Arc<NodeMonitor>,
+    request_meta: RequestMeta,
     /// Serializes updates of the cluster settings, because each one reads the result of the previous one.
-    settings: Arc<Mutex<()>>,
-    signers: Signers,
+    settings_lock: Arc<Mutex<()>>,
+    signers: OptionalSigner,
     imports: Arc<PendingImports>,
 }
 
 impl ControlApi {
     /// Creates the service. `nodes` explains why tasks on down nodes are waiting, and `signers` is the client for an
     /// external CA.
-    pub fn new(store: Arc<Store>, nodes: Arc<NodeWatch>, signers: Signers, imports: Arc<PendingImports>) -> Self {
-        Self { store, nodes, asked: Asked::default(), settings: Arc::default(), signers, imports }
+    pub fn new(
+        store: Arc<Store>,
+        nodes: Arc<NodeMonitor>,
+        signers: OptionalSigner,
+        imports: Arc<PendingImports>,
+    ) -> Self {
+        Self { store, nodes, request_meta: RequestMeta::default(), settings_lock: Arc::default(), signers, imports }
     }
 
-    /// Returns a copy of the service that carries the actor and request ID of `request`.
-    fn of<T>(&self, request: &Request<T>) -> Self {
-        let by = request.extensions().get::<By>().map(|By(by)| by.clone()).unwrap_or_default();
-        let request = request.extensions().get::<Number>().map_or(0, |Number(number)| *number);
-        Self { asked: Asked { by, request }, ..self.clone() }
+    /// Returns a copy of the service that carries the actor and request ID of `request_id`.
+    fn for_request<T>(&self, request_id: &Request<T>) -> Self {
+        let actor = request_id.extensions().get::<Actor>().map(|Actor(actor)| actor.clone()).unwrap_or_default();
+        let request_id = request_id.extensions().get::<RequestId>().map_or(0, |RequestId(number)| *number);
+        Self { request_meta: RequestMeta { actor, request_id }, ..self.clone() }
     }
 
-    async fn change(&self, command: Command) -> Result<crate::store::Applied, Status> {
-        self.store.propose_for(&self.asked, vec![command]).await.map_err(|error| to_status(&error))
+    async fn propose(&self, command: Command) -> Result<crate::store::Applied, Status> {
+        self.store.propose_for(&self.request_meta, vec![command]).await.map_err(|error| to_status(&error))
     }
 
     /// Returns whether this request is a retry of one that was already applied, but whose response was lost.
-    fn is_done(&self) -> bool {
-        self.store.snapshot().requests.has(self.asked.request)
+    fn is_already_applied(&self) -> bool {
+        self.store.snapshot().requests.contains(self.request_meta.request_id)
     }
 }
 
@@ -95,7 +101,7 @@ fn parse<T: std::str::FromStr<Err = model::ParseIdError>>(text: &str) -> Result<
     text.parse().map_err(|error: model::ParseIdError| Status::invalid_argument(error.to_string()))
 }
 
-fn is_of_stack(service: &model::Service, stack: Option<&str>) -> bool {
+fn is_in_stack(service: &model::Service, stack: Option<&str>) -> bool {
     stack.is_none_or(|stack| service.spec.stack.as_ref().is_some_and(|member| member.stack == stack))
 }
 
@@ -108,8 +114,8 @@ fn intent_action(number: i32) -> Result<IntentAction, Status> {
     }
 }
 
-fn intent(request: SetIntentRequest) -> Result<Command, Status> {
-    let SetIntentRequest { tasks, action } = request;
+fn intent_command(request: ControlTasksRequest) -> Result<Command, Status> {
+    let ControlTasksRequest { tasks, action } = request;
     let tasks = tasks.iter().map(|task| parse(task)).collect::<Result<Vec<TaskId>, Status>>()?;
     let ids = id_source().map_err(|error: Error| to_status(&error))?;
     Ok(Command::SetIntent { tasks, action: intent_action(action)?, ids })
@@ -119,7 +125,7 @@ fn tasks_of_services<'a>(state: &'a State, services: &[ServiceId], stack: Option
     let wanted = |task: &&model::Task| {
         let service = state.services.get(&task.service);
         (services.is_empty() || services.contains(&task.service))
-            && (stack.is_none() || service.is_some_and(|service| is_of_stack(service, stack)))
+            && (stack.is_none() || service.is_some_and(|service| is_in_stack(service, stack)))
     };
     let mut tasks: Vec<_> = state.tasks.values().map(Arc::as_ref).filter(wanted).collect();
     tasks.sort_unstable_by_key(|task| task.id);
@@ -130,221 +136,230 @@ fn tasks_of_services<'a>(state: &'a State, services: &[ServiceId], stack: Option
 impl Control for ControlApi {
     type WatchStackStream = watch::StackStream;
     type BackupStream = backup::BackupStream;
-    type ReadJournalStream = journal::Notes;
+    type WatchAuditLogStream = audit::AuditStream;
 
-    async fn unlock_key(&self, request: Request<UnlockKeyRequest>) -> Result<Response<UnlockKeyReply>, Status> {
-        unlock_key::unlock_key(&self.of(&request), request.into_inner()).await.map(Response::new)
+    async fn unlock_key(&self, request: Request<UnlockKeyRequest>) -> Result<Response<UnlockKeyResponse>, Status> {
+        unlock_key::unlock_key(&self.for_request(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn backup(&self, request: Request<BackupRequest>) -> Result<Response<Self::BackupStream>, Status> {
         backup::backup(self, request.into_inner()).await.map(Response::new)
     }
 
-    async fn get_cluster(&self, _: Request<GetClusterRequest>) -> Result<Response<GetClusterReply>, Status> {
+    async fn get_cluster(&self, _: Request<GetClusterRequest>) -> Result<Response<GetClusterResponse>, Status> {
         Ok(Response::new(nodes::cluster(self)))
     }
 
-    async fn locate(&self, request: Request<LocateRequest>) -> Result<Response<LocateReply>, Status> {
+    async fn locate_container(
+        &self,
+        request: Request<LocateContainerRequest>,
+    ) -> Result<Response<LocateContainerResponse>, Status> {
         locate::locate(&self.store.snapshot(), &request.into_inner().name).map(Response::new)
     }
 
-    async fn join_token(&self, request: Request<JoinTokenRequest>) -> Result<Response<JoinTokenReply>, Status> {
-        nodes::join_token(&self.of(&request), request.into_inner()).await.map(Response::new)
+    async fn join_token(&self, request: Request<JoinTokenRequest>) -> Result<Response<JoinTokenResponse>, Status> {
+        nodes::join_token(&self.for_request(&request), request.into_inner()).await.map(Response::new)
     }
 
-    async fn rotate_authority(
-        &self,
-        request: Request<RotateAuthorityRequest>,
-    ) -> Result<Response<RotateAuthorityReply>, Status> {
-        nodes::rotate_authority(&self.of(&request), request.into_inner()).await.map(Response::new)
+    async fn rotate_ca(&self, request: Request<RotateCaRequest>) -> Result<Response<RotateCaResponse>, Status> {
+        nodes::rotate_ca(&self.for_request(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn update_cluster(
         &self,
         request: Request<UpdateClusterRequest>,
-    ) -> Result<Response<UpdateClusterReply>, Status> {
-        nodes::update_cluster(&self.of(&request), request.into_inner()).await.map(Response::new)
+    ) -> Result<Response<UpdateClusterResponse>, Status> {
+        nodes::update_cluster(&self.for_request(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn set_firewall_rule(
         &self,
         request: Request<SetFirewallRuleRequest>,
-    ) -> Result<Response<SetFirewallRuleReply>, Status> {
-        nodes::set_firewall_rule(&self.of(&request), request.into_inner()).await.map(Response::new)
+    ) -> Result<Response<SetFirewallRuleResponse>, Status> {
+        nodes::set_firewall_rule(&self.for_request(&request), request.into_inner()).await.map(Response::new)
     }
 
-    async fn update_node(&self, request: Request<UpdateNodeRequest>) -> Result<Response<UpdateNodeReply>, Status> {
-        nodes::update_node(&self.of(&request), request.into_inner()).await.map(Response::new)
+    async fn update_node(&self, request: Request<UpdateNodeRequest>) -> Result<Response<UpdateNodeResponse>, Status> {
+        nodes::update_node(&self.for_request(&request), request.into_inner()).await.map(Response::new)
     }
 
-    async fn remove_node(&self, request: Request<RemoveNodeRequest>) -> Result<Response<RemoveNodeReply>, Status> {
-        nodes::remove_node(&self.of(&request), request.into_inner()).await.map(Response::new)
+    async fn remove_node(&self, request: Request<RemoveNodeRequest>) -> Result<Response<RemoveNodeResponse>, Status> {
+        nodes::remove_node(&self.for_request(&request), request.into_inner()).await.map(Response::new)
     }
 
-    async fn list_imports(&self, request: Request<ListImportsRequest>) -> Result<Response<ListImportsReply>, Status> {
+    async fn list_imports(
+        &self,
+        request: Request<ListImportsRequest>,
+    ) -> Result<Response<ListImportsResponse>, Status> {
         imports::list(self, &request.into_inner().id).map(Response::new)
     }
 
     async fn set_import_approval(
         &self,
         request: Request<SetImportApprovalRequest>,
-    ) -> Result<Response<SetImportApprovalReply>, Status> {
-        imports::set_approval(&self.of(&request), request.into_inner()).await?;
-        Ok(Response::new(SetImportApprovalReply {}))
+    ) -> Result<Response<SetImportApprovalResponse>, Status> {
+        imports::set_approval(&self.for_request(&request), request.into_inner()).await?;
+        Ok(Response::new(SetImportApprovalResponse {}))
     }
 
-    async fn apply_stack(&self, request: Request<ApplyStackRequest>) -> Result<Response<ApplyStackReply>, Status> {
-        stacks::apply(&self.of(&request), request.into_inner()).await.map(Response::new)
+    async fn apply_stack(&self, request: Request<ApplyStackRequest>) -> Result<Response<ApplyStackResponse>, Status> {
+        stacks::apply(&self.for_request(&request), request.into_inner()).await.map(Response::new)
     }
 
-    async fn remove_stack(&self, request: Request<RemoveStackRequest>) -> Result<Response<RemoveStackReply>, Status> {
-        stacks::remove(&self.of(&request), request.into_inner()).await.map(Response::new)
+    async fn remove_stack(
+        &self,
+        request: Request<RemoveStackRequest>,
+    ) -> Result<Response<RemoveStackResponse>, Status> {
+        stacks::remove(&self.for_request(&request), request.into_inner()).await.map(Response::new)
     }
 
-    async fn set_intent(&self, request: Request<SetIntentRequest>) -> Result<Response<SetIntentReply>, Status> {
-        let applied = self.of(&request).change(intent(request.into_inner())?).await?;
-        Ok(Response::new(SetIntentReply { version: applied.after.version }))
+    async fn control_tasks(
+        &self,
+        request: Request<ControlTasksRequest>,
+    ) -> Result<Response<ControlTasksResponse>, Status> {
+        let applied = self.for_request(&request).propose(intent_command(request.into_inner())?).await?;
+        Ok(Response::new(ControlTasksResponse { version: applied.after.version }))
     }
 
-    async fn plan(&self, request: Request<PlanRequest>) -> Result<Response<PlanReply>, Status> {
+    async fn plan(&self, request: Request<PlanRequest>) -> Result<Response<PlanResponse>, Status> {
         plan::plan(self, request.into_inner()).map(Response::new)
     }
 
-    async fn read_journal(
+    async fn watch_audit_log(
         &self,
-        request: Request<ReadJournalRequest>,
-    ) -> Result<Response<Self::ReadJournalStream>, Status> {
-        Ok(Response::new(journal::read(self.store.clone(), request.into_inner())))
+        request: Request<WatchAuditLogRequest>,
+    ) -> Result<Response<Self::WatchAuditLogStream>, Status> {
+        Ok(Response::new(audit::read(self.store.clone(), request.into_inner())))
     }
 
     async fn list_releases(
         &self,
         request: Request<ListReleasesRequest>,
-    ) -> Result<Response<ListReleasesReply>, Status> {
+    ) -> Result<Response<ListReleasesResponse>, Status> {
         Ok(Response::new(releases::list(&self.store.snapshot(), &request.into_inner().stack)))
     }
 
     async fn rollback_stack(
         &self,
         request: Request<RollbackStackRequest>,
-    ) -> Result<Response<RollbackStackReply>, Status> {
-        releases::rollback(&self.of(&request), request.into_inner()).await.map(Response::new)
+    ) -> Result<Response<RollbackStackResponse>, Status> {
+        releases::rollback(&self.for_request(&request), request.into_inner()).await.map(Response::new)
     }
 
-    async fn apply_plan(&self, request: Request<ApplyPlanRequest>) -> Result<Response<ApplyPlanReply>, Status> {
-        saved::apply(&self.of(&request), &request.into_inner().saved).await.map(Response::new)
+    async fn apply_plan(&self, request: Request<ApplyPlanRequest>) -> Result<Response<ApplyPlanResponse>, Status> {
+        saved_plan::apply(&self.for_request(&request), &request.into_inner().saved).await.map(Response::new)
     }
 
     async fn create_service(
         &self,
         request: Request<CreateServiceRequest>,
-    ) -> Result<Response<CreateServiceReply>, Status> {
-        services::create(&self.of(&request), request.into_inner()).await.map(Response::new)
+    ) -> Result<Response<CreateServiceResponse>, Status> {
+        services::create(&self.for_request(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn update_service(
         &self,
         request: Request<UpdateServiceRequest>,
-    ) -> Result<Response<UpdateServiceReply>, Status> {
-        services::update(&self.of(&request), request.into_inner()).await.map(Response::new)
+    ) -> Result<Response<UpdateServiceResponse>, Status> {
+        services::update(&self.for_request(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn remove_service(
         &self,
         request: Request<RemoveServiceRequest>,
-    ) -> Result<Response<RemoveServiceReply>, Status> {
-        services::remove(&self.of(&request), request.into_inner()).await.map(Response::new)
+    ) -> Result<Response<RemoveServiceResponse>, Status> {
+        services::remove(&self.for_request(&request), request.into_inner()).await.map(Response::new)
     }
 
-    async fn rebalance(&self, request: Request<RebalanceRequest>) -> Result<Response<RebalanceReply>, Status> {
-        rebalance::rebalance(&self.of(&request), request.into_inner()).await.map(Response::new)
+    async fn rebalance(&self, request: Request<RebalanceRequest>) -> Result<Response<RebalanceResponse>, Status> {
+        rebalance::rebalance(&self.for_request(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn create_secret(
         &self,
         request: Request<CreateSecretRequest>,
-    ) -> Result<Response<CreateSecretReply>, Status> {
-        contents::create_secret(&self.of(&request), request.into_inner()).await.map(Response::new)
+    ) -> Result<Response<CreateSecretResponse>, Status> {
+        secrets::create_secret(&self.for_request(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn create_config(
         &self,
         request: Request<CreateConfigRequest>,
-    ) -> Result<Response<CreateConfigReply>, Status> {
-        contents::create_config(&self.of(&request), request.into_inner()).await.map(Response::new)
+    ) -> Result<Response<CreateConfigResponse>, Status> {
+        secrets::create_config(&self.for_request(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn remove_secret(
         &self,
         request: Request<RemoveSecretRequest>,
-    ) -> Result<Response<RemoveSecretReply>, Status> {
-        contents::remove_secret(&self.of(&request), request.into_inner()).await?;
-        Ok(Response::new(RemoveSecretReply {}))
+    ) -> Result<Response<RemoveSecretResponse>, Status> {
+        secrets::remove_secret(&self.for_request(&request), request.into_inner()).await?;
+        Ok(Response::new(RemoveSecretResponse {}))
     }
 
     async fn remove_config(
         &self,
         request: Request<RemoveConfigRequest>,
-    ) -> Result<Response<RemoveConfigReply>, Status> {
-        contents::remove_config(&self.of(&request), request.into_inner()).await?;
-        Ok(Response::new(RemoveConfigReply {}))
+    ) -> Result<Response<RemoveConfigResponse>, Status> {
+        secrets::remove_config(&self.for_request(&request), request.into_inner()).await?;
+        Ok(Response::new(RemoveConfigResponse {}))
     }
 
-    async fn list_secrets(&self, _: Request<ListSecretsRequest>) -> Result<Response<ListSecretsReply>, Status> {
-        Ok(Response::new(contents::secrets(&self.store.snapshot())))
+    async fn list_secrets(&self, _: Request<ListSecretsRequest>) -> Result<Response<ListSecretsResponse>, Status> {
+        Ok(Response::new(secrets::list_secrets(&self.store.snapshot())))
     }
 
-    async fn list_configs(&self, _: Request<ListConfigsRequest>) -> Result<Response<ListConfigsReply>, Status> {
-        Ok(Response::new(contents::configs(&self.store.snapshot())))
+    async fn list_configs(&self, _: Request<ListConfigsRequest>) -> Result<Response<ListConfigsResponse>, Status> {
+        Ok(Response::new(secrets::list_configs(&self.store.snapshot())))
     }
 
     async fn list_services(
         &self,
         request: Request<ListServicesRequest>,
-    ) -> Result<Response<ListServicesReply>, Status> {
+    ) -> Result<Response<ListServicesResponse>, Status> {
         let stack = request.into_inner().stack;
         let state = self.store.snapshot();
-        let services = state.services.values().filter(|service| is_of_stack(service, stack.as_deref()));
-        Ok(Response::new(ListServicesReply { services: services.cloned().map(Into::into).collect() }))
+        let services = state.services.values().filter(|service| is_in_stack(service, stack.as_deref()));
+        Ok(Response::new(ListServicesResponse { services: services.cloned().map(Into::into).collect() }))
     }
 
-    async fn list_tasks(&self, request: Request<ListTasksRequest>) -> Result<Response<ListTasksReply>, Status> {
+    async fn list_tasks(&self, request: Request<ListTasksRequest>) -> Result<Response<ListTasksResponse>, Status> {
         let ListTasksRequest { stack, services } = request.into_inner();
         let services = services.iter().map(|service| parse(service)).collect::<Result<Vec<ServiceId>, Status>>()?;
         let state = self.store.snapshot();
         let tasks = tasks_of_services(&state, &services, stack.as_deref());
         let concerned: BTreeSet<ServiceId> = tasks.iter().map(|task| task.service).collect();
         let concerned: Vec<_> = concerned.iter().filter_map(|id| state.services.get(id)).collect();
-        let mut waiting = waiting::explain(&state, &concerned).reasons;
-        let lost = self.nodes.waiting(&state);
+        let mut waiting = pending_reason::explain(&state, &concerned).reasons;
+        let lost = self.nodes.orphan_delays(&state);
         waiting.extend(tasks.iter().filter_map(|task| Some((task.id.to_string(), lost.get(&task.id)?.to_string()))));
-        Ok(Response::new(ListTasksReply { tasks: tasks.into_iter().cloned().map(Into::into).collect(), waiting }))
+        Ok(Response::new(ListTasksResponse { tasks: tasks.into_iter().cloned().map(Into::into).collect(), waiting }))
     }
 
     async fn list_networks(
         &self,
         request: Request<ListNetworksRequest>,
-    ) -> Result<Response<ListNetworksReply>, Status> {
+    ) -> Result<Response<ListNetworksResponse>, Status> {
         let stack = request.into_inner().stack;
         let state = self.store.snapshot();
         let wanted = |network: &&model::Network| stack.is_none() || network.spec.stack == stack;
         let networks = state.networks.values().filter(wanted).cloned().map(Into::into).collect();
-        Ok(Response::new(ListNetworksReply { networks }))
+        Ok(Response::new(ListNetworksResponse { networks }))
     }
 
     async fn create_network(
         &self,
         request: Request<CreateNetworkRequest>,
-    ) -> Result<Response<CreateNetworkReply>, Status> {
-        networks::create(&self.of(&request), request.into_inner()).await.map(Response::new)
+    ) -> Result<Response<CreateNetworkResponse>, Status> {
+        networks::create(&self.for_request(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn remove_network(
         &self,
         request: Request<RemoveNetworkRequest>,
-    ) -> Result<Response<RemoveNetworkReply>, Status> {
-        networks::remove(&self.of(&request), request.into_inner()).await?;
-        Ok(Response::new(RemoveNetworkReply {}))
+    ) -> Result<Response<RemoveNetworkResponse>, Status> {
+        networks::remove(&self.for_request(&request), request.into_inner()).await?;
+        Ok(Response::new(RemoveNetworkResponse {}))
     }
 
     async fn watch_stack(
@@ -354,9 +369,9 @@ impl Control for ControlApi {
         let WatchStackRequest { stack, services } = request.into_inner();
         let services = services.iter().map(|service| parse(service)).collect::<Result<Vec<ServiceId>, Status>>()?;
         if !services.is_empty() {
-            return Ok(Response::new(watch::watch(self.store.clone(), Scope::Services(services))));
+            return Ok(Response::new(watch::watch(self.store.clone(), WatchTarget::Services(services))));
         }
         model::check_project_name(&stack).map_err(|error| Status::invalid_argument(error.to_string()))?;
-        Ok(Response::new(watch::watch(self.store.clone(), Scope::Stack(stack))))
+        Ok(Response::new(watch::watch(self.store.clone(), WatchTarget::Stack(stack))))
     }
 }

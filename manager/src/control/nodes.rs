@@ -3,20 +3,19 @@
 use std::time::{Duration, Instant};
 
 use api::control::{
-    GetClusterReply, JoinTokenReply, JoinTokenRequest, RemoveNodeReply, RemoveNodeRequest, RotateAuthorityReply,
-    RotateAuthorityRequest, SetFirewallRuleReply, SetFirewallRuleRequest, UpdateClusterReply, UpdateClusterRequest,
-    UpdateNodeReply, UpdateNodeRequest,
+    GetClusterResponse, JoinTokenRequest, JoinTokenResponse, RemoveNodeRequest, RemoveNodeResponse, RotateCaRequest,
+    RotateCaResponse, SetFirewallRuleRequest, SetFirewallRuleResponse, UpdateClusterRequest, UpdateClusterResponse,
+    UpdateNodeRequest, UpdateNodeResponse,
 };
 use model::{
-    Cluster, ClusterIdentity, ClusterSpec, FirewallRule, JoinToken, NextAuthority, NodeId, NodeRole, NodeSpec,
-    SecretData,
+    Cluster, ClusterSpec, FirewallRule, JoinToken, NodeId, NodeRole, NodeSpec, RootCa, RootRotation, SecretData,
 };
 use tonic::Status;
 
 use super::{ControlApi, parse, to_status};
 use crate::ca;
 use crate::error::Error;
-use crate::external;
+use crate::external_ca;
 use crate::leader;
 use crate::state::{Command, State};
 use crate::store::Store;
@@ -24,40 +23,40 @@ use crate::store::Store;
 /// Minimum heartbeat timeout. Busy machines would miss a shorter one.
 const HEARTBEAT_MIN: Duration = Duration::from_millis(500);
 /// The time within which all live managers respond to a new leader.
-const HEARD: Duration = Duration::from_secs(1);
+const MANAGER_CONTACT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often to check whether the managers have responded to a new leader.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Returns the cluster and its nodes, with all secrets removed.
-pub fn cluster(api: &ControlApi) -> GetClusterReply {
+pub fn cluster(api: &ControlApi) -> GetClusterResponse {
     let state = api.store.snapshot();
     let hidden = || SecretData::new(Vec::new());
-    let public = |identity: ClusterIdentity| ClusterIdentity {
+    let public = |identity: RootCa| RootCa {
         ca: identity.ca,
         ca_key: hidden(),
         signer: identity.signer,
         worker_secret: hidden(),
         manager_secret: hidden(),
         unlock_key: hidden(),
-        next: identity.next.map(|next| NextAuthority { ca_key: hidden(), ..next }),
+        next: identity.next.map(|next| RootRotation { ca_key: hidden(), ..next }),
     };
     let cluster = state.cluster.as_deref().cloned();
     let cluster = cluster.map(|cluster| Cluster { identity: cluster.identity.clone().map(public), ..cluster });
-    let leader = api.store.leads().then(|| api.store.node().to_string());
-    GetClusterReply {
+    let leader = api.store.is_leader().then(|| api.store.node().to_string());
+    GetClusterResponse {
         cluster: cluster.map(Into::into),
         nodes: state.nodes.values().cloned().map(Into::into).collect(),
         version: state.version,
         leader: leader.unwrap_or_default(),
         unreachable: api.store.unreachable().into_iter().map(|node| node.to_string()).collect(),
-        waiting: waiting(api, &state),
+        waiting: reschedule_delay_message(api, &state),
     }
 }
 
 /// Describes why tasks on down nodes have not been rescheduled yet, using the longest remaining wait.
-fn waiting(api: &ControlApi, state: &State) -> String {
-    let waiting = api.nodes.waiting(state);
-    let longest = waiting.into_values().max_by_key(|wait| wait.left);
+fn reschedule_delay_message(api: &ControlApi, state: &State) -> String {
+    let waiting = api.nodes.orphan_delays(state);
+    let longest = waiting.into_values().max_by_key(|wait| wait.remaining);
     longest.map_or_else(String::new, |wait| format!("Tasks on down nodes are not rescheduled yet: {wait}"))
 }
 
@@ -66,24 +65,24 @@ fn role(number: i32) -> Result<NodeRole, Status> {
     role.map(NodeRole::from).map_err(|_| Status::invalid_argument(format!("invalid role {number}")))
 }
 
-pub async fn join_token(api: &ControlApi, request: JoinTokenRequest) -> Result<JoinTokenReply, Status> {
+pub async fn join_token(api: &ControlApi, request: JoinTokenRequest) -> Result<JoinTokenResponse, Status> {
     let role = role(request.role)?;
     if request.rotate {
         let secret = ca::new_secret().map_err(|error| to_status(&error))?;
-        api.change(Command::RotateToken { role, secret }).await?;
+        api.propose(Command::RotateToken { role, secret }).await?;
     }
     let identity = api.store.snapshot().cluster.as_ref().and_then(|cluster| cluster.identity.clone());
-    let identity = identity.ok_or_else(|| to_status(&Error::Refused(crate::state::Refusal::NotOpen)))?;
-    Ok(JoinTokenReply { token: token(&identity, role).map_err(|error| to_status(&error))?.to_string() })
+    let identity = identity.ok_or_else(|| to_status(&Error::Rejected(crate::state::ApplyError::NotInSwarm)))?;
+    Ok(JoinTokenResponse { token: token(&identity, role).map_err(|error| to_status(&error))?.to_string() })
 }
 
 /// Returns the join token for `role`.
 ///
 /// # Errors
-/// Returns [`Error::Authority`] if the CA certificate is invalid.
-pub fn token(identity: &ClusterIdentity, role: NodeRole) -> Result<JoinToken, Error> {
+/// Returns [`Error::Ca`] if the CA certificate is invalid.
+pub fn token(identity: &RootCa, role: NodeRole) -> Result<JoinToken, Error> {
     let digest = api::identity::digest_of_pem(&identity.ca);
-    let digest = digest.map_err(|error| Error::Authority { reason: error.to_string() })?;
+    let digest = digest.map_err(|error| Error::Ca { reason: error.to_string() })?;
     Ok(JoinToken { digest, secret: identity.secret(role).clone() })
 }
 
@@ -91,7 +90,7 @@ pub fn token(identity: &ClusterIdentity, role: NodeRole) -> Result<JoinToken, Er
 ///
 /// # Errors
 /// Fails if the heartbeat or the certificate expiry is below its minimum.
-pub fn check(spec: &ClusterSpec) -> Result<(), Status> {
+pub fn validate_cluster_spec(spec: &ClusterSpec) -> Result<(), Status> {
     if spec.heartbeat < HEARTBEAT_MIN {
         return Err(Status::invalid_argument("the dispatcher heartbeat must be at least 500 ms"));
     }
@@ -101,50 +100,48 @@ pub fn check(spec: &ClusterSpec) -> Result<(), Status> {
     Ok(())
 }
 
-pub async fn update_cluster(api: &ControlApi, request: UpdateClusterRequest) -> Result<UpdateClusterReply, Status> {
-    let turn = api.settings.clone().lock_owned().await;
+pub async fn update_cluster(api: &ControlApi, request: UpdateClusterRequest) -> Result<UpdateClusterResponse, Status> {
+    let guard = api.settings_lock.clone().lock_owned().await;
     let before = api.store.snapshot().cluster.as_ref().map(|cluster| cluster.spec);
-    let spec = request.changed(before.unwrap_or_default())?;
-    check(&spec)?;
+    let spec = request.apply_to(before.unwrap_or_default())?;
+    validate_cluster_spec(&spec)?;
     let api = api.clone();
     // Hold the lock until the proposal finishes, even if the client disconnects. Otherwise the next update could miss
     // this one.
     let change = tokio::spawn(async move {
-        let _turn = turn;
-        api.change(Command::UpdateCluster { spec }).await
+        let _turn = guard;
+        api.propose(Command::UpdateCluster { spec }).await
     });
     change.await.map_err(|error| Status::internal(error.to_string()))??;
-    Ok(UpdateClusterReply {})
+    Ok(UpdateClusterResponse {})
 }
 
 pub async fn set_firewall_rule(
     api: &ControlApi,
     request: SetFirewallRuleRequest,
-) -> Result<SetFirewallRuleReply, Status> {
+) -> Result<SetFirewallRuleResponse, Status> {
     let rule = request.rule.ok_or_else(|| Status::invalid_argument("the request has no rule"))?;
     let FirewallRule { clients, access } = rule.try_into()?;
-    let (before, is_done) = (api.store.snapshot(), api.is_done());
-    let applied = api.change(Command::SetFirewallRule { clients, access: (!request.remove).then_some(access) }).await?;
+    let (before, is_done) = (api.store.snapshot(), api.is_already_applied());
+    let applied =
+        api.propose(Command::SetFirewallRule { clients, access: (!request.remove).then_some(access) }).await?;
     let rules = |state: &State| state.cluster.as_ref().map(|cluster| cluster.firewall.clone());
-    Ok(SetFirewallRuleReply { changed: is_done || rules(&before) != rules(&applied.after) })
+    Ok(SetFirewallRuleResponse { changed: is_done || rules(&before) != rules(&applied.after) })
 }
 
 /// Starts a CA rotation. Does nothing if a rotation to the same CA is in progress, and replaces a rotation to a
 /// different CA.
-pub async fn rotate_authority(
-    api: &ControlApi,
-    request: RotateAuthorityRequest,
-) -> Result<RotateAuthorityReply, Status> {
-    let RotateAuthorityRequest { signer, certificate } = request;
+pub async fn rotate_ca(api: &ControlApi, request: RotateCaRequest) -> Result<RotateCaResponse, Status> {
+    let RotateCaRequest { signer, certificate } = request;
     let state = api.store.snapshot();
     let cluster = state.cluster.as_ref().and_then(|cluster| Some((cluster.id, cluster.identity.clone()?)));
-    let (id, identity) = cluster.ok_or_else(|| to_status(&Error::Refused(crate::state::Refusal::NotOpen)))?;
+    let (id, identity) = cluster.ok_or_else(|| to_status(&Error::Rejected(crate::state::ApplyError::NotInSwarm)))?;
     if let Some(next) = &identity.next {
         let digest = |pem: &str| api::identity::digest_of_pem(pem).ok();
         if next.signer == signer && (certificate.is_empty() || digest(&certificate) == digest(&next.ca)) {
-            return Ok(RotateAuthorityReply {});
+            return Ok(RotateCaResponse {});
         }
-        if !state.is_at(1) {
+        if !state.has_feature_level(1) {
             let reason = "another CA rotation is in progress: wait until `orca swarm ca --rotate` finishes";
             return Err(Status::failed_precondition(reason));
         }
@@ -152,38 +149,38 @@ pub async fn rotate_authority(
     if !signer.is_empty() && certificate.is_empty() && identity.signer.is_empty() {
         return Err(Status::invalid_argument("the external CA's certificate is required: specify it with cacert=FILE"));
     }
-    let (whose, now) = ((api.store.node(), id), crate::store::now());
-    let next = external::next(&api.signers, &identity, (&signer, &certificate), whose, now).await;
-    api.change(Command::RotateAuthority(next.map_err(|error| to_status(&error))?)).await?;
-    Ok(RotateAuthorityReply {})
+    let (subject, now) = ((api.store.node(), id), crate::store::now());
+    let next = external_ca::prepare_rotation(&api.signers, &identity, (&signer, &certificate), subject, now).await;
+    api.propose(Command::RotateCa(next.map_err(|error| to_status(&error))?)).await?;
+    Ok(RotateCaResponse {})
 }
 
-pub async fn update_node(api: &ControlApi, request: UpdateNodeRequest) -> Result<UpdateNodeReply, Status> {
-    let UpdateNodeRequest { node, spec, seen } = request;
+pub async fn update_node(api: &ControlApi, request: UpdateNodeRequest) -> Result<UpdateNodeResponse, Status> {
+    let UpdateNodeRequest { node, spec, expected_version } = request;
     let spec = spec.ok_or_else(|| Status::invalid_argument("the request has no node spec"))?;
     let (node, spec) = (parse(&node)?, NodeSpec::try_from(spec)?);
     let was_manager = api.store.snapshot().nodes.get(&node).is_some_and(|it| it.spec.role == NodeRole::Manager);
     if was_manager && spec.role == NodeRole::Worker {
         check_demotion(&api.store, node).await.map_err(|error| to_status(&error))?;
     }
-    api.change(Command::UpdateNode { node, spec, seen }).await?;
-    Ok(UpdateNodeReply {})
+    api.propose(Command::UpdateNode { node, spec, expected_version }).await?;
+    Ok(UpdateNodeResponse {})
 }
 
 /// Checks that demoting `node` leaves a quorum. Retries briefly, because a new leader may not have reached all managers
 /// yet.
 pub async fn check_demotion(store: &Store, node: NodeId) -> Result<(), Error> {
-    let begin = Instant::now();
+    let start = Instant::now();
     loop {
         match leader::check_demotion(&store.snapshot(), &store.raft().members(), node) {
-            Err(_) if begin.elapsed() < HEARD => tokio::time::sleep(LOOK).await,
+            Err(_) if start.elapsed() < MANAGER_CONTACT_TIMEOUT => tokio::time::sleep(POLL_INTERVAL).await,
             result => return result,
         }
     }
 }
 
-pub async fn remove_node(api: &ControlApi, request: RemoveNodeRequest) -> Result<RemoveNodeReply, Status> {
+pub async fn remove_node(api: &ControlApi, request: RemoveNodeRequest) -> Result<RemoveNodeResponse, Status> {
     let RemoveNodeRequest { node, force } = request;
-    api.change(Command::RemoveNode { node: parse(&node)?, force }).await?;
-    Ok(RemoveNodeReply {})
+    api.propose(Command::RemoveNode { node: parse(&node)?, force }).await?;
+    Ok(RemoveNodeResponse {})
 }

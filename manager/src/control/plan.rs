@@ -1,19 +1,19 @@
 //! Runs a dry run of a change and converts the result to protobuf.
 
 use api::control::{
-    Difference as WireDifference, PlanAction, PlanKind, PlanReply, PlanRequest, PlanStep, ServicePlan, TaskPlan,
+    FieldDiff as WireDifference, PlanAction, PlanKind, PlanRequest, PlanResponse, PlanStep, ServicePlan, TaskPlan,
     plan_request::Change,
 };
-use model::Difference;
+use model::FieldDiff;
 use tonic::Status;
 
-use super::{ControlApi, intent, saved, stacks, to_status};
-use crate::foresee::{Action, Foreseen, Kind, Outlook, Step, Turn, foresee};
+use super::{ControlApi, intent_command, saved_plan, stacks, to_status};
+use crate::dry_run::{Action, DryRunResult, ObjectKind, ServiceDiff, Step, TaskChange, dry_run};
 use crate::state::{Command, State};
 use crate::store::{id_source, now};
 
 /// Computes the effects of a change on the current state without applying it.
-pub fn plan(api: &ControlApi, request: PlanRequest) -> Result<PlanReply, Status> {
+pub fn plan(api: &ControlApi, request: PlanRequest) -> Result<PlanResponse, Status> {
     let PlanRequest { change, save } = request;
     let state = api.store.snapshot();
     let change = change.ok_or_else(|| Status::invalid_argument("the request has no change"))?;
@@ -24,34 +24,34 @@ pub fn plan(api: &ControlApi, request: PlanRequest) -> Result<PlanReply, Status>
     };
     let (stack, command) = match change {
         Change::ApplyStack(request) => {
-            let apply = stacks::declared(&state, request)?;
+            let apply = stacks::parse_apply_request(&state, request)?;
             (apply.stack.name.clone(), Command::ApplyStack(Box::new(apply)))
         }
         Change::RemoveStack(request) => {
             let command = Command::RemoveStack { stack: request.stack.clone(), services: request.services };
             (request.stack, command)
         }
-        Change::SetIntent(request) => {
-            let command = intent(request)?;
+        Change::ControlTasks(request) => {
+            let command = intent_command(request)?;
             (stack_of(&state, &command).unwrap_or_default(), command)
         }
     };
-    let mut reply = told(&state, &stack, command)?;
+    let mut reply = dry_run_reply(&state, &stack, command)?;
     if let Some(request) = saved {
-        reply.saved = saved::seal(&api.store, request, &reply)?;
+        reply.saved = saved_plan::encrypt(&api.store, request, &reply)?;
     }
     Ok(reply)
 }
 
 /// Returns the effects that `command` would have on `state`.
-pub fn told(state: &State, stack: &str, command: Command) -> Result<PlanReply, Status> {
+pub fn dry_run_reply(state: &State, stack: &str, command: Command) -> Result<PlanResponse, Status> {
     let mut ids = id_source().map_err(|error| to_status(&error))?;
-    let foreseen = foresee(state, stack, command, now(), &mut ids);
-    let Foreseen { steps, services } = foreseen.map_err(|refusal| to_status(&refusal.into()))?;
-    Ok(PlanReply {
-        steps: steps.into_iter().map(step).collect(),
+    let result = dry_run(state, stack, command, now(), &mut ids);
+    let DryRunResult { steps, services } = result.map_err(|refusal| to_status(&refusal.into()))?;
+    Ok(PlanResponse {
+        steps: steps.into_iter().map(step_to_proto).collect(),
         version: state.version,
-        services: services.into_iter().map(service).collect(),
+        services: services.into_iter().map(service_to_proto).collect(),
         saved: Vec::new(),
     })
 }
@@ -63,35 +63,35 @@ fn stack_of(state: &State, command: &Command) -> Option<String> {
     Some(state.services.get(&task.service)?.spec.stack.as_ref()?.stack.clone())
 }
 
-fn step(step: Step) -> PlanStep {
+fn step_to_proto(step: Step) -> PlanStep {
     let Step { kind, name, action: done } = step;
     let kind = match kind {
-        Kind::Network => PlanKind::Network,
-        Kind::Secret => PlanKind::Secret,
-        Kind::Config => PlanKind::Config,
-        Kind::Container => PlanKind::Container,
+        ObjectKind::Network => PlanKind::Network,
+        ObjectKind::Secret => PlanKind::Secret,
+        ObjectKind::Config => PlanKind::Config,
+        ObjectKind::Container => PlanKind::Container,
     };
-    PlanStep { kind: kind.into(), name, action: action(done) }
+    PlanStep { kind: kind.into(), name, action: action_to_proto(done) }
 }
 
-fn service(outlook: Outlook) -> ServicePlan {
-    let Outlook { name, action: done, differences, image, turns, kept } = outlook;
-    let task = |Turn { name, action: done, from, to, waits }: Turn| {
+fn service_to_proto(diff: ServiceDiff) -> ServicePlan {
+    let ServiceDiff { name, action: done, differences, image, task_changes, unchanged_tasks } = diff;
+    let task = |TaskChange { name, action: done, from, to, pending_reason }: TaskChange| {
         let node = |id: Option<model::NodeId>| id.map(|id| id.to_string()).unwrap_or_default();
-        TaskPlan { name, action: action(done), from: node(from), to: node(to), waits }
+        TaskPlan { name, action: action_to_proto(done), from: node(from), to: node(to), pending_reason }
     };
-    let differences = differences.into_iter().map(difference).collect();
-    let tasks = turns.into_iter().map(task).collect();
-    ServicePlan { name, action: action(done), differences, image, tasks, kept }
+    let differences = differences.into_iter().map(diff_to_proto).collect();
+    let tasks = task_changes.into_iter().map(task).collect();
+    ServicePlan { name, action: action_to_proto(done), differences, image, tasks, kept: unchanged_tasks }
 }
 
 /// Converts a field difference to protobuf.
-pub fn difference(Difference { key, values }: Difference) -> WireDifference {
+pub fn diff_to_proto(FieldDiff { key, values }: FieldDiff) -> WireDifference {
     let (before, after) = values.unzip();
     WireDifference { key: key.to_owned(), before, after }
 }
 
-fn action(action: Action) -> i32 {
+fn action_to_proto(action: Action) -> i32 {
     let action = match action {
         Action::Unchanged => PlanAction::Unchanged,
         Action::Created => PlanAction::Created,

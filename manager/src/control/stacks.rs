@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::control::{
-    ApplyStackReply, ApplyStackRequest, Recreate as WireRecreate, RemoveStackReply, RemoveStackRequest,
+    ApplyStackRequest, ApplyStackResponse, Recreate as WireRecreate, RemoveStackRequest, RemoveStackResponse,
 };
 use model::ContainerSpec;
 use tonic::Status;
@@ -22,20 +22,20 @@ fn recreate(number: i32) -> Result<Recreate, Status> {
 }
 
 /// The label that holds Docker Compose's hash of a service's definition.
-const HASH: &str = "com.docker.compose.config-hash";
+const CONFIG_HASH_LABEL: &str = "com.docker.compose.config-hash";
 /// The Docker Compose labels that record where the Compose files are.
-const PLACE: [&str; 2] = ["com.docker.compose.project.working_dir", "com.docker.compose.project.config_files"];
+const PATH_LABELS: [&str; 2] = ["com.docker.compose.project.working_dir", "com.docker.compose.project.config_files"];
 
 /// Converts the request to a state machine command.
-pub fn declared(state: &State, request: ApplyStackRequest) -> Result<ApplyStack, Status> {
+pub fn parse_apply_request(state: &State, request: ApplyStackRequest) -> Result<ApplyStack, Status> {
     let stack = request.stack.ok_or_else(|| Status::invalid_argument("the request has no stack"))?;
     let mut stack = model::Stack::try_from(stack).map_err(Status::from)?;
     for spec in &mut stack.services {
         let before = state.service_named(&spec.name).map(|before| &before.spec.container);
         if let Some(before) = before {
-            keep_place(&mut spec.container.labels, &before.labels);
+            keep_path_labels(&mut spec.container.labels, &before.labels);
         }
-        if !state.is_at(2) || before.is_some_and(|before| is_older(before, &spec.container)) {
+        if !state.has_feature_level(2) || before.is_some_and(|before| predates_unset_env(before, &spec.container)) {
             spec.container.unset_env.clear();
         }
     }
@@ -47,7 +47,7 @@ pub fn declared(state: &State, request: ApplyStackRequest) -> Result<ApplyStack,
         force: request.force,
         renew_volumes: request.renew_volumes,
         keep_replicas: request.keep_replicas,
-        seen: None,
+        expected_version: None,
         ids: id_source().map_err(|error| to_status(&error))?,
         stack,
     })
@@ -55,29 +55,30 @@ pub fn declared(state: &State, request: ApplyStackRequest) -> Result<ApplyStack,
 
 /// Keeps the previous path labels if the service definition is unchanged. Deploying the same file from another
 /// directory, such as a new CI checkout, then changes nothing.
-fn keep_place(labels: &mut BTreeMap<String, String>, before: &BTreeMap<String, String>) {
-    if labels.get(HASH).is_none_or(|hash| before.get(HASH) != Some(hash)) {
+fn keep_path_labels(labels: &mut BTreeMap<String, String>, before: &BTreeMap<String, String>) {
+    if labels.get(CONFIG_HASH_LABEL).is_none_or(|hash| before.get(CONFIG_HASH_LABEL) != Some(hash)) {
         return;
     }
-    for key in PLACE {
-        if let (Some(place), Some(known)) = (labels.get_mut(key), before.get(key)) {
-            place.clone_from(known);
+    for key in PATH_LABELS {
+        if let (Some(path), Some(known)) = (labels.get_mut(key), before.get(key)) {
+            path.clone_from(known);
         }
     }
 }
 
 /// Returns whether the same definition was last deployed before managers supported `unset_env`. That difference alone
 /// must not recreate containers.
-fn is_older(before: &ContainerSpec, now: &ContainerSpec) -> bool {
-    let is_same = before.labels.get(HASH).is_some_and(|hash| now.labels.get(HASH) == Some(hash));
+fn predates_unset_env(before: &ContainerSpec, now: &ContainerSpec) -> bool {
+    let is_same =
+        before.labels.get(CONFIG_HASH_LABEL).is_some_and(|hash| now.labels.get(CONFIG_HASH_LABEL) == Some(hash));
     is_same && before.env == now.env && before.unset_env.is_empty()
 }
 
-pub async fn apply(api: &ControlApi, request: ApplyStackRequest) -> Result<ApplyStackReply, Status> {
-    let apply = declared(&api.store.snapshot(), request)?;
-    let applied = api.change(Command::ApplyStack(Box::new(apply.clone()))).await?;
+pub async fn apply(api: &ControlApi, request: ApplyStackRequest) -> Result<ApplyStackResponse, Status> {
+    let apply = parse_apply_request(&api.store.snapshot(), request)?;
+    let applied = api.propose(Command::ApplyStack(Box::new(apply.clone()))).await?;
     let changes = changed_services(&applied.before, &applied.after, &apply);
-    Ok(ApplyStackReply {
+    Ok(ApplyStackResponse {
         created: changes.created,
         updated: changes.updated,
         unchanged: changes.unchanged,
@@ -86,12 +87,12 @@ pub async fn apply(api: &ControlApi, request: ApplyStackRequest) -> Result<Apply
     })
 }
 
-pub async fn remove(api: &ControlApi, request: RemoveStackRequest) -> Result<RemoveStackReply, Status> {
+pub async fn remove(api: &ControlApi, request: RemoveStackRequest) -> Result<RemoveStackResponse, Status> {
     let RemoveStackRequest { stack, services } = request;
     let command = Command::RemoveStack { stack: stack.clone(), services };
-    let applied = api.change(command).await?;
+    let applied = api.propose(command).await?;
     let removed = newly_removed(&applied.before, &applied.after, &stack);
-    Ok(RemoveStackReply { removed, version: applied.after.version })
+    Ok(RemoveStackResponse { removed, version: applied.after.version })
 }
 
 fn newly_removed(before: &State, after: &State, stack: &str) -> Vec<String> {
@@ -105,16 +106,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_same_file_in_another_place_changes_nothing() {
-        let labels = |hash: &str, place: &str| {
+    fn same_file_in_another_directory_changes_nothing() {
+        let labels = |hash: &str, path: &str| {
             BTreeMap::from(
-                [(HASH, hash), (PLACE[0], place), ("own", place)].map(|(key, value)| (key.into(), value.into())),
+                [(CONFIG_HASH_LABEL, hash), (PATH_LABELS[0], path), ("own", path)]
+                    .map(|(key, value)| (key.into(), value.into())),
             )
         };
         let kept = |hash| {
             let mut moved = labels(hash, "/checkout/2");
-            keep_place(&mut moved, &labels("a", "/checkout/1"));
-            (moved[PLACE[0]].clone(), moved["own"].clone())
+            keep_path_labels(&mut moved, &labels("a", "/checkout/1"));
+            (moved[PATH_LABELS[0]].clone(), moved["own"].clone())
         };
         assert_eq!(kept("a"), ("/checkout/1".into(), "/checkout/2".into()));
         assert_eq!(kept("b"), ("/checkout/2".into(), "/checkout/2".into()));
@@ -123,8 +125,8 @@ mod tests {
             unset_env: unset.iter().map(|name| (*name).to_owned()).collect(),
             ..ContainerSpec::default()
         };
-        assert!(is_older(&container("a", &[]), &container("a", &["B"])));
-        assert!(!is_older(&container("a", &[]), &container("b", &["B"])));
-        assert!(!is_older(&container("a", &["B"]), &container("a", &["B"])));
+        assert!(predates_unset_env(&container("a", &[]), &container("a", &["B"])));
+        assert!(!predates_unset_env(&container("a", &[]), &container("b", &["B"])));
+        assert!(!predates_unset_env(&container("a", &["B"]), &container("a", &["B"])));
     }
 }

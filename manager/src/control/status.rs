@@ -3,7 +3,7 @@
 use tonic::{Code, Status};
 
 use crate::error::Error;
-use crate::state::Refusal;
+use crate::state::ApplyError;
 use crate::worker_input::Rejection;
 
 impl From<Rejection> for Status {
@@ -25,17 +25,17 @@ pub fn to_status(error: &Error) -> Status {
 
 fn code(error: &Error) -> Code {
     match error {
-        Error::Refused(refusal) => refusal_code(refusal),
+        Error::Rejected(refusal) => apply_error_code(refusal),
         Error::TooLarge { .. } | Error::PublicKey | Error::Backup(_) => Code::InvalidArgument,
         // These errors are retried on the next leader, which can detect whether the request was already applied.
         Error::NotLeader
-        | Error::Uncertain
+        | Error::OutcomeUnknown
         | Error::Behind { .. }
-        | Error::Unheard { .. }
-        | Error::Members { .. }
+        | Error::Unreachable { .. }
+        | Error::Membership { .. }
         | Error::Stopped { .. }
         | Error::NotReady { .. } => Code::Unavailable,
-        Error::Locked | Error::Needed { .. } => Code::FailedPrecondition,
+        Error::Locked | Error::WouldLoseQuorum { .. } => Code::FailedPrecondition,
         Error::WrongKey => Code::InvalidArgument,
         Error::DiskFull { .. } => Code::ResourceExhausted,
         Error::File { .. }
@@ -46,57 +46,57 @@ fn code(error: &Error) -> Code {
         | Error::Snapshot { .. }
         | Error::OtherNode { .. }
         | Error::UnknownEntry { .. }
-        | Error::Authority { .. }
+        | Error::Ca { .. }
         | Error::NodeKey(_)
         | Error::Random
         | Error::Thread { .. } => Code::Internal,
     }
 }
 
-fn refusal_code(refusal: &Refusal) -> Code {
+fn apply_error_code(refusal: &ApplyError) -> Code {
     match refusal {
-        Refusal::Stale { .. } => Code::Aborted,
-        Refusal::NotFound { .. } => Code::NotFound,
-        Refusal::Exists { .. } => Code::AlreadyExists,
-        Refusal::Name(_)
-        | Refusal::Invalid { .. }
-        | Refusal::TooManyReplicas { .. }
-        | Refusal::AddressOutside { .. }
-        | Refusal::PortsElsewhere { .. }
-        | Refusal::TooManyPorts { .. }
-        | Refusal::TooManyRules { .. }
-        | Refusal::SubnetTooSmall { .. }
-        | Refusal::Replicas { .. }
-        | Refusal::Global { .. }
-        | Refusal::JobRestarts { .. }
-        | Refusal::Fixed { .. }
-        | Refusal::Singleton { .. }
-        | Refusal::Stays { .. }
-        | Refusal::NotOfStack { .. }
-        | Refusal::Twice { .. }
-        | Refusal::Size { .. }
-        | Refusal::Empty { .. }
-        | Refusal::InUse { .. }
-        | Refusal::DependencyCycle { .. }
-        | Refusal::Desired { .. } => Code::InvalidArgument,
-        Refusal::OtherKey { .. } | Refusal::MeshKey { .. } => Code::AlreadyExists,
-        Refusal::NotOpen
-        | Refusal::ImportNotApproved { .. }
-        | Refusal::ClusterFull { .. }
-        | Refusal::NoRelease { .. }
-        | Refusal::NoPrevious { .. }
-        | Refusal::LastManager { .. }
-        | Refusal::Level { .. }
-        | Refusal::IsManager { .. }
-        | Refusal::NodeIsUp { .. }
-        | Refusal::MayStillRun { .. }
-        | Refusal::Owned { .. }
-        | Refusal::GoesWithStack { .. }
-        | Refusal::NetworkInUse { .. }
-        | Refusal::PortInUse { .. }
-        | Refusal::AddressInUse { .. }
-        | Refusal::NotFree { .. }
-        | Refusal::SubnetOverlap { .. }
-        | Refusal::SubnetOfNode { .. } => Code::FailedPrecondition,
+        ApplyError::Stale { .. } => Code::Aborted,
+        ApplyError::NotFound { .. } => Code::NotFound,
+        ApplyError::AlreadyExists { .. } => Code::AlreadyExists,
+        ApplyError::Name(_)
+        | ApplyError::Invalid { .. }
+        | ApplyError::TooManyReplicas { .. }
+        | ApplyError::AddressOutsideSubnet { .. }
+        | ApplyError::PortsBypassHost { .. }
+        | ApplyError::TooManyPorts { .. }
+        | ApplyError::TooManyRules { .. }
+        | ApplyError::SubnetTooSmall { .. }
+        | ApplyError::CannotScale { .. }
+        | ApplyError::CannotBeGlobal { .. }
+        | ApplyError::JobRestarts { .. }
+        | ApplyError::Immutable { .. }
+        | ApplyError::Singleton { .. }
+        | ApplyError::CannotRebalance { .. }
+        | ApplyError::NotInStack { .. }
+        | ApplyError::Duplicate { .. }
+        | ApplyError::TooLarge { .. }
+        | ApplyError::Empty { .. }
+        | ApplyError::InUse { .. }
+        | ApplyError::DependencyCycle { .. }
+        | ApplyError::InvalidDesiredState { .. } => Code::InvalidArgument,
+        ApplyError::KeyMismatch { .. } | ApplyError::DuplicateMeshKey { .. } => Code::AlreadyExists,
+        ApplyError::NotInSwarm
+        | ApplyError::ImportNotApproved { .. }
+        | ApplyError::ClusterFull { .. }
+        | ApplyError::NoRelease { .. }
+        | ApplyError::NoPreviousSpec { .. }
+        | ApplyError::LastManager { .. }
+        | ApplyError::FeatureLevel { .. }
+        | ApplyError::IsManager { .. }
+        | ApplyError::NodeIsUp { .. }
+        | ApplyError::MayStillRun { .. }
+        | ApplyError::NameConflict { .. }
+        | ApplyError::OwnedByStack { .. }
+        | ApplyError::NetworkInUse { .. }
+        | ApplyError::PortInUse { .. }
+        | ApplyError::AddressInUse { .. }
+        | ApplyError::AddressUnavailable { .. }
+        | ApplyError::SubnetOverlap { .. }
+        | ApplyError::NodeSubnetOverlap { .. } => Code::FailedPrecondition,
     }
 }

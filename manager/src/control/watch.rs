@@ -12,7 +12,7 @@ use tokio::sync::watch::Receiver;
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::waiting;
+use super::pending_reason;
 use crate::state::State;
 use crate::store::Store;
 
@@ -20,10 +20,10 @@ use crate::store::Store;
 pub type StackStream = Pin<Box<dyn Stream<Item = Result<StackState, Status>> + Send>>;
 
 /// Minimum interval between two messages.
-const COALESCE: Duration = Duration::from_millis(20);
+const COALESCE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The objects that a client watches.
-pub enum Scope {
+pub enum WatchTarget {
     /// All services and networks of the named stack.
     Stack(String),
     /// Individual services.
@@ -32,14 +32,14 @@ pub enum Scope {
 
 struct Watcher {
     store: Arc<Store>,
-    scope: Scope,
+    scope: WatchTarget,
     changes: Receiver<u64>,
     sent: Option<StackState>,
     sent_at: Instant,
 }
 
 /// Streams the state of the watched stack or services whenever it changes.
-pub fn watch(store: Arc<Store>, scope: Scope) -> StackStream {
+pub fn watch(store: Arc<Store>, scope: WatchTarget) -> StackStream {
     let changes = store.watch();
     let watcher = Watcher { store, scope, changes, sent: None, sent_at: Instant::now() };
     Box::pin(futures::stream::unfold(watcher, |mut watcher| async move {
@@ -57,7 +57,7 @@ impl Watcher {
                     changed = self.changes.changed() => changed.ok()?,
                     () = self.store.stopped() => return None,
                 }
-                tokio::time::sleep_until(self.sent_at + COALESCE).await;
+                tokio::time::sleep_until(self.sent_at + COALESCE_INTERVAL).await;
             }
             self.changes.mark_unchanged();
             let now = view(&self.store.snapshot(), &self.scope);
@@ -70,21 +70,21 @@ impl Watcher {
     }
 }
 
-fn view(state: &State, scope: &Scope) -> StackState {
+fn view(state: &State, scope: &WatchTarget) -> StackState {
     let services: Vec<&model::Service> = match scope {
-        Scope::Stack(stack) => state.services_of_stack(stack).collect(),
-        Scope::Services(ids) => ids.iter().filter_map(|id| state.services.get(id)).collect(),
+        WatchTarget::Stack(stack) => state.services_of_stack(stack).collect(),
+        WatchTarget::Services(ids) => ids.iter().filter_map(|id| state.services.get(id)).collect(),
     };
     let tasks: Vec<&model::Task> = services.iter().flat_map(|service| state.tasks_of(service.id)).collect();
     let networks = state
         .networks
         .values()
-        .filter(|network| matches!(scope, Scope::Stack(stack) if network.spec.stack.as_ref() == Some(stack)));
-    let waiting = waiting::explain(state, &services);
+        .filter(|network| matches!(scope, WatchTarget::Stack(stack) if network.spec.stack.as_ref() == Some(stack)));
+    let waiting = pending_reason::explain(state, &services);
     StackState {
         version: state.version,
         waiting: waiting.reasons,
-        hopeless: waiting.hopeless,
+        blocked: waiting.blocked,
         networks: networks.cloned().map(Into::into).collect(),
         tasks: tasks.into_iter().cloned().map(Into::into).collect(),
         services: services.into_iter().cloned().map(Into::into).collect(),

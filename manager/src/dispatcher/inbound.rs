@@ -12,23 +12,23 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{Status, Streaming};
 
-use super::Shared;
-use crate::access::Caller;
+use super::DispatcherState;
 use crate::assignment::Event;
+use crate::authz::Caller;
 use crate::control::to_status;
 use crate::state::Command;
 use crate::store::now;
 use crate::worker_input::{Account, Sender, validate_description, validate_status};
 
 /// Interval between attempts to write a node's description while the disk is full.
-const RETRY: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Validated statuses that wait for the node's write budget. Only the newest status of each task is kept.
 type Pending = BTreeMap<TaskId, TaskStatus>;
 
 /// The receiving side of one node's session.
 pub struct Inbound<'a> {
-    pub shared: &'a Shared,
+    pub shared: &'a DispatcherState,
     pub caller: Caller,
     pub node: NodeId,
 }
@@ -38,8 +38,8 @@ impl Inbound<'_> {
     pub async fn receive(
         &self,
         mut incoming: Streaming<AgentMessage>,
-        (beats, says): (&watch::Sender<u64>, &watch::Sender<Option<NodeDescription>>),
-        note: &(impl Fn(Event) + Sync),
+        (heartbeats, description_tx): (&watch::Sender<u64>, &watch::Sender<Option<NodeDescription>>),
+        record_event: &(impl Fn(Event) + Sync),
     ) -> Result<(), Status> {
         let mut pending = Pending::new();
         let mut retry_at: Option<Instant> = None;
@@ -54,7 +54,7 @@ impl Inbound<'_> {
             let Some(AgentMessage { message }) = message else { return Ok(()) };
             let state = self.shared.store.snapshot();
             let sender = Sender::current(&state, self.caller, self.node)?;
-            self.shared.nodes.heard(self.node);
+            self.shared.nodes.record_heartbeat(self.node);
             match message {
                 Some(FromAgent::Statuses(statuses)) => {
                     for report in statuses.reports {
@@ -65,10 +65,12 @@ impl Inbound<'_> {
                     }
                 }
                 // Only the newest heartbeat gets a response, once the outgoing queue has space.
-                Some(FromAgent::Heartbeat(Heartbeat { at })) => drop(beats.send_replace(at)),
-                Some(FromAgent::Acknowledge(Acknowledge { sequence })) => note(Event::Acknowledged { sequence }),
+                Some(FromAgent::Heartbeat(Heartbeat { at })) => drop(heartbeats.send_replace(at)),
+                Some(FromAgent::Acknowledge(Acknowledge { sequence })) => {
+                    record_event(Event::Acknowledged { sequence })
+                }
                 Some(FromAgent::Description(description)) => {
-                    says.send_replace(Some(validate_description(&state, sender, description.try_into()?)?));
+                    description_tx.send_replace(Some(validate_description(&state, sender, description.try_into()?)?));
                 }
                 Some(FromAgent::Hello(_)) => {
                     return Err(Status::invalid_argument("the agent sent a second hello message"));
@@ -92,7 +94,7 @@ impl Inbound<'_> {
             return Ok(Some(Instant::now() + wait));
         }
         let reports = std::mem::take(pending).into_iter().collect();
-        self.shared.reports.send(self.node, reports).await.map_err(|error| to_status(&error))?;
+        self.shared.status_batcher.send(self.node, reports).await.map_err(|error| to_status(&error))?;
         Ok(None)
     }
 
@@ -103,14 +105,14 @@ impl Inbound<'_> {
     }
 
     /// Writes the node's newest description whenever it changes. Returns only with the reason to end the session.
-    pub async fn describe(&self, mut said: watch::Receiver<Option<NodeDescription>>) -> Status {
+    pub async fn sync_description(&self, mut description_rx: watch::Receiver<Option<NodeDescription>>) -> Status {
         loop {
-            let description = said.borrow_and_update().clone();
+            let description = description_rx.borrow_and_update().clone();
             match self.write(description).await {
                 Err(status) => return status,
                 Ok(Some(wait)) => tokio::time::sleep(wait).await,
                 Ok(None) => {
-                    if said.changed().await.is_err() {
+                    if description_rx.changed().await.is_err() {
                         return Status::cancelled("the session has ended");
                     }
                 }
@@ -128,8 +130,8 @@ impl Inbound<'_> {
         match self.shared.store.propose(vec![Command::RegisterNode { node, description }]).await {
             Ok(_) => Ok(None),
             Err(error) if error.is_full_disk() => {
-                tracing::warn!(%node, %error, retry_in = ?RETRY, "failed to write the node description, will retry");
-                Ok(Some(RETRY))
+                tracing::warn!(%node, %error, retry_in = ?RETRY_INTERVAL, "failed to write the node description, will retry");
+                Ok(Some(RETRY_INTERVAL))
             }
             Err(error) => Err(to_status(&error)),
         }
@@ -151,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_s_clock_puts_nothing_off() {
+    fn report_timestamp_uses_leader_clock() {
         let tomorrow = now().plus(Duration::from_secs(86_400));
         let status = TaskStatus { at: tomorrow, revision: 3, ..TaskStatus::default() };
         let report = TaskReport { task: TaskId::from_random(1).to_string(), status: Some(status.into()) };

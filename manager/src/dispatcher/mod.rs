@@ -7,53 +7,60 @@
 //! - `progress`: tracks the acknowledgements that task shutdowns wait for
 //! - `inbound`: validates and throttles messages from an agent
 
+mod acks;
 mod inbound;
-mod progress;
-mod reports;
 mod session;
 mod sessions;
+mod status_batcher;
 
 use std::sync::Arc;
 
 use api::dispatcher::dispatcher_server::Dispatcher;
-use api::dispatcher::{AgentMessage, Piece};
+use api::dispatcher::{AgentMessage, TunnelData};
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::access::Caller;
-use crate::leader::NodeWatch;
-use crate::reach::{Pieces, Reach};
+use crate::authz::Caller;
+use crate::leader::NodeMonitor;
+use crate::node_proxy::{NodeProxy, TunnelStream};
 use crate::store::Store;
 use crate::throttle::Throttle;
-use progress::Progress;
-use reports::Reports;
+use acks::AckTracker;
 use session::ManagerStream;
 use sessions::Sessions;
+use status_batcher::StatusBatcher;
 
 /// The gRPC service that implements the dispatcher API.
 pub struct DispatcherApi {
-    shared: Arc<Shared>,
+    shared: Arc<DispatcherState>,
 }
 
 /// State shared by all sessions.
-struct Shared {
+struct DispatcherState {
     store: Arc<Store>,
-    nodes: Arc<NodeWatch>,
+    nodes: Arc<NodeMonitor>,
     sessions: Sessions,
-    progress: Progress,
-    reports: Reports,
-    reach: Arc<Reach>,
+    acks: AckTracker,
+    status_batcher: StatusBatcher,
+    node_proxy: Arc<NodeProxy>,
     throttle: Throttle,
 }
 
 impl DispatcherApi {
-    /// Creates the service. It reports heartbeats to `nodes` and registers connected agents with `reach`.
-    pub(crate) fn new(store: Arc<Store>, nodes: Arc<NodeWatch>, reach: Arc<Reach>) -> Self {
-        let reports = Reports::start(store.clone());
-        let (sessions, progress) = (Sessions::default(), Progress::default());
-        let shared =
-            Arc::new(Shared { store, nodes, sessions, progress, reports, reach, throttle: Throttle::default() });
-        let spreads = shared.clone();
-        tokio::spawn(async move { spreads.sessions.spread_news(&spreads.store, &spreads.progress).await });
+    /// Creates the service. It reports heartbeats to `nodes` and registers connected agents with `node_proxy`.
+    pub(crate) fn new(store: Arc<Store>, nodes: Arc<NodeMonitor>, node_proxy: Arc<NodeProxy>) -> Self {
+        let status_batcher = StatusBatcher::start(store.clone());
+        let (sessions, acks) = (Sessions::default(), AckTracker::default());
+        let shared = Arc::new(DispatcherState {
+            store,
+            nodes,
+            sessions,
+            acks,
+            status_batcher,
+            node_proxy,
+            throttle: Throttle::default(),
+        });
+        let notifier = shared.clone();
+        tokio::spawn(async move { notifier.sessions.broadcast_changes(&notifier.store, &notifier.acks).await });
         Self { shared }
     }
 }
@@ -61,24 +68,24 @@ impl DispatcherApi {
 #[tonic::async_trait]
 impl Dispatcher for DispatcherApi {
     type SessionStream = ManagerStream;
-    type CarryStream = Pieces;
+    type TunnelStream = TunnelStream;
 
     async fn session(&self, request: Request<Streaming<AgentMessage>>) -> Result<Response<ManagerStream>, Status> {
         let caller = request.extensions().get().copied().unwrap_or(Caller::Local);
         session::open(self.shared.clone(), caller, request.into_inner()).await.map(Response::new)
     }
 
-    async fn carry(&self, request: Request<Streaming<Piece>>) -> Result<Response<Pieces>, Status> {
+    async fn tunnel(&self, request: Request<Streaming<TunnelData>>) -> Result<Response<TunnelStream>, Status> {
         let from = match request.extensions().get() {
             Some(Caller::Node { node, .. }) => Some(*node),
             _ => None,
         };
         let mut incoming = request.into_inner();
-        let ticket = tokio::time::timeout(session::HELLO, incoming.message()).await;
+        let ticket = tokio::time::timeout(session::HELLO_TIMEOUT, incoming.message()).await;
         let ticket =
             ticket.map_err(|_| Status::deadline_exceeded("the agent did not send a tunnel ticket within 10 s"))??;
         let ticket =
             ticket.ok_or_else(|| Status::invalid_argument("the first message of a tunnel must be a ticket"))?;
-        self.shared.reach.admit(from, &ticket.data, incoming).map(Response::new)
+        self.shared.node_proxy.accept_tunnel(from, &ticket.data, incoming).map(Response::new)
     }
 }

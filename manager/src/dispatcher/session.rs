@@ -8,9 +8,9 @@ use std::time::Duration;
 use api::dispatcher::agent_message::Message as FromAgent;
 use api::dispatcher::manager_message::Message as ToAgent;
 use api::dispatcher::{
-    AgentMessage, Assignments as WireAssignments, ClusterView, Hello, Lease, ManagerMessage, Welcome,
+    AgentMessage, Assignments as WireAssignments, ClusterView, Hello, Lease, ManagerMessage, SessionAccepted,
 };
-use api::protocol::{SESSION, Versions};
+use api::version::{SESSION, Versions};
 use futures::Stream;
 use model::{NodeDescription, NodeId, NodeRole, NodeState};
 use prost::Message;
@@ -19,13 +19,13 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use super::Shared;
+use super::DispatcherState;
 use super::inbound::Inbound;
-use crate::access::Caller;
-use crate::assignment::{Event, Told};
+use crate::assignment::{AssignmentTracker, Event};
+use crate::authz::Caller;
 use crate::control::to_status;
 use crate::liveness;
-use crate::membership::addresses;
+use crate::membership::manager_addresses;
 use crate::raft::Leadership;
 use crate::state::{Command, State};
 use crate::worker_input::{Sender, validate_description};
@@ -34,27 +34,27 @@ use crate::worker_input::{Sender, validate_description};
 pub type ManagerStream = Pin<Box<dyn Stream<Item = Result<ManagerMessage, Status>> + Send>>;
 
 /// How long an agent may take to send its first message.
-pub(super) const HELLO: Duration = Duration::from_secs(10);
+pub(super) const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 /// Capacity of the queue of messages to an agent. While it is full, further changes are merged into one diff.
-const QUEUE: usize = 2;
+const QUEUE_CAPACITY: usize = 2;
 /// Minimum interval between two diffs.
-const COALESCE: Duration = Duration::from_millis(5);
+const COALESCE_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Reads the agent's hello message, registers the node and starts the session.
 pub async fn open(
-    shared: Arc<Shared>,
+    shared: Arc<DispatcherState>,
     caller: Caller,
     mut incoming: Streaming<AgentMessage>,
 ) -> Result<ManagerStream, Status> {
     let leadership = shared.store.leadership().borrow().clone();
-    let Leadership::Leads { term } = leadership else {
+    let Leadership::Leader { term } = leadership else {
         return Err(Status::unavailable("this manager is not the leader: try another one"));
     };
-    let hello = tokio::time::timeout(HELLO, incoming.message()).await;
+    let hello = tokio::time::timeout(HELLO_TIMEOUT, incoming.message()).await;
     let hello =
         hello.map_err(|_| Status::deadline_exceeded("the agent did not send a hello message within 10 s"))??;
     let bytes = hello.as_ref().map_or(0, Message::encoded_len);
-    let Greeting { node, description, agent } = parse_hello(hello)?;
+    let ParsedHello { node, description, agent } = parse_hello(hello)?;
     if !matches!(caller, Caller::Local) && !matches!(caller, Caller::Node { node: own, .. } if own == node) {
         return Err(Status::permission_denied(format!("the certificate does not belong to node {node}")));
     }
@@ -68,86 +68,90 @@ pub async fn open(
     };
     // End any older session first. Its pending write of the node description could otherwise overwrite newer data, such
     // as an address reservation.
-    shared.sessions.release(&shared.sessions.claim(node));
+    shared.sessions.release(&shared.sessions.register(node));
     // The current feature level determines which fields of the node description are stored.
-    let level = level_in(&shared.store.snapshot());
+    let level = feature_level_in(&shared.store.snapshot());
     let register = Command::RegisterNode { node, description: description.clone() };
-    let untold = match shared.store.propose(vec![register]).await {
+    let unsaved_description = match shared.store.propose(vec![register]).await {
         Ok(_) => None,
         // Keep the session of an already registered node when the disk is full. Otherwise the node would be marked
         // down.
         Err(error) if error.is_full_disk() && shared.store.snapshot().nodes.contains_key(&node) => Some(description),
         Err(error) => return Err(to_status(&error)),
     };
-    shared.nodes.heard(node);
+    shared.nodes.record_heartbeat(node);
     tracing::info!(%node, "session opened");
     // One extra slot is reserved for the final error status, so it can be queued even if the agent has not read the
     // other messages.
-    let (outgoing, messages) = mpsc::channel(QUEUE + 1);
-    tokio::spawn(run(shared, (node, agent, level), (term, caller), (incoming, untold), outgoing));
+    let (outgoing, messages) = mpsc::channel(QUEUE_CAPACITY + 1);
+    tokio::spawn(run(shared, (node, agent, level), (term, caller), (incoming, unsaved_description), outgoing));
     Ok(Box::pin(ReceiverStream::new(messages)))
 }
 
 /// The agent's capabilities, from the session handshake.
 #[derive(Debug, Clone, Copy)]
-struct Agent {
+struct AgentCapabilities {
     /// The negotiated protocol version.
     protocol: u32,
     /// Whether the agent opens reverse tunnels on request.
-    carries: bool,
+    supports_tunnels: bool,
 }
 
 /// The parsed contents of an agent's hello message.
 #[derive(Debug)]
-struct Greeting {
+struct ParsedHello {
     node: NodeId,
     description: NodeDescription,
-    agent: Agent,
+    agent: AgentCapabilities,
 }
 
-fn parse_hello(message: Option<AgentMessage>) -> Result<Greeting, Status> {
+fn parse_hello(message: Option<AgentMessage>) -> Result<ParsedHello, Status> {
     let Some(AgentMessage { message: Some(FromAgent::Hello(hello)) }) = message else {
         return Err(Status::invalid_argument("the first message of a session must be a hello"));
     };
-    let Hello { protocol, highest_protocol, node, description, carries } = hello;
-    let spoken = Versions::told(protocol, highest_protocol);
-    let protocol = SESSION.agree("this manager", ("the agent", spoken)).map_err(Status::failed_precondition)?;
+    let Hello { protocol, highest_protocol, node, description, supports_tunnels } = hello;
+    let supported = Versions::advertised(protocol, highest_protocol);
+    let protocol = SESSION.negotiate("this manager", ("the agent", supported)).map_err(Status::failed_precondition)?;
     let node = node.parse().map_err(|error: model::ParseIdError| Status::invalid_argument(error.to_string()))?;
     let description =
         description.ok_or_else(|| Status::invalid_argument("the hello message has no node description"))?;
-    Ok(Greeting { node, description: description.try_into()?, agent: Agent { protocol, carries } })
+    Ok(ParsedHello {
+        node,
+        description: description.try_into()?,
+        agent: AgentCapabilities { protocol, supports_tunnels },
+    })
 }
 
 /// Runs the session until either side closes it, a newer session of the node replaces it, or the Raft term ends. Sends
 /// the reason to the agent if it is still connected.
 async fn run(
-    shared: Arc<Shared>,
-    (node, agent, level): (NodeId, Agent, Option<u32>),
+    shared: Arc<DispatcherState>,
+    (node, agent, level): (NodeId, AgentCapabilities, Option<u32>),
     (term, caller): (u64, Caller),
-    (incoming, untold): (Streaming<AgentMessage>, Option<NodeDescription>),
+    (incoming, unsaved_description): (Streaming<AgentMessage>, Option<NodeDescription>),
     outgoing: mpsc::Sender<Result<ManagerMessage, Status>>,
 ) {
-    let last_word = outgoing.clone().try_reserve_owned().ok();
-    let mut claim = shared.sessions.claim(node);
-    let session = claim.number;
-    shared.progress.begin(term);
-    let note = |event| shared.progress.note(node, session, event);
-    note(Event::Begun);
-    let (beats, heard) = watch::channel(0);
-    let (says, said) = watch::channel(untold);
+    let final_permit = outgoing.clone().try_reserve_owned().ok();
+    let mut claim = shared.sessions.register(node);
+    let session = claim.id;
+    shared.acks.start_term(term);
+    let record_event = |event| shared.acks.record(node, session, event);
+    record_event(Event::Started);
+    let (heartbeat_channel, heartbeat_rx) = watch::channel(0);
+    let (description_tx, description_rx) = watch::channel(unsaved_description);
     let inbound = Inbound { shared: &shared, caller, node };
     let end = tokio::select! {
         biased;
         _ = &mut claim.superseded => Some(superseded()),
-        () = term_ends(&shared, term) => Some(Status::unavailable("this manager is no longer the leader: try another one")),
-        end = inbound.receive(incoming, (&beats, &says), &note) => end.err(),
-        end = inbound.describe(said) => Some(end),
-        end = send(&shared, (node, agent, level), (session, &mut claim.news, heard), &outgoing, &note) => end,
+        () = wait_for_term_end(&shared, term) => Some(Status::unavailable("this manager is no longer the leader: try another one")),
+        end = inbound.receive(incoming, (&heartbeat_channel, &description_tx), &record_event) => end.err(),
+        end = inbound.sync_description(description_rx) => Some(end),
+        end = send(&shared, (node, agent, level), (session, &mut claim.changed, heartbeat_rx), &outgoing, &record_event) => end,
     };
     shared.sessions.release(&claim);
     tracing::info!(%node, reason = end.as_ref().map_or("the agent disconnected", Status::message), "session ended");
-    if let Some((status, place)) = end.zip(last_word) {
-        place.send(Err(status));
+    if let Some((status, permit)) = end.zip(final_permit) {
+        permit.send(Err(status));
     }
 }
 
@@ -155,126 +159,127 @@ fn superseded() -> Status {
     Status::aborted("this session was replaced by a newer session of the same node")
 }
 
-async fn term_ends(shared: &Shared, term: u64) {
+async fn wait_for_term_end(shared: &DispatcherState, term: u64) {
     // An error means that Raft has stopped, which also ends the term.
-    let _ = shared.store.leadership().wait_for(|now| *now != Leadership::Leads { term }).await;
+    let _ = shared.store.leadership().wait_for(|now| *now != Leadership::Leader { term }).await;
 }
 
 /// Sends the full assignments, then a diff after each change. Returns the status to end the session with, or `None` if
 /// the agent has disconnected.
 async fn send(
-    shared: &Shared,
-    (node, agent, level): (NodeId, Agent, Option<u32>),
-    (session, news, mut beats): (u64, &mut watch::Receiver<()>, watch::Receiver<u64>),
+    shared: &DispatcherState,
+    (node, agent, level): (NodeId, AgentCapabilities, Option<u32>),
+    (session, change_rx, mut heartbeat_channel): (u64, &mut watch::Receiver<()>, watch::Receiver<u64>),
     outgoing: &mpsc::Sender<Result<ManagerMessage, Status>>,
-    note: &(impl Fn(Event) + Sync),
+    record_event: &(impl Fn(Event) + Sync),
 ) -> Option<Status> {
-    let mut progress = shared.progress.watch();
-    let patience = patience_in(&shared.store.snapshot());
-    let welcome = Welcome {
+    let mut progress = shared.acks.watch();
+    let heartbeat_timeout = heartbeat_timeout_in(&shared.store.snapshot());
+    let welcome = SessionAccepted {
         protocol: agent.protocol,
         cluster: shared.store.cluster().to_string(),
-        heartbeat_period: u64::try_from(liveness::period(patience).as_nanos()).unwrap_or(u64::MAX),
+        heartbeat_period: u64::try_from(liveness::heartbeat_interval(heartbeat_timeout).as_nanos()).unwrap_or(u64::MAX),
     };
     let message = |message| Ok(ManagerMessage { message: Some(message) });
-    outgoing.send(message(ToAgent::Welcome(welcome))).await.ok()?;
-    let _presence = shared.reach.present(node, agent.carries.then(|| outgoing.clone()));
-    let mut told = Told::default();
-    let mut viewed = None;
+    outgoing.send(message(ToAgent::SessionAccepted(welcome))).await.ok()?;
+    let _presence = shared.node_proxy.register(node, agent.supports_tunnels.then(|| outgoing.clone()));
+    let mut tracker = AssignmentTracker::default();
+    let mut last_view = None;
     let (mut sequence, mut answered) = (0, 0);
     loop {
         // Reserve the queue slot first, so that the diff is computed from the newest state.
-        let place = outgoing.reserve().await.ok()?;
-        news.mark_unchanged();
+        let permit = outgoing.reserve().await.ok()?;
+        change_rx.mark_unchanged();
         progress.mark_unchanged();
-        let begin = Instant::now();
-        let (state, due) = shared.sessions.due(&shared.store, &shared.progress, (node, session));
-        if let Some(end) = ends(&state, node, patience) {
+        let start = Instant::now();
+        let (state, due) = shared.sessions.take_changes(&shared.store, &shared.acks, (node, session));
+        if let Some(end) = termination_reason(&state, node, heartbeat_timeout) {
             return Some(end);
         }
-        if level.is_some_and(|level| level_in(&state) > Some(level)) {
+        if level.is_some_and(|level| feature_level_in(&state) > Some(level)) {
             return Some(Status::unavailable(
                 "the cluster's feature level was raised: the node must send its description again",
             ));
         }
-        let view = view(&state, node);
-        let seen = view != viewed;
-        let mut held = None;
-        let diff = told.renew(&state, node, &due, |next| held = shared.progress.hold_back(&state, next));
-        if sequence == 0 || seen || !diff.is_empty() {
+        let view = cluster_view(&state, node);
+        let view_changed = view != last_view;
+        let mut recheck_at = None;
+        let diff = tracker.update(&state, node, &due, |next| recheck_at = shared.acks.delay_shutdowns(&state, next));
+        if sequence == 0 || view_changed || !diff.is_empty() {
             sequence += 1;
-            note(Event::Sent { sequence, version: state.version });
+            record_event(Event::Sent { sequence, version: state.version });
             let full = sequence == 1;
-            place.send(message(ToAgent::Assignments(WireAssignments {
+            permit.send(message(ToAgent::Assignments(WireAssignments {
                 sequence,
                 version: state.version,
                 full,
                 diff: Some(diff.into()),
-                cluster: view.clone().filter(|_| seen),
+                cluster: view.clone().filter(|_| view_changed),
             })));
-            viewed = view;
+            last_view = view;
         } else {
-            drop(place);
-            note(Event::Unchanged { version: state.version });
+            drop(permit);
+            record_event(Event::Unchanged { version: state.version });
         }
         // Send the lease after the assignments of the same state, so that it cannot keep a task running that has moved
         // to another node.
-        let needs_lease = told.all().tasks.values().any(|task| task.fence.is_some());
-        let heartbeat = *beats.borrow_and_update();
+        let needs_lease = tracker.current().tasks.values().any(|task| task.fencing_token.is_some());
+        let heartbeat = *heartbeat_channel.borrow_and_update();
         if needs_lease && heartbeat != answered && may_have_lease(shared, &state, node) {
             answered = heartbeat;
-            let duration = u64::try_from(patience.as_nanos()).unwrap_or(u64::MAX);
+            let duration = u64::try_from(heartbeat_timeout.as_nanos()).unwrap_or(u64::MAX);
             outgoing.send(message(ToAgent::Lease(Lease { heartbeat, duration }))).await.ok()?;
         }
         tokio::select! {
             // The channel closes when a newer session replaces this one, which may be noticed here first.
-            changed = news.changed() => if changed.is_err() {
+            changed = change_rx.changed() => if changed.is_err() {
                 return Some(superseded());
             },
             // This cannot fail, because the sender lives as long as the session.
-            _ = beats.changed(), if needs_lease => {}
-            _ = progress.changed(), if held.is_some() => {}
-            () = tokio::time::sleep_until(held.unwrap_or(begin)), if held.is_some() => {}
+            _ = heartbeat_channel.changed(), if needs_lease => {}
+            _ = progress.changed(), if recheck_at.is_some() => {}
+            () = tokio::time::sleep_until(recheck_at.unwrap_or(start)), if recheck_at.is_some() => {}
         }
-        tokio::time::sleep_until(begin + COALESCE).await;
+        tokio::time::sleep_until(start + COALESCE_INTERVAL).await;
     }
 }
 
 /// Returns whether the node may get a lease for singleton tasks. If the node is down or this manager is no longer the
 /// leader, another node may already be running them.
-fn may_have_lease(shared: &Shared, state: &State, node: NodeId) -> bool {
+fn may_have_lease(shared: &DispatcherState, state: &State, node: NodeId) -> bool {
     let is_ready = state.nodes.get(&node).is_some_and(|node| node.state == NodeState::Ready);
     is_ready && shared.nodes.may_have_lease(node) && shared.store.raft().is_confirmed()
 }
 
-fn patience_in(state: &State) -> Duration {
+fn heartbeat_timeout_in(state: &State) -> Duration {
     state.cluster.as_ref().map_or_else(|| model::ClusterSpec::default().heartbeat, |cluster| cluster.spec.heartbeat)
 }
 
-fn level_in(state: &State) -> Option<u32> {
+fn feature_level_in(state: &State) -> Option<u32> {
     state.cluster.as_ref().map(|cluster| cluster.level)
 }
 
 /// Returns the status to end the session with if the node is no longer a member or the heartbeat timeout has changed.
-fn ends(state: &State, node: NodeId, patience: Duration) -> Option<Status> {
-    let is_open = state.cluster.as_ref().is_some_and(|cluster| cluster.identity.is_some());
-    if is_open && state.nodes.get(&node).is_none_or(|node| node.key.is_empty()) {
+fn termination_reason(state: &State, node: NodeId, heartbeat_timeout: Duration) -> Option<Status> {
+    let is_initialized = state.cluster.as_ref().is_some_and(|cluster| cluster.identity.is_some());
+    if is_initialized && state.nodes.get(&node).is_none_or(|node| node.key.is_empty()) {
         return Some(Status::permission_denied("this node was removed from the cluster, or has left it"));
     }
-    (patience_in(state) != patience).then(|| Status::unavailable("the heartbeat interval has changed"))
+    (heartbeat_timeout_in(state) != heartbeat_timeout)
+        .then(|| Status::unavailable("the heartbeat interval has changed"))
 }
 
 /// Returns the cluster information that a node needs, or `None` before `swarm init`.
-fn view(state: &State, node: NodeId) -> Option<ClusterView> {
+fn cluster_view(state: &State, node: NodeId) -> Option<ClusterView> {
     let identity = state.cluster.as_ref()?.identity.as_ref()?;
     // A demoted node remains a manager until it has been removed from the Raft group.
     let node = state.nodes.get(&node)?;
     let role = if node.manager.is_some() { NodeRole::Manager } else { node.spec.role };
     Some(ClusterView {
-        managers: addresses(state),
+        managers: manager_addresses(state),
         role: api::types::NodeRole::from(role).into(),
-        ca: identity.trusted(),
-        keeps_contents: identity.unlock_key().is_none(),
+        ca: identity.trust_bundle(),
+        persist_secrets: identity.unlock_key().is_none(),
     })
 }
 
@@ -292,9 +297,9 @@ mod tests {
     }
 
     #[test]
-    fn agents_of_other_releases_are_spoken_to_in_a_version_of_both() {
-        for spoken in [hello(1, None), hello(1, Some(1)), hello(1, Some(9))] {
-            assert_eq!(parse_hello(Some(spoken)).unwrap().agent.protocol, 1);
+    fn session_negotiates_common_protocol_version() {
+        for supported in [hello(1, None), hello(1, Some(1)), hello(1, Some(9))] {
+            assert_eq!(parse_hello(Some(supported)).unwrap().agent.protocol, 1);
         }
         let refused = parse_hello(Some(hello(2, Some(9)))).unwrap_err();
         assert_eq!(

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use model::{
-    Access, CgroupnsMode, ContainerSpec, FirewallRule, IpSubnet, Mount, MountSource, NetworkMode, NetworkSpec,
-    PortSpec, Projects, SeccompProfile, ServiceSpec,
+    CgroupnsMode, ContainerSpec, FirewallAction, FirewallRule, IpSubnet, LocalState, Mount, MountSource, NetworkMode,
+    NetworkSpec, PortSpec, SeccompProfile, ServiceSpec,
 };
 
 /// A heading line and its `label: values` lines.
@@ -12,12 +12,12 @@ type Block = Vec<String>;
 
 /// Returns a readable description of the import. All text from the node is escaped, so it cannot add lines or control
 /// the terminal.
-pub(super) fn describe(projects: &Projects) -> String {
-    let Projects { networks, secrets, configs, services, tasks: _, firewall, releases } = projects;
+pub(super) fn describe(projects: &LocalState) -> String {
+    let LocalState { networks, secrets, configs, services, tasks: _, firewall, releases } = projects;
     let current_services = services.iter().map(|it| service(&it.spec, &it.endpoint.ports));
     let current_networks = networks.iter().map(|it| network(&it.spec, &it.subnets));
-    let secrets = secrets.iter().map(|it| content(&it.spec.name, &it.spec.stack, it.superseded));
-    let configs = configs.iter().map(|it| content(&it.spec.name, &it.spec.stack, it.superseded));
+    let secrets = secrets.iter().map(|it| secret_or_config(&it.spec.name, &it.spec.stack, it.superseded));
+    let configs = configs.iter().map(|it| secret_or_config(&it.spec.name, &it.spec.stack, it.superseded));
 
     let released = releases.iter().flat_map(|release| &release.services);
     let earlier = services.iter().filter_map(|it| it.previous_spec()).chain(released).map(|spec| service(spec, &[]));
@@ -47,7 +47,7 @@ pub(super) fn describe(projects: &Projects) -> String {
     text
 }
 
-fn stacks(projects: &Projects) -> Vec<Block> {
+fn stacks(projects: &LocalState) -> Vec<Block> {
     projects.stacks().into_iter().map(|stack| vec![stack.to_owned()]).collect()
 }
 
@@ -60,37 +60,37 @@ fn block<const N: usize>(heading: String, fields: [(&str, Vec<String>); N]) -> B
     std::iter::once(heading).chain(fields.map(|(label, values)| format!("{label}: {}", values.join(", ")))).collect()
 }
 
-fn texts<T: ToString>(items: impl IntoIterator<Item = T>) -> Vec<String> {
+fn to_strings<T: ToString>(items: impl IntoIterator<Item = T>) -> Vec<String> {
     items.into_iter().map(|item| item.to_string()).collect()
 }
 
-fn content(name: &str, stack: &Option<String>, superseded: bool) -> Block {
+fn secret_or_config(name: &str, stack: &Option<String>, superseded: bool) -> Block {
     vec![heading(name, stack.as_deref()) + if superseded { ", earlier version" } else { "" }]
 }
 
 fn service(spec: &ServiceSpec, allocated: &[PortSpec]) -> Block {
     let container = &spec.container;
-    let mode = spec.mode.word();
+    let mode = spec.mode.as_str();
     let networks = match &spec.network {
         NetworkMode::None => Vec::new(),
-        NetworkMode::Host => texts(["host"]),
+        NetworkMode::Host => to_strings(["host"]),
         NetworkMode::Container(name) => vec![format!("container:{name}")],
         NetworkMode::Service(name) => vec![format!("service:{name}")],
-        NetworkMode::Networks(attachments) => texts(attachments.iter().map(|on| &on.network)),
+        NetworkMode::Networks(attachments) => to_strings(attachments.iter().map(|on| &on.network)),
     };
     let ports: BTreeSet<String> = spec.ports.iter().chain(allocated).map(port).collect();
     let is_named = spec.container_name.is_some() || spec.container_prefix.is_some();
     let fields = [
-        ("image", texts([&container.image])),
+        ("image", to_strings([&container.image])),
         ("replicas", vec![spec.mode.slots().map_or_else(|| mode.to_owned(), |slots| format!("{slots} ({mode})"))]),
-        ("container name", texts(is_named.then(|| spec.container_name_of(1)))),
+        ("container name", to_strings(is_named.then(|| spec.container_name_of(1)))),
         ("privileges", privileges(container)),
         ("mounts", container.mounts.iter().map(mount).collect()),
-        ("ports", texts(ports)),
+        ("ports", to_strings(ports)),
         ("networks", networks),
-        ("secrets", texts(container.secrets.iter().map(|file| &file.secret))),
-        ("configs", texts(container.configs.iter().map(|file| &file.config))),
-        ("placement", texts(&spec.placement.constraints)),
+        ("secrets", to_strings(container.secrets.iter().map(|file| &file.secret))),
+        ("configs", to_strings(container.configs.iter().map(|file| &file.config))),
+        ("placement", to_strings(&spec.placement.constraints)),
     ];
     block(heading(&spec.name, spec.stack.as_ref().map(|member| member.stack.as_str())), fields)
 }
@@ -153,16 +153,16 @@ fn network(spec: &NetworkSpec, allocated: &[IpSubnet]) -> Block {
         false => "managers will send their traffic for these subnets to containers",
     };
     let fields = [
-        ("subnets", texts(subnets)),
-        ("driver", texts(Some(&spec.driver).filter(|driver| !driver.is_empty()))),
+        ("subnets", to_strings(subnets)),
+        ("driver", to_strings(Some(&spec.driver).filter(|driver| !driver.is_empty()))),
         ("options", spec.options.iter().map(|(key, value)| format!("{key}={value}")).collect()),
-        ("warning", texts(spec.attachable.then_some(warning))),
+        ("warning", to_strings(spec.attachable.then_some(warning))),
     ];
     block(heading(&spec.name, spec.stack.as_deref()), fields)
 }
 
 fn rule(rule: &FirewallRule) -> Block {
-    let access = if rule.access == Access::Allow { "allow" } else { "deny" };
+    let access = if rule.access == FirewallAction::Allow { "allow" } else { "deny" };
     let source = rule.clients.source.map_or_else(|| "any address".to_owned(), |source| source.to_string());
     let port = rule.clients.port.map_or_else(|| "any port".to_owned(), |(protocol, port)| format!("{port}/{protocol}"));
     vec![format!("{access} {source} to {port}")]

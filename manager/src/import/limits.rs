@@ -1,6 +1,6 @@
 //! Size limits for an import. All other changes to the cluster wait while an import is applied.
 
-use model::{Network, Projects, Release, Service};
+use model::{LocalState, Network, Release, Service};
 use prost::Message;
 
 /// Maximum number of networks, and of services. Managers compare each of them with all the others.
@@ -53,13 +53,13 @@ pub fn check_encoded(body: &[u8]) -> Result<(), String> {
     if flag != 0 || u32::from_be_bytes(length) as usize != payload.len() || !is_single {
         return Err(malformed());
     }
-    let size =
-        api::levels::sum_fields("types.v1.LocalState", &request.projects, decoded_size).map_err(|_| malformed())?;
+    let size = api::feature_level::sum_fields("types.v1.LocalState", &request.projects, decoded_size)
+        .map_err(|_| malformed())?;
     if size > DECODED_MAX { Err(too_large("in memory", DECODED_MAX)) } else { Ok(()) }
 }
 
-pub(super) fn check_counts(projects: &Projects) -> Result<(), String> {
-    let Projects { networks, secrets, configs, services, tasks, firewall, releases } = projects;
+pub(super) fn check_counts(projects: &LocalState) -> Result<(), String> {
+    let LocalState { networks, secrets, configs, services, tasks, firewall, releases } = projects;
     let subnets =
         |network: &Network| network.subnets.len() + network.spec.subnets.len() + network.spec.ipam.ranges.len();
     let leases = |network: &Network| network.leases.values().map(Vec::len).sum::<usize>();

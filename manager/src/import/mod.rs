@@ -10,9 +10,9 @@ mod prune;
 #[cfg(test)]
 mod tests;
 
-use model::{NodeId, Projects, Timestamp};
+use model::{LocalState, NodeId, Timestamp};
 
-use crate::state::{Command, Entry, ImportApproval, Refusal, State, codec, successor};
+use crate::state::{ApplyError, Command, Entry, ImportApproval, State, codec, next_state};
 pub use limits::check_encoded;
 pub use pending::{PendingImport, PendingImports};
 
@@ -37,12 +37,12 @@ pub enum Review {
 /// # Errors
 /// Fails if the import is too large or inherently invalid. A conflict with the cluster's objects is not an error. It is
 /// recorded in the pending request instead, so that a join token cannot be used to probe for names, ports and subnets.
-pub fn review(state: &State, node: NodeId, mut projects: Projects, now: Timestamp) -> Result<Review, Refusal> {
-    if !state.is_at(LEVEL) {
+pub fn review(state: &State, node: NodeId, mut projects: LocalState, now: Timestamp) -> Result<Review, ApplyError> {
+    if !state.has_feature_level(LEVEL) {
         let level = state.cluster.as_ref().map_or(0, |cluster| cluster.level);
-        return Err(Refusal::Level { what: "import approvals".into(), level });
+        return Err(ApplyError::FeatureLevel { what: "import approvals".into(), level });
     }
-    let refuse = |reason| Refusal::Invalid { kind: "import of node", name: node.to_string(), reason };
+    let refuse = |reason| ApplyError::Invalid { kind: "import of node", name: node.to_string(), reason };
     limits::check_counts(&projects).map_err(refuse)?;
     prune::prune(&mut projects);
     let address = state.nodes.get(&node).map(|node| node.address.clone()).unwrap_or_default();
@@ -55,8 +55,8 @@ pub fn review(state: &State, node: NodeId, mut projects: Projects, now: Timestam
     limits::check_description(&description).map_err(refuse)?;
     let dry_run =
         Entry::new(now, vec![Command::SetImportApproval { id: id.clone(), approved: true }, import(projects)]);
-    successor(&without_objects(state, node), &dry_run)?;
-    let conflict = successor(state, &dry_run).err().map(|refusal| refusal.to_string().escape_debug().to_string());
+    next_state(&without_objects(state, node), &dry_run)?;
+    let conflict = next_state(state, &dry_run).err().map(|refusal| refusal.to_string().escape_debug().to_string());
     let (address, expires_at) = (address.escape_debug().to_string(), now.plus(ImportApproval::LIFETIME));
     Ok(Review::Pending(PendingImport { id, node, address, description, conflict, expires_at }))
 }

@@ -3,16 +3,16 @@
 
 use std::collections::BTreeSet;
 
-use model::{Attribute, Projects, ServiceSpec};
+use model::{Attribute, LocalState, ServiceSpec};
 
 use crate::state::BRIDGE;
 
 /// Drops services that are being removed, objects of stacks without services, and earlier versions that refer to a
 /// network, secret or config that no longer exists.
-pub(super) fn prune(projects: &mut Projects) {
+pub(super) fn prune(projects: &mut LocalState) {
     projects.services.retain(|service| !service.removing);
     let stacks: BTreeSet<String> = projects.stacks().into_iter().map(str::to_owned).collect();
-    let Projects { networks, secrets, configs, services, tasks: _, firewall: _, releases } = projects;
+    let LocalState { networks, secrets, configs, services, tasks: _, firewall: _, releases } = projects;
     let is_current = |stack: &Option<String>| stack.as_ref().is_none_or(|stack| stacks.contains(stack));
     networks.retain(|network| is_current(&network.spec.stack));
     secrets.retain(|secret| is_current(&secret.spec.stack));
@@ -28,14 +28,14 @@ pub(super) fn prune(projects: &mut Projects) {
     };
     for service in services {
         service.previous = service.previous.take().filter(|previous| is_complete(&previous.spec));
-        forget_node_id(&mut service.spec);
-        service.previous.iter_mut().for_each(|previous| forget_node_id(&mut previous.spec));
+        remove_node_id_constraints(&mut service.spec);
+        service.previous.iter_mut().for_each(|previous| remove_node_id_constraints(&mut previous.spec));
     }
     releases.retain(|release| stacks.contains(&release.stack) && release.services.iter().all(is_complete));
-    releases.iter_mut().flat_map(|release| &mut release.services).for_each(forget_node_id);
+    releases.iter_mut().flat_map(|release| &mut release.services).for_each(remove_node_id_constraints);
 }
 
 /// Removes `node.id` constraints. The node gets a new ID when it joins, and its services are pinned to it anyway.
-fn forget_node_id(spec: &mut ServiceSpec) {
+fn remove_node_id_constraints(spec: &mut ServiceSpec) {
     spec.placement.constraints.retain(|constraint| constraint.attribute != Attribute::Id);
 }

@@ -3,41 +3,43 @@ use prost::Message;
 
 use super::*;
 use crate::state::IdSource;
-use crate::world::{JOINER, STACK, World, node, port, replicas, secret, secret_file, service, stack};
+use crate::test_fixture::{
+    JOINER_ADDRESS, STACK, TestCluster, node, port, replicas, secret, secret_file, service, stack,
+};
 
-fn shop() -> World {
+fn shop() -> TestCluster {
     let mut web = service("web");
     (web.container.secrets, web.ports) = (vec![secret_file("shop_key")], vec![port(Some(8080))]);
-    World::alone(Stack { secrets: vec![secret("shop_key", "canary")], ..stack([web]) })
+    TestCluster::standalone(Stack { secrets: vec![secret("shop_key", "canary")], ..stack([web]) })
 }
 
-fn pending(world: &World, number: u128, projects: &Projects) -> PendingImport {
+fn pending(world: &TestCluster, number: u128, projects: &LocalState) -> PendingImport {
     match review(&world.state, node(number), projects.clone(), world.now).unwrap() {
         Review::Pending(request) => request,
         approved => panic!("{approved:?}"),
     }
 }
 
-fn refusal(projects: Projects) -> String {
-    let world = World::joined();
+fn review_error(projects: LocalState) -> String {
+    let world = TestCluster::joined();
     review(&world.state, node(9), projects, world.now).unwrap_err().to_string()
 }
 
 #[test]
-fn an_approval_holds_for_a_second_attempt_with_another_node_id_and_task_status() {
-    let (mut alone, mut world) = (shop(), World::joined());
+fn approval_survives_new_node_id_and_task_status() {
+    let (mut alone, mut world) = (shop(), TestCluster::joined());
     let request = pending(&world, 9, &alone.state.projects());
-    world.take([Command::SetImportApproval { id: request.id, approved: true }]);
-    alone.end(&alone.task("web"), TaskState::Failed, 1);
-    world.admit(10, JOINER);
+    world.apply([Command::SetImportApproval { id: request.id, approved: true }]);
+    alone.exit(&alone.task("web"), TaskState::Failed, 1);
+    world.admit(10, JOINER_ADDRESS);
     let reviewed = review(&world.state, node(10), alone.state.projects(), world.now).unwrap();
     let Review::Approved { command, .. } = reviewed else { panic!("{reviewed:?}") };
-    world.take([*command]);
+    world.apply([*command]);
     assert_eq!(world.service("web").spec.placement.node, Some(node(10)));
 }
 
 #[test]
-fn the_description_shows_privileges_and_hides_secret_values() {
+fn description_shows_privileges_and_hides_secret_values() {
     let mut projects = shop().state.projects();
     projects.networks[0].spec.attachable = true;
     let web = &mut projects.services[0];
@@ -49,7 +51,7 @@ fn the_description_shows_privileges_and_hides_secret_values() {
     let (propagation, recursive) = Default::default();
     let source = MountSource::Bind { path: "/".into(), create: false, propagation, recursive, relabel: None };
     container.mounts.push(Mount { target: "/host".into(), read_only: false, source });
-    let description = pending(&World::joined(), 9, &projects).description;
+    let description = pending(&TestCluster::joined(), 9, &projects).description;
     for line in [
         "  shop-web (project shop)",
         r"    image: web\u{1b}[2J\nSecrets:",
@@ -71,21 +73,21 @@ fn the_description_shows_privileges_and_hides_secret_values() {
 }
 
 #[test]
-fn conflicts_with_the_cluster_are_shown_to_managers_only() {
-    let (projects, mut world) = (shop().state.projects(), World::joined());
+fn conflicts_are_shown_only_to_managers() {
+    let (projects, mut world) = (shop().state.projects(), TestCluster::joined());
     assert_eq!(pending(&world, 9, &projects).conflict, None);
     let spec = Box::new(SecretSpec { stack: None, ..secret("shop_key", "x") });
-    world.take([Command::CreateSecret { spec, ids: IdSource::new(5) }]);
+    world.apply([Command::CreateSecret { spec, ids: IdSource::new(5) }]);
     assert_eq!(pending(&world, 9, &projects).conflict.unwrap(), "secret shop_key already exists");
 }
 
 #[test]
 fn invalid_and_oversized_requests_never_become_pending() {
-    let honest = shop().state.projects();
-    let changed = |change: &dyn Fn(&mut Projects)| {
-        let mut projects = honest.clone();
+    let valid = shop().state.projects();
+    let changed = |change: &dyn Fn(&mut LocalState)| {
+        let mut projects = valid.clone();
         change(&mut projects);
-        refusal(projects)
+        review_error(projects)
     };
     assert!(changed(&|it| it.services[0].spec.mode = replicas(u32::MAX)).contains("it has 4294967295 replicas"));
     assert!(changed(&|it| it.services = vec![it.services[0].clone(); 2001]).contains("it has 2001 services"));
@@ -96,22 +98,22 @@ fn invalid_and_oversized_requests_never_become_pending() {
 }
 
 #[test]
-fn leftovers_are_dropped() {
-    let honest = shop().state.projects();
-    let mut projects = honest.clone();
-    let mut stale = honest.services[0].spec.clone();
+fn prune_drops_leftover_objects() {
+    let valid = shop().state.projects();
+    let mut projects = valid.clone();
+    let mut stale = valid.services[0].spec.clone();
     stale.container.secrets = vec![secret_file("deleted")];
     projects.releases.push(Release { stack: STACK.into(), services: vec![stale.clone()], ..Release::default() });
     projects.services[0].previous = Some(Box::new(PreviousSpec { spec: stale, spec_version: 0 }));
-    projects.services.push(model::Service { removing: true, ..honest.services[0].clone() });
+    projects.services.push(model::Service { removing: true, ..valid.services[0].clone() });
     projects.services[0].spec.placement.constraints.push(format!("node.id=={}", node(8)).parse().unwrap());
     prune::prune(&mut projects);
-    assert_eq!(projects, honest);
+    assert_eq!(projects, valid);
 }
 
 #[test]
 fn pending_requests_are_bounded_and_expire() {
-    let world = World::joined();
+    let world = TestCluster::joined();
     let request = pending(&world, 9, &shop().state.projects());
     let imports = PendingImports::default();
     for number in 0..100 {
@@ -126,16 +128,16 @@ fn pending_requests_are_bounded_and_expire() {
 }
 
 #[test]
-fn a_request_that_expands_in_memory_is_refused_before_decoding() {
+fn memory_bomb_is_rejected_before_decoding() {
     let framed = |payload: &[u8]| [&[0][..], &u32::try_from(payload.len()).unwrap().to_be_bytes(), payload].concat();
-    let honest = api::swarm::ImportRequest { projects: Some(shop().state.projects().into()) }.encode_to_vec();
-    assert_eq!(check_encoded(&framed(&honest)), Ok(()));
-    // 200 kB of empty services: field 4 of `Projects`, with length 0.
+    let valid = api::swarm::ImportRequest { projects: Some(shop().state.projects().into()) }.encode_to_vec();
+    assert_eq!(check_encoded(&framed(&valid)), Ok(()));
+    // 200 kB of empty services: field 4 of `LocalState`, with length 0.
     let mut bomb = Vec::new();
     prost::encoding::bytes::encode(1, &[4_u8 << 3 | 2, 0].repeat(100_000), &mut bomb);
     assert!(check_encoded(&framed(&bomb)).unwrap_err().contains("in memory"));
     assert!(check_encoded(&vec![0; 16 << 20]).unwrap_err().contains("on the wire"));
-    for hidden in [framed(&[&bomb[..], &honest].concat()), [framed(&honest), framed(&bomb)].concat(), Vec::new()] {
+    for hidden in [framed(&[&bomb[..], &valid].concat()), [framed(&valid), framed(&bomb)].concat(), Vec::new()] {
         assert!(check_encoded(&hidden).unwrap_err().contains("malformed"));
     }
 }

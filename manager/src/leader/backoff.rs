@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::error::Error;
 
-const FIRST: Duration = Duration::from_millis(50);
-const LONGEST: Duration = Duration::from_secs(10);
+const INITIAL_DELAY: Duration = Duration::from_millis(50);
+const MAX_DELAY: Duration = Duration::from_secs(10);
 
 /// Exponential backoff based on the number of consecutive failures.
 #[derive(Debug, Default)]
@@ -27,7 +27,7 @@ impl Backoff {
     }
 
     fn next(&mut self) -> Duration {
-        let delay = FIRST.saturating_mul(1 << self.failures.min(16)).min(LONGEST);
+        let delay = INITIAL_DELAY.saturating_mul(1 << self.failures.min(16)).min(MAX_DELAY);
         self.failures += 1;
         delay
     }
@@ -38,11 +38,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_grow_to_a_limit_and_begin_anew() {
+    fn delay_grows_to_limit_and_resets() {
         let mut backoff = Backoff::default();
         let waits: Vec<Duration> = (0..40).map(|_| backoff.next()).collect();
-        assert!(waits.is_sorted() && waits[0] == FIRST && waits[39] == LONGEST);
+        assert!(waits.is_sorted() && waits[0] == INITIAL_DELAY && waits[39] == MAX_DELAY);
         backoff.reset();
-        assert_eq!(backoff.next(), FIRST);
+        assert_eq!(backoff.next(), INITIAL_DELAY);
     }
 }

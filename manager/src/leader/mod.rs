@@ -6,44 +6,44 @@
 //! - `managers`: reconciles the Raft membership
 //! - `rotation`: finishes a CA rotation
 //! - `level`: raises the cluster's feature level
-//! - [`NodeWatch`]: marks nodes as ready or down
+//! - [`NodeMonitor`]: marks nodes as ready or down
 
 mod backoff;
-mod decide;
-mod level;
-mod managers;
-mod nodes;
+mod ca_rotation;
+mod feature_level;
+mod hang_probe;
+mod node_liveness;
 pub mod plan;
-mod rotation;
-mod standstill;
+mod raft_membership;
+mod reconcile_loop;
 
 use std::sync::Arc;
 
 use model::NetworkId;
 
-pub use managers::check_demotion;
-pub use nodes::NodeWatch;
+pub use node_liveness::NodeMonitor;
+pub use raft_membership::check_demotion;
 
 use crate::error::Error;
 use crate::raft::Leadership;
-use crate::state::{Command, Refusal};
+use crate::state::{ApplyError, Command};
 use crate::store::{Store, id_source};
 use backoff::Backoff;
 
 /// Runs the leader loops whenever this manager is the leader. Returns when Raft stops.
-pub async fn run(store: Arc<Store>, nodes: Arc<NodeWatch>) {
+pub async fn run(store: Arc<Store>, nodes: Arc<NodeMonitor>) {
     let mut leadership = store.leadership();
     loop {
         let now = leadership.borrow_and_update().clone();
         let changed = match now {
-            Leadership::Leads { term } => {
+            Leadership::Leader { term } => {
                 tracing::info!(term, "this manager is now the leader");
                 tokio::select! {
                     () = lead(&store, &nodes) => Ok(()),
                     changed = leadership.changed() => changed,
                 }
             }
-            Leadership::Follows { .. } => leadership.changed().await,
+            Leadership::Follower { .. } => leadership.changed().await,
             Leadership::Stopped { reason } => {
                 tracing::info!(reason, "raft has stopped");
                 return;
@@ -55,9 +55,15 @@ pub async fn run(store: Arc<Store>, nodes: Arc<NodeWatch>) {
     }
 }
 
-async fn lead(store: &Store, nodes: &NodeWatch) {
+async fn lead(store: &Store, nodes: &NodeMonitor) {
     bootstrap(store).await;
-    tokio::join!(decide::run(store), nodes.run(store), managers::run(store), rotation::run(store), level::run(store));
+    tokio::join!(
+        reconcile_loop::run(store),
+        nodes.run(store),
+        raft_membership::run(store),
+        ca_rotation::run(store),
+        feature_level::run(store)
+    );
 }
 
 /// Creates the cluster object if it does not exist yet, which happens in the very first term.
@@ -65,14 +71,14 @@ async fn bootstrap(store: &Store) {
     let mut backoff = Backoff::default();
     while store.snapshot().cluster.is_none() {
         match propose_bootstrap(store).await {
-            Ok(()) | Err(Error::Refused(Refusal::Exists { .. })) => return,
+            Ok(()) | Err(Error::Rejected(ApplyError::AlreadyExists { .. })) => return,
             Err(error) => backoff.wait("failed to create the cluster", &error).await,
         }
     }
 }
 
 async fn propose_bootstrap(store: &Store) -> Result<(), Error> {
-    let bridge = NetworkId::from_random(id_source()?.draw());
+    let bridge = NetworkId::from_random(id_source()?.next_id());
     let bootstrap = Command::Bootstrap { cluster: store.cluster(), bridge };
     // This is the only manager, so its feature level is the cluster's.
     let level = Some(store.level()).filter(|level| *level > 0).map(|level| Command::SetLevel { level });

@@ -8,153 +8,166 @@ use std::time::Duration;
 
 use model::{ServiceId, Timestamp};
 
-use crate::orchestrator::{self, Plan, Terms};
-use crate::scope::Scope;
-use crate::state::{Command, Entry, IdSource, Refusal, State, apply};
+use crate::dirty_set::DirtySet;
+use crate::orchestrator::{self, Plan, ReconcileLimits};
+use crate::state::{ApplyError, Command, Entry, IdSource, State, apply};
 use crate::{allocator, scheduler};
 
 /// Maximum number of rounds per plan. Several are needed because tasks need networks, networks need leases, and
 /// scheduling needs both. Remaining work goes into the next plan.
-const ROUNDS: usize = 8;
+const MAX_ROUNDS: usize = 8;
 /// The initial soft limit on commands per log entry. It bounds the entry's size and lets other proposals through.
-const COMMANDS: usize = 4096;
+const MAX_COMMANDS: usize = 4096;
 /// How far the wall clock may drift from the monotonic clock between two plans, in addition to 1% of the elapsed time.
 /// A larger difference counts as a clock jump.
-const APART: Duration = Duration::from_secs(1);
+const MAX_CLOCK_DRIFT: Duration = Duration::from_secs(1);
 
 /// A plan, and any error that occurred while applying it to the draft state.
 #[derive(Debug, Default)]
-pub struct Outcome {
+pub struct PlanOutcome {
     /// The commands to propose as one log entry.
     pub plan: Plan,
     /// The error if the draft state rejected a reconciler's commands. This is always a bug in the reconciler, never a
     /// user error.
-    pub refused: Option<Refusal>,
+    pub refused: Option<ApplyError>,
 }
 
 /// The objects that the leader still has to reconcile. It starts with all objects, and then holds those that changed
 /// since the previous plan.
 #[derive(Debug, Clone)]
-pub struct Agenda {
+pub struct WorkQueue {
     /// The state that the previous plan was based on.
-    seen: State,
+    last_state: State,
     /// Objects that have not been reconciled yet, or whose plan was not committed.
-    due: Scope,
+    dirty: DirtySet,
     /// Objects that remain dirty after the previous plan is committed.
-    rest: Scope,
+    remaining: DirtySet,
     /// The time at which to reconcile each service even if nothing changes.
     wakes: BTreeMap<ServiceId, Timestamp>,
     /// The previous readings of the wall clock and the monotonic clock.
-    told: Option<(Timestamp, Duration)>,
+    last_clocks: Option<(Timestamp, Duration)>,
     /// The time since which the wall clock has not jumped.
-    since: Timestamp,
+    clock_stable_since: Timestamp,
     /// The current soft limit on commands per log entry.
-    most: usize,
+    max_commands: usize,
 }
 
-impl Default for Agenda {
+impl Default for WorkQueue {
     fn default() -> Self {
-        let (due, rest) = (Scope::everything(), Scope::default());
-        let (seen, wakes, since) = (State::default(), BTreeMap::new(), Timestamp::NEVER);
-        Self { seen, due, rest, wakes, told: None, since, most: COMMANDS }
+        let (dirty, remaining) = (DirtySet::everything(), DirtySet::default());
+        let (last_state, wakes, clock_stable_since) = (State::default(), BTreeMap::new(), Timestamp::NEVER);
+        Self { last_state, dirty, remaining, wakes, last_clocks: None, clock_stable_since, max_commands: MAX_COMMANDS }
     }
 }
 
-impl Agenda {
+impl WorkQueue {
     /// Records the wall clock time `now` and the monotonic time `steady`.
     ///
     /// On the first call, and whenever the wall clock has jumped, all objects are marked dirty and rolling updates
     /// restart their timers. A clock jump therefore cannot shorten or extend a monitoring period.
-    pub fn tell_time(&mut self, now: Timestamp, steady: Duration) {
-        let told = self.told.replace((now, steady));
-        let is_even = told.is_some_and(|(then, before)| {
+    pub fn set_clock(&mut self, now: Timestamp, steady: Duration) {
+        let previous = self.last_clocks.replace((now, steady));
+        let is_stable = previous.is_some_and(|(then, before)| {
             let passed = steady.saturating_sub(before);
             let expected = then.plus(passed);
-            now.since(expected).max(expected.since(now)) <= APART + passed / 100
+            now.since(expected).max(expected.since(now)) <= MAX_CLOCK_DRIFT + passed / 100
         });
-        if !is_even {
-            self.since = now;
-            self.start_over();
+        if !is_stable {
+            self.clock_stable_since = now;
+            self.mark_all_dirty();
         }
     }
 
     /// Marks all objects as dirty.
-    pub(crate) fn start_over(&mut self) {
-        self.due = Scope::everything();
+    pub(crate) fn mark_all_dirty(&mut self) {
+        self.dirty = DirtySet::everything();
     }
 
-    /// Computes a plan for the dirty objects. They stay dirty until [`taken`](Self::taken) is called.
-    pub fn plan(&mut self, state: &State, now: Timestamp, ids: &mut IdSource) -> Outcome {
-        self.due.follow(&self.seen, state);
-        self.seen = state.clone();
+    /// Computes a plan for the dirty objects. They stay dirty until [`mark_committed`](Self::taken) is called.
+    pub fn plan(&mut self, state: &State, now: Timestamp, ids: &mut IdSource) -> PlanOutcome {
+        self.dirty.mark_changes(&self.last_state, state);
+        self.last_state = state.clone();
         let woken = self.wakes.iter().filter(|(_, at)| **at <= now);
-        woken.for_each(|(service, _)| self.due.add(*service));
-        let terms = Terms { most: Some(self.most), since: self.since };
-        let mut outcome = look(state, &self.due, terms, now, ids);
+        woken.for_each(|(service, _)| self.dirty.add(*service));
+        let limits =
+            ReconcileLimits { max_commands: Some(self.max_commands), clock_stable_since: self.clock_stable_since };
+        let mut outcome = run_reconcilers(state, &self.dirty, limits, now, ids);
         for (service, wake) in &outcome.plan.wakes {
             self.wakes.remove(service);
             self.wakes.extend(wake.map(|at| (*service, at)));
         }
         self.wakes.retain(|service, _| state.services.contains_key(service));
-        self.rest = std::mem::take(&mut outcome.plan.rest);
+        self.remaining = std::mem::take(&mut outcome.plan.remaining);
         outcome.plan.wake_at = self.wakes.values().min().copied();
         outcome
     }
 
     /// Records that the previous plan was committed or empty, and returns whether any objects are still dirty.
     /// Follow-up work is detected from the resulting state change.
-    pub fn taken(&mut self) -> bool {
-        self.due = std::mem::take(&mut self.rest);
-        self.most = COMMANDS;
-        !self.due.is_empty()
+    pub fn mark_committed(&mut self) -> bool {
+        self.dirty = std::mem::take(&mut self.remaining);
+        self.max_commands = MAX_COMMANDS;
+        !self.dirty.is_empty()
     }
 
     /// Halves the command limit after a plan was too large for one log entry. Returns `false` if the limit was already
     /// at its minimum.
-    pub fn shorten(&mut self) -> bool {
-        let shorter = self.most / 2;
+    pub fn halve_limit(&mut self) -> bool {
+        let shorter = self.max_commands / 2;
         // The limit must be at least one to make progress.
-        self.most = shorter.max(1);
+        self.max_commands = shorter.max(1);
         shorter > 0
     }
 }
 
 /// Computes a plan for all objects, including the time of the next deadline.
-pub fn plan(state: &State, now: Timestamp, ids: &mut IdSource) -> Outcome {
-    look(state, &Scope::everything(), Terms::default(), now, ids)
+pub fn plan(state: &State, now: Timestamp, ids: &mut IdSource) -> PlanOutcome {
+    run_reconcilers(state, &DirtySet::everything(), ReconcileLimits::default(), now, ids)
 }
 
-fn look(state: &State, scope: &Scope, terms: Terms, now: Timestamp, ids: &mut IdSource) -> Outcome {
+fn run_reconcilers(
+    state: &State,
+    scope: &DirtySet,
+    limits: ReconcileLimits,
+    now: Timestamp,
+    ids: &mut IdSource,
+) -> PlanOutcome {
     let mut draft = state.clone();
-    let mut outcome = Outcome::default();
+    let mut outcome = PlanOutcome::default();
     let mut scope = scope.clone();
-    for _ in 0..ROUNDS {
+    for _ in 0..MAX_ROUNDS {
         let before = draft.clone();
-        let room = terms.most.map(|most| most.saturating_sub(outcome.plan.commands.len()));
-        let step = orchestrator::reconcile_some(&draft, &scope, Terms { most: room, ..terms }, now, ids);
+        let capacity = limits.max_commands.map(|limit| limit.saturating_sub(outcome.plan.commands.len()));
+        let step = orchestrator::reconcile_some(
+            &draft,
+            &scope,
+            ReconcileLimits { max_commands: capacity, ..limits },
+            now,
+            ids,
+        );
         outcome.plan.wakes.extend(step.wakes);
-        outcome.plan.rest.join(step.rest);
-        outcome.take(&mut draft, now, step.commands);
-        scope.follow(&before, &draft);
+        outcome.plan.remaining.merge(step.remaining);
+        outcome.apply_to_draft(&mut draft, now, step.commands);
+        scope.mark_changes(&before, &draft);
         let allocations = allocator::allocate(&draft, &scope);
-        outcome.take(&mut draft, now, allocations);
+        outcome.apply_to_draft(&mut draft, now, allocations);
         let assignments = scheduler::schedule(&draft).commands;
-        outcome.take(&mut draft, now, assignments);
-        scope = Scope::default();
-        scope.follow(&before, &draft);
+        outcome.apply_to_draft(&mut draft, now, assignments);
+        scope = DirtySet::default();
+        scope.mark_changes(&before, &draft);
         if scope.is_empty() {
             break;
         }
     }
-    outcome.plan.rest.join(scope);
+    outcome.plan.remaining.merge(scope);
     outcome.plan.wake_at = outcome.plan.wakes.values().flatten().min().copied();
     outcome
 }
 
-impl Outcome {
+impl PlanOutcome {
     /// Applies `commands` to the draft and adds them to the plan. Object versions from the draft are newer than any in
     /// the real state. They count as versions of the entry itself, so they are never stale.
-    fn take(&mut self, draft: &mut State, now: Timestamp, commands: Vec<Command>) {
+    fn apply_to_draft(&mut self, draft: &mut State, now: Timestamp, commands: Vec<Command>) {
         if commands.is_empty() {
             return;
         }
@@ -175,7 +188,7 @@ mod tests {
     };
 
     use crate::state::ApplyStack;
-    use crate::world::{World, replicas, service, stack};
+    use crate::test_fixture::{TestCluster, replicas, service, stack};
 
     const NOW: Timestamp = Timestamp(1_000_000_000);
 
@@ -193,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn one_entry_brings_a_stack_to_its_nodes_and_leaves_nothing_to_do() {
+    fn one_entry_schedules_whole_stack() {
         let mut state = State::default();
         let mut ids = IdSource::new(1);
         let apply_stack = ApplyStack {
@@ -205,7 +218,7 @@ mod tests {
             force: Vec::new(),
             renew_volumes: false,
             keep_replicas: Vec::new(),
-            seen: None,
+            expected_version: None,
             ids: IdSource::new(1 << 64),
         };
         let commands = vec![
@@ -224,28 +237,28 @@ mod tests {
     }
 
     #[test]
-    fn entries_of_any_length_bring_tasks_to_the_same_nodes_by_any_ids() {
-        let spread = |most: usize| {
-            let mut world = World::new(3);
-            world.ids = IdSource::new((most as u128) << 64);
+    fn placement_is_independent_of_entry_size_and_ids() {
+        let spread = |limit: usize| {
+            let mut world = TestCluster::new(3);
+            world.ids = IdSource::new((limit as u128) << 64);
             let services = ["a", "b", "c"].map(|key| ServiceSpec { mode: replicas(2), ..service(key) });
             world.up(stack(services)).unwrap();
-            let (mut agenda, mut is_due) = (Agenda::default(), true);
+            let (mut queue, mut is_due) = (WorkQueue::default(), true);
             while is_due {
-                agenda.most = most;
-                let commands = agenda.plan(&world.state, NOW, &mut world.ids).plan.commands;
+                queue.max_commands = limit;
+                let commands = queue.plan(&world.state, NOW, &mut world.ids).plan.commands;
                 let has_some = !commands.is_empty();
                 if has_some {
-                    world.take(commands);
+                    world.apply(commands);
                 }
-                is_due = agenda.taken() || has_some;
+                is_due = queue.mark_committed() || has_some;
             }
             world.state.tasks.values().map(|task| (task.name.clone(), task.node)).collect::<BTreeMap<_, _>>()
         };
-        let whole = spread(COMMANDS);
+        let whole = spread(MAX_COMMANDS);
         assert!(whole.len() == 6 && whole.values().all(Option::is_some), "{whole:?}");
-        for most in 1..6 {
-            assert_eq!(spread(most), whole, "{most} at a time");
+        for limit in 1..6 {
+            assert_eq!(spread(limit), whole, "{limit} at a time");
         }
     }
 }

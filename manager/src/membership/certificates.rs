@@ -1,18 +1,18 @@
 //! `Membership.Issue`: the first certificate of a new node, and renewals (ADR 38, ADR 45).
 
 use api::identity::is_signed_by;
-use api::swarm::{IssueReply, IssueRequest};
-use model::{Availability, ClusterIdentity, NodeId, NodeRole};
+use api::swarm::{IssueNodeCertificateRequest, IssueNodeCertificateResponse};
+use model::{Availability, NodeId, NodeRole, RootCa};
 use ring::digest::{SHA256, digest};
 use tonic::Status;
 
-use super::{MembershipApi, addresses};
-use crate::access::Caller;
+use super::{MembershipApi, manager_addresses};
+use crate::authz::Caller;
 use crate::control::to_status;
 use crate::state::Command;
 use crate::store::{id_source, now};
 use crate::worker_input::{Account, Join, assign_id, validate_address, validate_move};
-use crate::{ca, external};
+use crate::{ca, external_ca};
 
 /// The certificate to issue, and the state change that accompanies it.
 struct Grant {
@@ -23,41 +23,46 @@ struct Grant {
 
 impl MembershipApi {
     /// Issues a certificate to a node, or to the holder of a join token.
-    pub(super) async fn certify(&self, caller: Caller, request: &IssueRequest) -> Result<IssueReply, Status> {
-        let key = ca::key_of(&request.public_key).map_err(|error| to_status(&error))?;
-        let (cluster, identity) = self.open()?;
+    pub(super) async fn issue_certificate(
+        &self,
+        caller: Caller,
+        request: &IssueNodeCertificateRequest,
+    ) -> Result<IssueNodeCertificateResponse, Status> {
+        let key = ca::public_key_info(&request.public_key).map_err(|error| to_status(&error))?;
+        let (cluster, identity) = self.require_swarm()?;
         let is_join = !matches!(caller, Caller::Node { .. }) && !request.secret.is_empty();
         let Grant { node, role, change } = match caller {
             _ if is_join => self.join(role_of(&identity, &request.secret)?, request, key)?,
             Caller::Node { node, role } => self.renew((node, role), request, key)?,
-            Caller::Local | Caller::Stranger => self.renew_expired(request, &key)?,
+            Caller::Local | Caller::Anonymous => self.renew_expired(request, &key)?,
         };
         let issued_at = now();
         let (cluster, validity) = (cluster.id, cluster.spec.certificate_expiry);
         let wanted = ca::Request { node, role, cluster, public_key: &request.public_key, validity };
-        let issued = external::issue(&self.signers, &identity, wanted, &request.certificate_request, issued_at).await;
+        let issued =
+            external_ca::issue(&self.signers, &identity, wanted, &request.certificate_request, issued_at).await;
         let issued = issued.map_err(|error| to_status(&error))?;
         // Change the state only after issuing, so that a failure of an external CA leaves no node behind.
         if let Some(change) = change {
-            self.change(change).await?;
+            self.propose(change).await?;
         }
         if is_join {
             tracing::info!(%node, %role, "a node has joined the cluster");
         }
-        Ok(IssueReply {
+        Ok(IssueNodeCertificateResponse {
             cluster: cluster.to_string(),
             certificate: issued.chain,
-            ca: identity.trusted(),
-            authority: ca::authority(&identity).map_err(|error| to_status(&error))?,
+            ca: identity.trust_bundle(),
+            issuer_digest: ca::issuer_digest(&identity).map_err(|error| to_status(&error))?,
             role: api::types::NodeRole::from(role).into(),
             issued_at: issued_at.0,
             expires_at: issued.expires_at.0,
-            managers: addresses(&self.store.snapshot()),
+            managers: manager_addresses(&self.store.snapshot()),
         })
     }
 
     /// Creates a node with a random id. `request.node` is ignored.
-    fn join(&self, role: NodeRole, request: &IssueRequest, key: Vec<u8>) -> Result<Grant, Status> {
+    fn join(&self, role: NodeRole, request: &IssueNodeCertificateRequest, key: Vec<u8>) -> Result<Grant, Status> {
         if role == NodeRole::Worker && self.throttle.try_spend(Account::Joins, 0).is_err() {
             // The middleware and the joining node retry on this code.
             return Err(Status::unavailable("too many nodes are joining at the same time: try again"));
@@ -66,14 +71,19 @@ impl MembershipApi {
         let availability = availability.map_err(|error| Status::invalid_argument(error.to_string()))?;
         let address = validate_address(&request.address)?;
         let is_signed = is_signed_by(&request.certificate_request, &request.public_key);
-        let fresh = NodeId::from_random(id_source().map_err(|error| to_status(&error))?.draw());
+        let fresh = NodeId::from_random(id_source().map_err(|error| to_status(&error))?.next_id());
         let node = assign_id(&self.store.snapshot(), Join { role, key: &key, is_signed }, fresh)?;
         Ok(Grant { node, role, change: Some(Command::AdmitNode { node, key, role, address, availability }) })
     }
 
     /// Renews the certificate of the node that is calling, and records its new address.
-    fn renew(&self, (node, caller): (NodeId, NodeRole), request: &IssueRequest, key: Vec<u8>) -> Result<Grant, Status> {
-        if named(request)? != node {
+    fn renew(
+        &self,
+        (node, caller): (NodeId, NodeRole),
+        request: &IssueNodeCertificateRequest,
+        key: Vec<u8>,
+    ) -> Result<Grant, Status> {
+        if requested_node(request)? != node {
             return Err(Status::permission_denied("a node can only request certificates for itself"));
         }
         if caller == NodeRole::Worker {
@@ -99,8 +109,8 @@ impl MembershipApi {
 
     /// Renews an expired certificate. The node proves possession of its key instead of presenting a certificate. The
     /// state is not changed.
-    fn renew_expired(&self, request: &IssueRequest, key: &[u8]) -> Result<Grant, Status> {
-        let node = named(request)?;
+    fn renew_expired(&self, request: &IssueNodeCertificateRequest, key: &[u8]) -> Result<Grant, Status> {
+        let node = requested_node(request)?;
         let is_signed = is_signed_by(&request.certificate_request, &request.public_key);
         let state = self.store.snapshot();
         let known = state.nodes.get(&node).filter(|known| is_signed && (known.key == key || known.agent_key == key));
@@ -115,11 +125,11 @@ impl MembershipApi {
     }
 }
 
-fn named(request: &IssueRequest) -> Result<NodeId, Status> {
+fn requested_node(request: &IssueNodeCertificateRequest) -> Result<NodeId, Status> {
     request.node.parse().map_err(|error: model::ParseIdError| Status::invalid_argument(error.to_string()))
 }
 
-fn role_of(identity: &ClusterIdentity, secret: &[u8]) -> Result<NodeRole, Status> {
+fn role_of(identity: &RootCa, secret: &[u8]) -> Result<NodeRole, Status> {
     // Compare digests, so that timing reveals nothing about the secret.
     let hash = |secret: &[u8]| digest(&SHA256, secret).as_ref().to_vec();
     let is = |role| hash(identity.secret(role).reveal()) == hash(secret);

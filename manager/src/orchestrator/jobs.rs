@@ -2,45 +2,45 @@
 
 use std::collections::BTreeMap;
 
-use model::{Place, Service, ServiceMode, Task, TaskState, Timestamp};
+use model::{Service, ServiceMode, SlotKey, Task, TaskState, Timestamp};
 
-use super::task::{create, is_unfit, keep, new_task, remove, shut_down};
-use super::wanted::Wanted;
+use super::slots::DesiredSlots;
+use super::task::{create, must_evict, new_task, reconcile_task, remove, shut_down};
 use super::{Plan, dependencies};
 use crate::state::{IdSource, State};
 
 /// Reconciles one job.
 pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {
-    let wanted = Wanted::of(state, service);
-    let may_end = !service.removing || dependencies::dependents_are_gone(state, service);
-    let mut current: BTreeMap<Place, &Task> = BTreeMap::new();
+    let desired = DesiredSlots::new(state, service);
+    let may_stop = !service.removing || dependencies::dependents_are_removed(state, service);
+    let mut current: BTreeMap<SlotKey, &Task> = BTreeMap::new();
     for task in state.tasks_of(service.id) {
         let done = task.status.state == TaskState::Complete;
         // Keep a completed task of a global job, even if its node is no longer eligible.
-        let stays = done && !service.removing && task.bound.is_some();
-        if !(stays || wanted.keeps(task.place())) {
-            let goes = task.desired < TaskState::Remove && may_end;
-            plan.commands.extend(goes.then(|| remove(task)));
-        } else if task.is_live() && (task.spec_version != service.spec_version || is_unfit(state, service, task)) {
+        let stays = done && !service.removing && task.pinned_node.is_some();
+        if !(stays || desired.keeps(task.slot_key())) {
+            let should_remove = task.desired < TaskState::Remove && may_stop;
+            plan.commands.extend(should_remove.then(|| remove(task)));
+        } else if task.is_live() && (task.spec_version != service.spec_version || must_evict(state, service, task)) {
             plan.commands.push(shut_down(task));
         } else if task.is_live() {
-            current.insert(task.place(), task);
+            current.insert(task.slot_key(), task);
         }
     }
     for task in current.values() {
-        keep(state, service, task, now, ids, plan);
+        reconcile_task(state, service, task, now, ids, plan);
     }
-    let at_work = current.values().filter(|task| !task.status.state.is_terminal()).count();
-    let most = match service.spec.mode {
+    let active = current.values().filter(|task| !task.status.state.is_terminal()).count();
+    let limit = match service.spec.mode {
         ServiceMode::ReplicatedJob { max_concurrent, .. } => max_concurrent as usize,
         _ => usize::MAX,
     };
-    let free = wanted.places().filter(|place| !current.contains_key(place));
-    for place in free.take(most.saturating_sub(at_work)) {
+    let free = desired.iter().filter(|slot| !current.contains_key(slot));
+    for slot in free.take(limit.saturating_sub(active)) {
         if plan.is_full() {
             return;
         }
-        plan.commands.push(create(service, new_task(state, service, place, ids, now, TaskState::Running)));
+        plan.commands.push(create(service, new_task(state, service, slot, ids, now, TaskState::Running)));
     }
 }
 

@@ -2,19 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{ConfigId, ContainerSpec, NetworkMode, Place, SecretId, Service, Task, TaskState};
+use model::{ConfigId, ContainerSpec, NetworkMode, SecretId, Service, SlotKey, Task, TaskState};
 
 use super::Plan;
-use super::task::is_over;
+use super::task::is_terminated;
 use crate::state::{Command, State};
 
 /// Deletes a service's removed tasks and excess task history. Deletes the service itself once it is being removed and
 /// has no tasks.
 pub fn reap(state: &State, service: &Service, plan: &mut Plan) {
-    let delete = |task: &Task| Command::DeleteTask { task: task.id, seen: task.meta.version };
+    let delete = |task: &Task| Command::DeleteTask { task: task.id, expected_version: task.meta.version };
     // Each slot keeps its newest shut-down tasks, up to the cluster's task history limit.
-    let most = state.cluster.as_ref().map_or(0, |cluster| cluster.spec.task_history) as usize;
-    let mut places: BTreeMap<Place, Vec<&Task>> = BTreeMap::new();
+    let history_limit = state.cluster.as_ref().map_or(0, |cluster| cluster.spec.task_history) as usize;
+    let mut by_slot: BTreeMap<SlotKey, Vec<&Task>> = BTreeMap::new();
     let mut is_empty = true;
     for task in state.tasks_of(service.id) {
         is_empty = false;
@@ -22,29 +22,29 @@ pub fn reap(state: &State, service: &Service, plan: &mut Plan) {
             TaskState::Remove if task.status.state.is_terminal() || task.node.is_none() => {
                 plan.commands.push(delete(task));
             }
-            TaskState::Shutdown if is_over(task) && task.node.is_none() => plan.commands.push(delete(task)),
-            TaskState::Shutdown if is_over(task) => places.entry(task.place()).or_default().push(task),
+            TaskState::Shutdown if is_terminated(task) && task.node.is_none() => plan.commands.push(delete(task)),
+            TaskState::Shutdown if is_terminated(task) => by_slot.entry(task.slot_key()).or_default().push(task),
             _ => {}
         }
     }
-    for tasks in places.values_mut().filter(|tasks| tasks.len() > most) {
+    for tasks in by_slot.values_mut().filter(|tasks| tasks.len() > history_limit) {
         tasks.sort_by_key(|task| (std::cmp::Reverse(task.meta.created_at), task.id));
-        plan.commands.extend(tasks.iter().skip(most).map(|task| delete(task)));
+        plan.commands.extend(tasks.iter().skip(history_limit).map(|task| delete(task)));
     }
     if service.removing && is_empty {
-        plan.commands.push(Command::RemoveService { service: service.id, seen: service.meta.version });
+        plan.commands.push(Command::RemoveService { service: service.id, expected_version: service.meta.version });
     }
 }
 
 /// The networks, secrets and configs that services or tasks reference.
 #[derive(Default)]
-struct Used<'a> {
+struct References<'a> {
     networks: BTreeSet<&'a str>,
     secrets: BTreeSet<SecretId>,
     configs: BTreeSet<ConfigId>,
 }
 
-impl<'a> Used<'a> {
+impl<'a> References<'a> {
     /// Adds the objects that a container references. A reference without an ID resolves to the object that currently
     /// has that name.
     fn add(&mut self, state: &State, container: &ContainerSpec, network: &'a NetworkMode) {
@@ -60,35 +60,35 @@ impl<'a> Used<'a> {
     }
 
     /// Returns commands that remove the unreferenced objects.
-    fn others(&self, state: &State) -> Vec<Command> {
+    fn remove_unreferenced(&self, state: &State) -> Vec<Command> {
         let networks = state.networks.values().filter(|network| network.spec.stack.is_some());
         let networks = networks.filter(|network| !self.networks.contains(network.spec.name.as_str()));
         let secrets = state.secrets.values().filter(|secret| secret.superseded || secret.spec.stack.is_some());
         let secrets = secrets.filter(|secret| !self.secrets.contains(&secret.id));
         let configs = state.configs.values().filter(|config| config.superseded || config.spec.stack.is_some());
         let configs = configs.filter(|config| !self.configs.contains(&config.id));
-        let networks = networks.map(|it| Command::RemoveNetwork { network: it.id, seen: it.meta.version });
-        let secrets = secrets.map(|it| Command::RemoveSecret { secret: it.id, seen: it.meta.version });
-        let configs = configs.map(|it| Command::RemoveConfig { config: it.id, seen: it.meta.version });
+        let networks = networks.map(|it| Command::RemoveNetwork { network: it.id, expected_version: it.meta.version });
+        let secrets = secrets.map(|it| Command::RemoveSecret { secret: it.id, expected_version: it.meta.version });
+        let configs = configs.map(|it| Command::RemoveConfig { config: it.id, expected_version: it.meta.version });
         networks.chain(secrets).chain(configs).collect()
     }
 }
 
 /// Removes unreferenced networks, secrets and configs that belong to a stack, and unreferenced superseded secrets and
 /// configs. A stack creates its objects together with their services, so an unused one is a leftover.
-pub fn unused(state: &State, plan: &mut Plan) {
-    let mut used = Used::default();
+pub fn reap_unused(state: &State, plan: &mut Plan) {
+    let mut used = References::default();
     // Also keep the objects that a rollback would need.
-    state.declared().for_each(|spec| used.add(state, &spec.container, &spec.network));
-    for spec in state.released() {
+    state.service_specs().for_each(|spec| used.add(state, &spec.container, &spec.network));
+    for spec in state.release_specs() {
         let secrets = spec.container.secrets.iter().filter_map(|file| state.secret_named(&file.secret));
         used.secrets.extend(secrets.map(|secret| secret.id));
         used.add_configs(state, &spec.container);
     }
     // Tasks may still use an older spec. There are many tasks, so scan them only if something appears to be
     // unreferenced.
-    if !used.others(state).is_empty() {
+    if !used.remove_unreferenced(state).is_empty() {
         state.tasks.values().for_each(|task| used.add(state, &task.spec.container, &task.spec.network));
-        plan.commands.extend(used.others(state));
+        plan.commands.extend(used.remove_unreferenced(state));
     }
 }

@@ -2,74 +2,81 @@
 
 use std::collections::BTreeMap;
 
-use model::{Place, Service, Task, TaskState, Timestamp, UpdateOrder};
+use model::{Service, SlotKey, Task, TaskState, Timestamp, UpdateOrder};
 
-use super::task::{create, is_over, is_unfit, keep, new_task, remove, set_desired, shut_down};
-use super::update::{self, Allowed};
-use super::wanted::Wanted;
+use super::slots::DesiredSlots;
+use super::task::{create, is_terminated, must_evict, new_task, reconcile_task, remove, set_desired, shut_down};
+use super::update::{self, UpdateBudget};
 use super::{Plan, dependencies};
 use crate::state::{Command, IdSource, State};
 
 /// A service slot and the tasks that currently occupy it.
-pub struct Seat<'a> {
-    pub place: Place,
+pub struct Slot<'a> {
+    pub key: SlotKey,
     /// The newest live task that matches the service's spec and placement.
     pub current: Option<&'a Task>,
     /// Whether `current` has failed.
-    pub is_down: bool,
+    pub is_failing: bool,
     /// The other live tasks, which `current` is to replace.
     pub old: Vec<&'a Task>,
     /// Whether a task in this slot is still shutting down.
-    pub ends: bool,
+    pub has_stopping_task: bool,
 }
 
-impl Seat<'_> {
+impl Slot<'_> {
     /// Returns whether the slot still runs an old spec version and is waiting for its turn in an update.
-    pub fn is_behind(&self, service: &Service) -> bool {
+    pub fn is_outdated(&self, service: &Service) -> bool {
         self.current.is_none() && self.old.iter().any(|task| task.spec_version != service.spec_version)
     }
 }
 
 /// Reconciles one service.
 pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {
-    let wanted = Wanted::of(state, service);
-    let may_end = !service.removing || dependencies::dependents_are_gone(state, service);
-    let mut places: BTreeMap<Place, Vec<&Task>> = wanted.places().map(|place| (place, Vec::new())).collect();
+    let desired = DesiredSlots::new(state, service);
+    let may_stop = !service.removing || dependencies::dependents_are_removed(state, service);
+    let mut tasks_by_slot: BTreeMap<SlotKey, Vec<&Task>> = desired.iter().map(|key| (key, Vec::new())).collect();
     for task in state.tasks_of(service.id) {
-        if !wanted.keeps(task.place()) {
-            let goes = task.desired < TaskState::Remove && may_end;
-            plan.commands.extend(goes.then(|| remove(task)));
-        } else if wanted.has(task.place()) {
-            places.entry(task.place()).or_default().push(task);
+        if !desired.keeps(task.slot_key()) {
+            let should_remove = task.desired < TaskState::Remove && may_stop;
+            plan.commands.extend(should_remove.then(|| remove(task)));
+        } else if desired.contains(task.slot_key()) {
+            tasks_by_slot.entry(task.slot_key()).or_default().push(task);
         }
         // Tasks on paused or down nodes stay unchanged until their node is available again.
     }
     if service.removing {
         return;
     }
-    let seats: Vec<Seat<'_>> = places.into_iter().map(|(place, tasks)| seat(state, service, place, &tasks)).collect();
-    let verdict = dependencies::gate(state, service);
-    let mut allowed = match update::decide(service, &seats, &verdict, now, plan) {
-        Some(allowed) => allowed,
+    let slots: Vec<Slot<'_>> =
+        tasks_by_slot.into_iter().map(|(key, tasks)| build_slot(state, service, key, &tasks)).collect();
+    let dependency_status = dependencies::check_start(state, service);
+    let mut budget = match update::advance(service, &slots, &dependency_status, now, plan) {
+        Some(budget) => budget,
         // The service is about to be rolled back.
         None => return,
     };
-    let mut hand = Hand { state, service, may_start: verdict.is_met(), now, ids, plan };
-    for seat in &seats {
-        if hand.plan.is_full() {
+    let mut reconciler = SlotReconciler { state, service, may_start: dependency_status.is_met(), now, ids, plan };
+    for slot in &slots {
+        if reconciler.plan.is_full() {
             return;
         }
-        hand.see_to(seat, &mut allowed);
+        reconciler.reconcile_slot(slot, &mut budget);
     }
 }
 
-fn seat<'a>(state: &State, service: &Service, place: Place, tasks: &[&'a Task]) -> Seat<'a> {
-    let fits = |task: &&Task| task.spec_version == service.spec_version && !is_unfit(state, service, task);
+fn build_slot<'a>(state: &State, service: &Service, key: SlotKey, tasks: &[&'a Task]) -> Slot<'a> {
+    let is_up_to_date = |task: &&Task| task.spec_version == service.spec_version && !must_evict(state, service, task);
     let live = || tasks.iter().copied().filter(|task| task.is_live());
-    let current = live().filter(fits).max_by_key(|task| (task.meta.created_at, task.id));
-    let is_down = current.is_some_and(|task| update::is_down(state, service, task));
+    let current = live().filter(is_up_to_date).max_by_key(|task| (task.meta.created_at, task.id));
+    let is_failing = current.is_some_and(|task| update::is_failing(state, service, task));
     let old = live().filter(|task| Some(task.id) != current.map(|current| current.id)).collect();
-    Seat { place, current, is_down, old, ends: tasks.iter().any(|task| !task.is_live() && !is_over(task)) }
+    Slot {
+        key,
+        current,
+        is_failing,
+        old,
+        has_stopping_task: tasks.iter().any(|task| !task.is_live() && !is_terminated(task)),
+    }
 }
 
 /// Returns whether two containers of one slot cannot or must not exist together, even if one is stopped. This applies
@@ -83,10 +90,10 @@ fn is_exclusive(service: &Service) -> bool {
 
 /// Returns the order (start-first or stop-first) of the current update or rollback.
 pub fn order(service: &Service) -> UpdateOrder {
-    update::config(service).order
+    update::active_config(service).order
 }
 
-struct Hand<'a, 'b> {
+struct SlotReconciler<'a, 'b> {
     state: &'a State,
     service: &'a Service,
     /// Whether the service's dependencies are met.
@@ -96,48 +103,48 @@ struct Hand<'a, 'b> {
     plan: &'b mut Plan,
 }
 
-impl Hand<'_, '_> {
-    fn see_to(&mut self, seat: &Seat<'_>, allowed: &mut Allowed) {
-        match (seat.current, seat.old.as_slice()) {
-            (None, []) => self.fill(seat),
+impl SlotReconciler<'_, '_> {
+    fn reconcile_slot(&mut self, slot: &Slot<'_>, budget: &mut UpdateBudget) {
+        match (slot.current, slot.old.as_slice()) {
+            (None, []) => self.fill(slot),
             // An interrupted update left several old tasks. Keep one, preferably one that is serving.
             (None, [_, _, ..]) => {
-                let best = seat.old.iter().position(|task| task.status.serves()).unwrap_or(0);
-                let others = seat.old.iter().enumerate().filter(|(index, _)| *index != best);
+                let best = slot.old.iter().position(|task| task.status.is_serving()).unwrap_or(0);
+                let others = slot.old.iter().enumerate().filter(|(index, _)| *index != best);
                 self.plan.commands.extend(others.map(|(_, task)| shut_down(task)));
             }
-            (None, [old]) if seat.is_behind(self.service) && !allowed.take() => {
+            (None, [old]) if slot.is_outdated(self.service) && !budget.try_take() => {
                 // The slot waits for its turn in the update. Until then, only an orphaned task is shut down.
                 if old.status.state == TaskState::Orphaned {
                     self.plan.commands.push(shut_down(old));
                 }
             }
-            (None, [old]) => self.begin(seat, old),
-            (Some(current), []) => keep(self.state, self.service, current, self.now, self.ids, self.plan),
-            (Some(current), old) => self.hand_over(seat, current, old),
+            (None, [old]) => self.start_replacement(slot, old),
+            (Some(current), []) => reconcile_task(self.state, self.service, current, self.now, self.ids, self.plan),
+            (Some(current), old) => self.continue_replacement(slot, current, old),
         }
     }
 
-    fn fill(&mut self, seat: &Seat<'_>) {
-        if seat.ends && is_exclusive(self.service) {
+    fn fill(&mut self, slot: &Slot<'_>) {
+        if slot.has_stopping_task && is_exclusive(self.service) {
             return;
         }
-        self.create(seat.place, if self.awaits_end(seat) { TaskState::Ready } else { TaskState::Running });
+        self.create(slot.key, if self.must_wait_for_stop(slot) { TaskState::Ready } else { TaskState::Running });
     }
 
     /// Returns whether a new task must wait to start, because the order is stop-first and an old task is still shutting
     /// down.
-    fn awaits_end(&self, seat: &Seat<'_>) -> bool {
-        seat.ends && order(self.service) == UpdateOrder::StopFirst
+    fn must_wait_for_stop(&self, slot: &Slot<'_>) -> bool {
+        slot.has_stopping_task && order(self.service) == UpdateOrder::StopFirst
     }
 
     /// Takes the first step of replacing `old`.
-    fn begin(&mut self, seat: &Seat<'_>, old: &Task) {
-        if is_over(old) || self.may_start && is_exclusive(self.service) {
+    fn start_replacement(&mut self, slot: &Slot<'_>, old: &Task) {
+        if is_terminated(old) || self.may_start && is_exclusive(self.service) {
             self.plan.commands.push(shut_down(old));
         } else if !is_exclusive(self.service) {
-            let begins = self.starts_first(old) && !self.awaits_end(seat);
-            self.create(seat.place, if begins { TaskState::Running } else { TaskState::Ready });
+            let starts_now = self.starts_first(old) && !self.must_wait_for_stop(slot);
+            self.create(slot.key, if starts_now { TaskState::Running } else { TaskState::Ready });
         }
     }
 
@@ -147,21 +154,21 @@ impl Hand<'_, '_> {
         old.spec_version == self.service.spec_version || order(self.service) == UpdateOrder::StartFirst
     }
 
-    fn create(&mut self, place: Place, most: TaskState) {
-        let task = new_task(self.state, self.service, place, self.ids, self.now, most);
-        self.plan.commands.push(create(self.service, task).sharing(self.plan.commands.last()));
+    fn create(&mut self, key: SlotKey, max_state: TaskState) {
+        let task = new_task(self.state, self.service, key, self.ids, self.now, max_state);
+        self.plan.commands.push(create(self.service, task).share_spec_with(self.plan.commands.last()));
     }
 
     /// Continues a replacement. The old tasks stop once the new one is serving or, with stop-first, is ready to start.
-    fn hand_over(&mut self, seat: &Seat<'_>, current: &Task, old: &[&Task]) {
+    fn continue_replacement(&mut self, slot: &Slot<'_>, current: &Task, old: &[&Task]) {
         let is_spare = |old: &&Task| {
-            let same = old.spec_version == current.spec_version && !is_over(old);
-            same && !is_unfit(self.state, self.service, old)
+            let same = old.spec_version == current.spec_version && !is_terminated(old);
+            same && !must_evict(self.state, self.service, old)
         };
         // Abandon a rebalancing move if the new task cannot be scheduled or fails, and keep the old task.
-        if old.iter().any(is_spare) && (current.node.is_none() || seat.is_down) {
-            let (service, seen) = (self.service.id, self.service.meta.version);
-            self.plan.commands.push(Command::SetRebalance { service, on: false, seen });
+        if old.iter().any(is_spare) && (current.node.is_none() || slot.is_failing) {
+            let (service, expected_version) = (self.service.id, self.service.meta.version);
+            self.plan.commands.push(Command::SetRebalance { service, on: false, expected_version });
             self.plan.commands.push(shut_down(current));
             return;
         }
@@ -171,28 +178,28 @@ impl Hand<'_, '_> {
         let is_paused = self.service.update.as_ref().is_some_and(|update| update.state.is_paused());
         let is_update = old.iter().any(|old| old.spec_version != current.spec_version);
         let may_start = self.may_start && !(is_paused && is_update);
-        if waits && starts_first && may_start && !self.awaits_end(seat) {
+        if waits && starts_first && may_start && !self.must_wait_for_stop(slot) {
             self.plan.commands.push(set_desired(current, TaskState::Running));
         }
         // An unschedulable task counts as prepared, because the old task may hold the resources that it needs.
         let prepared = current.status.state >= TaskState::Ready || current.node.is_none();
-        let failed = seat.is_down || current.status.state == TaskState::Orphaned;
+        let failed = slot.is_failing || current.status.state == TaskState::Orphaned;
         // A task that must leave its node is stopped even if its replacement cannot be scheduled.
-        let nowhere = current.node.is_none() && old.iter().all(|old| old.spec_version == current.spec_version);
-        let rests = current.intent.stopped && current.status.state >= TaskState::Ready;
-        let serves = current.status.serves() || is_done(current) || rests || nowhere;
+        let unschedulable = current.node.is_none() && old.iter().all(|old| old.spec_version == current.spec_version);
+        let is_stopped = current.intent.stopped && current.status.state >= TaskState::Ready;
+        let serves = current.status.is_serving() || is_complete(current) || is_stopped || unschedulable;
         // With `failure_action: continue`, old tasks are stopped even if the new task has failed.
-        let gives_up = failed && update::goes_on_regardless(self.service);
+        let stops_despite_failure = failed && update::continues_on_failure(self.service);
         // With stop-first, do not stop an old task until its replacement can start.
-        let makes_room = waits && !starts_first && may_start && prepared && !failed;
-        let ends = gives_up || makes_room || !waits && serves;
-        let over = old.iter().filter(|task| ends || is_over(task)).map(|task| shut_down(task));
+        let stops_first = waits && !starts_first && may_start && prepared && !failed;
+        let stops_old = stops_despite_failure || stops_first || !waits && serves;
+        let over = old.iter().filter(|task| stops_old || is_terminated(task)).map(|task| shut_down(task));
         self.plan.commands.extend(over);
-        keep(self.state, self.service, current, self.now, self.ids, self.plan);
+        reconcile_task(self.state, self.service, current, self.now, self.ids, self.plan);
     }
 }
 
 /// Returns whether the task has completed successfully.
-pub fn is_done(task: &Task) -> bool {
+pub fn is_complete(task: &Task) -> bool {
     task.status.state == TaskState::Complete
 }

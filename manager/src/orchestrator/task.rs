@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use model::{
-    Availability, Health, Meta, Place, RestartCondition, RunIntent, Service, Task, TaskId, TaskSpec, TaskState,
+    Availability, Health, Meta, RestartCondition, RunRequest, Service, SlotKey, Task, TaskId, TaskSpec, TaskState,
     TaskStatus, Timestamp, UpdateStatus,
 };
 
-use super::{Plan, RETRY_FIRST, dependencies, retry_delay, time_after};
+use super::{INITIAL_RETRY_DELAY, Plan, dependencies, retry_delay, time_after};
 use crate::state::{Command, IdSource, IntentAction, State};
 
 /// Minimum time before a failed task is replaced, so that clients waiting for the service can observe the failure.
-const SEEN: Duration = Duration::from_secs(1);
+const MIN_FAILURE_VISIBILITY: Duration = Duration::from_secs(1);
 
 /// Returns the command that stops a task and then deletes it.
 pub fn remove(task: &Task) -> Command {
@@ -25,32 +25,39 @@ pub fn shut_down(task: &Task) -> Command {
 
 /// Returns the command that sets a task's desired state.
 pub fn set_desired(task: &Task, desired: TaskState) -> Command {
-    Command::SetDesired { task: task.id, desired, seen: task.meta.version }
+    Command::SetDesired { task: task.id, desired, expected_version: task.meta.version }
 }
 
 /// Returns the command that creates a task.
 pub fn create(service: &Service, task: Task) -> Command {
-    Command::CreateTask { task: Box::new(task), seen: service.meta.version }
+    Command::CreateTask { task: Box::new(task), expected_version: service.meta.version }
 }
 
 /// Reconciles a task that matches its service's spec. Replaces the task if it failed and may be retried, and starts it
 /// once its dependencies are met.
-pub fn keep(state: &State, service: &Service, task: &Task, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {
-    let anew = begins_anew(service, task);
-    if let Some(wait) = if anew { Some(Duration::ZERO) } else { next_try(service, task) } {
+pub fn reconcile_task(
+    state: &State,
+    service: &Service,
+    task: &Task,
+    now: Timestamp,
+    ids: &mut IdSource,
+    plan: &mut Plan,
+) {
+    let is_fresh_attempt = is_retried_by_update(service, task);
+    if let Some(wait) = if is_fresh_attempt { Some(Duration::ZERO) } else { replacement_delay(service, task) } {
         let at = time_after(task.meta.updated_at, wait, now, Timestamp::NEVER);
         // A task that is bound to a node waits until that node is ready.
-        let has_node = task.bound.is_none_or(|node| is_ready(state, node));
+        let has_node = task.pinned_node.is_none_or(|node| is_ready(state, node));
         if at <= now && has_node {
-            let next = new_task(state, service, task.place(), ids, now, TaskState::Running);
+            let next = new_task(state, service, task.slot_key(), ids, now, TaskState::Running);
             let intent = stopped(task.intent.stopped);
             // Losing the node does not count as a failed attempt.
             let failed = u32::from(task.status.state != TaskState::Orphaned);
-            let tries = if anew { 0 } else { tries(task).saturating_add(failed) };
-            let next = Task { tries, intent, desired: task.desired.min(next.desired), ..next };
-            let seen = task.meta.version;
-            let over = || Command::DeleteTask { task: task.id, seen };
-            plan.commands.push(if service.spec.rolls() { shut_down(task) } else { over() });
+            let failed_attempts = if is_fresh_attempt { 0 } else { consecutive_failures(task).saturating_add(failed) };
+            let next = Task { failed_attempts, intent, desired: task.desired.min(next.desired), ..next };
+            let expected_version = task.meta.version;
+            let delete = || Command::DeleteTask { task: task.id, expected_version };
+            plan.commands.push(if service.spec.uses_rolling_updates() { shut_down(task) } else { delete() });
             plan.commands.push(create(service, next));
         } else if has_node {
             plan.wake(at);
@@ -59,19 +66,24 @@ pub fn keep(state: &State, service: &Service, task: &Task, now: Timestamp, ids: 
     }
     if restart_was_missed(task) {
         let tasks = vec![task.id];
-        plan.commands.push(Command::SetIntent { tasks, action: IntentAction::Start, ids: IdSource::new(ids.draw()) });
+        plan.commands.push(Command::SetIntent {
+            tasks,
+            action: IntentAction::Start,
+            ids: IdSource::new(ids.next_id()),
+        });
         return;
     }
     // The slot's previous task must have stopped first, as in Docker's stop-first order.
-    let alone = || state.tasks_at(service.id, task.place()).all(|other| other.id == task.id || is_over(other));
-    if task.desired == TaskState::Ready && dependencies::gate(state, service).is_met() {
-        let waits = service.spec.rolls() && !alone();
+    let alone =
+        || state.tasks_in_slot(service.id, task.slot_key()).all(|other| other.id == task.id || is_terminated(other));
+    if task.desired == TaskState::Ready && dependencies::check_start(state, service).is_met() {
+        let waits = service.spec.uses_rolling_updates() && !alone();
         plan.commands.extend((!waits).then(|| set_desired(task, TaskState::Running)));
     }
 }
 
 /// Returns whether the task is not running and never will.
-pub fn is_over(task: &Task) -> bool {
+pub fn is_terminated(task: &Task) -> bool {
     task.status.state.is_terminal() || task.node.is_none() && !task.is_live()
 }
 
@@ -81,51 +93,53 @@ fn is_ready(state: &State, node: model::NodeId) -> bool {
 
 /// Returns the delay before a failed task is replaced, or `None` if it is not replaced. A crashed task is not replaced,
 /// because its node has already restarted the container as often as the restart policy allows.
-pub fn next_try(service: &Service, task: &Task) -> Option<Duration> {
+pub fn replacement_delay(service: &Service, task: &Task) -> Option<Duration> {
     let policy = &task.spec.container.restart;
-    let most = policy.max_attempts.filter(|_| service.spec.rolls());
+    let limit = policy.max_attempts.filter(|_| service.spec.uses_rolling_updates());
     let is_wanted = policy.condition != RestartCondition::No;
-    let may = is_wanted && most.is_none_or(|most| u64::from(tries(task)) < most);
+    let may_retry = is_wanted && limit.is_none_or(|limit| u64::from(consecutive_failures(task)) < limit);
     match task.status.state {
         // An orphaned task is replaced immediately. A rejected task is retried with backoff.
-        TaskState::Orphaned if is_wanted || service.spec.rolls() => Some(Duration::ZERO),
-        TaskState::Rejected if may => Some(retry_delay(task.tries)),
-        TaskState::Failed if may && has_ailed(task) => Some(policy.delay.unwrap_or(RETRY_FIRST).max(SEEN)),
+        TaskState::Orphaned if is_wanted || service.spec.uses_rolling_updates() => Some(Duration::ZERO),
+        TaskState::Rejected if may_retry => Some(retry_delay(task.failed_attempts)),
+        TaskState::Failed if may_retry && was_unhealthy(task) => {
+            Some(policy.delay.unwrap_or(INITIAL_RETRY_DELAY).max(MIN_FAILURE_VISIBILITY))
+        }
         _ => None,
     }
 }
 
 /// Returns whether the task failed and predates the update or rollback now in progress, such as one that a user
 /// resumed. It is then replaced immediately with a reset attempt count, regardless of its restart policy.
-pub fn begins_anew(service: &Service, task: &Task) -> bool {
-    let is_older = |update: &UpdateStatus| update.state.goes_on() && task.meta.created_at < update.started_at;
+pub fn is_retried_by_update(service: &Service, task: &Task) -> bool {
+    let is_older = |update: &UpdateStatus| update.state.is_in_progress() && task.meta.created_at < update.started_at;
     let has_failed = matches!(task.status.state, TaskState::Failed | TaskState::Rejected | TaskState::Orphaned);
     has_failed && service.update.as_ref().is_some_and(is_older)
 }
 
 /// Returns the number of consecutive failed attempts before this task. The count resets if the task ran for at least
 /// the restart policy's window.
-fn tries(task: &Task) -> u32 {
+fn consecutive_failures(task: &Task) -> u32 {
     let window = task.spec.container.restart.window.filter(|window| !window.is_zero());
     let ran = task.status.container.as_ref().map_or(Duration::ZERO, |it| it.finished_at.since(it.started_at));
-    if window.is_some_and(|window| ran >= window) { 0 } else { task.tries }
+    if window.is_some_and(|window| ran >= window) { 0 } else { task.failed_attempts }
 }
 
 /// Returns whether the task's container was last reported as unhealthy.
-fn has_ailed(task: &Task) -> bool {
+fn was_unhealthy(task: &Task) -> bool {
     task.status.container.as_ref().is_some_and(|container| container.health == Health::Unhealthy)
 }
 
 /// Returns whether the task must leave its node, because the node is drained or no longer satisfies the placement
 /// constraints.
-pub fn is_unfit(state: &State, service: &Service, task: &Task) -> bool {
+pub fn must_evict(state: &State, service: &Service, task: &Task) -> bool {
     let node = task.node.and_then(|node| state.nodes.get(&node));
     let runs = task.is_live() && !task.status.state.is_terminal();
-    let unfit = |node: &model::Node| {
+    let is_ineligible = |node: &model::Node| {
         let placement = &service.spec.placement;
         placement.availability(node) == Availability::Drain || placement.unmet(node).is_some()
     };
-    runs && node.is_some_and(unfit)
+    runs && node.is_some_and(is_ineligible)
 }
 
 /// Returns whether a restart was requested just as the container exited, and so was never executed. The agent ignores
@@ -141,21 +155,21 @@ fn restart_was_missed(task: &Task) -> bool {
 pub fn new_task(
     state: &State,
     service: &Service,
-    place: Place,
+    slot_key: SlotKey,
     ids: &mut IdSource,
     now: Timestamp,
-    most: TaskState,
+    limit: TaskState,
 ) -> Task {
-    let ready = dependencies::gate(state, service).is_met();
-    let id = TaskId::from_random(ids.draw());
-    let (slot, bound) = match place {
-        Place::Slot(slot) => (slot, None),
-        Place::Node(node) => (u32::from(!service.spec.rolls()), Some(node)),
+    let ready = dependencies::check_start(state, service).is_met();
+    let id = TaskId::from_random(ids.next_id());
+    let (slot, pinned_node) = match slot_key {
+        SlotKey::Slot(slot) => (slot, None),
+        SlotKey::Node(node) => (u32::from(!service.spec.uses_rolling_updates()), Some(node)),
     };
-    let name = match (&service.spec.container_name, bound) {
+    let name = match (&service.spec.container_name, pinned_node) {
         (Some(name), _) => name.clone(),
-        (None, None) if service.spec.rolls() => format!("{}.{slot}.{id}", service.spec.name),
-        (None, Some(node)) if service.spec.rolls() => format!("{}.{node}.{id}", service.spec.name),
+        (None, None) if service.spec.uses_rolling_updates() => format!("{}.{slot}.{id}", service.spec.name),
+        (None, Some(node)) if service.spec.uses_rolling_updates() => format!("{}.{node}.{id}", service.spec.name),
         (None, _) => service.spec.container_name_of(slot),
     };
     Task {
@@ -167,27 +181,27 @@ pub fn new_task(
         spec: task_spec(state, service).into(),
         spec_version: service.spec_version,
         node: None,
-        desired: if ready { most } else { TaskState::Ready },
+        desired: if ready { limit } else { TaskState::Ready },
         intent: stopped(service.held),
-        continues: None,
+        predecessor: None,
         // A slot's next container can only reuse the previous container's volumes if the service is pinned to one node.
         volumes_since: service.spec.placement.node.map(|_| service.volumes_since),
-        tries: 0,
-        bound,
-        fence: None,
+        failed_attempts: 0,
+        pinned_node,
+        fencing_token: None,
         status: TaskStatus { state: TaskState::Pending, at: now, ..TaskStatus::default() },
     }
 }
 
-fn stopped(stopped: bool) -> RunIntent {
-    RunIntent { stopped, ..RunIntent::default() }
+fn stopped(stopped: bool) -> RunRequest {
+    RunRequest { stopped, ..RunRequest::default() }
 }
 
 /// Builds the immutable spec of a new task. Secret and config references normally have IDs. Those in services created
 /// before IDs were recorded are resolved by name.
 fn task_spec(state: &State, service: &Service) -> TaskSpec {
     let mut container = service.spec.container.clone();
-    container.restart.ends_unhealthy = service.spec.rolls() && state.is_at(1);
+    container.restart.ends_unhealthy = service.spec.uses_rolling_updates() && state.has_feature_level(1);
     for file in container.secrets.iter_mut().filter(|file| file.id.is_none()) {
         file.id = state.secret_named(&file.secret).map(|secret| secret.id);
     }

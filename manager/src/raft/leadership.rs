@@ -9,8 +9,8 @@ use openraft::{RaftMetrics, ServerState};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
-use super::directory::Directory;
-use super::member::OpenRaft;
+use super::address_book::AddressBook;
+use super::node::OpenRaft;
 use super::types::Types;
 
 /// Heartbeat interval in milliseconds. A follower misses four heartbeats before it starts an election.
@@ -22,74 +22,74 @@ const LONE_ELECTION_RETRY: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Leadership {
     /// Another manager is the leader, or there is currently no leader.
-    Follows {
+    Follower {
         /// The leader's address, if known.
         leader: Option<String>,
     },
     /// This manager is the leader and has applied all entries from earlier terms.
-    Leads { term: u64 },
+    Leader { term: u64 },
     /// Raft has stopped.
     Stopped { reason: String },
 }
 
 /// Returns whether this node is the only voter. Returns `false` if the node has not been added to a group yet.
-pub fn is_alone(raft: &OpenRaft) -> bool {
+pub fn is_sole_voter(raft: &OpenRaft) -> bool {
     raft.voter_ids().eq([*raft.node_id()])
 }
 
-fn look(metrics: &RaftMetrics<Types>, directory: &Directory) -> Leadership {
+fn current_leadership(metrics: &RaftMetrics<Types>, address_book: &AddressBook) -> Leadership {
     // openraft keeps using its existing clients when a member's address changes.
     for (id, address) in metrics.membership_config.membership().nodes() {
-        directory.list(*id, &address.0);
+        address_book.set_configured_address(*id, &address.0);
     }
     let term = metrics.current_term;
     let caught_up = metrics.last_applied.is_some_and(|applied| applied.leader_id.term == term);
     match (&metrics.running_state, metrics.state) {
         (Err(fatal), _) => Leadership::Stopped { reason: fatal.to_string() },
-        (Ok(()), ServerState::Leader) if caught_up => Leadership::Leads { term },
-        (Ok(()), ServerState::Leader) => Leadership::Follows { leader: None },
+        (Ok(()), ServerState::Leader) if caught_up => Leadership::Leader { term },
+        (Ok(()), ServerState::Leader) => Leadership::Follower { leader: None },
         (Ok(()), _) => {
             let leader = metrics.current_leader.filter(|leader| *leader != metrics.id);
-            Leadership::Follows { leader: leader.and_then(|id| directory.address(id)).map(|at| at.to_string()) }
+            Leadership::Follower { leader: leader.and_then(|id| address_book.address(id)).map(|at| at.to_string()) }
         }
     }
 }
 
 /// Publishes leadership changes until Raft stops. Drives the heartbeat and election timers while the group has other
 /// members.
-pub async fn follow(raft: OpenRaft, directory: Arc<Directory>, leadership: watch::Sender<Leadership>) {
+pub async fn watch_leadership(raft: OpenRaft, address_book: Arc<AddressBook>, leadership: watch::Sender<Leadership>) {
     // `metrics` changes on every entry and tick. `roles` changes only with the vote, role or membership.
     let (mut metrics, mut roles) = (raft.metrics(), raft.server_metrics());
     let mut beat = tokio::time::interval(Duration::from_millis(HEARTBEAT_MS));
     beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        let now = look(&metrics.borrow_and_update(), &directory);
+        let now = current_leadership(&metrics.borrow_and_update(), &address_book);
         leadership.send_if_modified(|before| std::mem::replace(before, now.clone()) != now);
-        let (alone, leads) = (is_alone(&raft), matches!(now, Leadership::Leads { .. }));
+        let (alone, is_leader) = (is_sole_voter(&raft), matches!(now, Leadership::Leader { .. }));
         // A learner needs heartbeats too: they show that it is reachable and can be promoted.
         let has_peers = !alone || raft.learner_ids().next().is_some();
         // openraft's timer ticks five times per heartbeat. A leader only needs the heartbeat, so it triggers that
         // directly.
-        raft.runtime_config().tick(has_peers && !leads);
-        let goes_on = match now {
+        raft.runtime_config().tick(has_peers && !is_leader);
+        let running = match now {
             Leadership::Stopped { .. } => return,
-            Leadership::Follows { .. } if alone => {
+            Leadership::Follower { .. } if alone => {
                 match tokio::time::timeout(LONE_ELECTION_RETRY, metrics.changed()).await {
                     Ok(changed) => changed.is_ok(),
                     Err(_) => raft.is_leader() || raft.trigger().elect(false).await.is_ok(),
                 }
             }
-            Leadership::Follows { leader: None } => metrics.changed().await.is_ok(),
+            Leadership::Follower { leader: None } => metrics.changed().await.is_ok(),
             _ => tokio::select! {
                 // The final metrics update contains the error that stopped Raft.
                 changed = roles.changed() => changed.is_ok() || metrics.changed().await.is_ok(),
                 // A follower uses the tick to check whether the leader's address has changed.
                 _ = beat.tick(), if has_peers => {
-                    !leads || raft.trigger().heartbeat().await.is_ok() || metrics.changed().await.is_ok()
+                    !is_leader || raft.trigger().heartbeat().await.is_ok() || metrics.changed().await.is_ok()
                 }
             },
         };
-        if !goes_on {
+        if !running {
             leadership.send_replace(Leadership::Stopped { reason: "raft was shut down".to_owned() });
             return;
         }

@@ -14,33 +14,33 @@ use prost::Message;
 use redb::ReadableTable;
 use tokio::sync::{oneshot, watch};
 
-use super::disk::{Disk, LOG, META, Write};
+use super::encryption::{ClusterCipher, RecordAad};
 use super::record::{self, EntryRecord, LogIdRecord, MemberRecord, VoteRecord};
-use super::seal::{Place, Sealer};
+use super::storage::{LOG, META, Storage, Write};
 use super::types::{Entry, LogId, Payload, Types, Vote};
 use super::writer::Writer;
-use crate::error::{Error, RecordFlaw};
+use crate::error::{DecryptError, Error};
 
 /// Name of the log file in the Raft directory.
 pub const FILE: &str = "log.redb";
 /// Size in bytes of the cache of recent entries that are already on disk.
-const TAIL: usize = 256 << 10;
+const TAIL_CACHE_BYTES: usize = 256 << 10;
 /// Maximum bytes of entries per replication request, so that a follower makes progress even over a slow link. A single
 /// entry may exceed the limit.
-const BATCH: usize = 1 << 20;
+const MAX_BATCH_BYTES: usize = 1 << 20;
 
 /// A handle to the Raft log. Clones refer to the same log.
 #[derive(Clone)]
 pub struct Log {
-    disk: Arc<Disk>,
+    disk: Arc<Storage>,
     writer: Arc<Writer>,
-    sealer: Arc<Sealer>,
-    memory: Arc<Mutex<Memory>>,
+    cipher: Arc<ClusterCipher>,
+    cache: Arc<Mutex<LogCache>>,
 }
 
 /// The part of the log state that is cached in memory.
 #[derive(Default)]
-struct Memory {
+struct LogCache {
     /// The newest entries by index, each with the ticket (sequence number) of the append that added it.
     tail: BTreeMap<u64, (Entry, u64)>,
     tail_bytes: usize,
@@ -51,27 +51,27 @@ struct Memory {
     vote: Option<Vote>,
     committed: Option<LogId>,
     /// The committed position, if it has not been queued for writing yet.
-    unsaved: Option<LogId>,
+    unsaved_committed: Option<LogId>,
 }
 
-fn weight(entry: &Entry) -> usize {
+fn entry_size(entry: &Entry) -> usize {
     size_of::<Entry>() + if let Payload::Normal(proposal) = &entry.payload { proposal.0.len() } else { 0 }
 }
 
-impl Memory {
+impl LogCache {
     fn push(&mut self, entry: Entry, ticket: u64) {
-        self.tail_bytes += weight(&entry);
+        self.tail_bytes += entry_size(&entry);
         self.last = Some(entry.log_id);
         self.tail.insert(entry.log_id.index, (entry, ticket));
     }
 
     /// Evicts the oldest entries while the cache is over its size limit. Only entries flushed up to `ticket` are
     /// evicted.
-    fn flushed(&mut self, ticket: u64) {
-        while self.tail_bytes > TAIL {
+    fn evict_flushed(&mut self, ticket: u64) {
+        while self.tail_bytes > TAIL_CACHE_BYTES {
             match self.tail.first_entry() {
                 Some(first) if first.get().1 <= ticket => {
-                    self.tail_bytes -= weight(&first.remove().0);
+                    self.tail_bytes -= entry_size(&first.remove().0);
                 }
                 _ => break,
             }
@@ -80,14 +80,14 @@ impl Memory {
 
     fn truncate_from(&mut self, index: u64) {
         for (_, (entry, _)) in self.tail.split_off(&index) {
-            self.tail_bytes -= weight(&entry);
+            self.tail_bytes -= entry_size(&entry);
         }
     }
 
     fn purge_to(&mut self, id: LogId) {
         let kept = self.tail.split_off(&(id.index + 1));
         for (_, (entry, _)) in std::mem::replace(&mut self.tail, kept) {
-            self.tail_bytes -= weight(&entry);
+            self.tail_bytes -= entry_size(&entry);
         }
         self.purged = Some(id);
         self.last = self.last.max(Some(id));
@@ -96,27 +96,27 @@ impl Memory {
 
 impl Log {
     /// Opens the log in `dir` and reads every record once, so that corruption is reported at startup.
-    pub fn open(dir: &Path, sealer: Arc<Sealer>) -> Result<Self, Error> {
-        let disk = Disk::open(&dir.join(FILE))?;
-        let memory = load(&disk, &sealer)?;
-        let memory = Arc::new(Mutex::new(memory));
-        let shared = memory.clone();
-        let flushed = move |ticket| shared.lock().unwrap_or_else(PoisonError::into_inner).flushed(ticket);
+    pub fn open(dir: &Path, cipher: Arc<ClusterCipher>) -> Result<Self, Error> {
+        let disk = Storage::open(&dir.join(FILE))?;
+        let cache = load(&disk, &cipher)?;
+        let cache = Arc::new(Mutex::new(cache));
+        let shared = cache.clone();
+        let flushed = move |ticket| shared.lock().unwrap_or_else(PoisonError::into_inner).evict_flushed(ticket);
         let writer = Arc::new(Writer::start(disk.clone(), flushed)?);
-        Ok(Self { disk, writer, sealer, memory })
+        Ok(Self { disk, writer, cipher, cache })
     }
 
     /// Flushes queued writes and closes the file.
     pub async fn close(&self) {
         // If this fails, the next startup only takes a little longer.
-        let _ = self.save_position(&mut self.memory());
+        let _ = self.queue_committed(&mut self.lock_cache());
         self.writer.stop().await;
     }
 
     /// Queues the committed position to be written with the next transaction.
-    fn save_position(&self, memory: &mut Memory) -> io::Result<()> {
-        let Some(committed) = memory.unsaved.take() else { return Ok(()) };
-        let record = self.seal(Place::Meta("committed"), &LogIdRecord::from(committed).encode_to_vec())?;
+    fn queue_committed(&self, cache: &mut LogCache) -> io::Result<()> {
+        let Some(committed) = cache.unsaved_committed.take() else { return Ok(()) };
+        let record = self.encrypt(RecordAad::Meta("committed"), &LogIdRecord::from(committed).encode_to_vec())?;
         self.writer.send(Write::Committed(record))
     }
 
@@ -127,7 +127,7 @@ impl Log {
 
     /// Returns the identity of the member that owns this log, if one has been stored.
     pub fn member(&self) -> Result<Option<MemberRecord>, Error> {
-        read_meta(&self.disk, &self.sealer, "member")
+        read_meta(&self.disk, &self.cipher, "member")
     }
 
     /// Durably stores the identity of the member that owns this log.
@@ -136,16 +136,16 @@ impl Log {
         self.put("member", member.encode_to_vec()).await.map_err(|source| Error::file("write", path, source))
     }
 
-    fn memory(&self) -> MutexGuard<'_, Memory> {
-        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_cache(&self) -> MutexGuard<'_, LogCache> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn seal(&self, place: Place, plain: &[u8]) -> io::Result<Vec<u8>> {
-        self.sealer.seal(place, plain).map_err(io::Error::other)
+    fn encrypt(&self, aad: RecordAad, plain: &[u8]) -> io::Result<Vec<u8>> {
+        self.cipher.encrypt(aad, plain).map_err(io::Error::other)
     }
 
     async fn put(&self, name: &'static str, plain: Vec<u8>) -> io::Result<()> {
-        let record = self.seal(Place::Meta(name), &plain)?;
+        let record = self.encrypt(RecordAad::Meta(name), &plain)?;
         let (done, written) = oneshot::channel();
         self.writer.send(Write::Put { name, record, done })?;
         written.await.map_err(|_| io::Error::other("the raft log's writer has stopped"))?
@@ -153,53 +153,58 @@ impl Log {
 
     /// Reads entries `start..end` from disk, up to `max_bytes` in total. The first entry is returned even if it exceeds
     /// the limit.
-    fn read_disk(&self, start: u64, end: u64, most: usize) -> Result<Vec<Entry>, Error> {
+    fn read_disk(&self, start: u64, end: u64, max_bytes: usize) -> Result<Vec<Entry>, Error> {
         let records = self.disk.read(|transaction| {
             let (mut records, mut bytes) = (Vec::new(), 0);
             for item in transaction.open_table(LOG)?.range(start..end)? {
                 let (index, record) = item?;
                 bytes += record.value().len();
-                if bytes > most && !records.is_empty() {
+                if bytes > max_bytes && !records.is_empty() {
                     break;
                 }
                 records.push((index.value(), record.value().to_vec()));
             }
             Ok(records)
         })?;
-        records.into_iter().map(|(index, record)| open_entry(&self.disk, &self.sealer, index, &record)).collect()
+        records.into_iter().map(|(index, record)| decrypt_entry(&self.disk, &self.cipher, index, &record)).collect()
     }
 }
 
-fn open_entry(disk: &Disk, sealer: &Sealer, index: u64, sealed: &[u8]) -> Result<Entry, Error> {
-    let entry = sealer
-        .open(Place::Log(index), sealed)
+fn decrypt_entry(disk: &Storage, cipher: &ClusterCipher, index: u64, encrypted: &[u8]) -> Result<Entry, Error> {
+    let entry = cipher
+        .decrypt(RecordAad::Log(index), encrypted)
         .and_then(|plain| record::decode::<EntryRecord>(&plain)?.into_entry(index));
     entry.map_err(|flaw| Error::Record { path: disk.path.clone(), record: format!("entry {index}"), flaw })
 }
 
-fn read_meta<M: Message + Default>(disk: &Disk, sealer: &Sealer, name: &'static str) -> Result<Option<M>, Error> {
-    let sealed = disk.read(|transaction| {
+fn read_meta<M: Message + Default>(
+    disk: &Storage,
+    cipher: &ClusterCipher,
+    name: &'static str,
+) -> Result<Option<M>, Error> {
+    let encrypted = disk.read(|transaction| {
         let table = transaction.open_table(META)?;
         Ok(table.get(name)?.map(|record| record.value().to_vec()))
     })?;
-    let message = sealed.map(|sealed| sealer.open(Place::Meta(name), &sealed).and_then(|plain| record::decode(&plain)));
+    let message = encrypted
+        .map(|encrypted| cipher.decrypt(RecordAad::Meta(name), &encrypted).and_then(|plain| record::decode(&plain)));
     message.transpose().map_err(|flaw| Error::Record { path: disk.path.clone(), record: format!("the {name}"), flaw })
 }
 
-fn load(disk: &Disk, sealer: &Sealer) -> Result<Memory, Error> {
-    let purged = read_meta::<LogIdRecord>(disk, sealer, "purged")?.map(LogId::from);
+fn load(disk: &Storage, cipher: &ClusterCipher) -> Result<LogCache, Error> {
+    let purged = read_meta::<LogIdRecord>(disk, cipher, "purged")?.map(LogId::from);
     let mut last = purged;
     let mut problem = None;
     disk.read(|transaction| {
         for item in transaction.open_table(LOG)?.iter()? {
             let (index, record) = item?;
             let index = index.value();
-            match open_entry(disk, sealer, index, record.value()) {
+            match decrypt_entry(disk, cipher, index, record.value()) {
                 Ok(entry) if last.is_none_or(|last| last.index + 1 == index) => last = Some(entry.log_id),
                 Ok(_) => {
                     let missing = last.map_or(0, |last| last.index + 1);
                     let (path, record) = (disk.path.clone(), format!("entry {missing}"));
-                    problem = Some(Error::Record { path, record, flaw: RecordFlaw::Missing });
+                    problem = Some(Error::Record { path, record, flaw: DecryptError::Missing });
                     break;
                 }
                 Err(error) => {
@@ -211,12 +216,12 @@ fn load(disk: &Disk, sealer: &Sealer) -> Result<Memory, Error> {
         Ok(())
     })?;
     problem.map_or(Ok(()), Err)?;
-    Ok(Memory {
+    Ok(LogCache {
         last,
         purged,
-        vote: read_meta::<VoteRecord>(disk, sealer, "vote")?.map(Vote::from),
-        committed: read_meta::<LogIdRecord>(disk, sealer, "committed")?.map(LogId::from),
-        ..Memory::default()
+        vote: read_meta::<VoteRecord>(disk, cipher, "vote")?.map(Vote::from),
+        committed: read_meta::<LogIdRecord>(disk, cipher, "committed")?.map(LogId::from),
+        ..LogCache::default()
     })
 }
 
@@ -226,7 +231,7 @@ impl RaftLogReader<Types> for Log {
         range: R,
     ) -> Result<Vec<Entry>, io::Error> {
         let (start, end, on_disk_before, tail) = {
-            let memory = self.memory();
+            let cache = self.lock_cache();
             let start = match range.start_bound() {
                 Bound::Included(index) => *index,
                 Bound::Excluded(index) => index.saturating_add(1),
@@ -238,13 +243,13 @@ impl RaftLogReader<Types> for Log {
                 Bound::Unbounded => u64::MAX,
             };
             // Purged or truncated entries may still be on disk until the writer catches up.
-            let start = start.max(memory.purged.map_or(0, |id| id.index + 1));
-            let end = end.min(memory.last.map_or(0, |id| id.index + 1));
+            let start = start.max(cache.purged.map_or(0, |id| id.index + 1));
+            let end = end.min(cache.last.map_or(0, |id| id.index + 1));
             if start >= end {
                 return Ok(Vec::new());
             }
-            let tail: Vec<Entry> = memory.tail.range(start..end).map(|(_, (entry, _))| entry.clone()).collect();
-            (start, end, memory.tail.keys().next().copied().unwrap_or(u64::MAX), tail)
+            let tail: Vec<Entry> = cache.tail.range(start..end).map(|(_, (entry, _))| entry.clone()).collect();
+            (start, end, cache.tail.keys().next().copied().unwrap_or(u64::MAX), tail)
         };
         let mut entries = Vec::new();
         if start < on_disk_before {
@@ -256,15 +261,15 @@ impl RaftLogReader<Types> for Log {
 
     /// Returns one replication batch, either from disk or from the cache.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
-        let on_disk_before = self.memory().tail.keys().next().copied().unwrap_or(u64::MAX);
+        let on_disk_before = self.lock_cache().tail.keys().next().copied().unwrap_or(u64::MAX);
         if start < end.min(on_disk_before) {
-            return self.read_disk(start, end.min(on_disk_before), BATCH).map_err(io::Error::other);
+            return self.read_disk(start, end.min(on_disk_before), MAX_BATCH_BYTES).map_err(io::Error::other);
         }
         let mut entries = self.try_get_log_entries(start..end).await?;
         let mut bytes = 0;
         let fits = |entry: &&Entry| {
-            bytes += weight(entry);
-            bytes <= BATCH
+            bytes += entry_size(entry);
+            bytes <= MAX_BATCH_BYTES
         };
         let count = entries.iter().take_while(fits).count();
         entries.truncate(count.max(1));
@@ -272,7 +277,7 @@ impl RaftLogReader<Types> for Log {
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
-        Ok(self.memory().vote)
+        Ok(self.lock_cache().vote)
     }
 }
 
@@ -280,8 +285,8 @@ impl RaftLogStorage<Types> for Log {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<Types>, io::Error> {
-        let memory = self.memory();
-        Ok(LogState { last_purged_log_id: memory.purged, last_log_id: memory.last })
+        let cache = self.lock_cache();
+        Ok(LogState { last_purged_log_id: cache.purged, last_log_id: cache.last })
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -290,19 +295,19 @@ impl RaftLogStorage<Types> for Log {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         self.put("vote", VoteRecord::from(vote).encode_to_vec()).await?;
-        self.memory().vote = Some(*vote);
+        self.lock_cache().vote = Some(*vote);
         Ok(())
     }
 
     /// Does not wait for the disk or wake the writer. The position is written with the next entries.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
-        let mut memory = self.memory();
-        (memory.committed, memory.unsaved) = (committed, committed.or(memory.unsaved));
+        let mut cache = self.lock_cache();
+        (cache.committed, cache.unsaved_committed) = (committed, committed.or(cache.unsaved_committed));
         Ok(())
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
-        Ok(self.memory().committed)
+        Ok(self.lock_cache().committed)
     }
 
     async fn append<I>(&mut self, entries: I, done: IOFlushed<Types>) -> Result<(), io::Error>
@@ -311,32 +316,32 @@ impl RaftLogStorage<Types> for Log {
         I::IntoIter: OptionalSend,
     {
         let mut records = Vec::new();
-        let mut memory = self.memory();
-        memory.ticket += 1;
-        let ticket = memory.ticket;
+        let mut cache = self.lock_cache();
+        cache.ticket += 1;
+        let ticket = cache.ticket;
         for entry in entries {
             let index = entry.log_id.index;
-            records.push((index, self.seal(Place::Log(index), &EntryRecord::from(&entry).encode_to_vec())?));
-            memory.push(entry, ticket);
+            records.push((index, self.encrypt(RecordAad::Log(index), &EntryRecord::from(&entry).encode_to_vec())?));
+            cache.push(entry, ticket);
         }
-        self.save_position(&mut memory)?;
+        self.queue_committed(&mut cache)?;
         self.writer.send(Write::Append { entries: records, ticket, done })
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
         let from = last.map_or(0, |id| id.index + 1);
-        let mut memory = self.memory();
-        memory.truncate_from(from);
-        if memory.last.is_some_and(|newest| newest.index >= from) {
-            memory.last = last;
+        let mut cache = self.lock_cache();
+        cache.truncate_from(from);
+        if cache.last.is_some_and(|newest| newest.index >= from) {
+            cache.last = last;
         }
         self.writer.send(Write::TruncateFrom(from))
     }
 
     async fn purge(&mut self, id: LogId) -> Result<(), io::Error> {
-        let record = self.seal(Place::Meta("purged"), &LogIdRecord::from(id).encode_to_vec())?;
-        let mut memory = self.memory();
-        memory.purge_to(id);
+        let record = self.encrypt(RecordAad::Meta("purged"), &LogIdRecord::from(id).encode_to_vec())?;
+        let mut cache = self.lock_cache();
+        cache.purge_to(id);
         self.writer.send(Write::PurgeTo { index: id.index, record })
     }
 }

@@ -14,56 +14,56 @@
 //! - `seal`, `key`: encryption at rest
 //! - `network`, `pace`, `directory`, `service`, `wire`: communication with other managers
 
-mod appends;
-mod directory;
-mod disk;
-mod group;
-mod intake;
-mod key;
+mod address_book;
+mod append_stream;
+mod batcher;
+mod dek;
+pub(crate) mod encryption;
+pub(crate) mod force_new_cluster;
 mod leadership;
 mod log;
-mod machine;
-mod member;
+mod membership;
 mod network;
-mod pace;
-pub(crate) mod rebuild;
+mod node;
 mod record;
-mod rounds;
+mod rpc_timeout;
 mod runtime;
-pub(crate) mod seal;
 mod service;
 #[cfg(test)]
 mod simulated;
 mod snapshot;
+mod state_machine;
+mod storage;
 #[cfg(test)]
 mod tests;
 mod types;
+mod wal;
 mod wire;
 mod writer;
 
 use std::sync::Arc;
 
-pub use group::missed;
-pub use intake::FORMAT as INTAKE_FORMAT;
-pub use key::{FORMAT as KEY_FORMAT, RaftKey};
+pub use dek::{FORMAT as KEY_FORMAT, RaftKey};
 pub use leadership::Leadership;
-pub use member::{Member, Raft, RaftConfig};
-pub use network::Peers;
+pub use membership::missing_for_quorum;
+pub use network::PeerConfig;
+pub use node::{Member, Raft, RaftConfig};
 pub use service::PeerApi;
+pub use wal::FORMAT as INTAKE_FORMAT;
 pub use wire::FORMAT as MESSAGE_FORMAT;
 
-use crate::state::Refusal;
+use crate::state::ApplyError;
 use crate::store::Applied;
 
 /// The result of applying a log entry.
 #[derive(Debug, Clone)]
 pub enum Reply {
     /// The entry is internal to Raft and has no command.
-    Nothing,
+    Internal,
     /// The change was applied.
     Applied(Box<Applied>),
     /// The state machine rejected the change, and nothing was modified.
-    Refused(Refusal),
+    Rejected(ApplyError),
 }
 
 /// The replicated state machine.

@@ -24,34 +24,39 @@ use tokio::sync::watch;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
-use super::appends::Appends;
-use super::directory::Directory;
-use super::pace::{patience, spared, stands_still};
+use super::address_book::AddressBook;
+use super::append_stream::AppendStream;
 use super::record;
-use super::snapshot::{CHUNK, SnapshotFile};
+use super::rpc_timeout::{append_timeout, coalesce_commits, wait_for_stall};
+use super::snapshot::{CHUNK_SIZE, SnapshotFile};
 use super::types::{Address, Types, Vote};
 use super::wire::{
-    AppendAnswer, AppendMessage, FORMAT, SnapshotAnswer, SnapshotMessage, TransferMessage, VoteAnswer, VoteMessage,
+    AppendMessage, AppendResponse, FORMAT, SnapshotMessage, SnapshotResponseMessage, TransferMessage, VoteMessage,
+    VoteResponseMessage,
 };
 
 /// Settings for connecting to other managers. The TLS configuration is `None` on a standalone manager.
 #[derive(Debug, Clone)]
-pub struct Peers {
+pub struct PeerConfig {
     tls: watch::Receiver<Option<Arc<ClientConfig>>>,
-    own: watch::Receiver<String>,
+    local_address: watch::Receiver<String>,
     level: u32,
 }
 
-impl Peers {
+impl PeerConfig {
     /// Creates the settings from watches of the TLS configuration and of this manager's current or future listen
-    /// address (`ADDRESS:PORT`). `level` is this manager's feature level, at most [`api::levels::LEVEL`].
-    pub fn new(tls: watch::Receiver<Option<Arc<ClientConfig>>>, own: watch::Receiver<String>, level: u32) -> Self {
-        Self { tls, own, level }
+    /// address (`ADDRESS:PORT`). `level` is this manager's feature level, at most [`api::feature_level::LEVEL`].
+    pub fn new(
+        tls: watch::Receiver<Option<Arc<ClientConfig>>>,
+        local_address: watch::Receiver<String>,
+        level: u32,
+    ) -> Self {
+        Self { tls, local_address, level }
     }
 
     /// Returns the settings for a standalone manager.
-    pub fn none() -> Self {
-        Self::new(watch::channel(None).1, watch::channel(String::new()).1, api::levels::LEVEL)
+    pub fn standalone() -> Self {
+        Self::new(watch::channel(None).1, watch::channel(String::new()).1, api::feature_level::LEVEL)
     }
 
     /// Returns this manager's feature level.
@@ -70,20 +75,20 @@ pub struct Network {
     /// This manager's Raft ID.
     pub id: u64,
     /// Connection settings shared by all peer clients.
-    pub peers: Peers,
+    pub peers: PeerConfig,
     /// The addresses of the other managers.
-    pub directory: Arc<Directory>,
+    pub address_book: Arc<AddressBook>,
 }
 
 /// A Raft client for one other manager.
 pub struct Peer {
     id: u64,
     target: u64,
-    peers: Peers,
-    directory: Arc<Directory>,
+    peers: PeerConfig,
+    address_book: Arc<AddressBook>,
     /// The gRPC client and the address it is connected to.
     client: Option<(SocketAddr, RaftClient<Channel>)>,
-    appends: Appends,
+    appends: AppendStream,
 }
 
 impl RaftNetworkFactory<Types> for Network {
@@ -92,41 +97,41 @@ impl RaftNetworkFactory<Types> for Network {
     /// openraft creates separate clients for entries, heartbeats and snapshots. Each client has a separate connection,
     /// so they do not block each other.
     async fn new_client(&mut self, target: u64, address: &Address) -> Peer {
-        self.directory.list(target, &address.0);
-        let (peers, directory) = (self.peers.clone(), self.directory.clone());
-        Peer { id: self.id, target, peers, directory, client: None, appends: Appends::Closed }
+        self.address_book.set_configured_address(target, &address.0);
+        let (peers, address_book) = (self.peers.clone(), self.address_book.clone());
+        Peer { id: self.id, target, peers, address_book, client: None, appends: AppendStream::Closed }
     }
 }
 
-type Called = Result<Response<RaftMessage>, Status>;
+type RpcResult = Result<Response<RaftMessage>, Status>;
 
 impl Peer {
     fn message(&self, body: &impl Message) -> RaftMessage {
-        let address = self.peers.own.borrow().clone();
-        let (body, level) = (body.encode_to_vec(), self.directory.level);
+        let address = self.peers.local_address.borrow().clone();
+        let (body, level) = (body.encode_to_vec(), self.address_book.level);
         RaftMessage { format: FORMAT, target: self.target, body, sender: self.id, address, level }
     }
 
     /// Returns a client for the peer's current address, reconnecting if the address has changed.
     fn client(&mut self) -> Option<RaftClient<Channel>> {
-        let address = self.directory.address(self.target)?;
+        let address = self.address_book.address(self.target)?;
         if self.client.as_ref().is_none_or(|(at, _)| *at != address) {
             let client = RaftClient::new(api::remote::lazy_manager(address, self.peers.tls()));
             let client = client.max_decoding_message_size(MESSAGE_MAX).max_encoding_message_size(MESSAGE_MAX);
-            (self.client, self.appends) = (Some((address, client)), Appends::Closed);
+            (self.client, self.appends) = (Some((address, client)), AppendStream::Closed);
         }
         self.client.as_ref().map(|(_, client)| client.clone())
     }
 
-    async fn call<'a, A: Message + Default, F: Future<Output = Called>>(
+    async fn call<'a, A: Message + Default, F: Future<Output = RpcResult>>(
         &'a mut self,
         action: RPCTypes,
-        patience: Duration,
-        call: impl FnOnce(RaftClient<Channel>, &'a mut Appends) -> F,
+        timeout: Duration,
+        call: impl FnOnce(RaftClient<Channel>, &'a mut AppendStream) -> F,
     ) -> Result<A, RPCError<Types>> {
         let client = self.client().ok_or_else(|| Unreachable::from_string("peer address is unknown"))?;
-        let answer = match tokio::time::timeout(patience, call(client, &mut self.appends)).await {
-            Ok(Ok(answer)) => answer.into_inner(),
+        let response = match tokio::time::timeout(timeout, call(client, &mut self.appends)).await {
+            Ok(Ok(response)) => response.into_inner(),
             Ok(Err(status)) if status.code() == Code::Unavailable => {
                 return Err(Unreachable::from_string(status.message()).into());
             }
@@ -138,15 +143,15 @@ impl Peer {
                 );
                 return Err(Unreachable::from_string(status.message()).into());
             }
-            Err(_) => return Err(Timeout { action, id: self.id, target: self.target, timeout: patience }.into()),
+            Err(_) => return Err(Timeout { action, id: self.id, target: self.target, timeout: timeout }.into()),
         };
-        self.directory.learn(self.target, answer.level);
-        record::decode(&answer.body).map_err(broken)
+        self.address_book.set_level(self.target, response.level);
+        record::decode(&response.body).map_err(network_error)
     }
 }
 
-fn broken(flaw: impl ToString) -> RPCError<Types> {
-    NetworkError::from_string(flaw).into()
+fn network_error(error: impl ToString) -> RPCError<Types> {
+    NetworkError::from_string(error).into()
 }
 
 impl RaftNetworkV2<Types> for Peer {
@@ -159,10 +164,10 @@ impl RaftNetworkV2<Types> for Peer {
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         let is_heartbeat = request.entries.is_empty();
         let message = self.message(&AppendMessage::from(request));
-        let patience = if is_heartbeat { option.soft_ttl() } else { patience(message.body.len()) };
-        let call = |client, appends| Appends::ask(appends, client, message).map_ok(Response::new);
-        let answer: AppendAnswer = self.call(RPCTypes::AppendEntries, patience, call).await?;
-        answer.try_into().map_err(broken)
+        let timeout = if is_heartbeat { option.soft_ttl() } else { append_timeout(message.body.len()) };
+        let call = |client, appends| AppendStream::send(appends, client, message).map_ok(Response::new);
+        let response: AppendResponse = self.call(RPCTypes::AppendEntries, timeout, call).await?;
+        response.try_into().map_err(network_error)
     }
 
     fn stream_append<'s, S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static>(
@@ -170,7 +175,7 @@ impl RaftNetworkV2<Types> for Peer {
         requests: S,
         option: RPCOption,
     ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>> {
-        stream_append_sequential(self, spared(requests), option)
+        stream_append_sequential(self, coalesce_commits(requests), option)
     }
 
     async fn vote(
@@ -180,8 +185,8 @@ impl RaftNetworkV2<Types> for Peer {
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let message = self.message(&VoteMessage::from(request));
         let call = |mut client: RaftClient<Channel>, _| async move { client.vote(message).await };
-        let answer: VoteAnswer = self.call(RPCTypes::Vote, option.soft_ttl(), call).await?;
-        answer.try_into().map_err(broken)
+        let response: VoteResponseMessage = self.call(RPCTypes::Vote, option.soft_ttl(), call).await?;
+        response.try_into().map_err(network_error)
     }
 
     async fn pre_vote(
@@ -191,8 +196,8 @@ impl RaftNetworkV2<Types> for Peer {
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let message = self.message(&VoteMessage::from(request));
         let call = |mut client: RaftClient<Channel>, _| async move { client.pre_vote(message).await };
-        let answer: VoteAnswer = self.call(RPCTypes::Vote, option.soft_ttl(), call).await?;
-        answer.try_into().map_err(broken)
+        let response: VoteResponseMessage = self.call(RPCTypes::Vote, option.soft_ttl(), call).await?;
+        response.try_into().map_err(network_error)
     }
 
     async fn full_snapshot(
@@ -209,21 +214,22 @@ impl RaftNetworkV2<Types> for Peer {
         let head = self.message(&SnapshotMessage::new(&vote, &snapshot.meta, state.len() as u64));
         let target = self.target;
         let chunk = move |body: Vec<u8>| RaftMessage { format: FORMAT, target, body, ..RaftMessage::default() };
-        let count = state.len().div_ceil(CHUNK);
-        let chunks =
-            (0..count).map(move |index| chunk(state[index * CHUNK..state.len().min((index + 1) * CHUNK)].to_vec()));
-        let (taken, left) = watch::channel(count + 1);
-        let messages = std::iter::once(head).chain(chunks).inspect(move |_| taken.send_modify(|left| *left -= 1));
+        let count = state.len().div_ceil(CHUNK_SIZE);
+        let chunks = (0..count)
+            .map(move |index| chunk(state[index * CHUNK_SIZE..state.len().min((index + 1) * CHUNK_SIZE)].to_vec()));
+        let (progress, remaining) = watch::channel(count + 1);
+        let messages =
+            std::iter::once(head).chain(chunks).inspect(move |_| progress.send_modify(|remaining| *remaining -= 1));
         let stream = futures::stream::iter(messages);
         let call = |mut client: RaftClient<Channel>, _| async move { client.snapshot(stream).await };
         // No overall timeout: the transfer is aborted only if it stalls.
-        let sent = self.call::<SnapshotAnswer, _>(RPCTypes::InstallSnapshot, Duration::MAX, call);
+        let sent = self.call::<SnapshotResponseMessage, _>(RPCTypes::InstallSnapshot, Duration::MAX, call);
         tokio::select! {
-            answer = sent => match answer {
-                Ok(answer) => answer.try_into().map_err(|flaw: crate::error::RecordFlaw| unreachable(flaw.to_string())),
+            response = sent => match response {
+                Ok(response) => response.try_into().map_err(|flaw: crate::error::DecryptError| unreachable(flaw.to_string())),
                 Err(error) => Err(unreachable(error.to_string())),
             },
-            () = stands_still(left, option.hard_ttl()) => Err(unreachable("raft snapshot transfer stalled".into())),
+            () = wait_for_stall(remaining, option.hard_ttl()) => Err(unreachable("raft snapshot transfer stalled".into())),
             closed = cancel => Err(StreamingError::Closed(closed)),
         }
     }
@@ -234,7 +240,7 @@ impl RaftNetworkV2<Types> for Peer {
         option: RPCOption,
     ) -> Result<Result<(), TransferLeaderError<Types>>, RPCError<Types>> {
         let message = self.message(&TransferMessage::from(request));
-        let call = |mut client: RaftClient<Channel>, _| async move { client.transfer(message).await };
-        self.call::<SnapshotAnswer, _>(RPCTypes::TransferLeader, option.soft_ttl(), call).await.map(|_| Ok(()))
+        let call = |mut client: RaftClient<Channel>, _| async move { client.transfer_leader(message).await };
+        self.call::<SnapshotResponseMessage, _>(RPCTypes::TransferLeader, option.soft_ttl(), call).await.map(|_| Ok(()))
     }
 }

@@ -7,7 +7,7 @@ use openraft::vote::RaftLeaderId;
 use prost::Message;
 
 use super::types::{Address, Entry, LeaderId, LogId, Membership, Payload, Proposal, StoredMembership, Vote};
-use crate::error::RecordFlaw;
+use crate::error::DecryptError;
 
 /// A log entry. Its index is not included, because it is the storage key.
 #[derive(Clone, PartialEq, Message)]
@@ -97,9 +97,9 @@ pub struct SnapshotRecord {
     pub membership: Option<MembershipRecord>,
 }
 
-/// Decodes a protobuf message, returning [`RecordFlaw::Content`] if the bytes are invalid.
-pub fn decode<M: Message + Default>(bytes: &[u8]) -> Result<M, RecordFlaw> {
-    M::decode(bytes).map_err(|error| RecordFlaw::Content(error.to_string()))
+/// Decodes a protobuf message, returning [`DecryptError::Decode`] if the bytes are invalid.
+pub fn decode<M: Message + Default>(bytes: &[u8]) -> Result<M, DecryptError> {
+    M::decode(bytes).map_err(|error| DecryptError::Decode(error.to_string()))
 }
 
 impl From<&Entry> for EntryRecord {
@@ -116,14 +116,14 @@ impl From<&Entry> for EntryRecord {
 
 impl EntryRecord {
     /// Converts the record into the log entry at `index`.
-    pub fn into_entry(self, index: u64) -> Result<Entry, RecordFlaw> {
+    pub fn into_entry(self, index: u64) -> Result<Entry, DecryptError> {
         let Self { term, leader, payload } = self;
         let payload = match payload {
             Some(PayloadRecord::Blank(_)) => Payload::Blank,
             Some(PayloadRecord::Proposal(bytes)) => Payload::Normal(Proposal(bytes.into())),
             Some(PayloadRecord::Membership(membership)) => Payload::Membership(membership.try_into()?),
             // An entry type from a newer release. Skipping it would make the managers' states diverge.
-            None => return Err(RecordFlaw::Content("entry type is not supported by this release".into())),
+            None => return Err(DecryptError::Decode("entry type is not supported by this release".into())),
         };
         Ok(Entry { log_id: LogId { leader_id: LeaderId::new(term, leader), index }, payload })
     }
@@ -140,9 +140,9 @@ impl From<&Membership> for MembershipRecord {
 }
 
 impl TryFrom<MembershipRecord> for Membership {
-    type Error = RecordFlaw;
+    type Error = DecryptError;
 
-    fn try_from(record: MembershipRecord) -> Result<Self, RecordFlaw> {
+    fn try_from(record: MembershipRecord) -> Result<Self, DecryptError> {
         let configs: Vec<BTreeSet<u64>> =
             record.configs.into_iter().map(|config| config.voters.into_iter().collect()).collect();
         let nodes: BTreeMap<u64, Address> =
@@ -151,7 +151,7 @@ impl TryFrom<MembershipRecord> for Membership {
         if configs.is_empty() && nodes.is_empty() {
             return Ok(Self::default());
         }
-        Self::new(configs, nodes).map_err(|error| RecordFlaw::Content(error.to_string()))
+        Self::new(configs, nodes).map_err(|error| DecryptError::Decode(error.to_string()))
     }
 }
 
@@ -191,7 +191,7 @@ impl SnapshotRecord {
     }
 
     /// Returns the membership stored in the header.
-    pub fn stored_membership(&self) -> Result<StoredMembership, RecordFlaw> {
+    pub fn stored_membership(&self) -> Result<StoredMembership, DecryptError> {
         let membership = self.membership.clone().unwrap_or_default().try_into()?;
         Ok(StoredMembership::new(self.membership_at.map(Into::into), membership))
     }
@@ -211,7 +211,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn entries_come_back() {
+    fn entries_round_trip() {
         let nodes = BTreeMap::from([(9, Address("a:1".into())), (10, Address::default())]);
         let membership = Membership::new(vec![BTreeSet::from([9])], nodes).unwrap();
         for payload in [Payload::Blank, Payload::Normal(Proposal((*b"x").into())), Payload::Membership(membership)] {
@@ -223,13 +223,13 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn an_unknown_kind_of_entry_is_never_skipped() {
+    fn unknown_entry_type_is_an_error() {
         let unknown = EntryRecord { term: 1, leader: 1, payload: None };
         assert!(unknown.into_entry(1).is_err());
     }
 
     #[test]
-    fn votes_and_positions_come_back() {
+    fn votes_and_log_ids_round_trip() {
         let vote = Vote { leader_id: LeaderId::new(4, 2), committed: true };
         assert_eq!(Vote::from(VoteRecord::from(&vote)), vote);
         let id = LogId { leader_id: LeaderId::new(4, 2), index: 8 };

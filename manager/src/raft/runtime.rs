@@ -7,6 +7,8 @@ use std::fmt;
 pub type Runtime = openraft_rt_tokio::TokioRuntime;
 
 /// Runs blocking work on a separate thread.
-pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, impl fmt::Display> {
+pub async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, impl fmt::Display> {
     tokio::task::spawn_blocking(work).await
 }

@@ -11,116 +11,120 @@ use openraft::type_config::alias::SnapshotOf;
 use prost::Message;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::directory::Directory;
-use super::member::OpenRaft;
+use super::address_book::AddressBook;
+use super::node::OpenRaft;
 use super::record;
 use super::snapshot::{SnapshotFile, SnapshotStore};
 use super::types::Types;
 use super::wire::{
-    AppendAnswer, AppendMessage, FORMAT, SnapshotAnswer, SnapshotMessage, TransferMessage, VoteAnswer, VoteMessage,
-    check,
+    AppendMessage, AppendResponse, FORMAT, SnapshotMessage, SnapshotResponseMessage, TransferMessage, VoteMessage,
+    VoteResponseMessage, check_format,
 };
 
 /// Maximum size in bytes of a snapshot accepted from another manager.
-const STATE_MAX: u64 = 8 << 30;
+const MAX_SNAPSHOT_BYTES: u64 = 8 << 30;
 /// How long a manager rejects vote requests after startup: enough for several heartbeat round trips. This is longer
 /// than a leader relies on acknowledgements from before the restart.
-const SILENCE: Duration = Duration::from_millis(1_500);
+const STARTUP_VOTE_DELAY: Duration = Duration::from_millis(1_500);
 
 /// The Raft gRPC service that other managers call.
 #[derive(Clone)]
 pub struct PeerApi {
     raft: OpenRaft,
-    directory: Arc<Directory>,
+    address_book: Arc<AddressBook>,
     started: Instant,
     snapshots: Arc<SnapshotStore>,
 }
 
-fn invalid(flaw: impl ToString) -> Status {
-    Status::invalid_argument(flaw.to_string())
+fn invalid(error: impl ToString) -> Status {
+    Status::invalid_argument(error.to_string())
 }
 
-fn ended(error: impl std::fmt::Display) -> Status {
+fn unavailable(error: impl std::fmt::Display) -> Status {
     Status::unavailable(error.to_string())
 }
 
 impl PeerApi {
     /// Creates the service for the local Raft node.
-    pub fn new(raft: OpenRaft, directory: Arc<Directory>, snapshots: Arc<SnapshotStore>) -> Self {
-        Self { raft, directory, started: Instant::now(), snapshots }
+    pub fn new(raft: OpenRaft, address_book: Arc<AddressBook>, snapshots: Arc<SnapshotStore>) -> Self {
+        Self { raft, address_book, started: Instant::now(), snapshots }
     }
 
     /// Validates a message and returns its body. The target ID is checked because the address may previously have
     /// belonged to another manager.
     fn body(&self, message: RaftMessage) -> Result<Vec<u8>, Status> {
         let RaftMessage { format, target, body, sender, address, level: _ } = message;
-        check(format).map_err(Status::failed_precondition)?;
+        check_format(format).map_err(Status::failed_precondition)?;
         if target != *self.raft.node_id() {
             return Err(Status::not_found(format!("this node is not manager {target:x}")));
         }
-        self.directory.hear(sender, &address);
+        self.address_book.update_address(sender, &address);
         Ok(body)
     }
 
     /// Rejects vote requests just after startup. This manager may have been restored from an older disk and lost
     /// entries that it acknowledged, so it could vote for a candidate that lacks them. The delay lets a live leader
     /// catch it up first.
-    fn may_vote(&self) -> Result<(), Status> {
-        match self.started.elapsed() < SILENCE {
+    fn check_can_vote(&self) -> Result<(), Status> {
+        match self.started.elapsed() < STARTUP_VOTE_DELAY {
             true => Err(Status::unavailable("this manager has just started, and does not vote yet")),
             false => Ok(()),
         }
     }
 
-    fn open<M: Message + Default>(&self, request: Request<RaftMessage>) -> Result<M, Status> {
+    fn decode_request<M: Message + Default>(&self, request: Request<RaftMessage>) -> Result<M, Status> {
         record::decode(&self.body(request.into_inner())?).map_err(invalid)
     }
 
-    fn answer(&self, message: &impl Message) -> Result<Response<RaftMessage>, Status> {
+    fn respond(&self, message: &impl Message) -> Result<Response<RaftMessage>, Status> {
         let target = *self.raft.node_id();
-        let (body, level) = (message.encode_to_vec(), self.directory.level);
+        let (body, level) = (message.encode_to_vec(), self.address_book.level);
         Ok(Response::new(RaftMessage { format: FORMAT, target, body, level, ..RaftMessage::default() }))
     }
 }
 
 #[tonic::async_trait]
 impl RaftApi for PeerApi {
-    type AppendsStream = BoxStream<'static, Result<RaftMessage, Status>>;
+    type AppendStreamStream = BoxStream<'static, Result<RaftMessage, Status>>;
 
     async fn append(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {
-        let message: AppendMessage = self.open(request)?;
-        let response = self.raft.append_entries(message.try_into().map_err(invalid)?).await.map_err(ended)?;
-        self.answer(&AppendAnswer::from(response))
+        let message: AppendMessage = self.decode_request(request)?;
+        let response = self.raft.append_entries(message.try_into().map_err(invalid)?).await.map_err(unavailable)?;
+        self.respond(&AppendResponse::from(response))
     }
 
-    async fn appends(&self, request: Request<Streaming<RaftMessage>>) -> Result<Response<Self::AppendsStream>, Status> {
+    async fn append_stream(
+        &self,
+        request: Request<Streaming<RaftMessage>>,
+    ) -> Result<Response<Self::AppendStreamStream>, Status> {
         let this = self.clone();
-        let answer = move |message| {
+        let handle = move |message| {
             let this = this.clone();
             async move { this.append(Request::new(message)).await.map(Response::into_inner) }
         };
-        Ok(Response::new(request.into_inner().and_then(answer).boxed()))
+        Ok(Response::new(request.into_inner().and_then(handle).boxed()))
     }
 
     async fn vote(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {
-        let message: VoteMessage = self.open(request)?;
-        self.may_vote()?;
-        let response = self.raft.vote(message.try_into().map_err(invalid)?).await.map_err(ended)?;
-        self.answer(&VoteAnswer::from(response))
+        let message: VoteMessage = self.decode_request(request)?;
+        self.check_can_vote()?;
+        let response = self.raft.vote(message.try_into().map_err(invalid)?).await.map_err(unavailable)?;
+        self.respond(&VoteResponseMessage::from(response))
     }
 
     async fn pre_vote(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {
-        let message: VoteMessage = self.open(request)?;
-        self.may_vote()?;
-        let response = self.raft.pre_vote(message.try_into().map_err(invalid)?).await.map_err(ended)?;
-        self.answer(&VoteAnswer::from(response))
+        let message: VoteMessage = self.decode_request(request)?;
+        self.check_can_vote()?;
+        let response = self.raft.pre_vote(message.try_into().map_err(invalid)?).await.map_err(unavailable)?;
+        self.respond(&VoteResponseMessage::from(response))
     }
 
-    async fn transfer(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {
-        let message: TransferMessage = self.open(request)?;
-        let taken = self.raft.handle_transfer_leader(message.try_into().map_err(invalid)?).await.map_err(ended)?;
-        taken.map_err(|error| Status::failed_precondition(error.to_string()))?;
-        self.answer(&SnapshotAnswer::default())
+    async fn transfer_leader(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {
+        let message: TransferMessage = self.decode_request(request)?;
+        let result =
+            self.raft.handle_transfer_leader(message.try_into().map_err(invalid)?).await.map_err(unavailable)?;
+        result.map_err(|error| Status::failed_precondition(error.to_string()))?;
+        self.respond(&SnapshotResponseMessage::default())
     }
 
     async fn snapshot(&self, request: Request<Streaming<RaftMessage>>) -> Result<Response<RaftMessage>, Status> {
@@ -128,10 +132,10 @@ impl RaftApi for PeerApi {
         let head = stream.message().await?.ok_or_else(|| invalid("raft snapshot has no header"))?;
         let head: SnapshotMessage = record::decode(&self.body(head)?).map_err(invalid)?;
         let length = head.length;
-        if length > STATE_MAX {
+        if length > MAX_SNAPSHOT_BYTES {
             return Err(invalid(format!("raft snapshot is too large: {length} bytes")));
         }
-        let (vote, meta) = head.open().map_err(invalid)?;
+        let (vote, meta) = head.into_parts().map_err(invalid)?;
         let mut state = Vec::new();
         while let Some(chunk) = stream.message().await? {
             state.extend(self.body(chunk)?);
@@ -142,11 +146,11 @@ impl RaftApi for PeerApi {
         if state.len() as u64 != length {
             return Err(invalid("raft snapshot is truncated"));
         }
-        let (snapshots, of) = (self.snapshots.clone(), meta.clone());
-        let received = tokio::task::spawn_blocking(move || snapshots.receive(&of, &state)).await;
-        let snapshot = received.map_err(ended)?.map_err(|error| Status::resource_exhausted(error.to_string()))?;
+        let (snapshots, snapshot_meta) = (self.snapshots.clone(), meta.clone());
+        let received = tokio::task::spawn_blocking(move || snapshots.receive(&snapshot_meta, &state)).await;
+        let snapshot = received.map_err(unavailable)?.map_err(|error| Status::resource_exhausted(error.to_string()))?;
         let snapshot = SnapshotOf::<Types, SnapshotFile> { meta, snapshot };
-        let response = self.raft.install_full_snapshot(vote, snapshot).await.map_err(ended)?;
-        self.answer(&SnapshotAnswer::from(response))
+        let response = self.raft.install_full_snapshot(vote, snapshot).await.map_err(unavailable)?;
+        self.respond(&SnapshotResponseMessage::from(response))
     }
 }

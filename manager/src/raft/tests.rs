@@ -5,29 +5,29 @@ use std::sync::{Arc, Mutex};
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
 
+use super::encryption::tests::test_cipher;
 use super::log::Log;
-use super::machine::Machine;
-use super::seal::tests::sealer;
 use super::snapshot::SnapshotStore;
+use super::state_machine::StateMachine;
 use super::types::Types;
 use super::*;
 use crate::error::Error;
 
 /// A state machine that records every applied entry.
 #[derive(Clone, Default)]
-struct Entries(Arc<Mutex<Vec<String>>>);
+struct RecordingReplica(Arc<Mutex<Vec<String>>>);
 
-impl Entries {
+impl RecordingReplica {
     fn get(&self) -> Vec<String> {
         self.0.lock().unwrap().clone()
     }
 }
 
-impl Replica for Entries {
+impl Replica for RecordingReplica {
     fn apply(&mut self, _: u64, entry: &[u8]) -> Result<Reply, String> {
         let entry = String::from_utf8(entry.to_vec()).map_err(|error| error.to_string())?;
         self.0.lock().unwrap().push(entry);
-        Ok(Reply::Nothing)
+        Ok(Reply::Internal)
     }
 
     fn freeze(&self) -> Arc<dyn Fn() -> Vec<u8> + Send + Sync> {
@@ -42,29 +42,29 @@ impl Replica for Entries {
     }
 }
 
-struct Build;
+struct TestStoreBuilder;
 
-impl StoreBuilder<Types, Log, Machine, tempfile::TempDir> for Build {
-    async fn build(&self) -> Result<(tempfile::TempDir, Log, Machine), StorageError<Types>> {
+impl StoreBuilder<Types, Log, StateMachine, tempfile::TempDir> for TestStoreBuilder {
+    async fn build(&self) -> Result<(tempfile::TempDir, Log, StateMachine), StorageError<Types>> {
         let dir = tempfile::tempdir().unwrap();
-        let sealer = Arc::new(sealer(1, 1));
-        let snapshots = Arc::new(SnapshotStore::new(dir.path(), sealer.clone()).unwrap());
-        let log = Log::open(dir.path(), sealer).unwrap();
-        Ok((dir, log, Machine::new(Box::new(Entries::default()), snapshots)))
+        let cipher = Arc::new(test_cipher(1, 1));
+        let snapshots = Arc::new(SnapshotStore::new(dir.path(), cipher.clone()).unwrap());
+        let log = Log::open(dir.path(), cipher).unwrap();
+        Ok((dir, log, StateMachine::new(Box::new(RecordingReplica::default()), snapshots)))
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn openraft_s_own_suite_passes() {
-    Suite::test_all(Build).await.unwrap();
+async fn openraft_storage_suite_passes() {
+    Suite::test_all(TestStoreBuilder).await.unwrap();
 }
 
-async fn start(dir: &std::path::Path) -> (Raft, Entries) {
-    let entries = Entries::default();
+async fn start(dir: &std::path::Path) -> (Raft, RecordingReplica) {
+    let entries = RecordingReplica::default();
     let config = RaftConfig {
         dir: dir.to_owned(),
         node: model::NodeId::from_random(1),
-        peers: Peers::none(),
+        peers: PeerConfig::standalone(),
         joins: None,
         unlock: None,
     };
@@ -75,21 +75,21 @@ async fn start_error(dir: &std::path::Path, node: u128) -> Error {
     let config = RaftConfig {
         dir: dir.to_owned(),
         node: model::NodeId::from_random(node),
-        peers: Peers::none(),
+        peers: PeerConfig::standalone(),
         joins: None,
         unlock: None,
     };
-    Raft::start(config, Box::new(Entries::default())).await.err().unwrap()
+    Raft::start(config, Box::new(RecordingReplica::default())).await.err().unwrap()
 }
 
 #[tokio::test]
-async fn entries_are_there_after_a_restart_with_and_without_a_snapshot() {
+async fn entries_survive_restart_with_and_without_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     let mut expected = Vec::new();
     for round in 0..3 {
         let (raft, entries) = start(dir.path()).await;
         assert_eq!(entries.get(), expected);
-        assert!(raft.leadership().wait_for(|now| matches!(now, Leadership::Leads { .. })).await.is_ok());
+        assert!(raft.leadership().wait_for(|now| matches!(now, Leadership::Leader { .. })).await.is_ok());
         for number in 0..20 {
             let entry = format!("{round} {number}");
             raft.propose(entry.clone().into_bytes()).await.unwrap();
@@ -106,7 +106,7 @@ async fn entries_are_there_after_a_restart_with_and_without_a_snapshot() {
 }
 
 #[tokio::test]
-async fn proposals_at_once_share_their_fsyncs_and_all_are_kept() {
+async fn concurrent_proposals_are_all_applied() {
     let dir = tempfile::tempdir().unwrap();
     let (raft, entries) = start(dir.path()).await;
     let proposals = (0..500).map(|number| raft.propose(format!("{number}").into_bytes()));
@@ -120,7 +120,7 @@ async fn proposals_at_once_share_their_fsyncs_and_all_are_kept() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_is_refused_by_name() {
+async fn rejects_oversized_entry_locked_dir_and_wrong_node() {
     let dir = tempfile::tempdir().unwrap();
     let (raft, _) = start(dir.path()).await;
     let error = raft.propose(vec![0; 17 << 20]).await.err().unwrap();
@@ -132,14 +132,14 @@ async fn what_cannot_be_is_refused_by_name() {
 }
 
 #[tokio::test]
-async fn damage_is_told_at_the_start() {
+async fn wrong_or_missing_key_fails_startup() {
     let dir = tempfile::tempdir().unwrap();
     let (raft, _) = start(dir.path()).await;
     raft.propose(b"x".to_vec()).await.unwrap();
     raft.shutdown().await;
     drop(raft);
     // Replace the key, as if the file had been restored from the wrong backup.
-    let path = dir.path().join(key::FILE);
+    let path = dir.path().join(dek::FILE);
     let text = std::fs::read_to_string(&path).unwrap();
     let other = text
         .lines()
@@ -153,7 +153,7 @@ async fn damage_is_told_at_the_start() {
 }
 
 #[tokio::test]
-async fn an_entry_that_is_not_understood_stops_the_manager() {
+async fn undecodable_entry_stops_the_manager() {
     let dir = tempfile::tempdir().unwrap();
     let (raft, _) = start(dir.path()).await;
     assert!(raft.propose(vec![0xff]).await.is_err());
@@ -166,12 +166,12 @@ async fn an_entry_that_is_not_understood_stops_the_manager() {
 }
 
 #[tokio::test]
-async fn a_new_log_begins_with_the_state_that_it_is_given() {
+async fn new_log_starts_from_given_state() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("raft");
     let cluster = model::ClusterId::from_random(3);
     let state = |_| Ok(b"one\ntwo".to_vec());
-    rebuild::found(&path, cluster, model::NodeId::from_random(1), state).await.unwrap();
+    force_new_cluster::create_from_state(&path, cluster, model::NodeId::from_random(1), state).await.unwrap();
     let (raft, entries) = start(&path).await;
     assert_eq!((entries.get(), raft.cluster()), (vec!["one".to_owned(), "two".to_owned()], cluster));
     raft.propose(b"three".to_vec()).await.unwrap();
@@ -184,7 +184,7 @@ async fn a_new_log_begins_with_the_state_that_it_is_given() {
 }
 
 #[tokio::test]
-async fn a_member_that_has_lost_the_others_goes_on_with_all_that_is_in_its_log() {
+async fn force_new_cluster_keeps_all_logged_entries() {
     use openraft::storage::{IOFlushed, RaftLogStorage};
     let dir = tempfile::tempdir().unwrap();
     let (raft, _) = start(dir.path()).await;
@@ -195,7 +195,7 @@ async fn a_member_that_has_lost_the_others_goes_on_with_all_that_is_in_its_log()
     // Make the log look like that of a follower in a group of three. The last entry may have been acknowledged without
     // this follower knowing.
     let key = RaftKey::load_or_create(dir.path(), true, None, None).unwrap();
-    let mut log = Log::open(dir.path(), Arc::new(key.sealer().unwrap())).unwrap();
+    let mut log = Log::open(dir.path(), Arc::new(key.cipher().unwrap())).unwrap();
     let last = log.get_log_state().await.unwrap().last_log_id.unwrap();
     let at = |index| types::LogId { index, ..last };
     let members = [id, 2, 3].map(|id| (id, types::Address("127.0.0.1:1".into())));
@@ -208,28 +208,29 @@ async fn a_member_that_has_lost_the_others_goes_on_with_all_that_is_in_its_log()
     log.close().await;
     drop(log);
     let node = model::NodeId::from_random(1);
-    let refound = || rebuild::refound(dir.path(), node, "10.0.0.1:2377", None, |_| Ok(b"alone".to_vec()));
-    refound().await.unwrap();
+    let force_new_cluster =
+        || force_new_cluster::force_single_member(dir.path(), node, "10.0.0.1:2377", None, |_| Ok(b"alone".to_vec()));
+    force_new_cluster().await.unwrap();
     let (raft, entries) = start(dir.path()).await;
     assert_eq!(entries.get(), ["one", "two", "alone"]);
-    let own = Member { raft: id, address: "10.0.0.1:2377".into(), votes: true, answers: true };
+    let own = Member { raft_id: id, address: "10.0.0.1:2377".into(), is_voter: true, is_reachable: true };
     assert_eq!(raft.members(), [own]);
     raft.propose(b"three".to_vec()).await.unwrap();
     raft.shutdown().await;
     drop(raft);
     // Forcing a new cluster twice is harmless.
-    refound().await.unwrap();
+    force_new_cluster().await.unwrap();
     let (raft, entries) = start(dir.path()).await;
     assert_eq!(entries.get(), ["one", "two", "alone", "three", "alone"]);
     raft.shutdown().await;
 }
 
 #[tokio::test]
-async fn what_is_committed_is_known_after_an_orderly_end() {
+async fn committed_position_survives_clean_shutdown() {
     use openraft::storage::{IOFlushed, RaftLogStorage};
     use openraft::vote::RaftLeaderId;
     let dir = tempfile::tempdir().unwrap();
-    let open = || Log::open(dir.path(), Arc::new(sealer(1, 1))).unwrap();
+    let open = || Log::open(dir.path(), Arc::new(test_cipher(1, 1))).unwrap();
     let log_id = types::LogId { leader_id: types::LeaderId::new(1, 1), index: 0 };
     let mut log = open();
     log.append([types::Entry { log_id, payload: types::Payload::Blank }], IOFlushed::noop()).await.unwrap();
@@ -243,11 +244,11 @@ async fn what_is_committed_is_known_after_an_orderly_end() {
 
 /// Batches are limited both from memory and from disk, for followers on slow links. An oversized entry is sent alone.
 #[tokio::test]
-async fn followers_get_entries_in_small_portions() {
+async fn replication_batches_are_size_limited() {
     use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
     use openraft::vote::RaftLeaderId;
     let dir = tempfile::tempdir().unwrap();
-    let open = || Log::open(dir.path(), Arc::new(sealer(1, 1))).unwrap();
+    let open = || Log::open(dir.path(), Arc::new(test_cipher(1, 1))).unwrap();
     let leader_id = types::LeaderId::new(1, 1);
     let entry = |(index, size): (u64, usize)| {
         let payload = types::Payload::Normal(types::Proposal(vec![0; size].into()));
@@ -257,13 +258,13 @@ async fn followers_get_entries_in_small_portions() {
     let sizes = [10, 10, 600 << 10, 600 << 10, 3 << 20, 10];
     log.append((0..).zip(sizes).map(entry), IOFlushed::noop()).await.unwrap();
     for _ in 0..2 {
-        let (mut portions, mut next) = (Vec::new(), 0);
+        let (mut batch_sizes, mut next) = (Vec::new(), 0);
         while next < 6 {
-            let portion = log.limited_get_log_entries(next, 6).await.unwrap().len();
-            next += portion as u64;
-            portions.push(portion);
+            let batch_size = log.limited_get_log_entries(next, 6).await.unwrap().len();
+            next += batch_size as u64;
+            batch_sizes.push(batch_size);
         }
-        assert_eq!(portions, [3, 1, 1, 1]);
+        assert_eq!(batch_sizes, [3, 1, 1, 1]);
         log.close().await;
         drop(log);
         log = open();
@@ -299,7 +300,7 @@ impl Drop for SmallDisk {
 }
 
 #[tokio::test]
-async fn a_filling_disk_refuses_changes_and_takes_them_again_when_there_is_room() {
+async fn full_disk_rejects_proposals_until_space_is_freed() {
     let disk = SmallDisk::mount();
     let (raft, entries) = start(&disk.0.path().join("raft")).await;
     let ballast = disk.fill(1 << 20);
@@ -312,14 +313,14 @@ async fn a_filling_disk_refuses_changes_and_takes_them_again_when_there_is_room(
 }
 
 #[tokio::test]
-async fn a_write_that_meets_a_full_disk_waits_and_then_succeeds() {
+async fn write_to_full_disk_waits_then_succeeds() {
     let disk = SmallDisk::mount();
     let dir = disk.0.path().join("raft");
     let (raft, entries) = start(&dir).await;
     let ballast = disk.fill(0);
     let mut full = raft.disk_full();
     let large = "z".repeat(4 << 20);
-    let (written, ()) = tokio::join!(raft.propose_regardless(large.clone().into_bytes()), async {
+    let (written, ()) = tokio::join!(raft.propose_unchecked(large.clone().into_bytes()), async {
         full.wait_for(|full| *full).await.unwrap();
         std::fs::remove_file(ballast).unwrap();
     });
@@ -334,7 +335,7 @@ async fn a_write_that_meets_a_full_disk_waits_and_then_succeeds() {
 }
 
 #[tokio::test]
-async fn more_proposals_than_a_round_takes_are_applied_once_and_before_they_are_answered() {
+async fn proposals_beyond_batch_size_apply_once_before_response() {
     let dir = tempfile::tempdir().unwrap();
     let (raft, entries) = start(dir.path()).await;
     let expected: Vec<String> = (0..700).map(|number| format!("{number:03}")).collect();
@@ -352,11 +353,11 @@ async fn more_proposals_than_a_round_takes_are_applied_once_and_before_they_are_
 }
 
 #[tokio::test]
-async fn a_large_state_is_written_again_only_when_the_log_has_outgrown_it() {
+async fn large_snapshot_is_postponed_until_log_outgrows_it() {
     use openraft::RaftSnapshotBuilder;
     use openraft::storage::RaftStateMachine;
 
-    let (_dir, _log, mut machine) = Build.build().await.unwrap();
+    let (_dir, _log, mut machine) = TestStoreBuilder.build().await.unwrap();
     let mut due = Vec::new();
     for index in 1..=8 {
         let entry = entry(index, vec![b'x'; 1 << 20]);
@@ -376,7 +377,7 @@ fn entry(index: u64, bytes: Vec<u8>) -> super::types::Entry {
 }
 
 #[tokio::test]
-async fn under_load_word_of_a_commit_rides_with_the_next_entries_and_the_last_is_told_all_the_same() {
+async fn commit_notifications_are_coalesced_under_load_except_the_last() {
     use futures::{StreamExt, stream};
 
     let request = |count: u64| openraft::raft::AppendEntriesRequest::<Types> {
@@ -386,6 +387,7 @@ async fn under_load_word_of_a_commit_rides_with_the_next_entries_and_the_last_is
         leader_commit: None,
     };
     let requests = stream::iter([1, 0, 9, 0, 8, 7, 0].map(request)).chain(stream::pending());
-    let sent = super::pace::spared(requests).map(|request| request.entries.len()).take(6).collect::<Vec<_>>();
+    let sent =
+        super::rpc_timeout::coalesce_commits(requests).map(|request| request.entries.len()).take(6).collect::<Vec<_>>();
     assert_eq!(tokio::time::timeout(std::time::Duration::from_secs(10), sent).await.unwrap(), [1, 0, 9, 8, 7, 0]);
 }

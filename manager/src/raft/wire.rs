@@ -1,7 +1,7 @@
 //! Wire format of Raft messages between managers. As with the log, Orca defines these messages itself, so that the
 //! format does not depend on a library's types. Field numbers are never reused.
 
-use api::protocol::Versions;
+use api::version::Versions;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
@@ -9,28 +9,28 @@ use prost::Message;
 
 use super::record::{EntryRecord, LogIdRecord, MembershipRecord, VoteRecord};
 use super::types::{LogId, SnapshotMeta, StoredMembership, Types, Vote};
-use crate::error::RecordFlaw;
+use crate::error::DecryptError;
 
 /// The message format version that this release writes. The previous release must be able to read it, so a new version
 /// is readable for one release before it is written.
 pub const FORMAT: u32 = 1;
 /// The message format versions that this release can read.
-const READ: Versions = Versions { lowest: 1, highest: FORMAT };
+const SUPPORTED_FORMATS: Versions = Versions { lowest: 1, highest: FORMAT };
 
 /// Checks that this release can read messages of version `format`.
 ///
 /// # Errors
 /// Returns a message that says which of the two managers to upgrade.
-pub fn check(format: u32) -> Result<(), String> {
-    READ.agree("this manager", ("the other manager", Versions::told(format, 0))).map(drop)
+pub fn check_format(format: u32) -> Result<(), String> {
+    SUPPORTED_FORMATS.negotiate("this manager", ("the other manager", Versions::advertised(format, 0))).map(drop)
 }
 
 fn log_id(record: Option<LogIdRecord>) -> Option<LogId> {
     record.map(Into::into)
 }
 
-fn vote(record: Option<VoteRecord>) -> Result<Vote, RecordFlaw> {
-    record.map(Into::into).ok_or_else(|| RecordFlaw::Content("the message has no vote".into()))
+fn vote(record: Option<VoteRecord>) -> Result<Vote, DecryptError> {
+    record.map(Into::into).ok_or_else(|| DecryptError::Decode("the message has no vote".into()))
 }
 
 /// An AppendEntries request from the leader to a follower.
@@ -68,12 +68,12 @@ impl From<AppendEntriesRequest<Types>> for AppendMessage {
 }
 
 impl TryFrom<AppendMessage> for AppendEntriesRequest<Types> {
-    type Error = RecordFlaw;
+    type Error = DecryptError;
 
-    fn try_from(message: AppendMessage) -> Result<Self, RecordFlaw> {
+    fn try_from(message: AppendMessage) -> Result<Self, DecryptError> {
         let AppendMessage { vote: by, previous, entries, committed } = message;
         let entry = |IndexedEntry { index, entry }: IndexedEntry| {
-            entry.ok_or_else(|| RecordFlaw::Content("an entry is missing".into()))?.into_entry(index)
+            entry.ok_or_else(|| DecryptError::Decode("an entry is missing".into()))?.into_entry(index)
         };
         Ok(Self {
             vote: vote(by)?,
@@ -86,7 +86,7 @@ impl TryFrom<AppendMessage> for AppendEntriesRequest<Types> {
 
 /// A follower's response to an AppendEntries request.
 #[derive(Clone, PartialEq, Message)]
-pub struct AppendAnswer {
+pub struct AppendResponse {
     #[prost(oneof = "AppendOutcome", tags = "1, 2, 3, 4")]
     outcome: Option<AppendOutcome>,
 }
@@ -110,7 +110,7 @@ struct Position {
     at: Option<LogIdRecord>,
 }
 
-impl From<AppendEntriesResponse<Types>> for AppendAnswer {
+impl From<AppendEntriesResponse<Types>> for AppendResponse {
     fn from(response: AppendEntriesResponse<Types>) -> Self {
         let outcome = match response {
             AppendEntriesResponse::Success => AppendOutcome::Success(true),
@@ -122,16 +122,16 @@ impl From<AppendEntriesResponse<Types>> for AppendAnswer {
     }
 }
 
-impl TryFrom<AppendAnswer> for AppendEntriesResponse<Types> {
-    type Error = RecordFlaw;
+impl TryFrom<AppendResponse> for AppendEntriesResponse<Types> {
+    type Error = DecryptError;
 
-    fn try_from(answer: AppendAnswer) -> Result<Self, RecordFlaw> {
-        Ok(match answer.outcome {
+    fn try_from(response: AppendResponse) -> Result<Self, DecryptError> {
+        Ok(match response.outcome {
             Some(AppendOutcome::Success(_)) => Self::Success,
             Some(AppendOutcome::Partial(Position { at })) => Self::PartialSuccess(log_id(at)),
             Some(AppendOutcome::Conflict(_)) => Self::Conflict,
             Some(AppendOutcome::Higher(vote)) => Self::HigherVote(vote.into()),
-            None => return Err(RecordFlaw::Content("response type is not supported by this release".into())),
+            None => return Err(DecryptError::Decode("response type is not supported by this release".into())),
         })
     }
 }
@@ -154,16 +154,16 @@ impl From<VoteRequest<Types>> for VoteMessage {
 }
 
 impl TryFrom<VoteMessage> for VoteRequest<Types> {
-    type Error = RecordFlaw;
+    type Error = DecryptError;
 
-    fn try_from(VoteMessage { vote: by, last, transfer }: VoteMessage) -> Result<Self, RecordFlaw> {
+    fn try_from(VoteMessage { vote: by, last, transfer }: VoteMessage) -> Result<Self, DecryptError> {
         Ok(Self { vote: vote(by)?, last_log_id: log_id(last), leadership_transfer: transfer })
     }
 }
 
 /// A voter's response to a vote or pre-vote request.
 #[derive(Clone, PartialEq, Message)]
-pub struct VoteAnswer {
+pub struct VoteResponseMessage {
     #[prost(message, optional, tag = "1")]
     vote: Option<VoteRecord>,
     #[prost(bool, tag = "2")]
@@ -172,16 +172,16 @@ pub struct VoteAnswer {
     last: Option<LogIdRecord>,
 }
 
-impl From<VoteResponse<Types>> for VoteAnswer {
+impl From<VoteResponse<Types>> for VoteResponseMessage {
     fn from(VoteResponse { vote, vote_granted, last_log_id }: VoteResponse<Types>) -> Self {
         Self { vote: Some((&vote).into()), granted: vote_granted, last: last_log_id.map(Into::into) }
     }
 }
 
-impl TryFrom<VoteAnswer> for VoteResponse<Types> {
-    type Error = RecordFlaw;
+impl TryFrom<VoteResponseMessage> for VoteResponse<Types> {
+    type Error = DecryptError;
 
-    fn try_from(VoteAnswer { vote: by, granted, last }: VoteAnswer) -> Result<Self, RecordFlaw> {
+    fn try_from(VoteResponseMessage { vote: by, granted, last }: VoteResponseMessage) -> Result<Self, DecryptError> {
         Ok(Self { vote: vote(by)?, vote_granted: granted, last_log_id: log_id(last) })
     }
 }
@@ -215,7 +215,7 @@ impl SnapshotMessage {
     }
 
     /// Returns the sender's vote and the snapshot's metadata.
-    pub fn open(self) -> Result<(Vote, SnapshotMeta), RecordFlaw> {
+    pub fn into_parts(self) -> Result<(Vote, SnapshotMeta), DecryptError> {
         let membership = self.membership.unwrap_or_default().try_into()?;
         let last_membership = StoredMembership::new(log_id(self.membership_at), membership);
         Ok((vote(self.vote)?, SnapshotMeta { last_log_id: log_id(self.last), last_membership }))
@@ -224,22 +224,22 @@ impl SnapshotMessage {
 
 /// A follower's response to a snapshot transfer.
 #[derive(Clone, PartialEq, Message)]
-pub struct SnapshotAnswer {
+pub struct SnapshotResponseMessage {
     #[prost(message, optional, tag = "1")]
     vote: Option<VoteRecord>,
 }
 
-impl From<SnapshotResponse<Types>> for SnapshotAnswer {
+impl From<SnapshotResponse<Types>> for SnapshotResponseMessage {
     fn from(SnapshotResponse { vote }: SnapshotResponse<Types>) -> Self {
         Self { vote: Some((&vote).into()) }
     }
 }
 
-impl TryFrom<SnapshotAnswer> for SnapshotResponse<Types> {
-    type Error = RecordFlaw;
+impl TryFrom<SnapshotResponseMessage> for SnapshotResponse<Types> {
+    type Error = DecryptError;
 
-    fn try_from(answer: SnapshotAnswer) -> Result<Self, RecordFlaw> {
-        Ok(Self { vote: vote(answer.vote)? })
+    fn try_from(response: SnapshotResponseMessage) -> Result<Self, DecryptError> {
+        Ok(Self { vote: vote(response.vote)? })
     }
 }
 
@@ -262,9 +262,9 @@ impl From<TransferLeaderRequest<Types>> for TransferMessage {
 }
 
 impl TryFrom<TransferMessage> for TransferLeaderRequest<Types> {
-    type Error = RecordFlaw;
+    type Error = DecryptError;
 
-    fn try_from(TransferMessage { vote: by, to, last }: TransferMessage) -> Result<Self, RecordFlaw> {
+    fn try_from(TransferMessage { vote: by, to, last }: TransferMessage) -> Result<Self, DecryptError> {
         Ok(Self::new(vote(by)?, to, log_id(last)))
     }
 }
@@ -274,10 +274,10 @@ mod tests {
     use super::*;
 
     /// Decodes a format 1 message and asserts that encoding it again gives the same bytes.
-    fn hold<M, T>(hex: &str) -> T
+    fn assert_round_trip<M, T>(hex: &str) -> T
     where
         M: Message + Default + From<T>,
-        T: TryFrom<M, Error = RecordFlaw>,
+        T: TryFrom<M, Error = DecryptError>,
     {
         let digits: Vec<u8> = hex.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
         let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap();
@@ -288,25 +288,28 @@ mod tests {
     }
 
     #[test]
-    fn messages_of_format_1_are_read() {
-        let append: AppendEntriesRequest<Types> = hold::<AppendMessage, _>(
+    fn format_1_messages_round_trip() {
+        let append: AppendEntriesRequest<Types> = assert_round_trip::<AppendMessage, _>(
             "0a06 0803 1009 1801  1206 0803 1009 1806  1a0f 0807 120b 0803 1009 2205 68656c6c6f  2206 0803 1009 1806",
         );
         assert_eq!((append.entries[0].log_id.index, append.vote.committed), (7, true));
-        let answer: AppendEntriesResponse<Types> = hold::<AppendAnswer, _>("2206 0804 100a 1801");
-        assert!(matches!(answer, AppendEntriesResponse::HigherVote(vote) if vote.leader_id.term == 4));
-        let vote: VoteRequest<Types> = hold::<VoteMessage, _>("0a04 0803 1009  1206 0803 1009 1806  1801");
+        let response: AppendEntriesResponse<Types> = assert_round_trip::<AppendResponse, _>("2206 0804 100a 1801");
+        assert!(matches!(response, AppendEntriesResponse::HigherVote(vote) if vote.leader_id.term == 4));
+        let vote: VoteRequest<Types> = assert_round_trip::<VoteMessage, _>("0a04 0803 1009  1206 0803 1009 1806  1801");
         assert!(vote.leadership_transfer && !vote.vote.committed);
-        let vote: VoteResponse<Types> = hold::<VoteAnswer, _>("0a04 0803 1009  1001  1a06 0803 1009 1806");
+        let vote: VoteResponse<Types> =
+            assert_round_trip::<VoteResponseMessage, _>("0a04 0803 1009  1001  1a06 0803 1009 1806");
         assert!(vote.vote_granted);
-        hold::<TransferMessage, TransferLeaderRequest<Types>>("0a06 0803 1009 1801  100a  1a06 0803 1009 1806");
-        hold::<SnapshotAnswer, SnapshotResponse<Types>>("0a06 0803 1009 1801");
+        assert_round_trip::<TransferMessage, TransferLeaderRequest<Types>>(
+            "0a06 0803 1009 1801  100a  1a06 0803 1009 1806",
+        );
+        assert_round_trip::<SnapshotResponseMessage, SnapshotResponse<Types>>("0a06 0803 1009 1801");
     }
 
     #[test]
-    fn a_manager_of_a_release_too_far_away_is_told_what_to_upgrade() {
-        assert_eq!(check(FORMAT), Ok(()));
-        assert!(check(FORMAT + 1).unwrap_err().ends_with("upgrade this manager"));
-        assert!(check(0).unwrap_err().ends_with("upgrade the other manager"));
+    fn unsupported_format_error_names_manager_to_upgrade() {
+        assert_eq!(check_format(FORMAT), Ok(()));
+        assert!(check_format(FORMAT + 1).unwrap_err().ends_with("upgrade this manager"));
+        assert!(check_format(0).unwrap_err().ends_with("upgrade the other manager"));
     }
 }

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use super::disk::{Disk, Durable, Write, finish};
+use super::storage::{Durable, Storage, Write, notify_waiters};
 use crate::error::Error;
 
 /// Maximum number of writes per transaction, so that the first write in a long queue does not wait for the last.
-const BATCH: usize = 8192;
+const MAX_BATCH: usize = 8192;
 /// Delay before retrying a write that failed because the disk is full.
 const FULL_DISK_RETRY: Duration = Duration::from_millis(500);
 
@@ -22,7 +22,7 @@ pub struct Writer {
 impl Writer {
     /// Starts the writer thread. `flushed` is called with an append's ticket once that append and all earlier ones can
     /// be read from disk.
-    pub fn start(disk: Arc<Disk>, flushed: impl Fn(u64) + Send + 'static) -> Result<Self, Error> {
+    pub fn start(disk: Arc<Storage>, flushed: impl Fn(u64) + Send + 'static) -> Result<Self, Error> {
         let (queue, writes) = mpsc::channel();
         let run = move || run(&disk, &writes, &flushed);
         let thread = std::thread::Builder::new().name("raft-log".into()).spawn(run);
@@ -46,7 +46,7 @@ impl Writer {
     }
 }
 
-fn run(disk: &Disk, writes: &mpsc::Receiver<Write>, flushed: &dyn Fn(u64)) {
+fn run(disk: &Storage, writes: &mpsc::Receiver<Write>, flushed: &dyn Fn(u64)) {
     let mut batch = Vec::new();
     while let Ok(first) = writes.recv() {
         collect(first, writes, &mut batch);
@@ -55,8 +55,8 @@ fn run(disk: &Disk, writes: &mpsc::Receiver<Write>, flushed: &dyn Fn(u64)) {
             batch.drain(..batch.len() - 1);
             continue;
         }
-        let result = write_patiently(disk, &batch);
-        if let Some(stopped) = finish(batch.drain(..), &result, flushed) {
+        let result = write_with_retry(disk, &batch);
+        if let Some(stopped) = notify_waiters(batch.drain(..), &result, flushed) {
             disk.close();
             // The caller may have stopped waiting.
             let _ = stopped.send(());
@@ -70,13 +70,13 @@ fn collect(first: Write, writes: &mpsc::Receiver<Write>, batch: &mut Vec<Write>)
     while let Some(write) = next {
         let stop = matches!(write, Write::Stop(_));
         batch.push(write);
-        next = if stop || batch.len() >= BATCH { None } else { writes.try_recv().ok() };
+        next = if stop || batch.len() >= MAX_BATCH { None } else { writes.try_recv().ok() };
     }
 }
 
 /// Writes `batch`, retrying while the disk is full because a failed write would stop Raft permanently. Other errors are
 /// returned.
-fn write_patiently(disk: &Disk, batch: &[Write]) -> Result<Durable, Error> {
+fn write_with_retry(disk: &Storage, batch: &[Write]) -> Result<Durable, Error> {
     loop {
         let error = match disk.write(batch) {
             Ok(durable) => {

@@ -2,7 +2,7 @@
 
 use model::{Availability, Network, Node, NodeId, NodeState, Task};
 
-use super::free::Free;
+use super::node_info::AvailableResources;
 use crate::allocator::can_lease;
 use crate::state::{BRIDGE, State};
 
@@ -13,9 +13,10 @@ fn networks(task: &Task) -> impl Iterator<Item = &str> {
 }
 
 /// Returns the first of the task's networks whose subnets have not been allocated yet.
-pub fn unallocated<'a>(state: &State, task: &'a Task) -> Option<&'a str> {
+pub fn unallocated_network<'a>(state: &State, task: &'a Task) -> Option<&'a str> {
     let unknown = |name: &&str| {
-        let lacks = |network: &Network| network.subnets.is_empty() || !network.spec.is_complete(&network.subnets);
+        let lacks =
+            |network: &Network| network.subnets.is_empty() || !network.spec.has_required_subnets(&network.subnets);
         state.network_named(name).is_none_or(lacks)
     };
     networks(task).find(unknown)
@@ -23,7 +24,13 @@ pub fn unallocated<'a>(state: &State, task: &'a Task) -> Option<&'a str> {
 
 /// Returns the reason why the task cannot run on the node, or `None` if it can. `service_tasks` is the number of tasks
 /// of the same service on the node.
-pub fn refusal(state: &State, task: &Task, node: NodeId, free: Option<&Free<'_>>, own: usize) -> Option<String> {
+pub fn rejection_reason(
+    state: &State,
+    task: &Task,
+    node: NodeId,
+    free: Option<&AvailableResources<'_>>,
+    service_tasks: usize,
+) -> Option<String> {
     let service = state.services.get(&task.service);
     let placement = service.map(|service| &service.spec.placement);
     let (Some(node), Some(free)) = (state.nodes.get(&node), free) else { return Some("unknown node".into()) };
@@ -42,26 +49,26 @@ pub fn refusal(state: &State, task: &Task, node: NodeId, free: Option<&Free<'_>>
     if let Some(unmet) = placement.and_then(|placement| placement.unmet(node)) {
         return Some(format!("constraint {unmet} not met"));
     }
-    if let Some(placement) = placement.filter(|placement| !placement.runs_on(node)) {
+    if let Some(placement) = placement.filter(|placement| !placement.supports_platform(node)) {
         let (os, architecture) = (&node.description.os, &node.description.architecture);
         return Some(format!("image supports {}, not {os}/{architecture}", placement.platforms.join(", ")));
     }
-    let most = placement.map_or(0, |placement| placement.max_replicas) as usize;
-    if most > 0 && own >= most && task.bound.is_none() {
-        return Some(format!("max replicas per node ({most}) reached"));
+    let max_replicas = placement.map_or(0, |placement| placement.max_replicas) as usize;
+    if max_replicas > 0 && service_tasks >= max_replicas && task.pinned_node.is_none() {
+        return Some(format!("max replicas per node ({max_replicas}) reached"));
     }
-    free.lacks(task)
+    free.insufficient_resource(task)
         .map(|what| format!("not enough {what} left for the reservation"))
         .or_else(|| {
-            let port = free.taken_port(service)?;
+            let port = free.conflicting_port(service)?;
             Some(format!("host port {}/{} is already in use", port.published.unwrap_or_default(), port.protocol))
         })
-        .or_else(|| without_addresses(state, task, node.id))
+        .or_else(|| address_exhaustion(state, task, node.id))
         .or_else(|| overlap(state, task, node))
 }
 
 /// Returns a rejection reason if one of the task's networks has no address block for the node and cannot allocate one.
-fn without_addresses(state: &State, task: &Task, node: NodeId) -> Option<String> {
+fn address_exhaustion(state: &State, task: &Task, node: NodeId) -> Option<String> {
     let full = networks(task).filter_map(|name| state.network_named(name)).find(|network| !can_lease(network, node))?;
     Some(format!("network {} has no addresses left; give it a larger subnet", full.spec.name))
 }
@@ -71,7 +78,7 @@ fn overlap(state: &State, task: &Task, node: &Node) -> Option<String> {
     networks(task).filter_map(|name| state.network_named(name)).find_map(|network| {
         let (subnet, other, holder) = node.description.overlap(&network.subnets)?;
         // A macvlan or ipvlan network is expected to share its parent interface's subnet.
-        (!network.spec.is_elsewhere()).then(|| {
+        (!network.spec.bypasses_host()).then(|| {
             format!(
                 "subnet {subnet} of network {} overlaps with {other}, which is in use on the node ({holder}); recreate the network or choose another subnet",
                 network.spec.name

@@ -1,28 +1,28 @@
 //! The scheduler: assigns tasks to nodes, and explains every task that it cannot place. Pure.
 
 mod filter;
-mod free;
-mod homes;
-mod images;
+mod image_locality;
+mod node_info;
 pub mod rebalance;
+mod volume_affinity;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{Attribute, NodeId, Place, ServiceId, Task, TaskId};
+use model::{Attribute, NodeId, ServiceId, SlotKey, Task, TaskId};
 
-use crate::allocator::{exhausted_pools, without_address};
+use crate::allocator::{exhausted_pools, network_missing_vip};
 use crate::state::{Command, State};
-use filter::{refusal, unallocated};
-use free::Free;
-use homes::Homes;
-use images::Images;
+use filter::{rejection_reason, unallocated_network};
+use image_locality::ImageLocality;
+use node_info::AvailableResources;
+use volume_affinity::VolumeAffinity;
 
 /// The sort key that decides in which order nodes are tried: fewest live tasks of the service first, then fewest tasks
 /// overall. A node without the image counts as having one extra task. A stronger preference would crowd all services
 /// that use an image onto the nodes that have it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
-    own: usize,
+    service_tasks: usize,
     load: usize,
     node: NodeId,
 }
@@ -33,7 +33,7 @@ pub struct Schedule {
     /// Task assignments to propose to the Raft log.
     pub commands: Vec<Command>,
     /// The tasks that could not be placed, each with a human-readable reason.
-    pub refused: BTreeMap<TaskId, String>,
+    pub unschedulable: BTreeMap<TaskId, String>,
 }
 
 /// Assigns a node to each unassigned task. Among the nodes that are ready, satisfy the constraints and have enough
@@ -44,28 +44,32 @@ pub fn schedule(state: &State) -> Schedule {
     if pending.is_empty() {
         return schedule;
     }
-    let mut nodes = Nodes::of(state);
+    let mut nodes = Nodes::new(state);
     let mut tasks = pending.into_iter().peekable();
-    while let Some(((service, _), mut alike)) = tasks.next() {
-        let image = alike.first().map_or("", |task| task.spec.container.image.as_str());
-        let mut group = Group::new(&mut nodes, service, image);
+    while let Some(((service, _), mut same_spec)) = tasks.next() {
+        let image = same_spec.first().map_or("", |task| task.spec.container.image.as_str());
+        let mut group = ServiceScheduler::new(&mut nodes, service, image);
         loop {
-            for task in alike {
+            for task in same_spec {
                 match group.place(task) {
                     Ok(node) => {
-                        schedule.commands.push(Command::AssignTask { task: task.id, node, seen: task.meta.version });
+                        schedule.commands.push(Command::AssignTask {
+                            task: task.id,
+                            node,
+                            expected_version: task.meta.version,
+                        });
                     }
-                    Err(reason) => drop(schedule.refused.insert(task.id, reason)),
+                    Err(reason) => drop(schedule.unschedulable.insert(task.id, reason)),
                 }
             }
             match tasks.next_if(|((next, _), _)| *next == service) {
-                Some((_, next)) => alike = next,
+                Some((_, next)) => same_spec = next,
                 None => break,
             }
             // A node that was unsuitable for one spec may suit the next.
-            group.readmit();
+            group.reset_rejected();
         }
-        group.end();
+        group.finish();
     }
     schedule
 }
@@ -74,10 +78,10 @@ pub fn schedule(state: &State) -> Schedule {
 /// by them would make two plans of the same change pick different nodes.
 fn pending(state: &State) -> Vec<((ServiceId, u64), Vec<&Task>)> {
     let mut pending: BTreeMap<(ServiceId, u64), Vec<&Task>> = BTreeMap::new();
-    for task in state.waiting_tasks() {
+    for task in state.unassigned_tasks() {
         pending.entry((task.service, task.spec_version)).or_default().push(task);
     }
-    pending.values_mut().for_each(|alike| alike.sort_by_key(|task| task.place()));
+    pending.values_mut().for_each(|same_spec| same_spec.sort_by_key(|task| task.slot_key()));
     let mut pending: Vec<_> = pending.into_iter().collect();
     pending.sort_by_cached_key(|((service, _), _)| state.services.get(service).map(|service| &service.spec.name));
     pending
@@ -86,79 +90,91 @@ fn pending(state: &State) -> Vec<((ServiceId, u64), Vec<&Task>)> {
 /// The scheduling view of all nodes.
 struct Nodes<'a> {
     state: &'a State,
-    free: BTreeMap<NodeId, Free<'a>>,
+    resources: BTreeMap<NodeId, AvailableResources<'a>>,
     /// The nodes that have neither a task of the current service nor its image, fewest tasks first. All services share
     /// this set, so placing a task stays cheap however many nodes there are.
     order: BTreeSet<(usize, NodeId)>,
-    images: Images<'a>,
+    images: ImageLocality<'a>,
 }
 
 impl<'a> Nodes<'a> {
-    fn of(state: &'a State) -> Self {
-        let free: BTreeMap<_, _> = state.nodes.values().map(|node| (node.id, Free::of(state, node))).collect();
-        let order = free.iter().map(|(node, free)| (free.tasks(), *node)).collect();
-        Self { state, free, order, images: Images::of(state) }
+    fn new(state: &'a State) -> Self {
+        let resources: BTreeMap<_, _> =
+            state.nodes.values().map(|node| (node.id, AvailableResources::new(state, node))).collect();
+        let order = resources.iter().map(|(node, resources)| (resources.tasks(), *node)).collect();
+        Self { state, resources, order, images: ImageLocality::new(state) }
     }
 
     fn tasks(&self, node: NodeId) -> usize {
-        self.free.get(&node).map_or(0, Free::tasks)
+        self.resources.get(&node).map_or(0, AvailableResources::tasks)
     }
 }
 
 /// Scheduling state for placing the tasks of one service in sequence.
-struct Group<'a, 'b> {
+struct ServiceScheduler<'a, 'b> {
     nodes: &'b mut Nodes<'a>,
     /// Number of the service's tasks on each node, including tasks that are shutting down.
-    own: BTreeMap<NodeId, usize>,
+    task_counts: BTreeMap<NodeId, usize>,
     /// Number of the service's tasks on each node that are meant to keep running.
-    staying: BTreeMap<NodeId, usize>,
+    live_counts: BTreeMap<NodeId, usize>,
     /// The node of the live task in each slot. A new task for that slot replaces this task.
-    seats: BTreeMap<Place, NodeId>,
+    slot_nodes: BTreeMap<SlotKey, NodeId>,
     /// The nodes that have the service's image.
-    holders: BTreeSet<NodeId>,
+    image_nodes: BTreeSet<NodeId>,
     /// The nodes that hold the service's volumes, if tasks are restricted to them.
-    homes: Option<Homes>,
+    volume_affinity: Option<VolumeAffinity>,
     /// The nodes that have the image or a live task of the service, in rank order.
     order: BTreeSet<Rank>,
     /// Nodes that were unsuitable for a task. They are unsuitable for all tasks with the same spec, because no
     /// resources are freed during a pass.
-    refused: BTreeSet<NodeId>,
+    rejected: BTreeSet<NodeId>,
     reasons: BTreeMap<String, usize>,
     preferences: &'a [Attribute],
 }
 
-impl<'a, 'b> Group<'a, 'b> {
+impl<'a, 'b> ServiceScheduler<'a, 'b> {
     fn new(nodes: &'b mut Nodes<'a>, service: ServiceId, image: &str) -> Self {
         let state = nodes.state;
-        let (mut own, mut seats) = (BTreeMap::<NodeId, usize>::new(), BTreeMap::new());
-        let mut staying: BTreeMap<NodeId, usize> = BTreeMap::new();
+        let (mut task_counts, mut slot_nodes) = (BTreeMap::<NodeId, usize>::new(), BTreeMap::new());
+        let mut live_counts: BTreeMap<NodeId, usize> = BTreeMap::new();
         for task in state.tasks_of(service).filter(|task| !task.status.state.is_terminal()) {
             let Some(node) = task.node else { continue };
-            *own.entry(node).or_default() += 1;
+            *task_counts.entry(node).or_default() += 1;
             if task.is_live() {
-                *staying.entry(node).or_default() += 1;
-                seats.insert(task.place(), node);
+                *live_counts.entry(node).or_default() += 1;
+                slot_nodes.insert(task.slot_key(), node);
             }
         }
         let service = state.services.get(&service);
         let preferences = service.map_or(&[][..], |service| &service.spec.placement.preferences);
-        let homes = service.filter(|service| service.spec.placement.node.is_none());
-        let homes = homes.and_then(|service| homes::homes(state, service));
-        let (order, refused, reasons) = Default::default();
-        let holders = nodes.images.holders(state, image);
-        let special: BTreeSet<NodeId> = staying.keys().chain(&holders).copied().collect();
-        let mut group = Self { nodes, own, staying, seats, holders, homes, order, refused, reasons, preferences };
+        let volume_affinity = service.filter(|service| service.spec.placement.node.is_none());
+        let volume_affinity = volume_affinity.and_then(|service| volume_affinity::volume_affinity(state, service));
+        let (order, rejected, reasons) = Default::default();
+        let image_nodes = nodes.images.nodes_with_image(state, image);
+        let special: BTreeSet<NodeId> = live_counts.keys().chain(&image_nodes).copied().collect();
+        let mut group = Self {
+            nodes,
+            task_counts,
+            live_counts,
+            slot_nodes,
+            image_nodes,
+            volume_affinity,
+            order,
+            rejected,
+            reasons,
+            preferences,
+        };
         for node in special.into_iter().filter(|node| state.nodes.contains_key(node)) {
             group.nodes.order.remove(&(group.nodes.tasks(node), node));
-            group.join(node);
+            group.add_candidate(node);
         }
         group
     }
 
     /// Inserts a node into the shared or the per-service candidate order.
-    fn join(&mut self, node: NodeId) {
+    fn add_candidate(&mut self, node: NodeId) {
         let rank = self.rank(node);
-        if rank.own == 0 && !self.holders.contains(&node) {
+        if rank.service_tasks == 0 && !self.image_nodes.contains(&node) {
             self.nodes.order.insert((self.nodes.tasks(node), node));
         } else {
             self.order.insert(rank);
@@ -166,30 +182,30 @@ impl<'a, 'b> Group<'a, 'b> {
     }
 
     fn rank(&self, node: NodeId) -> Rank {
-        let own = self.staying.get(&node).copied().unwrap_or_default();
-        Rank { own, load: self.nodes.tasks(node) + usize::from(!self.holders.contains(&node)), node }
+        let service_tasks = self.live_counts.get(&node).copied().unwrap_or_default();
+        Rank { service_tasks, load: self.nodes.tasks(node) + usize::from(!self.image_nodes.contains(&node)), node }
     }
 
-    fn refusal(&self, task: &Task, node: NodeId) -> Option<String> {
-        if let Some(homes) = self.homes.as_ref().filter(|homes| !homes.nodes.contains(&node)) {
+    fn rejection_reason(&self, task: &Task, node: NodeId) -> Option<String> {
+        if let Some(homes) = self.volume_affinity.as_ref().filter(|homes| !homes.nodes.contains(&node)) {
             return Some(homes.reason.clone());
         }
-        let own = self.own.get(&node).copied().unwrap_or_default();
-        refusal(self.nodes.state, task, node, self.nodes.free.get(&node), own)
+        let own = self.task_counts.get(&node).copied().unwrap_or_default();
+        rejection_reason(self.nodes.state, task, node, self.nodes.resources.get(&node), own)
     }
 
     /// Assigns a task to a node, or returns the reason why no node is suitable.
     fn place(&mut self, task: &'a Task) -> Result<NodeId, String> {
         let node = self.find(task)?;
-        self.give(task, node);
+        self.assign(task, node);
         Ok(node)
     }
 
     /// Finds the best node for a task, or returns the reason why no node is suitable.
     fn find(&mut self, task: &Task) -> Result<NodeId, String> {
-        if let Some(network) = unallocated(self.nodes.state, task) {
+        if let Some(network) = unallocated_network(self.nodes.state, task) {
             return Err(match exhausted_pools(self.nodes.state) {
-                None if self.nodes.free.is_empty() => explain(&self.reasons),
+                None if self.nodes.resources.is_empty() => explain(&self.reasons),
                 None => format!("network {network} has no subnet yet"),
                 Some(pools) => format!(
                     "network {network} has no subnet because the cluster's address pools are exhausted ({pools}): remove unused networks or specify a subnet"
@@ -197,22 +213,28 @@ impl<'a, 'b> Group<'a, 'b> {
             });
         }
         let service = self.nodes.state.services.get(&task.service);
-        if let Some(network) = service.and_then(|service| without_address(self.nodes.state, service)) {
+        if let Some(network) = service.and_then(|service| network_missing_vip(self.nodes.state, service)) {
             return Err(format!(
                 "network {} has no address left for the service: use a larger subnet or set `endpoint_mode: dnsrr` on the service",
                 network.spec.name
             ));
         }
-        let found = match (task.bound, self.preferences) {
-            (Some(node), _) => match self.refusal(task, node) {
+        let found = match (task.pinned_node, self.preferences) {
+            (Some(node), _) => match self.rejection_reason(task, node) {
                 Some(reason) => return Err(format!("the task's node is not suitable: {reason}")),
                 None => Some(node),
             },
             (None, []) => {
                 // The task being replaced will stop, so its node counts as having one task fewer.
-                let seat = self.seats.get(&task.place()).copied();
-                let seat = seat.filter(|seat| self.refusal(task, *seat).is_none()).map(|seat| self.rank(seat));
-                self.first(task).into_iter().chain(seat).min_by_key(|rank| self.left(task, *rank)).map(|rank| rank.node)
+                let current = self.slot_nodes.get(&task.slot_key()).copied();
+                let current = current
+                    .filter(|current| self.rejection_reason(task, *current).is_none())
+                    .map(|current| self.rank(current));
+                self.first_suitable(task)
+                    .into_iter()
+                    .chain(current)
+                    .min_by_key(|rank| self.rank_after_replacement(task, *rank))
+                    .map(|rank| rank.node)
             }
             (None, preferences) => self.preferred(task, preferences),
         };
@@ -220,56 +242,58 @@ impl<'a, 'b> Group<'a, 'b> {
     }
 
     /// Returns the rank that a node will have once the task that `task` replaces has stopped.
-    fn left(&self, task: &Task, rank: Rank) -> Rank {
-        match self.seats.get(&task.place()) == Some(&rank.node) {
-            true => Rank { own: rank.own.saturating_sub(1), load: rank.load.saturating_sub(1), ..rank },
+    fn rank_after_replacement(&self, task: &Task, rank: Rank) -> Rank {
+        match self.slot_nodes.get(&task.slot_key()) == Some(&rank.node) {
+            true => {
+                Rank { service_tasks: rank.service_tasks.saturating_sub(1), load: rank.load.saturating_sub(1), ..rank }
+            }
             false => rank,
         }
     }
 
     /// Returns the best-ranked suitable node. Unsuitable nodes ranked before it are not checked again.
-    fn first(&mut self, task: &Task) -> Option<Rank> {
+    fn first_suitable(&mut self, task: &Task) -> Option<Rank> {
         loop {
             let others = self.nodes.order.first().map(|(_, node)| self.rank(*node));
             let rank = others.into_iter().chain(self.order.first().copied()).min()?;
-            match self.refusal(task, rank.node) {
+            match self.rejection_reason(task, rank.node) {
                 None => return Some(rank),
-                Some(reason) => self.refuse(rank, reason),
+                Some(reason) => self.reject(rank, reason),
             }
         }
     }
 
-    fn refuse(&mut self, rank: Rank, reason: String) {
-        self.leave(rank);
-        self.refused.insert(rank.node);
+    fn reject(&mut self, rank: Rank, reason: String) {
+        self.remove_candidate(rank);
+        self.rejected.insert(rank.node);
         *self.reasons.entry(reason).or_default() += 1;
     }
 
     /// Removes a node from the candidate orders.
-    fn leave(&mut self, rank: Rank) {
+    fn remove_candidate(&mut self, rank: Rank) {
         self.nodes.order.remove(&(self.nodes.tasks(rank.node), rank.node));
         self.order.remove(&rank);
     }
 
-    fn give(&mut self, task: &'a Task, node: NodeId) {
-        self.leave(self.rank(node));
-        *self.own.entry(node).or_default() += 1;
-        *self.staying.entry(node).or_default() += 1;
-        if let Some(free) = self.nodes.free.get_mut(&node) {
-            free.take(task);
+    fn assign(&mut self, task: &'a Task, node: NodeId) {
+        self.remove_candidate(self.rank(node));
+        *self.task_counts.entry(node).or_default() += 1;
+        *self.live_counts.entry(node).or_default() += 1;
+        if let Some(free) = self.nodes.resources.get_mut(&node) {
+            free.reserve(task);
         }
-        self.join(node);
+        self.add_candidate(node);
     }
 
     /// Makes the rejected nodes candidates again.
-    fn readmit(&mut self) {
+    fn reset_rejected(&mut self) {
         self.reasons.clear();
-        std::mem::take(&mut self.refused).into_iter().for_each(|node| self.join(node));
+        std::mem::take(&mut self.rejected).into_iter().for_each(|node| self.add_candidate(node));
     }
 
     /// Returns all nodes to the shared order, ready for the next service.
-    fn end(mut self) {
-        self.readmit();
+    fn finish(mut self) {
+        self.reset_rejected();
         let theirs = self.order.iter().map(|rank| (self.nodes.tasks(rank.node), rank.node));
         let theirs: Vec<_> = theirs.collect();
         self.nodes.order.extend(theirs);
@@ -279,21 +303,24 @@ impl<'a, 'b> Group<'a, 'b> {
     /// values are shared by the fewest tasks of the service.
     fn preferred(&mut self, task: &Task, preferences: &[Attribute]) -> Option<NodeId> {
         let all = self.nodes.order.iter().map(|(_, node)| self.rank(*node)).chain(self.order.iter().copied());
-        let asked: Vec<(Rank, Option<String>)> = all.map(|rank| (rank, self.refusal(task, rank.node))).collect();
-        let (branches, seat) = (self.branches(preferences), self.seats.get(&task.place()).copied());
-        let fits = asked.iter().filter(|(_, reason)| reason.is_none()).map(|(rank, _)| *rank);
-        let load = |rank: &Rank| (self.load(rank.node, seat, preferences, &branches), self.left(task, *rank));
-        let found = fits.min_by_key(load).map(|rank| rank.node);
-        for (rank, reason) in asked {
-            reason.into_iter().for_each(|reason| self.refuse(rank, reason));
+        let checked: Vec<(Rank, Option<String>)> =
+            all.map(|rank| (rank, self.rejection_reason(task, rank.node))).collect();
+        let (branches, current) = (self.branch_counts(preferences), self.slot_nodes.get(&task.slot_key()).copied());
+        let suitable = checked.iter().filter(|(_, reason)| reason.is_none()).map(|(rank, _)| *rank);
+        let load = |rank: &Rank| {
+            (self.branch_loads(rank.node, current, preferences, &branches), self.rank_after_replacement(task, *rank))
+        };
+        let found = suitable.min_by_key(load).map(|rank| rank.node);
+        for (rank, reason) in checked {
+            reason.into_iter().for_each(|reason| self.reject(rank, reason));
         }
         found
     }
 
     /// Counts the service's live tasks for each prefix of placement preference values.
-    fn branches(&self, preferences: &[Attribute]) -> BTreeMap<Vec<String>, usize> {
+    fn branch_counts(&self, preferences: &[Attribute]) -> BTreeMap<Vec<String>, usize> {
         let mut branches: BTreeMap<Vec<String>, usize> = BTreeMap::new();
-        for (node, own) in self.staying.iter().filter(|(node, _)| self.nodes.free.contains_key(node)) {
+        for (node, own) in self.live_counts.iter().filter(|(node, _)| self.nodes.resources.contains_key(node)) {
             let path = self.path(*node, preferences);
             for level in 1..=path.len() {
                 *branches.entry(path[..level].to_vec()).or_default() += own;
@@ -304,23 +331,23 @@ impl<'a, 'b> Group<'a, 'b> {
 
     fn path(&self, node: NodeId, preferences: &[Attribute]) -> Vec<String> {
         let node = self.nodes.state.nodes.get(&node);
-        preferences.iter().map(|attribute| node.map_or_else(String::new, |n| attribute.of(n).into_owned())).collect()
+        preferences.iter().map(|attribute| node.map_or_else(String::new, |n| attribute.value(n).into_owned())).collect()
     }
 
     /// Returns the service's task count in the node's branch at each preference level, excluding the task being
     /// replaced.
-    fn load(
+    fn branch_loads(
         &self,
         node: NodeId,
-        seat: Option<NodeId>,
+        current: Option<NodeId>,
         preferences: &[Attribute],
         branches: &BTreeMap<Vec<String>, usize>,
     ) -> Vec<usize> {
         let path = self.path(node, preferences);
-        let given_up = seat.map(|seat| self.path(seat, preferences)).unwrap_or_default();
+        let replaced_path = current.map(|current| self.path(current, preferences)).unwrap_or_default();
         let load = |level: usize| {
             let count = branches.get(&path[..level]).copied().unwrap_or_default();
-            count.saturating_sub(usize::from(given_up.get(..level) == Some(&path[..level])))
+            count.saturating_sub(usize::from(replaced_path.get(..level) == Some(&path[..level])))
         };
         (1..=path.len()).map(load).collect()
     }

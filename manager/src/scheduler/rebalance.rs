@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use model::{NodeId, Service, ServiceId, Task, TaskId};
 
-use super::{Group, Nodes, Rank};
+use super::{Nodes, Rank, ServiceScheduler};
 use crate::state::State;
 
 /// A proposed move of a task to another node.
@@ -16,28 +16,28 @@ pub struct Move {
     /// The node that the task would move to.
     pub to: NodeId,
     /// Number of tasks of the same service on the source and the target node.
-    pub own: (usize, usize),
+    pub service_tasks: (usize, usize),
     /// Number of tasks of all services on the source and the target node.
     pub tasks: (usize, usize),
 }
 
 /// Returns the next move that improves a service's spread. It picks the first movable task on the node with the most
 /// tasks of the service.
-pub fn next(state: &State, service: &Service) -> Option<Move> {
-    let mut nodes = Nodes::of(state);
-    let mut group = Group::new(&mut nodes, service.id, &service.spec.container.image);
+pub fn next_move(state: &State, service: &Service) -> Option<Move> {
+    let mut nodes = Nodes::new(state);
+    let mut group = ServiceScheduler::new(&mut nodes, service.id, &service.spec.container.image);
     let runs = |task: &&Task| task.is_live() && !task.status.state.is_terminal() && !task.intent.stopped;
-    let moves = state.tasks_of(service.id).filter(runs).filter_map(|task| group.better(task));
-    moves.min_by_key(|found| Reverse(found.own.0))
+    let moves = state.tasks_of(service.id).filter(runs).filter_map(|task| group.find_better_node(task));
+    moves.min_by_key(|found| Reverse(found.service_tasks.0))
 }
 
 /// Returns all moves needed to rebalance `services`, in order.
-pub fn all(state: &State, services: &[ServiceId]) -> Vec<Move> {
+pub fn plan_moves(state: &State, services: &[ServiceId]) -> Vec<Move> {
     let (mut draft, mut moves) = (state.clone(), Vec::new());
     for service in services.iter().filter_map(|id| state.services.get(id)) {
         // Each move improves the spread, so the task count bounds the number of moves.
         for _ in state.tasks_of(service.id) {
-            let Some(found) = next(&draft, service) else { break };
+            let Some(found) = next_move(&draft, service) else { break };
             let Some(task) = draft.tasks.get(&found.task).cloned() else { break };
             draft.put_task(Task { node: Some(found.to), ..Task::clone(&task) });
             moves.push(found);
@@ -46,20 +46,26 @@ pub fn all(state: &State, services: &[ServiceId]) -> Vec<Move> {
     moves
 }
 
-impl Group<'_, '_> {
+impl ServiceScheduler<'_, '_> {
     /// Returns a move for the task if another node ranks better than its current one.
-    fn better(&mut self, task: &Task) -> Option<Move> {
+    fn find_better_node(&mut self, task: &Task) -> Option<Move> {
         let from = task.node?;
         let to = self.find(task).ok()?;
-        let branches = self.branches(self.preferences);
+        let branches = self.branch_counts(self.preferences);
         // The load on a node, not counting this task.
         let load = |node: NodeId| {
-            let Rank { own, load, .. } = self.left(task, self.rank(node));
-            (self.load(node, Some(from), self.preferences, &branches), own, load)
+            let Rank { service_tasks, load, .. } = self.rank_after_replacement(task, self.rank(node));
+            (self.branch_loads(node, Some(from), self.preferences, &branches), service_tasks, load)
         };
-        let own = |node: NodeId| self.staying.get(&node).copied().unwrap_or_default();
+        let service_tasks = |node: NodeId| self.live_counts.get(&node).copied().unwrap_or_default();
         let tasks = (self.nodes.tasks(from), self.nodes.tasks(to));
-        (load(to) < load(from)).then(|| Move { task: task.id, from, to, own: (own(from), own(to)), tasks })
+        (load(to) < load(from)).then(|| Move {
+            task: task.id,
+            from,
+            to,
+            service_tasks: (service_tasks(from), service_tasks(to)),
+            tasks,
+        })
     }
 }
 
@@ -69,53 +75,53 @@ mod tests {
 
     use super::*;
     use crate::state::Command;
-    use crate::world::{World, description, node, replicas, rolling, stack};
+    use crate::test_fixture::{TestCluster, description, node, replicas, rolling, stack};
 
-    fn spread(world: &World) -> Vec<usize> {
+    fn spread(world: &TestCluster) -> Vec<usize> {
         world.state.nodes.keys().map(|node| world.state.tasks_on(*node).filter(|task| task.is_live()).count()).collect()
     }
 
     /// Returns a cluster where `web` has six tasks on two nodes and a third node has just joined.
-    fn crowded() -> World {
-        let mut world = World::new(2);
+    fn crowded() -> TestCluster {
+        let mut world = TestCluster::new(2);
         world.up(stack([ServiceSpec { mode: replicas(6), ..rolling("web", |_| ()) }])).unwrap();
         world.finish();
-        world.take([Command::RegisterNode { node: node(3), description: description() }]);
+        world.apply([Command::RegisterNode { node: node(3), description: description() }]);
         world
     }
 
     #[test]
-    fn a_plan_spreads_tasks_and_changes_nothing() {
+    fn plan_spreads_tasks_without_changing_state() {
         let world = crowded();
-        let moves = all(&world.state, &[world.service("web").id]);
+        let moves = plan_moves(&world.state, &[world.service("web").id]);
         assert_eq!(moves.iter().map(|found| found.to).collect::<Vec<_>>(), [node(3); 2]);
         assert_ne!(moves[0].from, moves[1].from);
         assert_eq!(spread(&world), [3, 3, 0]);
     }
 
     #[test]
-    fn tasks_move_one_by_one_until_none_would_be_better_off() {
+    fn tasks_move_one_at_a_time_until_balanced() {
         let mut world = crowded();
         let service = world.service("web").clone();
         world.finish();
         assert_eq!(spread(&world), [3, 3, 0], "no rebalance was requested");
-        world.take([Command::SetRebalance { service: service.id, on: true, seen: service.meta.version }]);
-        world.settle();
+        world.apply([Command::SetRebalance { service: service.id, on: true, expected_version: service.meta.version }]);
+        world.reconcile();
         assert_eq!(world.live("web").len(), 7, "the replacement starts before the old task stops");
         world.finish();
         assert_eq!(spread(&world), [2, 2, 2]);
         assert!(!world.service("web").rebalances);
-        assert_eq!(next(&world.state, world.service("web")), None);
+        assert_eq!(next_move(&world.state, world.service("web")), None);
     }
 
     #[test]
-    fn a_cluster_may_be_set_to_spread_tasks_when_a_node_joins() {
+    fn auto_rebalance_spreads_tasks_when_node_joins() {
         let mut world = crowded();
         let spec = model::ClusterSpec { rebalance: true, ..world.state.cluster.as_ref().unwrap().spec };
-        world.take([Command::UpdateCluster { spec }]);
+        world.apply([Command::UpdateCluster { spec }]);
         world.finish();
         assert_eq!(spread(&world), [3, 3, 0]);
-        world.take([Command::RegisterNode { node: node(4), description: description() }]);
+        world.apply([Command::RegisterNode { node: node(4), description: description() }]);
         world.finish();
         let mut counts = spread(&world);
         counts.sort_unstable();
@@ -123,12 +129,12 @@ mod tests {
     }
 
     #[test]
-    fn services_that_run_once_share_nodes_too() {
-        let mut world = World::new(1);
+    fn single_replica_services_are_rebalanced_too() {
+        let mut world = TestCluster::new(1);
         world.up(stack(["a", "b", "c"].map(|key| rolling(key, |_| ())))).unwrap();
         world.finish();
-        world.take([Command::RegisterNode { node: node(2), description: description() }]);
+        world.apply([Command::RegisterNode { node: node(2), description: description() }]);
         let services = ["a", "b", "c"].map(|key| world.service(key).id);
-        assert_eq!(all(&world.state, &services).len(), 1);
+        assert_eq!(plan_moves(&world.state, &services).len(), 1);
     }
 }

@@ -6,54 +6,54 @@ use model::{MountSource, NodeDescription, NodeId, NodeState, ServiceSpec, TaskSt
 
 use super::schedule;
 use crate::state::Command;
-use crate::world::{NET, World, network, node, replicas, rolling, service, stack};
+use crate::test_fixture::{NET, TestCluster, network, node, replicas, rolling, service, stack};
 
-fn counts(world: &World) -> BTreeMap<NodeId, usize> {
+fn counts(world: &TestCluster) -> BTreeMap<NodeId, usize> {
     world.state.nodes.keys().map(|node| (*node, world.state.tasks_on(*node).count())).collect()
 }
 
 /// Returns the reason reported for the first unschedulable task.
-fn reason(world: &World) -> String {
-    schedule(&world.state).refused.into_values().next().unwrap()
+fn reason(world: &TestCluster) -> String {
+    schedule(&world.state).unschedulable.into_values().next().unwrap()
 }
 
 #[test]
 fn tasks_spread_over_the_nodes() {
-    let mut world = World::new(3);
+    let mut world = TestCluster::new(3);
     world.up(stack([ServiceSpec { mode: replicas(7), ..service("web") }])).unwrap();
-    world.settle();
+    world.reconcile();
     let mut spread: Vec<usize> = counts(&world).into_values().collect();
     spread.sort_unstable();
     assert_eq!(spread, [2, 2, 3]);
-    world.take([Command::RegisterNode { node: node(4), description: NodeDescription::default() }]);
+    world.apply([Command::RegisterNode { node: node(4), description: NodeDescription::default() }]);
     world.up(stack([ServiceSpec { mode: replicas(9), ..service("web") }])).unwrap();
-    world.settle();
+    world.reconcile();
     assert_eq!(counts(&world)[&node(4)], 2, "new tasks go to the least loaded node");
 }
 
 #[test]
-fn tasks_stay_spread_while_they_give_way_to_others() {
+fn tasks_stay_spread_during_rolling_updates() {
     for order in [UpdateOrder::StopFirst, UpdateOrder::StartFirst] {
         for preferences in [Vec::new(), vec!["node.id".parse().unwrap()]] {
-            let mut world = World::new(3);
+            let mut world = TestCluster::new(3);
             let mut web = ServiceSpec { mode: replicas(3), ..rolling("web", |update| update.order = order) };
             web.placement.preferences = preferences;
             world.up(stack([web])).unwrap();
             world.finish();
-            for word in ["one", "two", "three"] {
-                world.update("web", |spec| spec.container.image = word.into());
+            for image in ["one", "two", "three"] {
+                world.update("web", |spec| spec.container.image = image.into());
                 world.finish();
                 let live = world.tasks("web").into_iter().filter(|task| task.is_live());
                 let nodes: BTreeSet<_> = live.filter_map(|task| task.node).collect();
-                assert_eq!(nodes.len(), 3, "{order} {word}");
+                assert_eq!(nodes.len(), 3, "{order} {image}");
             }
         }
     }
 }
 
 #[test]
-fn a_node_that_has_the_image_is_preferred_by_one_task() {
-    let mut world = World::new(3);
+fn image_locality_counts_as_one_task() {
+    let mut world = TestCluster::new(3);
     let of = |key: &str, image: &str| {
         let mut spec = service(key);
         spec.container.image = image.into();
@@ -84,8 +84,9 @@ fn a_node_that_has_the_image_is_preferred_by_one_task() {
     assert!(counts(&world).into_values().all(|count| count <= 2), "tasks do not crowd onto nodes with the image");
     // The node that built an image has it before any task runs there.
     let digest = "ab".repeat(32);
-    let description = NodeDescription { images: [digest[..12].to_owned()].into(), ..crate::world::description() };
-    world.take([Command::RegisterNode { node: node(3), description }]);
+    let description =
+        NodeDescription { images: [digest[..12].to_owned()].into(), ..crate::test_fixture::description() };
+    world.apply([Command::RegisterNode { node: node(3), description }]);
     services.push(of("fifth", &format!("built:1@sha256:{digest}")));
     world.up(stack(services)).unwrap();
     world.converge();
@@ -93,42 +94,42 @@ fn a_node_that_has_the_image_is_preferred_by_one_task() {
 }
 
 #[test]
-fn tasks_that_have_ended_do_not_count() {
-    let mut world = World::new(2);
+fn terminated_tasks_do_not_count_as_load() {
+    let mut world = TestCluster::new(2);
     world.up(stack([ServiceSpec { mode: replicas(4), ..service("job") }])).unwrap();
     world.converge();
     for task in world.state.tasks_on(node(1)).cloned().collect::<Vec<_>>() {
-        world.end(&task, TaskState::Complete, 0);
+        world.exit(&task, TaskState::Complete, 0);
     }
     world.up(stack([service("web")])).unwrap();
-    world.settle();
+    world.reconcile();
     assert_eq!(world.task("web").node, Some(node(1)));
 }
 
 #[test]
-fn a_pinned_service_stays_where_it_is_pinned() {
-    let mut world = World::new(3);
+fn pinned_service_runs_only_on_its_node() {
+    let mut world = TestCluster::new(3);
     let mut web = ServiceSpec { mode: replicas(4), ..service("web") };
     web.placement.node = Some(node(2));
     world.up(stack([web])).unwrap();
-    world.settle();
+    world.reconcile();
     assert_eq!(counts(&world)[&node(2)], 4);
-    world.take([Command::SetNodeState { node: node(2), state: NodeState::Down }]);
+    world.apply([Command::SetNodeState { node: node(2), state: NodeState::Down }]);
     let mut db = service("db");
     db.placement.node = Some(node(2));
     world.up(stack([db])).unwrap();
-    world.settle();
+    world.reconcile();
     let expected = "no suitable node (1 node: down; 2 nodes: project is pinned to another node)";
     assert_eq!(reason(&world), expected);
 }
 
 #[test]
-fn reservations_are_kept() {
-    let mut world = World::new(2);
+fn resource_reservations_are_enforced() {
+    let mut world = TestCluster::new(2);
     let mut web = ServiceSpec { mode: replicas(5), ..service("web") };
     web.container.resources.reservations.nano_cpus = 2_000_000_000;
     world.up(stack([web.clone()])).unwrap();
-    world.settle();
+    world.reconcile();
     assert_eq!(counts(&world).into_values().collect::<Vec<_>>(), [2, 2]);
     assert_eq!(reason(&world), "no suitable node (2 nodes: not enough CPU left for the reservation)");
     let mut db = service("db");
@@ -139,23 +140,23 @@ fn reservations_are_kept() {
 }
 
 #[test]
-fn nodes_that_are_not_there_are_named_as_such() {
-    let mut world = World::new(0);
+fn missing_or_unready_nodes_are_reported() {
+    let mut world = TestCluster::new(0);
     world.up(stack([service("web")])).unwrap();
-    world.settle();
+    world.reconcile();
     assert_eq!(reason(&world), "no node has joined yet");
-    world.take([Command::RegisterNode { node: node(1), description: NodeDescription::default() }]);
-    world.take([Command::SetNodeState { node: node(1), state: NodeState::Unknown }]);
-    world.settle();
+    world.apply([Command::RegisterNode { node: node(1), description: NodeDescription::default() }]);
+    world.apply([Command::SetNodeState { node: node(1), state: NodeState::Unknown }]);
+    world.reconcile();
     assert_eq!(reason(&world), "no suitable node (1 node: no heartbeat since this manager started)");
-    world.take([Command::SetNodeState { node: node(1), state: NodeState::Ready }]);
+    world.apply([Command::SetNodeState { node: node(1), state: NodeState::Ready }]);
     world.converge();
     assert_eq!(world.task("web").status.state, TaskState::Running);
 }
 
 #[test]
-fn a_node_needs_addresses_of_the_tasks_networks() {
-    let mut world = World::new(2);
+fn node_needs_address_block_on_task_networks() {
+    let mut world = TestCluster::new(2);
     let pinned = |key: &str, id| {
         let mut spec = service(key);
         spec.placement.node = Some(node(id));
@@ -164,23 +165,23 @@ fn a_node_needs_addresses_of_the_tasks_networks() {
     let mut app = stack([pinned("a", 1)]);
     app.networks = vec![network(NET, &["10.1.0.0/29"])];
     world.up(app.clone()).unwrap();
-    world.settle();
+    world.reconcile();
     app.services.push(pinned("b", 2));
     world.up(app).unwrap();
-    world.settle();
+    world.reconcile();
     let why = "no suitable node (1 node: network shop_default has no addresses left; give it a larger subnet; \
                1 node: project is pinned to another node)";
     assert_eq!(reason(&world), why);
 }
 
 #[test]
-fn a_network_without_a_subnet_says_which_pool_is_exhausted() {
-    let mut world = World::new(1);
+fn exhausted_address_pool_is_reported() {
+    let mut world = TestCluster::new(1);
     let pool = model::AddressPool { base: "10.9.0.0/24".parse().unwrap(), prefix: 24 };
     world.state.cluster_mut().address_pools = vec![pool];
-    world.settle();
+    world.reconcile();
     world.up(stack([service("web")])).unwrap();
-    world.settle();
+    world.reconcile();
     let why = reason(&world);
     assert!(
         why.starts_with(
@@ -190,33 +191,33 @@ fn a_network_without_a_subnet_says_which_pool_is_exhausted() {
     );
 }
 
-fn label(world: &mut World, number: u128, key: &str, value: &str) {
+fn label(world: &mut TestCluster, number: u128, key: &str, value: &str) {
     let known = world.state.nodes[&node(number)].clone();
     let mut spec = known.spec;
     spec.labels.insert(key.into(), value.into());
-    world.take([Command::UpdateNode { node: known.id, spec, seen: known.meta.version }]);
+    world.apply([Command::UpdateNode { node: known.id, spec, expected_version: known.meta.version }]);
 }
 
 #[test]
-fn a_services_own_tasks_are_spread_before_all_others() {
-    let mut world = World::new(2);
+fn service_spread_outranks_total_node_load() {
+    let mut world = TestCluster::new(2);
     let mut big = ServiceSpec { mode: replicas(6), ..service("big") };
     big.placement.node = Some(node(1));
     world.up(stack([big])).unwrap();
     world.converge();
     world.up(stack([ServiceSpec { mode: replicas(4), ..service("web") }])).unwrap();
-    world.settle();
+    world.reconcile();
     assert_eq!(world.tasks("web").iter().filter(|task| task.node == Some(node(1))).count(), 2);
 }
 
 #[test]
-fn constraints_hold_and_are_named() {
-    let mut world = World::new(3);
+fn constraints_are_enforced_and_reported() {
+    let mut world = TestCluster::new(3);
     label(&mut world, 2, "disk", "ssd");
     let mut web = ServiceSpec { mode: replicas(4), ..service("web") };
     web.placement.constraints = vec!["node.labels.disk==ssd".parse().unwrap()];
     world.up(stack([web.clone()])).unwrap();
-    world.settle();
+    world.reconcile();
     assert_eq!(counts(&world)[&node(2)], 4);
     let mut db = service("db");
     db.placement.constraints = vec!["node.hostname!=".to_owned() + "x", "node.role==worker".into()]
@@ -224,51 +225,51 @@ fn constraints_hold_and_are_named() {
         .map(|text: String| text.parse().unwrap())
         .collect();
     world.up(stack([db])).unwrap();
-    world.settle();
+    world.reconcile();
     assert_eq!(reason(&world), "no suitable node (3 nodes: constraint node.role==worker not met)");
 }
 
 #[test]
-fn a_node_has_no_more_tasks_of_a_service_than_it_may() {
-    let mut world = World::new(2);
+fn max_replicas_per_node_is_enforced() {
+    let mut world = TestCluster::new(2);
     let mut web = ServiceSpec { mode: replicas(5), ..service("web") };
     web.placement.max_replicas = 2;
     world.up(stack([web])).unwrap();
-    world.settle();
+    world.reconcile();
     assert_eq!(counts(&world).into_values().collect::<Vec<_>>(), [2, 2]);
     assert!(reason(&world).contains("2 nodes: max replicas per node (2) reached"));
 }
 
 #[test]
 fn tasks_are_spread_over_racks_before_nodes() {
-    let mut world = World::new(3);
+    let mut world = TestCluster::new(3);
     label(&mut world, 1, "rack", "a");
     label(&mut world, 2, "rack", "a");
     label(&mut world, 3, "rack", "b");
     let mut web = ServiceSpec { mode: replicas(8), ..service("web") };
     web.placement.preferences = vec!["node.labels.rack".parse().unwrap()];
     world.up(stack([web])).unwrap();
-    world.settle();
+    world.reconcile();
     assert_eq!(counts(&world).into_values().collect::<Vec<_>>(), [2, 2, 4]);
 }
 
 #[test]
-fn generic_resources_and_ports_of_the_host_are_counted() {
-    let mut world = World::new(1);
-    let mut description = crate::world::description();
+fn generic_resources_and_host_ports_are_accounted() {
+    let mut world = TestCluster::new(1);
+    let mut description = crate::test_fixture::description();
     description.generic.insert("gpu".into(), 3);
-    world.take([Command::RegisterNode { node: node(2), description }]);
+    world.apply([Command::RegisterNode { node: node(2), description }]);
     let mut web = ServiceSpec { mode: replicas(2), ..service("web") };
     web.container.resources.reservations.generic.insert("gpu".into(), 2);
     world.up(stack([web])).unwrap();
-    world.settle();
+    world.reconcile();
     assert_eq!(counts(&world).into_values().collect::<Vec<_>>(), [0, 1]);
     assert_eq!(reason(&world), "no suitable node (2 nodes: not enough gpu left for the reservation)");
-    let mut world = World::new(2);
+    let mut world = TestCluster::new(2);
     let mut web = ServiceSpec { mode: replicas(3), ..service("web") };
-    web.ports = vec![model::PortSpec { mode: model::PublishMode::Host, ..crate::world::port(Some(80)) }];
+    web.ports = vec![model::PortSpec { mode: model::PublishMode::Host, ..crate::test_fixture::port(Some(80)) }];
     world.up(stack([web])).unwrap();
-    world.settle();
+    world.reconcile();
     assert_eq!(counts(&world).into_values().collect::<Vec<_>>(), [1, 1]);
     assert_eq!(reason(&world), "no suitable node (2 nodes: host port 80/tcp is already in use)");
 }
@@ -287,14 +288,14 @@ fn with_volume(spec: ServiceSpec) -> ServiceSpec {
 }
 
 #[test]
-fn tasks_follow_their_volumes() {
-    let mut world = World::new(3);
+fn tasks_run_on_nodes_that_hold_their_volumes() {
+    let mut world = TestCluster::new(3);
     let has_it = |id, name: &str| {
         let volumes = ["shop_data".to_owned()].into();
-        let description = NodeDescription { hostname: name.into(), volumes, ..crate::world::description() };
+        let description = NodeDescription { hostname: name.into(), volumes, ..crate::test_fixture::description() };
         Command::RegisterNode { node: node(id), description }
     };
-    world.take([has_it(3, "three")]);
+    world.apply([has_it(3, "three")]);
     // Volume affinity wins even if that node is heavily loaded.
     let mut other = ServiceSpec { mode: replicas(4), ..service("other") };
     other.placement.node = Some(node(3));
@@ -302,12 +303,12 @@ fn tasks_follow_their_volumes() {
     world.finish();
     assert_eq!(world.task("db").node, Some(node(3)));
     // The task waits for a down node, because the volume would be empty on any other node.
-    world.take([Command::SetNodeState { node: node(3), state: NodeState::Down }]);
-    world.settle();
+    world.apply([Command::SetNodeState { node: node(3), state: NodeState::Down }]);
+    world.reconcile();
     assert_eq!(world.live("db")[0].node, None);
     assert_eq!(reason(&world), "no suitable node (1 node: down; 2 nodes: volume shop_data is on three)");
     // A service with more replicas gets a separate volume on each of its nodes.
-    world.take([Command::SetNodeState { node: node(3), state: NodeState::Ready }]);
+    world.apply([Command::SetNodeState { node: node(3), state: NodeState::Ready }]);
     world.finish();
     world.update("db", |spec| spec.mode = replicas(3));
     world.finish();
@@ -316,12 +317,12 @@ fn tasks_follow_their_volumes() {
 }
 
 #[test]
-fn a_node_must_be_of_a_platform_that_the_image_is_for() {
-    let mut world = World::new(0);
+fn node_platform_must_match_image() {
+    let mut world = TestCluster::new(0);
     for (id, architecture) in [(1, "x86_64"), (2, "aarch64")] {
         let (os, architecture) = ("linux".into(), architecture.into());
-        let description = NodeDescription { os, architecture, ..crate::world::description() };
-        world.take([Command::RegisterNode { node: node(id), description }]);
+        let description = NodeDescription { os, architecture, ..crate::test_fixture::description() };
+        world.apply([Command::RegisterNode { node: node(id), description }]);
     }
     let of = |key: &str, platform: &str| {
         let mut spec = service(key);
@@ -329,7 +330,7 @@ fn a_node_must_be_of_a_platform_that_the_image_is_for() {
         spec
     };
     world.up(stack([of("web", "linux/arm64"), of("db", "linux/s390x")])).unwrap();
-    world.settle();
+    world.reconcile();
     assert_eq!(world.task("web").node, Some(node(2)));
     let expected = "no suitable node (1 node: image supports linux/s390x, not linux/aarch64; \
                     1 node: image supports linux/s390x, not linux/x86_64)";

@@ -1,10 +1,10 @@
 //! The entries of the replicated log, and the commands with which they change the state.
 
 use model::{
-    Access, AddressPool, Availability, Clients, ClusterId, ClusterIdentity, ClusterSpec, ConfigId, ConfigSpec,
-    Endpoint, IpSubnet, ManagerMember, NetworkId, NetworkSpec, NextAuthority, NodeDescription, NodeId, NodeRole,
-    NodeSpec, NodeState, Projects, SecretData, SecretId, SecretSpec, ServiceId, ServiceSpec, Stack, Task, TaskId,
-    TaskState, TaskStatus, Timestamp, UpdateStatus,
+    AddressPool, Availability, ClusterId, ClusterSpec, ConfigId, ConfigSpec, Endpoint, FirewallAction, FirewallMatch,
+    IpSubnet, LocalState, NetworkId, NetworkSpec, NodeDescription, NodeId, NodeRole, NodeSpec, NodeState, RaftMember,
+    RootCa, RootRotation, SecretData, SecretId, SecretSpec, ServiceId, ServiceSpec, Stack, Task, TaskId, TaskState,
+    TaskStatus, Timestamp, UpdateStatus,
 };
 
 use super::IdSource;
@@ -14,17 +14,17 @@ use super::IdSource;
 pub struct Entry {
     /// The time at which the entry was proposed.
     pub now: Timestamp,
-    /// The user who requested the change, as in [`model::Note::by`].
-    pub by: String,
+    /// The user who requested the change, as in [`model::AuditEvent::actor`].
+    pub actor: String,
     /// The idempotency key: each request ID changes the state at most once. 0 means none.
-    pub request: u64,
+    pub request_id: u64,
     /// The commands, applied in order.
     pub commands: Vec<Command>,
 }
 
 impl Command {
     /// Shares the task spec with the previous command if both create tasks with an equal spec, to save memory.
-    pub(crate) fn sharing(mut self, before: Option<&Self>) -> Self {
+    pub(crate) fn share_spec_with(mut self, before: Option<&Self>) -> Self {
         if let (Self::CreateTask { task, .. }, Some(Self::CreateTask { task: before, .. })) = (&mut self, before)
             && task.spec == before.spec
         {
@@ -37,7 +37,7 @@ impl Command {
 impl Entry {
     /// Creates an entry on behalf of the managers, with no actor or request ID.
     pub fn new(now: Timestamp, commands: Vec<Command>) -> Self {
-        Self { now, by: String::new(), request: 0, commands }
+        Self { now, actor: String::new(), request_id: 0, commands }
     }
 }
 
@@ -87,28 +87,28 @@ pub enum Command {
     CreateTask {
         task: Box<Task>,
         /// The expected version of the task's service.
-        seen: u64,
+        expected_version: u64,
     },
     /// Advances a task's desired state. The desired state never moves backwards.
     SetDesired {
         task: TaskId,
         /// `Ready`, `Running`, `Shutdown` or `Remove`.
         desired: TaskState,
-        seen: u64,
+        expected_version: u64,
     },
     /// Assigns a task to the node that the scheduler chose.
     AssignTask {
         task: TaskId,
         node: NodeId,
         /// The expected version of the task.
-        seen: u64,
+        expected_version: u64,
     },
     /// Marks a task as orphaned because its node has been down for too long.
-    OrphanTask { task: TaskId, seen: u64 },
+    OrphanTask { task: TaskId, expected_version: u64 },
     /// Deletes a task from the state.
-    DeleteTask { task: TaskId, seen: u64 },
+    DeleteTask { task: TaskId, expected_version: u64 },
     /// Sets the subnets that the allocator chose for a network.
-    SetSubnets { network: NetworkId, subnets: Vec<IpSubnet>, seen: u64 },
+    SetSubnets { network: NetworkId, subnets: Vec<IpSubnet>, expected_version: u64 },
     /// Sets the address blocks of a network that are allocated to a node.
     SetLease {
         network: NetworkId,
@@ -116,20 +116,20 @@ pub enum Command {
         /// The node's complete list of blocks on this network.
         blocks: Vec<IpSubnet>,
         /// The expected version of the network.
-        seen: u64,
+        expected_version: u64,
     },
     /// Sets the VIPs and published ports that the allocator chose for a service.
-    SetEndpoint { service: ServiceId, endpoint: Endpoint, seen: u64 },
+    SetEndpoint { service: ServiceId, endpoint: Endpoint, expected_version: u64 },
     /// Deletes a service that has no tasks left.
-    RemoveService { service: ServiceId, seen: u64 },
+    RemoveService { service: ServiceId, expected_version: u64 },
     /// Deletes a stack's network that is no longer used.
-    RemoveNetwork { network: NetworkId, seen: u64 },
+    RemoveNetwork { network: NetworkId, expected_version: u64 },
     /// Deletes a secret that is no longer used.
-    RemoveSecret { secret: SecretId, seen: u64 },
+    RemoveSecret { secret: SecretId, expected_version: u64 },
     /// Deletes a config that is no longer used.
-    RemoveConfig { config: ConfigId, seen: u64 },
+    RemoveConfig { config: ConfigId, expected_version: u64 },
     /// Turns a standalone node into a swarm that other nodes can join.
-    OpenCluster(Box<OpenCluster>),
+    InitSwarm(Box<InitSwarm>),
     /// Updates the cluster's settings.
     UpdateCluster { spec: ClusterSpec },
     /// Replaces the join token for a role, which invalidates the old token.
@@ -140,9 +140,9 @@ pub enum Command {
     },
     /// Allows or denies access to published ports for matching clients.
     SetFirewallRule {
-        clients: Clients,
+        clients: FirewallMatch,
         /// The action for matching clients. `None` removes the rule.
-        access: Option<Access>,
+        access: Option<FirewallAction>,
     },
     /// Admits an authorized node that is joining or renewing its certificate.
     AdmitNode {
@@ -157,7 +157,7 @@ pub enum Command {
         availability: Availability,
     },
     /// Updates a node's spec.
-    UpdateNode { node: NodeId, spec: NodeSpec, seen: u64 },
+    UpdateNode { node: NodeId, spec: NodeSpec, expected_version: u64 },
     /// Removes a node from the cluster.
     RemoveNode {
         node: NodeId,
@@ -168,16 +168,16 @@ pub enum Command {
     SetManager {
         node: NodeId,
         /// The node's Raft ID and address, or `None` if it has left the group.
-        manager: Option<ManagerMember>,
+        manager: Option<RaftMember>,
     },
     /// Creates a secret that belongs to no stack.
     CreateSecret { spec: Box<SecretSpec>, ids: IdSource },
     /// Creates a config that belongs to no stack.
     CreateConfig { spec: Box<ConfigSpec>, ids: IdSource },
     /// Removes a secret at a user's request. It is deleted once no rollback can need it.
-    WithdrawSecret { secret: SecretId, seen: u64 },
+    WithdrawSecret { secret: SecretId, expected_version: u64 },
     /// Removes a config at a user's request. It is deleted once no rollback can need it.
-    WithdrawConfig { config: ConfigId, seen: u64 },
+    WithdrawConfig { config: ConfigId, expected_version: u64 },
     /// Creates a network that belongs to no stack.
     CreateNetwork { spec: Box<NetworkSpec>, ids: IdSource },
     /// Removes a network at a user's request.
@@ -185,16 +185,16 @@ pub enum Command {
     /// Creates a service that belongs to no stack.
     CreateService { spec: Box<ServiceSpec>, ids: IdSource },
     /// Updates a service's spec.
-    UpdateService { service: ServiceId, spec: Box<ServiceSpec>, seen: u64 },
+    UpdateService { service: ServiceId, spec: Box<ServiceSpec>, expected_version: u64 },
     /// Rolls a service back to its previous spec.
     RollbackService {
         service: ServiceId,
         /// The reason why the update failed, for an automatic rollback. `None` if a user requested the rollback.
         failed: Option<String>,
-        seen: u64,
+        expected_version: u64,
     },
     /// Marks a service for removal at a user's request.
-    WithdrawService { service: ServiceId, seen: u64 },
+    WithdrawService { service: ServiceId, expected_version: u64 },
     /// Rolls a stack back to an earlier release.
     RollbackStack {
         stack: String,
@@ -204,20 +204,20 @@ pub enum Command {
         ids: IdSource,
     },
     /// Records the progress of a rolling update.
-    SetUpdate { service: ServiceId, status: UpdateStatus, seen: u64 },
+    SetUpdate { service: ServiceId, status: UpdateStatus, expected_version: u64 },
     /// Starts or stops moving a service's tasks to less loaded nodes.
-    SetRebalance { service: ServiceId, on: bool, seen: u64 },
+    SetRebalance { service: ServiceId, on: bool, expected_version: u64 },
     /// Records that a node has left the cluster.
     NodeLeft { node: NodeId },
     /// Makes one node the only manager, using its current state. The other managers are removed from the cluster.
-    Refound(Box<Refound>),
+    ForceNewCluster(Box<ForceNewCluster>),
     /// Sets or clears the autolock key of the managers.
     SetUnlockKey {
         /// The unlock key. Empty disables autolock.
         key: SecretData,
     },
     /// Starts a root CA rotation. Nodes get their certificates from the new CA from now on.
-    RotateAuthority(NextAuthority),
+    RotateCa(RootRotation),
     /// Finishes a CA rotation once every node has a new certificate. The old CA is no longer trusted.
     FinishRotation,
     /// Approves an import for one use, or revokes the approval.
@@ -228,7 +228,7 @@ pub enum Command {
         approved: bool,
     },
     /// Imports a joining node's projects and pins them to that node. Consumes the approval for this exact content.
-    ImportProjects { node: NodeId, projects: Box<Projects> },
+    ImportProjects { node: NodeId, projects: Box<LocalState> },
     /// Sets a node's second key, which authenticates it as a worker only.
     SetAgentKey { node: NodeId, key: Vec<u8> },
     /// Raises the cluster's feature level once all managers support it.
@@ -237,9 +237,9 @@ pub enum Command {
 
 /// The parameters for turning a standalone node into a swarm.
 #[derive(Debug, Clone, PartialEq)]
-pub struct OpenCluster {
+pub struct InitSwarm {
     /// The root CA and the join tokens.
-    pub identity: ClusterIdentity,
+    pub identity: RootCa,
     pub spec: ClusterSpec,
     /// The pools to allocate subnets from. Empty keeps the current pools.
     pub address_pools: Vec<AddressPool>,
@@ -248,7 +248,7 @@ pub struct OpenCluster {
     /// The public key that identifies the node.
     pub key: Vec<u8>,
     /// The node's Raft ID and address.
-    pub manager: ManagerMember,
+    pub manager: RaftMember,
     /// The node's advertise address.
     pub address: String,
     /// Whether the node accepts tasks.
@@ -259,12 +259,12 @@ pub struct OpenCluster {
 
 /// The node that becomes the only manager of a cluster that has lost its managers.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Refound {
+pub struct ForceNewCluster {
     pub node: NodeId,
     /// The public key that identifies the node.
     pub key: Vec<u8>,
     /// The node's Raft ID and address.
-    pub manager: ManagerMember,
+    pub manager: RaftMember,
     /// The node's advertise address.
     pub address: String,
 }
@@ -289,7 +289,7 @@ pub struct ApplyStack {
     pub keep_replicas: Vec<String>,
     /// The state version that the deployment was planned against. It is rejected if the stack has changed since. `None`
     /// skips the check.
-    pub seen: Option<u64>,
+    pub expected_version: Option<u64>,
     /// The source of IDs for new objects.
     pub ids: IdSource,
 }

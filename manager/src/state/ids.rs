@@ -28,9 +28,9 @@ impl IdSource {
 
     /// Returns the next ID that is not taken, so that a replayed entry cannot overwrite the objects that it created the
     /// first time.
-    pub fn draw_fresh(&mut self, is_taken: impl Fn(u128) -> bool) -> u128 {
+    pub fn next_unused(&mut self, is_taken: impl Fn(u128) -> bool) -> u128 {
         loop {
-            let bits = self.draw();
+            let bits = self.next_id();
             if !is_taken(bits) {
                 return bits;
             }
@@ -39,7 +39,7 @@ impl IdSource {
 
     /// Returns the bits of the next ID. The counter is scrambled over all digits, so that consecutive IDs do not look
     /// alike.
-    pub fn draw(&mut self) -> u128 {
+    pub fn next_id(&mut self) -> u128 {
         self.0 = self.0.wrapping_add(1);
         self.0.wrapping_mul(FACTOR)
     }

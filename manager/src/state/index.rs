@@ -4,16 +4,18 @@
 use std::ops::RangeInclusive;
 
 use imbl::{OrdMap, OrdSet};
-use model::{ConfigId, ContainerId, NetworkId, NodeId, Place, PublishMode, SecretId, Service, ServiceId, Task, TaskId};
+use model::{
+    ConfigId, ContainerId, NetworkId, NodeId, PublishMode, SecretId, Service, ServiceId, SlotKey, Task, TaskId,
+};
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Index {
-    pub tasks_by_service: OrdMap<ServiceId, OrdSet<(Place, TaskId)>>,
-    pub tasks_by_node: OrdMap<NodeId, Held>,
+    pub tasks_by_service: OrdMap<ServiceId, OrdSet<(SlotKey, TaskId)>>,
+    pub tasks_by_node: OrdMap<NodeId, NodeTasks>,
     /// Live tasks that have not been assigned to a node.
-    pub waiting: OrdSet<TaskId>,
+    pub unassigned: OrdSet<TaskId>,
     /// Assigned, non-terminated tasks that have a static IP address.
-    pub addressed: OrdSet<TaskId>,
+    pub static_ip: OrdSet<TaskId>,
     /// Tasks by the container that their node reports.
     pub containers: OrdSet<(ContainerId, TaskId)>,
     pub services_by_name: OrdMap<String, ServiceId>,
@@ -36,7 +38,7 @@ pub struct Index {
 pub struct NameKey(u128);
 
 impl NameKey {
-    pub fn of(name: &str) -> Self {
+    pub fn new(name: &str) -> Self {
         let mut half = [0; 16];
         half.copy_from_slice(&ring::digest::digest(&ring::digest::SHA256, name.as_bytes()).as_ref()[..16]);
         Self(u128::from_le_bytes(half))
@@ -45,7 +47,7 @@ impl NameKey {
 
 /// The tasks on one node and their total load.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Held {
+pub struct NodeTasks {
     pub tasks: OrdSet<TaskId>,
     pub load: Load,
 }
@@ -63,7 +65,7 @@ pub struct Load {
 
 impl Load {
     /// Returns the load of a single task, which is zero once the task has terminated.
-    pub fn of(task: &Task) -> Self {
+    pub fn from_task(task: &Task) -> Self {
         if task.status.state.is_terminal() {
             return Self::default();
         }
@@ -86,28 +88,28 @@ impl Load {
 
 /// The indexed properties of a task. Most task updates do not change them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Position {
+pub struct TaskKeys {
     service: ServiceId,
-    place: Place,
+    slot: SlotKey,
     node: Option<NodeId>,
     load: Load,
-    waits: bool,
-    addressed: bool,
+    is_unassigned: bool,
+    has_static_ip: bool,
     container: Option<ContainerId>,
 }
 
-impl Position {
-    pub fn of(task: &Task) -> Self {
+impl TaskKeys {
+    pub fn from_task(task: &Task) -> Self {
         let attachments = task.spec.network.attachments();
-        let is_chosen = |on: &model::AttachmentSpec| on.ipv4_address.is_some() || on.ipv6_address.is_some();
-        let is_there = task.node.is_some() && !task.status.state.is_terminal();
+        let is_static = |on: &model::AttachmentSpec| on.ipv4_address.is_some() || on.ipv6_address.is_some();
+        let is_active = task.node.is_some() && !task.status.state.is_terminal();
         Self {
             service: task.service,
-            place: task.place(),
+            slot: task.slot_key(),
             node: task.node,
-            load: Load::of(task),
-            waits: task.node.is_none() && task.is_live(),
-            addressed: is_there && attachments.iter().any(is_chosen),
+            load: Load::from_task(task),
+            is_unassigned: task.node.is_none() && task.is_live(),
+            has_static_ip: is_active && attachments.iter().any(is_static),
             container: task.status.container.as_ref().map(|container| container.id),
         }
     }
@@ -115,70 +117,70 @@ impl Position {
 
 /// Returns whether every node publishes the service's ports. A pinned service, such as one created by `orca up`,
 /// publishes only on its node.
-pub fn answers_everywhere(service: &Service) -> bool {
+pub fn uses_routing_mesh(service: &Service) -> bool {
     let has_ingress = || service.endpoint.ports.iter().any(|port| port.mode == PublishMode::Ingress);
     service.spec.placement.node.is_none() && has_ingress()
 }
 
 /// Returns the index range that covers all tasks in a slot.
-pub fn of_place(place: Place) -> RangeInclusive<(Place, TaskId)> {
+pub fn slot_range(place: SlotKey) -> RangeInclusive<(SlotKey, TaskId)> {
     (place, TaskId::from_random(0))..=(place, TaskId::from_random(u128::MAX))
 }
 
 impl Index {
-    pub fn add_task(&mut self, id: TaskId, at: &Position) {
-        self.tasks_by_service.entry(at.service).or_default().insert((at.place, id));
-        self.arrive(id, at);
+    pub fn add_task(&mut self, id: TaskId, at: &TaskKeys) {
+        self.tasks_by_service.entry(at.service).or_default().insert((at.slot, id));
+        self.add_placement(id, at);
     }
 
-    pub fn remove_task(&mut self, id: TaskId, at: &Position) {
-        remove(&mut self.tasks_by_service, &at.service, &(at.place, id));
-        self.leave(id, at);
+    pub fn remove_task(&mut self, id: TaskId, at: &TaskKeys) {
+        remove(&mut self.tasks_by_service, &at.service, &(at.slot, id));
+        self.remove_placement(id, at);
     }
 
-    pub fn move_task(&mut self, id: TaskId, from: &Position, to: &Position) {
-        if (from.service, from.place) != (to.service, to.place) {
+    pub fn move_task(&mut self, id: TaskId, from: &TaskKeys, to: &TaskKeys) {
+        if (from.service, from.slot) != (to.service, to.slot) {
             self.remove_task(id, from);
             self.add_task(id, to);
         } else if from != to {
-            self.leave(id, from);
-            self.arrive(id, to);
+            self.remove_placement(id, from);
+            self.add_placement(id, to);
         }
     }
 
     /// Adds a task to the node, unassigned, static IP and container indexes.
-    fn arrive(&mut self, id: TaskId, at: &Position) {
+    fn add_placement(&mut self, id: TaskId, at: &TaskKeys) {
         if let Some(node) = at.node {
-            let held = self.tasks_by_node.entry(node).or_default();
-            held.tasks.insert(id);
-            held.load = held.load.plus(at.load);
+            let node_tasks = self.tasks_by_node.entry(node).or_default();
+            node_tasks.tasks.insert(id);
+            node_tasks.load = node_tasks.load.plus(at.load);
         }
-        if at.waits {
-            self.waiting.insert(id);
+        if at.is_unassigned {
+            self.unassigned.insert(id);
         }
-        if at.addressed {
-            self.addressed.insert(id);
+        if at.has_static_ip {
+            self.static_ip.insert(id);
         }
         if let Some(container) = at.container {
             self.containers.insert((container, id));
         }
     }
 
-    fn leave(&mut self, id: TaskId, at: &Position) {
+    fn remove_placement(&mut self, id: TaskId, at: &TaskKeys) {
         if let Some(node) = at.node
-            && let Some(held) = self.tasks_by_node.get_mut(&node)
+            && let Some(node_tasks) = self.tasks_by_node.get_mut(&node)
         {
-            held.tasks.remove(&id);
-            held.load = held.load.minus(at.load);
-            if held.tasks.is_empty() {
+            node_tasks.tasks.remove(&id);
+            node_tasks.load = node_tasks.load.minus(at.load);
+            if node_tasks.tasks.is_empty() {
                 self.tasks_by_node.remove(&node);
             }
         }
-        if at.waits {
-            self.waiting.remove(&id);
+        if at.is_unassigned {
+            self.unassigned.remove(&id);
         }
-        if at.addressed {
-            self.addressed.remove(&id);
+        if at.has_static_ip {
+            self.static_ip.remove(&id);
         }
         if let Some(container) = at.container {
             self.containers.remove(&(container, id));
@@ -194,7 +196,7 @@ impl Index {
         for attachment in service.spec.network.attachments() {
             self.services_by_network.entry(attachment.network.clone()).or_default().insert(id);
         }
-        if answers_everywhere(service) {
+        if uses_routing_mesh(service) {
             self.publishing.insert(id);
         }
         if service.rebalances {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::{IpSubnet, Place, ServiceId};
+use model::{IpSubnet, ServiceId, SlotKey};
 
 use super::State;
 use super::index::{self, Index};
@@ -13,24 +13,24 @@ use super::index::{self, Index};
 /// Returns a description of the first violation.
 pub fn check(state: &State) -> Result<(), String> {
     indexes(state)?;
-    few_live_tasks_per_place(state)?;
+    live_tasks_per_slot(state)?;
     subnets_and_leases(state)?;
     addresses(state)
 }
 
 fn indexes(state: &State) -> Result<(), String> {
-    let mut again = Index::default();
+    let mut rebuilt = Index::default();
     for task in state.tasks.values() {
-        again.add_task(task.id, &index::Position::of(task));
+        rebuilt.add_task(task.id, &index::TaskKeys::from_task(task));
         if !state.services.contains_key(&task.service) {
             return Err(format!("task {} belongs to a service that does not exist", task.id));
         }
     }
     for service in state.services.values() {
-        again.add_service(service);
+        rebuilt.add_service(service);
     }
     let Index { networks_by_name, secrets_by_name, configs_by_name, .. } = state.index.clone();
-    if state.index != (Index { networks_by_name, secrets_by_name, configs_by_name, ..again }) {
+    if state.index != (Index { networks_by_name, secrets_by_name, configs_by_name, ..rebuilt }) {
         return Err("the task and service indexes do not match the objects".into());
     }
     let names = |name: &String, found: bool| {
@@ -58,17 +58,17 @@ fn indexes(state: &State) -> Result<(), String> {
 }
 
 /// Checks that each slot has at most one live task, or two if the service uses rolling updates.
-fn few_live_tasks_per_place(state: &State) -> Result<(), String> {
-    let mut places: BTreeMap<(ServiceId, Place), usize> = BTreeMap::new();
+fn live_tasks_per_slot(state: &State) -> Result<(), String> {
+    let mut slots: BTreeMap<(ServiceId, SlotKey), usize> = BTreeMap::new();
     for task in state.tasks.values().filter(|task| task.is_live()) {
         let service = state.services.get(&task.service);
-        let rolls = service.is_some_and(|service| service.spec.rolls());
-        let count = places.entry((task.service, task.place())).or_default();
+        let rolls = service.is_some_and(|service| service.spec.uses_rolling_updates());
+        let count = slots.entry((task.service, task.slot_key())).or_default();
         *count += 1;
         if *count > 1 + usize::from(rolls) {
-            return Err(format!("{:?} of service {} has {count} tasks", task.place(), task.service));
+            return Err(format!("{:?} of service {} has {count} tasks", task.slot_key(), task.service));
         }
-        if task.bound.is_some() && task.node.is_some_and(|node| task.bound != Some(node)) {
+        if task.pinned_node.is_some() && task.node.is_some_and(|node| task.pinned_node != Some(node)) {
             return Err(format!("task {} runs on a different node than it is pinned to", task.id));
         }
     }
@@ -76,7 +76,7 @@ fn few_live_tasks_per_place(state: &State) -> Result<(), String> {
 }
 
 fn subnets_and_leases(state: &State) -> Result<(), String> {
-    apart("subnets", state.networks.values().flat_map(|network| &network.subnets))?;
+    check_disjoint("subnets", state.networks.values().flat_map(|network| &network.subnets))?;
     for network in state.networks.values() {
         let holds =
             |subnet: &IpSubnet, block: &IpSubnet| subnet.contains(block.network()) && subnet.prefix() <= block.prefix();
@@ -84,13 +84,13 @@ fn subnets_and_leases(state: &State) -> Result<(), String> {
         if let Some(block) = blocks().find(|block| !network.subnets.iter().any(|subnet| holds(subnet, block))) {
             return Err(format!("lease {block} is outside of network {}", network.spec.name));
         }
-        apart("leases", blocks())?;
+        check_disjoint("leases", blocks())?;
     }
     Ok(())
 }
 
 /// Checks that no two ranges overlap. Once they are sorted by address, it is enough to compare neighbors.
-fn apart<'a>(kind: &str, ranges: impl Iterator<Item = &'a IpSubnet>) -> Result<(), String> {
+fn check_disjoint<'a>(kind: &str, ranges: impl Iterator<Item = &'a IpSubnet>) -> Result<(), String> {
     let mut ranges: Vec<&IpSubnet> = ranges.collect();
     ranges.sort_unstable_by_key(|range| (range.network(), range.prefix()));
     match ranges.windows(2).find(|pair| pair[0].overlaps(pair[1])) {

@@ -5,32 +5,32 @@
 
 mod apply;
 mod approval;
+mod audit;
 pub mod codec;
 mod command;
+mod dedup;
 mod ids;
 mod index;
 pub mod invariants;
-mod journal;
-mod recent;
-mod requests;
+mod ring;
 mod tasks;
 
 use std::sync::Arc;
 
 use imbl::{OrdMap, Vector};
 use model::{
-    AddressClaim, Cluster, Config, ConfigId, ContainerId, DependencyCondition, Network, NetworkId, Node, NodeId, Place,
-    Projects, Release, Secret, SecretId, Service, ServiceId, ServiceSpec, Task, TaskId,
+    AddressClaim, Cluster, Config, ConfigId, ContainerId, DependencyCondition, LocalState, Network, NetworkId, Node,
+    NodeId, Release, Secret, SecretId, Service, ServiceId, ServiceSpec, SlotKey, Task, TaskId,
 };
 
-pub use apply::{BRIDGE, Refusal, StackChanges, apply, changed_services, successor};
+pub use apply::{ApplyError, BRIDGE, StackChanges, apply, changed_services, next_state};
 pub use approval::ImportApproval;
-pub use command::{ApplyStack, Command, Entry, IntentAction, OpenCluster, Recreate, Refound};
+pub use audit::AuditLog;
+pub use command::{ApplyStack, Command, Entry, ForceNewCluster, InitSwarm, IntentAction, Recreate};
+pub use dedup::AppliedRequests;
 pub use ids::IdSource;
 use index::{Index, NameKey};
-pub use index::{Load, answers_everywhere};
-pub use journal::Journal;
-pub use requests::Requests;
+pub use index::{Load, uses_routing_mesh};
 pub use tasks::Tasks;
 
 /// The cluster state that all managers replicate through Raft.
@@ -48,11 +48,11 @@ pub struct State {
     pub secrets: OrdMap<SecretId, Arc<Secret>>,
     pub configs: OrdMap<ConfigId, Arc<Config>>,
     /// The audit log of changes and who made them.
-    pub journal: Journal,
+    pub audit_log: AuditLog,
     /// The release history of each stack, by stack name, oldest first.
     pub releases: OrdMap<String, Vector<Arc<Release>>>,
     /// IDs of recently applied requests, used to deduplicate retries.
-    pub requests: Requests,
+    pub requests: AppliedRequests,
     /// Approvals of `swarm join --import`, by import id.
     pub import_approvals: OrdMap<String, ImportApproval>,
     index: Index,
@@ -79,24 +79,24 @@ pub enum Event {
 
 impl State {
     /// Returns the current spec of every service, and the previous spec that it can roll back to.
-    pub fn declared(&self) -> impl Iterator<Item = &ServiceSpec> {
+    pub fn service_specs(&self) -> impl Iterator<Item = &ServiceSpec> {
         self.services.values().flat_map(|service| [Some(&service.spec), service.previous_spec()]).flatten()
     }
 
     /// Returns the service specs stored in stack releases. A rollback to a release restores the configs of that time,
     /// but resolves secrets by name, so it does not undo a secret rotation.
-    pub fn released(&self) -> impl Iterator<Item = &ServiceSpec> {
+    pub fn release_specs(&self) -> impl Iterator<Item = &ServiceSpec> {
         self.releases.values().flatten().flat_map(|release| &release.services)
     }
 
     /// Returns whether the audit log, releases and request IDs are recorded (feature level 1). All managers must
     /// support them, or their states would diverge.
     pub fn keeps_history(&self) -> bool {
-        self.is_at(1)
+        self.has_feature_level(1)
     }
 
     /// Returns whether all managers support feature level `level`.
-    pub fn is_at(&self, level: u32) -> bool {
+    pub fn has_feature_level(&self, level: u32) -> bool {
         self.cluster.as_ref().is_some_and(|cluster| cluster.level >= level)
     }
 
@@ -107,9 +107,9 @@ impl State {
     }
 
     /// Returns the tasks in one slot of a service.
-    pub fn tasks_at(&self, service: ServiceId, place: Place) -> impl Iterator<Item = &Task> {
+    pub fn tasks_in_slot(&self, service: ServiceId, place: SlotKey) -> impl Iterator<Item = &Task> {
         let ids = self.index.tasks_by_service.get(&service).into_iter();
-        ids.flat_map(move |ids| ids.range(index::of_place(place))).filter_map(|(_, id)| self.task(*id))
+        ids.flat_map(move |ids| ids.range(index::slot_range(place))).filter_map(|(_, id)| self.task(*id))
     }
 
     /// Returns the tasks on a node, ordered by ID.
@@ -130,18 +130,18 @@ impl State {
     }
 
     /// Returns the live tasks that have not been assigned to a node yet.
-    pub fn waiting_tasks(&self) -> impl Iterator<Item = &Task> {
-        self.index.waiting.iter().filter_map(|id| self.task(*id))
+    pub fn unassigned_tasks(&self) -> impl Iterator<Item = &Task> {
+        self.index.unassigned.iter().filter_map(|id| self.task(*id))
     }
 
     /// Returns the assigned, non-terminated tasks that have a static IP address.
-    pub fn addressed_tasks(&self) -> impl Iterator<Item = &Task> {
-        self.index.addressed.iter().filter_map(|id| self.task(*id))
+    pub fn static_ip_tasks(&self) -> impl Iterator<Item = &Task> {
+        self.index.static_ip.iter().filter_map(|id| self.task(*id))
     }
 
     /// Returns the active static IP reservations of all nodes on all networks.
     pub fn claims(&self) -> impl Iterator<Item = &AddressClaim> {
-        self.networks.values().flat_map(|network| &network.claims).filter(|claim| claim.stands())
+        self.networks.values().flat_map(|network| &network.claims).filter(|claim| claim.is_active())
     }
 
     fn task(&self, id: TaskId) -> Option<&Task> {
@@ -208,12 +208,12 @@ impl State {
 
     /// Looks up the current version of a secret by name.
     pub fn secret_named(&self, name: &str) -> Option<&Secret> {
-        self.secrets.get(self.index.secrets_by_name.get(&NameKey::of(name))?).map(Arc::as_ref)
+        self.secrets.get(self.index.secrets_by_name.get(&NameKey::new(name))?).map(Arc::as_ref)
     }
 
     /// Looks up the current version of a config by name.
     pub fn config_named(&self, name: &str) -> Option<&Config> {
-        self.configs.get(self.index.configs_by_name.get(&NameKey::of(name))?).map(Arc::as_ref)
+        self.configs.get(self.index.configs_by_name.get(&NameKey::new(name))?).map(Arc::as_ref)
     }
 
     /// Returns the services of a stack, ordered by key.
@@ -223,8 +223,8 @@ impl State {
     }
 
     /// Exports all user-created objects and their tasks, for import into another cluster.
-    pub fn projects(&self) -> Projects {
-        Projects {
+    pub fn projects(&self) -> LocalState {
+        LocalState {
             networks: self.networks.values().filter(|network| network.spec.name != BRIDGE).cloned().collect(),
             secrets: self.secrets.values().map(|secret| Secret::clone(secret)).collect(),
             configs: self.configs.values().map(|config| Config::clone(config)).collect(),
@@ -264,11 +264,11 @@ impl State {
     }
 
     pub(crate) fn put_task(&mut self, mut task: Task) {
-        let (id, at) = (task.id, index::Position::of(&task));
+        let (id, at) = (task.id, index::TaskKeys::from_task(&task));
         if !self.tasks.contains_key(&id) {
             self.share_spec(&mut task);
         }
-        let before = self.tasks.insert(task).map(|before| index::Position::of(&before));
+        let before = self.tasks.insert(task).map(|before| index::TaskKeys::from_task(&before));
         match before {
             Some(before) => self.index.move_task(id, &before, &at),
             None => self.index.add_task(id, &at),
@@ -287,7 +287,7 @@ impl State {
 
     fn drop_task(&mut self, id: TaskId) {
         if let Some(task) = self.tasks.remove(&id) {
-            self.index.remove_task(id, &index::Position::of(&task));
+            self.index.remove_task(id, &index::TaskKeys::from_task(&task));
         }
     }
 
@@ -303,7 +303,7 @@ impl State {
     }
 
     fn put_secret(&mut self, secret: Secret) {
-        let name = NameKey::of(&secret.spec.name);
+        let name = NameKey::new(&secret.spec.name);
         if !secret.superseded {
             self.index.secrets_by_name.insert(name, secret.id);
         } else if self.index.secrets_by_name.get(&name) == Some(&secret.id) {
@@ -314,12 +314,12 @@ impl State {
 
     fn drop_secret(&mut self, id: SecretId) {
         if let Some(secret) = self.secrets.remove(&id).filter(|secret| !secret.superseded) {
-            self.index.secrets_by_name.remove(&NameKey::of(&secret.spec.name));
+            self.index.secrets_by_name.remove(&NameKey::new(&secret.spec.name));
         }
     }
 
     fn put_config(&mut self, config: Config) {
-        let name = NameKey::of(&config.spec.name);
+        let name = NameKey::new(&config.spec.name);
         if !config.superseded {
             self.index.configs_by_name.insert(name, config.id);
         } else if self.index.configs_by_name.get(&name) == Some(&config.id) {
@@ -330,7 +330,7 @@ impl State {
 
     fn drop_config(&mut self, id: ConfigId) {
         if let Some(config) = self.configs.remove(&id).filter(|config| !config.superseded) {
-            self.index.configs_by_name.remove(&NameKey::of(&config.spec.name));
+            self.index.configs_by_name.remove(&NameKey::new(&config.spec.name));
         }
     }
 }

@@ -89,13 +89,13 @@ mod tests {
     use model::ServiceSpec;
 
     use crate::state::codec;
-    use crate::world::{World, replicas, service, stack};
+    use crate::test_fixture::{TestCluster, replicas, service, stack};
 
     #[test]
-    fn they_lie_as_they_were_made_and_are_written_in_the_order_of_their_ids() {
-        let mut world = World::new(1);
+    fn tasks_are_stored_in_creation_order_and_encoded_in_id_order() {
+        let mut world = TestCluster::new(1);
         world.up(stack([ServiceSpec { mode: replicas(20), ..service("web") }])).unwrap();
-        world.settle();
+        world.reconcile();
         assert!(world.state.tasks.values().map(|task| task.slot).eq(1..=20));
         let written: api::log::State = prost::Message::decode(&*codec::encode_state(&world.state)).unwrap();
         assert!(written.tasks.is_sorted_by_key(|task| &task.id));

@@ -9,16 +9,16 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use model::{ClusterId, KeptKey, NodeId, Timestamp};
+use model::{ClusterId, NodeId, Timestamp, UnlockKey};
 use ring::rand::{SecureRandom, SystemRandom};
 use tokio::sync::watch;
 
 use crate::error::Error;
-use crate::metrics::Proposals;
-use crate::raft::{Leadership, Peers, Raft, RaftConfig, Reply};
+use crate::metrics::ProposalMetrics;
+use crate::raft::{Leadership, PeerConfig, Raft, RaftConfig, Reply};
 use crate::state::codec::CodecError;
-use crate::state::{Command, Entry, Event, IdSource, Refusal, State, codec};
-use replica::{Shared, StateReplica};
+use crate::state::{ApplyError, Command, Entry, Event, IdSource, State, codec};
+use replica::{PublishedState, StateReplica};
 
 /// The result of a successful proposal.
 #[derive(Debug, Clone)]
@@ -33,11 +33,11 @@ pub struct Applied {
 
 /// The actor and request ID of a proposed change.
 #[derive(Debug, Clone, Default)]
-pub struct Asked {
+pub struct RequestMeta {
     /// The user's name in the audit log. Empty for changes made by the managers.
-    pub by: String,
+    pub actor: String,
     /// The idempotency key: a request changes the state at most once, however often it is proposed. 0 means none.
-    pub request: u64,
+    pub request_id: u64,
 }
 
 /// This manager's handle to the replicated state.
@@ -46,10 +46,10 @@ pub struct Store {
     /// The feature level that this manager supports.
     level: u32,
     raft: Raft,
-    shared: Arc<Shared>,
+    shared: Arc<PublishedState>,
     /// Publishes the state version after changes.
-    news: watch::Sender<u64>,
-    proposals: Proposals,
+    version_tx: watch::Sender<u64>,
+    proposals: ProposalMetrics,
 }
 
 impl Store {
@@ -61,17 +61,17 @@ impl Store {
     pub async fn open(
         data_dir: &Path,
         node: NodeId,
-        peers: Peers,
+        peers: PeerConfig,
         joins: Option<ClusterId>,
-        unlock: Option<KeptKey>,
+        unlock: Option<UnlockKey>,
     ) -> Result<Self, Error> {
-        let (shared, level) = (Arc::new(Shared::default()), peers.level());
-        let config = RaftConfig { dir: data_dir.join(crate::manager::RAFT), node, peers, joins, unlock };
+        let (shared, level) = (Arc::new(PublishedState::default()), peers.level());
+        let config = RaftConfig { dir: data_dir.join(crate::manager::RAFT_DIR), node, peers, joins, unlock };
         let raft = Raft::start(config, Box::new(StateReplica::new(shared.clone(), level))).await?;
         let versions = shared.watch();
-        let news = watch::Sender::new(*versions.borrow());
-        tokio::spawn(replica::spread(versions, news.clone()));
-        Ok(Self { node, level, raft, shared, news, proposals: Proposals::default() })
+        let version_tx = watch::Sender::new(*versions.borrow());
+        tokio::spawn(replica::forward_versions(versions, version_tx.clone()));
+        Ok(Self { node, level, raft, shared, version_tx, proposals: ProposalMetrics::default() })
     }
 
     /// Returns the feature level that this manager supports.
@@ -96,9 +96,9 @@ impl Store {
             return Vec::new();
         }
         let state = self.snapshot();
-        let is_silent =
+        let is_unreachable =
             |node: &&model::Node| node.manager.as_ref().is_some_and(|manager| silent.contains(&manager.raft));
-        state.nodes.values().filter(is_silent).map(|node| node.id).collect()
+        state.nodes.values().filter(is_unreachable).map(|node| node.id).collect()
     }
 
     /// Returns the ID of the cluster that the store belongs to.
@@ -113,7 +113,7 @@ impl Store {
 
     /// Returns a watch of the state version. Changes are published within milliseconds, and may be coalesced.
     pub fn watch(&self) -> watch::Receiver<u64> {
-        self.news.subscribe()
+        self.version_tx.subscribe()
     }
 
     /// Returns a watch of this manager's Raft role.
@@ -122,8 +122,8 @@ impl Store {
     }
 
     /// Returns whether this manager is currently the leader.
-    pub fn leads(&self) -> bool {
-        matches!(*self.raft.leadership().borrow(), Leadership::Leads { .. })
+    pub fn is_leader(&self) -> bool {
+        matches!(*self.raft.leadership().borrow(), Leadership::Leader { .. })
     }
 
     /// Waits until Raft has stopped.
@@ -135,38 +135,39 @@ impl Store {
     /// Proposes `commands` as one atomic change and waits until it has been applied.
     ///
     /// # Errors
-    /// Returns [`Error::Refused`] if the state machine rejects the change, or [`Error::NotLeader`], [`Error::DiskFull`]
-    /// or [`Error::TooLarge`]. [`Error::Uncertain`] means that the change may or may not be committed.
+    /// Returns [`Error::Rejected`] if the state machine rejects the change, or [`Error::NotLeader`],
+    /// [`Error::DiskFull`] or [`Error::TooLarge`]. [`Error::OutcomeUnknown`] means that the change may or may not be
+    /// committed.
     pub async fn propose(&self, commands: Vec<Command>) -> Result<Applied, Error> {
-        self.propose_for(&Asked::default(), commands).await
+        self.propose_for(&RequestMeta::default(), commands).await
     }
 
     /// Proposes `commands` on behalf of a user's request. A request that was already applied succeeds with no events.
     ///
     /// # Errors
     /// Same as [`propose`](Self::propose).
-    pub async fn propose_for(&self, asked: &Asked, commands: Vec<Command>) -> Result<Applied, Error> {
+    pub async fn propose_for(&self, meta: &RequestMeta, commands: Vec<Command>) -> Result<Applied, Error> {
         let begin = std::time::Instant::now();
         let level = self.level_for(&commands);
         // Node reports stay valid for older managers when unsupported fields are stripped.
-        let are_news =
+        let are_reports =
             commands.iter().all(|it| matches!(it, Command::RegisterNode { .. } | Command::ReportStatuses { .. }));
-        let asked = if self.shared.state().keeps_history() { asked.clone() } else { Asked::default() };
-        let Asked { by, request } = asked;
-        let mut entry = codec::encode_entry(&Entry { by, request, ..Entry::new(now(), commands) });
-        if let Err(CodecError::Unknown { what }) = codec::check_entry(level, &entry) {
-            entry = match codec::known_entry(level, &entry) {
-                Ok(known) if are_news => known,
-                _ => return Err(Refusal::Level { what, level }.into()),
+        let meta = if self.shared.state().keeps_history() { meta.clone() } else { RequestMeta::default() };
+        let RequestMeta { actor, request_id } = meta;
+        let mut entry = codec::encode_entry(&Entry { actor, request_id, ..Entry::new(now(), commands) });
+        if let Err(CodecError::UnknownField { what }) = codec::check_entry(level, &entry) {
+            entry = match codec::strip_unsupported_fields(level, &entry) {
+                Ok(known) if are_reports => known,
+                _ => return Err(ApplyError::FeatureLevel { what, level }.into()),
             };
         }
         let result = match self.raft.propose(entry).await {
             Ok(Reply::Applied(applied)) => Ok(*applied),
-            Ok(Reply::Refused(refusal)) => Err(refusal.into()),
-            Ok(Reply::Nothing) => Err(Error::Stopped { reason: "raft returned no result for a proposal".into() }),
+            Ok(Reply::Rejected(refusal)) => Err(refusal.into()),
+            Ok(Reply::Internal) => Err(Error::Stopped { reason: "raft returned no result for a proposal".into() }),
             Err(error) => Err(error),
         };
-        self.proposals.count(&result, begin.elapsed());
+        self.proposals.record(&result, begin.elapsed());
         result
     }
 
@@ -182,7 +183,7 @@ impl Store {
     }
 
     /// Returns the proposal metrics.
-    pub fn proposals(&self) -> &Proposals {
+    pub fn proposals(&self) -> &ProposalMetrics {
         &self.proposals
     }
 

@@ -11,25 +11,25 @@ use crate::state::{self, State, codec};
 
 /// Maximum pause between two change notifications, in milliseconds. The pause is 1 ms per change in the last
 /// notification, so that watchers handle changes in batches under heavy write load.
-const PAUSE_MAX: u64 = 10;
+const MAX_NOTIFY_PAUSE_MS: u64 = 10;
 
 /// Forwards state versions to watchers at a limited rate, until the sender of `versions` is dropped.
-pub async fn spread(mut versions: watch::Receiver<u64>, news: watch::Sender<u64>) {
+pub async fn forward_versions(mut versions: watch::Receiver<u64>, version_tx: watch::Sender<u64>) {
     while versions.changed().await.is_ok() {
         let version = *versions.borrow_and_update();
-        let changes = version.abs_diff(news.send_replace(version));
-        tokio::time::sleep(Duration::from_millis(changes.min(PAUSE_MAX))).await;
+        let changes = version.abs_diff(version_tx.send_replace(version));
+        tokio::time::sleep(Duration::from_millis(changes.min(MAX_NOTIFY_PAUSE_MS))).await;
     }
 }
 
 /// The latest state, published for readers.
 #[derive(Default)]
-pub struct Shared {
+pub struct PublishedState {
     state: RwLock<Arc<State>>,
     version: watch::Sender<u64>,
 }
 
-impl Shared {
+impl PublishedState {
     pub fn state(&self) -> Arc<State> {
         self.state.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -48,13 +48,13 @@ impl Shared {
 /// The owner of the state. Only Raft modifies it.
 pub struct StateReplica {
     state: Arc<State>,
-    shared: Arc<Shared>,
+    shared: Arc<PublishedState>,
     /// The feature level that this manager supports.
     level: u32,
 }
 
 impl StateReplica {
-    pub fn new(shared: Arc<Shared>, level: u32) -> Self {
+    pub fn new(shared: Arc<PublishedState>, level: u32) -> Self {
         Self { state: Arc::default(), shared, level }
     }
 }
@@ -64,14 +64,14 @@ impl Replica for StateReplica {
         let checked = codec::check_entry(self.level, entry).and_then(|()| codec::decode_entry(entry));
         let entry = checked.map_err(|error| error.to_string())?;
         let before = self.state.clone();
-        let events = match state::successor(&before, &entry) {
+        let events = match state::next_state(&before, &entry) {
             Ok(Some((next, events))) => {
                 self.state = Arc::new(next);
                 self.shared.publish(self.state.clone());
                 events
             }
             Ok(None) => Vec::new(),
-            Err(refusal) => return Ok(Reply::Refused(refusal)),
+            Err(refusal) => return Ok(Reply::Rejected(refusal)),
         };
         Ok(Reply::Applied(Box::new(Applied { before, after: self.state.clone(), events })))
     }

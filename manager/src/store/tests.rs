@@ -10,7 +10,7 @@ use model::{NetworkId, NodeDescription};
 use super::*;
 
 async fn open(dir: &Path) -> Store {
-    Store::open(dir, NodeId::from_random(1), Peers::none(), None, None).await.unwrap()
+    Store::open(dir, NodeId::from_random(1), PeerConfig::standalone(), None, None).await.unwrap()
 }
 
 fn bootstrap(store: &Store) -> Command {
@@ -23,7 +23,7 @@ fn register(number: u128) -> Command {
 }
 
 #[tokio::test]
-async fn a_restart_brings_the_same_state() {
+async fn state_survives_restart() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path()).await;
     store.propose(vec![bootstrap(&store), register(1)]).await.unwrap();
@@ -39,7 +39,7 @@ async fn a_restart_brings_the_same_state() {
 }
 
 #[tokio::test]
-async fn a_raft_snapshot_brings_the_same_state() {
+async fn state_is_restored_from_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path()).await;
     store.propose(vec![bootstrap(&store), register(1)]).await.unwrap();
@@ -65,19 +65,19 @@ async fn watchers_see_every_change_or_a_later_one() {
 }
 
 #[tokio::test]
-async fn a_refused_entry_changes_nothing() {
+async fn rejected_entry_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path()).await;
     store.propose(vec![bootstrap(&store)]).await.unwrap();
     let before = store.snapshot();
     let refused = store.propose(vec![register(1), bootstrap(&store)]).await;
-    assert!(matches!(refused, Err(Error::Refused(Refusal::Exists { .. }))), "{refused:?}");
+    assert!(matches!(refused, Err(Error::Rejected(ApplyError::AlreadyExists { .. }))), "{refused:?}");
     assert_eq!(store.snapshot(), before);
     store.shutdown().await;
 }
 
 /// Environment variable that holds the data directory for the child process started by
-/// [`nothing_acknowledged_is_lost_by_a_kill`].
+/// [`acknowledged_writes_survive_sigkill`].
 const CHILD_DIR: &str = "ORCA_TEST_STORE_DIR";
 
 /// Proposes in an endless loop and prints a line for each acknowledgement. This is a test only so that the parent can
@@ -101,7 +101,7 @@ async fn child_that_proposes() {
 }
 
 #[tokio::test]
-async fn nothing_acknowledged_is_lost_by_a_kill() {
+async fn acknowledged_writes_survive_sigkill() {
     let dir = tempfile::tempdir().unwrap();
     let mut acknowledged: Vec<u128> = Vec::new();
     for round in 0u64..10 {

@@ -2,9 +2,12 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use model::{AddressClaim, Attached, ClaimVerdict, MeshEnd, Network, Node, NodeDescription, NodeId, NodeState};
+use model::{
+    AddressClaim, Network, Node, NodeDescription, NodeId, NodeState, ReservationStatus, StandaloneEndpoint,
+    WireGuardEndpoint,
+};
 
-use super::text::{is_control, line, take_bytes};
+use super::text::{is_control, sanitize_line, take_bytes};
 use super::{Rejection, Sender};
 use crate::assignment::attached_size;
 use crate::state::{BRIDGE, State};
@@ -12,7 +15,7 @@ use crate::state::{BRIDGE, State};
 /// Maximum bytes in a host, container, volume or DNS name (RFC 1035, 2.3.4).
 const NAME_MAX: usize = 255;
 /// Maximum bytes in an architecture, operating system, version or digest prefix.
-const WORD_MAX: usize = 64;
+const SHORT_FIELD_MAX: usize = 64;
 const LABEL_VALUE_MAX: usize = 4 << 10;
 // Maximum total bytes per list. Together they limit a description to about 1 MiB.
 const LABELS_MAX: usize = 64 << 10;
@@ -29,7 +32,7 @@ const SUBNETS_MAX: usize = 1024;
 const IMAGES_MAX: usize = 64;
 const ALIASES_MAX: usize = 128;
 /// Length of the CA's SHA-256 digest in bytes.
-const AUTHORITY_LEN: usize = 32;
+const CA_DIGEST_LEN: usize = 32;
 /// The shortest hostname that is compared with node ids. Shorter ones could match by chance.
 const ID_PREFIX_MIN: usize = 8;
 
@@ -46,11 +49,11 @@ pub fn validate_description(
     let mut description = bound(description, divisor);
     if sender.is_worker() {
         check_hostname(state, sender.node, &description.hostname)?;
-        description.mesh = description.mesh.filter(|end| endpoints(end).all(|at| is_reachable(state, at)));
+        description.mesh = description.mesh.filter(|mesh| endpoints(mesh).all(|at| is_reachable(state, at)));
         description.mesh.iter().flat_map(endpoints).try_for_each(|at| check_endpoint(state, sender.node, at))?;
-        if let Some(end) = &mut description.mesh {
+        if let Some(mesh) = &mut description.mesh {
             // Nodes trust image requests from a manager's address.
-            end.images = end.images.filter(|at| !is_other_manager(state, sender.node, *at));
+            mesh.images = mesh.images.filter(|at| !is_other_manager(state, sender.node, *at));
         }
         let is_shared = |network: &Network| network.leases.contains_key(&sender.node) && network.spec.name != BRIDGE;
         description
@@ -79,32 +82,33 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
         images,
         claims,
     } = description;
-    let labels = labels.iter().map(|(key, value)| (line(key, NAME_MAX), line(value, LABEL_VALUE_MAX)));
-    let generic = generic.iter().map(|(kind, count)| (line(kind, NAME_MAX), *count));
+    let labels =
+        labels.iter().map(|(key, value)| (sanitize_line(key, NAME_MAX), sanitize_line(value, LABEL_VALUE_MAX)));
+    let generic = generic.iter().map(|(kind, count)| (sanitize_line(kind, NAME_MAX), *count));
     let claim_size = |claim: &AddressClaim| match &claim.verdict {
-        ClaimVerdict::Taken(holder) => 64 + claim.container.len() + holder.len(),
+        ReservationStatus::Taken(holder) => 64 + claim.container.len() + holder.len(),
         _ => 64 + claim.container.len(),
     };
     NodeDescription {
-        hostname: line(&hostname, NAME_MAX),
-        architecture: line(&architecture, WORD_MAX),
-        os: line(&os, WORD_MAX),
-        engine_version: line(&engine_version, WORD_MAX),
+        hostname: sanitize_line(&hostname, NAME_MAX),
+        architecture: sanitize_line(&architecture, SHORT_FIELD_MAX),
+        os: sanitize_line(&os, SHORT_FIELD_MAX),
+        engine_version: sanitize_line(&engine_version, SHORT_FIELD_MAX),
         nano_cpus,
         memory,
         mesh,
         labels: take_bytes(labels, LABELS_MAX / divisor, |(key, value)| key.len() + value.len()).collect(),
         generic: take_bytes(generic, GENERIC_MAX / divisor, |(kind, _)| kind.len()).collect(),
-        authority: if authority.len() <= AUTHORITY_LEN { authority } else { Vec::new() },
+        authority: if authority.len() <= CA_DIGEST_LEN { authority } else { Vec::new() },
         volumes: take_bytes(volumes.into_iter().filter(|name| is_name(name)), VOLUMES_MAX / divisor, String::len)
             .collect(),
         subnets: subnets
             .iter()
             .take(SUBNETS_MAX / divisor)
-            .map(|(subnet, holder)| (*subnet, line(holder, NAME_MAX)))
+            .map(|(subnet, holder)| (*subnet, sanitize_line(holder, NAME_MAX)))
             .collect(),
         attached: take_bytes(attached.into_iter().map(bound_attached), ATTACHED_MAX / divisor, attached_size).collect(),
-        images: images.iter().take(IMAGES_MAX).map(|digest| line(digest, WORD_MAX)).collect(),
+        images: images.iter().take(IMAGES_MAX).map(|digest| sanitize_line(digest, SHORT_FIELD_MAX)).collect(),
         claims: take_bytes(claims.into_iter().map(bound_claim), CLAIMS_MAX / divisor, claim_size).collect(),
     }
 }
@@ -115,18 +119,18 @@ fn is_name(name: &str) -> bool {
     (1..=NAME_MAX).contains(&name.len()) && !name.contains(is_control)
 }
 
-fn bound_attached(Attached { network, names, addresses }: Attached) -> Attached {
+fn bound_attached(StandaloneEndpoint { network, names, addresses }: StandaloneEndpoint) -> StandaloneEndpoint {
     let names = names.into_iter().filter(|name| is_name(name)).take(ALIASES_MAX).collect();
     // One address per family.
-    Attached { network, names, addresses: addresses.iter().take(2).copied().collect() }
+    StandaloneEndpoint { network, names, addresses: addresses.iter().take(2).copied().collect() }
 }
 
 fn bound_claim(claim: AddressClaim) -> AddressClaim {
     let verdict = match &claim.verdict {
-        ClaimVerdict::Taken(holder) => ClaimVerdict::Taken(line(holder, 2 * NAME_MAX)),
+        ReservationStatus::Taken(holder) => ReservationStatus::Taken(sanitize_line(holder, 2 * NAME_MAX)),
         other => other.clone(),
     };
-    AddressClaim { container: line(&claim.container, NAME_MAX), verdict, ..claim }
+    AddressClaim { container: sanitize_line(&claim.container, NAME_MAX), verdict, ..claim }
 }
 
 /// Rejects a hostname that is a prefix of another node's ID. Commands accept a hostname wherever they accept an ID, so
@@ -143,8 +147,8 @@ fn check_hostname(state: &State, node: NodeId, hostname: &str) -> Result<(), Rej
 }
 
 /// Returns the endpoints to which other nodes send packets and image requests for this node.
-fn endpoints(end: &MeshEnd) -> impl Iterator<Item = SocketAddr> + use<> {
-    [end.endpoint()].into_iter().chain(end.images)
+fn endpoints(mesh: &WireGuardEndpoint) -> impl Iterator<Item = SocketAddr> + use<> {
+    [mesh.endpoint()].into_iter().chain(mesh.images)
 }
 
 /// Returns whether `endpoint` is a plausible node endpoint. Loopback addresses are allowed only if the cluster runs on

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use model::{Node, NodeId, NodeRole, NodeState};
 
 use super::Rejection;
-use super::text::line;
+use super::text::sanitize_line;
 use crate::state::State;
 
 /// Maximum number of nodes in the cluster, including those that have left and were not removed.
@@ -62,7 +62,7 @@ pub fn validate_address(address: &str) -> Result<String, Rejection> {
     match address.parse::<IpAddr>() {
         Ok(parsed) => Ok(parsed.to_canonical().to_string()),
         Err(_) if address.is_empty() => Ok(String::new()),
-        Err(_) => Err(Rejection::Address { address: line(address, 64) }),
+        Err(_) => Err(Rejection::Address { address: sanitize_line(address, 64) }),
     }
 }
 

@@ -15,7 +15,7 @@ use std::net::SocketAddr;
 
 use model::{NodeId, NodeRole};
 
-use crate::access::Caller;
+use crate::authz::Caller;
 use crate::state::State;
 pub use budget::{Account, Budgets};
 pub use description::validate_description;

@@ -7,8 +7,8 @@ use model::{Attachment, AttachmentSpec, Network, NetworkMode, Task, TaskId, Task
 
 use super::Sender;
 use super::description::is_unicast;
-use super::text::paragraph;
-use crate::assignment::is_of;
+use super::text::sanitize_multiline;
+use crate::assignment::is_address_owned_by;
 use crate::state::{BRIDGE, State};
 
 // Maximum lengths in bytes.
@@ -36,7 +36,8 @@ pub fn validate_status(state: &State, sender: Sender, task: TaskId, status: Task
         }
         container.attachments = own_attachments(state, task, &container.attachments);
     }
-    let (message, error) = (paragraph(&message, MESSAGE_MAX), error.map(|error| paragraph(&error, ERROR_MAX)));
+    let (message, error) =
+        (sanitize_multiline(&message, MESSAGE_MAX), error.map(|error| sanitize_multiline(&error, ERROR_MAX)));
     Some(TaskStatus { state: reached, revision, at, message, error, container })
 }
 
@@ -84,7 +85,9 @@ fn retain(attachment: &Attachment, is_valid: impl Fn(IpAddr) -> bool) -> Attachm
 fn owns(state: &State, task: &Task, (network, spec): (&Network, &AttachmentSpec), address: IpAddr) -> bool {
     let fixes = |spec: &AttachmentSpec| [spec.ipv4_address, spec.ipv6_address].contains(&Some(address));
     let holds = |other: &Task| other.node != task.node && other.spec.network.attachments().iter().any(fixes);
-    fixes(spec) || task.node.is_some_and(|node| is_of(network, address, node)) && !state.addressed_tasks().any(holds)
+    fixes(spec)
+        || task.node.is_some_and(|node| is_address_owned_by(network, address, node))
+            && !state.static_ip_tasks().any(holds)
 }
 
 /// Returns whether `address` can be on a node-local network without referring to something else on other nodes.

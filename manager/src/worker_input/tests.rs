@@ -2,15 +2,15 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use model::{
-    AddressClaim, Attached, Attachment, AttachmentSpec, Availability, ClaimVerdict, ClusterIdentity, ContainerId,
-    ContainerPhase, ContainerStatus, Health, MeshEnd, MeshKey, NetworkId, NetworkMode, NetworkSpec, NodeDescription,
-    NodeState, ServiceMode, ServiceSpec, Stack, Task, TaskState, TaskStatus,
+    AddressClaim, Attachment, AttachmentSpec, Availability, ContainerId, ContainerPhase, ContainerStatus, Health,
+    MeshKey, NetworkId, NetworkMode, NetworkSpec, NodeDescription, NodeState, ReservationStatus, RootCa, ServiceMode,
+    ServiceSpec, Stack, StandaloneEndpoint, Task, TaskState, TaskStatus, WireGuardEndpoint,
 };
 
 use super::*;
 use crate::assignment::assignments;
-use crate::state::{Command, Refusal};
-use crate::world::{NET, World, container, description, network, node, on, service, stack};
+use crate::state::{ApplyError, Command};
+use crate::test_fixture::{NET, TestCluster, container, description, network, node, on, service, stack};
 
 const WORKER: NodeRole = NodeRole::Worker;
 
@@ -25,26 +25,29 @@ fn admit(node: NodeId, key: u8) -> Command {
 
 fn mesh(key: u8, address: &str) -> NodeDescription {
     let (key, address) = (MeshKey::new([key; 32]), address.parse().unwrap());
-    NodeDescription { mesh: Some(MeshEnd { key, address, port: 2378, images: None, mtu: None }), ..description() }
+    NodeDescription {
+        mesh: Some(WireGuardEndpoint { key, address, port: 2378, images: None, mtu: None }),
+        ..description()
+    }
 }
 
 /// Returns a swarm of two workers, each with an assigned `web` task on `networks`.
-fn cluster(networks: Vec<AttachmentSpec>) -> World {
-    let mut world = World::new(0);
+fn cluster(networks: Vec<AttachmentSpec>) -> TestCluster {
+    let mut world = TestCluster::new(0);
     let (ca, signer, ca_key, worker_secret, manager_secret, unlock_key) = Default::default();
-    let identity = ClusterIdentity { ca, ca_key, signer, worker_secret, manager_secret, unlock_key, next: None };
+    let identity = RootCa { ca, ca_key, signer, worker_secret, manager_secret, unlock_key, next: None };
     world.state.cluster_mut().identity = Some(identity);
     for number in 1..=2 {
         let (node, description) = (node(number.into()), mesh(number, &format!("192.0.2.{number}")));
-        world.take([admit(node, number), Command::RegisterNode { node, description }]);
+        world.apply([admit(node, number), Command::RegisterNode { node, description }]);
     }
     let network = NetworkMode::Networks(networks);
     world.up(stack([ServiceSpec { mode: ServiceMode::Global, network, ..service("web") }])).unwrap();
-    world.settle();
+    world.reconcile();
     world
 }
 
-fn task_on(world: &World, number: u128) -> Task {
+fn task_on(world: &TestCluster, number: u128) -> Task {
     Task::clone(world.state.tasks_on(node(number)).next().unwrap())
 }
 
@@ -55,13 +58,13 @@ fn running(id: u8, attachments: Vec<Attachment>) -> TaskStatus {
 }
 
 /// Returns whether an address that worker 1 reports for its task is stored.
-fn keeps(world: &World, network: NetworkId, address: IpAddr) -> bool {
+fn keeps(world: &TestCluster, network: NetworkId, address: IpAddr) -> bool {
     let sent = running(1, vec![Attachment { network, addresses: vec![address] }]);
     validate_status(&world.state, worker(1), task_on(world, 1).id, sent.clone()) == Some(sent)
 }
 
 #[test]
-fn task_addresses_must_be_in_the_nodes_lease() {
+fn task_addresses_must_be_in_the_nodes_address_block() {
     let world = cluster(vec![on(NET)]);
     let network = world.state.network_named(NET).unwrap();
     let leased = |number| network.leases[&node(number)][0].nth(3).unwrap();
@@ -72,7 +75,7 @@ fn task_addresses_must_be_in_the_nodes_lease() {
 }
 
 #[test]
-fn addresses_on_local_networks_cannot_stand_for_cluster_addresses() {
+fn local_network_addresses_cannot_shadow_cluster_addresses() {
     let world = cluster(vec![on(NET), on("bridge")]);
     let (local, overlay) = (NetworkId::from_random(77), world.state.network_named(NET).unwrap());
     assert!(keeps(&world, local, [172, 30, 0, 2].into()));
@@ -85,17 +88,17 @@ fn addresses_on_local_networks_cannot_stand_for_cluster_addresses() {
 fn reports_about_other_nodes_tasks_and_containers_are_ignored() {
     let mut world = cluster(vec![on(NET)]);
     let (own, other) = (task_on(&world, 1).id, task_on(&world, 2).id);
-    world.take([Command::ReportStatuses { node: node(2), reports: vec![(other, running(2, Vec::new()))] }]);
-    let is_taken = |task, status| validate_status(&world.state, worker(1), task, status).is_some();
-    assert!(is_taken(own, running(1, Vec::new())));
-    assert!(!is_taken(own, running(2, Vec::new())));
-    assert!(!is_taken(other, TaskStatus { revision: 10, ..running(1, Vec::new()) }));
+    world.apply([Command::ReportStatuses { node: node(2), reports: vec![(other, running(2, Vec::new()))] }]);
+    let is_accepted = |task, status| validate_status(&world.state, worker(1), task, status).is_some();
+    assert!(is_accepted(own, running(1, Vec::new())));
+    assert!(!is_accepted(own, running(2, Vec::new())));
+    assert!(!is_accepted(other, TaskStatus { revision: 10, ..running(1, Vec::new()) }));
     // With the maximum revision, the managers could never orphan the task.
-    assert!(!is_taken(own, TaskStatus { revision: u64::MAX, ..running(1, Vec::new()) }));
+    assert!(!is_accepted(own, TaskStatus { revision: u64::MAX, ..running(1, Vec::new()) }));
 }
 
 #[test]
-fn long_errors_are_truncated_and_not_refused() {
+fn long_errors_are_truncated_not_rejected() {
     let world = cluster(vec![on(NET)]);
     let sent = TaskStatus { error: Some(format!("a\n\u{1b}[2J{}", "é".repeat(1 << 20))), ..running(1, Vec::new()) };
     let error = validate_status(&world.state, worker(1), task_on(&world, 1).id, sent).unwrap().error.unwrap();
@@ -109,7 +112,7 @@ fn every_field_of_a_description_is_bounded_and_printable() {
     let texts = || (0..3_000).map(|number| format!("{number}\u{1b}\u{9b}\u{202e}{}", "x".repeat(number % 600)));
     let (long, address) = (texts().collect::<String>(), IpAddr::from([10, 0, 0, 1]));
     let claim = |text: String| AddressClaim {
-        verdict: ClaimVerdict::Taken(text.clone()),
+        verdict: ReservationStatus::Taken(text.clone()),
         ..AddressClaim::new(network, address, node(1), text, 1)
     };
     let subnet = |number: u32| model::IpSubnet::new(number.to_be_bytes().into(), 32).unwrap();
@@ -123,7 +126,9 @@ fn every_field_of_a_description_is_bounded_and_printable() {
         authority: long.into_bytes(),
         volumes: texts().chain((0..9_000).map(|number| format!("{number:0200}"))).collect(),
         subnets: (0..).map(subnet).zip(texts()).collect(),
-        attached: texts().map(|name| Attached { network, names: vec![name], addresses: vec![address; 99] }).collect(),
+        attached: texts()
+            .map(|name| StandaloneEndpoint { network, names: vec![name], addresses: vec![address; 99] })
+            .collect(),
         images: texts().collect(),
         claims: texts().map(claim).collect(),
         ..description()
@@ -145,51 +150,52 @@ fn unusual_honest_descriptions_are_stored_unchanged() {
 }
 
 #[test]
-fn a_worker_cannot_take_another_nodes_id_or_endpoint() {
+fn worker_cannot_take_another_nodes_id_or_endpoint() {
     let mut world = cluster(vec![on(NET)]);
-    let check = |world: &World, number, sent| validate_description(&world.state, worker(number), sent);
+    let check = |world: &TestCluster, number, sent| validate_description(&world.state, worker(number), sent);
     let named = NodeDescription { hostname: node(2).to_string(), ..description() };
     assert!(matches!(check(&world, 1, named), Err(Rejection::Hostname { .. })));
     for address in ["192.0.2.2", "::ffff:192.0.2.2"] {
         assert!(matches!(check(&world, 1, mesh(1, address)), Err(Rejection::EndpointInUse { .. })));
     }
     assert_eq!(check(&world, 1, mesh(1, "127.0.0.1")).unwrap().mesh, None);
-    let moved = |world: &World, address| validate_move(&world.state, &world.state.nodes[&node(1)], address);
+    let moved = |world: &TestCluster, address| validate_move(&world.state, &world.state.nodes[&node(1)], address);
     assert_eq!((moved(&world, "192.0.2.2"), moved(&world, "192.0.2.9")), (Ok(None), Ok(Some("192.0.2.9".into()))));
     assert!(matches!(moved(&world, "\u{1b}"), Err(Rejection::Address { .. })));
-    world.state.nodes[&node(2)].manager = Some(model::ManagerMember { raft: 1, address: "192.0.2.2:2377".into() });
+    world.state.nodes[&node(2)].manager = Some(model::RaftMember { raft: 1, address: "192.0.2.2:2377".into() });
     let mut sent = mesh(1, "192.0.2.1");
     sent.mesh.as_mut().unwrap().images = "192.0.2.2:2377".parse().ok();
     assert_eq!(check(&world, 1, sent), Ok(mesh(1, "192.0.2.1")));
     // Taking an endpoint while its owner restarts does not lock the owner out.
-    world.take([Command::RegisterNode { node: node(2), description: description() }]);
-    world.take([Command::RegisterNode { node: node(1), description: mesh(1, "192.0.2.2") }]);
+    world.apply([Command::RegisterNode { node: node(2), description: description() }]);
+    world.apply([Command::RegisterNode { node: node(1), description: mesh(1, "192.0.2.2") }]);
     assert!(check(&world, 2, mesh(2, "192.0.2.2")).is_ok());
 }
 
 #[test]
-fn a_workers_subnets_cannot_exhaust_the_address_pools() {
+fn worker_subnets_cannot_exhaust_address_pools() {
     let mut world = cluster(vec![on(NET)]);
     let subnets = [("0.0.0.0/0".parse().unwrap(), "device eth0".to_owned())].into();
-    world.take([Command::RegisterNode { node: node(1), description: NodeDescription { subnets, ..description() } }]);
+    world.apply([Command::RegisterNode { node: node(1), description: NodeDescription { subnets, ..description() } }]);
     let spec = Box::new(model::NetworkSpec { name: "next".into(), ..Default::default() });
-    world.take([Command::CreateNetwork { spec, ids: crate::state::IdSource::new(500) }]);
-    world.settle();
+    world.apply([Command::CreateNetwork { spec, ids: crate::state::IdSource::new(500) }]);
+    world.reconcile();
     assert_eq!(world.state.network_named("next").unwrap().subnets.len(), 1);
     assert_eq!(crate::allocator::exhausted_pools(&world.state), None);
 }
 
 #[test]
-fn a_join_is_a_new_node_unless_it_is_a_retry() {
+fn join_creates_new_node_unless_retried() {
     let (mut world, fresh) = (cluster(vec![on(NET)]), node(9));
-    let join =
-        |world: &World, key, is_signed| assign_id(&world.state, Join { role: WORKER, key: &[key], is_signed }, fresh);
+    let join = |world: &TestCluster, key, is_signed| {
+        assign_id(&world.state, Join { role: WORKER, key: &[key], is_signed }, fresh)
+    };
     assert_eq!(join(&world, 1, true), Ok(fresh), "node 1 has had a session");
     assert_eq!(join(&world, 1, false), Err(Rejection::UnsignedKey));
-    world.take([admit(node(3), 3)]);
+    world.apply([admit(node(3), 3)]);
     assert_eq!(join(&world, 3, true), Ok(node(3)));
     for number in 100..355 {
-        world.take([admit(node(number), 4)]);
+        world.apply([admit(node(number), 4)]);
     }
     assert!(matches!(join(&world, 5, true), Err(Rejection::TooManyNodes { limit: 256, .. })));
     assert_eq!(assign_id(&world.state, Join { role: NodeRole::Manager, key: &[5], is_signed: true }, fresh), Ok(fresh));
@@ -199,12 +205,12 @@ fn a_join_is_a_new_node_unless_it_is_a_retry() {
 fn nodes_lose_access_when_they_leave_or_are_removed_or_demoted() {
     let mut world = cluster(vec![on(NET)]);
     let sender =
-        |world: &World, id, role| Sender::current(&world.state, Caller::Node { node: node(id), role }, node(id));
+        |world: &TestCluster, id, role| Sender::current(&world.state, Caller::Node { node: node(id), role }, node(id));
     assert_eq!(sender(&world, 1, NodeRole::Manager), Ok(worker(1)));
-    world.take([Command::NodeLeft { node: node(1) }, Command::RemoveNode { node: node(2), force: true }]);
+    world.apply([Command::NodeLeft { node: node(1) }, Command::RemoveNode { node: node(2), force: true }]);
     for number in 1..=2 {
         assert_eq!(sender(&world, number.into(), WORKER), Err(Rejection::NotMember { node: node(number.into()) }));
-        assert!(matches!(world.entry([admit(node(number.into()), number)]), Err(Refusal::NotFound { .. })));
+        assert!(matches!(world.try_apply([admit(node(number.into()), number)]), Err(ApplyError::NotFound { .. })));
     }
     assert_eq!(world.state.nodes[&node(1)].state, NodeState::Down);
 }
@@ -220,7 +226,7 @@ fn budgets_limit_writes_and_bytes_per_account() {
 }
 
 #[test]
-fn workers_are_not_let_into_the_networks_of_compose_projects() {
+fn workers_cannot_join_compose_project_networks() {
     let mut world = cluster(vec![on(NET)]);
     let attachable =
         |name: &str, driver: &str| NetworkSpec { attachable: true, driver: driver.into(), ..network(name, &[]) };
@@ -230,36 +236,39 @@ fn workers_are_not_let_into_the_networks_of_compose_projects() {
         .up(Stack { networks: vec![attachable("local", ""), attachable("shared", "overlay")], ..stack([idle]) })
         .unwrap();
     world.state.nodes.get_mut(&node(2)).unwrap().spec.role = NodeRole::Manager;
-    world.settle();
+    world.reconcile();
     let nodes = |name| world.state.network_named(name).unwrap().leases.keys().copied().collect::<Vec<_>>();
     assert_eq!(nodes("local"), [node(2)]);
     assert_eq!(nodes("shared"), [node(1), node(2)]);
 }
 
 /// Starts one task of `web` on worker 1, in a network that is not attachable.
-fn cluster_with_private_network() -> World {
+fn cluster_with_private_network() -> TestCluster {
     let mut world = cluster(Vec::new());
     let mut web = ServiceSpec { network: NetworkMode::Networks(vec![on("private")]), ..service("web") };
     web.placement.constraints.push(format!("node.id=={}", node(1)).parse().unwrap());
     let networks = vec![NetworkSpec { attachable: false, ..network("private", &[]) }];
-    world.take([Command::RemoveService { service: world.service("web").id, seen: world.service("web").meta.version }]);
+    world.apply([Command::WithdrawService {
+        service: world.service("web").id,
+        expected_version: world.service("web").meta.version,
+    }]);
     world.converge();
     world.up(Stack { networks, ..stack([web]) }).unwrap();
     world.converge();
     world
 }
 
-fn is_in_private_network(world: &World, number: u128) -> bool {
+fn is_in_private_network(world: &TestCluster, number: u128) -> bool {
     assignments(&world.state, node(number)).networks.values().any(|network| network.name == "private")
 }
 
 #[test]
-fn a_worker_leaves_a_network_when_its_last_task_there_has_stopped() {
+fn worker_leaves_network_after_its_last_task_stops() {
     let mut world = cluster_with_private_network();
     assert!(is_in_private_network(&world, 1) && !is_in_private_network(&world, 2));
 
     world.update("web", |spec| spec.placement.constraints = vec![format!("node.id=={}", node(2)).parse().unwrap()]);
-    world.settle();
+    world.reconcile();
     assert!(is_in_private_network(&world, 1), "a stopping task still needs its network");
     world.converge();
     assert!(!is_in_private_network(&world, 1) && is_in_private_network(&world, 2));
@@ -267,7 +276,7 @@ fn a_worker_leaves_a_network_when_its_last_task_there_has_stopped() {
 }
 
 #[test]
-fn a_pinned_service_keeps_its_worker_in_the_network_until_it_is_removed() {
+fn pinned_service_keeps_worker_in_network_until_unpinned() {
     let mut world = cluster_with_private_network();
     world.update("web", |spec| {
         (spec.placement.node, spec.mode) = (Some(node(1)), ServiceMode::Replicated { replicas: 0 })
@@ -281,7 +290,7 @@ fn a_pinned_service_keeps_its_worker_in_the_network_until_it_is_removed() {
 }
 
 #[test]
-fn a_local_attachment_does_not_join_the_cluster_network_of_that_name() {
+fn local_attachment_does_not_join_same_named_cluster_network() {
     let world = cluster(vec![AttachmentSpec { local: true, aliases: vec!["db".into()], ..on(NET) }]);
     assert!(world.state.network_named(NET).unwrap().leases.is_empty());
     assert!(world.service("web").endpoint.vips.is_empty());
@@ -290,14 +299,15 @@ fn a_local_attachment_does_not_join_the_cluster_network_of_that_name() {
 }
 
 #[test]
-fn many_workers_cannot_multiply_the_size_of_the_state_or_of_assignments() {
+fn state_and_assignment_size_stay_bounded_with_many_workers() {
     let mut world = cluster(vec![on(NET)]);
     let id = world.state.network_named(NET).unwrap().id;
     let bridge = world.state.network_named("bridge").unwrap().id;
     let address = world.state.networks[&id].leases[&node(2)][0].nth(3).unwrap();
-    let attached =
-        |network| vec![Attached { network, names: vec!["n".repeat(200); 100], addresses: vec![address] }; 100];
-    let stored = |world: &World, network| {
+    let attached = |network| {
+        vec![StandaloneEndpoint { network, names: vec!["n".repeat(200); 100], addresses: vec![address] }; 100]
+    };
+    let stored = |world: &TestCluster, network| {
         let sent = NodeDescription { attached: attached(network), ..description() };
         validate_description(&world.state, worker(2), sent).unwrap().attached.len()
     };
@@ -309,13 +319,13 @@ fn many_workers_cannot_multiply_the_size_of_the_state_or_of_assignments() {
     network.leases.extend((3..=256).map(|number| (node(number), lease.clone())));
     let mut template = world.state.nodes[&node(2)].clone();
     template.description.attached =
-        vec![Attached { network: id, names: vec!["n".repeat(200)], addresses: vec![address] }; 100];
+        vec![StandaloneEndpoint { network: id, names: vec!["n".repeat(200)], addresses: vec![address] }; 100];
     world
         .state
         .nodes
         .extend((3..=256).map(|number| (node(number), model::Node { id: node(number), ..template.clone() })));
     assert_eq!(stored(&world, id), 3);
-    let neighbours = assignments(&world.state, node(1)).neighbours;
+    let neighbours = assignments(&world.state, node(1)).peer_endpoints;
     assert_eq!(neighbours.len(), 254, "every node keeps a share");
     assert!(neighbours.values().flatten().map(crate::assignment::attached_size).sum::<usize>() <= 2 << 20);
 }

@@ -98,27 +98,28 @@ impl Default for SyslogOptions {
 
 impl SyslogOptions {
     pub(super) fn set(&mut self, option: &str, value: &str) -> Result<(), LogError> {
-        let refuse = |reason: String| LogError::Value { option: option.to_owned(), value: value.to_owned(), reason };
+        let reject = |reason: String| LogError::Value { option: option.to_owned(), value: value.to_owned(), reason };
         match option {
-            "syslog-address" => self.server = server(value).map_err(refuse)?,
+            "syslog-address" => self.server = parse_server(value).map_err(reject)?,
             "syslog-facility" => {
                 let facility = facility(value);
                 self.facility =
-                    facility.ok_or_else(|| refuse("expected a facility such as daemon or local0".into()))?;
+                    facility.ok_or_else(|| reject("expected a facility such as daemon or local0".into()))?;
             }
             "syslog-format" => {
                 self.format = match value {
                     "rfc3164" => SyslogFormat::Rfc3164,
                     "rfc5424" => SyslogFormat::Rfc5424,
                     "rfc5424micro" => SyslogFormat::Rfc5424Micro,
-                    _ => return Err(refuse("expected rfc3164, rfc5424 or rfc5424micro".into())),
+                    _ => return Err(reject("expected rfc3164, rfc5424 or rfc5424micro".into())),
                 };
             }
-            "syslog-tls-ca-cert" => self.tls.ca = Some(file(value).map_err(refuse)?),
-            "syslog-tls-cert" => self.tls.cert = Some(file(value).map_err(refuse)?),
-            "syslog-tls-key" => self.tls.key = Some(file(value).map_err(refuse)?),
+            "syslog-tls-ca-cert" => self.tls.ca = Some(parse_absolute_path(value).map_err(reject)?),
+            "syslog-tls-cert" => self.tls.cert = Some(parse_absolute_path(value).map_err(reject)?),
+            "syslog-tls-key" => self.tls.key = Some(parse_absolute_path(value).map_err(reject)?),
             "syslog-tls-skip-verify" => {
-                self.tls.skip_verify = super::boolean(value).ok_or_else(|| refuse("expected true or false".into()))?;
+                self.tls.skip_verify =
+                    super::parse_go_bool(value).ok_or_else(|| reject("expected true or false".into()))?;
             }
             _ => return Err(LogError::Option { driver: "syslog", option: option.to_owned() }),
         }
@@ -126,7 +127,7 @@ impl SyslogOptions {
     }
 
     /// Returns the name of an option that conflicts with the others, and the reason.
-    pub(super) fn contradiction(&self) -> Option<(&'static str, &'static str)> {
+    pub(super) fn find_conflict(&self) -> Option<(&'static str, &'static str)> {
         let SyslogTlsOptions { ca, cert, key, skip_verify } = &self.tls;
         let is_tls = matches!(self.server, SyslogServer::Remote { transport: SyslogTransport::Tls, .. });
         let given = [
@@ -146,11 +147,11 @@ impl SyslogOptions {
     }
 }
 
-fn file(text: &str) -> Result<PathBuf, String> {
+fn parse_absolute_path(text: &str) -> Result<PathBuf, String> {
     if text.starts_with('/') { Ok(text.into()) } else { Err("expected an absolute path".into()) }
 }
 
-fn server(text: &str) -> Result<SyslogServer, String> {
+fn parse_server(text: &str) -> Result<SyslogServer, String> {
     let Some((scheme, rest)) = text.split_once("://") else {
         return Err(
             "expected udp://HOST:PORT, tcp://HOST:PORT, tcp+tls://HOST:PORT, unix:///PATH or unixgram:///PATH".into()

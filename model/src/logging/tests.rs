@@ -10,16 +10,16 @@ fn parse(driver: LogDriver, options: &[(&str, &str)]) -> Result<LogOptions, Stri
 }
 
 #[test]
-fn sizes() {
+fn sizes_parse_with_binary_units() {
     for (text, bytes) in
         [("10m", Some(10 << 20)), ("1KB", Some(1024)), ("7", Some(7)), ("-1", Some(0)), ("x", None), ("1x", None)]
     {
-        assert_eq!(size(text), bytes, "{text}");
+        assert_eq!(parse_size(text), bytes, "{text}");
     }
 }
 
 #[test]
-fn defaults_are_dockers() {
+fn defaults_match_docker() {
     let file = |driver| parse(driver, &[]).unwrap().file.map(|file| (file.max_size, file.max_files, file.compress));
     assert_eq!(file(LogDriver::JsonFile), Some((0, 1, false)));
     assert_eq!(file(LogDriver::Local), Some((20 << 20, 5, true)));
@@ -30,9 +30,9 @@ fn defaults_are_dockers() {
 }
 
 #[test]
-fn what_cannot_be_is_refused_by_name() {
+fn invalid_options_are_rejected_by_name() {
     use LogDriver::{Journald, JsonFile, Local, None, Syslog};
-    for (driver, options, words) in [
+    for (driver, options, expected) in [
         (JsonFile, &[("max-size", "big")][..], "max-size=big: expected a size"),
         (JsonFile, &[("max-file", "3")], "requires max-size"),
         (JsonFile, &[("compress", "true")], "requires max-size, and a max-file"),
@@ -57,13 +57,13 @@ fn what_cannot_be_is_refused_by_name() {
         (Syslog, &[("syslog-address", "tcp+tls://h"), ("syslog-tls-ca-cert", "x")], "expected an absolute path"),
     ] {
         let error = parse(driver, options).unwrap_err();
-        assert!(error.contains(words), "{options:?}: {error}");
+        assert!(error.contains(expected), "{options:?}: {error}");
     }
     assert!(LogDriver::parse("gelf").unwrap_err().to_string().contains("\"gelf\" is not supported"));
 }
 
 #[test]
-fn addresses_of_syslog() {
+fn syslog_addresses_are_parsed() {
     let server = |text: &str| parse(LogDriver::Syslog, &[("syslog-address", text)]).unwrap().syslog.server;
     let remote = |transport, host: &str, port| SyslogServer::Remote { transport, host: host.into(), port };
     assert_eq!(server("udp://192.0.2.1"), remote(SyslogTransport::Udp, "192.0.2.1", 514));
@@ -75,11 +75,11 @@ fn addresses_of_syslog() {
 }
 
 #[test]
-fn the_nodes_setting_fills_what_is_left_open() {
+fn node_defaults_fill_unset_options() {
     let node = config(LogDriver::JsonFile, &[("max-size", "10m"), ("max-file", "3")]);
-    assert_eq!(LogConfig::default().over(&node), node);
-    let own = config(LogDriver::JsonFile, &[("max-size", "1m")]).over(&node);
+    assert_eq!(LogConfig::default().with_defaults(&node), node);
+    let own = config(LogDriver::JsonFile, &[("max-size", "1m")]).with_defaults(&node);
     assert_eq!(own, config(LogDriver::JsonFile, &[("max-size", "1m"), ("max-file", "3")]));
-    assert_eq!(config(LogDriver::Local, &[]).over(&node), config(LogDriver::Local, &[]));
-    assert_eq!(LogConfig::default().over(&LogConfig::default()).driver, LogDriver::JsonFile);
+    assert_eq!(config(LogDriver::Local, &[]).with_defaults(&node), config(LogDriver::Local, &[]));
+    assert_eq!(LogConfig::default().with_defaults(&LogConfig::default()).driver, LogDriver::JsonFile);
 }

@@ -10,7 +10,7 @@ pub const MAX_FRAME: usize = 1 << 20;
 /// The maximum size of a frame's payload in bytes.
 pub const MAX_PAYLOAD: usize = MAX_FRAME - 1;
 /// The size of the frame header in bytes.
-pub const HEADER: usize = 5;
+pub const HEADER_LEN: usize = 5;
 
 /// The buffer size in bytes requested for each direction of a shim's socket, capped by the unprivileged limit
 /// (socket(7)). The default buffer is smaller than one input frame, so a writer would block mid-frame.
@@ -55,7 +55,7 @@ pub enum FrameError {
 ///
 /// # Errors
 /// Returns [`FrameError::TooLong`] if the payload exceeds [`MAX_PAYLOAD`].
-pub fn header(kind: Kind, payload: usize) -> Result<[u8; HEADER], FrameError> {
+pub fn header(kind: Kind, payload: usize) -> Result<[u8; HEADER_LEN], FrameError> {
     let length = payload.saturating_add(1);
     let prefix = u32::try_from(length).ok().filter(|_| length <= MAX_FRAME).ok_or(FrameError::TooLong(length))?;
     let [a, b, c, d] = prefix.to_be_bytes();
@@ -68,7 +68,7 @@ pub fn header(kind: Kind, payload: usize) -> Result<[u8; HEADER], FrameError> {
 /// Returns [`FrameError::TooLong`] and leaves `out` unchanged if the payload exceeds [`MAX_PAYLOAD`].
 pub fn encode(kind: Kind, payload: &[u8], out: &mut Vec<u8>) -> Result<(), FrameError> {
     let header = header(kind, payload.len())?;
-    out.reserve(HEADER + payload.len());
+    out.reserve(HEADER_LEN + payload.len());
     out.extend_from_slice(&header);
     out.extend_from_slice(payload);
     Ok(())
@@ -107,7 +107,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_encoded_is_decoded(payload in proptest::collection::vec(any::<u8>(), 0..4096), more in any::<u8>()) {
+        fn frames_round_trip(payload in proptest::collection::vec(any::<u8>(), 0..4096), more in any::<u8>()) {
             let mut bytes = Vec::new();
             encode(Kind::Stderr, &payload, &mut bytes).unwrap();
             let whole = bytes.len();
@@ -121,16 +121,16 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_decoded_or_refused(bytes in proptest::collection::vec(any::<u8>(), 0..64)) {
+        fn arbitrary_bytes_are_decoded_or_rejected(bytes in proptest::collection::vec(any::<u8>(), 0..64)) {
             if let Ok(Some((frame, taken))) = decode(&bytes) {
                 prop_assert!(taken <= bytes.len());
-                prop_assert_eq!(frame.payload.len() + HEADER, taken);
+                prop_assert_eq!(frame.payload.len() + HEADER_LEN, taken);
             }
         }
     }
 
     #[test]
-    fn bounds_hold() {
+    fn oversized_empty_and_unknown_frames_are_rejected() {
         let mut out = Vec::new();
         assert_eq!(encode(Kind::Stdout, &vec![0; MAX_PAYLOAD + 1], &mut out), Err(FrameError::TooLong(MAX_FRAME + 1)));
         assert!(out.is_empty());

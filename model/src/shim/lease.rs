@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lease_is_read_back_and_half_a_file_is_none() {
+    fn lease_round_trips_and_truncated_file_is_rejected() {
         let text = lease_text(Duration::from_millis(5023));
         assert_eq!(text, "orca-lease 1\n5023000000\n");
         assert_eq!(parse_lease(&text), Some(Duration::from_millis(5023)));

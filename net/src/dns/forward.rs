@@ -9,12 +9,12 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
-use super::answer::Transport;
-use super::message::Code;
+use super::message::Rcode;
+use super::reply::Transport;
 
 /// Timeout for one upstream server. With three servers, a response or failure still arrives within a stub resolver's 10
 /// s timeout (two attempts of 5 s).
-const PATIENCE: Duration = Duration::from_secs(2);
+const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(2);
 /// Length in bytes of the message ID at the start of a DNS message.
 pub(super) const ID_LEN: usize = 2;
 
@@ -23,23 +23,23 @@ pub(super) const ID_LEN: usize = 2;
 ///
 /// Returns the last response received, or `None` if no server responds. The message ID of the response is not the
 /// client's.
-pub(super) async fn ask(servers: &[SocketAddr], question: &[u8], transport: Transport) -> Option<Vec<u8>> {
+pub(super) async fn query_upstream(servers: &[SocketAddr], query: &[u8], transport: Transport) -> Option<Vec<u8>> {
     let mut last = None;
     for &server in servers.iter().take(3) {
         // Use an unpredictable ID and a new source port for each query, so that an attacker must guess both to forge a
         // response.
-        let id = (RandomState::new().hash_one(question) as u16).to_be_bytes();
-        let mut altered = question.to_vec();
+        let id = (RandomState::new().hash_one(query) as u16).to_be_bytes();
+        let mut altered = query.to_vec();
         altered.get_mut(..ID_LEN)?.copy_from_slice(&id);
-        let asked = async {
+        let exchange = async {
             match transport {
-                Transport::Udp => ask_udp(server, &altered).await,
-                Transport::Tcp => ask_tcp(server, &altered).await,
+                Transport::Udp => query_udp(server, &altered).await,
+                Transport::Tcp => query_tcp(server, &altered).await,
             }
         };
-        match timeout(PATIENCE, asked).await {
-            Ok(Ok(answer)) if is_failure(&answer) => last = Some(answer),
-            Ok(Ok(answer)) => return Some(answer),
+        match timeout(UPSTREAM_TIMEOUT, exchange).await {
+            Ok(Ok(response)) if is_failure(&response) => last = Some(response),
+            Ok(Ok(response)) => return Some(response),
             Ok(Err(error)) => tracing::debug!(%server, %error, "failed to query an upstream DNS server"),
             Err(_) => tracing::debug!(%server, "upstream DNS server timed out"),
         }
@@ -48,57 +48,57 @@ pub(super) async fn ask(servers: &[SocketAddr], question: &[u8], transport: Tran
 }
 
 /// Returns whether the response code is SERVFAIL or REFUSED.
-fn is_failure(answer: &[u8]) -> bool {
-    let code = answer.get(3).map(|flags| u16::from(flags & 0x0f));
-    [Code::ServFail, Code::Refused].iter().any(|failure| code == Some(*failure as u16))
+fn is_failure(response: &[u8]) -> bool {
+    let code = response.get(3).map(|flags| u16::from(flags & 0x0f));
+    [Rcode::ServFail, Rcode::Refused].iter().any(|failure| code == Some(*failure as u16))
 }
 
-async fn ask_udp(server: SocketAddr, question: &[u8]) -> io::Result<Vec<u8>> {
+async fn query_udp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     let any = if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind(SocketAddr::new(any, 0)).await?;
     socket.connect(server).await?;
-    socket.send(question).await?;
+    socket.send(query).await?;
     // The client may have advertised any UDP payload size.
-    let mut answer = Vec::with_capacity(u16::MAX.into());
+    let mut response = Vec::with_capacity(u16::MAX.into());
     // Skip responses that do not match the query. The caller's timeout bounds this loop.
     loop {
-        socket.recv_buf(&mut answer).await?;
-        if answers(&answer, question) {
-            return Ok(answer);
+        socket.recv_buf(&mut response).await?;
+        if is_response_to(&response, query) {
+            return Ok(response);
         }
-        answer.clear();
+        response.clear();
     }
 }
 
-async fn ask_tcp(server: SocketAddr, question: &[u8]) -> io::Result<Vec<u8>> {
+async fn query_tcp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect(server).await?;
-    let length = u16::try_from(question.len()).map_err(io::Error::other)?;
-    stream.write_all(&[&length.to_be_bytes()[..], question].concat()).await?;
+    let length = u16::try_from(query.len()).map_err(io::Error::other)?;
+    stream.write_all(&[&length.to_be_bytes()[..], query].concat()).await?;
     let length = stream.read_u16().await?;
-    let mut answer = vec![0; length.into()];
-    stream.read_exact(&mut answer).await?;
-    if !answers(&answer, question) {
+    let mut response = vec![0; length.into()];
+    stream.read_exact(&mut response).await?;
+    if !is_response_to(&response, query) {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "DNS response does not match the query"));
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// Returns whether `response` has the ID of `query` and repeats its question section. A response without a question
 /// section also matches, because some error responses omit it.
-fn answers(answer: &[u8], question: &[u8]) -> bool {
-    let (Some(a), Some(q)) = (answer.get(..12), question.get(..12)) else { return false };
+fn is_response_to(response: &[u8], query: &[u8]) -> bool {
+    let (Some(a), Some(q)) = (response.get(..12), query.get(..12)) else { return false };
     if a[..ID_LEN] != q[..ID_LEN] || a[2] & 0x80 == 0 {
         return false;
     }
     let same = |(a, q): (&u8, &u8)| a.eq_ignore_ascii_case(q);
     a[4..6] == [0, 0]
-        || question_of(answer)
-            .zip(question_of(question))
+        || question_section(response)
+            .zip(question_section(query))
             .is_some_and(|(a, q)| a.len() == q.len() && a.iter().zip(q).all(same))
 }
 
 /// Returns the bytes of the first question in a DNS message: name, type and class.
-fn question_of(message: &[u8]) -> Option<&[u8]> {
+fn question_section(message: &[u8]) -> Option<&[u8]> {
     let mut at = 12;
     loop {
         match *message.get(at)? {
@@ -114,34 +114,38 @@ mod tests {
     use super::*;
 
     /// Starts a DNS server that responds to one query with `code`, followed by `padding` zero bytes.
-    fn server(code: Code, more: usize) -> SocketAddr {
+    fn server(code: Rcode, padding: usize) -> SocketAddr {
         let socket = std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let address = socket.local_addr().unwrap();
         std::thread::spawn(move || {
             let mut message = [0; 512];
             let (length, from) = socket.recv_from(&mut message).unwrap();
             (message[2], message[3]) = (0x81, code as u8);
-            socket.send_to(&[&message[..length], &vec![0; more]].concat(), from).unwrap();
+            socket.send_to(&[&message[..length], &vec![0; padding]].concat(), from).unwrap();
         });
         address
     }
 
     #[test]
-    fn where_a_server_fails_or_refuses_the_next_is_asked() {
-        let question = b"\0\x07\x01\0\0\x01\0\0\0\0\0\0\x03web\0\0\x01\0\x01";
+    fn next_upstream_is_tried_after_servfail_or_refused() {
+        let query = b"\0\x07\x01\0\0\x01\0\0\0\0\0\0\x03web\0\0\x01\0\x01";
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let told = |codes: &[Code]| {
+        let response_code = |codes: &[Rcode]| {
             let servers: Vec<SocketAddr> = codes.iter().map(|code| server(*code, 0)).collect();
-            runtime.block_on(ask(&servers, question, Transport::Udp)).map(|answer| answer[3])
+            runtime.block_on(query_upstream(&servers, query, Transport::Udp)).map(|response| response[3])
         };
-        assert_eq!(told(&[Code::Refused, Code::ServFail, Code::NoError]), Some(Code::NoError as u8));
-        assert_eq!(told(&[Code::NxDomain, Code::NoError]), Some(Code::NxDomain as u8), "NXDOMAIN is a final response");
+        assert_eq!(response_code(&[Rcode::Refused, Rcode::ServFail, Rcode::NoError]), Some(Rcode::NoError as u8));
         assert_eq!(
-            told(&[Code::ServFail, Code::Refused]),
-            Some(Code::Refused as u8),
+            response_code(&[Rcode::NxDomain, Rcode::NoError]),
+            Some(Rcode::NxDomain as u8),
+            "NXDOMAIN is a final response"
+        );
+        assert_eq!(
+            response_code(&[Rcode::ServFail, Rcode::Refused]),
+            Some(Rcode::Refused as u8),
             "the last response is returned if all servers fail"
         );
-        let long = runtime.block_on(ask(&[server(Code::NoError, 9_000)], question, Transport::Udp));
-        assert_eq!(long.unwrap().len(), question.len() + 9_000);
+        let long = runtime.block_on(query_upstream(&[server(Rcode::NoError, 9_000)], query, Transport::Udp));
+        assert_eq!(long.unwrap().len(), query.len() + 9_000);
     }
 }

@@ -7,10 +7,10 @@
 //!   server forwards a query back here.
 //! - The number, size and duration of queries are limited, so that one container cannot exhaust the node's DNS server.
 
-mod answer;
 mod forward;
 mod message;
 mod quota;
+mod reply;
 mod server;
 
 use std::net::{SocketAddr, SocketAddrV6, TcpListener, UdpSocket};
@@ -19,7 +19,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use tokio::sync::Semaphore;
 
-pub use answer::{Reply, Transport, reply};
+pub use reply::{Reply, Transport, reply};
 pub use server::serve;
 
 use crate::resolve::Tables;
@@ -53,10 +53,10 @@ impl Sockets {
             let port = |address: std::io::Result<SocketAddr>| address.map(|address| address.port()).map_err(failed);
             let ports = (port(udp.local_addr())?, port(tcp.local_addr())?);
             match nft::add_or_replace(&Ruleset::name_server(ports.0, ports.1)) {
-                Err(Error::Refused { source, .. }) if source.kind() == std::io::ErrorKind::PermissionDenied => {
+                Err(Error::KernelRejected { source, .. }) if source.kind() == std::io::ErrorKind::PermissionDenied => {
                     nft::add_or_replace(&Ruleset::translated_name_server(ports.0, ports.1))?;
                 }
-                done => done?,
+                result => result?,
             }
             Ok(Self { udp, tcp })
         })
@@ -65,20 +65,20 @@ impl Sockets {
 
 /// Returns whether port 53 in a container is still redirected to the embedded DNS server. A container that is allowed
 /// to change its nftables rules may have flushed the redirect.
-pub(crate) fn is_led(netns: &Path) -> Result<bool, Error> {
-    netns::within(netns, || nft::is_there(&Ruleset::name_server(0, 0)))
+pub(crate) fn is_redirected(netns: &Path) -> Result<bool, Error> {
+    netns::within(netns, || nft::table_exists(&Ruleset::name_server(0, 0)))
 }
 
 /// State shared by the DNS servers of all containers on a node.
 #[derive(Debug)]
-pub struct Shared {
+pub struct SharedState {
     tables: RwLock<Arc<Tables>>,
     servers: RwLock<Arc<Vec<SocketAddr>>>,
     forwarded: Arc<Semaphore>,
     connections: Arc<Semaphore>,
 }
 
-impl Default for Shared {
+impl Default for SharedState {
     fn default() -> Self {
         Self {
             tables: RwLock::default(),
@@ -89,7 +89,7 @@ impl Default for Shared {
     }
 }
 
-impl Shared {
+impl SharedState {
     /// Replaces the DNS tables atomically.
     pub fn set_tables(&self, tables: Arc<Tables>) {
         *self.tables.write().unwrap_or_else(PoisonError::into_inner) = tables;
@@ -120,8 +120,8 @@ impl Shared {
 /// reachable. A link-local address, as advertised by routers, names its interface after a `%`.
 pub fn parse_resolv_conf(text: &str) -> Vec<SocketAddr> {
     let server = |line: &str| {
-        let mut words = line.split_whitespace();
-        let address = words.next().filter(|word| *word == "nameserver").and(words.next())?;
+        let mut fields = line.split_whitespace();
+        let address = fields.next().filter(|field| *field == "nameserver").and(fields.next())?;
         match address.split_once('%') {
             Some((address, device)) => {
                 let scope = device.parse().ok().or_else(|| nix::net::if_::if_nametoindex(device).ok())?;
@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn servers_are_read_from_resolv_conf() {
+    fn parses_nameservers_from_resolv_conf() {
         let text = "# comment\nnameserver 127.0.0.53\nsearch a b\nnameserver junk\nnameserver ::1 # x\n nameserver 9.9.9.9\nnameserver 8.8.8.8";
         let servers: Vec<String> = parse_resolv_conf(text).iter().map(ToString::to_string).collect();
         assert_eq!(servers, ["127.0.0.53:53", "[::1]:53", "9.9.9.9:53"]);

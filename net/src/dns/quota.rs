@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_empty_pool_leaves_each_container_its_reserve() {
+    fn exhausted_pool_does_not_affect_reserved_units() {
         let pool = Arc::new(Semaphore::new(10));
         let quotas = [(); 3].map(|()| Quota::new(2, 8, &pool));
         let drain = |quota: &Quota| std::iter::from_fn(|| quota.try_acquire()).collect::<Vec<_>>();

@@ -14,11 +14,11 @@ use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::answer::{Reply, Transport, reply};
 use super::forward::ID_LEN;
-use super::message::{Code, failure};
+use super::message::{Rcode, error_response};
 use super::quota::{Permit, Quota};
-use super::{Shared, Sockets, forward};
+use super::reply::{Reply, Transport, reply};
+use super::{SharedState, Sockets, forward};
 
 /// Maximum number of concurrently forwarded queries per container, so that one container cannot exhaust the node's
 /// pool.
@@ -30,22 +30,22 @@ const RESERVED_FORWARDED: usize = 16;
 /// Number of TCP connections reserved for each container.
 const RESERVED_CONNECTIONS: usize = 4;
 /// Timeout after which an idle TCP connection is closed.
-const IDLE: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of a query in bytes. A name takes at most 255 bytes, and EDNS options add some more.
-const MAX_QUESTION: usize = 4096;
+const MAX_QUERY_LEN: usize = 4096;
 /// Delay after a socket error, so that a persistent error does not cause a busy loop.
-const PAUSE: Duration = Duration::from_millis(50);
+const ERROR_DELAY: Duration = Duration::from_millis(50);
 
 /// Queries that are being forwarded, keyed by transport and content without the message ID. Clients that send the same
 /// query wait for the same response.
-type Asked = HashMap<(Transport, Vec<u8>), Arc<OnceCell<Option<Vec<u8>>>>>;
+type InFlightQueries = HashMap<(Transport, Vec<u8>), Arc<OnceCell<Option<Vec<u8>>>>>;
 
-struct Container {
+struct ContainerDns {
     id: ContainerId,
-    shared: Arc<Shared>,
+    shared: Arc<SharedState>,
     forwarded: Quota,
     connections: Quota,
-    asked: Mutex<Asked>,
+    in_flight: Mutex<InFlightQueries>,
     rotation: AtomicUsize,
 }
 
@@ -53,26 +53,26 @@ struct Container {
 ///
 /// # Errors
 /// Fails if the sockets cannot be registered with the Tokio runtime.
-pub async fn serve(id: ContainerId, sockets: Sockets, shared: Arc<Shared>) -> io::Result<()> {
+pub async fn serve(id: ContainerId, sockets: Sockets, shared: Arc<SharedState>) -> io::Result<()> {
     let forwarded = Quota::new(RESERVED_FORWARDED, MAX_FORWARDED, &shared.forwarded);
     let connections = Quota::new(RESERVED_CONNECTIONS, MAX_CONNECTIONS, &shared.connections);
-    let (asked, rotation) = (Mutex::default(), AtomicUsize::new(0));
-    let container = Arc::new(Container { id, shared, forwarded, connections, asked, rotation });
+    let (in_flight, rotation) = (Mutex::default(), AtomicUsize::new(0));
+    let container = Arc::new(ContainerDns { id, shared, forwarded, connections, in_flight, rotation });
     let udp = Arc::new(UdpSocket::from_std(sockets.udp)?);
     let tcp = TcpListener::from_std(sockets.tcp)?;
     tokio::join!(serve_udp(Arc::clone(&container), udp), serve_tcp(container, tcp));
     Ok(())
 }
 
-async fn serve_udp(container: Arc<Container>, socket: Arc<UdpSocket>) {
-    let mut buffer = vec![0; MAX_QUESTION];
+async fn serve_udp(container: Arc<ContainerDns>, socket: Arc<UdpSocket>) {
+    let mut buffer = vec![0; MAX_QUERY_LEN];
     let mut running = JoinSet::new();
     loop {
         while running.try_join_next().is_some() {}
         let (length, from) = match socket.recv_from(&mut buffer).await {
             Ok(received) => received,
             Err(_) => {
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(ERROR_DELAY).await;
                 continue;
             }
         };
@@ -80,12 +80,12 @@ async fn serve_udp(container: Arc<Container>, socket: Arc<UdpSocket>) {
         match container.decide(question, Transport::Udp) {
             Reply::Ignore => {}
             // If the send buffer is full, the response is dropped and the client retries, as usual with UDP.
-            Reply::Send(answer) => drop(socket.try_send_to(&answer, from)),
+            Reply::Send(response) => drop(socket.try_send_to(&response, from)),
             Reply::Forward => {
                 let (container, socket, question) = (Arc::clone(&container), Arc::clone(&socket), question.to_vec());
                 running.spawn(async move {
-                    let answer = container.forward(&question, Transport::Udp).await;
-                    let _ = socket.send_to(&answer, from).await;
+                    let response = container.forward(&question, Transport::Udp).await;
+                    let _ = socket.send_to(&response, from).await;
                 });
             }
         }
@@ -95,7 +95,7 @@ async fn serve_udp(container: Arc<Container>, socket: Arc<UdpSocket>) {
     }
 }
 
-async fn serve_tcp(container: Arc<Container>, listener: TcpListener) {
+async fn serve_tcp(container: Arc<ContainerDns>, listener: TcpListener) {
     let mut running = JoinSet::new();
     loop {
         while running.len() >= MAX_CONNECTIONS {
@@ -107,7 +107,7 @@ async fn serve_tcp(container: Arc<Container>, listener: TcpListener) {
                     running.spawn(serve_connection(Arc::clone(&container), stream, permit));
                 }
             }
-            Err(_) => tokio::time::sleep(PAUSE).await,
+            Err(_) => tokio::time::sleep(ERROR_DELAY).await,
         }
         while running.try_join_next().is_some() {}
     }
@@ -115,25 +115,25 @@ async fn serve_tcp(container: Arc<Container>, listener: TcpListener) {
 
 /// Serves queries sequentially on a TCP connection (RFC 7766), until the client closes it, times out or sends a message
 /// that is not a query.
-async fn serve_connection(container: Arc<Container>, mut stream: TcpStream, _permit: Permit) {
+async fn serve_connection(container: Arc<ContainerDns>, mut stream: TcpStream, _permit: Permit) {
     loop {
-        let Ok(Ok(question)) = timeout(IDLE, read_question(&mut stream)).await else { return };
-        let answer = match container.decide(&question, Transport::Tcp) {
+        let Ok(Ok(question)) = timeout(IDLE_TIMEOUT, read_query(&mut stream)).await else { return };
+        let response = match container.decide(&question, Transport::Tcp) {
             Reply::Ignore => return,
-            Reply::Send(answer) => answer,
+            Reply::Send(response) => response,
             Reply::Forward => container.forward(&question, Transport::Tcp).await,
         };
-        let Ok(length) = u16::try_from(answer.len()) else { return };
-        let framed = [&length.to_be_bytes()[..], &answer].concat();
-        if !matches!(timeout(IDLE, stream.write_all(&framed)).await, Ok(Ok(()))) {
+        let Ok(length) = u16::try_from(response.len()) else { return };
+        let framed = [&length.to_be_bytes()[..], &response].concat();
+        if !matches!(timeout(IDLE_TIMEOUT, stream.write_all(&framed)).await, Ok(Ok(()))) {
             return;
         }
     }
 }
 
-async fn read_question(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
+async fn read_query(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     let length = usize::from(stream.read_u16().await?);
-    if length > MAX_QUESTION {
+    if length > MAX_QUERY_LEN {
         return Err(io::ErrorKind::InvalidData.into());
     }
     let mut question = vec![0; length];
@@ -141,14 +141,14 @@ async fn read_question(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     Ok(question)
 }
 
-impl Container {
+impl ContainerDns {
     fn decide(&self, question: &[u8], transport: Transport) -> Reply {
         let rotation = self.rotation.fetch_add(1, Ordering::Relaxed);
         reply(&self.shared.tables(), self.id, question, transport, rotation)
     }
 
-    fn asked(&self) -> MutexGuard<'_, Asked> {
-        self.asked.lock().unwrap_or_else(PoisonError::into_inner)
+    fn in_flight(&self) -> MutexGuard<'_, InFlightQueries> {
+        self.in_flight.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Forwards a query and returns the upstream response, or SERVFAIL if there is none or the quota is exhausted.
@@ -158,34 +158,34 @@ impl Container {
     async fn forward(&self, question: &[u8], transport: Transport) -> Vec<u8> {
         let (id, rest) = question.split_at(ID_LEN.min(question.len()));
         let key = (transport, rest.to_vec());
-        let asked = Arc::clone(self.asked().entry(key.clone()).or_default());
-        let answer = asked.get_or_init(|| async {
-            let answer = self.ask_upstream(question, transport).await;
-            self.asked().remove(&key);
-            answer
+        let in_flight = Arc::clone(self.in_flight().entry(key.clone()).or_default());
+        let response = in_flight.get_or_init(|| async {
+            let response = self.query_upstream(question, transport).await;
+            self.in_flight().remove(&key);
+            response
         });
-        let answer = answer.await.clone();
-        let Some(mut answer) = answer else { return failure(question, Code::ServFail) };
-        if let Some(place) = answer.get_mut(..id.len()) {
-            place.copy_from_slice(id);
+        let response = response.await.clone();
+        let Some(mut response) = response else { return error_response(question, Rcode::ServFail) };
+        if let Some(response_id) = response.get_mut(..id.len()) {
+            response_id.copy_from_slice(id);
         }
-        answer
+        response
     }
 
-    async fn ask_upstream(&self, question: &[u8], transport: Transport) -> Option<Vec<u8>> {
-        let own: Vec<SocketAddr> =
+    async fn query_upstream(&self, question: &[u8], transport: Transport) -> Option<Vec<u8>> {
+        let container_servers: Vec<SocketAddr> =
             self.shared.tables().askers.get(&self.id).map(|asker| asker.servers.clone()).unwrap_or_default();
         let host = self.shared.servers();
-        let servers = if own.is_empty() { host.as_slice() } else { own.as_slice() };
+        let servers = if container_servers.is_empty() { host.as_slice() } else { container_servers.as_slice() };
         let _permit = self.forwarded.try_acquire()?;
-        forward::ask(servers, question, transport).await
+        forward::query_upstream(servers, question, transport).await
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resolve::{Asker, Tables};
+    use crate::resolve::{DnsClient, Tables};
 
     const LOCAL: &str = "127.0.0.1:0";
 
@@ -195,10 +195,10 @@ mod tests {
     }
 
     /// Serves a container on loopback, and returns a UDP client and the TCP address.
-    async fn start(number: u8, shared: &Arc<Shared>) -> (UdpSocket, SocketAddr) {
+    async fn start(number: u8, shared: &Arc<SharedState>) -> (UdpSocket, SocketAddr) {
         let id = ContainerId::from_random([number; 32]);
         let (networks, servers, links) = Default::default();
-        let asker = Asker { netns: "/".into(), networks, forward: true, servers, links };
+        let asker = DnsClient { netns: "/".into(), networks, forward: true, servers, links };
         shared.add_names(Tables { askers: [(id, asker)].into(), ..Tables::default() });
         let (udp, tcp) = (UdpSocket::bind(LOCAL).await.unwrap(), TcpListener::bind(LOCAL).await.unwrap());
         let client = UdpSocket::bind(LOCAL).await.unwrap();
@@ -210,7 +210,7 @@ mod tests {
     }
 
     async fn flood() {
-        let shared = Arc::new(Shared::default());
+        let shared = Arc::new(SharedState::default());
         let upstream = UdpSocket::bind(LOCAL).await.unwrap();
         shared.set_servers(vec![upstream.local_addr().unwrap()]);
         // Other containers have used up both pools.
@@ -226,14 +226,14 @@ mod tests {
         }
         flooder.send(&query(9998)).await.unwrap();
         let length = flooder.recv(&mut message).await.unwrap();
-        assert_eq!(message[..length], failure(&query(9998), Code::ServFail));
+        assert_eq!(message[..length], error_response(&query(9998), Rcode::ServFail));
         victim.send(&query(9999)).await.unwrap();
         let (length, from) = upstream.recv_from(&mut message).await.unwrap();
         assert_eq!(message[ID_LEN..length], query(9999)[ID_LEN..], "only the victim's query is forwarded");
         message[2] |= 0x80;
         upstream.send_to(&message[..length], from).await.unwrap();
         victim.recv(&mut message).await.unwrap();
-        assert_eq!(message[3] & 0x0f, Code::NoError as u8);
+        assert_eq!(message[3] & 0x0f, Rcode::NoError as u8);
 
         let mut held = Vec::new();
         for _ in 0..RESERVED_CONNECTIONS {
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dns_flood_does_not_block_other_containers() {
+    fn dns_flood_does_not_block_other_containers() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async { timeout(Duration::from_secs(60), flood()).await }).unwrap();
     }

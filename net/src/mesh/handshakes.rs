@@ -20,13 +20,13 @@ const WINDOW: Duration = Duration::from_secs(1);
 
 /// Rate limiter that counts the handshake initiations of the current second.
 #[derive(Debug, Default)]
-pub(super) struct Handshakes {
+pub(super) struct HandshakeLimiter {
     since: Option<Instant>,
     total: u64,
     by_source: HashMap<IpSubnet, u32>,
 }
 
-impl Handshakes {
+impl HandshakeLimiter {
     /// Counts an initiation whose MACs are valid, and returns whether to process it.
     pub(super) fn admit(&mut self, source: IpAddr, now: Instant) -> bool {
         if self.since.is_none_or(|since| now.saturating_duration_since(since) >= WINDOW) {
@@ -54,8 +54,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_handshake_flood_is_limited_and_other_sources_are_served() {
-        let (mut handshakes, now) = (Handshakes::default(), Instant::now());
+    fn handshake_flood_does_not_block_other_sources() {
+        let (mut handshakes, now) = (HandshakeLimiter::default(), Instant::now());
         let rotating = (0..10_000).map(|last| IpAddr::from([0x2001, 0xdb8, 0, 0, 0, 0, 0, last]));
         let admitted = rotating.filter(|source| handshakes.admit(*source, now)).count();
         assert_eq!(admitted as u64, UNDER_LOAD + u64::from(PER_SOURCE));

@@ -5,8 +5,8 @@
 //!
 //! - [`packet`] (pure): segments and coalesces the large offloaded packets exchanged with the kernel.
 //! - [`tun`], [`udp`]: batched I/O on the TUN device and the UDP socket.
-//! - [`inbox`]: decrypts received datagrams and sorts them by interface.
-//! - [`carrier`]: the threads that move packets between the TUN device and the socket.
+//! - [`rx_batch`]: decrypts received datagrams and sorts them by interface.
+//! - [`queue_threads`]: the threads that move packets between the TUN device and the socket.
 //! - [`UserspaceTunnel`]: peers and sessions.
 //! - [`MeshBackend`]: a node's WireGuard endpoint, of either kind.
 //!
@@ -14,16 +14,16 @@
 //! nftables. Clients of published ports have addresses that no node owns, so their packets are encapsulated
 //! ([`packet::vxlan`]) and use a separate ingress interface.
 
-mod carrier;
-mod end;
+mod backend;
 mod handshakes;
-mod inbox;
 mod kernel;
 pub mod packet;
-mod remotes;
+mod queue_threads;
+mod rx_batch;
+mod sessions;
 pub mod tun;
-mod tunnel;
 pub(crate) mod udp;
+mod userspace;
 mod workers;
 
 use std::collections::BTreeMap;
@@ -31,11 +31,11 @@ use std::net::SocketAddr;
 
 use model::MeshKey;
 
-pub use end::End;
+pub use backend::MeshBackend;
 pub use kernel::KernelTunnel;
-pub(crate) use tunnel::draw;
-pub use tunnel::{Held, Tunnel};
+pub(crate) use userspace::generate_key;
+pub use userspace::{MeshHandover, UserspaceTunnel};
 
 /// The observed endpoints of peers whose packets arrive from an address other than the advertised one, because they are
 /// behind NAT.
-pub type Elsewhere = BTreeMap<MeshKey, SocketAddr>;
+pub type RoamedEndpoints = BTreeMap<MeshKey, SocketAddr>;

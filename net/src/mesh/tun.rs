@@ -18,17 +18,17 @@ const IFF_MULTI_QUEUE: libc::c_short = 0x0100;
 const IFF_NO_PI: libc::c_short = 0x1000;
 const IFF_VNET_HDR: libc::c_short = 0x4000;
 /// Offload flags for checksums, and for TCP segmentation over IPv4 and IPv6 with ECN.
-const OFFLOADS: libc::c_ulong = 1 | 2 | 4 | 8;
+const TCP_OFFLOADS: libc::c_ulong = 1 | 2 | 4 | 8;
 /// Offload flags for UDP segmentation over IPv4 and IPv6, available since Linux 6.2.
-const DATAGRAMS: libc::c_ulong = 0x20 | 0x40;
+const UDP_OFFLOADS: libc::c_ulong = 0x20 | 0x40;
 
 /// The type of a TUN/TAP device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// A TUN device, which carries IP packets.
-    Packets,
+    Tun,
     /// A TAP device, which carries Ethernet frames.
-    Frames,
+    Tap,
 }
 
 /// One queue of a multi-queue TUN or TAP device.
@@ -36,7 +36,7 @@ pub enum Kind {
 pub struct Queue {
     file: File,
     /// Whether the kernel accepts coalesced UDP packets.
-    pub joins_datagrams: bool,
+    pub coalesces_udp: bool,
 }
 
 fn failed(step: &'static str) -> impl FnOnce(io::Error) -> Error {
@@ -63,7 +63,7 @@ fn open(name: &str, kind: Kind) -> Result<File, Error> {
     for (to, from) in request.ifr_name.iter_mut().zip(name.bytes()) {
         *to = from as libc::c_char;
     }
-    let kind = if kind == Kind::Packets { IFF_TUN } else { IFF_TAP };
+    let kind = if kind == Kind::Tun { IFF_TUN } else { IFF_TAP };
     request.ifr_ifru.ifru_flags = kind | IFF_NO_PI | IFF_VNET_HDR | IFF_MULTI_QUEUE;
     // SAFETY: TUNSETIFF takes a `struct ifreq`, which lives until the call returns.
     if unsafe { libc::ioctl(file.as_raw_fd(), TUNSETIFF, &raw mut request) } == -1 {
@@ -80,20 +80,20 @@ pub fn create(name: &str, kind: Kind) -> Result<(), Error> {
 impl Queue {
     /// Opens `count` queues of the named device.
     pub fn attach(name: &str, kind: Kind, count: usize) -> Result<Vec<Self>, Error> {
-        (0..count).map(|_| Self::of(open(name, kind)?)).collect()
+        (0..count).map(|_| Self::from_file(open(name, kind)?)).collect()
     }
 
     /// Wraps a queue descriptor received from the previous netd.
     pub fn adopt(descriptor: OwnedFd) -> Result<Self, Error> {
-        Self::of(File::from(descriptor))
+        Self::from_file(File::from(descriptor))
     }
 
-    fn of(file: File) -> Result<Self, Error> {
-        let joins_datagrams = ioctl(&file, TUNSETOFFLOAD, OFFLOADS | DATAGRAMS).is_ok();
-        if !joins_datagrams {
-            ioctl(&file, TUNSETOFFLOAD, OFFLOADS).map_err(failed("enable offloads on the TUN/TAP device of"))?;
+    fn from_file(file: File) -> Result<Self, Error> {
+        let coalesces_udp = ioctl(&file, TUNSETOFFLOAD, TCP_OFFLOADS | UDP_OFFLOADS).is_ok();
+        if !coalesces_udp {
+            ioctl(&file, TUNSETOFFLOAD, TCP_OFFLOADS).map_err(failed("enable offloads on the TUN/TAP device of"))?;
         }
-        Ok(Self { file, joins_datagrams })
+        Ok(Self { file, coalesces_udp })
     }
 
     /// Returns whether the device still exists. Deleting a device does not always wake a thread that is polling it.

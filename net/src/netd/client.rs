@@ -12,12 +12,12 @@ use tokio::time::timeout;
 use super::SOCKET;
 use super::protocol::{self, Reply, Report, Request, Tables, VERSION};
 use crate::Error;
-use crate::peers::{Lengths, PeerState};
+use crate::peers::{PathMtu, PeerState};
 
 /// Timeout for a request to netd. Opening the sockets of 1,000 containers takes about 200 ms.
-const PATIENCE: Duration = Duration::from_secs(15);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for a newly started netd to accept connections.
-const START: Duration = Duration::from_secs(5);
+const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A connection to netd.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ pub struct Client {
     path: PathBuf,
     pid: u32,
     /// The tables that were sent to netd over this connection.
-    told: Option<Tables>,
+    sent: Option<Tables>,
 }
 
 impl Client {
@@ -36,8 +36,8 @@ impl Client {
         let stream = UnixStream::connect(&path).await;
         let mut stream =
             stream.map_err(|source| Error::NetdUnreachable { step: "connect to", path: path.clone(), source })?;
-        let pid = bounded(&path, greet(&mut stream)).await?;
-        Ok(Self { stream, path, pid, told: None })
+        let pid = with_timeout(&path, handshake(&mut stream)).await?;
+        Ok(Self { stream, path, pid, sent: None })
     }
 
     /// Connects to netd, or starts it with `command` if it is not running. `command` must run [`main`](super::main).
@@ -46,7 +46,7 @@ impl Client {
     /// determines where the output goes. The caller moves the process to a sibling cgroup.
     pub async fn connect_or_spawn(run_dir: &Path, mut command: Command) -> Result<Self, Error> {
         let before = match Self::connect(run_dir).await {
-            Ok(client) if runs(client.pid, &command) => return Ok(client),
+            Ok(client) if runs_same_binary(client.pid, &command) => return Ok(client),
             Ok(client) => client,
             Err(Error::NetdUnreachable { source, .. })
                 if matches!(source.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused) =>
@@ -70,7 +70,7 @@ impl Client {
         command.kill_on_drop(false);
         let mut child =
             command.spawn().map_err(|source| Error::NetdUnreachable { step: "start", path: path.clone(), source })?;
-        let deadline = tokio::time::Instant::now() + START;
+        let deadline = tokio::time::Instant::now() + START_TIMEOUT;
         loop {
             let last = match Self::connect(run_dir).await {
                 Ok(client) if Some(client.pid) != before => return Ok(client),
@@ -99,44 +99,44 @@ impl Client {
     /// Replaces netd's tables and returns a report of partial failures. If only DNS entries were added, only those are
     /// sent, so the cost of adding a container does not depend on the number of containers.
     pub async fn set_tables(&mut self, tables: &Tables) -> Result<Report, Error> {
-        let told = self.told.take();
-        let request = match told.as_ref().and_then(|told| tables.names_since(told)) {
+        let sent = self.sent.take();
+        let request = match sent.as_ref().and_then(|sent| tables.names_since(sent)) {
             Some(names) => Request::AddNames(Box::new(names)),
             None => Request::SetTables(Box::new(tables.clone())),
         };
-        self.tell(request, told).await
+        self.send_update(request, sent).await
     }
 
     /// Adds DNS entries and ports to the tables already sent over this connection. An existing name gains the new
     /// addresses.
     pub async fn add(&mut self, more: Tables) -> Result<Report, Error> {
-        let told = self
-            .told
+        let sent = self
+            .sent
             .take()
             .ok_or_else(|| Error::NetdMessage { reason: "cannot add entries before the tables are set".into() })?;
-        let dns = more.dns.beside(&told.dns);
+        let dns = more.dns.with_addresses_from(&sent.dns);
         let request = match more.ports.is_empty() {
             // Older netd versions also support this request.
             true => Request::AddNames(Box::new(dns)),
             false => Request::AddTables(Box::new(Tables { dns, ..more })),
         };
-        self.tell(request, Some(told)).await
+        self.send_update(request, Some(sent)).await
     }
 
-    async fn tell(&mut self, request: Request, told: Option<Tables>) -> Result<Report, Error> {
-        let report = match self.ask(&request).await? {
+    async fn send_update(&mut self, request: Request, sent: Option<Tables>) -> Result<Report, Error> {
+        let report = match self.call(&request).await? {
             Reply::Report(report) => report,
             other => return Err(unexpected(&other)),
         };
-        self.told = match (request, told) {
+        self.sent = match (request, sent) {
             (Request::SetTables(tables), _) => Some(*tables),
-            (Request::AddNames(names), Some(mut told)) => {
-                told.dns.extend(*names);
-                Some(told)
+            (Request::AddNames(names), Some(mut sent)) => {
+                sent.dns.extend(*names);
+                Some(sent)
             }
-            (Request::AddTables(more), Some(mut told)) => {
-                told.extend(*more);
-                Some(told)
+            (Request::AddTables(more), Some(mut sent)) => {
+                sent.extend(*more);
+                Some(sent)
             }
             _ => None,
         };
@@ -145,18 +145,18 @@ impl Client {
 
     /// Pings all mesh peers and returns their state.
     pub async fn peers(&mut self) -> Result<Vec<PeerState>, Error> {
-        self.list(&Request::Peers).await
+        self.request_peers(&Request::Peers).await
     }
 
     /// Returns the last known state of the mesh peers without pinging them. The result does not show whether they are
     /// reachable now.
     pub async fn known_peers(&mut self) -> Result<Vec<PeerState>, Error> {
-        self.list(&Request::KnownPeers).await
+        self.request_peers(&Request::KnownPeers).await
     }
 
     /// Probes the path MTU to the other nodes, up to `longest` bytes.
-    pub async fn measure(&mut self, longest: u32) -> Result<Lengths, Error> {
-        match self.ask(&Request::Measure { longest }).await? {
+    pub async fn probe_mtu(&mut self, longest: u32) -> Result<PathMtu, Error> {
+        match self.call(&Request::Measure { longest }).await? {
             Reply::Lengths(lengths) => Ok(lengths),
             other => Err(unexpected(&other)),
         }
@@ -164,14 +164,14 @@ impl Client {
 
     /// Replaces this node's WireGuard key with a new one.
     pub async fn renew_key(&mut self) -> Result<(), Error> {
-        match self.ask(&Request::RenewKey).await? {
+        match self.call(&Request::RenewKey).await? {
             Reply::Done => Ok(()),
             other => Err(unexpected(&other)),
         }
     }
 
-    async fn list(&mut self, request: &Request) -> Result<Vec<PeerState>, Error> {
-        match self.ask(request).await? {
+    async fn request_peers(&mut self, request: &Request) -> Result<Vec<PeerState>, Error> {
+        match self.call(request).await? {
             Reply::Peers(peers) => Ok(peers),
             other => Err(unexpected(&other)),
         }
@@ -179,21 +179,21 @@ impl Client {
 
     /// Waits until netd exits. netd never sends unsolicited messages, so any read result means that the connection is
     /// finished.
-    pub async fn ended(mut self) {
+    pub async fn wait_for_exit(mut self) {
         let _ = protocol::read::<Reply>(&mut self.stream).await;
     }
 
     /// Shuts netd down, which stops DNS and releases the reserved ports.
     pub async fn shutdown(mut self) -> Result<(), Error> {
-        match self.ask(&Request::Shutdown).await? {
+        match self.call(&Request::Shutdown).await? {
             Reply::Done => Ok(()),
             other => Err(unexpected(&other)),
         }
     }
 
-    async fn ask(&mut self, request: &Request) -> Result<Reply, Error> {
+    async fn call(&mut self, request: &Request) -> Result<Reply, Error> {
         let stream = &mut self.stream;
-        bounded(&self.path, async {
+        with_timeout(&self.path, async {
             protocol::write(stream, request).await?;
             let reply = protocol::read(stream).await?;
             reply.ok_or_else(|| Error::NetdMessage { reason: "netd closed the connection during a request".into() })
@@ -204,7 +204,7 @@ impl Client {
 
 /// Returns whether process `pid` is running the same executable as `command`. Returns `true` if this cannot be
 /// determined.
-fn runs(pid: u32, command: &Command) -> bool {
+fn runs_same_binary(pid: u32, command: &Command) -> bool {
     let file = |path: &Path| std::fs::metadata(path).map(|file| (file.dev(), file.ino())).ok();
     match (file(Path::new(&format!("/proc/{pid}/exe"))), file(Path::new(command.as_std().get_program()))) {
         (Some(running), Some(program)) => running == program,
@@ -213,7 +213,7 @@ fn runs(pid: u32, command: &Command) -> bool {
 }
 
 /// Exchanges protocol versions with netd and returns its process ID.
-pub(super) async fn greet(stream: &mut UnixStream) -> Result<u32, Error> {
+pub(super) async fn handshake(stream: &mut UnixStream) -> Result<u32, Error> {
     protocol::write(stream, &Request::Hello { version: VERSION }).await?;
     match protocol::read(stream).await? {
         Some(Reply::Hello { version: VERSION, pid }) => Ok(pid),
@@ -235,8 +235,8 @@ fn unexpected(reply: &Reply) -> Error {
     Error::NetdMessage { reason: format!("unexpected response: {name}") }
 }
 
-async fn bounded<T>(path: &Path, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-    timeout(PATIENCE, work).await.unwrap_or_else(|_| {
+async fn with_timeout<T>(path: &Path, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    timeout(REQUEST_TIMEOUT, work).await.unwrap_or_else(|_| {
         Err(Error::NetdUnreachable {
             step: "get a response from",
             path: path.into(),

@@ -9,14 +9,14 @@
 //! - [`main`]: the entry point of the process.
 
 mod client;
-mod datagrams;
-mod kept;
+mod fd_handover;
+mod persist;
 mod ports;
 pub mod protocol;
-mod relay;
 mod sources;
 mod state;
-mod takeover;
+mod tcp_proxy;
+mod udp_proxy;
 
 use std::ffi::OsString;
 use std::io;
@@ -32,32 +32,32 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Mutex, Notify};
 use tokio::task::JoinSet;
 
-use crate::mesh::End;
-use crate::peers::{LEAST_MTU, Lengths, PeerState};
+use crate::mesh::MeshBackend;
+use crate::peers::{MIN_MTU, PathMtu, PeerState};
 use crate::{Error, dns};
 pub use client::Client;
-use kept::Kept;
+use persist::PersistedMesh;
 pub use ports::can_bind;
-pub use protocol::{MeshReport, Relayed, Report, Reservation, Tables};
+pub use protocol::{MeshReport, ProxiedPort, Report, Reservation, Tables};
 use protocol::{Reply, Request, VERSION};
-use relay::Room;
 use state::State;
+use tcp_proxy::ConnectionLimit;
 
 /// File name of netd's Unix socket in the run directory.
 pub const SOCKET: &str = "netd.sock";
 
 /// How long netd keeps proxying existing connections after it has handed over to a successor.
-const DRAIN: Duration = Duration::from_secs(3600);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Packet sizes in bytes to probe if the largest size does not get through. They are the mesh MTUs for the smallest
 /// common jumbo frames, Ethernet (1500), PPPoE (1492), some clouds (1460) and VPNs (1400).
-const LENGTHS: [u16; 5] = [8_000, 1_420, 1_412, 1_380, 1_320];
+const FALLBACK_MTUS: [u16; 5] = [8_000, 1_420, 1_412, 1_380, 1_320];
 /// Number of attempts for unacknowledged MTU probes, and the timeout for each attempt.
-const TRIES: usize = 5;
-const ANSWER: Duration = Duration::from_millis(300);
+const MTU_PROBE_ATTEMPTS: usize = 5;
+const MTU_PROBE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Interval between checks that each container's DNS redirect is still in place.
-const AUDIT: Duration = Duration::from_secs(30);
+const DNS_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Maximum number of concurrent clients. It allows for one daemon, a successor and some connections that are closing.
 const MAX_CLIENTS: usize = 16;
@@ -76,16 +76,16 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     // Start a new session, so that signals to the daemon's terminal or process group do not reach netd. This fails
     // harmlessly for a session leader.
     let _ = nix::unistd::setsid();
-    ports::raise_limit();
+    ports::raise_nofile_limit();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let done = match runtime {
+    let result = match runtime {
         Ok(runtime) => {
             let local = tokio::task::LocalSet::new();
             local.block_on(&runtime, run(&run_dir, takeover))
         }
         Err(source) => Err(Error::Socket { step: "start the async runtime", source }),
     };
-    match done {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("orca netd: {error}");
@@ -110,7 +110,7 @@ fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<(PathBuf, bool
 async fn run(run_dir: &Path, takeover: bool) -> Result<(), Error> {
     let path = run_dir.join(SOCKET);
     let mut predecessor = None;
-    let mut state = State::new(Kept::open(run_dir));
+    let mut state = State::new(PersistedMesh::open(run_dir));
     match connect(&path).await {
         Ok(stream) if takeover => {
             let (adopted, stream) = take_over(stream, run_dir).await?;
@@ -132,7 +132,7 @@ async fn run(run_dir: &Path, takeover: bool) -> Result<(), Error> {
         protocol::write(&mut stream, &Request::TakeOver).await?;
         protocol::read::<Reply>(&mut stream).await?;
         // The mesh threads of the previous netd have stopped, so this process can take over the mesh.
-        state.take_mesh();
+        state.resume_mesh();
         predecessor = Some(stream);
     }
     serve(listener, state, predecessor).await
@@ -143,13 +143,13 @@ async fn connect(path: &Path) -> io::Result<UnixStream> {
 }
 
 async fn take_over(mut stream: UnixStream, run_dir: &Path) -> Result<(State, UnixStream), Error> {
-    client::greet(&mut stream).await?;
+    client::handshake(&mut stream).await?;
     protocol::write(&mut stream, &Request::TakeOver).await?;
     let Some(Reply::Handover(handover)) = protocol::read(&mut stream).await? else {
         return Err(Error::NetdMessage { reason: "the previous netd did not send its state".into() });
     };
-    let descriptors = takeover::receive(&stream, &handover).await?;
-    Ok((State::adopt(*handover, descriptors, Kept::open(run_dir))?, stream))
+    let descriptors = fd_handover::receive(&stream, &handover).await?;
+    Ok((State::adopt(*handover, descriptors, PersistedMesh::open(run_dir))?, stream))
 }
 
 /// Binds the socket under a temporary name and renames it into place, so that clients always find a listening socket.
@@ -164,11 +164,11 @@ fn listen(path: &Path) -> Result<UnixListener, Error> {
 
 struct Netd {
     state: Mutex<State>,
-    ended: Notify,
+    shutdown: Notify,
     /// The connection to the previous netd, which may still be proxying connections.
     predecessor: Mutex<Option<UnixStream>>,
     /// The connection to the netd that took over, and the limit that tracks the proxied connections still open.
-    successor: Mutex<Option<(UnixStream, Room)>>,
+    successor: Mutex<Option<(UnixStream, ConnectionLimit)>>,
 }
 
 async fn serve(listener: UnixListener, state: State, predecessor: Option<UnixStream>) -> Result<(), Error> {
@@ -179,17 +179,17 @@ async fn serve(listener: UnixListener, state: State, predecessor: Option<UnixStr
     let mut hangup = signal(SignalKind::hangup()).map_err(failed)?;
     let netd = Rc::new(Netd {
         state: Mutex::new(state),
-        ended: Notify::new(),
+        shutdown: Notify::new(),
         predecessor: Mutex::new(predecessor),
         successor: Mutex::default(),
     });
-    let mut conversations = JoinSet::new();
+    let mut tasks = JoinSet::new();
     let names = Rc::clone(&netd);
-    conversations.spawn_local(async move { names.watch_names().await });
+    tasks.spawn_local(async move { names.repair_dns_redirects().await });
     let clients = Rc::new(tokio::sync::Semaphore::new(MAX_CLIENTS));
     loop {
         tokio::select! {
-            () = netd.ended.notified() => break,
+            () = netd.shutdown.notified() => break,
             _ = terminate.recv() => return Ok(()),
             _ = interrupt.recv() => {}
             _ = hangup.recv() => {}
@@ -199,10 +199,10 @@ async fn serve(listener: UnixListener, state: State, predecessor: Option<UnixStr
                     continue;
                 };
                 let (netd, clients) = (Rc::clone(&netd), Rc::clone(&clients));
-                while conversations.try_join_next().is_some() {}
-                conversations.spawn_local(async move {
+                while tasks.try_join_next().is_some() {}
+                tasks.spawn_local(async move {
                     let Ok(_permit) = clients.try_acquire() else { return };
-                    if let Err(error) = netd.converse(stream).await {
+                    if let Err(error) = netd.handle_client(stream).await {
                         tracing::warn!(%error, "dropped a netd client after an error");
                     }
                 });
@@ -210,7 +210,7 @@ async fn serve(listener: UnixListener, state: State, predecessor: Option<UnixStr
         }
     }
     // Disconnect all clients, so that the daemon reconnects to the successor.
-    drop((listener, conversations));
+    drop((listener, tasks));
     tokio::select! {
         () = netd.drain() => {}
         _ = terminate.recv() => {}
@@ -220,19 +220,21 @@ async fn serve(listener: UnixListener, state: State, predecessor: Option<UnixStr
 
 impl Netd {
     /// Periodically checks each container's DNS redirect, and restarts DNS for containers that have lost it.
-    async fn watch_names(&self) {
+    async fn repair_dns_redirects(&self) {
         loop {
-            tokio::time::sleep(AUDIT).await;
-            let askers = self.state.lock().await.askers();
-            let is_cut_off = |(_, netns): &(ContainerId, PathBuf)| dns::is_led(netns).is_ok_and(|is_led| !is_led);
+            tokio::time::sleep(DNS_CHECK_INTERVAL).await;
+            let containers = self.state.lock().await.dns_clients();
+            let is_broken = |(_, netns): &(ContainerId, PathBuf)| {
+                dns::is_redirected(netns).is_ok_and(|is_redirected| !is_redirected)
+            };
             // Each check needs a thread inside the container's namespace. DNS keeps being served in the meantime.
-            let look = move || askers.into_iter().filter(is_cut_off).collect::<Vec<_>>();
-            let cut_off = tokio::task::spawn_blocking(look).await.unwrap_or_default();
-            self.state.lock().await.reopen(cut_off);
+            let check = move || containers.into_iter().filter(is_broken).collect::<Vec<_>>();
+            let broken = tokio::task::spawn_blocking(check).await.unwrap_or_default();
+            self.state.lock().await.restart_dns(broken);
         }
     }
 
-    async fn converse(&self, mut stream: UnixStream) -> Result<(), Error> {
+    async fn handle_client(&self, mut stream: UnixStream) -> Result<(), Error> {
         let Some(Request::Hello { version }) = protocol::read(&mut stream).await? else {
             return Err(Error::NetdMessage { reason: "the first message is not a hello".into() });
         };
@@ -258,11 +260,11 @@ impl Netd {
                 Request::TakeOver => return self.hand_over(stream).await,
                 Request::Peers => protocol::write(&mut stream, &Reply::Peers(self.peers().await)).await?,
                 Request::KnownPeers => {
-                    let peers = self.state.lock().await.mesh().map(End::peers).unwrap_or_default();
+                    let peers = self.state.lock().await.mesh().map(MeshBackend::peers).unwrap_or_default();
                     protocol::write(&mut stream, &Reply::Peers(peers)).await?;
                 }
                 Request::Measure { longest } => {
-                    let lengths = self.measure(longest).await;
+                    let lengths = self.probe_mtu(longest).await;
                     protocol::write(&mut stream, &Reply::Lengths(lengths)).await?;
                 }
                 Request::RenewKey => {
@@ -270,9 +272,9 @@ impl Netd {
                     protocol::write(&mut stream, &Reply::Done).await?;
                 }
                 Request::Shutdown => {
-                    self.end_predecessor().await;
+                    self.stop_predecessor().await;
                     protocol::write(&mut stream, &Reply::Done).await?;
-                    self.ended.notify_one();
+                    self.shutdown.notify_one();
                     return Ok(());
                 }
             }
@@ -283,11 +285,11 @@ impl Netd {
     /// Pings all mesh peers and returns their state once all have responded or the timeout has expired. Other clients
     /// are not blocked in the meantime.
     async fn peers(&self) -> Vec<PeerState> {
-        let begun = tokio::time::Instant::now();
-        let patience = self.state.lock().await.mesh().map(End::greet).unwrap_or_default();
+        let start = tokio::time::Instant::now();
+        let timeout = self.state.lock().await.mesh().map(MeshBackend::ping_peers).unwrap_or_default();
         loop {
-            let peers = self.state.lock().await.mesh().map(End::peers).unwrap_or_default();
-            if peers.iter().all(|peer| peer.answers) || begun.elapsed() >= patience {
+            let peers = self.state.lock().await.mesh().map(MeshBackend::peers).unwrap_or_default();
+            if peers.iter().all(|peer| peer.answers) || start.elapsed() >= timeout {
                 return peers;
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -296,30 +298,33 @@ impl Netd {
 
     /// Probes the path MTU to the other nodes, up to `longest` bytes. Peers acknowledge each probe that they receive.
     /// Larger probes are sent first, so an acknowledgement of only a smaller one means that the larger one was lost.
-    async fn measure(&self, longest: u32) -> Lengths {
-        let least = LEAST_MTU as u16;
-        let longest = u16::try_from(longest).unwrap_or(u16::MAX).max(least);
-        let between = LENGTHS.into_iter().filter(|length| (least + 1..longest).contains(length));
-        let all: Vec<u16> = [longest].into_iter().chain(between).chain([least]).collect();
+    async fn probe_mtu(&self, longest: u32) -> PathMtu {
+        let smallest = MIN_MTU as u16;
+        let longest = u16::try_from(longest).unwrap_or(u16::MAX).max(smallest);
+        let between = FALLBACK_MTUS.into_iter().filter(|length| (smallest + 1..longest).contains(length));
+        let all: Vec<u16> = [longest].into_iter().chain(between).chain([smallest]).collect();
         // Most paths support the largest size.
-        let first = [longest, least];
-        let came = async || self.state.lock().await.mesh().map(End::came).unwrap_or_default();
-        'tries: for attempt in 0..TRIES {
+        let first = [longest, smallest];
+        let probed = async || self.state.lock().await.mesh().map(MeshBackend::probed_mtus).unwrap_or_default();
+        'tries: for attempt in 0..MTU_PROBE_ATTEMPTS {
             let lengths = if attempt < 2 { &first[..] } else { &all[..] };
-            if let Some(end) = self.state.lock().await.mesh() {
-                end.ask(lengths, attempt == 0);
+            if let Some(backend) = self.state.lock().await.mesh() {
+                backend.probe_mtu(lengths, attempt == 0);
             }
-            let begun = tokio::time::Instant::now();
-            while begun.elapsed() < ANSWER {
-                if came().await.iter().all(|length| *length >= longest) {
+            let start = tokio::time::Instant::now();
+            while start.elapsed() < MTU_PROBE_TIMEOUT {
+                if probed().await.iter().all(|length| *length >= longest) {
                     break 'tries;
                 }
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         }
-        let came = came().await;
-        let heard = came.iter().copied().filter(|length| *length > 0);
-        Lengths { longest: heard.min().map(u32::from), silent: came.iter().filter(|length| **length == 0).count() }
+        let probed = probed().await;
+        let acknowledged = probed.iter().copied().filter(|length| *length > 0);
+        PathMtu {
+            longest: acknowledged.min().map(u32::from),
+            silent: probed.iter().filter(|length| **length == 0).count(),
+        }
     }
 
     /// Hands all state over to a successor. The state stays locked until the successor confirms, so the tables cannot
@@ -328,15 +333,15 @@ impl Netd {
         let mut state = self.state.lock().await;
         let (handover, descriptors) = state.handover();
         protocol::write(&mut stream, &Reply::Handover(Box::new(handover))).await?;
-        takeover::send(&stream, &descriptors).await?;
+        fd_handover::send(&stream, &descriptors).await?;
         let confirmed = protocol::read::<Request>(&mut stream);
         let confirmed = tokio::time::timeout(Duration::from_secs(10), confirmed).await;
         if matches!(confirmed, Ok(Ok(Some(Request::TakeOver)))) {
-            let room = state.hand_over();
-            let told = protocol::write(&mut stream, &Reply::Done).await;
-            *self.successor.lock().await = Some((stream, room));
-            self.ended.notify_one();
-            return told;
+            let limit = state.finish_handover();
+            let notified = protocol::write(&mut stream, &Reply::Done).await;
+            *self.successor.lock().await = Some((stream, limit));
+            self.shutdown.notify_one();
+            return notified;
         }
         Ok(())
     }
@@ -344,25 +349,25 @@ impl Netd {
     /// Waits for the remaining proxied connections to close. Returns early after the drain timeout, or if the successor
     /// forwards a shutdown request.
     async fn drain(&self) {
-        let Some((mut successor, room)) = self.successor.lock().await.take() else { return };
-        let told = async {
+        let Some((mut successor, limit)) = self.successor.lock().await.take() else { return };
+        let notified = async {
             while let Ok(Some(request)) = protocol::read::<Request>(&mut successor).await {
                 if request == Request::Shutdown {
-                    return self.end_predecessor().await;
+                    return self.stop_predecessor().await;
                 }
             }
             // The successor was killed and will be replaced, so keep draining.
             std::future::pending().await
         };
         tokio::select! {
-            () = room.emptied() => {}
-            () = told => {}
-            () = tokio::time::sleep(DRAIN) => {}
+            () = limit.drained() => {}
+            () = notified => {}
+            () = tokio::time::sleep(DRAIN_TIMEOUT) => {}
         }
     }
 
     /// Shuts down the previous netd in case it is still proxying connections. Usually it has already exited.
-    async fn end_predecessor(&self) {
+    async fn stop_predecessor(&self) {
         if let Some(stream) = self.predecessor.lock().await.as_mut() {
             let _ = protocol::write(stream, &Request::Shutdown).await;
         }

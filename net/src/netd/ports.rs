@@ -21,16 +21,16 @@ use crate::Error;
 /// Binds the sockets for a reservation. A TCP reservation on all addresses gets both an IPv4 and an IPv6 socket.
 pub(super) fn reserve(reservation: Reservation) -> Result<Vec<OwnedFd>, Error> {
     let address = reservation.host_ip.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
-    let mut held = vec![bind_one(reservation, address)?];
+    let mut sockets = vec![bind_one(reservation, address)?];
     if reservation.host_ip.is_none() && reservation.protocol == Protocol::Tcp {
         match bind_one(reservation, IpAddr::V6(Ipv6Addr::UNSPECIFIED)) {
-            Ok(socket) => held.push(socket),
+            Ok(socket) => sockets.push(socket),
             // A host without IPv6 has no clients on ::1 either.
-            Err(error) if is_no_family(&error) => {}
+            Err(error) if is_family_unavailable(&error) => {}
             Err(error) => return Err(error),
         }
     }
-    Ok(held)
+    Ok(sockets)
 }
 
 fn bind_one(reservation: Reservation, address: IpAddr) -> Result<OwnedFd, Error> {
@@ -43,24 +43,24 @@ fn bind_one(reservation: Reservation, address: IpAddr) -> Result<OwnedFd, Error>
     };
     bound.map_err(|errno| match errno {
         Errno::EADDRINUSE => Error::PortInUse { port, protocol, address, owner: owner(protocol, port) },
-        Errno::EMFILE => Error::TooManyPorts { port, protocol, limit: limit() },
+        Errno::EMFILE => Error::TooManyPorts { port, protocol, limit: nofile_limit() },
         _ => Error::PortBind { port, protocol, address, source: errno.into() },
     })
 }
 
 /// Returns whether a bind failed because the host does not support the address family or lacks the address.
-pub(super) fn is_no_family(error: &Error) -> bool {
+pub(super) fn is_family_unavailable(error: &Error) -> bool {
     let Error::PortBind { source, .. } = error else { return false };
     matches!(source.raw_os_error(), Some(libc::EAFNOSUPPORT | libc::EADDRNOTAVAIL))
 }
 
 /// Returns this process's limit on open files.
-pub(super) fn limit() -> u64 {
+pub(super) fn nofile_limit() -> u64 {
     rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
 /// Raises the soft limit on open files to the hard limit. Child processes would inherit it.
-pub(super) fn raise_limit() {
+pub(super) fn raise_nofile_limit() {
     let resource = rustix::process::Resource::Nofile;
     let limit = rustix::process::getrlimit(resource);
     // Any process may raise its soft limit up to the hard limit.
@@ -108,7 +108,7 @@ fn owner(protocol: Protocol, port: u16) -> String {
     for process in processes.flatten().take(100_000) {
         let name = process.file_name();
         let Some(pid) = name.to_str().and_then(|name| name.parse::<u32>().ok()) else { continue };
-        if holds(&process.path(), &wanted) {
+        if has_socket_open(&process.path(), &wanted) {
             let program = fs::read_to_string(process.path().join("comm")).unwrap_or_default();
             return format!(" by {} (pid {pid})", program.trim());
         }
@@ -116,7 +116,7 @@ fn owner(protocol: Protocol, port: u16) -> String {
     String::new()
 }
 
-fn holds(process: &Path, sockets: &[String]) -> bool {
+fn has_socket_open(process: &Path, sockets: &[String]) -> bool {
     let Ok(descriptors) = fs::read_dir(process.join("fd")) else { return false };
     let mut targets = descriptors.flatten().filter_map(|entry| fs::read_link(entry.path()).ok());
     targets.any(|target| target.to_str().is_some_and(|target| sockets.iter().any(|socket| socket == target)))
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_taken_port_is_named_with_its_owner() {
+    fn port_in_use_error_names_the_owner() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let message = reserve(reservation(Protocol::Tcp, port)).unwrap_err().to_string();
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn two_reservations_exclude_each_other_and_listeners() {
+    fn reservation_blocks_other_reservations_and_listeners() {
         for protocol in [Protocol::Tcp, Protocol::Udp] {
             // Another process on this machine may take the port between probing and reserving it.
             let free = || {
@@ -160,7 +160,7 @@ mod tests {
                 probe.local_addr().unwrap().port()
             };
             let tried = std::iter::repeat_with(free).take(20);
-            let (port, held) =
+            let (port, sockets) =
                 tried.filter_map(|port| Some((port, reserve(reservation(protocol, port)).ok()?))).next().unwrap();
             assert!(matches!(reserve(reservation(protocol, port)), Err(Error::PortInUse { .. })), "{protocol}");
             if protocol == Protocol::Tcp {
@@ -168,7 +168,7 @@ mod tests {
                 let refused = std::net::TcpStream::connect(("127.0.0.1", port)).unwrap_err();
                 assert_eq!(refused.kind(), std::io::ErrorKind::ConnectionRefused);
             }
-            drop(held);
+            drop(sockets);
             let again = || {
                 std::thread::sleep(std::time::Duration::from_millis(20));
                 reserve(reservation(protocol, port)).is_ok()

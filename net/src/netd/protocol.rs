@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::Error;
-use crate::peers::{Lengths, Mesh, PeerState};
+use crate::peers::{Mesh, PathMtu, PeerState};
 use crate::plan::{Family, NodePlan, PortPlan};
 use crate::resolve;
 
@@ -30,10 +30,10 @@ pub struct Tables {
     pub ports: Vec<Reservation>,
     /// The reserved TCP ports whose IPv6 socket is proxied in userspace, because nftables cannot forward the traffic.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub relayed: Vec<Relayed>,
+    pub relayed: Vec<ProxiedPort>,
     /// The reserved UDP ports whose IPv6 socket is proxied in userspace.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub datagrams: Vec<Relayed>,
+    pub datagrams: Vec<ProxiedPort>,
     /// The configuration of the WireGuard mesh, if the node has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mesh: Option<Mesh>,
@@ -41,7 +41,7 @@ pub struct Tables {
 
 /// A reserved port whose IPv6 socket is proxied to containers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Relayed {
+pub struct ProxiedPort {
     pub reservation: Reservation,
     /// The addresses to which connections or datagrams are forwarded.
     pub backends: Vec<SocketAddr>,
@@ -58,15 +58,15 @@ pub struct Reservation {
 
 impl Reservation {
     /// Returns the reservation of the same port on all addresses.
-    pub(super) fn of_all(self) -> Self {
+    pub(super) fn on_all_addresses(self) -> Self {
         Self { host_ip: None, ..self }
     }
 
     /// Returns the reservation that holds the IPv6 socket of a port. For a port on all addresses, TCP has both sockets
     /// in one reservation, while other protocols need a separate one.
     fn on_ipv6(port: &PortPlan) -> Self {
-        let own = port.protocol != Protocol::Tcp && port.host_ip.is_none();
-        Self { host_ip: if own { Some(Family::V6.unspecified()) } else { port.host_ip }, ..port.into() }
+        let is_separate = port.protocol != Protocol::Tcp && port.host_ip.is_none();
+        Self { host_ip: if is_separate { Some(Family::V6.unspecified()) } else { port.host_ip }, ..port.into() }
     }
 }
 
@@ -81,18 +81,18 @@ impl Tables {
     /// Builds the tables from the DNS entries and from the published ports and mesh of `plan`.
     pub fn new(dns: resolve::Tables, plan: &NodePlan) -> Self {
         let mut ports: Vec<Reservation> = plan.ports.iter().map(Reservation::from).collect();
-        let answers_on_both = |port: &&PortPlan| match port.protocol {
+        let needs_ipv6_socket = |port: &&PortPlan| match port.protocol {
             Protocol::Tcp => false,
             Protocol::Udp => port.host_ip.is_none() && !port.backends.is_empty(),
             Protocol::Sctp => port.host_ip.is_none() && !port.backends_of(Family::V6).is_empty(),
         };
-        ports.extend(plan.ports.iter().filter(answers_on_both).map(Reservation::on_ipv6));
+        ports.extend(plan.ports.iter().filter(needs_ipv6_socket).map(Reservation::on_ipv6));
         let mesh = plan.mesh.as_ref().map(|plan| plan.mesh.clone());
-        let served = |protocol| {
+        let proxied = |protocol| {
             let ports = plan.ports.iter().filter(move |port| port.protocol == protocol);
-            ports.filter_map(|port| relayed(plan, port)).collect()
+            ports.filter_map(|port| proxied_port(plan, port)).collect()
         };
-        Self { dns, ports, relayed: served(Protocol::Tcp), datagrams: served(Protocol::Udp), mesh }
+        Self { dns, ports, relayed: proxied(Protocol::Tcp), datagrams: proxied(Protocol::Udp), mesh }
     }
 
     /// Adds DNS entries and ports. The mesh configuration is not changed.
@@ -108,24 +108,24 @@ impl Tables {
         let Self { dns, ports, relayed, datagrams, mesh } = self;
         let is_same =
             (ports, relayed, datagrams, mesh) == (&before.ports, &before.relayed, &before.datagrams, &before.mesh);
-        dns.beyond(&before.dns).filter(|_| is_same)
+        dns.added_since(&before.dns).filter(|_| is_same)
     }
 }
 
-fn relayed(plan: &NodePlan, port: &PortPlan) -> Option<Relayed> {
-    let (four, six) = (port.backends_of(Family::V4), port.backends_of(Family::V6));
-    let is_away =
-        |backend: &SocketAddr| plan.crossing().is_some_and(|(_, crossing)| crossing.away.contains_key(&backend.ip()));
-    let backends = if port.host_ip.is_none() && !four.is_empty() && port.backends.iter().any(is_away) {
+fn proxied_port(plan: &NodePlan, port: &PortPlan) -> Option<ProxiedPort> {
+    let (v4, v6) = (port.backends_of(Family::V4), port.backends_of(Family::V6));
+    let is_remote =
+        |backend: &SocketAddr| plan.ingress().is_some_and(|(_, ingress)| ingress.away.contains_key(&backend.ip()));
+    let backends = if port.host_ip.is_none() && !v4.is_empty() && port.backends.iter().any(is_remote) {
         // Connect to the published port on IPv4 loopback, so that the routing mesh forwards the traffic to other nodes.
         vec![SocketAddr::from((std::net::Ipv4Addr::LOCALHOST, port.published))]
-    } else if six.is_empty() {
-        four
+    } else if v6.is_empty() {
+        v4
     } else {
-        six
+        v6
     };
-    let serves = port.is_on(Family::V6) && !backends.is_empty();
-    serves.then(|| Relayed { reservation: Reservation::on_ipv6(port), backends })
+    let is_proxied = port.serves_family(Family::V6) && !backends.is_empty();
+    is_proxied.then(|| ProxiedPort { reservation: Reservation::on_ipv6(port), backends })
 }
 
 /// A request from a client to netd.
@@ -185,7 +185,7 @@ pub enum Reply {
     /// Response to [`Request::Peers`] and [`Request::KnownPeers`].
     Peers(Vec<PeerState>),
     /// Response to [`Request::Measure`].
-    Lengths(Lengths),
+    Lengths(PathMtu),
 }
 
 /// The failures and repairs from applying tables. Everything not listed as failed was applied.
@@ -239,13 +239,13 @@ pub struct Handover {
     pub tables: Tables,
     /// The resources, in the order of their descriptors. A container has two descriptors (UDP, then TCP), and a port
     /// has one per socket.
-    pub held: Vec<Held>,
+    pub held: Vec<HandoverItem>,
 }
 
 /// A resource whose file descriptors are passed in a handover.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Held {
+pub enum HandoverItem {
     /// A container's DNS server, with two descriptors.
     Container {
         container: model::ContainerId,
@@ -339,7 +339,7 @@ mod tests {
         let mut zone = resolve::Zone::new("front", "10.1.0.0/24".parse().unwrap(), None);
         zone.add("web", std::net::IpAddr::from([10, 1, 0, 2]));
         zone.set_reverse([10, 1, 0, 5].into(), "web-1.front");
-        let asker = resolve::Asker {
+        let asker = resolve::DnsClient {
             netns: "/run/orca/netns/1".into(),
             networks: vec![network],
             forward: true,
@@ -358,7 +358,10 @@ mod tests {
     fn replies() -> Vec<Reply> {
         let reservation = Reservation { protocol: Protocol::Udp, port: 53, host_ip: Some([192, 0, 2, 1].into()) };
         let container = ContainerId::from_random([1; 32]);
-        let held = vec![Held::Container { container, namespace: (4, 7) }, Held::Port { reservation, descriptors: 1 }];
+        let held = vec![
+            HandoverItem::Container { container, namespace: (4, 7) },
+            HandoverItem::Port { reservation, descriptors: 1 },
+        ];
         vec![
             Reply::Hello { version: 1, pid: 7 },
             Reply::Report(Report {
@@ -391,13 +394,13 @@ mod tests {
     }
 
     #[test]
-    fn messages_of_version_1() {
+    fn v1_base_messages_match_golden_files() {
         golden("requests-v1.json", &requests());
         golden("replies-v1.json", &replies());
     }
 
     #[test]
-    fn what_further_names_add_to_version_1() {
+    fn v1_add_names_messages_match_golden_files() {
         let names = requests().into_iter().find_map(|request| match request {
             Request::SetTables(tables) => Some(Request::AddNames(Box::new(tables.dns))),
             _ => None,
@@ -408,18 +411,18 @@ mod tests {
     }
 
     #[test]
-    fn what_further_ports_add_to_version_1() {
+    fn v1_add_tables_request_matches_golden_file() {
         let ports = vec![Reservation { protocol: Protocol::Tcp, port: 8080, host_ip: None }];
         golden("ports-requests-v1.json", &[Request::AddTables(Box::new(Tables { ports, ..Tables::default() }))]);
     }
 
     #[test]
-    fn what_the_mesh_adds_to_version_1() {
-        let plan = crate::plan::sample::mesh_plan();
+    fn v1_mesh_messages_match_golden_files() {
+        let plan = crate::plan::fixtures::mesh_plan();
         let tables = Tables { mesh: plan.mesh.map(|plan| plan.mesh), ..Tables::default() };
         golden("mesh-requests-v1.json", &[Request::SetTables(Box::new(tables))]);
         let report = |mesh| Reply::Report(Report { mesh: Some(mesh), ..Report::default() });
-        let held = vec![Held::Mesh { secret: Secret([3; 32]), queues: 2, sockets: 2, ingress: 0 }];
+        let held = vec![HandoverItem::Mesh { secret: Secret([3; 32]), queues: 2, sockets: 2, ingress: 0 }];
         let replies = [
             report(MeshReport::Up(MeshKey::new([7; 32]))),
             report(MeshReport::Down("the port is taken".into())),
@@ -430,17 +433,17 @@ mod tests {
     }
 
     #[test]
-    fn what_clients_that_cross_add_to_version_1() {
-        let plan = crate::plan::sample::crossing_plan();
+    fn v1_ingress_messages_match_golden_files() {
+        let plan = crate::plan::fixtures::ingress_plan();
         let tables = Tables { mesh: plan.mesh.map(|plan| plan.mesh), ..Tables::default() };
         golden("ingress-requests-v1.json", &[Request::SetTables(Box::new(tables))]);
-        let held = vec![Held::Mesh { secret: Secret([3; 32]), queues: 2, sockets: 2, ingress: 2 }];
+        let held = vec![HandoverItem::Mesh { secret: Secret([3; 32]), queues: 2, sockets: 2, ingress: 2 }];
         golden("ingress-replies-v1.json", &[Reply::Handover(Box::new(Handover { tables: Tables::default(), held }))]);
     }
 
     #[test]
-    fn what_relayed_datagrams_add_to_version_1() {
-        let mut plan = crate::plan::sample::plan();
+    fn v1_udp_proxy_request_matches_golden_file() {
+        let mut plan = crate::plan::fixtures::plan();
         plan.ports.retain(|port| port.protocol == Protocol::Udp);
         plan.ports.iter_mut().for_each(|port| port.host_ip = None);
         let tables = Tables::new(resolve::Tables::default(), &plan);
@@ -448,7 +451,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_look_at_the_peers_adds_to_version_1() {
+    fn v1_peer_messages_match_golden_files() {
         golden("peers-requests-v1.json", &[Request::Peers]);
         golden("known-peers-requests-v1.json", &[Request::KnownPeers]);
         let state = |heard| PeerState {
@@ -461,16 +464,16 @@ mod tests {
     }
 
     #[test]
-    fn what_a_measured_and_mended_mesh_adds_to_version_1() {
+    fn v1_mtu_probe_and_repair_messages_match_golden_files() {
         golden("measure-requests-v1.json", &[Request::Measure { longest: 1420 }, Request::RenewKey]);
         let report = Report { mended: vec!["a peer was removed".into()], ..Report::default() };
-        let lengths = |longest| Reply::Lengths(Lengths { longest, silent: 1 });
+        let lengths = |longest| Reply::Lengths(PathMtu { longest, silent: 1 });
         golden("measure-replies-v1.json", &[Reply::Report(report), lengths(Some(1380)), lengths(None)]);
     }
 
     proptest! {
         #[test]
-        fn no_bytes_panic(bytes: Vec<u8>) {
+        fn arbitrary_bytes_do_not_panic(bytes: Vec<u8>) {
             let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
             let _ = runtime.block_on(read::<Request>(&mut bytes.as_slice()));
         }

@@ -14,7 +14,7 @@ const SHARES: [(u8, usize); 3] = [(128, 1), (64, 2), (48, 3)];
 
 /// Counts open connections by source prefix. Only prefixes with an open connection take memory.
 #[derive(Debug, Clone)]
-pub(super) struct Sources {
+pub(super) struct SourceLimits {
     open: Arc<Mutex<HashMap<IpSubnet, usize>>>,
     capacity: usize,
 }
@@ -22,11 +22,11 @@ pub(super) struct Sources {
 /// A permit for one connection from a source, released on drop.
 #[derive(Debug)]
 pub(super) struct Permit {
-    sources: Sources,
+    sources: SourceLimits,
     prefixes: Vec<IpSubnet>,
 }
 
-impl Sources {
+impl SourceLimits {
     /// Creates the limits for a node that proxies at most `capacity` connections.
     pub(super) fn new(capacity: usize) -> Self {
         Self { open: Arc::default(), capacity }
@@ -71,8 +71,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_and_prefixes_are_limited_and_forgotten() {
-        let sources = Sources::new(64);
+    fn source_prefixes_are_limited_and_released() {
+        let sources = SourceLimits::new(64);
         let flood = |client: &str| {
             std::iter::from_fn(|| sources.try_acquire(client.parse().unwrap())).take(100).collect::<Vec<_>>()
         };

@@ -11,15 +11,15 @@ use std::sync::Arc;
 use model::{ContainerId, MeshKey, NodeId};
 use tokio::task::JoinHandle;
 
-use super::kept::Kept;
+use super::persist::PersistedMesh;
 use super::ports;
 use super::protocol::{
-    self, ContainerFailure, Handover, MeshReport, PortFailure, Relayed, Report, Reservation, Tables,
+    self, ContainerFailure, Handover, MeshReport, PortFailure, ProxiedPort, Report, Reservation, Tables,
 };
-use super::relay::{self, Relay, Room};
+use super::tcp_proxy::{self, ConnectionLimit, Proxy};
 use crate::Error;
-use crate::dns::{self, Shared, Sockets};
-use crate::mesh::{End, Held};
+use crate::dns::{self, SharedState, Sockets};
+use crate::mesh::{MeshBackend, MeshHandover};
 use crate::peers::Mesh;
 use crate::resolve;
 
@@ -27,31 +27,31 @@ use crate::resolve;
 #[derive(Debug, Default)]
 pub(super) struct State {
     tables: Arc<Tables>,
-    shared: Arc<Shared>,
-    servers: BTreeMap<ContainerId, Server>,
+    dns: Arc<SharedState>,
+    servers: BTreeMap<ContainerId, DnsServer>,
     // Declared before `ports`, so that the proxies are dropped before their sockets.
-    relays: BTreeMap<Reservation, Relay>,
+    proxies: BTreeMap<Reservation, Proxy>,
     ports: BTreeMap<Reservation, Vec<OwnedFd>>,
     /// Whether some ports could not be reserved. They are retried and reported on every update.
-    lacks_ports: bool,
-    room: Room,
+    has_failed_ports: bool,
+    connection_limit: ConnectionLimit,
     /// Messages about repaired DNS redirects, for the next report.
-    mended: Vec<String>,
-    mesh: Option<End>,
-    kept: Kept,
+    dns_repairs: Vec<String>,
+    mesh: Option<MeshBackend>,
+    persisted: PersistedMesh,
     /// The mesh state received from the previous netd. It is not used until that process has stopped its mesh.
-    adopted: Option<(Held, Vec<OwnedFd>)>,
+    adopted: Option<(MeshHandover, Vec<OwnedFd>)>,
 }
 
 #[derive(Debug)]
-struct Server {
+struct DnsServer {
     namespace: (u64, u64),
     /// Duplicates of the UDP and TCP sockets, kept for a handover.
     sockets: [OwnedFd; 2],
     task: JoinHandle<()>,
 }
 
-impl Drop for Server {
+impl Drop for DnsServer {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -59,66 +59,66 @@ impl Drop for Server {
 
 /// Returns the device and inode numbers of the namespace mounted at `path`. A restarted container has a new namespace
 /// at the same path.
-fn namespace(path: &Path) -> Result<(u64, u64), Error> {
+fn namespace_id(path: &Path) -> Result<(u64, u64), Error> {
     let metadata = fs::metadata(path);
     let metadata = metadata.map_err(|source| Error::Netns { step: "open", path: path.into(), source })?;
     Ok((metadata.dev(), metadata.ino()))
 }
 
 /// Returns this node's ID, if the mesh configuration contains it.
-fn node_of(mesh: &Mesh) -> Option<NodeId> {
+fn local_node_id(mesh: &Mesh) -> Option<NodeId> {
     mesh.ingress.as_ref().map(|ingress| ingress.node)
 }
 
 impl State {
     /// Creates an empty state. `persisted` is the mesh state that an earlier netd saved.
-    pub(super) fn new(kept: Kept) -> Self {
-        Self { kept, ..Self::default() }
+    pub(super) fn new(persisted: PersistedMesh) -> Self {
+        Self { persisted, ..Self::default() }
     }
 
     /// Applies new tables: closes the sockets that are no longer needed and opens new ones. Each failure is reported
     /// separately.
     pub(super) fn set_tables(&mut self, tables: Tables) -> Report {
-        let moved = self.moved(&tables.dns);
-        self.shared.set_tables(Arc::new(tables.dns.clone()));
+        let changed = self.changed_containers(&tables.dns);
+        self.dns.set_tables(Arc::new(tables.dns.clone()));
         self.servers.retain(|container, _| tables.dns.askers.contains_key(container));
-        let wanted: BTreeSet<Reservation> = tables.ports.iter().copied().collect();
+        let desired: BTreeSet<Reservation> = tables.ports.iter().copied().collect();
         let relayed = tables.relayed.iter().chain(&tables.datagrams);
         let served: BTreeSet<Reservation> = relayed.map(|relayed| relayed.reservation).collect();
-        self.relays.retain(|reservation, _| served.contains(reservation));
-        self.ports.retain(|reservation, _| wanted.contains(reservation));
+        self.proxies.retain(|reservation, _| served.contains(reservation));
+        self.ports.retain(|reservation, _| desired.contains(reservation));
         self.tables = Arc::new(tables);
-        self.follow(&moved, None)
+        self.reconcile(&changed, None)
     }
 
     /// Returns the containers in `names` that are new or whose namespace path has changed.
-    fn moved(&self, names: &resolve::Tables) -> BTreeSet<ContainerId> {
+    fn changed_containers(&self, names: &resolve::Tables) -> BTreeSet<ContainerId> {
         let known = |container| self.tables.dns.askers.get(container).map(|known| &known.netns);
-        let moved = names.askers.iter().filter(|(container, asker)| known(*container) != Some(&asker.netns));
-        moved.map(|(container, _)| *container).collect()
+        let changed = names.askers.iter().filter(|(container, client)| known(*container) != Some(&client.netns));
+        changed.map(|(container, _)| *container).collect()
     }
 
     /// Opens everything that the tables require and that is not open yet. `added` holds the new entries if the update
     /// only added entries.
-    fn follow(&mut self, moved: &BTreeSet<ContainerId>, added: Option<&Tables>) -> Report {
+    fn reconcile(&mut self, changed: &BTreeSet<ContainerId>, added: Option<&Tables>) -> Report {
         let (mut report, tables) = (Report::default(), Arc::clone(&self.tables));
-        self.shared.set_servers(host_servers());
+        self.dns.set_servers(host_servers());
         // Skip unchanged containers, or adding one container would mean checking all others. Both maps are sorted, and
         // every server has an entry in the DNS tables.
         let mut servers = self.servers.iter().peekable();
         let is_due = |(container, _): &(&ContainerId, _)| {
             let server = servers.next_if(|(served, _)| served == container);
-            server.is_none_or(|(_, server)| server.task.is_finished()) || moved.contains(container)
+            server.is_none_or(|(_, server)| server.task.is_finished()) || changed.contains(container)
         };
         let due: Vec<_> = tables.dns.askers.iter().filter(is_due).collect();
-        for (&container, asker) in due {
-            if let Err(error) = self.ensure_server(container, &asker.netns) {
+        for (&container, client) in due {
+            if let Err(error) = self.ensure_server(container, &client.netns) {
                 report.containers.push(ContainerFailure { container, message: error.to_string() });
             }
         }
-        let to_hold = added.filter(|_| !self.lacks_ports).unwrap_or(&tables);
-        let wanted: BTreeSet<Reservation> = to_hold.ports.iter().copied().collect();
-        for &reservation in &wanted {
+        let to_reserve = added.filter(|_| !self.has_failed_ports).unwrap_or(&tables);
+        let desired: BTreeSet<Reservation> = to_reserve.ports.iter().copied().collect();
+        for &reservation in &desired {
             if self.ports.contains_key(&reservation) {
                 continue;
             }
@@ -127,39 +127,40 @@ impl State {
                     self.ports.insert(reservation, held);
                 }
                 // On a host without IPv6, the IPv4 socket covers all addresses.
-                Err(error) if ports::is_no_family(&error) && wanted.contains(&reservation.of_all()) => {}
+                Err(error)
+                    if ports::is_family_unavailable(&error) && desired.contains(&reservation.on_all_addresses()) => {}
                 Err(error) => report.ports.push(PortFailure { reservation, message: error.to_string() }),
             }
         }
-        for Relayed { reservation, backends } in to_hold.relayed.iter().chain(&to_hold.datagrams) {
-            if let Err(error) = self.ensure_relay(*reservation, backends) {
+        for ProxiedPort { reservation, backends } in to_reserve.relayed.iter().chain(&to_reserve.datagrams) {
+            if let Err(error) = self.ensure_proxy(*reservation, backends) {
                 report.ports.push(PortFailure { reservation: *reservation, message: error.to_string() });
             }
         }
-        self.lacks_ports = !report.ports.is_empty();
-        (report.mesh, report.mended) = self.follow_mesh(tables.mesh.as_ref());
-        report.names = std::mem::take(&mut self.mended);
+        self.has_failed_ports = !report.ports.is_empty();
+        (report.mesh, report.mended) = self.reconcile_mesh(tables.mesh.as_ref());
+        report.names = std::mem::take(&mut self.dns_repairs);
         report
     }
 
     /// Returns the containers that have a DNS server, with the paths of their network namespaces.
-    pub(super) fn askers(&self) -> Vec<(ContainerId, PathBuf)> {
+    pub(super) fn dns_clients(&self) -> Vec<(ContainerId, PathBuf)> {
         let served = self.tables.dns.askers.iter().filter(|(container, _)| self.servers.contains_key(container));
-        served.map(|(container, asker)| (*container, asker.netns.clone())).collect()
+        served.map(|(container, client)| (*container, client.netns.clone())).collect()
     }
 
     /// Restarts the DNS servers of containers that lost their port 53 redirect. Skips containers that were removed in
     /// the meantime.
-    pub(super) fn reopen(&mut self, cut_off: Vec<(ContainerId, PathBuf)>) {
-        for (container, netns) in cut_off {
-            if self.tables.dns.askers.get(&container).is_none_or(|asker| asker.netns != netns) {
+    pub(super) fn restart_dns(&mut self, broken: Vec<(ContainerId, PathBuf)>) {
+        for (container, netns) in broken {
+            if self.tables.dns.askers.get(&container).is_none_or(|client| client.netns != netns) {
                 continue;
             }
             self.servers.remove(&container);
             // A failure is retried and reported on the next table update.
             if self.ensure_server(container, &netns).is_ok() {
                 let container = container.short();
-                self.mended
+                self.dns_repairs
                     .push(format!("container {container} had lost the nftables table that redirects its DNS queries"));
             }
         }
@@ -167,80 +168,80 @@ impl State {
 
     /// Adds DNS entries and ports to the current tables and applies them.
     pub(super) fn add(&mut self, more: Tables) -> Report {
-        let moved = self.moved(&more.dns);
-        self.shared.add_names(more.dns.clone());
+        let changed = self.changed_containers(&more.dns);
+        self.dns.add_names(more.dns.clone());
         Arc::make_mut(&mut self.tables).extend(more.clone());
-        self.follow(&moved, Some(&more))
+        self.reconcile(&changed, Some(&more))
     }
 
     /// Starts, updates or stops the mesh to match `desired`. If a mesh is configured, returns its status and messages
     /// about repaired external changes.
-    fn follow_mesh(&mut self, wanted: Option<&Mesh>) -> (Option<MeshReport>, Vec<String>) {
+    fn reconcile_mesh(&mut self, desired: Option<&Mesh>) -> (Option<MeshReport>, Vec<String>) {
         if self.adopted.is_some() {
             return (None, Vec::new());
         }
-        let Some(wanted) = wanted else {
+        let Some(desired) = desired else {
             self.mesh = None;
-            self.kept.forget();
+            self.persisted.clear();
             return (None, Vec::new());
         };
-        match self.carry_mesh(wanted) {
-            Ok((key, mended)) => (Some(MeshReport::Up(key)), mended),
+        match self.ensure_mesh(desired) {
+            Ok((key, repairs)) => (Some(MeshReport::Up(key)), repairs),
             Err(error) => (Some(MeshReport::Down(error.to_string())), Vec::new()),
         }
     }
 
-    fn carry_mesh(&mut self, wanted: &Mesh) -> Result<(MeshKey, Vec<String>), Error> {
-        let is_running = self.mesh.as_ref().is_some_and(|end| end.carries(wanted));
-        let (secret, elsewhere) = self.kept.past(node_of(wanted), is_running)?;
-        let goes_on = |end: &End| is_running && secret.is_none_or(|secret| secret == end.secret());
+    fn ensure_mesh(&mut self, desired: &Mesh) -> Result<(MeshKey, Vec<String>), Error> {
+        let is_running = self.mesh.as_ref().is_some_and(|backend| backend.can_serve(desired));
+        let (secret, roamed) = self.persisted.restore(local_node_id(desired), is_running)?;
+        let is_reusable = |backend: &MeshBackend| is_running && secret.is_none_or(|secret| secret == backend.secret());
         // Drop a backend that cannot be reused before opening a new one, because it may hold the UDP port.
-        let (end, mended) = match self.mesh.take().filter(goes_on) {
-            Some(end) => {
-                let mended = end.set_peers(wanted);
-                (end, mended)
+        let (backend, repairs) = match self.mesh.take().filter(is_reusable) {
+            Some(backend) => {
+                let repairs = backend.set_peers(desired);
+                (backend, repairs)
             }
-            None => (End::open(wanted, secret, &elsewhere)?, Ok(Vec::new())),
+            None => (MeshBackend::open(desired, secret, &roamed)?, Ok(Vec::new())),
         };
-        let key = end.key();
-        self.mesh = Some(end);
-        self.keep_mesh(wanted);
-        Ok((key, mended?))
+        let key = backend.key();
+        self.mesh = Some(backend);
+        self.save_mesh(desired);
+        Ok((key, repairs?))
     }
 
     /// Saves the mesh state that the next netd needs.
-    fn keep_mesh(&mut self, wanted: &Mesh) {
-        if let Some(end) = &self.mesh {
-            self.kept.keep(node_of(wanted), end.secret(), end.elsewhere());
+    fn save_mesh(&mut self, desired: &Mesh) {
+        if let Some(backend) = &self.mesh {
+            self.persisted.save(local_node_id(desired), backend.secret(), backend.roamed_endpoints());
         }
     }
 
     /// Replaces the WireGuard key and restarts the mesh. Called when another node has the same key.
     pub(super) fn renew_key(&mut self) -> Result<(), Error> {
-        self.kept.renew()?;
+        self.persisted.renew()?;
         let tables = Arc::clone(&self.tables);
-        self.follow_mesh(tables.mesh.as_ref());
+        self.reconcile_mesh(tables.mesh.as_ref());
         Ok(())
     }
 
     /// Returns the mesh backend, if one is running.
-    pub(super) fn mesh(&self) -> Option<&End> {
+    pub(super) fn mesh(&self) -> Option<&MeshBackend> {
         self.mesh.as_ref()
     }
 
     /// Resumes the mesh from the state of the previous netd, after that process has stopped its mesh.
-    pub(super) fn take_mesh(&mut self) {
+    pub(super) fn resume_mesh(&mut self) {
         let Some((held, descriptors)) = self.adopted.take() else { return };
         let tables = Arc::clone(&self.tables);
-        let Some(wanted) = &tables.mesh else { return };
-        match End::adopt(wanted, &held, descriptors, &self.kept.elsewhere()) {
-            Ok(end) => {
-                self.mesh = Some(end);
-                self.keep_mesh(wanted);
+        let Some(desired) = &tables.mesh else { return };
+        match MeshBackend::adopt(desired, &held, descriptors, &self.persisted.roamed_endpoints()) {
+            Ok(backend) => {
+                self.mesh = Some(backend);
+                self.save_mesh(desired);
             }
             Err(error) => {
                 tracing::warn!(%error, "failed to adopt the mesh of the previous netd");
-                if let (Some(MeshReport::Down(reason)), _) = self.follow_mesh(Some(wanted)) {
+                if let (Some(MeshReport::Down(reason)), _) = self.reconcile_mesh(Some(desired)) {
                     tracing::error!(reason, "failed to start the mesh");
                 }
             }
@@ -248,27 +249,27 @@ impl State {
     }
 
     /// Starts or updates the proxy on the IPv6 socket of a reservation. Does nothing on a host without IPv6.
-    fn ensure_relay(&mut self, reservation: Reservation, backends: &[SocketAddr]) -> Result<(), Error> {
-        if let Some(relay) = self.relays.get(&reservation) {
-            relay.lead_to(backends.to_vec());
+    fn ensure_proxy(&mut self, reservation: Reservation, backends: &[SocketAddr]) -> Result<(), Error> {
+        if let Some(relay) = self.proxies.get(&reservation) {
+            relay.set_backends(backends.to_vec());
             return Ok(());
         }
         let sockets = self.ports.get(&reservation).map(Vec::as_slice).unwrap_or_default();
-        let Some(socket) = sockets.iter().find(|socket| relay::is_ipv6(socket)) else { return Ok(()) };
-        let relay = Relay::start(reservation, socket.as_fd(), backends.to_vec(), &self.room)?;
-        self.relays.insert(reservation, relay);
+        let Some(socket) = sockets.iter().find(|socket| tcp_proxy::is_ipv6(socket)) else { return Ok(()) };
+        let relay = Proxy::start(reservation, socket.as_fd(), backends.to_vec(), &self.connection_limit)?;
+        self.proxies.insert(reservation, relay);
         Ok(())
     }
 
     /// Stops serving after a successor has received the sockets. Existing proxied connections stay open, and the
     /// returned limit tracks them.
-    pub(super) fn hand_over(&mut self) -> Room {
-        self.relays.values_mut().for_each(Relay::hand_over);
-        std::mem::take(self).room
+    pub(super) fn finish_handover(&mut self) -> ConnectionLimit {
+        self.proxies.values_mut().for_each(Proxy::hand_over);
+        std::mem::take(self).connection_limit
     }
 
     fn ensure_server(&mut self, container: ContainerId, netns: &Path) -> Result<(), Error> {
-        let namespace = namespace(netns)?;
+        let namespace = namespace_id(netns)?;
         if self.servers.get(&container).is_some_and(|s| s.namespace == namespace && !s.task.is_finished()) {
             return Ok(());
         }
@@ -282,56 +283,60 @@ impl State {
             fd.try_clone_to_owned().map_err(|source| Error::Socket { step: "duplicate a DNS socket", source })
         };
         let held = [duplicate(sockets.udp.as_fd())?, duplicate(sockets.tcp.as_fd())?];
-        let shared = Arc::clone(&self.shared);
+        let shared = Arc::clone(&self.dns);
         let task = tokio::spawn(async move {
             if let Err(error) = dns::serve(container, sockets, shared).await {
                 tracing::warn!(%container, %error, "DNS server of a container failed");
             }
         });
-        self.servers.insert(container, Server { namespace, sockets: held, task });
+        self.servers.insert(container, DnsServer { namespace, sockets: held, task });
         Ok(())
     }
 
     /// Returns the complete state for a successor, and the descriptors in the order in which the state lists them.
     pub(super) fn handover(&mut self) -> (Handover, Vec<BorrowedFd<'_>>) {
         let tables = Arc::clone(&self.tables);
-        tables.mesh.iter().for_each(|wanted| self.keep_mesh(wanted));
+        tables.mesh.iter().for_each(|desired| self.save_mesh(desired));
         let mut held = Vec::new();
         let mut descriptors = Vec::new();
         for (&container, server) in &self.servers {
-            held.push(protocol::Held::Container { container, namespace: server.namespace });
+            held.push(protocol::HandoverItem::Container { container, namespace: server.namespace });
             descriptors.extend(server.sockets.iter().map(AsFd::as_fd));
         }
         for (&reservation, sockets) in &self.ports {
-            held.push(protocol::Held::Port { reservation, descriptors: sockets.len() });
+            held.push(protocol::HandoverItem::Port { reservation, descriptors: sockets.len() });
             descriptors.extend(sockets.iter().map(AsFd::as_fd));
         }
-        if let Some((of_mesh, more)) = self.mesh.as_ref().map(End::held) {
-            let Held { secret, queues, sockets, ingress } = of_mesh;
-            held.push(protocol::Held::Mesh { secret: protocol::Secret(secret), queues, sockets, ingress });
+        if let Some((mesh_state, more)) = self.mesh.as_ref().map(MeshBackend::handover) {
+            let MeshHandover { secret, queues, sockets, ingress } = mesh_state;
+            held.push(protocol::HandoverItem::Mesh { secret: protocol::Secret(secret), queues, sockets, ingress });
             descriptors.extend(more);
         }
         (Handover { tables: Tables::clone(&tables), held }, descriptors)
     }
 
     /// Builds the state from the handover of the previous netd.
-    pub(super) fn adopt(handover: Handover, descriptors: Vec<OwnedFd>, kept: Kept) -> Result<Self, Error> {
-        let mut state = Self::new(kept);
+    pub(super) fn adopt(
+        handover: Handover,
+        descriptors: Vec<OwnedFd>,
+        persisted: PersistedMesh,
+    ) -> Result<Self, Error> {
+        let mut state = Self::new(persisted);
         let mut descriptors = descriptors.into_iter();
         let mut next =
             || descriptors.next().ok_or(Error::Malformed { what: "the file descriptors of the previous netd" });
         for held in handover.held {
             match held {
-                protocol::Held::Container { container, namespace } => {
+                protocol::HandoverItem::Container { container, namespace } => {
                     let sockets = Sockets { udp: next()?.into(), tcp: next()?.into() };
                     state.start_server(container, namespace, sockets)?;
                 }
-                protocol::Held::Mesh { secret: protocol::Secret(secret), queues, sockets, ingress } => {
+                protocol::HandoverItem::Mesh { secret: protocol::Secret(secret), queues, sockets, ingress } => {
                     let count = queues.saturating_add(sockets).saturating_add(ingress);
                     let descriptors = (0..count).map(|_| next()).collect::<Result<_, _>>()?;
-                    state.adopted = Some((Held { secret, queues, sockets, ingress }, descriptors));
+                    state.adopted = Some((MeshHandover { secret, queues, sockets, ingress }, descriptors));
                 }
-                protocol::Held::Port { reservation, descriptors } => {
+                protocol::HandoverItem::Port { reservation, descriptors } => {
                     let sockets = (0..descriptors).map(|_| next()).collect::<Result<_, _>>()?;
                     state.ports.insert(reservation, sockets);
                 }
@@ -358,11 +363,11 @@ mod tests {
     use crate::ruleset::Ruleset;
 
     #[test]
-    fn a_container_that_flushes_its_packet_filter_can_ask_again() {
+    fn dns_redirect_is_restored_after_nftables_flush() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("net");
         netns::create(&path).unwrap();
-        let asker = resolve::Asker {
+        let client = resolve::DnsClient {
             netns: path.clone(),
             networks: Vec::new(),
             forward: false,
@@ -370,18 +375,18 @@ mod tests {
             links: Default::default(),
         };
         let names =
-            resolve::Tables { askers: [(ContainerId::from_random([1; 32]), asker)].into(), ..Default::default() };
+            resolve::Tables { askers: [(ContainerId::from_random([1; 32]), client)].into(), ..Default::default() };
         let tables = Tables { dns: names, ..Tables::default() };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let mut state = State::default();
             assert_eq!(state.set_tables(tables.clone()), Report::default());
-            assert!(dns::is_led(&path).unwrap());
-            let Ruleset { sight, table, .. } = Ruleset::name_server(0, 0);
-            netns::within(&path, || nft::remove(sight, &table)).unwrap();
-            assert!(!dns::is_led(&path).unwrap());
-            state.reopen(state.askers());
-            assert!(dns::is_led(&path).unwrap());
+            assert!(dns::is_redirected(&path).unwrap());
+            let Ruleset { table_family, table, .. } = Ruleset::name_server(0, 0);
+            netns::within(&path, || nft::remove(table_family, &table)).unwrap();
+            assert!(!dns::is_redirected(&path).unwrap());
+            state.restart_dns(state.dns_clients());
+            assert!(dns::is_redirected(&path).unwrap());
             assert_eq!(state.set_tables(tables.clone()).names.len(), 1);
             assert_eq!(state.set_tables(tables), Report::default(), "the repair is reported only once");
         });

@@ -2,11 +2,11 @@
 
 use std::fs::File;
 
-use model::{IpSubnet, Link as NetworkLink};
+use model::{IpSubnet, NetworkDriver as NetworkLink};
 
-use super::link::{self, Link, Route};
+use super::bridge::{attach_on_parent, enable_ipv6};
 use super::message::Batch;
-use super::shared::{attach_on_parent, switch_ipv6_on};
+use super::rtnetlink::{self, Link, Route};
 use super::socket::Netlink;
 use super::{netns, sysctl_if_present};
 use crate::Error;
@@ -16,12 +16,12 @@ use crate::plan::{AttachmentPlan, Family, NetworkPlan, NodeKey};
 /// - 6: send no ICMP redirects, because traffic between containers of one network is meant to pass through the host.
 /// - 8: loose reverse-path filtering, because nftables does the strict check.
 /// - 26: `route_localnet`, which allows 127.0.0.1 as a source.
-pub(super) const HOST_SIDE: [(u16, u32); 3] = [(6, 0), (RP_FILTER, 2), (26, 1)];
+pub(super) const HOST_SIDE_CONF: [(u16, u32); 3] = [(6, 0), (RP_FILTER, 2), (26, 1)];
 /// The number of the `rp_filter` setting in `linux/ip.h`.
 const RP_FILTER: u16 = 8;
 
 /// Base ID of the per-interface routing tables in a container. The interface index is added to it.
-const TABLES: u32 = 1000;
+const ROUTE_TABLE_BASE: u32 = 1000;
 /// Prefix length of fe80::/64, which every IPv6 link has (RFC 4291, section 2.5.6).
 const LINK_LOCAL_PREFIX: u8 = 64;
 /// Prefix length of 169.254.0.0/16 (RFC 3927).
@@ -40,15 +40,15 @@ pub fn attach(key: &NodeKey, network: &NetworkPlan, attachment: &AttachmentPlan)
     // One socket inside the namespace is enough for all following requests.
     let inside = netns::within_file(&attachment.netns, &namespace, Netlink::route)?;
     let outside = Netlink::route()?;
-    if let Some(existing) = link::find(&outside, device)? {
-        if is_pair(&existing, link::find(&inside, &attachment.interface)?) {
+    if let Some(existing) = rtnetlink::find(&outside, device)? {
+        if is_pair(&existing, rtnetlink::find(&inside, &attachment.interface)?) {
             return set_up(key, &outside, &inside, &existing, network, attachment);
         }
         super::remove_device(device)?;
     }
     let host_side = create(&outside, &namespace, device, network, attachment)?;
-    let done = set_up(key, &outside, &inside, &host_side, network, attachment);
-    done.inspect_err(|_| {
+    let result = set_up(key, &outside, &inside, &host_side, network, attachment);
+    result.inspect_err(|_| {
         // Remove the partly configured interface, and report the original error.
         let _ = super::remove_device(device);
     })
@@ -56,10 +56,10 @@ pub fn attach(key: &NodeKey, network: &NetworkPlan, attachment: &AttachmentPlan)
 
 /// Returns [`HOST_SIDE_CONF`] adjusted for this host. If the host enables `rp_filter` globally, loose mode is the
 /// weakest setting an interface can have. Otherwise `rp_filter` is disabled, which saves a route lookup per packet.
-pub(super) fn host_side_here() -> [(u16, u32); 3] {
+pub(super) fn host_side_conf() -> [(u16, u32); 3] {
     let all = std::fs::read_to_string("/proc/sys/net/ipv4/conf/all/rp_filter");
     let validates = all.map_or(true, |text| text.trim() != "0");
-    HOST_SIDE.map(|(number, value)| (number, if number == RP_FILTER && !validates { 0 } else { value }))
+    HOST_SIDE_CONF.map(|(number, value)| (number, if number == RP_FILTER && !validates { 0 } else { value }))
 }
 
 fn is_pair(outside: &Link, inside: Option<Link>) -> bool {
@@ -75,10 +75,10 @@ fn create(
 ) -> Result<Link, Error> {
     use std::os::fd::AsFd;
     let mut batch = Batch::default();
-    let peer = link::Peer { name: &attachment.interface, netns: namespace.as_fd(), mac: attachment.mac };
-    link::create_veth(&mut batch, device, &peer, network.mtu);
+    let peer = rtnetlink::Peer { name: &attachment.interface, netns: namespace.as_fd(), mac: attachment.mac };
+    rtnetlink::create_veth(&mut batch, device, &peer, network.mtu);
     outside.execute(&batch, &[])?;
-    link::find(outside, device)?.ok_or_else(|| Error::NoDevice { name: device.into() })
+    rtnetlink::find(outside, device)?.ok_or_else(|| Error::NoDevice { name: device.into() })
 }
 
 fn set_up(
@@ -93,24 +93,24 @@ fn set_up(
     let mut batch = Batch::default();
     if network.link != NetworkLink::Routed {
         let name = key.bridge(network.id);
-        let bridge = link::find(outside, &name)?.ok_or(Error::NoDevice { name })?;
+        let bridge = rtnetlink::find(outside, &name)?.ok_or(Error::NoDevice { name })?;
         // A bridge port needs no addresses, because the bridge has them.
         sysctl_if_present(&format!("net/ipv6/conf/{device}/disable_ipv6"), "1")?;
-        link::set_master(&mut batch, host_side.index, bridge.index);
-        link::set_up(&mut batch, host_side.index);
+        rtnetlink::set_master(&mut batch, host_side.index, bridge.index);
+        rtnetlink::set_up(&mut batch, host_side.index);
         outside.execute(&batch, &[])?;
         return set_up_inside(inside, network, attachment);
     }
-    let six = attachment.address(Family::V6).is_some();
+    let has_ipv6 = attachment.address(Family::V6).is_some();
     // Never accept router advertisements from a container.
     sysctl_if_present(&format!("net/ipv6/conf/{device}/accept_ra"), "0")?;
     // If the container has no IPv6 address, disable IPv6 on the host side too.
-    sysctl_if_present(&format!("net/ipv6/conf/{device}/disable_ipv6"), if six { "0" } else { "1" })?;
-    link::configure(&mut batch, host_side.index, &host_side_here());
-    if six {
-        link::no_address_of_its_own(&mut batch, host_side.index);
+    sysctl_if_present(&format!("net/ipv6/conf/{device}/disable_ipv6"), if has_ipv6 { "0" } else { "1" })?;
+    rtnetlink::configure(&mut batch, host_side.index, &host_side_conf());
+    if has_ipv6 {
+        rtnetlink::disable_ipv6_addr_gen(&mut batch, host_side.index);
     }
-    link::set_up(&mut batch, host_side.index);
+    rtnetlink::set_up(&mut batch, host_side.index);
     outside.execute(&batch, &[])?;
     outside.execute(&host_routes(host_side.index, network, attachment)?, &[libc::EEXIST])?;
     set_up_inside(inside, network, attachment)
@@ -118,11 +118,11 @@ fn set_up(
 
 /// Configures the addresses, routes and sysctls of the container's interface, for any network driver.
 pub(super) fn set_up_inside(inside: &Netlink, network: &NetworkPlan, attachment: &AttachmentPlan) -> Result<(), Error> {
-    let interface = link::find(inside, &attachment.interface)?;
+    let interface = rtnetlink::find(inside, &attachment.interface)?;
     let interface = interface.ok_or_else(|| Error::NoDevice { name: attachment.interface.clone() })?;
     let is_v6 = |address: &std::net::IpAddr| address.is_ipv6();
     if attachment.addresses.iter().chain(&attachment.link_local).any(is_v6) {
-        netns::within(&attachment.netns, || switch_ipv6_on(&attachment.interface))?;
+        netns::within(&attachment.netns, || enable_ipv6(&attachment.interface))?;
     }
     inside.execute(&container_side(interface.index, network, attachment)?, &[libc::EEXIST])?;
     if attachment.sysctls.is_empty() {
@@ -143,14 +143,14 @@ fn host_routes(index: u32, network: &NetworkPlan, attachment: &AttachmentPlan) -
         let family = Family::of(address);
         if family == Family::V6 {
             let address = family.next_hop();
-            let (prefix, scope) = (LINK_LOCAL_PREFIX, link::SCOPE_LINK);
-            link::add_address(
+            let (prefix, scope) = (LINK_LOCAL_PREFIX, rtnetlink::SCOPE_LINK);
+            rtnetlink::add_address(
                 &mut batch,
-                &link::Address { index, address, prefix, scope, mark: None, no_prefix_route: false },
+                &rtnetlink::Address { index, address, prefix, scope, mark: None, no_prefix_route: false },
             );
         }
-        let source = network.side(family).map(|side| side.gateway);
-        link::add_route(&mut batch, &Route { source, ..Route::to(link::host_subnet(address)?, index) });
+        let source = network.subnet(family).map(|side| side.gateway);
+        rtnetlink::add_route(&mut batch, &Route { source, ..Route::to(rtnetlink::host_subnet(address)?, index) });
     }
     Ok(batch)
 }
@@ -159,47 +159,50 @@ fn container_side(index: u32, network: &NetworkPlan, attachment: &AttachmentPlan
     let is_routed = network.link == NetworkLink::Routed;
     let mut batch = Batch::default();
     for &address in &attachment.addresses {
-        let Some(side) = network.side(Family::of(address)) else { continue };
+        let Some(side) = network.subnet(Family::of(address)) else { continue };
         let prefix = side.subnet.prefix();
-        link::add_address(
+        rtnetlink::add_address(
             &mut batch,
-            &link::Address { index, address, prefix, scope: 0, mark: None, no_prefix_route: is_routed },
+            &rtnetlink::Address { index, address, prefix, scope: 0, mark: None, no_prefix_route: is_routed },
         );
     }
     for &address in &attachment.link_local {
         let prefix = if address.is_ipv6() { LINK_LOCAL_PREFIX } else { LINK_LOCAL_PREFIX_V4 };
-        let (scope, mark) = (link::SCOPE_LINK, None);
+        let (scope, mark) = (rtnetlink::SCOPE_LINK, None);
         // A routed link has no other hosts, so it needs no prefix route.
         let no_prefix_route = is_routed;
-        link::add_address(&mut batch, &link::Address { index, address, prefix, scope, mark, no_prefix_route });
+        rtnetlink::add_address(
+            &mut batch,
+            &rtnetlink::Address { index, address, prefix, scope, mark, no_prefix_route },
+        );
     }
-    link::set_up(&mut batch, index);
+    rtnetlink::set_up(&mut batch, index);
     for &address in &attachment.addresses {
         let family = Family::of(address);
-        let Some(side) = network.side(family) else { continue };
+        let Some(side) = network.subnet(family) else { continue };
         let next_hop = if is_routed { family.next_hop() } else { side.gateway };
-        let way_out = attachment.ways_out.contains(&family) && !network.internal;
+        let is_default_route = attachment.ways_out.contains(&family) && !network.internal;
         if is_routed && family == Family::V4 {
             // Every interface has a route to the next hop. Prefer the interface that has the default route.
-            let metric = if way_out { 0 } else { 100 + index };
-            link::add_route(&mut batch, &Route { metric, ..Route::to(link::host_subnet(next_hop)?, index) });
+            let metric = if is_default_route { 0 } else { 100 + index };
+            rtnetlink::add_route(&mut batch, &Route { metric, ..Route::to(rtnetlink::host_subnet(next_hop)?, index) });
         }
         let source = Some(address);
         if is_routed {
             let via = Some(next_hop);
-            link::add_route(&mut batch, &Route { via, source, ..Route::to(side.subnet, index) });
+            rtnetlink::add_route(&mut batch, &Route { via, source, ..Route::to(side.subnet, index) });
         }
         if network.internal {
             continue;
         }
         let all = IpSubnet::new(family.unspecified(), 0).ok_or(Error::Malformed { what: "a route" })?;
-        let via = Some(next_hop).filter(|_| !network.link.is_routed_by_device());
+        let via = Some(next_hop).filter(|_| !network.link.is_ipvlan_l3());
         // If another interface has the default route, use policy routing so that packets with this source address still
         // leave through this interface.
-        let table = (!way_out).then_some(TABLES + index);
-        link::add_route(&mut batch, &Route { via, source, table, ..Route::to(all, index) });
+        let table = (!is_default_route).then_some(ROUTE_TABLE_BASE + index);
+        rtnetlink::add_route(&mut batch, &Route { via, source, table, ..Route::to(all, index) });
         if let Some(table) = table {
-            link::add_source_rule(&mut batch, address, table);
+            rtnetlink::add_source_rule(&mut batch, address, table);
         }
     }
     Ok(batch)

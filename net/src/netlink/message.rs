@@ -184,7 +184,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn what_is_written_is_read() {
+    fn messages_and_attributes_round_trip() {
         let mut batch = Batch::default();
         batch.message("one", 16, NLM_F_ACK, &[9; 16], |a| {
             a.text(3, "eth0");
@@ -201,7 +201,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_panic(bytes: Vec<u8>) {
+        fn arbitrary_bytes_do_not_panic(bytes: Vec<u8>) {
             for message in messages(&bytes) {
                 let _ = attributes(message.payload).count();
             }

@@ -5,34 +5,34 @@
 //! a container's namespace runs on a short-lived thread that enters it. Requests are sent in batches, and attaching a
 //! container takes two.
 
-mod asking;
 mod attach;
+mod bridge;
+mod container_state;
+mod dump;
 mod ingress;
-mod inside;
-mod link;
 mod mesh;
 pub(crate) mod message;
+mod monitor;
 pub mod netns;
-mod observe;
-mod shared;
+mod reinject;
+mod rtnetlink;
+mod sock_diag;
 pub(crate) mod socket;
-mod tcp;
 pub mod userns;
-mod watch;
 pub(crate) mod wireguard;
 
-pub use asking::ensure_asking;
 pub use attach::attach;
-pub use ingress::{ensure_ingress, remove_way};
-pub use inside::{Inside, inside};
-pub use mesh::{add_foreign_route, ensure_mesh, remove_foreign_route};
-pub use observe::{device_addresses, foreign_subnets, local_addresses, mtu_at, observe};
-pub use shared::{detach, ensure_link, ensure_parent, has_device_inside, shed, try_ipvlan};
-pub(crate) use socket::exchanged;
-pub use tcp::{Connection, Connections};
-pub use watch::Watch;
+pub use bridge::{container_has_device, detach, ensure_link, ensure_parent, remove_stale_interfaces, try_ipvlan};
+pub use container_state::{NetnsState, read_netns_state};
+pub use dump::{device_addresses, host_subnets, local_addresses, mtu_for_address, observe};
+pub use ingress::{ensure_ingress, remove_zone_rules};
+pub use mesh::{add_remote_route, ensure_mesh, remove_remote_route};
+pub use monitor::Monitor;
+pub use reinject::ensure_reinject_veth;
+pub use sock_diag::{Connection, Connections};
+pub(crate) use socket::bytes_exchanged;
 
-use observe::addresses_of;
+use dump::addresses_of;
 
 use std::net::IpAddr;
 use std::os::unix::fs::FileExt;
@@ -50,14 +50,14 @@ use socket::Netlink;
 pub fn add_loopback_address(key: &NodeKey, address: IpAddr) -> Result<(), Error> {
     let mut batch = Batch::default();
     let label = key.address_label();
-    link::add_address(
+    rtnetlink::add_address(
         &mut batch,
-        &link::Address {
-            index: link::LOOPBACK,
+        &rtnetlink::Address {
+            index: rtnetlink::LOOPBACK,
             address,
             prefix: Family::of(address).width(),
-            scope: if address.is_ipv4() { link::SCOPE_LINK } else { 0 },
-            mark: Some(link::Mark { label: &label, metric: key.address_metric() }),
+            scope: if address.is_ipv4() { rtnetlink::SCOPE_LINK } else { 0 },
+            mark: Some(rtnetlink::Mark { label: &label, metric: key.address_metric() }),
             no_prefix_route: false,
         },
     );
@@ -67,46 +67,46 @@ pub fn add_loopback_address(key: &NodeKey, address: IpAddr) -> Result<(), Error>
 /// Removes an address from the loopback interface. Succeeds if the address does not exist.
 pub fn remove_loopback_address(address: IpAddr) -> Result<(), Error> {
     let mut batch = Batch::default();
-    link::remove_address(&mut batch, link::LOOPBACK, address);
+    rtnetlink::remove_address(&mut batch, rtnetlink::LOOPBACK, address);
     Netlink::route()?.execute(&batch, &[libc::EADDRNOTAVAIL])
 }
 
 /// Routes a subnet to the loopback interface, with the host's address in that subnet as the preferred source. For IPv6,
 /// this is an unreachable route for a subnet and a local route for a single address.
 pub fn add_subnet_route(subnet: IpSubnet, source: IpAddr) -> Result<(), Error> {
-    let route = link::Route { source: Some(source), ..link::Route::to(subnet, link::LOOPBACK) };
-    link::add_host_route(&Netlink::route()?, &route)
+    let route = rtnetlink::Route { source: Some(source), ..rtnetlink::Route::to(subnet, rtnetlink::LOOPBACK) };
+    rtnetlink::add_host_route(&Netlink::route()?, &route)
 }
 
 /// Removes a route added by [`add_subnet_route`]. Succeeds if the route does not exist.
 pub fn remove_subnet_route(subnet: IpSubnet) -> Result<(), Error> {
     let mut batch = Batch::default();
-    link::remove_route(&mut batch, &link::Route::to(subnet, link::LOOPBACK));
+    rtnetlink::remove_route(&mut batch, &rtnetlink::Route::to(subnet, rtnetlink::LOOPBACK));
     Netlink::route()?.execute(&batch, &[libc::ESRCH])
 }
 
 /// Deletes an interface, including the peer of a veth. Succeeds if the interface does not exist.
 pub fn remove_device(name: &str) -> Result<(), Error> {
     let mut batch = Batch::default();
-    link::remove(&mut batch, name);
+    rtnetlink::remove(&mut batch, name);
     Netlink::route()?.execute(&batch, &[libc::ENODEV])
 }
 
 /// Returns whether an interface with this name exists.
 pub fn has_device(name: &str) -> Result<bool, Error> {
-    Ok(link::find(&Netlink::route()?, name)?.is_some())
+    Ok(rtnetlink::find(&Netlink::route()?, name)?.is_some())
 }
 
 /// Enables IP forwarding for an address family.
 pub fn enable_forwarding(family: Family) -> Result<(), Error> {
     match family {
         Family::V4 => sysctl("net/ipv4/ip_forward", "1"),
-        Family::V6 => forward_ipv6(),
+        Family::V6 => enable_ipv6_forwarding(),
     }
 }
 
 /// Returns the name of the forwarding sysctl for an address family if forwarding is disabled.
-pub fn forwarding_off(family: Family) -> Option<&'static str> {
+pub fn disabled_forwarding_sysctl(family: Family) -> Option<&'static str> {
     let name = match family {
         Family::V4 => "net/ipv4/ip_forward",
         Family::V6 => FORWARDING6,
@@ -119,7 +119,7 @@ const FORWARDING6: &str = "net/ipv6/conf/all/forwarding";
 
 /// Enables IPv6 forwarding. A forwarding host ignores router advertisements unless `accept_ra` is 2 (see the kernel's
 /// ip-sysctl documentation), so this sets it on the interfaces that currently accept them.
-fn forward_ipv6() -> Result<(), Error> {
+fn enable_ipv6_forwarding() -> Result<(), Error> {
     let root = Path::new("/proc/sys");
     if !has_ipv6() {
         return Err(Error::NoIpv6);
@@ -130,9 +130,9 @@ fn forward_ipv6() -> Result<(), Error> {
     for entry in std::fs::read_dir(root.join("net/ipv6/conf")).into_iter().flatten().flatten() {
         let device = entry.file_name().to_string_lossy().into_owned();
         let name = format!("net/ipv6/conf/{device}/accept_ra");
-        let learns = std::fs::read_to_string(root.join(&name)).is_ok_and(|current| current.trim() == "1");
+        let accepts_ra = std::fs::read_to_string(root.join(&name)).is_ok_and(|current| current.trim() == "1");
         // Change only existing interfaces. An interface created later must not accept advertisements from a container.
-        if learns && device != "all" && device != "default" {
+        if accepts_ra && device != "all" && device != "default" {
             sysctl_if_present(&name, "2")?;
         }
     }

@@ -12,8 +12,8 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, setns, unshare};
 use rustix::fs::{Mode, OFlags};
 
-use super::link;
 use super::message::Batch;
+use super::rtnetlink;
 use super::socket::Netlink;
 use super::{sysctl, sysctl_if_present};
 use crate::Error;
@@ -30,8 +30,8 @@ fn failed(step: &'static str, path: &Path, source: impl Into<io::Error>) -> Erro
 /// # Errors
 /// Fails if `path` exists, because it may belong to a running container.
 pub fn create(path: &Path) -> Result<(), Error> {
-    claim(path)?;
-    let made = on_thread(path, || {
+    create_mount_point(path)?;
+    let result = on_thread(path, || {
         unshare(CloneFlags::CLONE_NEWNET).map_err(|errno| failed("create", path, errno))?;
         prepare()?;
         // Mount namespaces created later may get a copy of this bind mount. Unlinking the file detaches those copies
@@ -39,7 +39,7 @@ pub fn create(path: &Path) -> Result<(), Error> {
         mount(Some("/proc/thread-self/ns/net"), path, None::<&str>, MsFlags::MS_BIND, None::<&str>)
             .map_err(|errno| failed("bind-mount", path, errno))
     });
-    made.inspect_err(|_| {
+    result.inspect_err(|_| {
         let _ = std::fs::remove_file(path);
     })
 }
@@ -47,7 +47,7 @@ pub fn create(path: &Path) -> Result<(), Error> {
 /// Turns an empty directory for namespace files into a private mount. Bind mounts in it then do not propagate to other
 /// mount namespaces, and unmounting the directory removes them all. Does nothing if the directory is already a mount
 /// point or is not empty.
-pub fn keep_apart(dir: &Path) -> Result<(), Error> {
+pub fn mount_private_dir(dir: &Path) -> Result<(), Error> {
     let mounted = is_mount_point(dir).map_err(|source| failed("inspect", dir, source))?;
     let mut entries = std::fs::read_dir(dir).map_err(|source| failed("inspect", dir, source))?;
     if mounted || entries.next().is_some() {
@@ -60,7 +60,7 @@ pub fn keep_apart(dir: &Path) -> Result<(), Error> {
 }
 
 /// Undoes [`mount_private_dir`].
-pub fn keep_no_longer_apart(dir: &Path) {
+pub fn unmount_private_dir(dir: &Path) {
     // The directory is not mounted if it was not empty when the node started.
     let _ = umount2(dir, MntFlags::MNT_DETACH);
 }
@@ -76,7 +76,7 @@ pub fn is_mount_point(path: &Path) -> io::Result<bool> {
 }
 
 /// Creates the empty file on which a namespace is bind-mounted. Fails if the file exists.
-pub(super) fn claim(path: &Path) -> Result<(), Error> {
+pub(super) fn create_mount_point(path: &Path) -> Result<(), Error> {
     let mut options = OpenOptions::new();
     options.write(true).create_new(true).mode(0o600);
     options.open(path).map(drop).map_err(|source| failed("create", path, source))
@@ -85,19 +85,19 @@ pub(super) fn claim(path: &Path) -> Result<(), Error> {
 /// Applies the settings of every container to the current namespace: brings loopback up and sets the default sysctls.
 pub(super) fn prepare() -> Result<(), Error> {
     let mut batch = Batch::default();
-    link::set_up(&mut batch, link::LOOPBACK);
+    rtnetlink::set_up(&mut batch, rtnetlink::LOOPBACK);
     Netlink::route()?.execute(&batch, &[])?;
     // Use a private procfs. In the host's /proc, the dentries of every namespace would stay cached and slow down all
     // later lookups.
-    let own = own_proc();
-    let quietly = |name: &str, value: &str| {
+    let procfs = detached_procfs();
+    let try_write = |name: &str, value: &str| {
         let flags = OFlags::WRONLY | OFlags::CLOEXEC;
-        let file = rustix::fs::openat(own.as_ref()?, format!("sys/{name}"), flags, Mode::empty()).ok()?;
+        let file = rustix::fs::openat(procfs.as_ref()?, format!("sys/{name}"), flags, Mode::empty()).ok()?;
         rustix::io::write(file, value.as_bytes()).ok()
     };
-    let six = "net/ipv6/conf/default/disable_ipv6";
-    if quietly(six, "1").is_none() {
-        sysctl_if_present(six, "1")?;
+    let disable_ipv6 = "net/ipv6/conf/default/disable_ipv6";
+    if try_write(disable_ipv6, "1").is_none() {
+        sysctl_if_present(disable_ipv6, "1")?;
     }
     let parameters = [
         // The host forwards between addresses on the same interface, so its ICMP redirects must be ignored.
@@ -106,13 +106,13 @@ pub(super) fn prepare() -> Result<(), Error> {
         ("net/ipv4/ip_unprivileged_port_start", "0"),
         ("net/ipv4/ping_group_range", "0 2147483647"),
     ];
-    let mut left = parameters.into_iter().filter(|(name, value)| quietly(name, value).is_none());
-    left.try_for_each(|(name, value)| sysctl(name, value))
+    let mut remaining = parameters.into_iter().filter(|(name, value)| try_write(name, value).is_none());
+    remaining.try_for_each(|(name, value)| sysctl(name, value))
 }
 
 /// Creates a detached procfs mount that disappears when its descriptor is closed. Returns `None` if the kernel does not
 /// allow this.
-fn own_proc() -> Option<std::os::fd::OwnedFd> {
+fn detached_procfs() -> Option<std::os::fd::OwnedFd> {
     use rustix::mount::{FsMountFlags, FsOpenFlags, MountAttrFlags, fsconfig_create, fsmount, fsopen};
     let context = fsopen("proc", FsOpenFlags::FSOPEN_CLOEXEC).ok()?;
     fsconfig_create(&context).ok()?;

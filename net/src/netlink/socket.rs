@@ -28,7 +28,7 @@ thread_local! {
 
 /// Returns the number of netlink bytes that this thread has sent and received. This measures work independently of the
 /// machine's speed.
-pub(crate) fn exchanged() -> u64 {
+pub(crate) fn bytes_exchanged() -> u64 {
     EXCHANGED.get()
 }
 
@@ -44,18 +44,18 @@ pub(crate) struct Netlink {
 
 /// A netlink request that the kernel rejected.
 #[derive(Debug)]
-pub(crate) struct Refusal {
+pub(crate) struct NetlinkError {
     pub(crate) label: String,
     pub(crate) errno: i32,
     pub(crate) detail: String,
 }
 
-impl From<Refusal> for Error {
-    fn from(refusal: Refusal) -> Self {
-        Self::Refused {
-            what: refusal.label,
-            source: io::Error::from_raw_os_error(refusal.errno),
-            detail: refusal.detail,
+impl From<NetlinkError> for Error {
+    fn from(error: NetlinkError) -> Self {
+        Self::KernelRejected {
+            what: error.label,
+            source: io::Error::from_raw_os_error(error.errno),
+            detail: error.detail,
         }
     }
 }
@@ -77,12 +77,12 @@ impl Netlink {
 
     /// Opens a socket that receives notifications about interfaces, addresses and routes. `groups` is a bit mask of
     /// multicast groups, as in netlink(7).
-    pub(crate) fn listening(groups: u32) -> Result<Self, Error> {
-        Self::bound(SockProtocol::NetlinkRoute, groups)
+    pub(crate) fn subscribe(groups: u32) -> Result<Self, Error> {
+        Self::open_with_groups(SockProtocol::NetlinkRoute, groups)
     }
 
     /// Opens a socket for socket diagnostics (`NETLINK_SOCK_DIAG`).
-    pub(crate) fn sockets() -> Result<Self, Error> {
+    pub(crate) fn sock_diag() -> Result<Self, Error> {
         Self::open(SockProtocol::NetlinkSockDiag)
     }
     /// Opens a generic netlink socket (`NETLINK_GENERIC`).
@@ -91,10 +91,10 @@ impl Netlink {
     }
 
     fn open(protocol: SockProtocol) -> Result<Self, Error> {
-        Self::bound(protocol, 0)
+        Self::open_with_groups(protocol, 0)
     }
 
-    fn bound(protocol: SockProtocol, groups: u32) -> Result<Self, Error> {
+    fn open_with_groups(protocol: SockProtocol, groups: u32) -> Result<Self, Error> {
         let fd = socket(AddressFamily::Netlink, SockType::Raw, SockFlag::SOCK_CLOEXEC, protocol)
             .map_err(failed("open a netlink socket"))?;
         bind(fd.as_raw_fd(), &NetlinkAddr::new(0, groups)).map_err(failed("bind a netlink socket"))?;
@@ -119,11 +119,11 @@ impl Netlink {
     }
 
     /// Enlarges the socket buffers to hold a transaction of `bytes` bytes and its error responses.
-    pub(crate) fn enlarge(&self, bytes: usize) -> Result<(), Error> {
-        let room = bytes.saturating_mul(2).max(1 << 20);
-        setsockopt(&self.fd, sockopt::SndBufForce, &room)
+    pub(crate) fn grow_buffers(&self, bytes: usize) -> Result<(), Error> {
+        let size = bytes.saturating_mul(2).max(1 << 20);
+        setsockopt(&self.fd, sockopt::SndBufForce, &size)
             .map_err(failed("enlarge the send buffer of a netlink socket"))?;
-        setsockopt(&self.fd, sockopt::RcvBufForce, &room)
+        setsockopt(&self.fd, sockopt::RcvBufForce, &size)
             .map_err(failed("enlarge the receive buffer of a netlink socket"))
     }
 
@@ -139,41 +139,41 @@ impl Netlink {
     }
 
     /// Sends a batch and returns the requests that the kernel rejected. Every message must have `NLM_F_ACK` set.
-    pub(crate) fn transact(&self, batch: &Batch) -> Result<Vec<Refusal>, Error> {
-        let mut refusals = Vec::new();
+    pub(crate) fn transact(&self, batch: &Batch) -> Result<Vec<NetlinkError>, Error> {
+        let mut errors = Vec::new();
         if batch.len() == 0 {
-            return Ok(refusals);
+            return Ok(errors);
         }
         self.send(batch.as_bytes())?;
         let mut buffer = vec![0; RECEIVE_LEN];
-        let mut answered = 0;
-        while answered < batch.len() {
+        let mut acknowledged = 0;
+        while acknowledged < batch.len() {
             let length = self.receive(&mut buffer, MsgFlags::empty()).map_err(failed("receive a netlink response"))?;
             for message in messages(&buffer[..length]).filter(|m| m.kind == NLMSG_ERROR) {
-                answered += 1;
-                refusals.extend(refusal(message.payload, message.flags, &batch.label(message.sequence)));
+                acknowledged += 1;
+                errors.extend(parse_error(message.payload, message.flags, &batch.label(message.sequence)));
             }
         }
-        Ok(refusals)
+        Ok(errors)
     }
 
     /// Sends a batch like [`transact`](Self::transact), and fails with the first error whose errno is not in
     /// `tolerated`.
     pub(crate) fn execute(&self, batch: &Batch, tolerated: &[i32]) -> Result<(), Error> {
-        let refusals = self.transact(batch)?;
-        refusals.into_iter().find(|r| !tolerated.contains(&r.errno)).map_or(Ok(()), |r| Err(r.into()))
+        let errors = self.transact(batch)?;
+        errors.into_iter().find(|r| !tolerated.contains(&r.errno)).map_or(Ok(()), |r| Err(r.into()))
     }
 
     /// Drains pending responses without blocking and returns the first error. A successful transaction that requested
     /// no acknowledgement produces none.
-    pub(crate) fn pending_refusal(&self, batch: &Batch) -> Result<Option<Refusal>, Error> {
+    pub(crate) fn pending_error(&self, batch: &Batch) -> Result<Option<NetlinkError>, Error> {
         let mut buffer = vec![0; RECEIVE_LEN];
         let mut first = None;
         loop {
             match self.receive(&mut buffer, MsgFlags::MSG_DONTWAIT) {
                 Ok(length) => {
                     for message in messages(&buffer[..length]).filter(|m| m.kind == NLMSG_ERROR) {
-                        let found = refusal(message.payload, message.flags, &batch.label(message.sequence));
+                        let found = parse_error(message.payload, message.flags, &batch.label(message.sequence));
                         first = first.or(found);
                     }
                 }
@@ -185,7 +185,7 @@ impl Netlink {
 
     /// Calls `each` for every pending notification datagram, without blocking. Returns `false` if notifications were
     /// lost.
-    pub(crate) fn hear(&self, mut each: impl FnMut(&[u8])) -> bool {
+    pub(crate) fn drain_notifications(&self, mut each: impl FnMut(&[u8])) -> bool {
         let mut buffer = vec![0; RECEIVE_LEN];
         loop {
             match self.receive(&mut buffer, MsgFlags::MSG_DONTWAIT) {
@@ -219,7 +219,7 @@ impl Netlink {
                 match message.kind {
                     NLMSG_DONE => return Ok(()),
                     NLMSG_ERROR => {
-                        return refusal(message.payload, message.flags, &batch.label(1))
+                        return parse_error(message.payload, message.flags, &batch.label(1))
                             .map_or(Ok(()), |r| Err(r.into()));
                     }
                     _ => each(message.payload),
@@ -233,19 +233,19 @@ impl Netlink {
 }
 
 /// Decodes a `struct nlmsgerr`. Returns `None` for an acknowledgement.
-fn refusal(payload: &[u8], flags: u16, label: &str) -> Option<Refusal> {
+fn parse_error(payload: &[u8], flags: u16, label: &str) -> Option<NetlinkError> {
     let errno = (read_u32(payload, 0)? as i32).wrapping_neg();
     if errno == 0 {
         return None;
     }
     // The errno is followed by the header of the rejected message, and by its payload unless the response is capped.
     let echoed = if flags & NLM_F_CAPPED != 0 { HEADER_LEN } else { read_u32(payload, 4)? as usize };
-    let explained = if flags & NLM_F_ACK_TLVS != 0 {
+    let ext_ack = if flags & NLM_F_ACK_TLVS != 0 {
         payload.get(4 + echoed.next_multiple_of(4)..).unwrap_or_default()
     } else {
         &[]
     };
-    let text = attributes(explained).find(|(kind, _)| *kind == NLMSGERR_ATTR_MSG).map(|(_, v)| read_text(v));
+    let text = attributes(ext_ack).find(|(kind, _)| *kind == NLMSGERR_ATTR_MSG).map(|(_, v)| read_text(v));
     let detail = text.map(|text| format!(" ({text})")).unwrap_or_default();
-    Some(Refusal { label: label.into(), errno, detail })
+    Some(NetlinkError { label: label.into(), errno, detail })
 }

@@ -19,7 +19,7 @@ pub enum Owner<'a> {
     /// A new user namespace with this ID mapping.
     New(&'a IdMap),
     /// The existing user namespace mounted at this path.
-    Of(&'a Path),
+    Existing(&'a Path),
 }
 
 fn failed(step: &'static str, path: &Path, source: impl Into<io::Error>) -> Error {
@@ -29,26 +29,27 @@ fn failed(step: &'static str, path: &Path, source: impl Into<io::Error>) -> Erro
 /// Creates a network namespace like [`netns::create`] and mounts it at `netns`. Mounts the user namespace that owns it
 /// at `userns`. Both parent directories must exist, and neither file may exist.
 pub fn create(netns: &Path, userns: &Path, owner: Owner<'_>) -> Result<(), Error> {
-    netns::claim(netns)?;
+    netns::create_mount_point(netns)?;
     let undo = |_: &Error| {
         let _ = netns::remove(netns);
     };
-    netns::claim(userns).inspect_err(undo)?;
-    let made = (|| {
-        let child = Child::make(owner, true).map_err(|source| failed("create", netns, source))?;
+    netns::create_mount_point(userns).inspect_err(undo)?;
+    let result = (|| {
+        let child = Child::spawn(owner, true).map_err(|source| failed("create", netns, source))?;
         child.bind("net", netns)?;
         child.bind("user", userns)?;
         netns::within(netns, netns::prepare)
     })();
-    made.inspect_err(|_| {
-        let _ = netns::remove(userns);
-    })
-    .inspect_err(undo)
+    result
+        .inspect_err(|_| {
+            let _ = netns::remove(userns);
+        })
+        .inspect_err(undo)
 }
 
 /// Creates a user namespace that lives until the returned file is closed.
 pub fn open(map: &IdMap) -> io::Result<File> {
-    let child = Child::make(Owner::New(map), false)?;
+    let child = Child::spawn(Owner::New(map), false)?;
     File::open(format!("/proc/{}/ns/user", child.pid))
 }
 
@@ -72,7 +73,7 @@ pub fn try_idmapped(path: &Path, map: &IdMap) -> io::Result<()> {
         let tree = libc::c_int::try_from(tree).ok().filter(|tree| *tree >= 0).ok_or_else(io::Error::last_os_error)?;
         let tree = OwnedFd::from_raw_fd(tree);
         let (size, none) = (size_of::<libc::mount_attr>(), c"");
-        let done = libc::syscall(
+        let result = libc::syscall(
             libc::SYS_mount_setattr,
             tree.as_raw_fd(),
             none.as_ptr(),
@@ -80,7 +81,7 @@ pub fn try_idmapped(path: &Path, map: &IdMap) -> io::Result<()> {
             &raw const attr,
             size,
         );
-        if done < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+        if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
     }
 }
 
@@ -93,37 +94,37 @@ pub fn remove(path: &Path) -> Result<(), Error> {
 struct Child {
     pid: libc::pid_t,
     /// The write end of a pipe. The child exits when it is closed.
-    hold: Option<OwnedFd>,
+    exit_tx: Option<OwnedFd>,
 }
 
 impl Child {
-    fn make(owner: Owner<'_>, with_network: bool) -> io::Result<Self> {
-        let joined = match owner {
+    fn spawn(owner: Owner<'_>, with_network: bool) -> io::Result<Self> {
+        let existing = match owner {
             Owner::New(_) => None,
-            Owner::Of(path) => Some(File::open(path)?),
+            Owner::Existing(path) => Some(File::open(path)?),
         };
-        let (held, hold) = nix::unistd::pipe2(nix::fcntl::OFlag::O_CLOEXEC)?;
-        let (told, tell) = nix::unistd::pipe2(nix::fcntl::OFlag::O_CLOEXEC)?;
-        let order = Order {
-            joined: joined.as_ref().map_or(-1, AsRawFd::as_raw_fd),
-            network: with_network,
-            hold: hold.as_raw_fd(),
-            held: held.as_raw_fd(),
-            tell: tell.as_raw_fd(),
+        let (exit_rx, exit_tx) = nix::unistd::pipe2(nix::fcntl::OFlag::O_CLOEXEC)?;
+        let (status_rx, status_tx) = nix::unistd::pipe2(nix::fcntl::OFlag::O_CLOEXEC)?;
+        let args = ChildArgs {
+            userns_fd: existing.as_ref().map_or(-1, AsRawFd::as_raw_fd),
+            unshare_network: with_network,
+            exit_tx: exit_tx.as_raw_fd(),
+            exit_rx: exit_rx.as_raw_fd(),
+            status_tx: status_tx.as_raw_fd(),
         };
         // SAFETY: this is a raw fork that bypasses the C library's fork handlers, whose locks other threads may hold.
         // The child only makes system calls on the descriptors that it was given, and exits with _exit(2).
         let pid = unsafe { libc::syscall(libc::SYS_clone, libc::SIGCHLD, 0, 0, 0, 0) };
         if pid == 0 {
-            order.carry_out();
+            args.run();
         }
         if pid < 0 {
             return Err(io::Error::last_os_error());
         }
-        let child = Self { pid: libc::pid_t::try_from(pid).unwrap_or(0), hold: Some(hold) };
-        drop((held, tell));
+        let child = Self { pid: libc::pid_t::try_from(pid).unwrap_or(0), exit_tx: Some(exit_tx) };
+        drop((exit_rx, status_tx));
         let mut errno = [0; 4];
-        File::from(told).read_exact(&mut errno)?;
+        File::from(status_rx).read_exact(&mut errno)?;
         match i32::from_ne_bytes(errno) {
             0 => {}
             errno => return Err(io::Error::from_raw_os_error(errno)),
@@ -151,7 +152,7 @@ impl Child {
 
 impl Drop for Child {
     fn drop(&mut self) {
-        self.hold = None;
+        self.exit_tx = None;
         if self.pid <= 0 {
             return;
         }
@@ -165,34 +166,34 @@ impl Drop for Child {
 }
 
 /// The parameters for the helper process, as raw values that are safe to use after a fork.
-struct Order {
-    joined: RawFd,
-    network: bool,
-    hold: RawFd,
-    held: RawFd,
-    tell: RawFd,
+struct ChildArgs {
+    userns_fd: RawFd,
+    unshare_network: bool,
+    exit_tx: RawFd,
+    exit_rx: RawFd,
+    status_tx: RawFd,
 }
 
-impl Order {
+impl ChildArgs {
     /// Enters the namespaces, reports the errno to the parent, and exits once the parent closes the exit pipe.
-    fn carry_out(&self) -> ! {
+    fn run(&self) -> ! {
         // SAFETY: the system calls use only descriptors of this process and buffers on this stack frame.
         unsafe {
             // Close the inherited write end, or the read below would never see EOF.
-            libc::close(self.hold);
-            let network = if self.network { libc::CLONE_NEWNET } else { 0 };
-            let entered = match self.joined {
+            libc::close(self.exit_tx);
+            let network = if self.unshare_network { libc::CLONE_NEWNET } else { 0 };
+            let entered = match self.userns_fd {
                 -1 => libc::unshare(libc::CLONE_NEWUSER | network),
-                joined => match libc::setns(joined, libc::CLONE_NEWUSER) {
+                existing => match libc::setns(existing, libc::CLONE_NEWUSER) {
                     0 => libc::unshare(network),
                     failed => failed,
                 },
             };
             let errno = if entered == 0 { 0 } else { *libc::__errno_location() };
             let errno = errno.to_ne_bytes();
-            libc::write(self.tell, errno.as_ptr().cast(), errno.len());
+            libc::write(self.status_tx, errno.as_ptr().cast(), errno.len());
             let mut byte = 0u8;
-            while libc::read(self.held, (&raw mut byte).cast(), 1) < 0 && *libc::__errno_location() == libc::EINTR {}
+            while libc::read(self.exit_rx, (&raw mut byte).cast(), 1) < 0 && *libc::__errno_location() == libc::EINTR {}
             libc::_exit(0)
         }
     }
@@ -205,13 +206,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_network_belongs_to_the_users_it_is_made_for() {
+    fn network_namespace_is_owned_by_its_user_namespace() {
         let dir = tempfile::tempdir().unwrap();
         let path = |name: &str| dir.path().join(name);
         let range = |host| vec![IdRange { container: 0, host, count: 65536 }];
         let map = IdMap { uids: range(100_000), gids: range(200_000) };
         create(&path("net"), &path("user"), Owner::New(&map)).unwrap();
-        create(&path("net2"), &path("user2"), Owner::Of(&path("user"))).unwrap();
+        create(&path("net2"), &path("user2"), Owner::Existing(&path("user"))).unwrap();
         let inode = |name: &str| std::fs::metadata(path(name)).unwrap().ino();
         assert_eq!(inode("user"), inode("user2"));
         assert_ne!(inode("net"), inode("net2"));

@@ -4,12 +4,12 @@ use std::net::{IpAddr, SocketAddr};
 
 use model::Protocol;
 
-use super::{challenge, generic, number};
+use super::{nfgenmsg, nfproto, tcp_reset};
 use crate::Error;
 use crate::netlink::message::{Batch, NLM_F_ACK, NLM_F_DUMP, attribute};
 use crate::netlink::socket::Netlink;
 use crate::plan::Family;
-use crate::ruleset::{Flow, Sight, Stage};
+use crate::ruleset::{Flow, FlowState, TableFamily};
 
 /// `NFNL_SUBSYS_CTNETLINK << 8`.
 const SUBSYSTEM: u16 = 1 << 8;
@@ -24,7 +24,7 @@ const PROTOCOL_INFO: u16 = 4;
 const ID: u16 = 12;
 const ZONE: u16 = 18;
 /// `IPS_SEEN_REPLY`: packets have been seen in both directions.
-const ANSWERED: u8 = 1 << 1;
+const SEEN_REPLY: u8 = 1 << 1;
 /// `CTA_PROTOINFO_TCP`.
 const TCP: u16 = 1;
 /// `CTA_PROTOINFO_SCTP`.
@@ -39,10 +39,10 @@ struct Entry {
 
 /// Deletes the conntrack entries of a family for which `is_stale` returns `true`, and returns their number. Clients of
 /// established TCP connections are reset. Operates on the calling thread's network namespace.
-pub fn cut_stale_flows(family: Family, is_stale: impl Fn(Flow) -> bool) -> Result<usize, Error> {
-    let header = generic(number(Sight::Host(family)), 0);
+pub fn delete_stale_flows(family: Family, is_stale: impl Fn(Flow) -> bool) -> Result<usize, Error> {
+    let header = nfgenmsg(nfproto(TableFamily::Host(family)), 0);
     let socket = Netlink::netfilter()?;
-    let (mut stale, mut standing) = (Vec::new(), Vec::new());
+    let (mut stale, mut established) = (Vec::new(), Vec::new());
     socket.query(
         "conntrack entries",
         GET,
@@ -51,13 +51,14 @@ pub fn cut_stale_flows(family: Family, is_stale: impl Fn(Flow) -> bool) -> Resul
         |_| {},
         |payload| {
             let Some(attributes) = payload.get(4..) else { return };
-            let Some(flow) = flow(attributes).filter(|flow| is_stale(*flow)) else { return };
+            let Some(flow) = parse_flow(attributes).filter(|flow| is_stale(*flow)) else { return };
             let Some(original) = attribute(attributes, TUPLE_ORIG) else { return };
-            if flow.protocol == Protocol::Tcp && flow.stage == Stage::Stands {
-                standing.extend(client(original).map(|client| (client, SocketAddr::new(flow.destination, flow.port))));
+            if flow.protocol == Protocol::Tcp && flow.state == FlowState::Established {
+                established
+                    .extend(client(original).map(|client| (client, SocketAddr::new(flow.destination, flow.port))));
             }
-            let own = |kind| attribute(attributes, kind).map(<[u8]>::to_vec);
-            stale.push(Entry { original: original.to_vec(), id: own(ID), zone: own(ZONE) });
+            let copy = |kind| attribute(attributes, kind).map(<[u8]>::to_vec);
+            stale.push(Entry { original: original.to_vec(), id: copy(ID), zone: copy(ZONE) });
         },
     )?;
     let mut batch = Batch::default();
@@ -74,12 +75,12 @@ pub fn cut_stale_flows(family: Family, is_stale: impl Fn(Flow) -> bool) -> Resul
     }
     // An entry may expire between listing and deletion.
     socket.execute(&batch, &[libc::ENOENT])?;
-    challenge::send(&standing);
+    tcp_reset::send(&established);
     Ok(stale.len())
 }
 
 /// Returns the current and maximum number of conntrack entries, or `None` if the kernel has no conntrack table.
-pub fn connections() -> Option<(u64, u64)> {
+pub fn conntrack_usage() -> Option<(u64, u64)> {
     let number = |name: &str| {
         let text = std::fs::read_to_string(format!("/proc/sys/net/netfilter/nf_conntrack_{name}")).ok()?;
         text.trim().parse().ok()
@@ -88,11 +89,11 @@ pub fn connections() -> Option<(u64, u64)> {
 }
 
 /// Parses a conntrack entry. Returns `None` if its protocol or state means that it never needs to be deleted.
-fn flow(attributes: &[u8]) -> Option<Flow> {
+fn parse_flow(attributes: &[u8]) -> Option<Flow> {
     let original = attribute(attributes, TUPLE_ORIG)?;
     let reply = attribute(attributes, TUPLE_REPLY)?;
     let transport = attribute(original, TUPLE_PROTO)?;
-    let answered = attribute(attributes, STATUS).and_then(|status| status.last()).is_none_or(|b| b & ANSWERED != 0);
+    let seen_reply = attribute(attributes, STATUS).and_then(|status| status.last()).is_none_or(|b| b & SEEN_REPLY != 0);
     let state = |of| attribute(attribute(attribute(attributes, PROTOCOL_INFO)?, of)?, 1)?.first().copied();
     let protocol = match i32::from(*attribute(transport, 1)?.first()?) {
         libc::IPPROTO_UDP => Protocol::Udp,
@@ -101,8 +102,8 @@ fn flow(attributes: &[u8]) -> Option<Flow> {
         _ => return None,
     };
     let stage = match protocol {
-        _ if !answered => Stage::Asks,
-        Protocol::Udp => Stage::Stands,
+        _ if !seen_reply => FlowState::Unreplied,
+        Protocol::Udp => FlowState::Established,
         Protocol::Tcp => tcp_stage(state(TCP)?)?,
         Protocol::Sctp => sctp_stage(state(SCTP)?)?,
     };
@@ -110,29 +111,29 @@ fn flow(attributes: &[u8]) -> Option<Flow> {
         protocol,
         destination: address(original, 2)?,
         port: be16(attribute(transport, 3)?)?,
-        answerer: address(reply, 1)?,
-        answer_port: be16(attribute(attribute(reply, TUPLE_PROTO)?, 2)?)?,
-        stage,
+        reply_source: address(reply, 1)?,
+        reply_port: be16(attribute(attribute(reply, TUPLE_PROTO)?, 2)?)?,
+        state: stage,
     })
 }
 
 /// Converts an `enum tcp_conntrack` state. Returns `None` for `TIME_WAIT`, the state of most entries, because the next
 /// SYN starts a new connection anyway.
-const fn tcp_stage(state: u8) -> Option<Stage> {
+const fn tcp_stage(state: u8) -> Option<FlowState> {
     match state {
-        2..=3 => Some(Stage::Stands), // SYN_RECV, ESTABLISHED
-        4..=6 => Some(Stage::Closes), // FIN_WAIT, CLOSE_WAIT, LAST_ACK
-        8 => Some(Stage::Reset),      // CLOSE
+        2..=3 => Some(FlowState::Established), // SYN_RECV, ESTABLISHED
+        4..=6 => Some(FlowState::Closing),     // FIN_WAIT, CLOSE_WAIT, LAST_ACK
+        8 => Some(FlowState::Reset),           // CLOSE
         _ => None,
     }
 }
 
 /// Converts an `enum sctp_conntrack` state.
-const fn sctp_stage(state: u8) -> Option<Stage> {
+const fn sctp_stage(state: u8) -> Option<FlowState> {
     match state {
-        1 => Some(Stage::Reset),      // CLOSED
-        2..=4 => Some(Stage::Stands), // COOKIE_WAIT to ESTABLISHED
-        5..=7 => Some(Stage::Closes), // SHUTDOWN_SENT to SHUTDOWN_ACK_SENT
+        1 => Some(FlowState::Reset),           // CLOSED
+        2..=4 => Some(FlowState::Established), // COOKIE_WAIT to ESTABLISHED
+        5..=7 => Some(FlowState::Closing),     // SHUTDOWN_SENT to SHUTDOWN_ACK_SENT
         _ => None,
     }
 }

@@ -4,9 +4,9 @@ use std::net::IpAddr;
 
 use model::{IpSubnet, Protocol};
 
+use super::dump::ObjectNames;
 use super::expression::rule_expressions;
-use super::listing::Names;
-use super::{NEWTABLE, SUBSYSTEM, TABLE_NAME, generic, number, word};
+use super::{NEWTABLE, SUBSYSTEM, TABLE_NAME, family_name, nfgenmsg, nfproto};
 use crate::netlink::message::{Attributes, Batch, NLM_F_APPEND, NLM_F_CREATE};
 use crate::plan::Family;
 use crate::ruleset::{Chain, Datum, Element, Hook, Ruleset, Set, SetDelta, Type};
@@ -27,7 +27,7 @@ const ELEMENT_INTERVAL_END: u32 = 1;
 const VERDICT_TYPE: u32 = 0xffff_ff00;
 const NFT_JUMP: i32 = -3;
 /// Number of set elements per message. At up to 100 bytes each, they stay below the 64 KiB limit of an attribute.
-const CHUNK: usize = 500;
+const ELEMENTS_PER_MESSAGE: usize = 500;
 /// `NFTNL_UDATA_RULE_COMMENT`.
 pub(super) const RULE_COMMENT: u8 = 0;
 /// `NFTNL_UDATA_CHAIN_COMMENT`.
@@ -42,50 +42,50 @@ pub(super) const IFNAME_LEN: usize = 16;
 /// Adds a table with all its contents. `flags` are extra netlink flags for the message that creates the table.
 pub(super) fn table(batch: &mut Batch, ruleset: &Ruleset, flags: u16) {
     add_table(batch, ruleset, flags);
-    fill(batch, ruleset, &[]);
+    add_contents(batch, ruleset, &[]);
 }
 
 /// Updates a table in place to match `ruleset`. `existing` lists its current chains and sets. Chains that are still
 /// needed and the sets in `retained` are kept.
-pub(super) fn within(batch: &mut Batch, ruleset: &Ruleset, there: &Names, staying: &[SetDelta<'_>]) {
-    let (header, table) = (generic(number(ruleset.sight), 0), ruleset.table.as_str());
+pub(super) fn update_in_place(batch: &mut Batch, ruleset: &Ruleset, existing: &ObjectNames, retained: &[SetDelta<'_>]) {
+    let (header, table) = (nfgenmsg(nfproto(ruleset.table_family), 0), ruleset.table.as_str());
     add_table(batch, ruleset, 0);
     batch.message(format!("flush table {table}"), DELRULE, 0, &header, |a| a.text(1, table));
-    for set in there.sets.iter().filter(|set| staying.iter().all(|stays| stays.set != *set)) {
+    for set in existing.sets.iter().filter(|set| retained.iter().all(|delta| delta.set != *set)) {
         batch.message(format!("delete set {set}"), DELSET, 0, &header, |a| {
             a.text(1, table);
             a.text(2, set);
         });
     }
-    staying.iter().for_each(|change| remove_elements(batch, &header, table, change));
-    for chain in there.chains.iter().filter(|name| ruleset.chains.iter().all(|chain| chain.name != **name)) {
+    retained.iter().for_each(|change| remove_elements(batch, &header, table, change));
+    for chain in existing.chains.iter().filter(|name| ruleset.chains.iter().all(|chain| chain.name != **name)) {
         batch.message(format!("delete chain {chain}"), DELCHAIN, 0, &header, |a| {
             a.text(1, table);
             a.text(3, chain);
         });
     }
-    fill(batch, ruleset, staying);
+    add_contents(batch, ruleset, retained);
 }
 
 fn add_table(batch: &mut Batch, ruleset: &Ruleset, flags: u16) {
-    let label = format!("add table {} {}", word(ruleset.sight), ruleset.table);
-    batch.message(label, NEWTABLE, NLM_F_CREATE | flags, &generic(number(ruleset.sight), 0), |a| {
+    let label = format!("add table {} {}", family_name(ruleset.table_family), ruleset.table);
+    batch.message(label, NEWTABLE, NLM_F_CREATE | flags, &nfgenmsg(nfproto(ruleset.table_family), 0), |a| {
         a.text(TABLE_NAME, &ruleset.table);
         a.be32(2, 0); // table flags: clear the dormant flag if it was set
     });
 }
 
 /// Adds the chains, sets and rules of a table. Existing chains are not recreated.
-fn fill(batch: &mut Batch, ruleset: &Ruleset, staying: &[SetDelta<'_>]) {
-    let (family, table) = (ruleset.sight.family(), ruleset.table.as_str());
-    let header = generic(number(ruleset.sight), 0);
+fn add_contents(batch: &mut Batch, ruleset: &Ruleset, retained: &[SetDelta<'_>]) {
+    let (family, table) = (ruleset.table_family.family(), ruleset.table.as_str());
+    let header = nfgenmsg(nfproto(ruleset.table_family), 0);
     // Verdict maps refer to chains and rules refer to sets, so add chains first, then sets, then rules.
     let comment = |name: &String, kind| ruleset.comments.get(name).map(|text| user_data(kind, text));
     for chain in &ruleset.chains {
         add_chain(batch, &header, table, chain, comment(&chain.name, CHAIN_COMMENT));
     }
     for (set, id) in ruleset.sets.iter().zip(1u32..) {
-        if let Some(change) = staying.iter().find(|change| change.set == set.name) {
+        if let Some(change) = retained.iter().find(|change| change.set == set.name) {
             add_elements(batch, &header, table, &set.name, &change.added);
             continue;
         }
@@ -136,7 +136,7 @@ fn add_chain(batch: &mut Batch, header: &[u8], table: &str, chain: &Chain, comme
 /// Returns the chain type, hook number and priority of a hook (`linux/netfilter_ipv4.h`).
 const fn hook_parameters(hook: Hook) -> (&'static str, u32, i32) {
     match hook {
-        Hook::RawPrerouting | Hook::Ports => ("filter", 0, -300),
+        Hook::RawPrerouting | Hook::BridgePrerouting => ("filter", 0, -300),
         Hook::RawOutput => ("filter", 3, -300),
         Hook::ManglePrerouting => ("filter", 0, -150),
         Hook::NatPrerouting => ("nat", 0, -100),
@@ -200,7 +200,7 @@ fn type_number(family: Family, types: &[Type]) -> u32 {
     types.iter().fold(0, |number, part| match part {
         Type::Verdict => VERDICT_TYPE,
         Type::Address | Type::Prefix => number << 6 | address,
-        Type::LinkAddress => number << 6 | 9,
+        Type::Mac => number << 6 | 9,
         Type::Protocol => number << 6 | 12,
         Type::Port => number << 6 | 13,
         Type::Slot => number << 6 | 19,
@@ -213,7 +213,7 @@ const fn width(family: Family, part: Type) -> u32 {
     match part {
         Type::IfName | Type::Verdict => IFNAME_LEN as u32,
         Type::Address | Type::Prefix => family.width() as u32 / 8,
-        Type::LinkAddress => 6,
+        Type::Mac => 6,
         Type::Slot => 4,
         Type::Port => 2,
         Type::Protocol => 1,
@@ -222,7 +222,7 @@ const fn width(family: Family, part: Type) -> u32 {
 
 /// Adds the messages that remove and add set elements.
 pub(super) fn changes(batch: &mut Batch, ruleset: &Ruleset, changes: &[SetDelta<'_>]) {
-    let (header, table) = (generic(number(ruleset.sight), 0), ruleset.table.as_str());
+    let (header, table) = (nfgenmsg(nfproto(ruleset.table_family), 0), ruleset.table.as_str());
     for change in changes {
         remove_elements(batch, &header, table, change);
         add_elements(batch, &header, table, change.set, &change.added);
@@ -230,7 +230,7 @@ pub(super) fn changes(batch: &mut Batch, ruleset: &Ruleset, changes: &[SetDelta<
 }
 
 fn remove_elements(batch: &mut Batch, header: &[u8], table: &str, change: &SetDelta<'_>) {
-    for chunk in change.removed.chunks(CHUNK) {
+    for chunk in change.removed.chunks(ELEMENTS_PER_MESSAGE) {
         batch.message(format!("delete elements of set {}", change.set), DELSETELEM, 0, header, |a| {
             a.text(1, table);
             a.text(2, change.set);
@@ -240,7 +240,7 @@ fn remove_elements(batch: &mut Batch, header: &[u8], table: &str, change: &SetDe
 }
 
 fn add_elements(batch: &mut Batch, header: &[u8], table: &str, set: &str, elements: &[&Element]) {
-    for chunk in elements.chunks(CHUNK) {
+    for chunk in elements.chunks(ELEMENTS_PER_MESSAGE) {
         let label = format!("add elements of set {set}");
         batch.message(label, NEWSETELEM, NLM_F_CREATE, header, |a| {
             a.text(1, table);
@@ -277,16 +277,16 @@ pub(super) fn add_element(a: &mut Attributes, element: &Element) {
 /// The marker is omitted if the prefix reaches the end of the address space.
 fn add_prefix(a: &mut Attributes, subnet: IpSubnet) {
     a.nest(1, |a| a.nest(1, |a| a.bytes(1, &octets(subnet.network()))));
-    let behind = match subnet.network() {
+    let end = match subnet.network() {
         IpAddr::V4(first) => {
             u32::try_from(u128::from(u32::from(first)) + subnet.size()).ok().map(|n| n.to_be_bytes().to_vec())
         }
         IpAddr::V6(first) => u128::from(first).checked_add(subnet.size()).map(|n| n.to_be_bytes().to_vec()),
     };
-    if let Some(behind) = behind {
+    if let Some(end) = end {
         a.nest(1, |a| {
             a.be32(3, ELEMENT_INTERVAL_END);
-            a.nest(1, |a| a.bytes(1, &behind));
+            a.nest(1, |a| a.bytes(1, &end));
         });
     }
 }
@@ -310,7 +310,7 @@ fn data(parts: &[Datum], concatenated: bool) -> Vec<u8> {
                 bytes.extend(padded);
             }
             Datum::Address(address) => bytes.extend(octets(*address)),
-            Datum::LinkAddress(octets) => bytes.extend(octets),
+            Datum::Mac(octets) => bytes.extend(octets),
             Datum::Protocol(protocol) => bytes.push(protocol_number(*protocol)),
             Datum::Port(port) => bytes.extend(port.to_be_bytes()),
             Datum::Slot(slot) => bytes.extend(slot.to_ne_bytes()),

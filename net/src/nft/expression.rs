@@ -10,9 +10,9 @@ use model::Protocol;
 use super::encode::{IFNAME_LEN, octets, protocol_number};
 use crate::netlink::message::Attributes;
 use crate::plan::Family;
-use crate::ruleset::{Action, Field, Match, Rule, SLOT_SEED, Sight};
+use crate::ruleset::{Action, Field, Match, Rule, SLOT_SEED, TableFamily};
 
-const FIRST: u32 = 8;
+const FIRST_REGISTER: u32 = 8;
 /// `NFT_REG_VERDICT`.
 const VERDICT: u32 = 0;
 
@@ -78,19 +78,19 @@ pub(super) fn accept_devices(a: &mut Attributes, direction: Direction, prefix: &
 fn write_match(a: &mut Attributes, family: Family, condition: &Match) {
     match condition {
         Match::FromDevices(prefix) => {
-            meta(a, META_IIFNAME, FIRST);
+            meta(a, META_IIFNAME, FIRST_REGISTER);
             compare(a, CMP_EQ, prefix.as_bytes());
         }
-        Match::FromDevice(name) => device(a, META_IIFNAME, CMP_EQ, name),
-        Match::NotFromDevice(name) => device(a, META_IIFNAME, CMP_NEQ, name),
+        Match::FromDevice(name) => compare_device(a, META_IIFNAME, CMP_EQ, name),
+        Match::NotFromDevice(name) => compare_device(a, META_IIFNAME, CMP_NEQ, name),
         Match::NotFromDevices(prefix) => {
-            meta(a, META_IIFNAME, FIRST);
+            meta(a, META_IIFNAME, FIRST_REGISTER);
             compare(a, CMP_NEQ, prefix.as_bytes());
         }
-        Match::ToDevice(name) => device(a, META_OIFNAME, CMP_EQ, name),
-        Match::NotToDevice(name) => device(a, META_OIFNAME, CMP_NEQ, name),
+        Match::ToDevice(name) => compare_device(a, META_OIFNAME, CMP_EQ, name),
+        Match::NotToDevice(name) => compare_device(a, META_OIFNAME, CMP_NEQ, name),
         Match::ToDevices(prefix) => {
-            meta(a, META_OIFNAME, FIRST);
+            meta(a, META_OIFNAME, FIRST_REGISTER);
             compare(a, CMP_EQ, prefix.as_bytes());
         }
         Match::InSet { fields, set, negate } => {
@@ -109,44 +109,44 @@ fn write_match(a: &mut Attributes, family: Family, condition: &Match) {
         }
         Match::FromLinkLocal => in_prefix(a, Field::Source, Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0).into(), 10),
         Match::IsIcmpv6 => {
-            meta(a, META_L4PROTO, FIRST);
+            meta(a, META_L4PROTO, FIRST_REGISTER);
             compare(a, CMP_EQ, &[ICMPV6]);
         }
         Match::EtherType(kind) => {
-            meta(a, META_PROTOCOL, FIRST);
+            meta(a, META_PROTOCOL, FIRST_REGISTER);
             compare(a, CMP_EQ, &(*kind as u16).to_be_bytes());
         }
         Match::OriginalDestination { set, negate } => {
-            load(a, family, &[Field::FirstDestination]);
+            load(a, family, &[Field::OriginalDestination]);
             lookup(a, set, None, *negate);
         }
-        Match::Forth => direction(a, ORIGINAL),
-        Match::Back => direction(a, REPLY),
-        Match::FromZone => {
-            first_packets(a, CT_ZONE, FIRST);
+        Match::OriginalDirection => compare_direction(a, ORIGINAL),
+        Match::ReplyDirection => compare_direction(a, REPLY),
+        Match::HasZone => {
+            ct_original(a, CT_ZONE, FIRST_REGISTER);
             compare(a, CMP_NEQ, &[0; 2]);
         }
         Match::Marked(mark) => {
-            meta(a, META_MARK, FIRST);
+            meta(a, META_MARK, FIRST_REGISTER);
             compare(a, CMP_EQ, &mark.to_ne_bytes());
         }
         Match::IsSyn => {
             const FLAGS: u32 = 13;
-            payload(a, Header::Transport, FLAGS, 1, FIRST);
+            payload(a, Header::Transport, FLAGS, 1, FIRST_REGISTER);
             mask(a, &[2]);
             compare(a, CMP_NEQ, &[0]);
         }
-        Match::Established => connection_bits(a, CT_STATE, ESTABLISHED_OR_RELATED),
-        Match::Translated => connection_bits(a, CT_STATUS, DST_NAT),
-        Match::Untracked => connection_bits(a, CT_STATE, UNTRACKED),
+        Match::Established => compare_ct_bits(a, CT_STATE, ESTABLISHED_OR_RELATED),
+        Match::IsDnat => compare_ct_bits(a, CT_STATUS, DST_NAT),
+        Match::Untracked => compare_ct_bits(a, CT_STATE, UNTRACKED),
         Match::RemoteSource => is_local(a, FIB_SADDR, false),
-        Match::Local(local) => is_local(a, FIB_DADDR, *local),
-        Match::Is(protocol) => {
+        Match::LocalDestination(local) => is_local(a, FIB_DADDR, *local),
+        Match::ProtocolIs(protocol) => {
             load(a, family, &[Field::Protocol]);
             compare(a, CMP_EQ, &[protocol_number(*protocol)]);
         }
         Match::PortIs(field, port) => {
-            payload(a, Header::Transport, port_offset(*field), 2, FIRST);
+            payload(a, Header::Transport, port_offset(*field), 2, FIRST_REGISTER);
             compare(a, CMP_EQ, &port.to_be_bytes());
         }
     }
@@ -157,71 +157,71 @@ fn write_action(a: &mut Attributes, family: Family, action: &Action) {
         Action::Accept => verdict(a, 1, None),
         Action::Drop => verdict(a, 0, None),
         Action::Goto(chain) => verdict(a, -4, Some(chain)),
-        Action::Dispatch { field, map } => {
+        Action::VerdictMap { field, map } => {
             load(a, family, &[*field]);
             lookup(a, map, Some(VERDICT), false);
         }
         Action::Dnat { fields, map, port } => {
             load(a, family, fields);
-            lookup(a, map, Some(FIRST), false);
+            lookup(a, map, Some(FIRST_REGISTER), false);
             nat(a, family, 1, *port);
         }
         Action::Snat { field, map } => {
             load(a, family, &[*field]);
-            lookup(a, map, Some(FIRST), false);
+            lookup(a, map, Some(FIRST_REGISTER), false);
             nat(a, family, 0, false);
         }
         Action::SetPort { protocol, field, port } => set_port(a, *protocol, *field, *port),
-        Action::ZoneOfLink => {
+        Action::ZoneFromMac => {
             // The last two bytes of the source MAC address.
-            payload(a, Header::Link, 10, 2, FIRST);
+            payload(a, Header::Link, 10, 2, FIRST_REGISTER);
             expression(a, "ct", |a| {
                 a.be32(2, CT_ZONE);
                 a.bytes(3, &[ORIGINAL]);
-                a.be32(4, FIRST);
+                a.be32(4, FIRST_REGISTER);
             });
         }
         Action::Track => {
             immediate(a, &[0; 2]);
             expression(a, "ct", |a| {
                 a.be32(2, CT_ZONE);
-                a.be32(4, FIRST);
+                a.be32(4, FIRST_REGISTER);
             });
         }
         Action::Mark(mark) => {
             immediate(a, &mark.to_ne_bytes());
             set_mark(a);
         }
-        Action::MarkOfZone(mark) => {
-            first_packets(a, CT_ZONE, FIRST);
+        Action::MarkFromZone(mark) => {
+            ct_original(a, CT_ZONE, FIRST_REGISTER);
             bitwise(a, &[0xff; 4], &mark.to_ne_bytes());
             set_mark(a);
         }
-        Action::MarkOf { fields, map } => {
+        Action::MarkFromMap { fields, map } => {
             load(a, family, fields);
-            lookup(a, map, Some(FIRST), false);
+            lookup(a, map, Some(FIRST_REGISTER), false);
             set_mark(a);
         }
-        Action::ClampSegments(size) => {
+        Action::ClampMss(size) => {
             immediate(a, &size.to_be_bytes());
             expression(a, "exthdr", |a| {
                 a.bytes(2, &[2]); // TCPOPT_MSS
                 a.be32(3, 2);
                 a.be32(4, 2);
                 a.be32(6, 1); // NFT_EXTHDR_OP_TCPOPT
-                a.be32(7, FIRST);
+                a.be32(7, FIRST_REGISTER);
             });
         }
-        Action::Again { to, device } => {
+        Action::Duplicate { to, device } => {
             // Index 0 would mean any device and send the copy to the default gateway. With an unused index, no copy is
             // sent.
             let index = nix::net::if_::if_nametoindex(device.as_str()).unwrap_or(i32::MAX.unsigned_abs());
-            let behind = FIRST + u32::from(family.width()) / 32;
+            let device_register = FIRST_REGISTER + u32::from(family.width()) / 32;
             immediate(a, &octets(*to));
-            immediate_in(a, behind, &index.to_ne_bytes());
+            immediate_in(a, device_register, &index.to_ne_bytes());
             expression(a, "dup", |a| {
-                a.be32(1, FIRST);
-                a.be32(2, behind);
+                a.be32(1, FIRST_REGISTER);
+                a.be32(2, device_register);
             });
         }
         Action::Masquerade => expression(a, "masq", |_| {}),
@@ -243,34 +243,34 @@ fn expression(a: &mut Attributes, name: &str, content: impl FnOnce(&mut Attribut
 
 /// Loads `fields` into consecutive registers, starting at the first register.
 fn load(a: &mut Attributes, family: Family, fields: &[Field]) {
-    let mut register = FIRST;
+    let mut register = FIRST_REGISTER;
     for field in fields {
         match field {
             Field::IifName => meta(a, META_IIFNAME, register),
             Field::Source | Field::Destination => {
-                let (offset, length) = address_place(family, *field);
+                let (offset, length) = address_location(family, *field);
                 payload(a, Header::Network, offset, length, register);
             }
-            Field::LinkSource => payload(a, Header::Link, 6, 6, register),
-            Field::Claimed if family == Family::V4 => payload(a, Header::Network, 14, 4, register),
-            Field::Claimed => payload(a, Header::Transport, 8, 16, register),
-            Field::FirstDestination => {
-                first_packets(a, if family == Family::V4 { CT_DST_IP } else { CT_DST_IP6 }, register);
+            Field::SourceMac => payload(a, Header::Link, 6, 6, register),
+            Field::ClaimedAddress if family == Family::V4 => payload(a, Header::Network, 14, 4, register),
+            Field::ClaimedAddress => payload(a, Header::Transport, 8, 16, register),
+            Field::OriginalDestination => {
+                ct_original(a, if family == Family::V4 { CT_DST_IP } else { CT_DST_IP6 }, register);
             }
-            Field::FirstProtocol => first_packets(a, CT_PROTOCOL, register),
-            Field::FirstPort => first_packets(a, CT_PROTO_DST, register),
+            Field::OriginalProtocol => ct_original(a, CT_PROTOCOL, register),
+            Field::OriginalPort => ct_original(a, CT_PROTO_DST, register),
             Field::Protocol if family == Family::V4 => payload(a, Header::Network, 9, 1, register),
             // IPv6 extension headers may precede the transport header.
             Field::Protocol => meta(a, META_L4PROTO, register),
             Field::Port | Field::SourcePort => payload(a, Header::Transport, port_offset(*field), 2, register),
-            Field::Slot(count) => expression(a, "numgen", |a| {
+            Field::RandomSlot(count) => expression(a, "numgen", |a| {
                 a.be32(1, register);
                 a.be32(2, *count);
                 a.be32(3, 1); // NFT_NG_RANDOM
             }),
             // The hash overwrites the address in the same register.
-            Field::SlotOfSource(count) => {
-                let (offset, length) = address_place(family, Field::Source);
+            Field::SourceHashSlot(count) => {
+                let (offset, length) = address_location(family, Field::Source);
                 payload(a, Header::Network, offset, length, register);
                 expression(a, "hash", |a| {
                     a.be32(1, register);
@@ -283,12 +283,12 @@ fn load(a: &mut Attributes, family: Family, fields: &[Field]) {
         }
         register += match field {
             Field::IifName => 4,
-            Field::Source | Field::Destination | Field::FirstDestination | Field::Claimed => {
+            Field::Source | Field::Destination | Field::OriginalDestination | Field::ClaimedAddress => {
                 u32::from(family.width()) / 32
             }
-            Field::LinkSource => 2,
-            Field::Protocol | Field::Port | Field::SourcePort | Field::FirstPort | Field::FirstProtocol => 1,
-            Field::Slot(_) | Field::SlotOfSource(_) => 1,
+            Field::SourceMac => 2,
+            Field::Protocol | Field::Port | Field::SourcePort | Field::OriginalPort | Field::OriginalProtocol => 1,
+            Field::RandomSlot(_) | Field::SourceHashSlot(_) => 1,
         };
     }
 }
@@ -302,22 +302,22 @@ fn meta(a: &mut Attributes, key: u32, register: u32) {
 
 fn is_local(a: &mut Attributes, address: u32, local: bool) {
     expression(a, "fib", |a| {
-        a.be32(1, FIRST);
+        a.be32(1, FIRST_REGISTER);
         a.be32(2, FIB_ADDRTYPE);
         a.be32(3, address);
     });
     compare(a, if local { CMP_EQ } else { CMP_NEQ }, &RTN_LOCAL.to_ne_bytes());
 }
 
-fn device(a: &mut Attributes, key: u32, operator: u32, name: &str) {
-    meta(a, key, FIRST);
+fn compare_device(a: &mut Attributes, key: u32, operator: u32, name: &str) {
+    meta(a, key, FIRST_REGISTER);
     let mut whole = name.as_bytes().to_vec();
     whole.resize(IFNAME_LEN, 0);
     compare(a, operator, &whole);
 }
 
 /// Loads a conntrack key for the original direction of the connection.
-fn first_packets(a: &mut Attributes, key: u32, register: u32) {
+fn ct_original(a: &mut Attributes, key: u32, register: u32) {
     expression(a, "ct", |a| {
         a.be32(1, register);
         a.be32(2, key);
@@ -325,16 +325,16 @@ fn first_packets(a: &mut Attributes, key: u32, register: u32) {
     });
 }
 
-fn direction(a: &mut Attributes, direction: u8) {
+fn compare_direction(a: &mut Attributes, direction: u8) {
     expression(a, "ct", |a| {
-        a.be32(1, FIRST);
+        a.be32(1, FIRST_REGISTER);
         a.be32(2, CT_DIRECTION);
     });
     compare(a, CMP_EQ, &[direction]);
 }
 
 fn immediate(a: &mut Attributes, value: &[u8]) {
-    immediate_in(a, FIRST, value);
+    immediate_in(a, FIRST_REGISTER, value);
 }
 
 fn immediate_in(a: &mut Attributes, register: u32, value: &[u8]) {
@@ -347,7 +347,7 @@ fn immediate_in(a: &mut Attributes, register: u32, value: &[u8]) {
 fn set_mark(a: &mut Attributes) {
     expression(a, "meta", |a| {
         a.be32(2, META_MARK);
-        a.be32(3, FIRST);
+        a.be32(3, FIRST_REGISTER);
     });
 }
 
@@ -377,7 +377,7 @@ fn set_port(a: &mut Attributes, protocol: Protocol, field: Field, port: u16) {
         a.be32(2, Header::Transport as u32);
         a.be32(3, port_offset(field));
         a.be32(4, 2);
-        a.be32(5, FIRST);
+        a.be32(5, FIRST_REGISTER);
         a.be32(6, 1); // NFT_PAYLOAD_CSUM_INET
         a.be32(7, if matches!(protocol, Protocol::Tcp) { 16 } else { 6 });
     });
@@ -385,14 +385,14 @@ fn set_port(a: &mut Attributes, protocol: Protocol, field: Field, port: u16) {
 
 fn compare(a: &mut Attributes, operator: u32, value: &[u8]) {
     expression(a, "cmp", |a| {
-        a.be32(1, FIRST);
+        a.be32(1, FIRST_REGISTER);
         a.be32(2, operator);
         a.nest(3, |a| a.bytes(1, value));
     });
 }
 
 /// Returns the offset and length of an address in the network header.
-const fn address_place(family: Family, field: Field) -> (u32, u32) {
+const fn address_location(family: Family, field: Field) -> (u32, u32) {
     match (family, field) {
         (Family::V4, Field::Source) => (12, 4),
         (Family::V4, _) => (16, 4),
@@ -409,8 +409,8 @@ fn mask(a: &mut Attributes, mask: &[u8]) {
 /// Computes `(register & mask) ^ other` in place.
 fn bitwise(a: &mut Attributes, mask: &[u8], other: &[u8]) {
     expression(a, "bitwise", |a| {
-        a.be32(1, FIRST);
-        a.be32(2, FIRST);
+        a.be32(1, FIRST_REGISTER);
+        a.be32(2, FIRST_REGISTER);
         a.be32(3, mask.len() as u32);
         a.nest(4, |a| a.bytes(1, mask));
         a.nest(5, |a| a.bytes(1, other));
@@ -420,10 +420,10 @@ fn bitwise(a: &mut Attributes, mask: &[u8], other: &[u8]) {
 /// Matches an address against a prefix. Like `nft`, compares a byte-aligned prefix without a mask.
 fn in_prefix(a: &mut Attributes, field: Field, network: IpAddr, prefix: u8) {
     let whole = usize::from(prefix / 8);
-    let (offset, length) = address_place(Family::of(network), field);
+    let (offset, length) = address_location(Family::of(network), field);
     let network = octets(network);
     if prefix.is_multiple_of(8) && whole > 0 {
-        payload(a, Header::Network, offset, whole as u32, FIRST);
+        payload(a, Header::Network, offset, whole as u32, FIRST_REGISTER);
         compare(a, CMP_EQ, &network[..whole]);
     } else {
         let mut bits = vec![0; length as usize];
@@ -431,15 +431,15 @@ fn in_prefix(a: &mut Attributes, field: Field, network: IpAddr, prefix: u8) {
         if let Some(partial) = bits.get_mut(whole) {
             *partial = !(0xff_u8.checked_shr(u32::from(prefix % 8)).unwrap_or(0));
         }
-        payload(a, Header::Network, offset, length, FIRST);
+        payload(a, Header::Network, offset, length, FIRST_REGISTER);
         mask(a, &bits);
         compare(a, CMP_EQ, &network);
     }
 }
 
-fn connection_bits(a: &mut Attributes, key: u32, bits: u32) {
+fn compare_ct_bits(a: &mut Attributes, key: u32, bits: u32) {
     expression(a, "ct", |a| {
-        a.be32(1, FIRST);
+        a.be32(1, FIRST_REGISTER);
         a.be32(2, key);
     });
     mask(a, &bits.to_ne_bytes());
@@ -449,7 +449,7 @@ fn connection_bits(a: &mut Attributes, key: u32, bits: u32) {
 fn lookup(a: &mut Attributes, set: &str, destination: Option<u32>, negate: bool) {
     expression(a, "lookup", |a| {
         a.text(1, set);
-        a.be32(2, FIRST);
+        a.be32(2, FIRST_REGISTER);
         if let Some(register) = destination {
             a.be32(3, register);
         }
@@ -463,10 +463,10 @@ fn lookup(a: &mut Attributes, set: &str, destination: Option<u32>, negate: bool)
 fn nat(a: &mut Attributes, family: Family, kind: u32, port: bool) {
     expression(a, "nat", |a| {
         a.be32(1, kind);
-        a.be32(2, u32::from(super::number(Sight::Host(family))));
-        a.be32(3, FIRST);
+        a.be32(2, u32::from(super::nfproto(TableFamily::Host(family))));
+        a.be32(3, FIRST_REGISTER);
         if port {
-            a.be32(5, FIRST + u32::from(family.width()) / 32);
+            a.be32(5, FIRST_REGISTER + u32::from(family.width()) / 32);
         }
     });
 }

@@ -2,17 +2,17 @@
 //!
 //! - [`replace`] replaces all rules of this node's tables in one transaction. At each hook a packet sees either the old
 //!   or the new rules, and established connections keep their NAT mapping.
-//! - [`open_passage`] allows forwarded packets through other firewalls that would drop them.
-//! - [`cut_stale_flows`] deletes conntrack entries that point to removed backends.
-//! - [`Listing`] is a table as read from the kernel, for comparison with the loaded rules.
+//! - [`allow_forwarding`] allows forwarded packets through other firewalls that would drop them.
+//! - [`delete_stale_flows`] deletes conntrack entries that point to removed backends.
+//! - [`TableDump`] is a table as read from the kernel, for comparison with the loaded rules.
 
-mod challenge;
 mod conntrack;
+mod dump;
 mod encode;
 mod expression;
-mod foreign;
-mod legacy;
-mod listing;
+mod host_firewall;
+mod iptables_legacy;
+mod tcp_reset;
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -21,13 +21,13 @@ use crate::Error;
 use crate::netlink::message::{Batch, NLM_F_CREATE, NLM_F_EXCL, attribute};
 use crate::netlink::socket::Netlink;
 use crate::plan::{Family, NodePlan};
-use crate::ruleset::{Action, Chain, Rule, Ruleset, SetDelta, Sight};
+use crate::ruleset::{Action, Chain, Rule, Ruleset, SetDelta, TableFamily};
 
-pub use conntrack::{connections, cut_stale_flows};
-pub use foreign::{Passage, close_passage, open_passage};
-pub(crate) use legacy::has_legacy_tables;
-pub use listing::{Chains, Listing};
-pub(crate) use listing::{chains, is_there};
+pub use conntrack::{conntrack_usage, delete_stale_flows};
+pub use dump::{ChainDigests, TableDump};
+pub(crate) use dump::{chains, table_exists};
+pub use host_firewall::{ForwardPolicy, allow_forwarding, remove_forwarding_rules};
+pub(crate) use iptables_legacy::has_legacy_tables;
 
 /// `NFNL_SUBSYS_NFTABLES << 8`.
 const SUBSYSTEM: u16 = 10 << 8;
@@ -44,25 +44,25 @@ thread_local! {
 }
 
 /// Returns the netfilter family of a table: `NFPROTO_IPV4`, `NFPROTO_IPV6` or `NFPROTO_BRIDGE`.
-const fn number(sight: Sight) -> u8 {
-    match sight {
-        Sight::Host(Family::V4) => 2,
-        Sight::Host(Family::V6) => 10,
-        Sight::Link(_) => 7,
+const fn nfproto(kind: TableFamily) -> u8 {
+    match kind {
+        TableFamily::Host(Family::V4) => 2,
+        TableFamily::Host(Family::V6) => 10,
+        TableFamily::Bridge(_) => 7,
     }
 }
 
 /// Returns the family name that the `nft` tool uses for a table.
-const fn word(sight: Sight) -> &'static str {
-    match sight {
-        Sight::Host(Family::V4) => "ip",
-        Sight::Host(Family::V6) => "ip6",
-        Sight::Link(_) => "bridge",
+const fn family_name(kind: TableFamily) -> &'static str {
+    match kind {
+        TableFamily::Host(Family::V4) => "ip",
+        TableFamily::Host(Family::V6) => "ip6",
+        TableFamily::Bridge(_) => "bridge",
     }
 }
 
 /// Encodes a `struct nfgenmsg` for a family and resource ID.
-const fn generic(family: u8, resource: u16) -> [u8; 4] {
+const fn nfgenmsg(family: u8, resource: u16) -> [u8; 4] {
     let resource = resource.to_be_bytes();
     [family, 0, resource[0], resource[1]]
 }
@@ -77,8 +77,8 @@ pub fn replace(tables: &[(Option<&Ruleset>, &Ruleset)]) -> Result<(), Error> {
     let in_place = || {
         let mut batch = begin();
         for (known, ruleset) in tables {
-            let staying = known.map(|known| known.staying(ruleset)).unwrap_or_default();
-            encode::within(&mut batch, ruleset, &listing::names(ruleset)?, &staying);
+            let retained = known.map(|known| known.reusable_sets(ruleset)).unwrap_or_default();
+            encode::update_in_place(&mut batch, ruleset, &dump::names(ruleset)?, &retained);
         }
         commit(batch)
     };
@@ -86,15 +86,15 @@ pub fn replace(tables: &[(Option<&Ruleset>, &Ruleset)]) -> Result<(), Error> {
         // Another process added something that cannot be changed in place, such as a chain with the same name on
         // another hook.
         tracing::debug!(%error, "failed to update the nftables tables in place; recreating them");
-        make_anew(tables.iter().map(|(_, ruleset)| *ruleset))
+        recreate(tables.iter().map(|(_, ruleset)| *ruleset))
     })
 }
 
 /// Creates tables, first deleting any existing ones with the same name and family.
-fn make_anew<'a>(rulesets: impl IntoIterator<Item = &'a Ruleset>) -> Result<(), Error> {
+fn recreate<'a>(rulesets: impl IntoIterator<Item = &'a Ruleset>) -> Result<(), Error> {
     let mut batch = begin();
     for ruleset in rulesets {
-        clear(&mut batch, ruleset.sight, &ruleset.table);
+        delete_table(&mut batch, ruleset.table_family, &ruleset.table);
         encode::table(&mut batch, ruleset, 0);
     }
     commit(batch)
@@ -102,7 +102,7 @@ fn make_anew<'a>(rulesets: impl IntoIterator<Item = &'a Ruleset>) -> Result<(), 
 
 /// Adds and removes set elements of existing tables in one transaction. The kernel rejects the whole transaction if the
 /// tables are not in the expected state.
-pub fn change<'a>(tables: impl IntoIterator<Item = (&'a Ruleset, Vec<SetDelta<'a>>)>) -> Result<(), Error> {
+pub fn update_elements<'a>(tables: impl IntoIterator<Item = (&'a Ruleset, Vec<SetDelta<'a>>)>) -> Result<(), Error> {
     let mut batch = begin();
     for (ruleset, changes) in tables {
         encode::changes(&mut batch, ruleset, &changes);
@@ -117,54 +117,54 @@ pub fn add_or_replace(ruleset: &Ruleset) -> Result<(), Error> {
     let mut batch = begin();
     encode::table(&mut batch, ruleset, NLM_F_EXCL);
     match commit(batch) {
-        Err(Error::Refused { source, .. }) if source.kind() == std::io::ErrorKind::AlreadyExists => {
+        Err(Error::KernelRejected { source, .. }) if source.kind() == std::io::ErrorKind::AlreadyExists => {
             replace(&[(None, ruleset)])
         }
-        done => done,
+        result => result,
     }
 }
 
 /// Removes a table if it exists. Also succeeds if the kernel does not support the table's family.
-pub fn remove(sight: Sight, table: &str) -> Result<(), Error> {
+pub fn remove(kind: TableFamily, table: &str) -> Result<(), Error> {
     let mut batch = begin();
-    clear(&mut batch, sight, table);
+    delete_table(&mut batch, kind, table);
     match commit(batch) {
-        Err(Error::Refused { source, .. })
+        Err(Error::KernelRejected { source, .. })
             if matches!(source.raw_os_error(), Some(libc::EAFNOSUPPORT | libc::EOPNOTSUPP)) =>
         {
             Ok(())
         }
-        done => done,
+        result => result,
     }
 }
 
-/// Returns whether the kernel supports re-injecting packets ([`crate::ruleset::Action::Again`]). Tests this by creating
-/// and deleting a table in one transaction.
-pub(crate) fn can_send_again(table: &str) -> bool {
-    let again = Action::Again { to: Family::V4.back()[0], device: "lo".into() };
-    let rules = [again, Action::Track].map(|action| Rule { comment: "try", matches: Vec::new(), action });
+/// Returns whether the kernel supports re-injecting packets ([`crate::ruleset::Action::Duplicate`]). Tests this by
+/// creating and deleting a table in one transaction.
+pub(crate) fn supports_reinjection(table: &str) -> bool {
+    let reinject = Action::Duplicate { to: Family::V4.reinject_addresses()[0], device: "lo".into() };
+    let rules = [reinject, Action::Track].map(|action| Rule { comment: "try", matches: Vec::new(), action });
     let chain = Chain { name: "try".into(), hook: None, rules: rules.into() };
-    let (sight, table) = (Sight::Host(Family::V4), format!("{table}_try"));
-    takes(&Ruleset { sight, table, sets: Vec::new(), chains: vec![chain], comments: BTreeMap::new() })
+    let (table_family, table) = (TableFamily::Host(Family::V4), format!("{table}_try"));
+    kernel_accepts(&Ruleset { table_family, table, sets: Vec::new(), chains: vec![chain], comments: BTreeMap::new() })
 }
 
 /// Returns whether the kernel supports nftables filtering on bridge ports.
-pub(crate) fn sees_links(plan: &NodePlan) -> bool {
-    static SEES: OnceLock<bool> = OnceLock::new();
-    *SEES.get_or_init(|| {
-        let ruleset = Ruleset::of_links(Family::V4, None, &NodePlan::empty(plan.node_key.clone()));
-        let sees = takes(&Ruleset { table: format!("{}_try", ruleset.table), ..ruleset });
-        if !sees {
+pub(crate) fn supports_bridge_filtering(plan: &NodePlan) -> bool {
+    static SUPPORTED: OnceLock<bool> = OnceLock::new();
+    *SUPPORTED.get_or_init(|| {
+        let ruleset = Ruleset::for_bridges(Family::V4, None, &NodePlan::empty(plan.node_key.clone()));
+        let supported = kernel_accepts(&Ruleset { table: format!("{}_try", ruleset.table), ..ruleset });
+        if !supported {
             tracing::warn!("the kernel does not support nftables for bridges: containers on the same bridge can spoof each other's addresses");
         }
-        sees
+        supported
     })
 }
 
-fn takes(trial: &Ruleset) -> bool {
+fn kernel_accepts(trial: &Ruleset) -> bool {
     let mut batch = begin();
     encode::table(&mut batch, trial, 0);
-    clear(&mut batch, trial.sight, &trial.table);
+    delete_table(&mut batch, trial.table_family, &trial.table);
     commit(batch).is_ok()
 }
 
@@ -176,7 +176,7 @@ pub fn generation() -> Result<u32, Error> {
         let value = payload.get(4..).and_then(|body| attribute(body, 1));
         number = value.and_then(|value| Some(u32::from_be_bytes(value.try_into().ok()?)));
     };
-    Netlink::netfilter()?.query("the nftables generation", GETGEN, 0, &generic(0, 0), |_| {}, each)?;
+    Netlink::netfilter()?.query("the nftables generation", GETGEN, 0, &nfgenmsg(0, 0), |_| {}, each)?;
     number.ok_or(Error::Malformed { what: "the nftables generation" })
 }
 
@@ -187,25 +187,25 @@ pub(crate) fn commits() -> u32 {
 
 fn begin() -> Batch {
     let mut batch = Batch::default();
-    batch.message("begin an nftables transaction", BATCH_BEGIN, 0, &generic(0, 10), |_| {});
+    batch.message("begin an nftables transaction", BATCH_BEGIN, 0, &nfgenmsg(0, 10), |_| {});
     batch
 }
 
 /// Deletes a table. The table is added first, so that the deletion succeeds whether or not it existed.
-fn clear(batch: &mut Batch, sight: Sight, table: &str) {
+fn delete_table(batch: &mut Batch, kind: TableFamily, table: &str) {
     let name = |a: &mut crate::netlink::message::Attributes| a.text(TABLE_NAME, table);
-    let (header, word) = (generic(number(sight), 0), word(sight));
-    batch.message(format!("add nftables table {word} {table}"), NEWTABLE, NLM_F_CREATE, &header, name);
-    batch.message(format!("delete nftables table {word} {table}"), DELTABLE, 0, &header, name);
+    let (header, family) = (nfgenmsg(nfproto(kind), 0), family_name(kind));
+    batch.message(format!("add nftables table {family} {table}"), NEWTABLE, NLM_F_CREATE, &header, name);
+    batch.message(format!("delete nftables table {family} {table}"), DELTABLE, 0, &header, name);
 }
 
 fn commit(mut batch: Batch) -> Result<(), Error> {
-    batch.message("commit an nftables transaction", BATCH_END, 0, &generic(0, 10), |_| {});
+    batch.message("commit an nftables transaction", BATCH_END, 0, &nfgenmsg(0, 10), |_| {});
     let socket = Netlink::netfilter()?;
-    socket.enlarge(batch.as_bytes().len())?;
+    socket.grow_buffers(batch.as_bytes().len())?;
     socket.send(batch.as_bytes())?;
-    if let Some(refusal) = socket.pending_refusal(&batch)? {
-        return Err(refusal.into());
+    if let Some(error) = socket.pending_error(&batch)? {
+        return Err(error.into());
     }
     COMMITS.set(COMMITS.get().wrapping_add(1));
     Ok(())

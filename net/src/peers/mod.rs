@@ -4,8 +4,8 @@
 //! it: its address blocks in the networks that both nodes serve, and single addresses. If two peers claim an address,
 //! the longest prefix wins, as in routing.
 
-mod changes;
-mod owners;
+mod allowed_ips;
+mod diff;
 mod zone;
 
 use std::collections::BTreeSet;
@@ -14,9 +14,9 @@ use std::net::SocketAddr;
 use model::{IpSubnet, MeshKey, NodeId};
 use serde::{Deserialize, Serialize};
 
-pub use changes::{Changes, Known, Step, changes};
-pub use owners::Owners;
-pub use zone::{OWN_LINK, Zone, inner_address, inner_subnet, zones};
+pub use allowed_ips::AllowedIps;
+pub use diff::{KernelPeer, PeerDiff, PeerUpdate, diff_peers};
+pub use zone::{ConntrackZone, LOCAL_MAC, assign_zones, tunnel_address, tunnel_subnet};
 
 /// The maximum number of bytes that the mesh adds to a packet: IPv6 40, UDP 8, WireGuard 32.
 pub const OVERHEAD: u32 = 80;
@@ -24,11 +24,11 @@ pub const OVERHEAD: u32 = 80;
 pub const MTU: u32 = 1500 - OVERHEAD;
 
 /// The minimum MTU that IPv6 allows.
-pub const LEAST_MTU: u32 = 1280;
+pub const MIN_MTU: u32 = 1280;
 
 /// The number of bytes that the routing mesh adds to a client's packet between nodes: IPv6 40, UDP 8, VXLAN 8, Ethernet
 /// 14.
-pub const CROSSING: u32 = 70;
+pub const INGRESS_OVERHEAD: u32 = 70;
 
 /// This node's WireGuard mesh configuration, including its peers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,7 +58,7 @@ pub struct Ingress {
 impl Mesh {
     /// Returns the MTU in bytes for client packets that are forwarded to another node.
     pub fn ingress_mtu(&self) -> u32 {
-        self.mtu.saturating_sub(CROSSING).max(LEAST_MTU)
+        self.mtu.saturating_sub(INGRESS_OVERHEAD).max(MIN_MTU)
     }
 }
 
@@ -73,8 +73,8 @@ pub struct Peer {
     /// The source addresses that the peer may use (WireGuard's allowed IPs).
     pub prefixes: BTreeSet<IpSubnet>,
     /// The conntrack zone that identifies the peer on this node.
-    #[serde(default, skip_serializing_if = "Zone::is_none")]
-    pub zone: Zone,
+    #[serde(default, skip_serializing_if = "ConntrackZone::is_none")]
+    pub zone: ConntrackZone,
 }
 
 /// The status of a mesh peer as seen from this node.
@@ -93,7 +93,7 @@ pub struct PeerState {
 
 /// The result of probing the path MTU to all peers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Lengths {
+pub struct PathMtu {
     /// The size in bytes of the largest packet that reached every responding peer. `None` if no peer responded.
     pub longest: Option<u32>,
     /// The number of peers that did not respond.
@@ -121,7 +121,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn outermost_prefixes_hold_the_same_and_are_apart(parts in proptest::collection::vec((0u8..8, 24u8..=32), 0..20)) {
+        fn outermost_prefixes_are_disjoint_and_cover_the_same_addresses(parts in proptest::collection::vec((0u8..8, 24u8..=32), 0..20)) {
             let prefix = |(last, length): (u8, u8)| IpSubnet::new([10, 0, 0, last].into(), length).unwrap();
             let all: Vec<IpSubnet> = parts.into_iter().map(prefix).collect();
             let kept = outermost(all.iter().copied());

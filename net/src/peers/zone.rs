@@ -13,21 +13,21 @@ use serde::{Deserialize, Serialize};
 use crate::plan::{Family, stable_hash};
 
 /// The upper 16 bits of all of Orca's packet marks: "or" in ASCII.
-const MARK: u32 = 0x6f72_0000;
+const MARK_PREFIX: u32 = 0x6f72_0000;
 /// The prefix of peer MAC addresses on the ingress interface: the locally administered bit, then "or" in ASCII. The
 /// last two bytes are the zone.
-const LINK: [u8; 4] = [2, 0x6f, 0x72, 0];
+const MAC_PREFIX: [u8; 4] = [2, 0x6f, 0x72, 0];
 /// The MAC address of this node's ingress interface.
-pub const OWN_LINK: [u8; 6] = [2, 0x6f, 0x72, 1, 0, 0];
+pub const LOCAL_MAC: [u8; 6] = [2, 0x6f, 0x72, 1, 0, 0];
 /// Zone numbers whose next hop would be an address that is already in use: 169.254.1.1 and 169.254.169.254.
-const MEANT_OTHERWISE: [u16; 2] = [0x0101, 0xa9fe];
+const RESERVED_ZONES: [u16; 2] = [0x0101, 0xa9fe];
 
 /// The conntrack zone number that identifies another node on this node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Zone(u16);
+pub struct ConntrackZone(u16);
 
-impl Zone {
+impl ConntrackZone {
     /// No node. Used for packets whose route has not been chosen yet.
     pub const NONE: Self = Self(0);
 
@@ -38,12 +38,12 @@ impl Zone {
 
     /// Returns the mark of packets that are routed to this zone's node. Their routing table has the same number.
     pub const fn mark(self) -> u32 {
-        MARK | self.0 as u32
+        MARK_PREFIX | self.0 as u32
     }
 
     /// Returns the zone encoded in `mark`, or `None` if the mark is not one of Orca's.
-    pub const fn of_mark(mark: u32) -> Option<Self> {
-        if mark & 0xffff_0000 == MARK { Some(Self(mark as u16)) } else { None }
+    pub const fn from_mark(mark: u32) -> Option<Self> {
+        if mark & 0xffff_0000 == MARK_PREFIX { Some(Self(mark as u16)) } else { None }
     }
 
     /// Returns the next hop of the route to this zone's node.
@@ -56,44 +56,44 @@ impl Zone {
 
     /// Returns the MAC address of this zone's node. The zone number is in host byte order, which is how nftables reads
     /// it.
-    pub const fn link_address(self) -> [u8; 6] {
-        let ([a, b, c, d], [e, f]) = (LINK, self.0.to_ne_bytes());
+    pub const fn mac(self) -> [u8; 6] {
+        let ([a, b, c, d], [e, f]) = (MAC_PREFIX, self.0.to_ne_bytes());
         [a, b, c, d, e, f]
     }
 
     /// Returns the zone encoded in a peer's MAC address, or `None` for any other address.
-    pub fn of_link_address(address: [u8; 6]) -> Option<Self> {
+    pub fn from_mac(address: [u8; 6]) -> Option<Self> {
         let [a, b, c, d, e, f] = address;
         let zone = Self(u16::from_ne_bytes([e, f]));
-        ([a, b, c, d] == LINK && !zone.is_none()).then_some(zone)
+        ([a, b, c, d] == MAC_PREFIX && !zone.is_none()).then_some(zone)
     }
 }
 
 /// Assigns a zone to each node. A node's zone does not depend on the other nodes unless their hashes collide.
-pub fn zones(nodes: impl IntoIterator<Item = NodeId>) -> BTreeMap<NodeId, Zone> {
-    let mut taken: BTreeSet<u16> = MEANT_OTHERWISE.into_iter().chain([0, u16::MAX]).collect();
+pub fn assign_zones(nodes: impl IntoIterator<Item = NodeId>) -> BTreeMap<NodeId, ConntrackZone> {
+    let mut taken: BTreeSet<u16> = RESERVED_ZONES.into_iter().chain([0, u16::MAX]).collect();
     let nodes: BTreeSet<NodeId> = nodes.into_iter().collect();
     let number = |node: NodeId| {
         let first = stable_hash(&[b"zone", node.to_string().as_bytes()]) as u16;
         let number = (0..=u16::MAX).map(|step| first.wrapping_add(step)).find(|number| !taken.contains(number))?;
         taken.insert(number);
-        Some((node, Zone(number)))
+        Some((node, ConntrackZone(number)))
     };
     nodes.into_iter().filter_map(number).collect()
 }
 
 /// The /64 prefix of node addresses inside the tunnel.
-const INNER: u128 = 0xfd6f_7263_6100_0000 << 64;
+const TUNNEL_PREFIX: u128 = 0xfd6f_7263_6100_0000 << 64;
 
 /// Returns a node's address inside the tunnel, which is used for the packets that encapsulate client traffic.
-pub fn inner_address(node: NodeId) -> Ipv6Addr {
+pub fn tunnel_address(node: NodeId) -> Ipv6Addr {
     let own = stable_hash(&[b"inner", node.to_string().as_bytes()]);
-    Ipv6Addr::from(INNER | u128::from(own))
+    Ipv6Addr::from(TUNNEL_PREFIX | u128::from(own))
 }
 
 /// Returns the subnet that contains the tunnel addresses of all nodes.
-pub fn inner_subnet() -> Option<IpSubnet> {
-    IpSubnet::new(Ipv6Addr::from(INNER).into(), 64)
+pub fn tunnel_subnet() -> Option<IpSubnet> {
+    IpSubnet::new(Ipv6Addr::from(TUNNEL_PREFIX).into(), 64)
 }
 
 #[cfg(test)]
@@ -104,27 +104,27 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_node_has_a_number_of_its_own(ids: BTreeSet<u128>) {
+        fn every_node_gets_a_unique_zone(ids: BTreeSet<u128>) {
             let nodes: BTreeSet<NodeId> = ids.into_iter().map(NodeId::from_random).collect();
-            let zones = zones(nodes.iter().copied());
+            let zones = assign_zones(nodes.iter().copied());
             prop_assert_eq!(zones.len(), nodes.len());
             prop_assert_eq!(zones.values().collect::<BTreeSet<_>>().len(), nodes.len());
             for zone in zones.values() {
                 prop_assert!(!zone.is_none());
-                prop_assert_eq!(Zone::of_link_address(zone.link_address()), Some(*zone));
-                prop_assert_eq!(Zone::of_mark(zone.mark()), Some(*zone));
+                prop_assert_eq!(ConntrackZone::from_mac(zone.mac()), Some(*zone));
+                prop_assert_eq!(ConntrackZone::from_mark(zone.mark()), Some(*zone));
                 prop_assert_ne!(zone.next_hop(Family::V4), crate::plan::NEXT_HOP);
             }
         }
     }
 
     #[test]
-    fn numbers_are_pinned() {
+    fn zone_numbers_are_stable() {
         // Client connections outlive the daemon, so a node's zone must not change.
         let node = NodeId::from_random(1);
-        assert_eq!(zones([node])[&node], Zone(PINNED));
-        assert_eq!(zones([node, NodeId::from_random(2)])[&node], Zone(PINNED));
-        assert_eq!(inner_address(node).segments()[..4], [0xfd6f, 0x7263, 0x6100, 0]);
+        assert_eq!(assign_zones([node])[&node], ConntrackZone(PINNED));
+        assert_eq!(assign_zones([node, NodeId::from_random(2)])[&node], ConntrackZone(PINNED));
+        assert_eq!(tunnel_address(node).segments()[..4], [0xfd6f, 0x7263, 0x6100, 0]);
     }
 
     const PINNED: u16 = 0xfff0;

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use model::{IpSubnet, Link};
+use model::{IpSubnet, NetworkDriver};
 
 use super::{AttachmentPlan, Family, MeshPlan, NetworkPlan, NodePlan, VipPlan};
-use crate::peers::Zone;
+use crate::peers::ConntrackZone;
 
 /// The interfaces, addresses and routes in the kernel that belong to this node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -14,22 +14,22 @@ pub struct Observed {
     /// The interfaces whose names start with this node's prefix, such as the host sides of veth pairs.
     pub devices: BTreeSet<String>,
     /// The interfaces that this node created under other names: VLAN interfaces and the re-injection veth pair.
-    pub marked: BTreeSet<String>,
+    pub aliased: BTreeSet<String>,
     /// This node's addresses on the loopback interface.
     pub loopback: BTreeSet<IpAddr>,
     /// Subnet routes to the loopback interface, each with its source address.
     pub subnets: BTreeMap<IpSubnet, IpAddr>,
     /// Routes to other nodes, each with its source address.
-    pub foreign: BTreeMap<IpSubnet, IpAddr>,
+    pub remote_routes: BTreeMap<IpSubnet, IpAddr>,
     /// The zones of the nodes for which a policy routing rule selects routes by mark.
-    pub ways: BTreeSet<Zone>,
+    pub mark_rules: BTreeSet<ConntrackZone>,
     /// The zones whose mark-based routing is in place, per address family.
-    pub led: BTreeSet<(Family, Zone)>,
+    pub mark_routes: BTreeSet<(Family, ConntrackZone)>,
     /// The interface of each single address: the target of a container's host route, or the bridge that holds a gateway
     /// address.
-    pub at: BTreeMap<IpAddr, String>,
+    pub address_devices: BTreeMap<IpAddr, String>,
     /// Maps each bridge port to its bridge.
-    pub ports: BTreeMap<String, String>,
+    pub bridge_ports: BTreeMap<String, String>,
     /// The interfaces that are down.
     pub down: BTreeSet<String>,
 }
@@ -37,33 +37,33 @@ pub struct Observed {
 impl Observed {
     /// Returns the state that the kernel has after `plan` is applied.
     ///
-    /// A macvlan or ipvlan parent interface may belong to the host. It counts as Orca's only if it is in `made`.
-    pub fn of(plan: &NodePlan, made: &BTreeSet<String>) -> Self {
+    /// A macvlan or ipvlan parent interface may belong to the host. It counts as Orca's only if it is in `created`.
+    pub fn from_plan(plan: &NodePlan, created: &BTreeSet<String>) -> Self {
         let (devices, parents) = devices(plan);
-        let marked = made.intersection(&parents).cloned().collect();
-        let ways = ways(plan);
-        let led = ways.iter().flat_map(|zone| Family::ALL.map(|family| (family, *zone))).collect();
-        let (at, ports) = places(plan);
+        let aliased = created.intersection(&parents).cloned().collect();
+        let mark_rules = routed_zones(plan);
+        let mark_routes = mark_rules.iter().flat_map(|zone| Family::ALL.map(|family| (family, *zone))).collect();
+        let (address_devices, bridge_ports) = device_assignments(plan);
         Self {
             devices,
-            marked,
+            aliased,
             loopback: addresses(plan),
             subnets: subnets(plan),
-            foreign: foreign(plan),
-            ways,
-            led,
-            at,
-            ports,
+            remote_routes: remote_routes(plan),
+            mark_rules,
+            mark_routes,
+            address_devices,
+            bridge_ports,
             down: BTreeSet::new(),
         }
     }
 
     /// Adds the containers of a partial plan whose networks already exist.
     pub(crate) fn add(&mut self, part: &NodePlan) {
-        let (at, ports) = places(part);
+        let (at, ports) = device_assignments(part);
         self.devices.extend(devices(part).0);
-        self.at.extend(at);
-        self.ports.extend(ports);
+        self.address_devices.extend(at);
+        self.bridge_ports.extend(ports);
     }
 }
 
@@ -89,7 +89,7 @@ pub enum Action<'a> {
         source: IpAddr,
     },
     /// Deletes a route to another node.
-    RemoveForeign(IpSubnet),
+    RemoveRemoteRoute(IpSubnet),
     /// Creates the mesh interface, or adopts the existing one.
     Mesh {
         /// The interface name.
@@ -98,7 +98,7 @@ pub enum Action<'a> {
         mtu: u32,
     },
     /// Removes the mark-based routing for a zone.
-    RemoveWay(Zone),
+    RemoveMarkRoute(ConntrackZone),
     /// Creates or adopts the ingress interface, which carries published-port traffic between nodes, and sets up
     /// mark-based routing.
     Ingress {
@@ -107,10 +107,10 @@ pub enum Action<'a> {
         /// The MTU in bytes.
         mtu: u32,
         /// The zones that need a mark-based route.
-        ways: BTreeSet<Zone>,
+        zones: BTreeSet<ConntrackZone>,
     },
     /// Routes a prefix on another node through the mesh interface.
-    AddForeign {
+    AddRemoteRoute {
         prefix: IpSubnet,
         /// The host's address in the prefix's network.
         source: IpAddr,
@@ -131,18 +131,18 @@ pub enum Action<'a> {
 /// Returns the ordered actions that turn `observed` into `desired`. Removals come first to free their names and
 /// addresses.
 pub fn diff<'a>(observed: &Observed, desired: &'a NodePlan) -> Vec<Action<'a>> {
-    let (devices, marked) = devices(desired);
-    let (subnets, addresses, foreign) = (subnets(desired), addresses(desired), foreign(desired));
+    let (devices, aliased) = devices(desired);
+    let (subnets, addresses, remote) = (subnets(desired), addresses(desired), remote_routes(desired));
 
     let mut actions = Vec::new();
     actions.extend(observed.devices.difference(&devices).cloned().map(Action::RemoveDevice));
-    actions.extend(observed.marked.difference(&marked).cloned().map(Action::RemoveDevice));
-    let stale = |(prefix, source): &(&IpSubnet, &IpAddr)| foreign.get(prefix) != Some(*source);
+    actions.extend(observed.aliased.difference(&aliased).cloned().map(Action::RemoveDevice));
+    let stale = |(prefix, source): &(&IpSubnet, &IpAddr)| remote.get(prefix) != Some(*source);
     // If the mesh interface is removed, the kernel deletes its routes too.
-    let gone = observed.foreign.iter().filter(stale).filter(|_| desired.mesh.is_some());
-    actions.extend(gone.map(|(prefix, _)| Action::RemoveForeign(*prefix)));
-    let ways = ways(desired);
-    actions.extend(observed.ways.difference(&ways).copied().map(Action::RemoveWay));
+    let gone = observed.remote_routes.iter().filter(stale).filter(|_| desired.mesh.is_some());
+    actions.extend(gone.map(|(prefix, _)| Action::RemoveRemoteRoute(*prefix)));
+    let zones = routed_zones(desired);
+    actions.extend(observed.mark_rules.difference(&zones).copied().map(Action::RemoveMarkRoute));
     let stale_route = |(subnet, source): &(&IpSubnet, &IpAddr)| subnets.get(subnet) != Some(*source);
     actions.extend(observed.subnets.iter().filter(stale_route).map(|(subnet, _)| Action::RemoveSubnet(*subnet)));
     actions.extend(observed.loopback.difference(&addresses).copied().map(Action::RemoveAddress));
@@ -152,19 +152,19 @@ pub fn diff<'a>(observed: &Observed, desired: &'a NodePlan) -> Vec<Action<'a>> {
     if let Some(MeshPlan { mesh, .. }) = &desired.mesh {
         actions.push(Action::Mesh { device: mesh.device.clone(), mtu: mesh.mtu });
         if let Some(ingress) = &mesh.ingress {
-            actions.push(Action::Ingress { device: ingress.device.clone(), mtu: mesh.ingress_mtu(), ways });
+            actions.push(Action::Ingress { device: ingress.device.clone(), mtu: mesh.ingress_mtu(), zones });
         }
         let missing = |(prefix, source): &(&IpSubnet, &IpAddr)| {
-            observed.foreign.get(prefix) != Some(*source) || !observed.devices.contains(&mesh.device)
+            observed.remote_routes.get(prefix) != Some(*source) || !observed.devices.contains(&mesh.device)
         };
         let device = || mesh.device.clone();
-        actions.extend(foreign.iter().filter(missing).map(|(&prefix, &source)| Action::AddForeign {
+        actions.extend(remote.iter().filter(missing).map(|(&prefix, &source)| Action::AddRemoteRoute {
             prefix,
             source,
             device: device(),
         }));
     }
-    let links = desired.networks.iter().filter(|network| network.link != Link::Routed);
+    let links = desired.networks.iter().filter(|network| network.link != NetworkDriver::Routed);
     actions.extend(links.map(Action::Link));
     for attachment in &desired.attachments {
         let Some(network) = desired.network(attachment.network) else { continue };
@@ -175,38 +175,39 @@ pub fn diff<'a>(observed: &Observed, desired: &'a NodePlan) -> Vec<Action<'a>> {
 }
 
 fn routed(plan: &NodePlan) -> impl Iterator<Item = &NetworkPlan> {
-    plan.networks.iter().filter(|network| network.link == Link::Routed)
+    plan.networks.iter().filter(|network| network.link == NetworkDriver::Routed)
 }
 
 /// Returns the subnets and IPv6 VIPs of routed networks, each with the node's gateway address.
 fn subnets(plan: &NodePlan) -> BTreeMap<IpSubnet, IpAddr> {
-    let whole = routed(plan).flat_map(|network| &network.subnets).map(|side| (side.subnet, side.gateway));
-    whole.chain(plan.vips.iter().filter_map(|vip| own_route(plan, vip))).collect()
+    let whole = routed(plan).flat_map(|network| &network.subnets).map(|entry| (entry.subnet, entry.gateway));
+    whole.chain(plan.vips.iter().filter_map(|vip| vip_route(plan, vip))).collect()
 }
 
 /// Returns the route that lets the host's own packets to an IPv6 VIP reach DNAT.
-fn own_route(plan: &NodePlan, vip: &VipPlan) -> Option<(IpSubnet, IpAddr)> {
+fn vip_route(plan: &NodePlan, vip: &VipPlan) -> Option<(IpSubnet, IpAddr)> {
     let family = Family::of(vip.address);
-    let network = plan.network(vip.network).filter(|network| network.link == Link::Routed && family == Family::V6)?;
-    Some((IpSubnet::new(vip.address, family.width())?, network.side(family)?.gateway))
+    let network =
+        plan.network(vip.network).filter(|network| network.link == NetworkDriver::Routed && family == Family::V6)?;
+    Some((IpSubnet::new(vip.address, family.width())?, network.subnet(family)?.gateway))
 }
 
 /// Returns the prefixes of routed networks that are on other nodes, each with this node's gateway address in that
 /// network.
-fn foreign(plan: &NodePlan) -> BTreeMap<IpSubnet, IpAddr> {
-    let sides = routed(plan).flat_map(|network| network.subnets.iter().map(move |side| (network.id, side)));
-    let of_side = |(id, side): (_, &super::SubnetPlan)| {
-        let gateway = side.gateway;
-        plan.foreign(id, Family::of(gateway)).map(move |prefix| (prefix, gateway)).collect::<Vec<_>>()
+fn remote_routes(plan: &NodePlan) -> BTreeMap<IpSubnet, IpAddr> {
+    let entries = routed(plan).flat_map(|network| network.subnets.iter().map(move |entry| (network.id, entry)));
+    let prefixes_of = |(id, entry): (_, &super::SubnetPlan)| {
+        let gateway = entry.gateway;
+        plan.remote_prefixes(id, Family::of(gateway)).map(move |prefix| (prefix, gateway)).collect::<Vec<_>>()
     };
-    sides.flat_map(of_side).collect()
+    entries.flat_map(prefixes_of).collect()
 }
 
 /// Returns the zones that need mark-based routing: one per peer, plus the zone for packets whose route is not chosen
 /// yet. Empty if the routing mesh is unused.
-fn ways(plan: &NodePlan) -> BTreeSet<Zone> {
-    let Some((mesh, _)) = plan.crossing().filter(|(mesh, _)| mesh.ingress.is_some()) else { return BTreeSet::new() };
-    mesh.peers.iter().map(|peer| peer.zone).chain([Zone::NONE]).collect()
+fn routed_zones(plan: &NodePlan) -> BTreeSet<ConntrackZone> {
+    let Some((mesh, _)) = plan.ingress().filter(|(mesh, _)| mesh.ingress.is_some()) else { return BTreeSet::new() };
+    mesh.peers.iter().map(|peer| peer.zone).chain([ConntrackZone::NONE]).collect()
 }
 
 /// Returns the addresses to assign to the loopback interface.
@@ -216,20 +217,20 @@ fn addresses(plan: &NodePlan) -> BTreeSet<IpAddr> {
 }
 
 /// Returns the interface of each routed container address and bridge gateway, and the bridge of each bridge port.
-fn places(plan: &NodePlan) -> (BTreeMap<IpAddr, String>, BTreeMap<String, String>) {
+fn device_assignments(plan: &NodePlan) -> (BTreeMap<IpAddr, String>, BTreeMap<String, String>) {
     let (mut at, mut ports) = (BTreeMap::new(), BTreeMap::new());
-    for network in plan.networks.iter().filter(|network| matches!(network.link, Link::Bridge { .. })) {
-        at.extend(network.subnets.iter().map(|side| (side.gateway, plan.node_key.bridge(network.id))));
+    for network in plan.networks.iter().filter(|network| matches!(network.link, NetworkDriver::Bridge { .. })) {
+        at.extend(network.subnets.iter().map(|entry| (entry.gateway, plan.node_key.bridge(network.id))));
     }
     for attachment in &plan.attachments {
         match plan.network(attachment.network).map(|network| &network.link) {
-            Some(Link::Routed) => {
+            Some(NetworkDriver::Routed) => {
                 at.extend(attachment.addresses.iter().map(|address| (*address, plan.device(attachment))))
             }
-            Some(Link::Bridge { .. }) => {
+            Some(NetworkDriver::Bridge { .. }) => {
                 ports.insert(plan.device(attachment), plan.node_key.bridge(attachment.network));
             }
-            Some(Link::Macvlan { .. } | Link::Ipvlan { .. }) | None => {}
+            Some(NetworkDriver::Macvlan { .. } | NetworkDriver::Ipvlan { .. }) | None => {}
         }
     }
     (at, ports)
@@ -238,67 +239,72 @@ fn places(plan: &NodePlan) -> (BTreeMap<IpAddr, String>, BTreeMap<String, String
 /// Returns the interfaces that have this node's name prefix, and separately the re-injection pair and the macvlan and
 /// ipvlan parents.
 fn devices(plan: &NodePlan) -> (BTreeSet<String>, BTreeSet<String>) {
-    let meets_host = |a: &&AttachmentPlan| plan.network(a.network).is_some_and(NetworkPlan::meets_host);
-    let mut devices: BTreeSet<String> = plan.attachments.iter().filter(meets_host).map(|a| plan.device(a)).collect();
+    let is_host_routed = |a: &&AttachmentPlan| plan.network(a.network).is_some_and(NetworkPlan::is_host_routed);
+    let mut devices: BTreeSet<String> =
+        plan.attachments.iter().filter(is_host_routed).map(|a| plan.device(a)).collect();
     devices.extend(plan.mesh.iter().map(|mesh| mesh.mesh.device.clone()));
     devices.extend(plan.mesh.iter().filter_map(|mesh| Some(mesh.mesh.ingress.as_ref()?.device.clone())));
-    let mut marked = BTreeSet::new();
-    if plan.asks_host() {
-        marked.extend([plan.node_key.asks(), plan.node_key.asked()]);
+    let mut aliased = BTreeSet::new();
+    if plan.uses_host_firewall() {
+        aliased.extend([plan.node_key.reinject_tx_device(), plan.node_key.reinject_rx_device()]);
     }
     for network in &plan.networks {
         match &network.link {
-            Link::Routed => {}
-            Link::Bridge { .. } => drop(devices.insert(plan.node_key.bridge(network.id))),
-            Link::Macvlan { parent, .. } | Link::Ipvlan { parent, .. } => drop(marked.insert(parent.clone())),
+            NetworkDriver::Routed => {}
+            NetworkDriver::Bridge { .. } => drop(devices.insert(plan.node_key.bridge(network.id))),
+            NetworkDriver::Macvlan { parent, .. } | NetworkDriver::Ipvlan { parent, .. } => {
+                aliased.insert(parent.clone());
+            }
         }
     }
-    (devices, marked)
+    (devices, aliased)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::sample::{plan, small_plans};
+    use crate::plan::fixtures::{plan, small_plans};
     use proptest::prelude::*;
 
     /// Simulates the effect of an action on the kernel's state.
-    fn carry_out(observed: &mut Observed, action: &Action<'_>, plan: &NodePlan) {
+    fn apply_action(observed: &mut Observed, action: &Action<'_>, plan: &NodePlan) {
         match action {
             Action::RemoveDevice(name) => {
-                assert!(observed.devices.remove(name) || observed.marked.remove(name));
-                observed.at.retain(|_, device| device != name);
-                observed.ports.retain(|port, bridge| port != name && bridge != name);
-                if *name == plan.node_key.mesh() {
-                    observed.foreign.clear();
+                assert!(observed.devices.remove(name) || observed.aliased.remove(name));
+                observed.address_devices.retain(|_, device| device != name);
+                observed.bridge_ports.retain(|port, bridge| port != name && bridge != name);
+                if *name == plan.node_key.mesh_device() {
+                    observed.remote_routes.clear();
                 }
             }
-            Action::RemoveForeign(prefix) => assert!(observed.foreign.remove(prefix).is_some()),
+            Action::RemoveRemoteRoute(prefix) => assert!(observed.remote_routes.remove(prefix).is_some()),
             Action::Mesh { device, .. } => drop(observed.devices.insert(device.clone())),
-            Action::RemoveWay(zone) => {
-                assert!(observed.ways.remove(zone));
-                observed.led.retain(|(_, led)| led != zone);
+            Action::RemoveMarkRoute(zone) => {
+                assert!(observed.mark_rules.remove(zone));
+                observed.mark_routes.retain(|(_, mark_routes)| mark_routes != zone);
             }
-            Action::Ingress { device, ways, .. } => {
+            Action::Ingress { device, zones, .. } => {
                 observed.devices.insert(device.clone());
-                observed.ways.extend(ways);
-                observed.led.extend(ways.iter().flat_map(|zone| Family::ALL.map(|family| (family, *zone))));
+                observed.mark_rules.extend(zones);
+                observed.mark_routes.extend(zones.iter().flat_map(|zone| Family::ALL.map(|family| (family, *zone))));
             }
-            Action::AddForeign { prefix, source, device } => {
+            Action::AddRemoteRoute { prefix, source, device } => {
                 assert!(observed.loopback.contains(source), "the kernel rejects an unassigned source address");
                 assert!(observed.devices.contains(device), "the route's device does not exist");
-                observed.foreign.insert(*prefix, *source);
+                observed.remote_routes.insert(*prefix, *source);
             }
             Action::Link(network) => match &network.link {
-                Link::Routed => panic!("a routed network has no device to create"),
-                Link::Bridge { .. } => {
+                NetworkDriver::Routed => panic!("a routed network has no device to create"),
+                NetworkDriver::Bridge { .. } => {
                     let bridge = plan.node_key.bridge(network.id);
                     observed.devices.insert(bridge.clone());
-                    observed.at.retain(|_, device| *device != bridge);
-                    observed.at.extend(network.subnets.iter().map(|side| (side.gateway, bridge.clone())));
+                    observed.address_devices.retain(|_, device| *device != bridge);
+                    observed
+                        .address_devices
+                        .extend(network.subnets.iter().map(|entry| (entry.gateway, bridge.clone())));
                 }
-                Link::Macvlan { parent, .. } | Link::Ipvlan { parent, .. } => {
-                    observed.marked.insert(parent.clone());
+                NetworkDriver::Macvlan { parent, .. } | NetworkDriver::Ipvlan { parent, .. } => {
+                    observed.aliased.insert(parent.clone());
                 }
             },
             Action::RemoveSubnet(subnet) => assert!(observed.subnets.remove(subnet).is_some()),
@@ -306,7 +312,7 @@ mod tests {
                 assert!(observed.loopback.remove(address));
                 // The kernel deletes a route when its source address is removed.
                 observed.subnets.retain(|_, source| source != address);
-                observed.foreign.retain(|_, source| source != address);
+                observed.remote_routes.retain(|_, source| source != address);
             }
             Action::AddAddress(address) => assert!(observed.loopback.insert(*address)),
             Action::AddSubnet { subnet, source } => {
@@ -316,14 +322,16 @@ mod tests {
             Action::Attach { attachment, network, adopt } => {
                 let device = plan.device(attachment);
                 match network.link {
-                    Link::Routed => {
-                        observed.at.retain(|_, at| *at != device);
-                        observed.at.extend(attachment.addresses.iter().map(|address| (*address, device.clone())));
+                    NetworkDriver::Routed => {
+                        observed.address_devices.retain(|_, at| *at != device);
+                        observed
+                            .address_devices
+                            .extend(attachment.addresses.iter().map(|address| (*address, device.clone())));
                     }
-                    Link::Bridge { .. } => {
-                        observed.ports.insert(device.clone(), plan.node_key.bridge(network.id));
+                    NetworkDriver::Bridge { .. } => {
+                        observed.bridge_ports.insert(device.clone(), plan.node_key.bridge(network.id));
                     }
-                    Link::Macvlan { .. } | Link::Ipvlan { .. } => return,
+                    NetworkDriver::Macvlan { .. } | NetworkDriver::Ipvlan { .. } => return,
                 }
                 assert!(observed.devices.insert(device) != *adopt);
             }
@@ -331,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn existing_devices_are_adopted_and_stale_ones_go() {
+    fn existing_devices_are_adopted_and_stale_ones_removed() {
         let plan = plan();
         let mut observed = Observed::default();
         observed.devices.insert(plan.device(&plan.attachments[0]));
@@ -348,16 +356,16 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_plan_leads_to_any_other((before, after) in (small_plans(), small_plans())) {
+        fn diff_converges_between_any_two_plans((before, after) in (small_plans(), small_plans())) {
             let mut observed = Observed::default();
             for plan in [&before, &after, &NodePlan::empty(after.node_key.clone())] {
                 for action in diff(&observed, plan) {
-                    carry_out(&mut observed, &action, plan);
+                    apply_action(&mut observed, &action, plan);
                 }
-                prop_assert_eq!(&observed, &Observed::of(plan, &observed.marked));
+                prop_assert_eq!(&observed, &Observed::from_plan(plan, &observed.aliased));
                 let left = diff(&observed, plan);
                 let is_adoption = |action: &Action<'_>| match action {
-                    Action::Attach { adopt, network, .. } => *adopt || !network.meets_host(),
+                    Action::Attach { adopt, network, .. } => *adopt || !network.is_host_routed(),
                     Action::Link(_) | Action::Mesh { .. } | Action::Ingress { .. } => true,
                     _ => false,
                 };

@@ -22,7 +22,7 @@ impl Family {
 
     /// Returns the address to which re-injected packets are sent through the node's veth pair, and the next hop for
     /// that address.
-    pub const fn back(self) -> [IpAddr; 2] {
+    pub const fn reinject_addresses(self) -> [IpAddr; 2] {
         match self {
             Self::V4 => [IpAddr::V4(Ipv4Addr::new(169, 254, 1, 2)), IpAddr::V4(Ipv4Addr::new(169, 254, 1, 3))],
             Self::V6 => [
@@ -60,7 +60,7 @@ impl Family {
     }
 
     /// Returns whether `subnet` belongs to this family.
-    pub const fn has(self, subnet: &IpSubnet) -> bool {
+    pub const fn matches(self, subnet: &IpSubnet) -> bool {
         subnet.is_ipv4() == matches!(self, Self::V4)
     }
 }

@@ -11,30 +11,30 @@ mod diff;
 mod drift;
 mod family;
 mod hash;
-mod key;
-mod sift;
-mod slots;
+mod maglev;
+mod names;
+mod sanitize;
 mod validate;
 
 #[cfg(test)]
-pub(crate) mod sample;
+pub(crate) mod fixtures;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-use model::{ContainerId, Firewall, IpSubnet, Link, NetworkId, Protocol};
+use model::{ContainerId, Firewall, IpSubnet, NetworkDriver, NetworkId, Protocol};
 use serde::{Deserialize, Serialize};
 
-use crate::peers::{Mesh, Zone};
+use crate::peers::{ConntrackZone, Mesh};
 
 pub use diff::{Action, Observed, diff};
-pub use drift::{Difference, Part, drift};
+pub use drift::{Drift, DriftKind, drift};
 pub use family::Family;
 pub(crate) use hash::stable_hash;
-pub use key::NodeKey;
-pub use sift::{Fault, Item};
-pub use slots::{MAX_BACKENDS, SizeClass, slots, slots_after};
+pub use maglev::{MAX_BACKENDS, SizeClass, fill_slots, update_slots};
+pub use names::NodeKey;
+pub use sanitize::{PlanItem, Rejection};
 
 /// The IPv4 next hop inside every container. It is assigned to the host's loopback interface, so the host answers ARP
 /// for it on every veth.
@@ -84,29 +84,29 @@ pub struct MeshPlan {
     pub foreign: BTreeMap<NetworkId, Vec<IpSubnet>>,
     /// The published-port traffic that is forwarded between nodes.
     #[serde(default)]
-    pub crossing: Crossing,
+    pub crossing: IngressPlan,
 }
 
 /// The routing mesh: published-port backends that are reached across nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Crossing {
+pub struct IngressPlan {
     /// Backends on other nodes, each with the published ports (protocol and number) that forward to it, and its node
     /// for that port.
     ///
     /// An address alone does not identify a backend: every node has the same addresses on its `bridge` network.
-    pub away: BTreeMap<IpAddr, BTreeSet<(Protocol, u16, Zone)>>,
+    pub away: BTreeMap<IpAddr, BTreeSet<(Protocol, u16, ConntrackZone)>>,
     /// The local backends (address, protocol, port) to which other nodes may forward clients.
     pub here: BTreeSet<(IpAddr, Protocol, u16)>,
 }
 
-impl Crossing {
+impl IngressPlan {
     /// Returns whether no traffic is forwarded between nodes.
     pub fn is_empty(&self) -> bool {
         self.away.is_empty() && self.here.is_empty()
     }
 
     /// Returns whether any local or remote backend has an address of `family`.
-    pub fn has(&self, family: Family) -> bool {
+    pub fn has_family(&self, family: Family) -> bool {
         self.away.keys().chain(self.here.iter().map(|(address, ..)| address)).any(|a| Family::of(*a) == family)
     }
 }
@@ -124,7 +124,7 @@ pub struct NetworkPlan {
     /// The MTU in bytes. Defaults to 1500.
     pub mtu: Option<u32>,
     /// The driver that connects the network's containers.
-    pub link: Link,
+    pub link: NetworkDriver,
     /// Whether containers are isolated from each other, except through VIPs and published ports.
     pub apart: bool,
     /// Whether outbound traffic keeps its source address instead of being masqueraded.
@@ -163,12 +163,12 @@ pub struct AttachmentPlan {
     pub ways_out: Vec<Family>,
     /// The host resources that the container may access.
     #[serde(default)]
-    pub reach: Reach,
+    pub reach: HostAccess,
 }
 
 /// The destinations that a container may reach in addition to other containers, published ports and external networks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Reach {
+pub struct HostAccess {
     /// Whether the container may reach the host's own ports.
     pub host: bool,
     /// The allowed addresses on the host's local links, such as a cloud metadata endpoint.
@@ -227,7 +227,7 @@ impl NodePlan {
     }
 
     /// Returns whether connections to published ports must pass the host firewall's input rules.
-    pub(crate) fn asks_host(&self) -> bool {
+    pub(crate) fn uses_host_firewall(&self) -> bool {
         self.host_filters && !self.ports.is_empty()
     }
 
@@ -237,13 +237,13 @@ impl NodePlan {
     }
 
     /// Returns the prefixes of a network that are on other nodes, for one address family.
-    pub fn foreign(&self, network: NetworkId, family: Family) -> impl Iterator<Item = IpSubnet> {
+    pub fn remote_prefixes(&self, network: NetworkId, family: Family) -> impl Iterator<Item = IpSubnet> {
         let foreign = self.mesh.iter().filter_map(move |mesh| mesh.foreign.get(&network)).flatten();
-        foreign.copied().filter(move |prefix| family.has(prefix))
+        foreign.copied().filter(move |prefix| family.matches(prefix))
     }
 
     /// Returns the mesh and the routing mesh plan, or `None` if no published-port traffic is forwarded between nodes.
-    pub(crate) fn crossing(&self) -> Option<(&Mesh, &Crossing)> {
+    pub(crate) fn ingress(&self) -> Option<(&Mesh, &IngressPlan)> {
         let mesh = self.mesh.as_ref().filter(|mesh| !mesh.crossing.is_empty())?;
         Some((&mesh.mesh, &mesh.crossing))
     }
@@ -255,24 +255,24 @@ impl NodePlan {
 
     /// Returns the host interface on which an attachment's packets arrive, or `None` for macvlan and ipvlan, which
     /// bypass the host.
-    pub(crate) fn way_in(&self, attachment: &AttachmentPlan) -> Option<String> {
+    pub(crate) fn input_device(&self, attachment: &AttachmentPlan) -> Option<String> {
         match self.network(attachment.network)?.link {
-            Link::Routed => Some(self.device(attachment)),
-            Link::Bridge { .. } => Some(self.node_key.bridge(attachment.network)),
-            Link::Macvlan { .. } | Link::Ipvlan { .. } => None,
+            NetworkDriver::Routed => Some(self.device(attachment)),
+            NetworkDriver::Bridge { .. } => Some(self.node_key.bridge(attachment.network)),
+            NetworkDriver::Macvlan { .. } | NetworkDriver::Ipvlan { .. } => None,
         }
     }
 }
 
 impl NetworkPlan {
     /// Returns whether the network's packets pass through the host's network stack.
-    pub fn meets_host(&self) -> bool {
+    pub fn is_host_routed(&self) -> bool {
         self.link.parent().is_none()
     }
 
     /// Returns the network's subnet and gateway for `family`.
-    pub fn side(&self, family: Family) -> Option<&SubnetPlan> {
-        self.subnets.iter().find(|side| family.has(&side.subnet))
+    pub fn subnet(&self, family: Family) -> Option<&SubnetPlan> {
+        self.subnets.iter().find(|entry| family.matches(&entry.subnet))
     }
 }
 
@@ -285,7 +285,7 @@ impl AttachmentPlan {
 
 impl PortPlan {
     /// Returns whether the port is published on addresses of `family`.
-    pub(crate) fn is_on(&self, family: Family) -> bool {
+    pub(crate) fn serves_family(&self, family: Family) -> bool {
         self.host_ip.is_none_or(|address| Family::of(address) == family)
     }
 

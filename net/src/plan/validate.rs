@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
 use std::net::IpAddr;
 
-use super::sift::{Fault, Item};
+use super::sanitize::{PlanItem, Rejection};
 use super::{AttachmentPlan, Family, MAX_BACKENDS, NetworkPlan, NodePlan, PortPlan};
 use crate::Error;
 
@@ -21,7 +21,7 @@ impl Display for Owner<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Gateway(network) => write!(f, "the gateway of network {}", network.name),
-            Self::Container(on) => write!(f, "container {}", on.container.short()),
+            Self::Container(attachment) => write!(f, "container {}", attachment.container.short()),
             Self::Vip(address) => write!(f, "virtual IP {address}"),
         }
     }
@@ -34,30 +34,30 @@ fn conflict(what: String, first: Owner<'_>, second: Owner<'_>) -> Error {
 impl NodePlan {
     /// Checks that the plan can be applied. The error names the first invalid item.
     pub fn validate(&self) -> Result<(), Error> {
-        self.check().map_err(|fault| fault.error)
+        self.check().map_err(|rejection| rejection.error)
     }
 
     /// Validates the plan and identifies the invalid item. If two items conflict, the later one is rejected.
-    pub(super) fn check(&self) -> Result<(), Box<Fault>> {
+    pub(super) fn check(&self) -> Result<(), Box<Rejection>> {
         self.check_networks()?;
         self.check_addresses()?;
         for attachment in &self.attachments {
-            attachment.validate().map_err(|error| Item::of(attachment).fails(error))?;
+            attachment.validate().map_err(|error| PlanItem::from_attachment(attachment).reject(error))?;
         }
         self.check_devices()?;
         self.check_vips()?;
         self.check_ports()
     }
 
-    fn check_networks(&self) -> Result<(), Box<Fault>> {
+    fn check_networks(&self) -> Result<(), Box<Rejection>> {
         for (index, network) in self.networks.iter().enumerate() {
-            network.validate().map_err(|error| Item::Network(network.id).fails(error))?;
+            network.validate().map_err(|error| PlanItem::Network(network.id).reject(error))?;
             for other in self.networks.iter().take(index) {
                 let shared =
-                    network.subnets.iter().find(|side| other.subnets.iter().any(|o| o.subnet.overlaps(&side.subnet)));
+                    network.subnets.iter().find(|entry| other.subnets.iter().any(|o| o.subnet.overlaps(&entry.subnet)));
                 if other.id == network.id || shared.is_some() {
-                    return Err(Item::Network(network.id).fails(Error::Conflict {
-                        what: shared.map_or_else(|| network.id.to_string(), |side| format!("subnet {}", side.subnet)),
+                    return Err(PlanItem::Network(network.id).reject(Error::Conflict {
+                        what: shared.map_or_else(|| network.id.to_string(), |entry| format!("subnet {}", entry.subnet)),
                         first: format!("network {}", other.name),
                         second: format!("network {}", network.name),
                     }));
@@ -68,38 +68,38 @@ impl NodePlan {
     }
 
     /// Checks that every address has exactly one owner: a gateway, an attachment or a VIP.
-    fn check_addresses(&self) -> Result<(), Box<Fault>> {
+    fn check_addresses(&self) -> Result<(), Box<Rejection>> {
         let mut owners = BTreeMap::new();
         let mut claim = |address: IpAddr, owner| match owners.insert(address, owner) {
             Some(first) => Err(conflict(format!("address {address}"), first, owner)),
             None => Ok(()),
         };
         for network in &self.networks {
-            for side in &network.subnets {
-                let claimed = claim(side.gateway, Owner::Gateway(network));
-                claimed.map_err(|error| Item::Network(network.id).fails(error))?;
+            for entry in &network.subnets {
+                let claimed = claim(entry.gateway, Owner::Gateway(network));
+                claimed.map_err(|error| PlanItem::Network(network.id).reject(error))?;
             }
         }
         for attachment in &self.attachments {
             let what = Owner::Container(attachment);
-            let at_fault = |error| Item::of(attachment).fails(error);
+            let reject = |error| PlanItem::from_attachment(attachment).reject(error);
             let unknown = || Error::UnknownNetwork { what: what.to_string(), network: attachment.network };
-            let network = self.network(attachment.network).ok_or_else(unknown).map_err(at_fault)?;
+            let network = self.network(attachment.network).ok_or_else(unknown).map_err(reject)?;
             for &address in &attachment.addresses {
-                usable(address, network, what).and_then(|()| claim(address, what)).map_err(at_fault)?;
+                check_usable(address, network, what).and_then(|()| claim(address, what)).map_err(reject)?;
             }
         }
         for vip in &self.vips {
             let what = Owner::Vip(vip.address);
-            let at_fault = |error| Item::Vip(vip.address).fails(error);
+            let reject = |error| PlanItem::Vip(vip.address).reject(error);
             let unknown = || Error::UnknownNetwork { what: what.to_string(), network: vip.network };
-            let network = self.network(vip.network).ok_or_else(unknown).map_err(at_fault)?;
-            usable(vip.address, network, what).and_then(|()| claim(vip.address, what)).map_err(at_fault)?;
+            let network = self.network(vip.network).ok_or_else(unknown).map_err(reject)?;
+            check_usable(vip.address, network, what).and_then(|()| claim(vip.address, what)).map_err(reject)?;
         }
         Ok(())
     }
 
-    fn check_devices(&self) -> Result<(), Box<Fault>> {
+    fn check_devices(&self) -> Result<(), Box<Rejection>> {
         let mut inside = BTreeSet::new();
         let mut outside = BTreeMap::new();
         for attachment in &self.attachments {
@@ -107,26 +107,26 @@ impl NodePlan {
             if !inside.insert((attachment.container, &attachment.interface)) {
                 let what = format!("interface {} of {container}", attachment.interface);
                 let error = Error::Conflict { what, first: "one network".into(), second: "another".into() };
-                return Err(Item::of(attachment).fails(error));
+                return Err(PlanItem::from_attachment(attachment).reject(error));
             }
             if let Some(first) = outside.insert(self.device(attachment), container) {
                 let error = conflict(format!("device {}", self.device(attachment)), first, container);
-                return Err(Item::of(attachment).fails(error));
+                return Err(PlanItem::from_attachment(attachment).reject(error));
             }
         }
         Ok(())
     }
 
-    fn check_vips(&self) -> Result<(), Box<Fault>> {
+    fn check_vips(&self) -> Result<(), Box<Rejection>> {
         for vip in &self.vips {
             let what = Owner::Vip(vip.address);
-            let at_fault = |error| Item::Vip(vip.address).fails(error);
-            bounded(what, vip.backends.len()).map_err(at_fault)?;
+            let reject = |error| PlanItem::Vip(vip.address).reject(error);
+            check_backend_count(what, vip.backends.len()).map_err(reject)?;
             if let Some(network) = self.network(vip.network) {
                 for &backend in &vip.backends {
-                    usable(backend, network, format_args!("a backend of {what}")).map_err(at_fault)?;
+                    check_usable(backend, network, format_args!("a backend of {what}")).map_err(reject)?;
                     if Family::of(backend) != Family::of(vip.address) {
-                        return Err(at_fault(Error::OtherFamily { what: what.to_string(), address: backend }));
+                        return Err(reject(Error::FamilyMismatch { what: what.to_string(), address: backend }));
                     }
                 }
             }
@@ -134,19 +134,19 @@ impl NodePlan {
         Ok(())
     }
 
-    fn check_ports(&self) -> Result<(), Box<Fault>> {
+    fn check_ports(&self) -> Result<(), Box<Rejection>> {
         let mut seen = BTreeSet::new();
         for port in &self.ports {
             let what = format!("published port {}/{}", port.published, port.protocol);
-            let at_fault = |error| Item::of_port(port).fails(error);
+            let reject = |error| PlanItem::from_port(port).reject(error);
             if port.published == 0 || port.backends.iter().any(|b| b.port() == 0) {
-                return Err(at_fault(Error::PortZero));
+                return Err(reject(Error::PortZero));
             }
-            bounded(&what, port.backends.len()).map_err(at_fault)?;
-            for family in Family::ALL.into_iter().filter(|family| port.is_on(*family)) {
+            check_backend_count(&what, port.backends.len()).map_err(reject)?;
+            for family in Family::ALL.into_iter().filter(|family| port.serves_family(*family)) {
                 if !seen.insert((family, port.protocol, port.published, port.host_address())) {
                     let error = Error::Conflict { what, first: "one service".into(), second: "another".into() };
-                    return Err(at_fault(error));
+                    return Err(reject(error));
                 }
             }
         }
@@ -154,16 +154,16 @@ impl NodePlan {
     }
 
     /// Checks that every backend of a published port is in one of the plan's networks or on another node.
-    fn check_targets(&self) -> Result<(), Box<Fault>> {
-        let sides = self.networks.iter().flat_map(|network| &network.subnets);
-        let inside = |address: IpAddr| sides.clone().any(|side| side.subnet.contains(address));
-        let is_away =
-            |address: &IpAddr| self.crossing().is_some_and(|(_, crossing)| crossing.away.contains_key(address));
-        let stray = |port: &PortPlan| port.backends.iter().map(|b| b.ip()).find(|ip| !inside(*ip) && !is_away(ip));
+    fn check_targets(&self) -> Result<(), Box<Rejection>> {
+        let subnets = self.networks.iter().flat_map(|network| &network.subnets);
+        let inside = |address: IpAddr| subnets.clone().any(|entry| entry.subnet.contains(address));
+        let is_remote =
+            |address: &IpAddr| self.ingress().is_some_and(|(_, ingress)| ingress.away.contains_key(address));
+        let stray = |port: &PortPlan| port.backends.iter().map(|b| b.ip()).find(|ip| !inside(*ip) && !is_remote(ip));
         for port in &self.ports {
             if let Some(address) = stray(port) {
                 let what = format!("published port {}/{}", port.published, port.protocol);
-                return Err(Item::of_port(port).fails(Error::BackendOutside { what, address }));
+                return Err(PlanItem::from_port(port).reject(Error::BackendOutsideNetworks { what, address }));
             }
         }
         Ok(())
@@ -173,13 +173,13 @@ impl NodePlan {
 impl NetworkPlan {
     /// Rejects two subnets of the same family, and a gateway outside its subnet.
     pub(crate) fn validate(&self) -> Result<(), Error> {
-        for (index, side) in self.subnets.iter().enumerate() {
-            let is_same = |other: &&super::SubnetPlan| other.subnet.is_ipv4() == side.subnet.is_ipv4();
+        for (index, entry) in self.subnets.iter().enumerate() {
+            let is_same = |other: &&super::SubnetPlan| other.subnet.is_ipv4() == entry.subnet.is_ipv4();
             if let Some(other) = self.subnets.iter().take(index).find(is_same) {
-                let (first, second) = (other.subnet.to_string(), side.subnet.to_string());
+                let (first, second) = (other.subnet.to_string(), entry.subnet.to_string());
                 return Err(Error::Conflict { what: format!("network {}", self.name), first, second });
             }
-            usable(side.gateway, self, Owner::Gateway(self))?;
+            check_usable(entry.gateway, self, Owner::Gateway(self))?;
         }
         Ok(())
     }
@@ -196,19 +196,19 @@ impl AttachmentPlan {
             }
         }
         let name = &self.interface;
-        if !model::is_device(name) {
+        if !model::is_valid_interface_name(name) {
             return Err(Error::InterfaceName { name: name.chars().take(80).collect() });
         }
-        let mut further = self.sysctls.iter().map(|(key, value)| model::check_endpoint_sysctl(key, value));
+        let mut sysctls = self.sysctls.iter().map(|(key, value)| model::check_endpoint_sysctl(key, value));
         let mut addresses = self.link_local.iter().map(|address| model::check_link_local(*address));
-        if let Some(reason) = further.find_map(Result::err).or_else(|| addresses.find_map(Result::err)) {
+        if let Some(reason) = sysctls.find_map(Result::err).or_else(|| addresses.find_map(Result::err)) {
             return Err(Error::Endpoint { container: self.container.short(), reason });
         }
         Ok(())
     }
 }
 
-fn bounded(what: impl Display, count: usize) -> Result<(), Error> {
+fn check_backend_count(what: impl Display, count: usize) -> Result<(), Error> {
     if count > MAX_BACKENDS {
         return Err(Error::TooManyBackends { what: what.to_string(), count, limit: MAX_BACKENDS });
     }
@@ -218,12 +218,12 @@ fn bounded(what: impl Display, count: usize) -> Result<(), Error> {
 /// Checks that `address` is in the network's subnet of its family.
 ///
 /// The subnet's first and last addresses are reserved, unless it has at most two addresses.
-pub(super) fn usable(address: IpAddr, network: &NetworkPlan, what: impl Display) -> Result<(), Error> {
+pub(super) fn check_usable(address: IpAddr, network: &NetworkPlan, what: impl Display) -> Result<(), Error> {
     let family = Family::of(address);
-    let Some(subnet) = network.side(family).map(|side| side.subnet) else {
-        return Err(Error::OtherFamily { what: what.to_string(), address });
+    let Some(subnet) = network.subnet(family).map(|entry| entry.subnet) else {
+        return Err(Error::FamilyMismatch { what: what.to_string(), address });
     };
     let edges = subnet.prefix() + 1 < family.width();
     let fits = subnet.offset_of(address).is_some_and(|offset| !edges || (offset != 0 && offset + 1 != subnet.size()));
-    if fits { Ok(()) } else { Err(Error::AddressOutside { address, what: what.to_string(), subnet }) }
+    if fits { Ok(()) } else { Err(Error::AddressOutsideSubnet { address, what: what.to_string(), subnet }) }
 }

@@ -1,7 +1,7 @@
 //! Resolves DNS names for containers. Pure.
 //!
-//! A [`Zone`] holds the records of one network. An [`Asker`] describes a container and its networks. [`lookup`] answers
-//! a query or decides to forward it upstream.
+//! A [`Zone`] holds the records of one network. An [`DnsClient`] describes a container and its networks. [`lookup`]
+//! answers a query or decides to forward it upstream.
 
 #[cfg(test)]
 mod tests;
@@ -29,25 +29,25 @@ pub struct Tables {
     /// The records of each network.
     pub zones: BTreeMap<NetworkId, Zone>,
     /// The DNS configuration of each container.
-    pub askers: BTreeMap<ContainerId, Asker>,
+    pub askers: BTreeMap<ContainerId, DnsClient>,
 }
 
 impl Tables {
     /// Returns the entries that were added or changed since `before`, or `None` if any entry was removed.
     #[must_use]
-    pub fn beyond(&self, before: &Self) -> Option<Self> {
+    pub fn added_since(&self, before: &Self) -> Option<Self> {
         let of = |(id, zone): (&NetworkId, &Zone)| {
-            Some((*id, before.zones.get(id).map_or_else(|| Some(zone.clone()), |known| zone.beyond(known))?))
+            Some((*id, before.zones.get(id).map_or_else(|| Some(zone.clone()), |known| zone.added_since(known))?))
         };
         let zones: BTreeMap<_, _> = self.zones.iter().map(of).collect::<Option<_>>()?;
         let has_all = before.zones.keys().all(|id| zones.contains_key(id));
-        Some(Self { zones, askers: beyond(&self.askers, &before.askers)? }).filter(|_| has_all)
+        Some(Self { zones, askers: added_entries(&self.askers, &before.askers)? }).filter(|_| has_all)
     }
 
     /// Adds to each name the addresses that it has in `others`. Passing the result to [`Self::extend`] on `others` then
     /// removes no address.
     #[must_use]
-    pub fn beside(mut self, others: &Self) -> Self {
+    pub fn with_addresses_from(mut self, others: &Self) -> Self {
         for (id, zone) in &mut self.zones {
             let Some(known) = others.zones.get(id) else { continue };
             zone.names.iter_mut().for_each(|(name, all)| all.extend(known.names.get(name).into_iter().flatten()));
@@ -69,7 +69,7 @@ impl Tables {
 }
 
 /// Returns the entries of `map` that were added or changed since `before`, or `None` if any key was removed.
-fn beyond<K: Ord + Clone, V: PartialEq + Clone>(
+fn added_entries<K: Ord + Clone, V: PartialEq + Clone>(
     map: &BTreeMap<K, V>,
     before: &BTreeMap<K, V>,
 ) -> Option<BTreeMap<K, V>> {
@@ -105,7 +105,7 @@ pub struct Zone {
 
 /// The DNS configuration of a container that may send queries.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Asker {
+pub struct DnsClient {
     /// The path at which the container's network namespace is bind-mounted.
     pub netns: PathBuf,
     /// The networks whose names the container can resolve, in order of priority.
@@ -122,7 +122,7 @@ pub struct Asker {
 
 /// The record type of a DNS query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum QueryType {
     /// IPv4 addresses.
     A,
     /// IPv6 addresses.
@@ -139,7 +139,7 @@ pub enum Kind {
 
 /// The target of an SRV record.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Place {
+pub struct SrvTarget {
     /// The target's host name.
     pub name: String,
     pub port: u16,
@@ -148,13 +148,13 @@ pub struct Place {
 
 /// The result of a DNS lookup.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outcome {
+pub enum LookupResult {
     /// Addresses in response order. An empty list means that the name exists but has no record of the requested type.
     Addresses(Vec<IpAddr>),
     /// The name found by a reverse lookup.
     Name(String),
     /// The targets found by an SRV lookup.
-    Places(Vec<Place>),
+    SrvTargets(Vec<SrvTarget>),
     /// The query must be forwarded to an upstream server.
     Forward,
     /// The name does not exist.
@@ -205,14 +205,14 @@ impl Zone {
         self.ports.insert(canonical(&format!("_{port}._{protocol}.{name}")), number);
     }
 
-    fn beyond(&self, before: &Self) -> Option<Self> {
+    fn added_since(&self, before: &Self) -> Option<Self> {
         let is_same = (&self.network, self.subnet, self.subnet6) == (&before.network, before.subnet, before.subnet6);
         Some(Self {
-            names: beyond(&self.names, &before.names)?,
-            reverse: beyond(&self.reverse, &before.reverse)?,
-            names6: beyond(&self.names6, &before.names6)?,
-            reverse6: beyond(&self.reverse6, &before.reverse6)?,
-            ports: beyond(&self.ports, &before.ports)?,
+            names: added_entries(&self.names, &before.names)?,
+            reverse: added_entries(&self.reverse, &before.reverse)?,
+            names6: added_entries(&self.names6, &before.names6)?,
+            reverse6: added_entries(&self.reverse6, &before.reverse6)?,
+            ports: added_entries(&self.ports, &before.ports)?,
             ..Self::new(self.network.clone(), self.subnet, self.subnet6)
         })
         .filter(|_| is_same)
@@ -231,8 +231,8 @@ impl Zone {
     ///
     /// The targets are the hosts that `web` or `tasks.web` resolves to. Returns `None` if that name is not in this
     /// zone.
-    fn places(&self, asked: &str) -> Option<Vec<Place>> {
-        let mut labels = asked.splitn(3, '.');
+    fn srv_targets(&self, query_name: &str) -> Option<Vec<SrvTarget>> {
+        let mut labels = query_name.splitn(3, '.');
         let (port, protocol, name) =
             (labels.next()?.strip_prefix('_')?, labels.next()?.strip_prefix('_')?, labels.next()?);
         let found = self.find(name)?;
@@ -241,15 +241,15 @@ impl Zone {
         let named = || self.ports.get(&format!("_{port}._{protocol}.{service}")).copied();
         let is_protocol = ["tcp", "udp", "sctp"].contains(&protocol);
         let Some(port) = port.parse().ok().filter(|_| is_protocol).or_else(named) else { return Some(Vec::new()) };
-        let mut places: Vec<Place> = Vec::new();
+        let mut targets: Vec<SrvTarget> = Vec::new();
         for address in found {
             let Some(name) = self.name_of(address) else { continue };
-            match places.iter_mut().find(|place| place.name == *name) {
-                Some(place) => place.addresses.push(address),
-                None => places.push(Place { name: name.clone(), port, addresses: vec![address] }),
+            match targets.iter_mut().find(|target| target.name == *name) {
+                Some(target) => target.addresses.push(address),
+                None => targets.push(SrvTarget { name: name.clone(), port, addresses: vec![address] }),
             }
         }
-        Some(places)
+        Some(targets)
     }
 
     /// Strips the `.NETWORK` suffix from `name`, or returns `None` if the suffix is absent.
@@ -258,7 +258,7 @@ impl Zone {
     }
 
     /// Returns whether `address` is in one of the zone's subnets.
-    pub fn holds(&self, address: IpAddr) -> bool {
+    pub fn contains(&self, address: IpAddr) -> bool {
         self.subnet.contains(address) || self.subnet6.is_some_and(|subnet| subnet.contains(address))
     }
 
@@ -272,9 +272,9 @@ impl Zone {
     /// Returns all addresses of `name`, which may be qualified with the network's name.
     fn find(&self, name: &str) -> Option<Vec<IpAddr>> {
         let of = |name: &str| {
-            let (four, six) = (self.names.get(name), self.names6.get(name));
-            let four = four.into_iter().flatten().copied().map(IpAddr::V4);
-            let all: Vec<_> = four.chain(six.into_iter().flatten().copied().map(IpAddr::V6)).collect();
+            let (v4, v6) = (self.names.get(name), self.names6.get(name));
+            let v4 = v4.into_iter().flatten().copied().map(IpAddr::V4);
+            let all: Vec<_> = v4.chain(v6.into_iter().flatten().copied().map(IpAddr::V6)).collect();
             (!all.is_empty()).then_some(all)
         };
         of(name).or_else(|| of(self.unqualified(name)?))
@@ -292,44 +292,50 @@ fn canonical(name: &str) -> String {
 /// If a name exists on several of the container's networks, the first network with a record of the requested type wins.
 /// As in Docker, an unknown single-label name is forwarded, because the host's servers may resolve it.
 /// `tasks.SERVICE[.NETWORK]` is never forwarded, but a name such as `tasks.example.com` is.
-pub fn lookup(tables: &Tables, asker: ContainerId, name: &str, kind: Kind, rotation: usize) -> Outcome {
-    let Some(asker) = tables.askers.get(&asker) else { return Outcome::Refused };
+pub fn lookup(tables: &Tables, client: ContainerId, name: &str, kind: QueryType, rotation: usize) -> LookupResult {
+    let Some(client) = tables.askers.get(&client) else { return LookupResult::Refused };
     let name = canonical(name);
-    let name = asker.links.get(&name).map_or(name, |linked| canonical(linked));
-    let zones = || asker.networks.iter().filter_map(|id| tables.zones.get(id));
+    let name = client.links.get(&name).map_or(name, |linked| canonical(linked));
+    let zones = || client.networks.iter().filter_map(|id| tables.zones.get(id));
     if let Some(address) = reverse_address(&name) {
-        let mut own = zones().filter(|zone| zone.holds(address)).peekable();
+        let mut own = zones().filter(|zone| zone.contains(address)).peekable();
         if own.peek().is_some() {
             return match (own.find_map(|zone| zone.name_of(address)), kind) {
-                (Some(name), Kind::Ptr | Kind::Any) => Outcome::Name(name.clone()),
-                (Some(_), _) => Outcome::Addresses(Vec::new()),
-                (None, _) => Outcome::NxDomain,
+                (Some(name), QueryType::Ptr | QueryType::Any) => LookupResult::Name(name.clone()),
+                (Some(_), _) => LookupResult::Addresses(Vec::new()),
+                (None, _) => LookupResult::NxDomain,
             };
         }
     } else if name.starts_with('_') {
         // If the name exists but has no such port, return NXDOMAIN instead of forwarding.
-        match (zones().find_map(|zone| zone.places(&name)), kind) {
-            (Some(places), _) if places.is_empty() => return Outcome::NxDomain,
-            (Some(places), Kind::Srv | Kind::Any) => return Outcome::Places(rotated(places, rotation)),
-            (Some(_), _) => return Outcome::Addresses(Vec::new()),
+        match (zones().find_map(|zone| zone.srv_targets(&name)), kind) {
+            (Some(targets), _) if targets.is_empty() => return LookupResult::NxDomain,
+            (Some(targets), QueryType::Srv | QueryType::Any) => {
+                return LookupResult::SrvTargets(rotated(targets, rotation));
+            }
+            (Some(_), _) => return LookupResult::Addresses(Vec::new()),
             (None, _) => {}
         }
     } else {
         let known: Vec<_> = zones().filter_map(|zone| zone.find(&name)).collect();
         let wanted = |address: &&IpAddr| match kind {
-            Kind::A => address.is_ipv4(),
-            Kind::Aaaa => address.is_ipv6(),
-            Kind::Any => true,
-            Kind::Ptr | Kind::Srv | Kind::Other => false,
+            QueryType::A => address.is_ipv4(),
+            QueryType::Aaaa => address.is_ipv6(),
+            QueryType::Any => true,
+            QueryType::Ptr | QueryType::Srv | QueryType::Other => false,
         };
         let of_kind = known.iter().map(|all| all.iter().filter(wanted).copied().collect::<Vec<_>>());
         let first = of_kind.into_iter().find(|addresses| !addresses.is_empty());
         if !known.is_empty() {
-            return Outcome::Addresses(rotated(first.unwrap_or_default(), rotation));
+            return LookupResult::Addresses(rotated(first.unwrap_or_default(), rotation));
         }
     }
     let is_own = |service: &str| !service.contains('.') || zones().any(|zone| zone.unqualified(service).is_some());
-    if asker.forward && !name.strip_prefix("tasks.").is_some_and(is_own) { Outcome::Forward } else { Outcome::NxDomain }
+    if client.forward && !name.strip_prefix("tasks.").is_some_and(is_own) {
+        LookupResult::Forward
+    } else {
+        LookupResult::NxDomain
+    }
 }
 
 fn rotated<T>(mut list: Vec<T>, rotation: usize) -> Vec<T> {

@@ -28,7 +28,7 @@ fn tables() -> Tables {
     back.set_reverse(ip("fd00:2::9"), "web.app_back");
     back.add("db", ip("10.2.0.5"));
     back.add("web", ip("10.2.0.9"));
-    let asker = |networks: &[u8], forward| Asker {
+    let client = |networks: &[u8], forward| DnsClient {
         netns: PathBuf::new(),
         networks: networks.iter().map(|&n| network(n)).collect(),
         forward,
@@ -37,36 +37,36 @@ fn tables() -> Tables {
     };
     Tables {
         zones: [(network(1), front), (network(2), back)].into(),
-        askers: [(id(1), asker(&[1, 2], true)), (id(2), asker(&[1], true)), (id(3), asker(&[2], false))].into(),
+        askers: [(id(1), client(&[1, 2], true)), (id(2), client(&[1], true)), (id(3), client(&[2], false))].into(),
     }
 }
 
-fn ask(asker: u8, name: &str, kind: Kind) -> Outcome {
-    lookup(&tables(), id(asker), name, kind, 0)
+fn query(client: u8, name: &str, kind: QueryType) -> LookupResult {
+    lookup(&tables(), id(client), name, kind, 0)
 }
 
-fn address(text: &str) -> Outcome {
-    Outcome::Addresses(vec![ip(text)])
+fn address(text: &str) -> LookupResult {
+    LookupResult::Addresses(vec![ip(text)])
 }
 
 #[test]
-fn what_has_come_to_tables_makes_the_new_ones_of_the_old() {
+fn incremental_update_reproduces_new_tables() {
     let before = tables();
     let mut after = tables();
-    let asker = after.askers[&id(1)].clone();
-    after.askers.insert(id(4), asker);
+    let client = after.askers[&id(1)].clone();
+    after.askers.insert(id(4), client);
     let front = after.zones.get_mut(&network(1)).unwrap();
     front.add("late", ip("10.1.0.8"));
     // An existing name gains an address.
     front.add("web", ip("10.1.0.3"));
     after.zones.insert(network(3), Zone::new("app_late", "10.3.0.0/24".parse().unwrap(), None));
-    let more = after.beyond(&before).unwrap();
+    let more = after.added_since(&before).unwrap();
     assert_eq!((more.askers.len(), more.zones[&network(1)].names.len()), (1, 2), "{more:?}");
-    let mut made = before.clone();
-    made.extend(more);
-    assert_eq!(made, after);
+    let mut merged = before.clone();
+    merged.extend(more);
+    assert_eq!(merged, after);
     // A removal cannot be expressed incrementally and needs the full tables.
-    assert_eq!(before.beyond(&after), None);
+    assert_eq!(before.added_since(&after), None);
     for change in [
         (|tables| drop(tables.askers.remove(&id(4)))) as fn(&mut Tables),
         |tables| drop(tables.zones.remove(&network(3))),
@@ -75,101 +75,106 @@ fn what_has_come_to_tables_makes_the_new_ones_of_the_old() {
     ] {
         let mut less = after.clone();
         change(&mut less);
-        assert_eq!(less.beyond(&after), None);
+        assert_eq!(less.added_since(&after), None);
     }
 }
 
 #[test]
-fn the_asker_decides_what_a_name_means() {
-    assert_eq!(ask(1, "web", Kind::A), address("10.1.0.2"));
-    assert_eq!(ask(3, "web", Kind::A), address("10.2.0.9"));
-    assert_eq!(ask(3, "web", Kind::Aaaa), address("fd00:2::9"));
-    assert_eq!(ask(1, "web", Kind::Aaaa), address("fd00:2::9"), "the first network with an AAAA record must win");
-    assert_eq!(ask(1, "db", Kind::A), address("10.2.0.5"));
-    assert_eq!(ask(2, "db", Kind::A), Outcome::Forward);
-    assert_eq!(ask(9, "web", Kind::A), Outcome::Refused);
+fn resolution_depends_on_the_client_networks() {
+    assert_eq!(query(1, "web", QueryType::A), address("10.1.0.2"));
+    assert_eq!(query(3, "web", QueryType::A), address("10.2.0.9"));
+    assert_eq!(query(3, "web", QueryType::Aaaa), address("fd00:2::9"));
+    assert_eq!(
+        query(1, "web", QueryType::Aaaa),
+        address("fd00:2::9"),
+        "the first network with an AAAA record must win"
+    );
+    assert_eq!(query(1, "db", QueryType::A), address("10.2.0.5"));
+    assert_eq!(query(2, "db", QueryType::A), LookupResult::Forward);
+    assert_eq!(query(9, "web", QueryType::A), LookupResult::Refused);
 }
 
 #[test]
-fn a_link_is_the_askers_own_name_for_another() {
+fn link_alias_resolves_only_for_its_container() {
     let mut tables = tables();
     let links = [("database".to_owned(), "DB".to_owned()), ("gone".to_owned(), "nobody".to_owned())];
     tables.askers.get_mut(&id(1)).unwrap().links = links.into();
-    let ask = |asker, name| lookup(&tables, id(asker), name, Kind::A, 0);
-    assert_eq!(ask(1, "Database"), address("10.2.0.5"));
-    assert_eq!(ask(3, "database"), Outcome::NxDomain, "other containers must not see the link");
-    assert_eq!(ask(1, "gone"), Outcome::Forward);
+    let resolve = |client, name| lookup(&tables, id(client), name, QueryType::A, 0);
+    assert_eq!(resolve(1, "Database"), address("10.2.0.5"));
+    assert_eq!(resolve(3, "database"), LookupResult::NxDomain, "other containers must not see the link");
+    assert_eq!(resolve(1, "gone"), LookupResult::Forward);
 }
 
 #[test]
-fn names_have_no_case_and_may_be_qualified() {
-    assert_eq!(ask(1, "WeB.", Kind::A), address("10.1.0.2"));
-    assert_eq!(ask(1, "web.APP_back", Kind::A), address("10.2.0.9"));
-    assert_eq!(ask(2, "web.app_back", Kind::A), Outcome::Forward);
+fn names_are_case_insensitive_and_may_be_qualified() {
+    assert_eq!(query(1, "WeB.", QueryType::A), address("10.1.0.2"));
+    assert_eq!(query(1, "web.APP_back", QueryType::A), address("10.2.0.9"));
+    assert_eq!(query(2, "web.app_back", QueryType::A), LookupResult::Forward);
 }
 
 #[test]
-fn a_known_name_never_leaves_for_another_type() {
-    for kind in [Kind::Aaaa, Kind::Other, Kind::Ptr] {
-        assert_eq!(ask(2, "web", kind), Outcome::Addresses(vec![]), "{kind:?}");
+fn known_name_is_not_forwarded_for_other_record_types() {
+    for kind in [QueryType::Aaaa, QueryType::Other, QueryType::Ptr] {
+        assert_eq!(query(2, "web", kind), LookupResult::Addresses(vec![]), "{kind:?}");
     }
 }
 
 #[test]
-fn internal_containers_are_not_forwarded() {
-    assert_eq!(ask(3, "example.com", Kind::A), Outcome::NxDomain);
-    assert_eq!(ask(1, "example.com", Kind::A), Outcome::Forward);
-    assert_eq!(ask(1, "unknown", Kind::A), Outcome::Forward);
-    assert_eq!(ask(1, "tasks.unknown", Kind::A), Outcome::NxDomain);
-    assert_eq!(ask(1, "tasks.unknown.app_front", Kind::A), Outcome::NxDomain);
-    assert_eq!(ask(1, "tasks.example.com", Kind::A), Outcome::Forward);
+fn only_external_names_from_non_internal_containers_are_forwarded() {
+    assert_eq!(query(3, "example.com", QueryType::A), LookupResult::NxDomain);
+    assert_eq!(query(1, "example.com", QueryType::A), LookupResult::Forward);
+    assert_eq!(query(1, "unknown", QueryType::A), LookupResult::Forward);
+    assert_eq!(query(1, "tasks.unknown", QueryType::A), LookupResult::NxDomain);
+    assert_eq!(query(1, "tasks.unknown.app_front", QueryType::A), LookupResult::NxDomain);
+    assert_eq!(query(1, "tasks.example.com", QueryType::A), LookupResult::Forward);
 }
 
 #[test]
-fn reverse_names_stay_inside_the_subnet() {
-    assert_eq!(ask(1, "5.0.1.10.in-addr.arpa", Kind::Ptr), Outcome::Name("web-1.app_front".into()));
-    assert_eq!(ask(1, "99.0.1.10.in-addr.arpa.", Kind::Ptr), Outcome::NxDomain);
-    assert_eq!(ask(1, "8.8.8.8.in-addr.arpa", Kind::Ptr), Outcome::Forward);
-    assert_eq!(ask(3, "5.0.1.10.in-addr.arpa", Kind::Ptr), Outcome::NxDomain);
+fn reverse_lookups_in_own_subnets_are_answered_locally() {
+    assert_eq!(query(1, "5.0.1.10.in-addr.arpa", QueryType::Ptr), LookupResult::Name("web-1.app_front".into()));
+    assert_eq!(query(1, "99.0.1.10.in-addr.arpa.", QueryType::Ptr), LookupResult::NxDomain);
+    assert_eq!(query(1, "8.8.8.8.in-addr.arpa", QueryType::Ptr), LookupResult::Forward);
+    assert_eq!(query(3, "5.0.1.10.in-addr.arpa", QueryType::Ptr), LookupResult::NxDomain);
     let six = |last: char| format!("{last}.{}2.0.0.0.0.0.d.f.ip6.arpa", "0.".repeat(23));
-    assert_eq!(ask(1, &six('9'), Kind::Ptr), Outcome::Name("web.app_back".into()));
-    assert_eq!(ask(1, &six('8'), Kind::Ptr), Outcome::NxDomain);
-    assert_eq!(ask(2, &six('9'), Kind::Ptr), Outcome::Forward);
-    assert_eq!(ask(1, "9.ip6.arpa", Kind::Ptr), Outcome::Forward);
+    assert_eq!(query(1, &six('9'), QueryType::Ptr), LookupResult::Name("web.app_back".into()));
+    assert_eq!(query(1, &six('8'), QueryType::Ptr), LookupResult::NxDomain);
+    assert_eq!(query(2, &six('9'), QueryType::Ptr), LookupResult::Forward);
+    assert_eq!(query(1, "9.ip6.arpa", QueryType::Ptr), LookupResult::Forward);
 }
 
 #[test]
-fn a_port_is_found_at_whoever_a_name_means() {
+fn srv_lookup_returns_targets_of_the_name() {
     let mut tables = tables();
     let front = tables.zones.get_mut(&network(1)).unwrap();
     front.set_reverse(ip("10.1.0.2"), "web.app_front");
     front.set_reverse(ip("10.1.0.6"), "web-2.app_front");
     front.add_port("web", "http", Protocol::Tcp, 8080);
-    let ask = |asker, name, kind| lookup(&tables, id(asker), name, kind, 0);
-    let places = |found: &[(&str, &str)], port| {
-        let place = |(name, address): &(&str, &str)| Place { name: (*name).into(), port, addresses: vec![ip(address)] };
-        Outcome::Places(found.iter().map(place).collect())
+    let resolve = |client, name, kind| lookup(&tables, id(client), name, kind, 0);
+    let targets = |found: &[(&str, &str)], port| {
+        let target =
+            |(name, address): &(&str, &str)| SrvTarget { name: (*name).into(), port, addresses: vec![ip(address)] };
+        LookupResult::SrvTargets(found.iter().map(target).collect())
     };
-    let itself = places(&[("web.app_front", "10.1.0.2")], 8080);
+    let itself = targets(&[("web.app_front", "10.1.0.2")], 8080);
     for name in ["_http._tcp.web", "_HTTP._tcp.web.app_front.", "_8080._tcp.web"] {
-        assert_eq!(ask(1, name, Kind::Srv), itself, "{name}");
+        assert_eq!(resolve(1, name, QueryType::Srv), itself, "{name}");
     }
-    let tasks = places(&[("web-1.app_front", "10.1.0.5"), ("web-2.app_front", "10.1.0.6")], 8080);
-    assert_eq!(ask(1, "_http._tcp.tasks.web", Kind::Srv), tasks);
-    assert_eq!(ask(1, "_53._udp.web", Kind::Srv), places(&[("web.app_front", "10.1.0.2")], 53));
+    let tasks = targets(&[("web-1.app_front", "10.1.0.5"), ("web-2.app_front", "10.1.0.6")], 8080);
+    assert_eq!(resolve(1, "_http._tcp.tasks.web", QueryType::Srv), tasks);
+    assert_eq!(resolve(1, "_53._udp.web", QueryType::Srv), targets(&[("web.app_front", "10.1.0.2")], 53));
     for name in ["_http._udp.web", "_80._any.web", "_ftp._tcp.web"] {
-        assert_eq!(ask(1, name, Kind::Srv), Outcome::NxDomain, "{name}");
+        assert_eq!(resolve(1, name, QueryType::Srv), LookupResult::NxDomain, "{name}");
     }
-    assert_eq!(ask(1, "_http._tcp.web", Kind::A), Outcome::Addresses(vec![]));
-    assert_eq!(ask(1, "_ldap._tcp.example.com", Kind::Srv), Outcome::Forward);
-    assert_eq!(ask(3, "_http._tcp.nobody", Kind::Srv), Outcome::NxDomain);
+    assert_eq!(resolve(1, "_http._tcp.web", QueryType::A), LookupResult::Addresses(vec![]));
+    assert_eq!(resolve(1, "_ldap._tcp.example.com", QueryType::Srv), LookupResult::Forward);
+    assert_eq!(resolve(3, "_http._tcp.nobody", QueryType::Srv), LookupResult::NxDomain);
 }
 
 #[test]
-fn answers_rotate() {
+fn response_addresses_rotate() {
     let tables = tables();
-    let first = |rotation| match lookup(&tables, id(1), "tasks.web", Kind::A, rotation) {
-        Outcome::Addresses(list) => list[0],
+    let first = |rotation| match lookup(&tables, id(1), "tasks.web", QueryType::A, rotation) {
+        LookupResult::Addresses(list) => list[0],
         other => panic!("{other:?}"),
     };
     assert_eq!(
@@ -183,10 +188,10 @@ fn answers_rotate() {
 
 proptest! {
     #[test]
-    fn no_name_panics(name: String, rotation: usize) {
-        for kind in [Kind::A, Kind::Ptr] {
+    fn arbitrary_names_do_not_panic(name: String, rotation: usize) {
+        for kind in [QueryType::A, QueryType::Ptr] {
             let outcome = lookup(&tables(), id(3), &name, kind, rotation);
-            prop_assert!(outcome != Outcome::Forward);
+            prop_assert!(outcome != LookupResult::Forward);
         }
     }
 }

@@ -21,41 +21,42 @@
 
 use std::net::IpAddr;
 
-use model::{IpSubnet, Link, Protocol};
+use model::{IpSubnet, NetworkDriver, Protocol};
 
-use super::asking;
-use super::balance::{IDLE, balancer_sets, idle_ports};
-use super::confine;
 use super::delta::{capacity, keep_capacity};
 use super::firewall::firewall;
-use super::ingress::Ingress;
-use super::ports::Ports;
-use super::way::{Way, others_set};
-use super::{Action, Chain, Datum, Element, Field, Hook, Match, Rule, Ruleset, Set, Sight, Type};
+use super::host_input;
+use super::host_isolation;
+use super::ingress::IngressRules;
+use super::load_balancer::{IDLE_PORTS, balancer_sets, idle_ports};
+use super::mesh::{MeshRules, remote_set_name};
+use super::ports::PortSets;
+use super::{Action, Chain, Datum, Element, Field, Hook, Match, Rule, Ruleset, Set, TableFamily, Type};
 use crate::plan::{AttachmentPlan, Family, NetworkPlan, NodePlan};
 
 /// The chain that rejects every packet: TCP with a reset, and other protocols with ICMP.
-pub(super) const REFUSE: &str = "reject_all";
+pub(super) const REJECT_CHAIN: &str = "reject_all";
 
 /// The set of subnets that are never a valid external source, because their outbound traffic is masqueraded.
-const INNER: &str = "inner";
+const INNER_SET: &str = "inner";
 
 /// The chain for packets that arrive on Orca's own interfaces.
-const OWN_DEVICES: &str = "from_devices";
+const OWN_DEVICES_CHAIN: &str = "from_devices";
 
 /// The interface on which WSL 2, in mirrored networking mode, delivers the loopback traffic of Windows.
 const WSL_LOOPBACK: &str = "loopback0";
 
 impl Ruleset {
     /// Builds the table of a valid plan for one address family.
-    pub fn of(family: Family, plan: &NodePlan) -> Self {
-        Self::after(family, None, plan)
+    pub fn new(family: Family, plan: &NodePlan) -> Self {
+        Self::with_previous(family, None, plan)
     }
 
     /// Builds the table of a plan, moving as few load balancer slots as possible from the `previous` table.
-    pub fn after(family: Family, previous: Option<&Self>, plan: &NodePlan) -> Self {
-        let members: Vec<Member> = plan.attachments.iter().filter_map(|a| Member::of(family, plan, a)).collect();
-        let networks: Vec<Served> = plan.networks.iter().filter_map(|n| Served::of(family, plan, n)).collect();
+    pub fn with_previous(family: Family, previous: Option<&Self>, plan: &NodePlan) -> Self {
+        let members: Vec<Member> = plan.attachments.iter().filter_map(|a| Member::new(family, plan, a)).collect();
+        let networks: Vec<TableNetwork> =
+            plan.networks.iter().filter_map(|n| TableNetwork::new(family, plan, n)).collect();
         let mut sets = member_sets(&members);
         sets.push(set("subnets", &[Type::Prefix], prefixes(&networks, |_| true)));
         sets.push(set(
@@ -63,58 +64,58 @@ impl Ruleset {
             &[Type::Prefix],
             prefixes(&networks, |network| !network.internal && !network.own_source),
         ));
-        sets.push(set(INNER, &[Type::Prefix], prefixes(&networks, |network| !network.own_source)));
-        sets.extend(networks.iter().map(|served| network_members(&members, served.network)));
-        let way = Way::of(family, plan, &networks);
-        sets.extend(way.iter().flat_map(Way::sets));
+        sets.push(set(INNER_SET, &[Type::Prefix], prefixes(&networks, |network| !network.own_source)));
+        sets.extend(networks.iter().map(|resolved| network_members(&members, resolved.network)));
+        let mesh = MeshRules::new(family, plan, &networks);
+        sets.extend(mesh.iter().flat_map(MeshRules::sets));
         let balanced = balancer_sets(family, previous, plan, &mut sets);
         sets.extend(idle_ports(family, plan));
-        let ingress = Ingress::of(family, plan);
-        sets.extend(ingress.iter().flat_map(Ingress::sets));
-        sets.extend(hidden_ports(family, plan).into_iter().flatten());
-        sets.extend(confine::sets(family, plan));
-        sets.extend(asking::ports(family, plan).into_iter().flatten());
+        let ingress = IngressRules::new(family, plan);
+        sets.extend(ingress.iter().flat_map(IngressRules::sets));
+        sets.extend(snat_ports(family, plan).into_iter().flatten());
+        sets.extend(host_isolation::sets(family, plan));
+        sets.extend(host_input::ports(family, plan).into_iter().flatten());
         keep_capacity(previous, &mut sets);
 
         let mut chains = vec![reject_all()];
-        let across = Across { way: way.as_ref(), ingress: ingress.as_ref() };
-        chains.extend(networks.iter().map(|served| from_network(served, across)));
+        let cross_node = CrossNode { mesh: mesh.as_ref(), ingress: ingress.as_ref() };
+        chains.extend(networks.iter().map(|resolved| from_network(resolved, cross_node)));
         let prefix = plan.node_key.device_prefix();
-        chains.extend(way.iter().map(|way| way.chain(&networks)));
-        chains.extend(ingress.iter().map(Ingress::chain));
-        chains.extend(antispoof(family, plan, across));
+        chains.extend(mesh.iter().map(|mesh| mesh.chain(&networks)));
+        chains.extend(ingress.iter().map(IngressRules::chain));
+        chains.extend(antispoof(family, plan, cross_node));
         chains.extend([
-            chain("nat_prerouting", Hook::NatPrerouting, asking::untranslated(plan).chain(balanced.clone()).collect()),
+            chain("nat_prerouting", Hook::NatPrerouting, host_input::skip_dnat(plan).chain(balanced.clone()).collect()),
             chain("nat_output", Hook::NatOutput, balanced),
-            input(&prefix, across),
-            forward(&prefix, &networks, across),
-            output(across),
-            nat_postrouting(family, &prefix, &networks, plan, across.ingress),
+            input(&prefix, cross_node),
+            forward(&prefix, &networks, cross_node),
+            output(cross_node),
+            nat_postrouting(family, &prefix, &networks, plan, cross_node.ingress),
         ]);
-        chains.extend(ingress.iter().flat_map(|ingress| ingress.hooks(&prefix)));
+        chains.extend(ingress.iter().flat_map(|ingress| ingress.base_chains(&prefix)));
         chains.extend(firewall(family, plan));
-        chains.extend(asking::let_in(family, plan));
-        chains.extend(asking::confine_copies(plan));
-        let comments = networks.iter().flat_map(|Served { network, .. }| {
-            let names = [from_chain(network), members_set(network), others_set(network.id)];
+        chains.extend(host_input::reinject_chain(family, plan));
+        chains.extend(host_input::confine_copies(plan));
+        let comments = networks.iter().flat_map(|TableNetwork { network, .. }| {
+            let names = [from_chain(network), members_set(network), remote_set_name(network.id)];
             names.map(|name| (name, format!("network {}", network.name)))
         });
-        let sight = Sight::Host(family);
-        Self { sight, table: sight.table(&plan.node_key), sets, chains, comments: comments.collect() }
+        let table_family = TableFamily::Host(family);
+        Self { table_family, table: table_family.table(&plan.node_key), sets, chains, comments: comments.collect() }
     }
 }
 
 /// The rule builders for traffic to and from other nodes, if the plan has any.
 #[derive(Clone, Copy)]
-struct Across<'a> {
-    way: Option<&'a Way>,
-    ingress: Option<&'a Ingress>,
+struct CrossNode<'a> {
+    mesh: Option<&'a MeshRules>,
+    ingress: Option<&'a IngressRules>,
 }
 
-impl Across<'_> {
+impl CrossNode<'_> {
     /// Returns the matches for a destination that is not on another node.
-    fn nowhere(self) -> impl Iterator<Item = Match> {
-        self.way.map(Way::not_at_others).into_iter().chain(self.ingress.map(Ingress::not_away))
+    fn not_remote(self) -> impl Iterator<Item = Match> {
+        self.mesh.map(MeshRules::not_remote).into_iter().chain(self.ingress.map(IngressRules::not_remote_backend))
     }
 }
 
@@ -127,26 +128,26 @@ struct Member<'a> {
 }
 
 impl<'a> Member<'a> {
-    fn of(family: Family, plan: &'a NodePlan, attachment: &AttachmentPlan) -> Option<Self> {
+    fn new(family: Family, plan: &'a NodePlan, attachment: &AttachmentPlan) -> Option<Self> {
         let network = plan.network(attachment.network)?;
-        let gateway = network.side(family)?.gateway;
-        Some(Self { device: plan.way_in(attachment)?, address: attachment.address(family)?, gateway, network })
+        let gateway = network.subnet(family)?.gateway;
+        Some(Self { device: plan.input_device(attachment)?, address: attachment.address(family)?, gateway, network })
     }
 }
 
 /// A network with its subnet in the table's address family.
-pub(super) struct Served<'a> {
+pub(super) struct TableNetwork<'a> {
     pub(super) network: &'a NetworkPlan,
     pub(super) subnet: IpSubnet,
     /// The name of the network's bridge, if it has one.
     pub(super) bridge: Option<String>,
 }
 
-impl<'a> Served<'a> {
-    fn of(family: Family, plan: &NodePlan, network: &'a NetworkPlan) -> Option<Self> {
-        let subnet = network.side(family)?.subnet;
-        let bridge = (network.link != Link::Routed).then(|| plan.node_key.bridge(network.id));
-        network.meets_host().then_some(Self { network, subnet, bridge })
+impl<'a> TableNetwork<'a> {
+    fn new(family: Family, plan: &NodePlan, network: &'a NetworkPlan) -> Option<Self> {
+        let subnet = network.subnet(family)?.subnet;
+        let bridge = (network.link != NetworkDriver::Routed).then(|| plan.node_key.bridge(network.id));
+        network.is_host_routed().then_some(Self { network, subnet, bridge })
     }
 }
 
@@ -191,8 +192,11 @@ pub(super) fn map(
     Set { name: name.into(), key: key.into(), value: value.into(), elements, capacity }
 }
 
-fn prefixes(networks: &[Served<'_>], wanted: fn(&NetworkPlan) -> bool) -> impl Iterator<Item = Vec<Datum>> {
-    networks.iter().filter(move |served| wanted(served.network)).map(|served| vec![Datum::Prefix(served.subnet)])
+fn prefixes(networks: &[TableNetwork<'_>], wanted: fn(&NetworkPlan) -> bool) -> impl Iterator<Item = Vec<Datum>> {
+    networks
+        .iter()
+        .filter(move |resolved| wanted(resolved.network))
+        .map(|resolved| vec![Datum::Prefix(resolved.subnet)])
 }
 
 fn network_members(members: &[Member<'_>], network: &NetworkPlan) -> Set {
@@ -217,48 +221,52 @@ pub(super) fn not_in_set(fields: &[Field], set: &str) -> Match {
 }
 
 /// Matches connections whose original destination is in a container network.
-fn to_a_subnet() -> Match {
+fn to_container_subnet() -> Match {
     Match::OriginalDestination { set: "subnets".into(), negate: false }
 }
 
 fn reject_all() -> Chain {
     let rules = vec![
-        rule("refuse TCP at once", vec![Match::Is(Protocol::Tcp)], Action::RejectTcp),
+        rule("refuse TCP at once", vec![Match::ProtocolIs(Protocol::Tcp)], Action::RejectTcp),
         rule("refuse the rest at once", vec![], Action::RejectPort),
     ];
-    Chain { name: REFUSE.into(), hook: None, rules }
+    Chain { name: REJECT_CHAIN.into(), hook: None, rules }
 }
 
 /// Builds the chain that decides which destinations a network's containers may reach.
 ///
 /// Unassigned addresses in the network's subnet are rejected immediately, for example a VIP without backends or a
 /// removed container.
-fn from_network(served: &Served<'_>, across: Across<'_>) -> Chain {
-    let way = across.way;
-    let network = served.network;
+fn from_network(resolved: &TableNetwork<'_>, cross_node: CrossNode<'_>) -> Chain {
+    let mesh = cross_node.mesh;
+    let network = resolved.network;
     let mut members = vec![in_set(&[Field::Destination], &members_set(network))];
-    let mut others: Vec<Match> = way.and_then(|way| way.at_others(network.id)).into_iter().collect();
+    let mut others: Vec<Match> = mesh.and_then(|mesh| mesh.to_remote(network.id)).into_iter().collect();
     if network.apart {
-        members.push(Match::Translated);
-        others.push(Match::Translated);
+        members.push(Match::IsDnat);
+        others.push(Match::IsDnat);
     }
     // With `br_netfilter`, broadcast and multicast traffic on the bridge also passes this chain.
     let on_bridge =
         |bridge: &String| rule("stays on the bridge", vec![Match::ToDevices(bridge.clone())], Action::Accept);
-    let mut rules: Vec<Rule> = served.bridge.iter().map(on_bridge).collect();
+    let mut rules: Vec<Rule> = resolved.bridge.iter().map(on_bridge).collect();
     rules.push(rule("containers of the network", members, Action::Accept));
-    if let Some(way) = way.filter(|way| way.at_others(network.id).is_some()) {
-        let lost = vec![Match::InPrefix(Field::Destination, served.subnet), way.is_lost()];
+    if let Some(mesh) = mesh.filter(|mesh| mesh.to_remote(network.id).is_some()) {
+        let lost = vec![Match::InPrefix(Field::Destination, resolved.subnet), mesh.to_orphaned()];
         rules.extend([
-            rule("gone with its node", lost, Action::Goto(REFUSE.into())),
+            rule("gone with its node", lost, Action::Goto(REJECT_CHAIN.into())),
             rule("and those at other nodes", others, Action::Accept),
         ]);
     }
-    rules.extend(across.ingress.filter(|_| !network.internal).map(Ingress::asked_by_container));
+    rules.extend(cross_node.ingress.filter(|_| !network.internal).map(IngressRules::container_rule));
     rules.extend([
-        rule("nobody there", vec![Match::InPrefix(Field::Destination, served.subnet)], Action::Goto(REFUSE.into())),
-        rule("other networks", vec![to_a_subnet()], Action::Drop),
-        confine::from_network(),
+        rule(
+            "nobody there",
+            vec![Match::InPrefix(Field::Destination, resolved.subnet)],
+            Action::Goto(REJECT_CHAIN.into()),
+        ),
+        rule("other networks", vec![to_container_subnet()], Action::Drop),
+        host_isolation::metadata_rule(),
         match network.internal {
             true => rule("internal: no way out", vec![], Action::Drop),
             false => rule("the outside", vec![], Action::Accept),
@@ -269,13 +277,13 @@ fn from_network(served: &Served<'_>, across: Across<'_>) -> Chain {
 
 /// Builds the anti-spoofing chains, which every incoming packet passes. Packets from Orca's interfaces go to a separate
 /// chain that checks container traffic first.
-fn antispoof(family: Family, plan: &NodePlan, across: Across<'_>) -> [Chain; 2] {
+fn antispoof(family: Family, plan: &NodePlan, cross_node: CrossNode<'_>) -> [Chain; 2] {
     let loopback = vec![Match::InLoopback(Field::Destination)];
     let owned = vec![in_set(&[Field::IifName, Field::Source], "owners")];
     let mut rules =
         vec![rule("the host's loopback is closed", loopback, Action::Drop), rule("a container", owned, Action::Accept)];
-    rules.extend(across.way.into_iter().flat_map(Way::sources));
-    rules.extend(across.ingress.into_iter().flat_map(Ingress::sources));
+    rules.extend(cross_node.mesh.into_iter().flat_map(MeshRules::antispoof_rules));
+    rules.extend(cross_node.ingress.into_iter().flat_map(IngressRules::antispoof_rules));
     if family == Family::V6 {
         // These packets can only reach this host, because the kernel does not forward them.
         let neighbour = |source| rule("neighbour discovery", vec![Match::IsIcmpv6, source], Action::Accept);
@@ -284,8 +292,8 @@ fn antispoof(family: Family, plan: &NodePlan, across: Across<'_>) -> [Chain; 2] 
     }
     rules.push(rule("a container with an address that is not its own", Vec::new(), Action::Drop));
     let ours = vec![Match::FromDevices(plan.node_key.device_prefix())];
-    let mut all = vec![rule("containers and other nodes", ours, Action::Goto(OWN_DEVICES.into()))];
-    all.extend(asking::track_rerouted(plan));
+    let mut all = vec![rule("containers and other nodes", ours, Action::Goto(OWN_DEVICES_CHAIN.into()))];
+    all.extend(host_input::track_rerouted(plan));
     all.push(rule("the host", vec![Match::FromDevice("lo".into())], Action::Accept));
     if family == Family::V4 {
         // The kernel checks for 127.0.0.0/8 only after DNAT, and not at all with `route_localnet`. It checks for ::1
@@ -295,83 +303,97 @@ fn antispoof(family: Family, plan: &NodePlan, across: Across<'_>) -> [Chain; 2] 
             rule("loopback address from outside", matches, Action::Drop)
         }));
     }
-    all.push(rule("somebody outside with a container's address", vec![in_set(&[Field::Source], INNER)], Action::Drop));
-    let own = Chain { name: OWN_DEVICES.into(), hook: None, rules };
+    all.push(rule(
+        "somebody outside with a container's address",
+        vec![in_set(&[Field::Source], INNER_SET)],
+        Action::Drop,
+    ));
+    let own = Chain { name: OWN_DEVICES_CHAIN.into(), hook: None, rules };
     [own, chain("antispoof", Hook::RawPrerouting, all)]
 }
 
-fn forward(prefix: &str, networks: &[Served<'_>], across: Across<'_>) -> Chain {
+fn forward(prefix: &str, networks: &[TableNetwork<'_>], cross_node: CrossNode<'_>) -> Chain {
     let ours = Match::FromDevices(prefix.into());
     let to_us = in_set(&[Field::Destination], "subnets");
     // Except on a bridge, an unassigned address is routed to `lo`. Checking the interface first saves the set lookups
     // for most packets.
-    let is_routed = networks.iter().all(|served| served.bridge.is_none());
+    let is_routed = networks.iter().all(|resolved| resolved.bridge.is_none());
     let gone = |is_routed: bool, connection: Match| {
         let mut gone: Vec<Match> = is_routed.then(|| Match::ToDevice("lo".into())).into_iter().collect();
         gone.extend([to_us.clone(), not_in_set(&[Field::Destination], "members"), connection]);
-        gone.into_iter().chain(across.nowhere()).collect()
+        gone.into_iter().chain(cross_node.not_remote()).collect()
     };
-    let mut rules: Vec<Rule> = across.way.and_then(Way::between_nodes).into_iter().collect();
+    let mut rules: Vec<Rule> = cross_node.mesh.and_then(MeshRules::protect_tunnel_rule).into_iter().collect();
     rules.extend([
-        rule("the container is gone", gone(is_routed, Match::Translated), Action::Goto(REFUSE.into())),
+        rule("the container is gone", gone(is_routed, Match::IsDnat), Action::Goto(REJECT_CHAIN.into())),
         // Otherwise the connection's packets would loop through `lo` until their TTL expires.
-        rule("a connection has outlived its container", gone(true, Match::Established), Action::Goto(REFUSE.into())),
+        rule(
+            "a connection has outlived its container",
+            gone(true, Match::Established),
+            Action::Goto(REJECT_CHAIN.into()),
+        ),
         rule("known connections", vec![Match::Established], Action::Accept),
     ]);
-    rules.extend(across.way.map(Way::dispatch));
-    rules.extend(across.ingress.map(Ingress::dispatch));
-    let by_network = Action::Dispatch { field: Field::Source, map: "networks".into() };
+    rules.extend(cross_node.mesh.map(MeshRules::dispatch));
+    rules.extend(cross_node.ingress.map(IngressRules::dispatch));
+    let by_network = Action::VerdictMap { field: Field::Source, map: "networks".into() };
     rules.extend([
         rule("containers, by their network", vec![ours.clone()], by_network),
         rule("of no network", vec![ours], Action::Drop),
     ]);
-    rules.extend(across.ingress.into_iter().flat_map(Ingress::forward));
+    rules.extend(cross_node.ingress.into_iter().flat_map(IngressRules::forward_rules));
     rules.extend([
-        rule("who is outside asks published ports only", vec![to_a_subnet()], Action::Drop),
-        rule("published ports", vec![to_us.clone(), Match::Translated], Action::Accept),
+        rule("who is outside asks published ports only", vec![to_container_subnet()], Action::Drop),
+        rule("published ports", vec![to_us.clone(), Match::IsDnat], Action::Accept),
         rule("not published", vec![to_us], Action::Drop),
     ]);
     chain("forward", Hook::FilterForward, rules)
 }
 
-fn input(prefix: &str, across: Across<'_>) -> Chain {
+fn input(prefix: &str, cross_node: CrossNode<'_>) -> Chain {
     // Match the port first, because the local address lookup is more expensive.
     let idle = |condition| {
-        rule("published, but nobody serves", vec![condition, Match::Local(true)], Action::Goto(REFUSE.into()))
+        rule(
+            "published, but nobody serves",
+            vec![condition, Match::LocalDestination(true)],
+            Action::Goto(REJECT_CHAIN.into()),
+        )
     };
-    let mut rules: Vec<Rule> = across.way.into_iter().flat_map(Way::to_the_host).collect();
-    rules.extend(across.ingress.into_iter().flat_map(Ingress::to_the_host));
-    rules.extend(IDLE.either().map(idle));
-    rules.extend(confine::to_the_host(prefix));
+    let mut rules: Vec<Rule> = cross_node.mesh.into_iter().flat_map(MeshRules::input_rules).collect();
+    rules.extend(cross_node.ingress.into_iter().flat_map(IngressRules::input_rules));
+    rules.extend(IDLE_PORTS.either().map(idle));
+    rules.extend(host_isolation::input_rules(prefix));
     chain("input", Hook::FilterInput, rules)
 }
 
-fn output(across: Across<'_>) -> Chain {
-    let mut nobodys = vec![
+fn output(cross_node: CrossNode<'_>) -> Chain {
+    let mut unassigned = vec![
         in_set(&[Field::Destination], "subnets"),
         not_in_set(&[Field::Destination], "members"),
-        Match::Local(false),
+        Match::LocalDestination(false),
     ];
-    nobodys.extend(across.nowhere());
-    let lost = across.way.map(|way| rule("gone with its node", vec![way.is_lost()], Action::Goto(REFUSE.into())));
-    let nobodys = rule("nobody there", nobodys, Action::Goto(REFUSE.into()));
-    chain("output", Hook::FilterOutput, lost.into_iter().chain([nobodys]).collect())
+    unassigned.extend(cross_node.not_remote());
+    let lost = cross_node
+        .mesh
+        .map(|mesh| rule("gone with its node", vec![mesh.to_orphaned()], Action::Goto(REJECT_CHAIN.into())));
+    let unassigned = rule("nobody there", unassigned, Action::Goto(REJECT_CHAIN.into()));
+    chain("output", Hook::FilterOutput, lost.into_iter().chain([unassigned]).collect())
 }
 
 /// The published ports whose backends see the node's address instead of the client's.
-const HIDDEN: Ports = Ports(["snat_ports_at", "snat_ports"]);
+const SNAT_PORTS: PortSets = PortSets(["snat_ports_at", "snat_ports"]);
 
-fn hidden_ports(family: Family, plan: &NodePlan) -> Option<[Set; 2]> {
-    let hidden = plan.ports.iter().filter(|port| port.snat && port.is_on(family));
-    hidden.clone().next().is_some().then(|| HIDDEN.sets(hidden))
+fn snat_ports(family: Family, plan: &NodePlan) -> Option<[Set; 2]> {
+    let snat = plan.ports.iter().filter(|port| port.snat && port.serves_family(family));
+    snat.clone().next().is_some().then(|| SNAT_PORTS.sets(snat))
 }
 
 fn nat_postrouting(
     family: Family,
     prefix: &str,
-    networks: &[Served<'_>],
+    networks: &[TableNetwork<'_>],
     plan: &NodePlan,
-    ingress: Option<&Ingress>,
+    ingress: Option<&IngressRules>,
 ) -> Chain {
     let as_gateway = || Action::Snat { field: Field::Destination, map: "gateways".into() };
     let itself = vec![in_set(&[Field::Source, Field::Destination], "hairpin")];
@@ -381,16 +403,16 @@ fn nat_postrouting(
         rules.push(rule("the host, by its loopback", loopback, as_gateway()));
     }
     let not_a_vip = Match::OriginalDestination { set: "subnets".into(), negate: true };
-    let hidden = HIDDEN.either_at_first().map(|port| vec![Match::Translated, not_a_vip.clone(), port]);
-    let hidden = hidden_ports(family, plan).map(|_| hidden).into_iter().flatten();
-    rules.extend(ingress.into_iter().flat_map(|ingress| ingress.sources_nat(family, hidden.clone())));
-    rules.extend(hidden.map(|matches| rule("published with snat", matches, as_gateway())));
+    let snat = SNAT_PORTS.either_original().map(|port| vec![Match::IsDnat, not_a_vip.clone(), port]);
+    let snat = snat_ports(family, plan).map(|_| snat).into_iter().flatten();
+    rules.extend(ingress.into_iter().flat_map(|ingress| ingress.snat_rules(family, snat.clone())));
+    rules.extend(snat.map(|matches| rule("published with snat", matches, as_gateway())));
     // Without SNAT, a reply on a bridge would go directly to the client, with a source address that the client did not
     // connect to.
-    for (served, bridge) in networks.iter().filter_map(|served| Some((served, served.bridge.as_ref()?))) {
-        let within = |field| in_set(&[field], &members_set(served.network));
-        let asked_by_port = vec![within(Field::Source), within(Field::Destination), Match::Translated];
-        rules.push(rule("neighbours on a bridge, by a published port", asked_by_port, as_gateway()));
+    for (resolved, bridge) in networks.iter().filter_map(|resolved| Some((resolved, resolved.bridge.as_ref()?))) {
+        let within = |field| in_set(&[field], &members_set(resolved.network));
+        let via_published_port = vec![within(Field::Source), within(Field::Destination), Match::IsDnat];
+        rules.push(rule("neighbours on a bridge, by a published port", via_published_port, as_gateway()));
         // Traffic that stays on the bridge keeps its source address, even with `br_netfilter`.
         let on_link = vec![Match::ToDevices(bridge.clone()), within(Field::Source)];
         rules.push(rule("stays on the bridge", on_link, Action::Accept));

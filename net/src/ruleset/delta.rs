@@ -23,7 +23,7 @@ impl Ruleset {
     /// Returns `None` if the table must be replaced: its rules change, a set is new or too small, or a prefix set
     /// changes.
     pub fn delta<'a>(&'a self, next: &'a Self) -> Option<Vec<SetDelta<'a>>> {
-        let is_same = (self.sight, &self.table, &self.chains) == (next.sight, &next.table, &next.chains);
+        let is_same = (self.table_family, &self.table, &self.chains) == (next.table_family, &next.table, &next.chains);
         if !is_same || self.comments != next.comments || self.sets.len() != next.sets.len() {
             return None;
         }
@@ -38,7 +38,7 @@ impl Ruleset {
     }
 
     /// Returns the updates of the sets that can be kept when the rules are replaced.
-    pub(crate) fn staying<'a>(&'a self, next: &'a Self) -> Vec<SetDelta<'a>> {
+    pub(crate) fn reusable_sets<'a>(&'a self, next: &'a Self) -> Vec<SetDelta<'a>> {
         let stays = |after: &'a Set| {
             let before = self.set(&after.name)?;
             let unchanged = SetDelta { set: &after.name, removed: Vec::new(), added: Vec::new() };
@@ -49,7 +49,7 @@ impl Ruleset {
 
     /// Returns the elements that `part` has and this table lacks, or `None` if a set cannot take them without being
     /// recreated.
-    pub(crate) fn lacks<'a>(&self, part: &'a Self) -> Option<Vec<SetDelta<'a>>> {
+    pub(crate) fn missing_elements<'a>(&self, part: &'a Self) -> Option<Vec<SetDelta<'a>>> {
         let mut changes = Vec::new();
         for more in part.sets.iter().filter(|more| !more.elements.is_empty()) {
             let set = self.set(&more.name)?;
@@ -96,16 +96,16 @@ fn delta<'a>(before: &'a Set, after: &'a Set) -> Option<SetDelta<'a>> {
     let (mut old, mut new) = (before.elements.iter().peekable(), after.elements.iter().peekable());
     loop {
         let order = match (old.peek(), new.peek()) {
-            (Some(gone), Some(come)) => gone.cmp(come),
+            (Some(old_element), Some(new_element)) => old_element.cmp(new_element),
             (Some(_), None) => Ordering::Less,
             (None, Some(_)) => Ordering::Greater,
             (None, None) => break,
         };
-        let gone = old.next_if(|_| order != Ordering::Greater);
-        let come = new.next_if(|_| order != Ordering::Less);
+        let old_element = old.next_if(|_| order != Ordering::Greater);
+        let new_element = new.next_if(|_| order != Ordering::Less);
         if order != Ordering::Equal {
-            removed.extend(gone);
-            added.extend(come);
+            removed.extend(old_element);
+            added.extend(new_element);
         }
     }
     // The kernel counts removed elements against the capacity until the transaction ends.
@@ -115,8 +115,8 @@ fn delta<'a>(before: &'a Set, after: &'a Set) -> Option<SetDelta<'a>> {
 
 /// Returns a capacity of at least twice the number of elements, so that adding a container rarely requires a new table.
 pub(super) fn capacity(elements: usize) -> u32 {
-    const LEAST: u32 = 64;
-    u32::try_from(elements.saturating_mul(2)).unwrap_or(u32::MAX / 2).next_power_of_two().max(LEAST)
+    const MIN_CAPACITY: u32 = 64;
+    u32::try_from(elements.saturating_mul(2)).unwrap_or(u32::MAX / 2).next_power_of_two().max(MIN_CAPACITY)
 }
 
 /// Keeps each set's previous capacity unless it is too small or far too large.
@@ -136,16 +136,16 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::plan::{Family, sample};
+    use crate::plan::{Family, fixtures};
 
     /// Simulates applying set updates in the kernel.
-    fn carry_out(ruleset: &Ruleset, changes: &[SetDelta<'_>]) -> Ruleset {
+    fn apply_delta(ruleset: &Ruleset, changes: &[SetDelta<'_>]) -> Ruleset {
         let mut next = ruleset.clone();
         for change in changes {
             let set = next.sets.iter_mut().find(|set| set.name == change.set).unwrap();
             let mut elements: BTreeSet<Element> = set.elements.iter().cloned().collect();
-            let room = set.capacity as usize - elements.len();
-            assert!(change.added.len() <= room, "the update exceeds the set's capacity");
+            let free = set.capacity as usize - elements.len();
+            assert!(change.added.len() <= free, "the update exceeds the set's capacity");
             change.removed.iter().for_each(|element| assert!(elements.remove(*element)));
             change.added.iter().for_each(|element| assert!(elements.insert((*element).clone())));
             set.elements = elements.into_iter().collect();
@@ -154,28 +154,28 @@ mod tests {
     }
 
     #[test]
-    fn one_more_container_is_a_few_elements() {
-        let mut plan = sample::plan();
-        let before = Ruleset::of(Family::V4, &plan);
-        plan.attachments.push(sample::attachment(9, 1, "eth0"));
-        let after = Ruleset::after(Family::V4, Some(&before), &plan);
+    fn adding_a_container_changes_only_a_few_elements() {
+        let mut plan = fixtures::plan();
+        let before = Ruleset::new(Family::V4, &plan);
+        plan.attachments.push(fixtures::attachment(9, 1, "eth0"));
+        let after = Ruleset::with_previous(Family::V4, Some(&before), &plan);
         let changes = before.delta(&after).unwrap();
-        assert_eq!(carry_out(&before, &changes), after);
+        assert_eq!(apply_delta(&before, &changes), after);
         let count: usize = changes.iter().map(|change| change.added.len() + change.removed.len()).sum();
         assert_eq!((changes.len(), count), (6, 6));
         // A new network adds a chain, so the table must be replaced.
-        plan.networks.push(sample::network(3, false));
-        assert_eq!(after.delta(&Ruleset::after(Family::V4, Some(&after), &plan)), None);
+        plan.networks.push(fixtures::network(3, false));
+        assert_eq!(after.delta(&Ruleset::with_previous(Family::V4, Some(&after), &plan)), None);
     }
 
     proptest! {
         #[test]
-        fn a_change_leads_to_the_next_table((first, second) in (sample::small_plans(), sample::small_plans())) {
+        fn applying_delta_yields_the_next_table((first, second) in (fixtures::small_plans(), fixtures::small_plans())) {
             for family in Family::ALL {
-                let before = Ruleset::of(family, &first);
-                let after = Ruleset::after(family, Some(&before), &second);
+                let before = Ruleset::new(family, &first);
+                let after = Ruleset::with_previous(family, Some(&before), &second);
                 if let Some(changes) = before.delta(&after) {
-                    prop_assert_eq!(carry_out(&before, &changes), after);
+                    prop_assert_eq!(apply_delta(&before, &changes), after);
                 }
             }
         }

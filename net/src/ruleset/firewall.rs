@@ -3,10 +3,10 @@
 //! The chain runs before DNAT, where a packet still has the published port and the client's address. Traffic that
 //! enters at another node is checked against that node's rules.
 
-use model::{Access, Clients, FirewallRule, Protocol};
+use model::{FirewallAction, FirewallMatch, FirewallRule, Protocol};
 
 use super::build::{chain, rule};
-use super::confine::PUBLISHED;
+use super::host_isolation::PUBLISHED_PORTS;
 use super::{Action, Chain, Field, Hook, Match, Rule};
 use crate::plan::{Family, NodePlan};
 
@@ -15,33 +15,35 @@ pub(super) fn firewall(family: Family, plan: &NodePlan) -> Option<Chain> {
     if plan.firewall.is_empty() {
         return None;
     }
-    let is_of_family = |rule: &&FirewallRule| rule.clients.source.is_none_or(|source| family.has(&source));
+    let is_of_family = |rule: &&FirewallRule| rule.clients.source.is_none_or(|source| family.matches(&source));
     let decided = plan.firewall.rules().iter().filter(is_of_family).map(|FirewallRule { clients, access }| {
-        let Clients { source, port, node: _ } = clients;
+        let FirewallMatch { source, port, node: _ } = clients;
         let mut matches: Vec<Match> = port.map(at_port).into_iter().flatten().collect();
         matches.extend(source.map(|source| Match::InPrefix(Field::Source, source)));
         match access {
-            Access::Allow => rule("orca firewall allow", matches, Action::Accept),
-            Access::Deny => rule("orca firewall deny", matches, Action::Drop),
+            FirewallAction::Allow => rule("orca firewall allow", matches, Action::Accept),
+            FirewallAction::Deny => rule("orca firewall deny", matches, Action::Drop),
         }
     });
     // The firewall does not apply to other destinations, or to replies to this host's own connections.
     let others = [
-        ("not published", PUBLISHED.neither().into()),
-        ("not to this host", vec![Match::Local(false)]),
-        ("answers to this host", vec![Match::Back]),
+        ("not published", PUBLISHED_PORTS.neither().into()),
+        ("not to this host", vec![Match::LocalDestination(false)]),
+        ("answers to this host", vec![Match::ReplyDirection]),
     ];
     let rules: Vec<Rule> = others
         .into_iter()
         .map(|(comment, matches)| rule(comment, matches, Action::Accept))
         .chain(decided)
-        .chain(plan.firewall.listed().map(|port| rule("allowed to others", at_port(port).into(), Action::Drop)))
+        .chain(
+            plan.firewall.allowlisted_ports().map(|port| rule("allowed to others", at_port(port).into(), Action::Drop)),
+        )
         .collect();
     Some(chain("firewall", Hook::ManglePrerouting, rules))
 }
 
 fn at_port((protocol, port): (Protocol, u16)) -> [Match; 2] {
-    [Match::Is(protocol), Match::PortIs(Field::Port, port)]
+    [Match::ProtocolIs(protocol), Match::PortIs(Field::Port, port)]
 }
 
 #[cfg(test)]
@@ -52,15 +54,15 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::plan::sample;
+    use crate::plan::fixtures;
 
     /// Returns whether the chain accepts a client's packet to a published port.
-    fn lets_pass(chain: &Chain, client: IpAddr, (protocol, port): (Protocol, u16)) -> bool {
+    fn accepts(chain: &Chain, client: IpAddr, (protocol, port): (Protocol, u16)) -> bool {
         let holds = |condition: &Match| match condition {
-            Match::Is(of) => *of == protocol,
+            Match::ProtocolIs(of) => *of == protocol,
             Match::PortIs(Field::Port, of) => *of == port,
             Match::InPrefix(Field::Source, source) => source.contains(client),
-            Match::InSet { negate: true, .. } | Match::Local(false) | Match::Back => false,
+            Match::InSet { negate: true, .. } | Match::LocalDestination(false) | Match::ReplyDirection => false,
             other => panic!("{other:?}"),
         };
         let first = chain.rules.iter().find(|rule| rule.matches.iter().all(holds));
@@ -80,8 +82,8 @@ mod tests {
         proptest::collection::vec((source, port, any::<bool>()), 0..8).prop_map(|rules| {
             let rule = |(source, port, allows): (_, Option<(bool, u16)>, bool)| {
                 let port = port.map(|(tcp, port)| (if tcp { Protocol::Tcp } else { Protocol::Udp }, port));
-                let access = if allows { Access::Allow } else { Access::Deny };
-                FirewallRule { clients: Clients { source, port, node: None }, access }
+                let access = if allows { FirewallAction::Allow } else { FirewallAction::Deny };
+                FirewallRule { clients: FirewallMatch { source, port, node: None }, access }
             };
             rules.into_iter().map(rule).collect()
         })
@@ -89,8 +91,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_table_decides_as_the_rules_say(rules in rules()) {
-            let mut plan = sample::plan();
+        fn chain_agrees_with_firewall_rules(rules in rules()) {
+            let mut plan = fixtures::plan();
             plan.firewall = rules.into_iter().collect::<Firewall>();
             for family in Family::ALL {
                 let chain = firewall(family, &plan);
@@ -100,8 +102,8 @@ mod tests {
                         Family::V6 => IpAddr::from([0, 0, 0, 0, 0, 0, 0, u16::from(last)]),
                     };
                     for port in [(Protocol::Tcp, 1), (Protocol::Udp, 1), (Protocol::Tcp, 2), (Protocol::Tcp, 3)] {
-                        let passes = chain.as_ref().is_none_or(|chain| lets_pass(chain, client, port));
-                        prop_assert_eq!(passes, plan.firewall.admits(client, port));
+                        let passes = chain.as_ref().is_none_or(|chain| accepts(chain, client, port));
+                        prop_assert_eq!(passes, plan.firewall.allows(client, port));
                     }
                 }
             }

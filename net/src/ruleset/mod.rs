@@ -8,19 +8,19 @@
 //! node's traffic needs. It cannot accept packets on behalf of other tables, because `accept` in one table never
 //! overrides `drop` in another.
 
-mod asking;
-mod balance;
+mod bridge_antispoof;
 mod build;
-mod confine;
 mod delta;
+mod dns_redirect;
 mod firewall;
-mod flows;
+mod host_input;
+mod host_isolation;
 mod ingress;
-mod link;
-mod name_server;
+mod load_balancer;
+mod mesh;
 mod ports;
+mod stale_conntrack;
 mod text;
-mod way;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -30,42 +30,42 @@ use model::{IpSubnet, Protocol};
 use crate::plan::{Family, NodeKey};
 
 pub use delta::SetDelta;
-pub use flows::{Flow, FlowGuards, Stage};
+pub use stale_conntrack::{Flow, FlowGuards, FlowState};
 
 /// The seed for hashing source addresses to slots: "orca" in ASCII. Changing it would move clients to other backends.
 pub const SLOT_SEED: u32 = 0x6f72_6361;
 
 /// The nftables family of a table, with the IP family of all addresses in it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Sight {
+pub enum TableFamily {
     /// An `ip` or `ip6` table, which sees packets to, from or through the host.
     Host(Family),
     /// A `bridge` table, which sees packets that arrive on bridge ports.
-    Link(Family),
+    Bridge(Family),
 }
 
-impl Sight {
+impl TableFamily {
     pub const ALL: [Self; 4] =
-        [Self::Host(Family::V4), Self::Host(Family::V6), Self::Link(Family::V4), Self::Link(Family::V6)];
+        [Self::Host(Family::V4), Self::Host(Family::V6), Self::Bridge(Family::V4), Self::Bridge(Family::V6)];
 
     /// Returns the IP address family.
     pub const fn family(self) -> Family {
         match self {
-            Self::Host(family) | Self::Link(family) => family,
+            Self::Host(family) | Self::Bridge(family) => family,
         }
     }
 
     /// Returns the name of a node's table. Both bridge tables have the same nftables family, so the IPv6 one gets a
     /// suffix.
     pub fn table(self, key: &NodeKey) -> String {
-        if self == Self::Link(Family::V6) { format!("{}_6", key.table()) } else { key.table() }
+        if self == Self::Bridge(Family::V6) { format!("{}_6", key.table()) } else { key.table() }
     }
 }
 
 /// One nftables table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ruleset {
-    pub sight: Sight,
+    pub table_family: TableFamily,
     /// The table name.
     pub table: String,
     /// The table's sets and maps.
@@ -97,7 +97,7 @@ pub enum Type {
     IfName,
     /// An IP address of the table's family.
     Address,
-    LinkAddress,
+    Mac,
     /// A prefix of the table's family. Makes the set an interval set.
     Prefix,
     /// A transport protocol.
@@ -124,7 +124,7 @@ pub enum Datum {
     /// An interface name.
     IfName(String),
     Address(IpAddr),
-    LinkAddress([u8; 6]),
+    Mac([u8; 6]),
     Prefix(IpSubnet),
     Protocol(Protocol),
     Port(u16),
@@ -148,7 +148,7 @@ pub struct Chain {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Hook {
     /// Filters packets on bridge ports, before the bridge learns their source MAC address.
-    Ports,
+    BridgePrerouting,
     /// Filters incoming packets at `raw` priority, before connection tracking.
     RawPrerouting,
     /// Filters locally generated packets at `raw` priority, before connection tracking.
@@ -191,25 +191,25 @@ pub enum Field {
     Source,
     /// The destination IP address.
     Destination,
-    LinkSource,
+    SourceMac,
     /// The IP address that a neighbour message claims: the ARP sender address, or the target of an IPv6 neighbour
     /// advertisement.
-    Claimed,
+    ClaimedAddress,
     /// The transport protocol.
     Protocol,
     /// The destination port.
     Port,
     SourcePort,
     /// The connection's original destination address, before DNAT.
-    FirstDestination,
+    OriginalDestination,
     /// The connection's original destination port, before DNAT.
-    FirstPort,
+    OriginalPort,
     /// The transport protocol of the connection's first packet.
-    FirstProtocol,
+    OriginalProtocol,
     /// A random slot below the given count.
-    Slot(u32),
+    RandomSlot(u32),
     /// A slot below the given count, hashed from the source address. All nodes compute the same slot.
-    SlotOfSource(u32),
+    SourceHashSlot(u32),
 }
 
 /// A condition on a packet.
@@ -259,11 +259,11 @@ pub enum Match {
         negate: bool,
     },
     /// The packet travels in the connection's original direction.
-    Forth,
+    OriginalDirection,
     /// The packet travels in the connection's reply direction.
-    Back,
+    ReplyDirection,
     /// The connection has a conntrack zone, which means that another node forwarded it here.
-    FromZone,
+    HasZone,
     /// The packet has this mark.
     Marked(u32),
     /// The TCP SYN flag is set (SYN or SYN-ACK).
@@ -271,15 +271,15 @@ pub enum Match {
     /// The conntrack state is established or related.
     Established,
     /// DNAT was applied to the connection.
-    Translated,
+    IsDnat,
     /// The packet is exempt from connection tracking.
     Untracked,
     /// The source is not an address of this host.
     RemoteSource,
     /// The destination is (`true`) or is not (`false`) an address of this host.
-    Local(bool),
+    LocalDestination(bool),
     /// The packet has this transport protocol.
-    Is(Protocol),
+    ProtocolIs(Protocol),
     /// The port in the field equals this number.
     PortIs(Field, u16),
 }
@@ -303,7 +303,7 @@ pub enum Action {
     /// Continues in another chain without returning.
     Goto(String),
     /// Looks up a field in a verdict map. Continues with the next rule if the map has no entry.
-    Dispatch {
+    VerdictMap {
         /// The lookup key.
         field: Field,
         /// The name of the verdict map.
@@ -338,24 +338,24 @@ pub enum Action {
         port: u16,
     },
     /// Sets the conntrack zone of the original direction from the source MAC address, which identifies the entry node.
-    ZoneOfLink,
+    ZoneFromMac,
     /// Ends the packet's exemption from connection tracking, by assigning the default zone.
     Track,
     /// Sets the packet's mark.
     Mark(u32),
     /// Sets the packet's mark to this number, with the conntrack zone in the lower 16 bits.
-    MarkOfZone(u32),
+    MarkFromZone(u32),
     /// Sets the packet's mark from a map. The mark is unchanged if the map has no entry.
-    MarkOf {
+    MarkFromMap {
         /// The fields that form the key.
         fields: Vec<Field>,
         /// The name of the map.
         map: String,
     },
     /// Clamps the TCP maximum segment size (MSS) option to this value.
-    ClampSegments(u16),
+    ClampMss(u16),
     /// Sends a copy of the packet (nft's `dup`), and continues with the next rule.
-    Again {
+    Duplicate {
         /// The address that the copy is routed to. The copy keeps its destination address.
         to: IpAddr,
         /// The output interface of the copy.

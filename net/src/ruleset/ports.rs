@@ -6,9 +6,9 @@ use crate::plan::PortPlan;
 
 /// The names of two sets: ports bound to one host address, and ports on all host addresses.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Ports(pub(super) [&'static str; 2]);
+pub(super) struct PortSets(pub(super) [&'static str; 2]);
 
-impl Ports {
+impl PortSets {
     /// Returns each set's name and whether its ports are bound to an address.
     fn named(self) -> [(&'static str, bool); 2] {
         let [bound, all] = self.0;
@@ -34,14 +34,14 @@ impl Ports {
     }
 
     /// Returns two alternative matches for connections whose original destination, before DNAT, is one of the ports.
-    pub(super) fn either_at_first(self) -> [Match; 2] {
-        let first = |field| match field {
-            Field::Destination => Field::FirstDestination,
-            Field::Port => Field::FirstPort,
+    pub(super) fn either_original(self) -> [Match; 2] {
+        let original = |field| match field {
+            Field::Destination => Field::OriginalDestination,
+            Field::Port => Field::OriginalPort,
             other => other,
         };
         self.named().map(|(name, bound)| {
-            let fields: Vec<Field> = port_key_shape(bound).1.into_iter().map(first).collect();
+            let fields: Vec<Field> = port_key_shape(bound).1.into_iter().map(original).collect();
             in_set(&fields, name)
         })
     }

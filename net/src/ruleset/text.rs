@@ -4,20 +4,20 @@ use std::fmt::{self, Write as _};
 
 use model::IpSubnet;
 
-use super::{Action, Chain, Datum, EtherType, Field, Hook, Match, Ruleset, SLOT_SEED, Set, Sight, Type};
+use super::{Action, Chain, Datum, EtherType, Field, Hook, Match, Ruleset, SLOT_SEED, Set, TableFamily, Type};
 use crate::plan::Family;
 
 impl Ruleset {
     /// Formats the table in nft syntax.
     pub fn to_text(&self) -> String {
-        let word = if matches!(self.sight, Sight::Link(_)) { "bridge" } else { "ip" };
-        let mut text = format!("table {word} {} {{\n", self.table);
+        let keyword = if matches!(self.table_family, TableFamily::Bridge(_)) { "bridge" } else { "ip" };
+        let mut text = format!("table {keyword} {} {{\n", self.table);
         let blocks: Vec<String> = self.blocks().collect();
         text.push_str(&blocks.join("\n"));
         text.push_str("}\n");
-        match self.sight.family() {
+        match self.table_family.family() {
             Family::V4 => text,
-            Family::V6 => in_words_of_ipv6(text),
+            Family::V6 => to_ipv6_keywords(text),
         }
     }
 
@@ -32,8 +32,8 @@ impl Ruleset {
 }
 
 /// Replaces nft's IPv4 keywords in `text` with their IPv6 equivalents.
-fn in_words_of_ipv6(text: String) -> String {
-    const WORDS: [(&str, &str); 9] = [
+fn to_ipv6_keywords(text: String) -> String {
+    const KEYWORDS: [(&str, &str); 9] = [
         ("table ip ", "table ip6 "),
         ("ip saddr", "ip6 saddr"),
         ("ip daddr", "ip6 daddr"),
@@ -44,7 +44,7 @@ fn in_words_of_ipv6(text: String) -> String {
         ("127.0.0.0/8", "::1"),
         ("arp saddr ip", "icmpv6 taddr"),
     ];
-    WORDS.iter().fold(text, |text, (ipv4, ipv6)| text.replace(ipv4, ipv6))
+    KEYWORDS.iter().fold(text, |text, (ipv4, ipv6)| text.replace(ipv4, ipv6))
 }
 
 fn set_text(set: &Set, comment: &str) -> String {
@@ -100,7 +100,7 @@ impl fmt::Display for Type {
         f.write_str(match self {
             Self::IfName => "ifname",
             Self::Address | Self::Prefix => "ipv4_addr",
-            Self::LinkAddress => "ether_addr",
+            Self::Mac => "ether_addr",
             Self::Protocol => "inet_proto",
             Self::Port => "inet_service",
             Self::Slot => "mark",
@@ -114,7 +114,7 @@ impl fmt::Display for Datum {
         match self {
             Self::IfName(name) => write!(f, "\"{name}\""),
             Self::Address(address) => write!(f, "{address}"),
-            Self::LinkAddress(octets) => f.write_str(&octets.map(|octet| format!("{octet:02x}")).join(":")),
+            Self::Mac(octets) => f.write_str(&octets.map(|octet| format!("{octet:02x}")).join(":")),
             Self::Prefix(subnet) => f.write_str(&prefix(subnet)),
             Self::Protocol(protocol) => write!(f, "{protocol}"),
             Self::Port(port) => write!(f, "{port}"),
@@ -127,7 +127,7 @@ impl fmt::Display for Datum {
 impl fmt::Display for Hook {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Ports => "type filter hook prerouting priority dstnat;",
+            Self::BridgePrerouting => "type filter hook prerouting priority dstnat;",
             Self::RawPrerouting => "type filter hook prerouting priority raw;",
             Self::RawOutput => "type filter hook output priority raw;",
             Self::ManglePrerouting => "type filter hook prerouting priority mangle;",
@@ -153,16 +153,16 @@ impl fmt::Display for Field {
             Self::IifName => f.write_str("iifname"),
             Self::Source => f.write_str("ip saddr"),
             Self::Destination => f.write_str("ip daddr"),
-            Self::LinkSource => f.write_str("ether saddr"),
-            Self::Claimed => f.write_str("arp saddr ip"),
+            Self::SourceMac => f.write_str("ether saddr"),
+            Self::ClaimedAddress => f.write_str("arp saddr ip"),
             Self::Protocol => f.write_str("ip protocol"),
             Self::Port => f.write_str("th dport"),
             Self::SourcePort => f.write_str("th sport"),
-            Self::FirstDestination => f.write_str("ct original ip daddr"),
-            Self::FirstProtocol => f.write_str("ct protocol"),
-            Self::FirstPort => f.write_str("ct original proto-dst"),
-            Self::Slot(count) => write!(f, "numgen random mod {count}"),
-            Self::SlotOfSource(count) => write!(f, "jhash ip saddr mod {count} seed 0x{SLOT_SEED:x}"),
+            Self::OriginalDestination => f.write_str("ct original ip daddr"),
+            Self::OriginalProtocol => f.write_str("ct protocol"),
+            Self::OriginalPort => f.write_str("ct original proto-dst"),
+            Self::RandomSlot(count) => write!(f, "numgen random mod {count}"),
+            Self::SourceHashSlot(count) => write!(f, "jhash ip saddr mod {count} seed 0x{SLOT_SEED:x}"),
         }
     }
 }
@@ -192,17 +192,17 @@ impl fmt::Display for Match {
             Self::OriginalDestination { set, negate } => {
                 write!(f, "ct original ip daddr{} @{set}", if *negate { " !=" } else { "" })
             }
-            Self::Forth => f.write_str("ct direction original"),
-            Self::Back => f.write_str("ct direction reply"),
-            Self::FromZone => f.write_str("ct original zone != 0"),
+            Self::OriginalDirection => f.write_str("ct direction original"),
+            Self::ReplyDirection => f.write_str("ct direction reply"),
+            Self::HasZone => f.write_str("ct original zone != 0"),
             Self::Marked(mark) => write!(f, "meta mark 0x{mark:08x}"),
             Self::IsSyn => f.write_str("tcp flags syn"),
             Self::Established => f.write_str("ct state established,related"),
-            Self::Translated => f.write_str("ct status dnat"),
+            Self::IsDnat => f.write_str("ct status dnat"),
             Self::Untracked => f.write_str("ct state untracked"),
             Self::RemoteSource => f.write_str("fib saddr type != local"),
-            Self::Local(local) => write!(f, "fib daddr type {}local", if *local { "" } else { "!= " }),
-            Self::Is(protocol) => write!(f, "ip protocol {protocol}"),
+            Self::LocalDestination(local) => write!(f, "fib daddr type {}local", if *local { "" } else { "!= " }),
+            Self::ProtocolIs(protocol) => write!(f, "ip protocol {protocol}"),
             Self::PortIs(field, port) => write!(f, "{field} {port}"),
         }
     }
@@ -214,7 +214,7 @@ impl fmt::Display for Action {
             Self::Accept => f.write_str("accept"),
             Self::Drop => f.write_str("drop"),
             Self::Goto(chain) => write!(f, "goto {chain}"),
-            Self::Dispatch { field, map } => write!(f, "{field} vmap @{map}"),
+            Self::VerdictMap { field, map } => write!(f, "{field} vmap @{map}"),
             Self::Dnat { fields, map, port } => {
                 let target = if *port { "ip addr . port" } else { "" };
                 write!(f, "dnat {target}{}to {} map @{map}", if *port { " " } else { "" }, join(fields, " . "))
@@ -222,13 +222,13 @@ impl fmt::Display for Action {
             Self::Snat { field, map } => write!(f, "snat to {field} map @{map}"),
             Self::SetPort { field, port, .. } => write!(f, "{field} set {port}"),
             Self::Masquerade => f.write_str("masquerade"),
-            Self::ZoneOfLink => f.write_str("ct original zone set @ll,80,16"),
+            Self::ZoneFromMac => f.write_str("ct original zone set @ll,80,16"),
             Self::Track => f.write_str("ct zone set 0"),
             Self::Mark(mark) => write!(f, "meta mark set 0x{mark:08x}"),
-            Self::MarkOfZone(mark) => write!(f, "meta mark set ct original zone ^ 0x{mark:08x}"),
-            Self::MarkOf { fields, map } => write!(f, "meta mark set {} map @{map}", join(fields, " . ")),
-            Self::ClampSegments(size) => write!(f, "tcp option maxseg size set {size}"),
-            Self::Again { to, device } => write!(f, "dup to {to} device \"{device}\""),
+            Self::MarkFromZone(mark) => write!(f, "meta mark set ct original zone ^ 0x{mark:08x}"),
+            Self::MarkFromMap { fields, map } => write!(f, "meta mark set {} map @{map}", join(fields, " . ")),
+            Self::ClampMss(size) => write!(f, "tcp option maxseg size set {size}"),
+            Self::Duplicate { to, device } => write!(f, "dup to {to} device \"{device}\""),
             Self::RejectTcp => f.write_str("reject with tcp reset"),
             Self::RejectPort => f.write_str("reject with icmp port-unreachable"),
         }
@@ -237,7 +237,7 @@ impl fmt::Display for Action {
 
 #[cfg(test)]
 mod tests {
-    use crate::plan::{Family, NodePlan, sample};
+    use crate::plan::{Family, NodePlan, fixtures};
     use crate::ruleset::{Match, Ruleset};
 
     /// Compares the plan's IPv4 table with a golden file. `ORCA_BLESS=1` regenerates the file.
@@ -246,16 +246,16 @@ mod tests {
     }
 
     fn golden_family(name: &str, family: Family, plan: &NodePlan) {
-        let ruleset = Ruleset::of(family, plan);
-        asks_no_map_for_members(&ruleset);
+        let ruleset = Ruleset::new(family, plan);
+        assert_no_map_membership_tests(&ruleset);
         golden_text(name, &ruleset.to_text());
     }
 
     /// Asserts that no rule tests membership in a map. Linux 6.1 would reject the whole table.
-    fn asks_no_map_for_members(ruleset: &Ruleset) {
+    fn assert_no_map_membership_tests(ruleset: &Ruleset) {
         let sets = ruleset.chains.iter().flat_map(|chain| &chain.rules).flat_map(|rule| &rule.matches);
-        for asked in sets {
-            if let Match::InSet { set: name, .. } | Match::OriginalDestination { set: name, .. } = asked {
+        for condition in sets {
+            if let Match::InSet { set: name, .. } | Match::OriginalDestination { set: name, .. } = condition {
                 assert!(ruleset.sets.iter().any(|set| set.name == *name && set.value.is_empty()), "{name}");
             }
         }
@@ -272,16 +272,16 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_node() {
-        golden("node.nft", &sample::plan());
+    fn single_node_table_matches_golden() {
+        golden("node.nft", &fixtures::plan());
     }
 
     #[test]
-    fn a_whole_node_with_ipv6() {
-        golden_family("node6.nft", Family::V6, &sample::dual_plan());
+    fn ipv6_table_matches_golden() {
+        golden_family("node6.nft", Family::V6, &fixtures::dual_stack_plan());
         // IPv6-only parts of the plan must not affect the IPv4 table.
-        let dual = Ruleset::of(Family::V4, &sample::dual_plan()).to_text();
-        for line in Ruleset::of(Family::V4, &sample::plan()).to_text().lines() {
+        let dual = Ruleset::new(Family::V4, &fixtures::dual_stack_plan()).to_text();
+        for line in Ruleset::new(Family::V4, &fixtures::plan()).to_text().lines() {
             assert!(dual.contains(line), "{line}");
         }
         assert!(!dual.contains("fd00:"), "{dual}");
@@ -289,9 +289,9 @@ mod tests {
 
     /// Checks only the rules that choose a slot, because the slot tables are the same as without affinity.
     #[test]
-    fn clients_that_stay_with_a_backend() {
+    fn affinity_hashes_the_source_address() {
         for family in Family::ALL {
-            let text = Ruleset::of(family, &sample::sticky_plan()).to_text();
+            let text = Ruleset::new(family, &fixtures::sticky_plan()).to_text();
             let address = if family == Family::V4 { "ip saddr" } else { "ip6 saddr" };
             for map in ["sticky_vips64", "sticky_ports64"] {
                 let found = text.lines().filter(|line| line.contains(&format!("map @{map}"))).collect::<Vec<_>>();
@@ -305,32 +305,32 @@ mod tests {
     }
 
     #[test]
-    fn a_node_of_several() {
-        golden("mesh.nft", &sample::mesh_plan());
-        golden_family("mesh6.nft", Family::V6, &sample::mesh_plan());
+    fn mesh_tables_match_golden() {
+        golden("mesh.nft", &fixtures::mesh_plan());
+        golden_family("mesh6.nft", Family::V6, &fixtures::mesh_plan());
     }
 
     #[test]
-    fn a_node_that_clients_cross() {
-        golden("crossing.nft", &sample::crossing_plan());
-        golden_family("crossing6.nft", Family::V6, &sample::crossing_plan());
+    fn ingress_tables_match_golden() {
+        golden("crossing.nft", &fixtures::ingress_plan());
+        golden_family("crossing6.nft", Family::V6, &fixtures::ingress_plan());
     }
 
     #[test]
-    fn a_node_with_a_bridge_device() {
+    fn bridge_tables_match_golden() {
         for (family, name) in [(Family::V4, "link.nft"), (Family::V6, "link6.nft")] {
-            golden_text(name, &Ruleset::of_links(family, None, &sample::link_plan()).to_text());
+            golden_text(name, &Ruleset::for_bridges(family, None, &fixtures::bridge_plan()).to_text());
         }
     }
 
     #[test]
-    fn a_containers_name_server() {
+    fn dns_redirect_tables_match_golden() {
         golden_text("name_server.nft", &Ruleset::name_server(40_053, 50_053).to_text());
         golden_text("translated_name_server.nft", &Ruleset::translated_name_server(40_053, 50_053).to_text());
     }
 
     #[test]
-    fn an_empty_node() {
-        golden("empty.nft", &NodePlan::empty(sample::plan().node_key));
+    fn empty_plan_table_matches_golden() {
+        golden("empty.nft", &NodePlan::empty(fixtures::plan().node_key));
     }
 }

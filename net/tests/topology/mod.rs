@@ -37,26 +37,26 @@ while True:
 "#;
 
 /// Sends one TCP or UDP request and returns the server's response.
-fn ask(kind: &str, to: SocketAddr) -> std::io::Result<String> {
-    const PATIENCE: Duration = Duration::from_millis(1500);
-    let mut answer = [0; 100];
+fn send_request(kind: &str, to: SocketAddr) -> std::io::Result<String> {
+    const TIMEOUT: Duration = Duration::from_millis(1500);
+    let mut response = [0; 100];
     let length = if kind == "tcp" {
-        let mut stream = TcpStream::connect_timeout(&to, PATIENCE)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
-        stream.read(&mut answer)?
+        let mut stream = TcpStream::connect_timeout(&to, TIMEOUT)?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        stream.read(&mut response)?
     } else {
         let any: IpAddr = if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
         let socket = UdpSocket::bind((any, 0))?;
-        socket.set_read_timeout(Some(PATIENCE))?;
+        socket.set_read_timeout(Some(TIMEOUT))?;
         socket.connect(to)?;
         socket.send(b"x")?;
-        socket.recv(&mut answer)?
+        socket.recv(&mut response)?
     };
-    Ok(String::from_utf8_lossy(&answer[..length]).into_owned())
+    Ok(String::from_utf8_lossy(&response[..length]).into_owned())
 }
 
 /// Returns the name of the Python exception for `error`, which is what the test scripts print.
-fn name(error: &std::io::Error) -> String {
+fn error_name(error: &std::io::Error) -> String {
     let name = match error.kind() {
         ErrorKind::ConnectionRefused => "ConnectionRefusedError",
         ErrorKind::ConnectionReset => "ConnectionResetError",
@@ -133,7 +133,7 @@ impl Topology {
     /// Reads and resets the host's nftables counter `name` of table `inet probe`, in packets.
     pub fn take_counter(&self, name: &str) -> u64 {
         let listed = self.sh("host", &format!("nft reset counter inet probe {name}"));
-        listed.split_whitespace().skip_while(|word| *word != "packets").nth(1).unwrap().parse().unwrap()
+        listed.split_whitespace().skip_while(|nft_family| *nft_family != "packets").nth(1).unwrap().parse().unwrap()
     }
 
     /// Runs `work` in a namespace.
@@ -184,21 +184,22 @@ impl Topology {
     }
 
     /// Sends one request from namespace `from`. Returns the response, or the name of the error.
-    pub fn ask(&self, from: &str, kind: &str, to: impl Into<IpAddr>, port: u16) -> String {
-        self.ask_often(from, kind, to, port, 1).pop().unwrap()
+    pub fn request(&self, from: &str, kind: &str, to: impl Into<IpAddr>, port: u16) -> String {
+        self.request_many(from, kind, to, port, 1).pop().unwrap()
     }
 
-    pub fn ask_often(&self, from: &str, kind: &str, to: impl Into<IpAddr>, port: u16, count: usize) -> Vec<String> {
+    pub fn request_many(&self, from: &str, kind: &str, to: impl Into<IpAddr>, port: u16, count: usize) -> Vec<String> {
         let to = SocketAddr::new(to.into(), port);
-        let answer = |_| ask(kind, to).unwrap_or_else(|error| name(&error));
-        netns::within(&self.path(from), || Ok((0..count).map(answer).collect())).unwrap()
+        let response = |_| send_request(kind, to).unwrap_or_else(|error| error_name(&error));
+        netns::within(&self.path(from), || Ok((0..count).map(response).collect())).unwrap()
     }
 
     /// Sends all `(FROM, KIND, TO, PORT)` requests concurrently, so that their timeouts overlap.
-    pub fn ask_all<const N: usize>(&self, asks: [(&str, &str, IpAddr, u16); N]) -> [String; N] {
+    pub fn request_all<const N: usize>(&self, requests: [(&str, &str, IpAddr, u16); N]) -> [String; N] {
         std::thread::scope(|scope| {
-            let asked = asks.map(|(from, kind, to, port)| scope.spawn(move || self.ask(from, kind, to, port)));
-            asked.map(|ask| ask.join().unwrap())
+            let threads =
+                requests.map(|(from, kind, to, port)| scope.spawn(move || self.request(from, kind, to, port)));
+            threads.map(|thread| thread.join().unwrap())
         })
     }
 
@@ -228,7 +229,7 @@ pub fn next_datagram(socket: &UdpSocket) -> String {
 }
 
 pub fn key() -> NodeKey {
-    NodeKey::of(NodeId::from_random(7))
+    NodeKey::from_node_id(NodeId::from_random(7))
 }
 
 pub fn container(c: u8) -> ContainerId {
@@ -245,7 +246,7 @@ pub fn network(n: u8, internal: bool) -> NetworkPlan {
         }],
         internal,
         mtu: None,
-        link: model::Link::Routed,
+        link: model::NetworkDriver::Routed,
         apart: false,
         own_source: false,
     }
@@ -262,7 +263,7 @@ pub fn attachment(path: &Path, c: u8, n: u8, interface: &str) -> AttachmentPlan 
         link_local: Vec::new(),
         sysctls: BTreeMap::new(),
         ways_out: if interface == "eth0" { Family::ALL.to_vec() } else { Vec::new() },
-        reach: net::plan::Reach::default(),
+        reach: net::plan::HostAccess::default(),
     }
 }
 
@@ -284,29 +285,29 @@ pub fn vip(backends: &[u8]) -> VipPlan {
 /// machine.
 ///
 /// Also adds the IPv6-only network 4 with container e (9), and the IPv4-only container f (10) on network 2.
-pub fn dual_plan(topology: &mut Topology) -> NodePlan {
+pub fn dual_stack_plan(topology: &mut Topology) -> NodePlan {
     for (name, device, address) in [("host", "uplink0", HOST6), ("outside", "eth0", OUTSIDE6)] {
-        let on = format!(
+        let enable_ipv6 = format!(
             "echo 0 > /proc/sys/net/ipv6/conf/{device}/disable_ipv6; echo 0 > /proc/sys/net/ipv6/icmp/ratelimit"
         );
-        assert!(topology.run(name, "sh", &["-c", &on]).status.success());
+        assert!(topology.run(name, "sh", &["-c", &enable_ipv6]).status.success());
         topology.ip(name, &format!("addr add {address}/64 dev {device} nodad"));
     }
     let mut plan = plan(topology);
-    let side = |n: u8| SubnetPlan {
+    let subnet_v6 = |n: u8| SubnetPlan {
         subnet: format!("fd00:{n}::/64").parse().unwrap(),
         gateway: format!("fd00:{n}::1").parse().unwrap(),
     };
     for (network, n) in plan.networks.iter_mut().zip(1..) {
-        network.subnets.push(side(n));
+        network.subnets.push(subnet_v6(n));
     }
     for attachment in &mut plan.attachments {
-        if let IpAddr::V4(four) = attachment.addresses[0] {
-            let [_, n, _, c] = four.octets();
+        if let IpAddr::V4(v4) = attachment.addresses[0] {
+            let [_, n, _, c] = v4.octets();
             attachment.addresses.push(format!("fd00:{n}::{c}").parse().unwrap());
         }
     }
-    plan.networks.push(NetworkPlan { subnets: vec![side(4)], ..network(4, false) });
+    plan.networks.push(NetworkPlan { subnets: vec![subnet_v6(4)], ..network(4, false) });
     let [e, f] = ["e", "f"].map(|name| topology.namespace(name));
     let addresses = vec!["fd00:4::9".parse().unwrap()];
     plan.attachments.push(AttachmentPlan { addresses, ..attachment(&e, 9, 4, "eth0") });
@@ -346,8 +347,8 @@ pub fn plan(topology: &mut Topology) -> NodePlan {
 }
 
 /// Returns the `nft list table` output for the node's table of one family, with whitespace normalized.
-pub fn listed(topology: &Topology, word: &str) -> String {
-    let output = topology.run("host", "nft", &["list", "table", word, &key().table()]);
+pub fn list_table(topology: &Topology, nft_family: &str) -> String {
+    let output = topology.run("host", "nft", &["list", "table", nft_family, &key().table()]);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap().split_whitespace().collect::<Vec<_>>().join(" ")
 }

@@ -55,7 +55,7 @@ const MAJOR: u8 = 4;
 const MINOR: u8 = 5;
 
 /// `BPF_DEVCG_ACC_MKNOD | BPF_DEVCG_ACC_READ | BPF_DEVCG_ACC_WRITE`.
-const EVERY_ACCESS: i32 = 7;
+const ACCESS_ALL: i32 = 7;
 
 fn instruction(code: u8, destination: u8, source: u8, offset: i16, immediate: i32) -> Instruction {
     Instruction { code, registers: source << 4 | destination, offset, immediate }
@@ -80,7 +80,7 @@ impl Rule {
             other => Err(ShimError::DeviceRule(format!("unknown access {other:?}: expected r, w or m"))),
         };
         match self.access.as_deref() {
-            None | Some("") => Ok(EVERY_ACCESS),
+            None | Some("") => Ok(ACCESS_ALL),
             Some(text) => text.chars().map(bit).try_fold(0, |bits, bit| Ok(bits | bit?)),
         }
     }
@@ -103,7 +103,7 @@ impl Rule {
             code.push(instruction(SKIP_UNLESS_EQUAL, KIND, 0, 0, kind));
         }
         let access = self.access()?;
-        if access != EVERY_ACCESS {
+        if access != ACCESS_ALL {
             code.push(instruction(COPY, SCRATCH, ACCESS, 0, 0));
             code.push(instruction(AND, SCRATCH, 0, 0, access));
             // An allow rule must cover all requested access bits. A deny rule matches if it covers any of them.
@@ -122,7 +122,7 @@ impl Rule {
 }
 
 /// Compiles `rules` to a BPF program. The last matching rule wins, and access is denied if no rule matches.
-fn program(rules: &[Rule]) -> Result<Vec<Instruction>> {
+fn compile(rules: &[Rule]) -> Result<Vec<Instruction>> {
     // struct bpf_cgroup_dev_ctx: access and type in one 32-bit word, then major and minor.
     let mut code = vec![
         instruction(LOAD_WORD, KIND, SCRATCH, 0, 0),
@@ -159,8 +159,8 @@ fn program(rules: &[Rule]) -> Result<Vec<Instruction>> {
 ///
 /// # Errors
 /// Fails if a rule is invalid or the kernel does not support cgroup BPF.
-pub fn restrict(dir: &Path, rules: &[Rule]) -> Result<()> {
-    let code = program(rules)?;
+pub fn apply_filter(dir: &Path, rules: &[Rule]) -> Result<()> {
+    let code = compile(rules)?;
     let allows_all = [instruction(SET, RESULT, 0, 0, 1), instruction(RETURN, 0, 0, 0, 0)];
     if code.get(6..) == Some(&allows_all) {
         return Ok(());
@@ -173,7 +173,7 @@ pub fn restrict(dir: &Path, rules: &[Rule]) -> Result<()> {
 
 /// The leading fields of `union bpf_attr` for `BPF_PROG_LOAD`. The kernel treats the omitted fields as zero.
 #[repr(C)]
-struct LoadOrder {
+struct ProgLoadAttr {
     kind: u32,
     count: u32,
     instructions: u64,
@@ -187,7 +187,7 @@ struct LoadOrder {
 
 /// `union bpf_attr` for `BPF_PROG_ATTACH`.
 #[repr(C)]
-struct AttachOrder {
+struct ProgAttachAttr {
     target: u32,
     program: u32,
     kind: u32,
@@ -197,7 +197,7 @@ struct AttachOrder {
 fn load(code: &[Instruction]) -> std::io::Result<OwnedFd> {
     const BPF_PROG_LOAD: i32 = 5;
     const BPF_PROG_TYPE_CGROUP_DEVICE: u32 = 15;
-    let order = LoadOrder {
+    let attr = ProgLoadAttr {
         kind: BPF_PROG_TYPE_CGROUP_DEVICE,
         count: u32::try_from(code.len()).unwrap_or(u32::MAX),
         instructions: code.as_ptr() as u64,
@@ -208,7 +208,7 @@ fn load(code: &[Instruction]) -> std::io::Result<OwnedFd> {
         kernel_version: 0,
         flags: 0,
     };
-    let fd = bpf(BPF_PROG_LOAD, &order)?;
+    let fd = bpf(BPF_PROG_LOAD, &attr)?;
     // SAFETY: the kernel has just created this descriptor, so it has no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
@@ -217,20 +217,20 @@ fn attach(group: &File, filter: &OwnedFd) -> std::io::Result<()> {
     const BPF_PROG_ATTACH: i32 = 8;
     const BPF_CGROUP_DEVICE: u32 = 6;
     const BPF_F_ALLOW_MULTI: u32 = 2;
-    let order = AttachOrder {
+    let attr = ProgAttachAttr {
         target: group.as_raw_fd().unsigned_abs(),
         program: filter.as_raw_fd().unsigned_abs(),
         kind: BPF_CGROUP_DEVICE,
         flags: BPF_F_ALLOW_MULTI,
     };
-    bpf(BPF_PROG_ATTACH, &order).map(drop)
+    bpf(BPF_PROG_ATTACH, &attr).map(drop)
 }
 
-fn bpf<T>(command: i32, order: &T) -> std::io::Result<i32> {
+fn bpf<T>(command: i32, attr: &T) -> std::io::Result<i32> {
     let size = size_of::<T>();
     // SAFETY: bpf(2) reads `size` bytes of the attribute struct and the memory that it points to. Both outlive the
     // call.
-    let result = unsafe { libc::syscall(libc::SYS_bpf, command, std::ptr::from_ref(order), size) };
+    let result = unsafe { libc::syscall(libc::SYS_bpf, command, std::ptr::from_ref(attr), size) };
     if result < 0 { Err(std::io::Error::last_os_error()) } else { Ok(i32::try_from(result).unwrap_or(-1)) }
 }
 
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn later_rules_outdo_earlier_ones() {
+    fn later_rules_override_earlier_ones() {
         let rules = [
             rule(false, 'a', None, None, "rwm"),
             rule(true, 'c', None, None, "m"),
@@ -278,7 +278,7 @@ mod tests {
             rule(true, 'b', Some(8), None, "r"),
             rule(false, 'c', Some(1), Some(9), "w"),
         ];
-        let code = program(&rules).unwrap();
+        let code = compile(&rules).unwrap();
         let may = |kind, access, major, minor| run(&code, kind, access, major, minor);
         assert!(may(2, 7, 1, 3), "/dev/null must be allowed");
         assert!(may(2, 1, 10, 200), "mknod must be allowed for any character device");
@@ -291,14 +291,14 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused() {
+    fn invalid_device_rules_are_rejected() {
         for bad in
             [rule(true, 'x', None, None, "r"), rule(true, 'c', None, None, "q"), rule(true, 'c', Some(-7), None, "r")]
         {
-            assert!(matches!(program(&[bad]), Err(ShimError::DeviceRule(_))));
+            assert!(matches!(compile(&[bad]), Err(ShimError::DeviceRule(_))));
         }
         // Rules that allow everything need no filter, so the cgroup need not exist.
-        assert!(restrict(Path::new("/nonexistent"), &[rule(true, 'a', None, None, "rwm")]).is_ok());
+        assert!(apply_filter(Path::new("/nonexistent"), &[rule(true, 'a', None, None, "rwm")]).is_ok());
     }
 
     fn any_rule() -> impl Strategy<Value = Rule> {
@@ -310,20 +310,20 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_program_does_what_the_rules_say(
+        fn compiled_filter_matches_rule_semantics(
             rules in prop::collection::vec(any_rule(), 0..8),
             kind in 1..3u32, access in 1..8u32, major in 0..4u32, minor in 0..4u32,
         ) {
-            let concerns = |rule: &&Rule| {
+            let matches_rule = |rule: &&Rule| {
                 let bits = u32::try_from(rule.access().unwrap()).unwrap();
-                let wanted = if rule.allow { access & bits == access } else { access & bits != 0 };
-                wanted
+                let access_matches = if rule.allow { access & bits == access } else { access & bits != 0 };
+                access_matches
                     && rule.kind().unwrap().is_none_or(|own| own.unsigned_abs() == kind)
                     && rule.major.is_none_or(|own| own == i64::from(major))
                     && rule.minor.is_none_or(|own| own == i64::from(minor))
             };
-            let expected = rules.iter().rev().find(concerns).is_some_and(|rule| rule.allow);
-            let code = program(&rules).unwrap();
+            let expected = rules.iter().rev().find(matches_rule).is_some_and(|rule| rule.allow);
+            let code = compile(&rules).unwrap();
             prop_assert_eq!(run(&code, kind, access, major, minor), expected);
             // All jumps stay inside the program, and every instruction is reachable.
             let targets: Vec<usize> = code.iter().enumerate()

@@ -5,10 +5,10 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::{Cgroup, Setup, children};
+use super::{Cgroup, CgroupMode, children};
 use crate::error::{Result, ShimError};
 
-const LIMIT: Duration = Duration::from_secs(10);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Cgroup {
     /// Kills every process in the cgroup and waits until it is empty. `reap` is called between polls, because a zombie
@@ -17,7 +17,7 @@ impl Cgroup {
     /// # Errors
     /// Returns [`ShimError::CgroupBusy`] if processes remain after ten seconds.
     pub fn kill(&self, mut reap: impl FnMut()) -> Result<()> {
-        let deadline = Instant::now() + LIMIT;
+        let deadline = Instant::now() + KILL_TIMEOUT;
         let mut pause = Duration::from_micros(100);
         let mut first = true;
         loop {
@@ -29,7 +29,7 @@ impl Cgroup {
                 let path = self.dirs.first().map(|dir| dir.path.clone()).unwrap_or_default();
                 return Err(ShimError::CgroupBusy { path, left });
             }
-            if self.setup == Setup::Unified
+            if self.mode == CgroupMode::Unified
                 && let Some(dir) = self.directory("")
             {
                 // cgroup.kill exists since Linux 5.14. On older kernels the loop has the same effect, but not

@@ -10,7 +10,7 @@ use flate2::write::GzEncoder;
 use flate2::{Compression, GzBuilder};
 
 /// Bytes compressed per step.
-const STEP: usize = 128 * 1024;
+const STEP_BYTES: usize = 128 * 1024;
 
 /// An in-progress gzip compression of a rotated log file.
 pub struct Compressor {
@@ -49,7 +49,7 @@ impl Compressor {
     }
 
     fn step(&mut self) -> io::Result<bool> {
-        let mut chunk = vec![0; STEP];
+        let mut chunk = vec![0; STEP_BYTES];
         let count = loop {
             match self.from.read(&mut chunk) {
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}

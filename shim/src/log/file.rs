@@ -11,7 +11,7 @@ use super::compress::Compressor;
 use crate::error::{Result, ShimError};
 
 /// An upper bound on an encoded line: 16 KiB at up to six bytes each once escaped, plus attributes.
-const LONGEST_LINE: u64 = 256 * 1024;
+const MAX_ENCODED_LINE: u64 = 256 * 1024;
 
 /// A container's log file, with rotation and compression.
 pub struct LogFile {
@@ -22,7 +22,7 @@ pub struct LogFile {
     max_files: u32,
     compress: bool,
     compressor: Option<Compressor>,
-    lost: u64,
+    dropped_lines: u64,
 }
 
 impl LogFile {
@@ -37,17 +37,17 @@ impl LogFile {
             max_files: config.max_files,
             compress: config.compress && config.max_files > 1,
             compressor: None,
-            lost: 0,
+            dropped_lines: 0,
         };
         // Finish any compression that the previous shim did not complete.
-        log.begin_compression();
+        log.start_compression();
         Ok(log)
     }
 
     /// Returns the number of lines dropped so far.
     #[must_use]
-    pub fn lost(&self) -> u64 {
-        self.lost
+    pub fn dropped_lines(&self) -> u64 {
+        self.dropped_lines
     }
 
     /// Writes `batch`, a sequence of complete encoded lines, in as few writes as rotation allows.
@@ -56,19 +56,19 @@ impl LogFile {
             if self.max_size > 0 && self.size >= self.max_size {
                 self.rotate();
             }
-            let (now, later) = batch.split_at(self.room(batch));
+            let (now, later) = batch.split_at(self.fitting_len(batch));
             self.write_slice(now);
             batch = later;
         }
     }
 
     /// Returns how many bytes of `batch` to write to the current file: all lines that fit, but at least one.
-    fn room(&self, batch: &[u8]) -> usize {
-        let room = usize::try_from(self.max_size.saturating_sub(self.size)).unwrap_or(usize::MAX);
-        if self.max_size == 0 || batch.len() <= room {
+    fn fitting_len(&self, batch: &[u8]) -> usize {
+        let available = usize::try_from(self.max_size.saturating_sub(self.size)).unwrap_or(usize::MAX);
+        if self.max_size == 0 || batch.len() <= available {
             return batch.len();
         }
-        let fits = batch[..room].iter().rposition(|byte| *byte == b'\n');
+        let fits = batch[..available].iter().rposition(|byte| *byte == b'\n');
         fits.or_else(|| batch.iter().position(|byte| *byte == b'\n')).map_or(batch.len(), |end| end + 1)
     }
 
@@ -80,7 +80,7 @@ impl LogFile {
             }
         }
         let Some(file) = &mut self.file else {
-            self.lost += count_lines(lines);
+            self.dropped_lines += count_lines(lines);
             return;
         };
         let mut written = 0;
@@ -92,22 +92,22 @@ impl LogFile {
                 Err(_) => break,
             }
         }
-        let whole = if written == lines.len() {
+        let complete = if written == lines.len() {
             written
         } else {
-            let whole = lines[..written].iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
+            let complete = lines[..written].iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
             // Truncate the incomplete line. If that fails too, it is removed the next time the file is opened.
-            let _ = file.set_len(self.size + whole as u64);
-            self.lost += count_lines(&lines[whole..]);
-            whole
+            let _ = file.set_len(self.size + complete as u64);
+            self.dropped_lines += count_lines(&lines[complete..]);
+            complete
         };
-        self.size += whole as u64;
+        self.size += complete as u64;
     }
 
     fn rotate(&mut self) {
         // Only one file is compressed at a time, as in Docker.
         while self.is_compressing() {
-            self.compress_some();
+            self.compress_step();
         }
         if self.max_files < 2 {
             // A log follower keeps reading the file that it has open, so replacing the file loses nothing.
@@ -116,25 +116,26 @@ impl LogFile {
             }
             return;
         }
-        for ending in ["", ".gz"] {
+        for suffix in ["", ".gz"] {
             // Remove the oldest file under both names, because a rename would overwrite only one of them.
-            let _ = fs::remove_file(numbered(&self.path, self.max_files - 1, ending));
+            let _ = fs::remove_file(rotated_path(&self.path, self.max_files - 1, suffix));
         }
         for number in (1..self.max_files - 1).rev() {
-            for ending in ["", ".gz"] {
+            for suffix in ["", ".gz"] {
                 // Errors are expected: not all files exist at first, and each exists under only one of the two names.
-                let _ = fs::rename(numbered(&self.path, number, ending), numbered(&self.path, number + 1, ending));
+                let _ =
+                    fs::rename(rotated_path(&self.path, number, suffix), rotated_path(&self.path, number + 1, suffix));
             }
         }
-        if fs::rename(&self.path, numbered(&self.path, 1, "")).is_ok() {
+        if fs::rename(&self.path, rotated_path(&self.path, 1, "")).is_ok() {
             (self.file, self.size) = (None, 0);
-            self.begin_compression();
+            self.start_compression();
         }
     }
 
-    fn begin_compression(&mut self) {
+    fn start_compression(&mut self) {
         if self.compress {
-            self.compressor = Compressor::open(&numbered(&self.path, 1, ""), &numbered(&self.path, 1, ".gz"));
+            self.compressor = Compressor::open(&rotated_path(&self.path, 1, ""), &rotated_path(&self.path, 1, ".gz"));
         }
     }
 
@@ -144,7 +145,7 @@ impl LogFile {
     }
 
     /// Compresses the next chunk of the rotated file.
-    pub fn compress_some(&mut self) {
+    pub fn compress_step(&mut self) {
         if self.compressor.as_mut().is_some_and(|compressor| !compressor.advance()) {
             self.compressor = None;
         }
@@ -152,9 +153,9 @@ impl LogFile {
 }
 
 /// Returns the path of a rotated file. The newest has number 1.
-fn numbered(path: &Path, number: u32, ending: &str) -> PathBuf {
+fn rotated_path(path: &Path, number: u32, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
-    name.push(format!(".{number}{ending}"));
+    name.push(format!(".{number}{suffix}"));
     name.into()
 }
 
@@ -169,14 +170,14 @@ fn open(path: &Path) -> io::Result<(File, u64)> {
     let mut file = OpenOptions::new().read(true).append(true).create(true).mode(0o640).open(path)?;
     let mut size = file.metadata()?.len();
     if size > 0 {
-        let from = size.saturating_sub(LONGEST_LINE);
+        let from = size.saturating_sub(MAX_ENCODED_LINE);
         file.seek(SeekFrom::Start(size - 1))?;
         let mut last = [0];
         file.read_exact(&mut last)?;
         if last != *b"\n" {
             file.seek(SeekFrom::Start(from))?;
             let mut tail = Vec::new();
-            (&mut file).take(LONGEST_LINE).read_to_end(&mut tail)?;
+            (&mut file).take(MAX_ENCODED_LINE).read_to_end(&mut tail)?;
             size = tail.iter().rposition(|byte| *byte == b'\n').map_or(from, |end| from + end as u64 + 1);
             file.set_len(size)?;
         }
@@ -200,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn full_files_are_compressed_bit_by_bit_and_what_is_left_by_the_next_shim() {
+    fn interrupted_compression_is_redone_on_reopen() {
         let dir = tempfile::tempdir().unwrap();
         let config =
             LogConfig { max_size: 10, max_files: 3, compress: true, ..LogConfig::plain(dir.path().join("c.log")) };
@@ -212,7 +213,7 @@ mod tests {
         drop(log);
         let mut log = LogFile::open(&config).unwrap();
         while log.is_compressing() {
-            log.compress_some();
+            log.compress_step();
         }
         let names = || {
             let entries =
@@ -232,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_single_file_begins_anew() {
+    fn single_file_log_is_recreated_on_rotation() {
         let dir = tempfile::tempdir().unwrap();
         let mut log = log(dir.path(), 10, 1);
         log.write(b"aaaa\nbbbb\n");
@@ -245,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn rotation_keeps_whole_lines_and_the_newest_files() {
+    fn rotation_keeps_complete_lines_and_newest_files() {
         let dir = tempfile::tempdir().unwrap();
         let mut log = log(dir.path(), 10, 3);
         for number in 0..9 {
@@ -254,11 +255,11 @@ mod tests {
         let read = |name: &str| fs::read_to_string(dir.path().join(name)).unwrap_or_default();
         assert_eq!(read("c.log.2") + &read("c.log.1") + &read("c.log"), "line4\nline5\nline6\nline7\nline8\n");
         assert!(!dir.path().join("c.log.3").exists());
-        assert_eq!(log.lost(), 0);
+        assert_eq!(log.dropped_lines(), 0);
     }
 
     #[test]
-    fn a_batch_is_cut_at_lines() {
+    fn rotation_splits_batch_at_line_boundary() {
         let dir = tempfile::tempdir().unwrap();
         let mut log = log(dir.path(), 10, 2);
         log.write(b"aaaa\nbbbb\ncccc\n");
@@ -267,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_torn_last_line_is_removed_on_opening() {
+    fn incomplete_last_line_is_truncated_on_open() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("c.log"), "whole\ntor").unwrap();
         let mut log = log(dir.path(), 0, 0);

@@ -17,26 +17,26 @@ pub enum Stream {
 
 /// Splits one stream into lines. Buffers at most one incomplete line.
 #[derive(Debug, Default)]
-pub struct Lines {
+pub struct LineSplitter {
     partial: Vec<u8>,
 }
 
-impl Lines {
+impl LineSplitter {
     /// Consumes `bytes` and calls `emit` for each completed line, including its newline, and for each fragment of an
     /// overlong line.
     pub fn feed(&mut self, bytes: &[u8], mut emit: impl FnMut(&[u8])) {
-        for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
-            let mut rest = piece;
+        for segment in bytes.split_inclusive(|byte| *byte == b'\n') {
+            let mut rest = segment;
             while self.partial.len() + rest.len() > MAX_LINE + usize::from(rest.ends_with(b"\n")) {
-                let wanted = MAX_LINE - self.partial.len();
+                let available = MAX_LINE - self.partial.len();
                 if self.partial.is_empty() {
-                    let cut = character_boundary(rest, wanted);
+                    let cut = character_boundary(rest, available);
                     emit(&rest[..cut]);
                     rest = &rest[cut..];
                 } else {
                     // Copy one extra byte to detect whether the cut would split a character.
-                    self.partial.extend_from_slice(&rest[..=wanted]);
-                    rest = &rest[wanted + 1..];
+                    self.partial.extend_from_slice(&rest[..=available]);
+                    rest = &rest[available + 1..];
                     let cut = character_boundary(&self.partial, MAX_LINE);
                     emit(&self.partial[..cut]);
                     self.partial.drain(..cut);
@@ -123,8 +123,8 @@ mod tests {
 
     use super::*;
 
-    fn cut(chunks: &[&[u8]]) -> Vec<Vec<u8>> {
-        let mut lines = Lines::default();
+    fn split(chunks: &[&[u8]]) -> Vec<Vec<u8>> {
+        let mut lines = LineSplitter::default();
         let mut out = Vec::new();
         for chunk in chunks {
             lines.feed(chunk, |line| out.push(line.to_vec()));
@@ -134,19 +134,19 @@ mod tests {
     }
 
     #[test]
-    fn long_lines_come_in_pieces() {
+    fn long_lines_are_split_into_fragments() {
         let mut long = vec![b'x'; 2 * MAX_LINE + 5];
         long.push(b'\n');
-        let lengths: Vec<usize> = cut(&[&long[..100], &long[100..]]).iter().map(Vec::len).collect();
+        let lengths: Vec<usize> = split(&[&long[..100], &long[100..]]).iter().map(Vec::len).collect();
         assert_eq!(lengths, [MAX_LINE, MAX_LINE, 6]);
         let exact = [vec![b'x'; MAX_LINE], vec![b'\n']].concat();
-        assert_eq!(cut(&[&exact]), vec![exact]);
+        assert_eq!(split(&[&exact]), vec![exact]);
         let umlauts = "ä".repeat(MAX_LINE).into_bytes();
-        assert!(cut(&[b"x", &umlauts]).iter().all(|piece| std::str::from_utf8(piece).is_ok()));
+        assert!(split(&[b"x", &umlauts]).iter().all(|segment| std::str::from_utf8(segment).is_ok()));
     }
 
     #[test]
-    fn the_format_is_dockers() {
+    fn encoding_matches_docker_json_file() {
         let mut out = Vec::new();
         write_line(b"a\"\\\x01\xff\t\n", Stream::Stderr, b"", 0, &mut out);
         let expected = "{\"log\":\"a\\\"\\\\\\u0001\u{fffd}\\t\\n\",\"stream\":\"stderr\",\"time\":\"1970-01-01T00:00:00.000000000Z\"}\n";
@@ -155,10 +155,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn nothing_is_lost_or_doubled(chunks in proptest::collection::vec(proptest::collection::vec(
+        fn splitting_neither_loses_nor_duplicates_bytes(chunks in proptest::collection::vec(proptest::collection::vec(
             prop_oneof![Just(b'\n'), any::<u8>(), Just(b'x')], 0..9000), 0..8)) {
             let views: Vec<&[u8]> = chunks.iter().map(Vec::as_slice).collect();
-            let lines = cut(&views);
+            let lines = split(&views);
             prop_assert_eq!(lines.concat(), chunks.concat());
             for line in &lines {
                 prop_assert!(line.len() <= MAX_LINE + 1);

@@ -6,7 +6,7 @@ use model::shim::SyslogConfig;
 use model::{SyslogAddress, SyslogFormat};
 
 use super::Stream;
-use crate::time::{Civil, civil, write_rfc3339};
+use crate::time::{UtcDateTime, to_utc, write_rfc3339};
 
 /// A log line, or a fragment of an overlong line.
 #[derive(Debug, Clone, Copy)]
@@ -17,14 +17,14 @@ pub struct Message<'a> {
     /// Nanoseconds since the epoch.
     pub time: u64,
     /// Set if this message is a fragment of a longer line.
-    pub piece: Option<Piece>,
+    pub fragment: Option<Fragment>,
 }
 
 /// The position of a fragment within an overlong line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Piece {
+pub struct Fragment {
     /// An ID that is shared by all fragments of one line and differs between lines.
-    pub line: u64,
+    pub line_id: u64,
     /// The fragment's position in the line, starting at 1.
     pub ordinal: u32,
     /// Whether this is the last fragment of the line.
@@ -40,28 +40,28 @@ fn severity(stream: Stream) -> u8 {
 }
 
 /// Encodes `message` as a journal entry (systemd, "Native Journal Protocol").
-pub fn journal(message: &Message<'_>, fields: &BTreeMap<String, String>) -> Vec<u8> {
+pub fn encode_journal(message: &Message<'_>, fields: &BTreeMap<String, String>) -> Vec<u8> {
     let mut out = Vec::with_capacity(message.text.len() + 512);
-    field("MESSAGE", message.text, &mut out);
-    field("PRIORITY", severity(message.stream).to_string().as_bytes(), &mut out);
+    write_field("MESSAGE", message.text, &mut out);
+    write_field("PRIORITY", severity(message.stream).to_string().as_bytes(), &mut out);
     let mut time = Vec::new();
     write_rfc3339(message.time, &mut time);
-    field("SYSLOG_TIMESTAMP", &time, &mut out);
+    write_field("SYSLOG_TIMESTAMP", &time, &mut out);
     for (name, value) in fields {
-        field(name, value.as_bytes(), &mut out);
+        write_field(name, value.as_bytes(), &mut out);
     }
-    if let Some(piece) = message.piece {
-        field("CONTAINER_PARTIAL_ID", format!("{:032x}", piece.line).as_bytes(), &mut out);
-        field("CONTAINER_PARTIAL_ORDINAL", piece.ordinal.to_string().as_bytes(), &mut out);
-        field("CONTAINER_PARTIAL_LAST", piece.is_last.to_string().as_bytes(), &mut out);
-        if !piece.is_last {
-            field("CONTAINER_PARTIAL_MESSAGE", b"true", &mut out);
+    if let Some(fragment) = message.fragment {
+        write_field("CONTAINER_PARTIAL_ID", format!("{:032x}", fragment.line_id).as_bytes(), &mut out);
+        write_field("CONTAINER_PARTIAL_ORDINAL", fragment.ordinal.to_string().as_bytes(), &mut out);
+        write_field("CONTAINER_PARTIAL_LAST", fragment.is_last.to_string().as_bytes(), &mut out);
+        if !fragment.is_last {
+            write_field("CONTAINER_PARTIAL_MESSAGE", b"true", &mut out);
         }
     }
     out
 }
 
-fn field(name: &str, value: &[u8], out: &mut Vec<u8>) {
+fn write_field(name: &str, value: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(name.as_bytes());
     if value.contains(&b'\n') {
         out.push(b'\n');
@@ -74,16 +74,16 @@ fn field(name: &str, value: &[u8], out: &mut Vec<u8>) {
 }
 
 /// Encodes `message` for syslog, with the framing that the transport requires.
-pub fn syslog(message: &Message<'_>, config: &SyslogConfig) -> Vec<u8> {
+pub fn encode_syslog(message: &Message<'_>, config: &SyslogConfig) -> Vec<u8> {
     let SyslogConfig { address, facility, format, tag, hostname, tls: _ } = config;
     let priority = u32::from(*facility) * 8 + u32::from(severity(message.stream));
     let process = std::process::id();
-    let time = civil(message.time);
+    let time = to_utc(message.time);
     let mut out = match format {
-        SyslogFormat::Local => format!("<{priority}>{} {tag}[{process}]: ", stamp(&time)),
-        SyslogFormat::Rfc3164 => format!("<{priority}>{} {hostname} {tag}[{process}]: ", stamp(&time)),
+        SyslogFormat::Local => format!("<{priority}>{} {tag}[{process}]: ", rfc3164_timestamp(&time)),
+        SyslogFormat::Rfc3164 => format!("<{priority}>{} {hostname} {tag}[{process}]: ", rfc3164_timestamp(&time)),
         SyslogFormat::Rfc5424 | SyslogFormat::Rfc5424Micro => {
-            let Civil { year, month, day, hour, minute, second, nanos } = time;
+            let UtcDateTime { year, month, day, hour, minute, second, nanos } = time;
             let fraction = match format {
                 SyslogFormat::Rfc5424Micro => format!(".{:06}", nanos / 1000),
                 _ => String::new(),
@@ -94,10 +94,10 @@ pub fn syslog(message: &Message<'_>, config: &SyslogConfig) -> Vec<u8> {
     }
     .into_bytes();
     out.extend_from_slice(message.text);
-    let is_new = matches!(format, SyslogFormat::Rfc5424 | SyslogFormat::Rfc5424Micro);
+    let is_rfc5424 = matches!(format, SyslogFormat::Rfc5424 | SyslogFormat::Rfc5424Micro);
     match address {
         // RFC 5425 uses a length prefix instead of a trailing newline. Docker does so only in this case.
-        SyslogAddress::Tls(_) if is_new => {
+        SyslogAddress::Tls(_) if is_rfc5424 => {
             let count = format!("{} ", out.len());
             out.splice(0..0, count.into_bytes());
         }
@@ -108,10 +108,10 @@ pub fn syslog(message: &Message<'_>, config: &SyslogConfig) -> Vec<u8> {
 }
 
 /// Formats `time` as an RFC 3164 timestamp, such as `Jan  2 15:04:05`.
-fn stamp(time: &Civil) -> String {
+fn rfc3164_timestamp(time: &UtcDateTime) -> String {
     const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
     let month = usize::try_from(time.month).ok().and_then(|month| MONTHS.get(month.checked_sub(1)?));
-    let Civil { day, hour, minute, second, .. } = time;
+    let UtcDateTime { day, hour, minute, second, .. } = time;
     format!("{} {day:2} {hour:02}:{minute:02}:{second:02}", month.unwrap_or(&"Jan"))
 }
 
@@ -123,30 +123,30 @@ mod tests {
     const TIME: u64 = 1_793_836_798_123_456_789;
 
     fn message(text: &[u8]) -> Message<'_> {
-        Message { text, stream: Stream::Stderr, time: TIME, piece: None }
+        Message { text, stream: Stream::Stderr, time: TIME, fragment: None }
     }
 
     #[test]
-    fn journal_entries() {
+    fn encodes_journal_entries() {
         let fields = BTreeMap::from([("CONTAINER_NAME".to_owned(), "web".to_owned())]);
-        let plain = journal(&message(b"hello"), &fields);
+        let plain = encode_journal(&message(b"hello"), &fields);
         let expected =
             "MESSAGE=hello\nPRIORITY=3\nSYSLOG_TIMESTAMP=2026-11-04T23:59:58.123456789Z\nCONTAINER_NAME=web\n";
         assert_eq!(String::from_utf8(plain).unwrap(), expected);
-        let binary = journal(&message(b"a\nb"), &BTreeMap::new());
+        let binary = encode_journal(&message(b"a\nb"), &BTreeMap::new());
         assert!(binary.starts_with(b"MESSAGE\n\x03\0\0\0\0\0\0\0a\nb\nPRIORITY=3\n"));
-        let piece = Some(Piece { line: 0x1f, ordinal: 2, is_last: false });
-        let text = String::from_utf8(journal(&Message { piece, ..message(b"x") }, &BTreeMap::new())).unwrap();
+        let fragment = Some(Fragment { line_id: 0x1f, ordinal: 2, is_last: false });
+        let text = String::from_utf8(encode_journal(&Message { fragment, ..message(b"x") }, &BTreeMap::new())).unwrap();
         assert!(text.contains("CONTAINER_PARTIAL_ID=0000000000000000000000000000001f\n"), "{text}");
         assert!(text.ends_with("_ORDINAL=2\nCONTAINER_PARTIAL_LAST=false\nCONTAINER_PARTIAL_MESSAGE=true\n"), "{text}");
     }
 
     #[test]
-    fn syslog_formats() {
+    fn encodes_each_syslog_format() {
         let text = |format, address| {
             let (tag, hostname) = ("t".into(), "h".into());
             let config = SyslogConfig { address, facility: 3, format, tag, hostname, tls: None };
-            String::from_utf8(syslog(&message(b"hello"), &config)).unwrap()
+            String::from_utf8(encode_syslog(&message(b"hello"), &config)).unwrap()
         };
         let (udp, tcp) = (|| SyslogAddress::Udp("127.0.0.1:1".parse().unwrap()), SyslogAddress::Unix("/s".into()));
         let process = std::process::id();

@@ -17,19 +17,19 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::{ClientConfig, ClientConnection, DigitallySignedStruct, RootCertStore, SignatureScheme};
 
-use super::link::Sent;
+use super::connection::SendStatus;
 
 /// How long to wait on close for the server to read the remaining data.
-const FAREWELL: Duration = Duration::from_secs(2);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Maximum size in bytes of a certificate or key file.
-const FILE_MAX: u64 = 1 << 20;
+const MAX_PEM_BYTES: u64 = 1 << 20;
 
 /// A TLS client connection, whose handshake may still be in progress.
 pub struct Tls {
     connection: ClientConnection,
     /// Whether the current message has already been passed to rustls.
-    taken: bool,
+    message_buffered: bool,
 }
 
 impl Tls {
@@ -38,35 +38,35 @@ impl Tls {
         let name = ServerName::try_from(options.server_name.clone()).map_err(invalid)?;
         let mut connection = ClientConnection::new(Arc::new(config(options)?), name).map_err(invalid)?;
         connection.set_buffer_limit(None);
-        Ok(Self { connection, taken: false })
+        Ok(Self { connection, message_buffered: false })
     }
 
     /// Returns whether the handshake is waiting for data from the server rather than for the socket to become writable.
-    pub fn waits_for_input(&self) -> bool {
+    pub fn wants_read(&self) -> bool {
         self.connection.is_handshaking() && !self.connection.wants_write()
     }
 
     /// Sends `message`, or its unsent remainder. Completes the handshake first.
-    pub fn send(&mut self, socket: &OwnedFd, message: &[u8]) -> io::Result<Sent> {
+    pub fn send(&mut self, socket: &OwnedFd, message: &[u8]) -> io::Result<SendStatus> {
         while self.connection.is_handshaking() {
             if !self.flush(socket)? || !self.receive(socket)? {
-                return Ok(Sent::Later);
+                return Ok(SendStatus::Pending);
             }
         }
-        if !self.taken {
+        if !self.message_buffered {
             self.connection.writer().write_all(message)?;
-            self.taken = true;
+            self.message_buffered = true;
         }
         if !self.flush(socket)? {
-            return Ok(Sent::Later);
+            return Ok(SendStatus::Pending);
         }
-        self.taken = false;
-        Ok(Sent::Whole)
+        self.message_buffered = false;
+        Ok(SendStatus::Complete)
     }
 
     /// Reads and discards data that the server sends after the handshake. Fails if the server has closed the
     /// connection.
-    pub fn listen(&mut self, socket: &OwnedFd) -> io::Result<()> {
+    pub fn drain_input(&mut self, socket: &OwnedFd) -> io::Result<()> {
         while !self.connection.is_handshaking() && self.receive(socket)? {
             // Syslog has no responses, so discard the data.
             let mut rest = [0; 256];
@@ -82,7 +82,7 @@ impl Tls {
         // The server may already have disconnected.
         let _ = self.flush(socket);
         let _ = shutdown(socket, Shutdown::Write);
-        let deadline = Instant::now() + FAREWELL;
+        let deadline = Instant::now() + CLOSE_TIMEOUT;
         let mut rest = [0; 1024];
         loop {
             match recv(socket, &mut rest, RecvFlags::DONTWAIT) {
@@ -135,19 +135,19 @@ impl Tls {
 /// connecting.
 struct Socket<'s>(&'s OwnedFd);
 
-fn later(error: Errno) -> io::Error {
+fn map_would_block(error: Errno) -> io::Error {
     if matches!(error, Errno::NOTCONN | Errno::NOBUFS) { ErrorKind::WouldBlock.into() } else { error.into() }
 }
 
 impl Read for Socket<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        recv(self.0, buffer, RecvFlags::DONTWAIT).map(|(count, _)| count).map_err(later)
+        recv(self.0, buffer, RecvFlags::DONTWAIT).map(|(count, _)| count).map_err(map_would_block)
     }
 }
 
 impl Write for Socket<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        send(self.0, bytes, SendFlags::NOSIGNAL | SendFlags::DONTWAIT).map_err(later)
+        send(self.0, bytes, SendFlags::NOSIGNAL | SendFlags::DONTWAIT).map_err(map_would_block)
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -164,7 +164,7 @@ fn config(options: &SyslogTls) -> io::Result<ClientConfig> {
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider));
     let builder = builder.with_safe_default_protocol_versions().map_err(invalid)?;
     let builder = if options.skip_verify {
-        builder.dangerous().with_custom_certificate_verifier(Arc::new(Unverified(provider)))
+        builder.dangerous().with_custom_certificate_verifier(Arc::new(SkipVerify(provider)))
     } else {
         let mut roots = RootCertStore::empty();
         match &options.ca {
@@ -178,20 +178,20 @@ fn config(options: &SyslogTls) -> io::Result<ClientConfig> {
         None => Ok(builder.with_no_client_auth()),
         Some((cert, key)) => {
             let secret = PrivateKeyDer::from_pem_slice(&read(key)?);
-            let secret = secret.map_err(|_| of(key, "no private key found"))?;
+            let secret = secret.map_err(|_| invalid_file(key, "no private key found"))?;
             builder.with_client_auth_cert(certificates(cert)?, secret).map_err(invalid)
         }
     }
 }
 
-fn of(path: &Path, reason: &str) -> io::Error {
+fn invalid_file(path: &Path, reason: &str) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, format!("{}: {reason}", path.display()))
 }
 
 fn read(path: &Path) -> io::Result<Vec<u8>> {
     let failed = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
     let mut bytes = Vec::new();
-    File::open(path).map_err(failed)?.take(FILE_MAX).read_to_end(&mut bytes).map_err(failed)?;
+    File::open(path).map_err(failed)?.take(MAX_PEM_BYTES).read_to_end(&mut bytes).map_err(failed)?;
     Ok(bytes)
 }
 
@@ -199,15 +199,15 @@ fn certificates(path: &Path) -> io::Result<Vec<CertificateDer<'static>>> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&read(path)?).collect();
     match found {
         Ok(found) if !found.is_empty() => Ok(found),
-        _ => Err(of(path, "no valid PEM certificates found")),
+        _ => Err(invalid_file(path, "no valid PEM certificates found")),
     }
 }
 
 /// A verifier that accepts any server certificate, for `syslog-tls-skip-verify`.
 #[derive(Debug)]
-struct Unverified(Arc<CryptoProvider>);
+struct SkipVerify(Arc<CryptoProvider>);
 
-impl ServerCertVerifier for Unverified {
+impl ServerCertVerifier for SkipVerify {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,

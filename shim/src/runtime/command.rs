@@ -11,7 +11,7 @@ use nix::errno::Errno;
 use nix::sys::signal::{SigSet, SigmaskHow, sigprocmask};
 use oci_spec::runtime::Process;
 
-use crate::report;
+use crate::error_pipe;
 
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
@@ -25,16 +25,16 @@ pub fn find(process: &Process) -> Result<PathBuf, (ErrorClass, String)> {
         ));
     };
     if name.contains('/') {
-        return executable(Path::new(name)).map(|()| PathBuf::from(name));
+        return check_executable(Path::new(name)).map(|()| PathBuf::from(name));
     }
     let env = process.env().as_deref().unwrap_or(&[]);
     let path = env.iter().rev().find_map(|entry| entry.strip_prefix("PATH=")).unwrap_or(DEFAULT_PATH);
     let mut denied = None;
     for dir in path.split(':').filter(|dir| !dir.is_empty()) {
         let candidate = Path::new(dir).join(name);
-        match executable(&candidate) {
+        match check_executable(&candidate) {
             Ok(()) => return Ok(candidate),
-            Err(fault @ (ErrorClass::CommandNotExecutable, _)) => denied = denied.or(Some(fault)),
+            Err(error @ (ErrorClass::CommandNotExecutable, _)) => denied = denied.or(Some(error)),
             Err(_) => {}
         }
     }
@@ -43,7 +43,7 @@ pub fn find(process: &Process) -> Result<PathBuf, (ErrorClass, String)> {
     }))
 }
 
-fn executable(path: &Path) -> Result<(), (ErrorClass, String)> {
+fn check_executable(path: &Path) -> Result<(), (ErrorClass, String)> {
     let class = |error: &std::io::Error| match error.raw_os_error() {
         Some(libc::ENOENT | libc::ENOTDIR) => ErrorClass::CommandNotFound,
         _ => ErrorClass::CommandNotExecutable,
@@ -64,18 +64,18 @@ pub fn execute(process: &Process, report: RawFd) -> ErrorClass {
     set_environment(process.env().as_deref().unwrap_or_default());
     let (class, message) = match find(process) {
         Ok(path) => {
-            let errno = replace(&path, process.args().as_deref().unwrap_or(&[]));
+            let errno = exec_path(&path, process.args().as_deref().unwrap_or(&[]));
             let class =
                 if errno == Errno::ENOENT { ErrorClass::CommandNotFound } else { ErrorClass::CommandNotExecutable };
             (class, format!("exec: {path:?}: {}", errno.desc()))
         }
-        Err(fault) => fault,
+        Err(error) => error,
     };
-    report::fail(report, class, &message);
+    error_pipe::fail(report, class, &message);
     class
 }
 
-fn replace(path: &Path, args: &[String]) -> Errno {
+fn exec_path(path: &Path, args: &[String]) -> Errno {
     use std::os::unix::ffi::OsStrExt;
     let (Ok(path), Ok(args)) = (
         CString::new(path.as_os_str().as_bytes()),
@@ -96,19 +96,19 @@ fn replace(path: &Path, args: &[String]) -> Errno {
 /// Parses the `NAME=value` pairs in `entries`, preserving their order. A later value overrides an earlier one. Adds
 /// `HOME=/` if `HOME` is unset or empty.
 pub fn environment(entries: &[String]) -> Vec<(&str, &str)> {
-    let mut wanted: Vec<(&str, &str)> = Vec::with_capacity(entries.len() + 1);
+    let mut variables: Vec<(&str, &str)> = Vec::with_capacity(entries.len() + 1);
     let usable = |(name, value): &(&str, &str)| !name.is_empty() && !name.contains('\0') && !value.contains('\0');
     for (name, value) in entries.iter().filter_map(|entry| entry.split_once('=')).filter(usable) {
-        match wanted.iter_mut().find(|(known, _)| *known == name) {
+        match variables.iter_mut().find(|(known, _)| *known == name) {
             Some((_, old)) => *old = value,
-            None => wanted.push((name, value)),
+            None => variables.push((name, value)),
         }
     }
-    wanted.retain(|(name, value)| *name != "HOME" || !value.is_empty());
-    if !wanted.iter().any(|(name, _)| *name == "HOME") {
-        wanted.push(("HOME", "/"));
+    variables.retain(|(name, value)| *name != "HOME" || !value.is_empty());
+    if !variables.iter().any(|(name, _)| *name == "HOME") {
+        variables.push(("HOME", "/"));
     }
-    wanted
+    variables
 }
 
 /// Replaces this process's environment with `entries`. Adds `HOME` if it is missing.
@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn variables_keep_their_order() {
+    fn environment_preserves_order_and_adds_home() {
         let entries = ["PATH=/bin", "B=1", "no equals", "A=", "=x", "B=2=3"].map(str::to_owned);
         assert_eq!(environment(&entries), [("PATH", "/bin"), ("B", "2=3"), ("A", ""), ("HOME", "/")]);
         let entries = ["HOME=", "C=1"].map(str::to_owned);

@@ -27,10 +27,11 @@ pub type LaunchError = (ErrorClass, String);
 /// The requirements of [`close_all_except`] apply.
 pub unsafe fn confine(process: &Process, filter: Option<&LinuxSeccomp>, keep: &[RawFd]) -> Result<(), LaunchError> {
     if let Some(label) = process.selinux_label() {
-        crate::selinux::set_exec_label(label).map_err(|error| failed(&format!("set SELinux label {label}"), &error))?;
+        crate::selinux::set_exec_label(label)
+            .map_err(|error| launch_error(&format!("set SELinux label {label}"), &error))?;
     }
     // SAFETY: guaranteed by the caller.
-    unsafe { close_all_except(keep) }.map_err(|error| failed("close file descriptors", &error))?;
+    unsafe { close_all_except(keep) }.map_err(|error| launch_error("close file descriptors", &error))?;
     let (user, cwd) = (process.user(), process.cwd());
     let bad_cwd = |reason: &str| {
         (ErrorClass::BadWorkingDirectory, format!("cannot enter working directory {}: {reason}", cwd.display()))
@@ -43,15 +44,16 @@ pub unsafe fn confine(process: &Process, filter: Option<&LinuxSeccomp>, keep: &[
     let entered = chdir(cwd);
     let groups: Vec<Gid> = user.additional_gids().iter().flatten().map(|gid| Gid::from_raw(*gid)).collect();
     set_identity(&groups, Uid::from_raw(user.uid()), Gid::from_raw(user.gid()))
-        .map_err(|errno| failed("set user and groups", &errno))?;
+        .map_err(|errno| launch_error("set user and groups", &errno))?;
     let syscall = create_syscall();
-    capabilities::reset_effective(syscall.as_ref()).map_err(|error| failed("reset capabilities", &error))?;
+    capabilities::reset_effective(syscall.as_ref()).map_err(|error| launch_error("reset capabilities", &error))?;
     // Without no_new_privs, the filter must be loaded before capabilities are dropped. With it, load the filter as late
     // as possible.
     let (early, late) = if process.no_new_privileges() == Some(true) { (None, filter) } else { (filter, None) };
     load_filter(early)?;
     if let Some(caps) = process.capabilities() {
-        capabilities::drop_privileges(caps, syscall.as_ref()).map_err(|error| failed("set capabilities", &error))?;
+        capabilities::drop_privileges(caps, syscall.as_ref())
+            .map_err(|error| launch_error("set capabilities", &error))?;
     }
     if entered.is_err() {
         chdir(cwd).map_err(|errno| bad_cwd(errno.desc()))?;
@@ -77,7 +79,7 @@ fn cwd_is_inside_root() -> nix::Result<bool> {
 
 fn load_filter(filter: Option<&LinuxSeccomp>) -> Result<(), LaunchError> {
     let Some(filter) = filter else { return Ok(()) };
-    seccomp::initialize_seccomp(filter).map(drop).map_err(|error| failed("load the seccomp filter", &error))
+    seccomp::initialize_seccomp(filter).map(drop).map_err(|error| launch_error("load the seccomp filter", &error))
 }
 
 /// Changes the user and groups but keeps the permitted capabilities, which the caller then reduces to the container's
@@ -97,6 +99,6 @@ pub fn set_identity(groups: &[Gid], uid: Uid, gid: Gid) -> nix::Result<()> {
 }
 
 /// Builds the error for a failed step. `action` is a verb phrase that follows "cannot".
-pub fn failed(action: &str, error: &dyn std::fmt::Display) -> LaunchError {
+pub fn launch_error(action: &str, error: &dyn std::fmt::Display) -> LaunchError {
     (ErrorClass::Runtime, format!("cannot {action}: {error}"))
 }

@@ -16,17 +16,17 @@ use nix::sched::CloneFlags;
 use oci_spec::runtime::{Hook, LinuxIdMapping, LinuxNamespaceType, Spec};
 
 use super::descriptors::ShimDescriptors;
-use super::first_process::{FirstProcess, FirstProcessExecutor};
-use super::join::Join;
+use super::exec::ExecLauncher;
+use super::init_process::{InitExecutor, InitProcess};
 use super::process::{ExecPlan, ExecTemplate};
 use super::{Launched, ProcessIo, Runtime};
 use crate::cgroup::Cgroup;
+use crate::daemonize::{oom_score_adj, set_oom_score_adj};
 use crate::error::{Result, ShimError};
-use crate::isolate::{oom_score_adj, set_oom_score_adj};
-use crate::report;
+use crate::error_pipe;
 use crate::terminal;
 
-const CONSOLE_LIMIT: Duration = Duration::from_secs(5);
+const CONSOLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A container managed by libcontainer.
 pub struct Embedded {
@@ -36,7 +36,7 @@ pub struct Embedded {
     state_dir: PathBuf,
     cgroup: PathBuf,
     /// Consumed when the container is created.
-    first: Option<FirstProcess>,
+    init_process: Option<InitProcess>,
     template: ExecTemplate,
     container: Option<Container>,
     /// The OCI `poststart` hooks, which the shim runs instead of libcontainer.
@@ -44,14 +44,14 @@ pub struct Embedded {
 }
 
 impl Embedded {
-    /// Creates a runtime for the container in `spec`. `config_dir` contains the configuration that `first` was taken
-    /// from. `state_dir` is libcontainer's state directory.
+    /// Creates a runtime for the container in `spec`. `config_dir` contains the configuration that `init_process` was
+    /// taken from. `state_dir` is libcontainer's state directory.
     #[must_use]
     pub fn new(
         spec: &ShimSpec,
         config_dir: PathBuf,
         state_dir: PathBuf,
-        first: FirstProcess,
+        init_process: InitProcess,
         template: ExecTemplate,
     ) -> Self {
         Self {
@@ -59,14 +59,14 @@ impl Embedded {
             config_dir,
             state_dir,
             cgroup: spec.cgroup.clone(),
-            first: Some(first),
+            init_process: Some(init_process),
             template,
             container: None,
             poststart: Vec::new(),
         }
     }
 
-    fn init(&self) -> Result<i32> {
+    fn init_pid(&self) -> Result<i32> {
         let pid = self.container.as_ref().and_then(Container::pid);
         pid.map(|pid| pid.as_raw()).ok_or(ShimError::WrongState { action: "exec", state: "stopped" })
     }
@@ -77,7 +77,7 @@ impl Embedded {
         let Ok(spec) = Spec::load(self.config_dir.join("config.json")) else { return };
         container.set_status(ContainerStatus::Stopped);
         let hooks = spec.hooks().as_ref().and_then(|hooks| hooks.poststop().clone());
-        run_each(hooks.unwrap_or_default(), &container.state);
+        run_hooks_best_effort(hooks.unwrap_or_default(), &container.state);
     }
 
     /// Takes the `poststart` hooks away from libcontainer, which would skip the remaining hooks after one fails.
@@ -94,11 +94,11 @@ impl Embedded {
     }
 
     fn build(&mut self, io: ProcessIo, report: &OwnedFd) -> Result<Option<terminal::ConsoleListener>> {
-        let fault = |error: LibcontainerError| ShimError::Runtime { action: "create", message: error.to_string() };
+        let to_error = |error: LibcontainerError| ShimError::Runtime { action: "create", message: error.to_string() };
         let mut console = None;
         let mut builder = ContainerBuilder::new(self.id.clone(), SyscallType::Linux)
             .with_root_path(&self.state_dir)
-            .map_err(fault)?;
+            .map_err(to_error)?;
         builder = match io {
             ProcessIo::Streams { stdin, stdout, stderr } => {
                 builder.with_stdin(stdin).with_stdout(stdout).with_stderr(stderr)
@@ -110,18 +110,23 @@ impl Embedded {
                 builder.with_console_socket(Some(path))
             }
         };
-        let first = self.first.take().ok_or(ShimError::WrongState { action: "create", state: "created" })?;
+        let init_process =
+            self.init_process.take().ok_or(ShimError::WrongState { action: "create", state: "created" })?;
         let inherited = Rc::new(ShimDescriptors::list()?);
         let container = builder
-            .with_executor(FirstProcessExecutor { first: Rc::new(first), inherited, report: report.as_raw_fd() })
+            .with_executor(InitExecutor {
+                init_process: Rc::new(init_process),
+                inherited,
+                error_pipe: report.as_raw_fd(),
+            })
             .validate_id()
-            .map_err(fault)?
+            .map_err(to_error)?
             .as_init(&self.config_dir)
             .with_systemd(false)
             .with_detach(true)
             .build()
-            .map_err(fault)?;
-        self.take_poststart(&container).map_err(fault)?;
+            .map_err(to_error)?;
+        self.take_poststart(&container).map_err(to_error)?;
         self.container = Some(container);
         Ok(console)
     }
@@ -130,25 +135,25 @@ impl Embedded {
 impl Runtime for Embedded {
     fn create(&mut self, io: ProcessIo) -> Result<Launched> {
         std::fs::create_dir_all(&self.state_dir).map_err(ShimError::io("create", &self.state_dir))?;
-        let (mut outcome, write) = report::channel()?;
-        report::capture_causes(write.as_raw_fd());
+        let (mut error_pipe, write) = error_pipe::channel()?;
+        error_pipe::capture_causes(write.as_raw_fd());
         let own_score = oom_score_adj();
         let built = self.build(io, &write);
         // libcontainer writes the container's oom_score_adj to the calling process, so restore the shim's value.
         if oom_score_adj() != own_score {
             set_oom_score_adj(own_score);
         }
-        report::capture_causes(-1);
+        error_pipe::capture_causes(-1);
         drop(write);
         match built {
             Ok(console) => {
-                let terminal = console.map(|listener| listener.accept(CONSOLE_LIMIT)).transpose()?;
-                Ok(Launched { pid: self.init()?, terminal, outcome })
+                let terminal = console.map(|listener| listener.accept(CONSOLE_TIMEOUT)).transpose()?;
+                Ok(Launched { pid: self.init_pid()?, terminal, error_pipe })
             }
             Err(error) => {
                 // The failed process may still hold the pipe open, but it has already written its error.
-                outcome.poll();
-                Err(match outcome.judge() {
+                error_pipe.poll();
+                Err(match error_pipe.failure() {
                     Some((ErrorClass::Runtime, cause)) if error.to_string().contains(&cause) => {
                         ShimError::Runtime { action: "create", message: cause }
                     }
@@ -165,36 +170,36 @@ impl Runtime for Embedded {
     fn start(&mut self) -> Result<()> {
         let container =
             self.container.as_mut().ok_or(ShimError::WrongState { action: "start", state: "not created" })?;
-        let fault = |error: LibcontainerError| ShimError::Runtime { action: "start", message: error.to_string() };
-        container.start().map_err(fault)?;
-        run_each(std::mem::take(&mut self.poststart), &container.state);
+        let to_error = |error: LibcontainerError| ShimError::Runtime { action: "start", message: error.to_string() };
+        container.start().map_err(to_error)?;
+        run_hooks_best_effort(std::mem::take(&mut self.poststart), &container.state);
         Ok(())
     }
 
     fn exec(&mut self, request: &ExecRequest, io: ProcessIo) -> Result<Launched> {
-        let init = self.init()?;
-        let ExecPlan { spec, process, .. } = self.template.plan(init, request)?;
-        io.give_to(host_uid(&spec, process.user().uid()))?;
+        let init_pid = self.init_pid()?;
+        let ExecPlan { spec, process, .. } = self.template.plan(init_pid, request)?;
+        io.chown(host_uid(&spec, process.user().uid()))?;
         let seccomp = spec.linux().as_ref().and_then(|linux| linux.seccomp().as_ref());
-        let terminal_wanted = matches!(io, ProcessIo::Terminal);
-        let (outcome, write) = report::channel()?;
-        let join = Join {
-            init,
-            namespaces: namespaces(&spec),
-            membership: Cgroup::of(&self.cgroup)?.membership_files().collect(),
+        let wants_terminal = matches!(io, ProcessIo::Terminal);
+        let (error_pipe, write) = error_pipe::channel()?;
+        let join = ExecLauncher {
+            init_pid,
+            namespaces: namespace_flags(&spec),
+            procs_files: Cgroup::from_path(&self.cgroup)?.procs_files().collect(),
             process: &process,
             seccomp: seccomp.filter(|_| !request.privileged),
             terminal_size: request.terminal_size,
-            report: write.as_raw_fd(),
+            error_pipe: write.as_raw_fd(),
         };
         let (pid, console) = join.spawn(io)?;
         drop(write);
         let terminal = match console {
             // No master arrives if the process failed earlier. The error pipe reports why.
-            Some(socket) if terminal_wanted => terminal::receive_master(&socket, CONSOLE_LIMIT).ok(),
+            Some(socket) if wants_terminal => terminal::receive_master(&socket, CONSOLE_TIMEOUT).ok(),
             _ => None,
         };
-        Ok(Launched { pid, terminal, outcome })
+        Ok(Launched { pid, terminal, error_pipe })
     }
 
     fn delete(&mut self) -> Result<()> {
@@ -209,7 +214,7 @@ impl Runtime for Embedded {
 }
 
 /// Runs each hook in turn. A failure is logged and does not stop the remaining hooks.
-fn run_each(hooks: Vec<Hook>, state: &State) {
+fn run_hooks_best_effort(hooks: Vec<Hook>, state: &State) {
     for hook in hooks {
         let path = hook.path().clone();
         if let Err(error) = run_hooks(Some(&vec![hook]), Some(state), None, None, None) {
@@ -230,12 +235,12 @@ fn host_uid(spec: &Spec, uid: u32) -> Option<u32> {
     IdMap { uids: ranges.iter().map(range).collect(), gids: Vec::new() }.uid(uid)
 }
 
-fn namespaces(spec: &Spec) -> CloneFlags {
+fn namespace_flags(spec: &Spec) -> CloneFlags {
     let listed = spec.linux().as_ref().and_then(|linux| linux.namespaces().as_ref());
-    listed.into_iter().flatten().map(|namespace| flag(namespace.typ())).collect()
+    listed.into_iter().flatten().map(|namespace| clone_flag(namespace.typ())).collect()
 }
 
-fn flag(kind: LinuxNamespaceType) -> CloneFlags {
+fn clone_flag(kind: LinuxNamespaceType) -> CloneFlags {
     match kind {
         LinuxNamespaceType::Mount => CloneFlags::CLONE_NEWNS,
         LinuxNamespaceType::Cgroup => CloneFlags::CLONE_NEWCGROUP,

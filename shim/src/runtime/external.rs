@@ -19,15 +19,15 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use super::process::{ExecPlan, ExecTemplate};
 use super::{Launched, ProcessIo, Runtime};
 use crate::error::{Result, ShimError};
-use crate::report;
+use crate::error_pipe;
 use crate::rootfs::{Rootfs, is_within};
 use crate::terminal::ConsoleListener;
 
-const CONSOLE_LIMIT: Duration = Duration::from_secs(5);
+const CONSOLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for one runtime command, including hooks.
-const STEP_LIMIT: Duration = Duration::from_secs(120);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 /// Maximum number of bytes read from the end of the runtime's log.
-const COMPLAINT_MAX: u64 = 16 << 10;
+const MAX_LOG_TAIL: u64 = 16 << 10;
 
 /// A container managed by an external runtime binary.
 pub struct External {
@@ -37,12 +37,12 @@ pub struct External {
     config_dir: PathBuf,
     state_dir: PathBuf,
     template: ExecTemplate,
-    init: Option<i32>,
+    init_pid: Option<i32>,
     execs: u64,
-    limit: Duration,
+    timeout: Duration,
     /// The write end of the error pipe. External runtimes do not use the pipe, so the shim closes it after a successful
     /// `start`.
-    report: Option<OwnedFd>,
+    error_pipe: Option<OwnedFd>,
 }
 
 impl External {
@@ -55,10 +55,10 @@ impl External {
             config_dir: config_dir.to_owned(),
             state_dir: state_dir.to_owned(),
             template,
-            init: None,
+            init_pid: None,
             execs: 0,
-            limit: STEP_LIMIT,
-            report: None,
+            timeout: COMMAND_TIMEOUT,
+            error_pipe: None,
         }
     }
 
@@ -78,11 +78,11 @@ impl External {
         let _ = std::fs::remove_file(&log);
         // Use a new process group, so that the runtime can be killed together with its children.
         let mut child = command.process_group(0).spawn().map_err(ShimError::io("run", &self.program))?;
-        let Some(status) = ended_within(&mut child, self.limit)? else {
+        let Some(status) = wait_with_timeout(&mut child, self.timeout)? else {
             let message = format!(
                 "{} {action} timed out after {} s and was killed; run it manually to investigate, or use another runtime",
                 self.program.display(),
-                self.limit.as_secs_f64()
+                self.timeout.as_secs_f64()
             );
             return Err(ShimError::Runtime { action, message });
         };
@@ -90,8 +90,8 @@ impl External {
             return Ok(());
         }
         // The last message in the log is the cause.
-        let text = end_of(&log).unwrap_or_default();
-        Err(complaint(action, &String::from_utf8_lossy(&text), &status.to_string()))
+        let text = read_log_tail(&log).unwrap_or_default();
+        Err(error_from_log(action, &String::from_utf8_lossy(&text), &status.to_string()))
     }
 
     /// Runs a runtime command that creates a process. Returns the PID and the terminal master, if any.
@@ -118,7 +118,7 @@ impl External {
             let _ = std::fs::remove_file(self.config_dir.join("console.sock"));
         }
         done?;
-        let terminal = console.map(|listener| listener.accept(CONSOLE_LIMIT)).transpose()?;
+        let terminal = console.map(|listener| listener.accept(CONSOLE_TIMEOUT)).transpose()?;
         let text = std::fs::read_to_string(&pid_file).map_err(ShimError::io("read", &pid_file))?;
         let message =
             || ShimError::Runtime { action, message: format!("invalid PID {text:?} in the runtime's PID file") };
@@ -129,11 +129,11 @@ impl External {
 }
 
 /// Waits for `child` to exit. On timeout, kills its process group and returns `None`.
-fn ended_within(child: &mut Child, limit: Duration) -> Result<Option<ExitStatus>> {
+fn wait_with_timeout(child: &mut Child, timeout: Duration) -> Result<Option<ExitStatus>> {
     let pid = rustix::process::Pid::from_child(child);
     let process = rustix::process::pidfd_open(pid, rustix::process::PidfdFlags::empty());
     let process = process.map_err(ShimError::system("watch the runtime"))?;
-    let deadline = Instant::now() + limit;
+    let deadline = Instant::now() + timeout;
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
         let wait = PollTimeout::try_from(left).unwrap_or(PollTimeout::MAX);
@@ -150,37 +150,37 @@ fn ended_within(child: &mut Child, limit: Duration) -> Result<Option<ExitStatus>
     }
 }
 
-fn end_of(log: &Path) -> std::io::Result<Vec<u8>> {
+fn read_log_tail(log: &Path) -> std::io::Result<Vec<u8>> {
     let mut file = File::open(log)?;
     let length = file.metadata()?.len();
-    file.seek(SeekFrom::Start(length.saturating_sub(COMPLAINT_MAX)))?;
+    file.seek(SeekFrom::Start(length.saturating_sub(MAX_LOG_TAIL)))?;
     let mut text = Vec::new();
-    file.take(COMPLAINT_MAX).read_to_end(&mut text)?;
+    file.take(MAX_LOG_TAIL).read_to_end(&mut text)?;
     Ok(text)
 }
 
 impl Runtime for External {
     fn create(&mut self, io: ProcessIo) -> Result<Launched> {
         std::fs::create_dir_all(&self.state_dir).map_err(ShimError::io("create", &self.state_dir))?;
-        let (outcome, write) = report::channel()?;
+        let (error_pipe, write) = error_pipe::channel()?;
         let mut command = self.command();
         command.arg("create").arg("--bundle").arg(&self.config_dir);
         let (pid, terminal) = self.launch("create", command, io)?;
-        self.init = Some(pid);
-        self.report = Some(write);
-        Ok(Launched { pid, terminal, outcome })
+        self.init_pid = Some(pid);
+        self.error_pipe = Some(write);
+        Ok(Launched { pid, terminal, error_pipe })
     }
 
     fn start(&mut self) -> Result<()> {
         let mut command = self.command();
         command.arg("start").arg(&self.id);
         self.run("start", command)?;
-        self.report = None;
+        self.error_pipe = None;
         Ok(())
     }
 
     fn exec(&mut self, request: &ExecRequest, io: ProcessIo) -> Result<Launched> {
-        let init = self.init.ok_or(ShimError::WrongState { action: "exec", state: "stopped" })?;
+        let init = self.init_pid.ok_or(ShimError::WrongState { action: "exec", state: "stopped" })?;
         let ExecPlan { root, mut process, .. } = self.template.plan(init, request)?;
         let gids = process.user().additional_gids().as_deref().unwrap_or_default();
         let cwd = check_process(&root, &process.cwd().to_string_lossy(), gids)?;
@@ -191,16 +191,16 @@ impl Runtime for External {
         std::fs::write(&file, bytes).map_err(ShimError::io("write", &file))?;
         let mut command = self.command();
         command.args(["exec", "--detach", "--process"]).arg(&file);
-        let (outcome, _ends_with_this_call) = report::channel()?;
+        let (error_pipe, _ends_with_this_call) = error_pipe::channel()?;
         let launched = self.launch("exec in", command, io);
         // The file may contain secrets from the environment.
         let _ = std::fs::remove_file(&file);
         let (pid, terminal) = launched?;
-        Ok(Launched { pid, terminal, outcome })
+        Ok(Launched { pid, terminal, error_pipe })
     }
 
     fn delete(&mut self) -> Result<()> {
-        if self.init.take().is_some() {
+        if self.init_pid.take().is_some() {
             let mut command = self.command();
             command.args(["delete", "--force"]).arg(&self.id);
             // Ignore errors: the runtime's state is in the state directory, which is removed anyway.
@@ -235,21 +235,21 @@ pub fn check_process(root: &Rootfs, cwd: &str, gids: &[u32]) -> Result<String> {
             return Err(UserError { spec: name.to_owned(), reason: reason.to_owned() }.into());
         }
     }
-    let fault = |source| ShimError::WorkingDirectory { path: cwd.to_owned(), source };
-    let resolved = root.resolve(cwd).map_err(fault)?;
+    let to_error = |source| ShimError::WorkingDirectory { path: cwd.to_owned(), source };
+    let resolved = root.resolve(cwd).map_err(to_error)?;
     let entry = resolved.strip_prefix("/proc/").and_then(|rest| rest.split('/').next());
     let is_process = |name: &str| matches!(name, "self" | "thread-self") || name.parse::<u32>().is_ok();
     if entry.is_some_and(is_process) || is_within(&resolved, "/dev/fd") {
-        return Err(fault(std::io::Error::other("it could resolve outside the container's root file system")));
+        return Err(to_error(std::io::Error::other("it could resolve outside the container's root file system")));
     }
     Ok(resolved)
 }
 
 /// Builds an error from the runtime's log. As in Docker, the message text is the only way to distinguish a missing
 /// command from other failures.
-fn complaint(action: &'static str, log: &str, status: &str) -> ShimError {
-    let message = log.lines().rev().find_map(message).unwrap_or_else(|| status.to_owned());
-    let has = |words: &[&str]| words.iter().any(|word| message.contains(word));
+fn error_from_log(action: &'static str, log: &str, status: &str) -> ShimError {
+    let message = log.lines().rev().find_map(parse_log_line).unwrap_or_else(|| status.to_owned());
+    let has = |patterns: &[&str]| patterns.iter().any(|pattern| message.contains(pattern));
     let class = match () {
         () if has(&["chdir to cwd", "chdir `", "set working directory"]) => ErrorClass::BadWorkingDirectory,
         () if has(&["executable file not found", "executable file `"]) => ErrorClass::CommandNotFound,
@@ -268,7 +268,7 @@ fn complaint(action: &'static str, log: &str, status: &str) -> ShimError {
 
 /// Extracts the message from a line of the runtime's log. runc writes `level=error msg="…"` by default, and crun writes
 /// a timestamp followed by the text.
-fn message(line: &str) -> Option<String> {
+fn parse_log_line(line: &str) -> Option<String> {
     if line.trim().is_empty() || line.contains("level=warning") || line.contains("level=debug") {
         return None;
     }
@@ -281,7 +281,7 @@ fn message(line: &str) -> Option<String> {
 }
 
 /// Checks that `program` can be opened, so that a wrong path is reported before anything is created.
-pub fn check(program: &Path) -> Result<()> {
+pub fn check_binary(program: &Path) -> Result<()> {
     File::open(program).map(drop).map_err(ShimError::io("open runtime", program))
 }
 
@@ -290,7 +290,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_step_that_hangs_is_ended_and_named() {
+    fn hung_runtime_command_is_killed_and_reported() {
         use std::os::unix::fs::PermissionsExt;
         let dir = tempfile::tempdir().unwrap();
         let program = dir.path().join("stuck");
@@ -298,29 +298,29 @@ mod tests {
         std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).unwrap();
         let template = ExecTemplate { config: PathBuf::new(), group_add: Vec::new() };
         let mut runtime = External::new(&program, "id", dir.path(), dir.path(), template);
-        runtime.limit = Duration::from_millis(200);
+        runtime.timeout = Duration::from_millis(200);
         let error = runtime.run("create", runtime.command()).unwrap_err().to_string();
         assert!(error.contains("stuck create timed out after 0.2 s"), "{error}");
-        runtime.limit = Duration::from_secs(60);
+        runtime.timeout = Duration::from_secs(60);
         std::fs::write(&program, "#!/bin/sh\nexit 3\n").unwrap();
         let error = runtime.run("start", runtime.command()).unwrap_err().to_string();
         assert!(error.contains("exit status: 3"), "{error}");
     }
 
     #[test]
-    fn complaints_tell_dockers_exit_codes() {
-        let class = |log: &str| complaint("create", log, "exit status: 1").class();
+    fn runtime_errors_map_to_docker_exit_codes() {
+        let class = |log: &str| error_from_log("create", log, "exit status: 1").class();
         let runc = r#"time="2026-01-31T10:00:00Z" level=error msg="runc create failed: unable to start container process: exec: \"nope\": executable file not found in $PATH""#;
         assert_eq!(class(runc), ErrorClass::CommandNotFound);
         let crun = "2026-01-31T10:00:00.000000Z: executable file `nope` not found in $PATH: No such file or directory";
         assert_eq!(class(crun), ErrorClass::CommandNotFound);
-        assert!(complaint("create", crun, "").to_string().starts_with("executable file"), "{crun}");
+        assert!(error_from_log("create", crun, "").to_string().starts_with("executable file"), "{crun}");
         assert_eq!(class("open executable: Permission denied"), ErrorClass::CommandNotExecutable);
         assert_eq!(
             class("level=error msg=\"exec: \\\"/etc/passwd\\\": permission denied\""),
             ErrorClass::CommandNotExecutable
         );
         assert_eq!(class("something else"), ErrorClass::Runtime);
-        assert!(complaint("create", "", "exit status: 1").to_string().contains("exit status: 1"));
+        assert!(error_from_log("create", "", "exit status: 1").to_string().contains("exit status: 1"));
     }
 }

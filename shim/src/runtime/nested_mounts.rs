@@ -24,7 +24,7 @@ impl NestedMounts {
     /// Redirects the nested mounts of `config` to the staging directory. `mounts` are the same mounts, resolved.
     pub fn stage(config: &mut Value, mounts: &[MountView], spec: &ShimSpec) -> Self {
         let devices = mounts.iter().rev().find(|mount| mount.destination == "/dev");
-        let can_stage = devices.is_some_and(|mount| mount.is_of_type("tmpfs") || mount.is_devices(spec));
+        let can_stage = devices.is_some_and(|mount| mount.is_of_type("tmpfs") || mount.replaces_dev(spec));
         let Some(entries) = config.get_mut("mounts").and_then(Value::as_array_mut).filter(|_| can_stage) else {
             return Self(Vec::new());
         };

@@ -55,8 +55,8 @@ fn exec_process(spec: &Spec, request: &ExecRequest, root: &Rootfs, group_add: &[
     let user = process.user_mut();
     let mut gids = user.additional_gids().clone().unwrap_or_default();
     // If the request names no user, reuse the container's numeric IDs, even if its passwd file has changed.
-    if let Some(wanted) = &request.user {
-        let resolved = user_database::read(root)?.resolve(wanted)?;
+    if let Some(requested) = &request.user {
+        let resolved = user_database::read(root)?.resolve(requested)?;
         user.set_uid(resolved.uid).set_gid(resolved.gid);
         gids = [resolved.additional_gids.as_slice(), group_add].concat();
     }
@@ -83,7 +83,7 @@ fn exec_process(spec: &Spec, request: &ExecRequest, root: &Rootfs, group_add: &[
         process.set_cwd(PathBuf::from(cwd));
     }
     if request.no_new_privileges.is_some() {
-        process.set_no_new_privileges(request.no_new_privileges.filter(|wanted| *wanted));
+        process.set_no_new_privileges(request.no_new_privileges.filter(|requested| *requested));
     }
     Ok(process)
 }

@@ -31,21 +31,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reader_that_is_always_behind_gets_all_in_order_and_fills_no_memory() {
-        const PIECE: usize = 10_000;
-        const BEHIND: u8 = 20;
+    fn slow_reader_gets_ordered_data_with_bounded_memory() {
+        const CHUNK_SIZE: usize = 10_000;
+        const LAG: u8 = 20;
         let (mut reader, mut writer) = io::pipe().unwrap();
         rustix::fs::fcntl_setfl(&writer, rustix::fs::OFlags::NONBLOCK).unwrap();
         let mut backlog = Backlog::new();
         for number in 0..=u8::MAX {
-            backlog.extend(&[number; PIECE]);
+            backlog.extend(&[number; CHUNK_SIZE]);
             flush(&mut backlog, &mut writer).unwrap();
-            if let Some(due) = number.checked_sub(BEHIND) {
-                let mut piece = [0; PIECE];
-                reader.read_exact(&mut piece).unwrap();
-                assert_eq!(piece, [due; PIECE]);
+            if let Some(expected) = number.checked_sub(LAG) {
+                let mut chunk = [0; CHUNK_SIZE];
+                reader.read_exact(&mut chunk).unwrap();
+                assert_eq!(chunk, [expected; CHUNK_SIZE]);
             }
         }
-        assert!(backlog.capacity() <= 2 * PIECE * usize::from(BEHIND), "{}", backlog.capacity());
+        assert!(backlog.capacity() <= 2 * CHUNK_SIZE * usize::from(LAG), "{}", backlog.capacity());
     }
 }

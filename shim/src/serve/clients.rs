@@ -6,7 +6,7 @@ use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::os::unix::net::UnixStream;
 
 use model::shim::Reply;
-use model::shim::frame::{self, HEADER, Kind, MAX_PAYLOAD, SOCKET_BUFFER};
+use model::shim::frame::{self, HEADER_LEN, Kind, MAX_PAYLOAD, SOCKET_BUFFER};
 use rustix::buffer::spare_capacity;
 use rustix::io::{Errno, read, retry_on_intr};
 use rustix::net::sockopt::set_socket_send_buffer_size;
@@ -21,7 +21,7 @@ const OUTPUT_LIMIT: usize = 1 << 20;
 const BACKPRESSURE: usize = 256 * 1024;
 /// Bytes read from a client per call: one full stdin frame as the daemon sends it. A partial frame would have to be
 /// moved within the buffer.
-const INPUT_CHUNK: usize = HEADER + 256 * 1024;
+const INPUT_CHUNK: usize = HEADER_LEN + 256 * 1024;
 /// Maximum number of concurrent connections.
 const MAX_CLIENTS: usize = 256;
 
@@ -53,7 +53,7 @@ pub struct Client {
     pub id: u64,
     pub role: Role,
     /// Whether the client is waiting for the exit record.
-    pub waits: bool,
+    pub waits_for_exit: bool,
     /// The input and output pipes for the client's exec, if it passed them with `Hello`.
     pub pipes: Option<(OwnedFd, OwnedFd)>,
     stream: UnixStream,
@@ -101,12 +101,12 @@ impl Client {
 
     /// Sends process output to the client and queues whatever cannot be written immediately.
     pub fn send(&mut self, kind: Kind, bytes: &[u8]) {
-        for piece in bytes.chunks(MAX_PAYLOAD) {
+        for chunk in bytes.chunks(MAX_PAYLOAD) {
             // This cannot fail, because the chunk is at most MAX_PAYLOAD bytes.
-            let Ok(header) = frame::header(kind, piece.len()) else { return };
-            let sent = if self.has_output() { 0 } else { self.write_now(&header, piece) };
+            let Ok(header) = frame::header(kind, chunk.len()) else { return };
+            let sent = if self.has_output() { 0 } else { self.write_now(&header, chunk) };
             self.output.extend(header.get(sent..).unwrap_or_default());
-            self.output.extend(&piece[sent.saturating_sub(header.len())..]);
+            self.output.extend(&chunk[sent.saturating_sub(header.len())..]);
         }
     }
 
@@ -117,18 +117,18 @@ impl Client {
     }
 
     /// Returns whether the container's output must be paused until this lossless client catches up.
-    pub fn holds_output(&self) -> bool {
+    pub fn blocks_output(&self) -> bool {
         matches!(self.role, Role::Attached { lossless: true, .. }) && !self.closing && self.is_behind()
     }
 
     /// Returns whether the shim must wait for this client to read its remaining output before exiting.
-    pub fn must_be_waited_for(&self) -> bool {
+    pub fn delays_exit(&self) -> bool {
         matches!(self.role, Role::Attached { lossless: true, .. } | Role::Exec(_)) && self.has_output()
     }
 
     /// Sends container output if the client is attached to that stream. Disconnects a client that is too far behind,
     /// unless it is lossless.
-    pub fn offer(&mut self, kind: Kind, bytes: &[u8]) {
+    pub fn send_if_attached(&mut self, kind: Kind, bytes: &[u8]) {
         let Role::Attached { stdout, stderr, lossless, .. } = self.role else { return };
         if self.closing || !(stdout && kind == Kind::Stdout || stderr && kind == Kind::Stderr) {
             return;
@@ -162,7 +162,7 @@ impl Client {
 
     /// Reads available input into the buffer. Returns `false` if the client has disconnected.
     pub fn fill(&mut self) -> bool {
-        match retry_on_intr(|| if self.role == Role::New { self.read_hello() } else { self.read_on() }) {
+        match retry_on_intr(|| if self.role == Role::New { self.read_hello() } else { self.read_more() }) {
             Ok(count) => count > 0,
             Err(error) => error == Errno::AGAIN,
         }
@@ -172,27 +172,28 @@ impl Client {
         let mut bytes = [0; 4096];
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
         let mut ancillary = RecvAncillaryBuffer::new(&mut space);
-        let came = recvmsg(&self.stream, &mut [IoSliceMut::new(&mut bytes)], &mut ancillary, RecvFlags::CMSG_CLOEXEC)?;
+        let received =
+            recvmsg(&self.stream, &mut [IoSliceMut::new(&mut bytes)], &mut ancillary, RecvFlags::CMSG_CLOEXEC)?;
         if let Some(RecvAncillaryMessage::ScmRights(mut pipes)) = ancillary.drain().next() {
             self.pipes = pipes.next().zip(pipes.next());
         }
-        self.input.extend_from_slice(&bytes[..came.bytes]);
-        Ok(came.bytes)
+        self.input.extend_from_slice(&bytes[..received.bytes]);
+        Ok(received.bytes)
     }
 
-    fn read_on(&mut self) -> Result<usize, Errno> {
+    fn read_more(&mut self) -> Result<usize, Errno> {
         // Read into spare capacity, because zeroing the buffer would cost as much as the read.
         self.input.reserve(INPUT_CHUNK - self.input.len() % INPUT_CHUNK);
         read(&self.stream, spare_capacity(&mut self.input))
     }
 
-    /// Takes the input buffer for parsing. Return it with [`Self::put_back`].
+    /// Takes the input buffer for parsing. Return it with [`Self::restore_input`].
     pub fn take_input(&mut self) -> Vec<u8> {
         if self.closing { Vec::new() } else { std::mem::take(&mut self.input) }
     }
 
     /// Restores the input buffer without its first `taken` bytes, which have been consumed.
-    pub fn put_back(&mut self, mut input: Vec<u8>, taken: usize) {
+    pub fn restore_input(&mut self, mut input: Vec<u8>, taken: usize) {
         input.drain(..taken);
         self.input = input;
     }
@@ -214,7 +215,7 @@ impl Supervisor {
                 self.clients.push(Client {
                     id: self.next_id,
                     role: Role::New,
-                    waits: false,
+                    waits_for_exit: false,
                     pipes: None,
                     stream,
                     input: Vec::new(),
@@ -230,7 +231,7 @@ impl Supervisor {
     }
 
     /// Queues a reply for the client `id`, if it is still connected.
-    pub(super) fn answer(&mut self, id: u64, reply: &Reply) {
+    pub(super) fn reply_to(&mut self, id: u64, reply: &Reply) {
         if let Some(client) = self.client(id) {
             client.reply(reply);
         }
@@ -238,33 +239,33 @@ impl Supervisor {
 
     /// Flushes the output of every client and removes the clients that have disconnected.
     pub(super) fn flush_clients(&mut self) {
-        let gone: Vec<u64> =
+        let disconnected: Vec<u64> =
             self.clients.iter_mut().filter_map(|client| (!client.flush()).then_some(client.id)).collect();
-        for id in gone {
-            self.forget(id);
+        for id in disconnected {
+            self.remove_client(id);
         }
     }
 
     /// Removes a disconnected client, and closes the standard input or detaches the exec that it owned.
-    pub(super) fn forget(&mut self, id: u64) {
+    pub(super) fn remove_client(&mut self, id: u64) {
         let Some(index) = self.clients.iter().position(|client| client.id == id) else { return };
         let client = self.clients.swap_remove(index);
         match client.role {
             Role::Attached { stdin: true, .. } if self.spec.stdin == model::shim::StdinMode::Once => {
                 self.close_container_input();
             }
-            Role::Exec(exec) => self.abandon_exec(exec),
+            Role::Exec(exec) => self.detach_exec(exec),
             _ => {}
         }
-        if self.starter == Some(id) {
-            self.starter = None;
+        if self.start_client == Some(id) {
+            self.start_client = None;
         }
     }
 
     /// Returns whether reading from `client` must pause because its process is not consuming standard input.
     pub(super) fn is_throttled(&self, client: &Client) -> bool {
         match client.role {
-            Role::Attached { stdin: true, .. } => self.input.as_ref().is_some_and(super::Sink::is_full),
+            Role::Attached { stdin: true, .. } => self.input.as_ref().is_some_and(super::StdinSink::is_full),
             Role::Exec(exec) => self.execs.iter().any(|e| e.id == exec && e.is_input_full()),
             _ => false,
         }

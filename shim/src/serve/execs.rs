@@ -6,18 +6,18 @@ use std::time::{Duration, Instant};
 use model::shim::frame::Kind;
 use model::shim::{ExecRequest, Reply, StdinMode};
 
-use super::bypass::{Bypass, unread};
 use super::clients::Role;
-use super::streams::{Got, Sink, connect, make, read};
-use super::{CHUNK, DRAIN, Phase, Supervisor};
+use super::splice::{Splicer, unread_bytes};
+use super::streams::{ReadOutcome, StdinSink, connect, create_stdio, read};
+use super::{DRAIN_GRACE, Phase, READ_CHUNK, Supervisor};
 use crate::error::{Result, ShimError};
+use crate::error_pipe::{LaunchStatus, Reader};
 use crate::log::Stream;
-use crate::report::{Outcome, Reader};
 use crate::runtime::ProcessIo;
 use crate::terminal;
 
 /// How long to keep reading an exited exec's output if its client is slow.
-const SLOW_DRAIN: Duration = Duration::from_secs(10);
+const SLOW_CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest pipe capacity that an unprivileged process can set (pipe(7)).
 const PIPE_MAX: usize = 1 << 20;
 
@@ -30,20 +30,20 @@ pub struct Exec {
     /// The ID of the client that requested the exec. `None` once it has disconnected.
     pub client: Option<u64>,
     /// The error pipe. `None` once the command has been executed or has failed.
-    pub outcome: Option<Reader>,
-    pub stdin: Option<Sink>,
+    pub error_pipe: Option<Reader>,
+    pub stdin: Option<StdinSink>,
     /// Standard output, or the terminal master.
     pub stdout: Option<OwnedFd>,
     pub stderr: Option<OwnedFd>,
     /// The fast path that receives the output instead of the connection. Dropped at the latest when the process exits.
-    pub bypass: Option<Bypass>,
+    pub splicer: Option<Splicer>,
     is_terminal: bool,
     kill_on_disconnect: bool,
     failed: bool,
-    ended: Option<ExecEnded>,
+    exited: Option<ExecExit>,
 }
 
-struct ExecEnded {
+struct ExecExit {
     code: u8,
     at: Instant,
     deadline: Instant,
@@ -52,17 +52,17 @@ struct ExecEnded {
 impl Exec {
     /// Returns the time after which the shim stops waiting for the output of an exited exec.
     pub fn deadline(&self) -> Option<Instant> {
-        self.ended.as_ref().map(|ended| ended.deadline)
+        self.exited.as_ref().map(|ended| ended.deadline)
     }
 
     /// Returns whether the exec's input buffer is full.
     pub fn is_input_full(&self) -> bool {
-        self.stdin.as_ref().is_some_and(Sink::is_full)
+        self.stdin.as_ref().is_some_and(StdinSink::is_full)
     }
 
     /// Returns whether the process has not exited yet.
     pub fn is_alive(&self) -> bool {
-        self.ended.is_none()
+        self.exited.is_none()
     }
 }
 
@@ -73,31 +73,31 @@ impl Supervisor {
             return Err(self.wrong_state("exec"));
         }
         if request.args.first().is_none_or(String::is_empty) {
-            return Err(ShimError::Misplaced { what: "exec without a command", why: "args must not be empty" });
+            return Err(ShimError::NotAllowed { what: "exec without a command", why: "args must not be empty" });
         }
         let pipes = self.client(id).and_then(|client| client.pipes.take()).filter(|_| !request.terminal);
-        let (input, bypass) = pipes.and_then(|(input, output)| Some((input, Bypass::open(output).ok()?))).unzip();
+        let (input, splicer) = pipes.and_then(|(input, output)| Some((input, Splicer::open(output).ok()?))).unzip();
         let stdin = if request.stdin && input.is_none() { StdinMode::Open } else { StdinMode::Null };
-        let (mut theirs, ours) = make(request.terminal, stdin, self.spec.runtime.as_deref())?;
-        if let (ProcessIo::Streams { stdin, .. }, Some(input)) = (&mut theirs, input.filter(|_| request.stdin)) {
+        let (mut process_io, shim_io) = create_stdio(request.terminal, stdin, self.spec.runtime.as_deref())?;
+        if let (ProcessIo::Streams { stdin, .. }, Some(input)) = (&mut process_io, input.filter(|_| request.stdin)) {
             *stdin = input;
         }
-        let launched = self.runtime.exec(request, theirs)?;
-        let (output, sink) = connect(ours, launched.terminal, request.terminal_size)?;
+        let launched = self.runtime.exec(request, process_io)?;
+        let (output, sink) = connect(shim_io, launched.terminal, request.terminal_size)?;
         self.next_id += 1;
         self.execs.push(Exec {
             id: self.next_id,
             pid: launched.pid,
             client: Some(id),
-            outcome: Some(launched.outcome),
+            error_pipe: Some(launched.error_pipe),
             stdin: sink,
             stdout: output.stdout,
             stderr: output.stderr,
-            bypass,
+            splicer,
             is_terminal: output.is_terminal,
             kill_on_disconnect: request.kill_on_disconnect,
             failed: false,
-            ended: None,
+            exited: None,
         });
         let exec = self.next_id;
         if let Some(client) = self.client(id) {
@@ -111,50 +111,50 @@ impl Supervisor {
     }
 
     /// Checks whether the exec has executed its command, and reports the result to its client.
-    pub(super) fn note_exec_start(&mut self, id: u64) {
+    pub(super) fn poll_exec_start(&mut self, id: u64) {
         let Some(exec) = self.exec_mut(id) else { return };
-        let Some(reader) = &mut exec.outcome else { return };
+        let Some(reader) = &mut exec.error_pipe else { return };
         let outcome = reader.poll();
         let (pid, client) = (exec.pid, exec.client);
         let reply = match outcome {
-            Outcome::Pending => return,
-            Outcome::Executed => Reply::ExecStarted { pid },
-            Outcome::Failed(class, message) => {
+            LaunchStatus::Pending => return,
+            LaunchStatus::Executed => Reply::ExecStarted { pid },
+            LaunchStatus::Failed(class, message) => {
                 exec.failed = true;
-                Reply::Error(ShimError::Process { class, message }.failure(self.spec.run_generation))
+                Reply::Error(ShimError::Process { class, message }.to_failure(self.spec.run_generation))
             }
         };
         if let Some(exec) = self.exec_mut(id) {
-            exec.outcome = None;
+            exec.error_pipe = None;
         }
         if let Some(client) = client {
-            self.answer(client, &reply);
+            self.reply_to(client, &reply);
         }
     }
 
     /// Forwards exec output, through the fast path if there is one. `hung_up` means that the stream has no writers
     /// left.
-    pub(super) fn pass_exec(&mut self, id: u64, stream: Stream, hung_up: bool) {
+    pub(super) fn forward_exec_output(&mut self, id: u64, stream: Stream, hung_up: bool) {
         let Some(exec) = self.exec_mut(id) else { return };
-        let Some(bypass) = &mut exec.bypass else { return self.pump_exec(id, stream) };
+        let Some(splicer) = &mut exec.splicer else { return self.pump_exec(id, stream) };
         let (source, kind) = match stream {
             Stream::Stdout => (&mut exec.stdout, Kind::Stdout),
             Stream::Stderr => (&mut exec.stderr, Kind::Stderr),
         };
         let Some(fd) = source else { return };
-        let ended = hung_up && unread(fd) == 0;
+        let ended = hung_up && unread_bytes(fd) == 0;
         if ended {
             *source = None;
-        } else if !bypass.pass(kind, fd) {
-            exec.bypass = None;
+        } else if !splicer.forward(kind, fd) {
+            exec.splicer = None;
         }
     }
 
     /// Reads one chunk of exec output and sends it over the connection.
     fn pump_exec(&mut self, id: u64, stream: Stream) {
         // The `ExecStarted` reply must be sent before any output.
-        self.note_exec_start(id);
-        self.buffer.resize(CHUNK, 0);
+        self.poll_exec_start(id);
+        self.buffer.resize(READ_CHUNK, 0);
         let mut buffer = std::mem::take(&mut self.buffer);
         if let Some(exec) = self.exec_mut(id) {
             let (source, kind) = match stream {
@@ -162,10 +162,10 @@ impl Supervisor {
                 Stream::Stderr => (&mut exec.stderr, Kind::Stderr),
             };
             let client = exec.client;
-            match source.as_ref().map_or(Got::End, |fd| read(fd, &mut buffer)) {
-                Got::Nothing => {}
-                Got::End => *source = None,
-                Got::Bytes(count) => {
+            match source.as_ref().map_or(ReadOutcome::Eof, |fd| read(fd, &mut buffer)) {
+                ReadOutcome::WouldBlock => {}
+                ReadOutcome::Eof => *source = None,
+                ReadOutcome::Bytes(count) => {
                     if let Some(client) = client.and_then(|client| self.client(client)) {
                         client.send(kind, &buffer[..count]);
                     }
@@ -176,45 +176,45 @@ impl Supervisor {
     }
 
     /// Records that the exec with this `pid` exited with `code`. Returns `false` if there is no such exec.
-    pub(super) fn note_exec_end(&mut self, pid: i32, code: u8) -> bool {
+    pub(super) fn on_exec_exit(&mut self, pid: i32, code: u8) -> bool {
         let Some(exec) = self.execs.iter_mut().find(|exec| exec.pid == pid && exec.is_alive()) else { return false };
         let at = Instant::now();
-        exec.ended = Some(ExecEnded { code, at, deadline: at + DRAIN });
-        exec.bypass = None;
+        exec.exited = Some(ExecExit { code, at, deadline: at + DRAIN_GRACE });
+        exec.splicer = None;
         exec.stdin = None;
         let id = exec.id;
         // Read everything that the process wrote, however far behind its client is. Only output that other processes
         // write to these pipes may be dropped.
         for stream in [Stream::Stdout, Stream::Stderr] {
-            (0..PIPE_MAX.div_ceil(CHUNK)).for_each(|_| self.pump_exec(id, stream));
+            (0..PIPE_MAX.div_ceil(READ_CHUNK)).for_each(|_| self.pump_exec(id, stream));
         }
         true
     }
 
     /// Closes the output of exited execs whose deadline has passed, and sends the exit code of each finished exec to
     /// its client.
-    pub(super) fn settle_execs(&mut self) {
+    pub(super) fn finish_execs(&mut self) {
         let now = Instant::now();
         let behind: Vec<u64> =
             self.clients.iter().filter(|client| client.is_behind()).map(|client| client.id).collect();
         for exec in &mut self.execs {
             let slow = exec.client.is_some_and(|client| behind.contains(&client));
-            let Some(ended) = &mut exec.ended else { continue };
-            if slow && now < ended.at + SLOW_DRAIN {
-                ended.deadline = now + DRAIN;
+            let Some(ended) = &mut exec.exited else { continue };
+            if slow && now < ended.at + SLOW_CLIENT_TIMEOUT {
+                ended.deadline = now + DRAIN_GRACE;
             } else if now >= ended.deadline {
                 exec.stdout = None;
                 exec.stderr = None;
-                exec.outcome = None;
+                exec.error_pipe = None;
             }
         }
         let done = |exec: &Exec| {
-            exec.ended.is_some() && exec.stdout.is_none() && exec.stderr.is_none() && exec.outcome.is_none()
+            exec.exited.is_some() && exec.stdout.is_none() && exec.stderr.is_none() && exec.error_pipe.is_none()
         };
-        let (over, rest): (Vec<Exec>, Vec<Exec>) = std::mem::take(&mut self.execs).into_iter().partition(done);
+        let (finished, rest): (Vec<Exec>, Vec<Exec>) = std::mem::take(&mut self.execs).into_iter().partition(done);
         self.execs = rest;
-        for exec in over {
-            if let (Some(client), Some(ended)) = (exec.client.and_then(|id| self.client(id)), exec.ended) {
+        for exec in finished {
+            if let (Some(client), Some(ended)) = (exec.client.and_then(|id| self.client(id)), exec.exited) {
                 // The connection may send other requests now.
                 client.role = Role::Control;
                 if !exec.failed {
@@ -226,18 +226,18 @@ impl Supervisor {
 
     /// Detaches an exec from its disconnected client. Kills the process if `kill_on_disconnect` was requested, and
     /// otherwise lets it run and discards its output.
-    pub(super) fn abandon_exec(&mut self, id: u64) {
+    pub(super) fn detach_exec(&mut self, id: u64) {
         let Some(exec) = self.exec_mut(id) else { return };
         exec.client = None;
-        exec.bypass = None;
+        exec.splicer = None;
         exec.stdin = None;
         if exec.kill_on_disconnect && exec.is_alive() {
-            crate::cgroup::send(exec.pid, libc::SIGKILL);
+            crate::cgroup::send_signal(exec.pid, libc::SIGKILL);
         }
     }
 
     /// Writes input from a client to the standard input of its exec.
-    pub(super) fn feed_exec(&mut self, id: u64, bytes: &[u8]) {
+    pub(super) fn write_exec_input(&mut self, id: u64, bytes: &[u8]) {
         if let Some(exec) = self.exec_mut(id)
             && exec.stdin.as_mut().is_some_and(|sink| !sink.push(bytes))
         {
@@ -268,7 +268,7 @@ impl Supervisor {
         if let Some(exec) = self.exec_mut(id)
             && exec.is_alive()
         {
-            crate::cgroup::send(exec.pid, signal);
+            crate::cgroup::send_signal(exec.pid, signal);
         }
     }
 
@@ -276,7 +276,7 @@ impl Supervisor {
     pub(super) fn resize_exec(&mut self, id: u64, size: model::shim::TerminalSize) -> Result<()> {
         match self.exec_mut(id) {
             Some(Exec { is_terminal: true, stdout: Some(master), .. }) => terminal::resize(master, size),
-            _ => Err(ShimError::Misplaced { what: "resize", why: "the process has no terminal" }),
+            _ => Err(ShimError::NotAllowed { what: "resize", why: "the process has no terminal" }),
         }
     }
 }

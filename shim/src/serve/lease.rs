@@ -15,17 +15,17 @@ use crate::error::{Result, ShimError};
 
 /// Interval at which an expired lease is checked again and SIGKILL is resent. This also covers a lease file that could
 /// not be read while it was being replaced.
-const AGAIN: Duration = Duration::from_millis(200);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Watches the lease that the container requires in order to run.
-pub struct Watch {
+pub struct LeaseWatch {
     lease: Lease,
     /// A timerfd that fires when the lease may have expired. It uses the boot-time clock, so it also fires right after
     /// a suspend.
     timer: OwnedFd,
 }
 
-impl Watch {
+impl LeaseWatch {
     /// Starts watching `lease`.
     ///
     /// # Errors
@@ -34,21 +34,21 @@ impl Watch {
         let timer = timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC);
         let timer = timer.map_err(ShimError::system("create a timer"))?;
         let watch = Self { lease, timer };
-        watch.is_over();
+        watch.is_expired();
         Ok(watch)
     }
 
-    pub fn raw(&self) -> RawFd {
+    pub fn raw_fd(&self) -> RawFd {
         self.timer.as_raw_fd()
     }
 
     /// Returns the boot time at which the container is killed unless the lease is renewed.
-    fn end(&self) -> Duration {
+    fn expiry(&self) -> Duration {
         let text = std::fs::read_to_string(&self.lease.file).unwrap_or_default();
         parse_lease(&text).map_or(Duration::ZERO, |until| until + self.lease.grace)
     }
 
-    fn wake_at(&self, at: Duration) {
+    fn arm_timer(&self, at: Duration) {
         // A zero value would disarm the timer.
         let at = at.max(Duration::from_nanos(1));
         let at = Timespec { tv_sec: at.as_secs().cast_signed(), tv_nsec: at.subsec_nanos().into() };
@@ -58,9 +58,9 @@ impl Watch {
     }
 
     /// Returns whether the lease has expired, and arms the timer for the next check.
-    pub fn is_over(&self) -> bool {
-        let (now, end) = (now(), self.end());
-        self.wake_at(if end > now { end } else { now + AGAIN });
+    pub fn is_expired(&self) -> bool {
+        let (now, end) = (now(), self.expiry());
+        self.arm_timer(if end > now { end } else { now + RECHECK_INTERVAL });
         end <= now
     }
 }
@@ -72,13 +72,13 @@ fn now() -> Duration {
 
 impl Supervisor {
     /// Handles the lease timer by killing the container if the lease has expired.
-    pub(super) fn keep_to_lease(&mut self) {
-        if !self.lease.as_ref().is_some_and(Watch::is_over) || matches!(self.phase, Phase::Ended) {
+    pub(super) fn enforce_lease(&mut self) {
+        if !self.lease.as_ref().is_some_and(LeaseWatch::is_expired) || matches!(self.phase, Phase::Exited) {
             return;
         }
-        self.complain("the node's lease has expired; killing the container");
+        self.log_warning("the node's lease has expired; killing the container");
         if let Err(error) = self.kill(super::clients::Role::Control, libc::SIGKILL, true) {
-            self.complain(&error.to_string());
+            self.log_warning(&error.to_string());
         }
     }
 }

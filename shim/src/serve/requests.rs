@@ -10,7 +10,7 @@ use crate::error::{Result, ShimError};
 impl Supervisor {
     /// Handles every complete frame that a client has sent. Stops early if the client's process cannot accept more
     /// input.
-    pub(super) fn serve(&mut self, id: u64) {
+    pub(super) fn handle_frames(&mut self, id: u64) {
         let Some(input) = self.client(id).map(super::Client::take_input) else { return };
         let mut taken = 0;
         while self.clients.iter().any(|client| client.id == id && !client.is_closing() && !self.is_throttled(client)) {
@@ -18,54 +18,53 @@ impl Supervisor {
                 Ok(None) => break,
                 Ok(Some((Frame { kind, payload }, length))) => {
                     taken += length;
-                    self.handle(id, kind, payload)
+                    self.handle_frame(id, kind, payload)
                 }
                 Err(error) => Err(error.into()),
             };
             if let Err(error) = handled {
-                self.refuse(id, &error);
+                self.reply_error(id, &error);
             }
         }
         if let Some(client) = self.client(id) {
-            client.put_back(input, taken);
+            client.restore_input(input, taken);
         }
     }
 
-    fn refuse(&mut self, id: u64, error: &ShimError) {
-        let failure = self.failure_of(error);
+    fn reply_error(&mut self, id: u64, error: &ShimError) {
+        let failure = self.to_failure(error);
         let Some(client) = self.client(id) else { return };
         client.reply(&Reply::Error(failure));
         // After a framing or version error, the rest of the stream cannot be parsed. Other errors leave the connection
         // usable.
-        let beyond_repair =
-            matches!(error, ShimError::Frame(_) | ShimError::ProtocolVersion { .. } | ShimError::Message(_));
-        if beyond_repair || client.role == Role::New && error.class() == ErrorClass::Protocol {
+        let is_fatal = matches!(error, ShimError::Frame(_) | ShimError::ProtocolVersion { .. } | ShimError::Message(_));
+        if is_fatal || client.role == Role::New && error.class() == ErrorClass::Protocol {
             client.close();
         }
     }
 
-    fn handle(&mut self, id: u64, kind: Kind, payload: &[u8]) -> Result<()> {
+    fn handle_frame(&mut self, id: u64, kind: Kind, payload: &[u8]) -> Result<()> {
         match kind {
             Kind::Control => {
                 let request = serde_json::from_slice(payload).map_err(ShimError::Message)?;
-                if let Some(reply) = self.decide(id, request)? {
-                    self.answer(id, &reply);
+                if let Some(reply) = self.handle_request(id, request)? {
+                    self.reply_to(id, &reply);
                 }
                 Ok(())
             }
-            Kind::Stdin => self.take_input(id, payload),
+            Kind::Stdin => self.handle_stdin(id, payload),
             Kind::Stdout | Kind::Stderr => {
-                Err(ShimError::Misplaced { what: "an output frame", why: "only the shim sends output" })
+                Err(ShimError::NotAllowed { what: "an output frame", why: "only the shim sends output" })
             }
         }
     }
 
-    fn take_input(&mut self, id: u64, bytes: &[u8]) -> Result<()> {
+    fn handle_stdin(&mut self, id: u64, bytes: &[u8]) -> Result<()> {
         match self.role(id) {
-            Role::Attached { stdin: true, .. } => self.feed_container(bytes),
-            Role::Exec(exec) => self.feed_exec(exec, bytes),
+            Role::Attached { stdin: true, .. } => self.write_container_input(bytes),
+            Role::Exec(exec) => self.write_exec_input(exec, bytes),
             _ => {
-                return Err(ShimError::Misplaced {
+                return Err(ShimError::NotAllowed {
                     what: "a stdin frame",
                     why: "attach with stdin or start an exec first",
                 });
@@ -79,16 +78,16 @@ impl Supervisor {
     }
 
     /// Executes `request`. Returns the reply, or `None` if the reply is sent later.
-    fn decide(&mut self, id: u64, request: Request) -> Result<Option<Reply>> {
+    fn handle_request(&mut self, id: u64, request: Request) -> Result<Option<Reply>> {
         let role = self.role(id);
         if role == Role::New && !matches!(request, Request::Hello { .. }) {
-            return Err(ShimError::Misplaced { what: "a request", why: "send a hello request first" });
+            return Err(ShimError::NotAllowed { what: "a request", why: "send a hello request first" });
         }
         match request {
-            Request::Hello { version } => return self.greet(id, version).map(Some),
+            Request::Hello { version } => return self.handle_hello(id, version).map(Some),
             Request::Wait => {
                 if let Some(client) = self.client(id) {
-                    client.waits = true;
+                    client.waits_for_exit = true;
                 }
                 return Ok(None);
             }
@@ -102,7 +101,7 @@ impl Supervisor {
             Request::Kill { signal, all } => self.kill(role, signal, all)?,
             Request::Exec(request) => {
                 if role != Role::Control {
-                    return Err(ShimError::Misplaced {
+                    return Err(ShimError::NotAllowed {
                         what: "exec",
                         why: "this connection is already attached to a process",
                     });
@@ -129,7 +128,7 @@ impl Supervisor {
         Ok(Some(Reply::Ok))
     }
 
-    fn greet(&mut self, id: u64, version: u32) -> Result<Reply> {
+    fn handle_hello(&mut self, id: u64, version: u32) -> Result<Reply> {
         if version != PROTOCOL_VERSION {
             return Err(ShimError::ProtocolVersion { client: version, shim: PROTOCOL_VERSION });
         }
@@ -148,17 +147,17 @@ impl Supervisor {
 
     fn attach(&mut self, id: u64, role: Role, attached: Role) -> Result<Reply> {
         if role != Role::Control {
-            return Err(ShimError::Misplaced {
+            return Err(ShimError::NotAllowed {
                 what: "attach",
                 why: "this connection is already attached to a process",
             });
         }
-        if matches!(self.phase, Phase::Ended) {
+        if matches!(self.phase, Phase::Exited) {
             return Err(self.wrong_state("attach"));
         }
         if let Some(client) = self.client(id) {
             client.role = attached;
-            client.waits = true;
+            client.waits_for_exit = true;
         }
         Ok(Reply::Attached)
     }
@@ -171,14 +170,14 @@ impl Supervisor {
             self.kill_exec(exec, signal);
             return Ok(());
         }
-        if matches!(self.phase, Phase::Ended) {
+        if matches!(self.phase, Phase::Exited) {
             return Err(self.wrong_state("kill"));
         }
         if all {
             self.cgroup.signal(signal);
         } else {
             // The process is an unreaped child of the shim, so its PID cannot have been reused.
-            crate::cgroup::send(self.pid, signal);
+            crate::cgroup::send_signal(self.pid, signal);
         }
         if self.paused && signal == libc::SIGKILL {
             // On cgroup v1 a frozen process dies only once it is thawed.
@@ -202,14 +201,14 @@ impl Supervisor {
             Phase::Created | Phase::Starting => Status::Created,
             Phase::Running if self.paused => Status::Paused,
             Phase::Running => Status::Running,
-            Phase::Ended => Status::Stopped,
+            Phase::Exited => Status::Stopped,
         };
         State {
             status,
             pid: self.pid,
             started_at: self.started_at,
             execs: self.execs.iter().filter(|exec| exec.is_alive()).map(|exec| exec.pid).collect(),
-            log_lines_lost: self.log.as_ref().map_or(0, crate::log::Log::lost),
+            log_lines_lost: self.log.as_ref().map_or(0, crate::log::Log::dropped_lines),
         }
     }
 }

@@ -11,7 +11,7 @@ use rustix::fs::{Mode, OFlags, fcntl_getfl, fcntl_setfl};
 use rustix::pipe::{PipeFlags, fcntl_setpipe_size, pipe_with};
 
 use super::backlog::{self, Backlog};
-use super::{CHUNK, Supervisor, raw};
+use super::{READ_CHUNK, Supervisor, raw_fd};
 use crate::error::{Result, ShimError};
 use crate::log::Stream;
 use crate::runtime::ProcessIo;
@@ -22,7 +22,7 @@ pub const INPUT_LIMIT: usize = 256 * 1024;
 /// The capacity to which a pipe is grown once its default 64 KiB fill up, so that each loop iteration moves more data.
 pub const PIPE_SIZE: usize = 256 * 1024;
 /// The default capacity of a pipe (pipe(7)).
-const FULL_PIPE: usize = 64 * 1024;
+const DEFAULT_PIPE_SIZE: usize = 64 * 1024;
 /// Ctrl-D, which signals end of input on a terminal.
 const END_OF_TRANSMISSION: u8 = 4;
 
@@ -45,7 +45,7 @@ pub enum ContainerIo {
 ///
 /// # Errors
 /// Fails if the shim has run out of file descriptors.
-pub fn make(terminal: bool, stdin: StdinMode, runtime: Option<&Path>) -> Result<(ProcessIo, ContainerIo)> {
+pub fn create_stdio(terminal: bool, stdin: StdinMode, runtime: Option<&Path>) -> Result<(ProcessIo, ContainerIo)> {
     if terminal {
         return Ok((ProcessIo::Terminal, ContainerIo::Terminal));
     }
@@ -80,7 +80,11 @@ pub struct Output {
 }
 
 /// Converts the shim's ends of the streams to non-blocking outputs and an input sink.
-pub fn connect(io: ContainerIo, master: Option<OwnedFd>, size: Option<TerminalSize>) -> Result<(Output, Option<Sink>)> {
+pub fn connect(
+    io: ContainerIo,
+    master: Option<OwnedFd>,
+    size: Option<TerminalSize>,
+) -> Result<(Output, Option<StdinSink>)> {
     let is_terminal = matches!(io, ContainerIo::Terminal);
     let (stdin, stdout, stderr) = match (io, master) {
         (ContainerIo::Pipes { stdin, stdout, stderr }, _) => (stdin, Some(stdout), Some(stderr)),
@@ -98,12 +102,12 @@ pub fn connect(io: ContainerIo, master: Option<OwnedFd>, size: Option<TerminalSi
         set.map_err(ShimError::system("make a stream non-blocking"))?;
     }
     let sink =
-        stdin.map(|fd| Sink { fd: fd.into(), pending: Backlog::new(), closing: false, is_terminal, grown: false });
+        stdin.map(|fd| StdinSink { fd: fd.into(), pending: Backlog::new(), closing: false, is_terminal, grown: false });
     Ok((Output { stdout, stderr, is_terminal }, sink))
 }
 
 /// The standard input of a process. Writes what the process accepts and buffers the rest.
-pub struct Sink {
+pub struct StdinSink {
     fd: std::fs::File,
     pending: Backlog,
     closing: bool,
@@ -111,7 +115,7 @@ pub struct Sink {
     grown: bool,
 }
 
-impl Sink {
+impl StdinSink {
     /// Writes `bytes` and buffers what cannot be written immediately. Returns whether the sink is still open.
     pub fn push(&mut self, bytes: &[u8]) -> bool {
         if self.closing || self.has_pending() {
@@ -180,37 +184,37 @@ impl Sink {
     }
 
     /// Returns the file descriptor, for polling.
-    pub fn raw(&self) -> RawFd {
+    pub fn raw_fd(&self) -> RawFd {
         self.fd.as_raw_fd()
     }
 }
 
 /// The result of a non-blocking read.
-pub enum Got {
+pub enum ReadOutcome {
     /// This many bytes were read into the start of the buffer.
     Bytes(usize),
     /// No data is available yet.
-    Nothing,
+    WouldBlock,
     /// The stream has ended.
-    End,
+    Eof,
 }
 
 /// Reads once from `fd` without blocking. Grows the pipe if it was full.
-pub fn read(fd: impl AsFd, buffer: &mut [u8]) -> Got {
+pub fn read(fd: impl AsFd, buffer: &mut [u8]) -> ReadOutcome {
     loop {
         match rustix::io::read(fd.as_fd(), &mut *buffer) {
-            Ok(0) => return Got::End,
+            Ok(0) => return ReadOutcome::Eof,
             Ok(count) => {
-                if count == FULL_PIPE {
+                if count == DEFAULT_PIPE_SIZE {
                     // This fails harmlessly for a terminal or without the required privilege.
                     let _ = fcntl_setpipe_size(fd.as_fd(), PIPE_SIZE);
                 }
-                return Got::Bytes(count);
+                return ReadOutcome::Bytes(count);
             }
             Err(rustix::io::Errno::INTR) => {}
-            Err(rustix::io::Errno::AGAIN) => return Got::Nothing,
+            Err(rustix::io::Errno::AGAIN) => return ReadOutcome::WouldBlock,
             // A terminal master returns EIO once the last process has closed the terminal.
-            Err(_) => return Got::End,
+            Err(_) => return ReadOutcome::Eof,
         }
     }
 }
@@ -218,35 +222,35 @@ pub fn read(fd: impl AsFd, buffer: &mut [u8]) -> Got {
 impl Supervisor {
     /// Reads one chunk of the container's output, logs it and sends it to attached clients.
     pub(super) fn pump(&mut self, stream: Stream) {
-        self.buffer.resize(CHUNK, 0);
+        self.buffer.resize(READ_CHUNK, 0);
         let source = match stream {
             Stream::Stdout => &self.output.stdout,
             Stream::Stderr => &self.output.stderr,
         };
         let Some(fd) = source else { return };
         match read(fd, &mut self.buffer) {
-            Got::Nothing => {}
-            Got::Bytes(count) => self.take_output(stream, count),
-            Got::End => self.end_output(stream),
+            ReadOutcome::WouldBlock => {}
+            ReadOutcome::Bytes(count) => self.dispatch_output(stream, count),
+            ReadOutcome::Eof => self.close_stream(stream),
         }
     }
 
-    fn take_output(&mut self, stream: Stream, count: usize) {
+    fn dispatch_output(&mut self, stream: Stream, count: usize) {
         let kind = match stream {
             Stream::Stdout => Kind::Stdout,
             Stream::Stderr => Kind::Stderr,
         };
         let buffer = std::mem::take(&mut self.buffer);
         for client in &mut self.clients {
-            client.offer(kind, &buffer[..count]);
+            client.send_if_attached(kind, &buffer[..count]);
         }
         if let Some(log) = &mut self.log {
-            log.take(stream, &buffer[..count]);
+            log.append(stream, &buffer[..count]);
         }
         self.buffer = buffer;
     }
 
-    fn end_output(&mut self, stream: Stream) {
+    fn close_stream(&mut self, stream: Stream) {
         match stream {
             Stream::Stdout => self.output.stdout = None,
             Stream::Stderr => self.output.stderr = None,
@@ -259,7 +263,7 @@ impl Supervisor {
     /// Closes both output streams, discarding any further output.
     pub(super) fn close_output(&mut self) {
         for stream in [Stream::Stdout, Stream::Stderr] {
-            self.end_output(stream);
+            self.close_stream(stream);
         }
     }
 
@@ -267,12 +271,12 @@ impl Supervisor {
     pub(super) fn resize(&self, size: TerminalSize) -> Result<()> {
         match &self.output.stdout {
             Some(master) if self.output.is_terminal => terminal::resize(master, size),
-            _ => Err(ShimError::Misplaced { what: "resize", why: "the process has no terminal" }),
+            _ => Err(ShimError::NotAllowed { what: "resize", why: "the process has no terminal" }),
         }
     }
 
     /// Writes input from a client to the container's standard input.
-    pub(super) fn feed_container(&mut self, bytes: &[u8]) {
+    pub(super) fn write_container_input(&mut self, bytes: &[u8]) {
         if let Some(sink) = &mut self.input
             && !sink.push(bytes)
         {
@@ -291,6 +295,6 @@ impl Supervisor {
 
     /// Returns the file descriptors of the container's output, for polling.
     pub(super) fn output_fds(&self) -> [Option<RawFd>; 2] {
-        [self.output.stdout.as_ref().map(raw), self.output.stderr.as_ref().map(raw)]
+        [self.output.stdout.as_ref().map(raw_fd), self.output.stderr.as_ref().map(raw_fd)]
     }
 }

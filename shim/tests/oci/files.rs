@@ -6,13 +6,13 @@ use std::process::Command;
 use model::shim::Report;
 use serde_json::{Value, json};
 
-use crate::hooks::{HOOK, hook};
-use crate::support::{Sandbox, until};
-use crate::{hold, mount, row, sandbox, set};
+use crate::hooks::{READ_HOOK_OUTPUT, hook};
+use crate::support::{Sandbox, wait_until};
+use crate::{assert_conforms, mount, row, sandbox, set};
 
 #[test]
-fn the_file_system() {
-    hold(vec![
+fn file_system_settings_match_crun() {
+    assert_conforms(vec![
         row(
             "root.readonly",
             set("/root/readonly", json!(true)),
@@ -41,7 +41,7 @@ fn the_file_system() {
         ),
         row(
             "mounts: a bind at /dev is visible and not modified",
-            with_hosts_devices,
+            bind_host_dev,
             "ls /dev; grep -c ' /dev/shm ' /proc/mounts",
             "file\nnull\nshm\n1\n",
         ),
@@ -92,12 +92,12 @@ fn the_file_system() {
 }
 
 #[test]
-fn mount_options() {
+fn mount_options_match_crun() {
     let shown = |options: &'static [&'static str], expected: &'static str| {
         let tmpfs = json!({"destination": "/t", "type": "tmpfs", "source": "tmpfs", "options": options});
         row(options[0], mount(tmpfs), "grep ' /t ' /proc/mounts", format!("tmpfs /t tmpfs {expected} 0 0\n"))
     };
-    hold(vec![
+    assert_conforms(vec![
         shown(&["defaults"], "rw,relatime"),
         shown(&["rw", "suid", "dev", "exec", "async"], "rw,relatime"),
         shown(&["ro"], "ro,relatime"),
@@ -123,15 +123,15 @@ fn run(program: &str, args: &[&str], path: &Path) {
 }
 
 /// Binds the bundle's `shared` directory at `/dev` and mounts a tmpfs below it.
-fn with_hosts_devices(config: &mut Value) {
+fn bind_host_dev(config: &mut Value) {
     let dev = json!({"destination": "/dev", "type": "bind", "source": "SHARED", "options": ["rbind"]});
     let shm = json!({"destination": "/dev/shm", "type": "tmpfs", "source": "shm", "options": ["mode=700"]});
     config["mounts"].as_array_mut().unwrap().splice(1..3, [dev, shm]);
 }
 
 #[test]
-fn what_is_mounted_below_a_bind_at_dev_is_not_mounted_on_the_host() {
-    let mut sandbox = sandbox(&row("dev", with_hosts_devices, "echo > /dev/shm/x", ""));
+fn mounts_below_dev_bind_do_not_propagate_to_host() {
+    let mut sandbox = sandbox(&row("dev", bind_host_dev, "echo > /dev/shm/x", ""));
     let shared = sandbox.path().join("shared");
     let _mount = SharedMount::new(&shared);
     assert_eq!(sandbox.run().exit_code, 0);
@@ -140,7 +140,7 @@ fn what_is_mounted_below_a_bind_at_dev_is_not_mounted_on_the_host() {
 }
 
 #[test]
-fn what_the_host_mounts_later() {
+fn later_host_mounts_reach_only_slave_binds() {
     let dir = tempfile::tempdir().unwrap();
     let _mount = SharedMount::new(dir.path());
     let source = dir.path().to_str().unwrap().to_owned();
@@ -157,9 +157,9 @@ fn what_the_host_mounts_later() {
         hook("poststart", &later)(config);
     };
     let script = format!(
-        "name=$({HOOK}); for at in /own /own/hosts /alone; do grep -c \" $at/$name \" /proc/self/mountinfo; done; true"
+        "name=$({READ_HOOK_OUTPUT}); for at in /own /own/hosts /alone; do grep -c \" $at/$name \" /proc/self/mountinfo; done; true"
     );
-    hold(vec![row(
+    assert_conforms(vec![row(
         "mounts: private binds receive no host mounts, but an rslave bind inside one does",
         change,
         script,
@@ -173,9 +173,9 @@ struct SharedMount(PathBuf);
 impl SharedMount {
     fn new(path: &Path) -> Self {
         run("mount", &["--bind", path.to_str().unwrap()], path);
-        let made = Self(path.to_owned());
+        let guard = Self(path.to_owned());
         run("mount", &["--make-shared"], path);
-        made
+        guard
     }
 }
 
@@ -186,22 +186,22 @@ impl Drop for SharedMount {
 }
 
 /// Returns a container that has the bundle's `shared` directory bound at `/s` with `rshared` propagation.
-fn sharing(script: &str) -> (Sandbox, PathBuf) {
+fn with_shared_bind(script: &str) -> (Sandbox, PathBuf) {
     let bind = json!({"destination": "/s", "type": "bind", "source": "SHARED", "options": ["rbind", "rshared"]});
     let mut sandbox = sandbox(&row("rshared", mount(bind), script, ""));
     for set in ["bounding", "effective", "permitted"] {
-        let held = sandbox.config["process"]["capabilities"][set].as_array_mut().unwrap();
-        held.push(json!("CAP_SYS_ADMIN"));
+        let capabilities = sandbox.config["process"]["capabilities"][set].as_array_mut().unwrap();
+        capabilities.push(json!("CAP_SYS_ADMIN"));
     }
     let shared = sandbox.path().join("shared");
     (sandbox, shared)
 }
 
 #[test]
-fn mounts_below_a_shared_bind_are_seen_on_both_sides() {
+fn shared_bind_propagates_mounts_in_both_directions() {
     let script = "mkdir /s/own /s/hosts; busybox mount -t tmpfs own /s/own && echo > /s/own/x
         until test -e /s/hosts/y; do sleep 0.02; done; echo seen";
-    let (mut sandbox, shared) = sharing(script);
+    let (mut sandbox, shared) = with_shared_bind(script);
     let failure = |report: Report| match report {
         Report::Failed(failure) => failure.message,
         other => panic!("{other:?}"),
@@ -210,8 +210,8 @@ fn mounts_below_a_shared_bind_are_seen_on_both_sides() {
     assert!(message.contains("is not a shared mount; run `mount --make-shared /"), "{message}");
 
     let _mount = SharedMount::new(&shared);
-    sandbox.started();
-    until("the container's mount appears on the host", || shared.join("own/x").exists());
+    sandbox.start();
+    wait_until("the container's mount appears on the host", || shared.join("own/x").exists());
     run("mount", &["-t", "tmpfs", "hosts"], &shared.join("hosts"));
     std::fs::write(shared.join("hosts/y"), "").unwrap();
     sandbox.wait();

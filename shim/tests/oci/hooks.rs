@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 
-use crate::{Change, hold, refuse, row};
+use crate::{ConfigChange, assert_conforms, assert_rejected, row};
 
 /// A shell script that waits for a hook's output and prints it.
-pub const HOOK: &str = "for i in $(seq 200); do test -s /s/hook && break; sleep 0.05; done; cat /s/hook";
+pub const READ_HOOK_OUTPUT: &str = "for i in $(seq 200); do test -s /s/hook && break; sleep 0.05; done; cat /s/hook";
 
 /// Returns a configuration change that adds the shell script `script` as a hook of type `kind`. Files that it writes to
 /// `SHARED` appear at `/s` in the container.
@@ -26,7 +26,7 @@ pub fn hook(kind: &'static str, script: impl std::fmt::Display) -> impl Fn(&mut 
 }
 
 #[test]
-fn hooks() {
+fn hook_behavior_matches_crun() {
     let in_order = |config: &mut Value| {
         hook("createRuntime", "echo one > SHARED/hook")(config);
         hook("createRuntime", "echo two >> SHARED/hook")(config);
@@ -40,7 +40,7 @@ fn hooks() {
         }
     };
     let with_uts = "test $(cat /s/hook) = $(readlink /proc/self/ns/uts) && echo its own || echo the hosts";
-    hold(vec![
+    assert_conforms(vec![
         row("hooks run in order", in_order, "cat /s/hook", "one\ntwo\n"),
         row("prestart", hook("prestart", "echo ran > SHARED/hook"), "cat /s/hook", "ran\n"),
         row(
@@ -76,7 +76,12 @@ fn hooks() {
             "cat /s/hook",
             "bin\n",
         ),
-        row("poststart runs after the container starts", hook("poststart", "echo ran > SHARED/hook"), HOOK, "ran\n"),
+        row(
+            "poststart runs after the container starts",
+            hook("poststart", "echo ran > SHARED/hook"),
+            READ_HOOK_OUTPUT,
+            "ran\n",
+        ),
         row(
             "a failing poststart hook does not stop the container",
             hook("poststart", "exit 1"),
@@ -86,7 +91,7 @@ fn hooks() {
         row(
             "remaining poststart hooks run after a failure",
             after_a_failure("poststart", "echo ran > SHARED/hook"),
-            HOOK,
+            READ_HOOK_OUTPUT,
             "ran\n",
         ),
         row(
@@ -102,12 +107,12 @@ fn hooks() {
             "on\ngone\n",
         ),
     ]);
-    let fails = |kind| -> (&'static str, Change) { (kind, Box::new(hook(kind, "exit 1"))) };
-    refuse(["prestart", "createRuntime", "createContainer"].map(fails).into());
+    let fails = |kind| -> (&'static str, ConfigChange) { (kind, Box::new(hook(kind, "exit 1"))) };
+    assert_rejected(["prestart", "createRuntime", "createContainer"].map(fails).into());
     let slow = |config: &mut Value| {
         hook("createRuntime", "sleep 60")(config);
         config["hooks"]["createRuntime"][0]["timeout"] = json!(1);
     };
     let missing = |config: &mut Value| config["hooks"]["createRuntime"] = json!([{"path": "/nonexistent"}]);
-    refuse(vec![("a hook that times out", Box::new(slow)), ("a hook that does not exist", Box::new(missing))]);
+    assert_rejected(vec![("a hook that times out", Box::new(slow)), ("a hook that does not exist", Box::new(missing))]);
 }

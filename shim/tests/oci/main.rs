@@ -2,13 +2,13 @@
 //! runs under crun first, to validate the expectation, and then under the shim with the same bundle.
 #![allow(clippy::unwrap_used)]
 
+mod errors;
 mod files;
 mod hooks;
-mod mistakes;
+mod namespaces;
 mod process;
 #[path = "../support/mod.rs"]
 mod support;
-mod surroundings;
 
 use std::process::{Command, Stdio};
 
@@ -17,12 +17,12 @@ use serde_json::{Value, json};
 use support::Sandbox;
 
 /// A function that modifies the default configuration for a test case.
-type Change = Box<dyn Fn(&mut Value)>;
+type ConfigChange = Box<dyn Fn(&mut Value)>;
 
 /// A test case for one requirement of the OCI runtime spec.
 struct Row {
     name: &'static str,
-    change: Change,
+    change: ConfigChange,
     script: String,
     expected: String,
 }
@@ -51,7 +51,7 @@ fn sandbox(row: &Row) -> Sandbox {
 }
 
 /// Runs a test case under crun and returns its output followed by `=` and the exit code.
-fn crun(row: &Row) -> String {
+fn run_with_crun(row: &Row) -> String {
     let mut sandbox = sandbox(row);
     sandbox.config["root"]["path"] = json!(sandbox.path().join("lower"));
     sandbox.write();
@@ -69,21 +69,21 @@ fn crun(row: &Row) -> String {
         .unwrap();
     let text = String::from_utf8_lossy(&output.stdout);
     let error = String::from_utf8_lossy(&output.stderr);
-    format!("{text}{error}{}={}", left_outside(&sandbox), output.status.code().unwrap())
+    format!("{text}{error}{}={}", poststop_output(&sandbox), output.status.code().unwrap())
 }
 
 /// Returns the output that a hook wrote after the container exited.
-fn left_outside(sandbox: &Sandbox) -> String {
+fn poststop_output(sandbox: &Sandbox) -> String {
     std::fs::read_to_string(sandbox.path().join("shared/after")).unwrap_or_default()
 }
 
 /// Runs a test case under the shim and returns its output followed by `=` and the exit code.
-fn shim(row: &Row) -> String {
+fn run_with_shim(row: &Row) -> String {
     let mut sandbox = sandbox(row);
     let code = match sandbox.launch() {
         model::shim::Report::Started { .. } => {
             sandbox.wait();
-            sandbox.record().exit_code
+            sandbox.exit_record().exit_code
         }
         other => panic!("{}: {other:?}", row.name),
     };
@@ -91,14 +91,14 @@ fn shim(row: &Row) -> String {
     let of = |name: &str| {
         lines.iter().filter(|(stream, _)| stream == name).map(|(_, text)| text.as_str()).collect::<String>()
     };
-    format!("{}{}{}={code}", of("stdout"), of("stderr"), left_outside(&sandbox))
+    format!("{}{}{}={code}", of("stdout"), of("stderr"), poststop_output(&sandbox))
 }
 
 /// Asserts that crun and the shim both reject each configuration without running the command.
-fn refuse(changes: Vec<(&'static str, Change)>) {
+fn assert_rejected(changes: Vec<(&'static str, ConfigChange)>) {
     for (name, change) in changes {
         let row = Row { name, change, script: "echo ran".into(), expected: String::new() };
-        let output = crun(&row);
+        let output = run_with_crun(&row);
         assert!(
             !output.contains("ran\n") && !output.ends_with("=0"),
             "{name}: crun accepted the configuration: {output}"
@@ -112,19 +112,24 @@ fn refuse(changes: Vec<(&'static str, Change)>) {
     }
 }
 
-fn hold(rows: Vec<Row>) {
+fn assert_conforms(rows: Vec<Row>) {
     for row in rows {
         let expected = if row.expected.contains('=') && !row.expected.ends_with('\n') {
             row.expected.clone()
         } else {
             format!("{}=0", row.expected)
         };
-        assert_eq!(crun(&row), expected, "{}: crun gives a different result, so the expectation is wrong", row.name);
-        assert_eq!(shim(&row), expected, "{}", row.name);
+        assert_eq!(
+            run_with_crun(&row),
+            expected,
+            "{}: crun gives a different result, so the expectation is wrong",
+            row.name
+        );
+        assert_eq!(run_with_shim(&row), expected, "{}", row.name);
     }
 }
 
-fn own_namespace(name: &str) -> String {
+fn host_namespace(name: &str) -> String {
     std::fs::read_link(format!("/proc/self/ns/{name}")).unwrap().display().to_string()
 }
 

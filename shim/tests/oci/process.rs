@@ -2,11 +2,11 @@
 
 use serde_json::{Value, json};
 
-use crate::{hold, row, set};
+use crate::{assert_conforms, row, set};
 
 #[test]
-fn the_process() {
-    hold(vec![
+fn process_settings_match_crun() {
+    assert_conforms(vec![
         row("process.cwd", set("/process/cwd", json!("/tmp")), "pwd", "/tmp\n"),
         row("process.args, exit code", |_| {}, "exit 7", "=7"),
         row("a fatal signal gives exit code 128 + n", |_| {}, "{ sh -c 'kill -9 $$'; } 2>/dev/null; echo $?", "137\n"),
@@ -56,7 +56,7 @@ fn the_process() {
 }
 
 #[test]
-fn privileges() {
+fn capabilities_and_seccomp_match_crun() {
     let caps = |sets: Value| {
         move |config: &mut Value| {
             config["process"]["capabilities"] = sets.clone();
@@ -88,7 +88,7 @@ fn privileges() {
             config["process"]["noNewPrivileges"] = json!(true);
         }
     };
-    hold(vec![
+    assert_conforms(vec![
         row(
             "capabilities of root",
             caps(json!({"bounding": chown, "permitted": chown, "effective": chown})),

@@ -116,7 +116,7 @@ impl Sandbox {
         serde_json::from_str(&line).unwrap_or_else(|error| panic!("report {line:?}: {error}"))
     }
 
-    pub fn started(&mut self) -> i32 {
+    pub fn start(&mut self) -> i32 {
         match self.launch() {
             Report::Started { pid, .. } => pid,
             other => panic!("{other:?}"),
@@ -146,15 +146,15 @@ impl Sandbox {
         child.wait().unwrap();
     }
 
-    pub fn record(&self) -> ExitRecord {
+    pub fn exit_record(&self) -> ExitRecord {
         serde_json::from_slice(&fs::read(self.path().join(EXIT_FILE)).unwrap()).unwrap()
     }
 
     /// Runs the container to completion and returns its exit record.
     pub fn run(&mut self) -> ExitRecord {
-        self.started();
+        self.start();
         assert_eq!(self.wait(), 0);
-        self.record()
+        self.exit_record()
     }
 
     /// Returns the log entries as pairs of stream name and text.
@@ -174,7 +174,7 @@ impl Sandbox {
 
     pub fn connect(&self) -> Client {
         let mut client = self.connect_raw();
-        match client.ask(&Request::Hello { version: PROTOCOL_VERSION }) {
+        match client.request(&Request::Hello { version: PROTOCOL_VERSION }) {
             Reply::Hello { version: PROTOCOL_VERSION, container_id, .. } => assert_eq!(container_id, self.id),
             other => panic!("{other:?}"),
         }
@@ -299,13 +299,13 @@ impl Client {
         serde_json::from_slice(&payload).unwrap()
     }
 
-    pub fn ask(&mut self, request: &Request) -> Reply {
+    pub fn request(&mut self, request: &Request) -> Reply {
         self.send(request);
         self.reply()
     }
 
     /// Collects standard output and standard error until the final reply, and returns all three.
-    pub fn follow(&mut self) -> (String, String, Reply) {
+    pub fn read_until_exit(&mut self) -> (String, String, Reply) {
         let (mut out, mut err) = (Vec::new(), Vec::new());
         loop {
             let (kind, payload) = self.frame().expect("a final reply");
@@ -341,7 +341,7 @@ pub fn exec(args: &[&str]) -> ExecRequest {
     }
 }
 
-pub fn until(what: &str, mut done: impl FnMut() -> bool) {
+pub fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(15);
     while !done() {
         assert!(Instant::now() < deadline, "timed out after 15 s waiting until {what}");

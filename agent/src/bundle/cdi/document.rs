@@ -5,9 +5,9 @@ use serde::Deserialize;
 use super::{Edits, yaml};
 
 /// The maximum number of devices, or of edits of one kind. Real hardware stays far below it.
-const MOST: usize = 4096;
+const MAX_ENTRIES: usize = 4096;
 /// The annotation that groups devices under one class name for `RUN --device`.
-const CLASS: &str = "org.mobyproject.buildkit.device.class";
+const CLASS_ANNOTATION: &str = "org.mobyproject.buildkit.device.class";
 
 /// A CDI specification file. Unknown fields are rejected, because a device would not work with only some of its edits.
 #[derive(Debug, Deserialize)]
@@ -133,8 +133,8 @@ pub enum HookKind {
 
 impl Document {
     /// Returns whether `device` belongs to `class` according to BuildKit's device class annotation.
-    pub fn is_of_class(&self, device: &Device, class: &str) -> bool {
-        let own = device.annotations.get(CLASS).or_else(|| self.annotations.get(CLASS));
+    pub fn has_class(&self, device: &Device, class: &str) -> bool {
+        let own = device.annotations.get(CLASS_ANNOTATION).or_else(|| self.annotations.get(CLASS_ANNOTATION));
         own.is_some_and(|own| own == class)
     }
 
@@ -152,8 +152,8 @@ impl Document {
             Some(("0" | "1", _)) => {}
             _ => return Err(format!("unsupported cdiVersion {:?}: expected 0.3 to 1.1", document.cdi_version)),
         }
-        if document.devices.len() > MOST {
-            return Err(format!("too many devices: found {}, the maximum is {MOST}", document.devices.len()));
+        if document.devices.len() > MAX_ENTRIES {
+            return Err(format!("too many devices: found {}, the maximum is {MAX_ENTRIES}", document.devices.len()));
         }
         Ok(document)
     }
@@ -205,8 +205,11 @@ impl ContainerEdits {
         to.hooks.extend(self.hooks.iter().cloned());
         // The CDI specification says to ignore GID 0, which is root's group.
         to.groups.extend(self.additional_gids.iter().copied().filter(|gid| *gid != 0));
-        match [to.env.len(), to.devices.len(), to.mounts.len(), to.hooks.len()].iter().any(|length| *length > MOST) {
-            true => Err(format!("the container would have more than {MOST} CDI edits of one kind")),
+        match [to.env.len(), to.devices.len(), to.mounts.len(), to.hooks.len()]
+            .iter()
+            .any(|length| *length > MAX_ENTRIES)
+        {
+            true => Err(format!("the container would have more than {MAX_ENTRIES} CDI edits of one kind")),
             false => Ok(()),
         }
     }

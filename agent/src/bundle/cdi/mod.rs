@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use model::{CDI, DeviceRequest};
 
-use super::checks::refused;
+use super::validate::invalid_spec;
 use crate::Result;
 
 pub use document::{DeviceNode, Document, Hook, HookKind, Mount};
@@ -26,13 +26,13 @@ const ALL: &str = "all";
 /// All CDI specifications on a node. Files from later directories take precedence.
 #[derive(Debug, Default)]
 pub struct Registry {
-    documents: Vec<Placed>,
+    documents: Vec<LoadedDocument>,
     /// One error message for each file that could not be loaded.
-    broken: Vec<String>,
+    load_errors: Vec<String>,
 }
 
 #[derive(Debug)]
-struct Placed {
+struct LoadedDocument {
     /// The index of the file's directory. Higher indexes take precedence.
     directory: usize,
     path: String,
@@ -59,14 +59,14 @@ impl Registry {
     /// if a device lookup fails later.
     pub fn add(&mut self, directory: usize, path: String, text: &str) {
         match Document::parse(&path, text) {
-            Ok(document) => self.documents.push(Placed { directory, path, document }),
-            Err(reason) => self.broken.push(format!("{path}: {reason}")),
+            Ok(document) => self.documents.push(LoadedDocument { directory, path, document }),
+            Err(reason) => self.load_errors.push(format!("{path}: {reason}")),
         }
     }
 
     /// Records the error for a file that could not be read.
-    pub fn add_broken(&mut self, reason: String) {
-        self.broken.push(reason);
+    pub fn add_load_error(&mut self, reason: String) {
+        self.load_errors.push(reason);
     }
 
     /// Resolves device requests to container edits.
@@ -75,19 +75,22 @@ impl Registry {
     /// Fails if a device is unknown, is defined twice, or needs an edit that Orca does not support.
     pub fn edits(&self, requests: &[DeviceRequest]) -> Result<Edits> {
         let mut edits = Edits::default();
-        let mut whole = BTreeMap::new();
+        let mut applied = BTreeMap::new();
         for request in requests {
-            for name in self.names(request)? {
-                let (place, device) = self.find(&name)?;
-                let document = &self.documents[place].document;
+            for name in self.qualified_names(request)? {
+                let (doc_index, device) = self.find(&name)?;
+                let document = &self.documents[doc_index].document;
                 // Apply a file's common edits once, before its first device.
-                if whole.insert(place, ()).is_none() {
-                    document.container_edits.apply(&mut edits).map_err(|reason| refused("device", &name, reason))?;
+                if applied.insert(doc_index, ()).is_none() {
+                    document
+                        .container_edits
+                        .apply(&mut edits)
+                        .map_err(|reason| invalid_spec("device", &name, reason))?;
                 }
                 document.devices[device]
                     .container_edits
                     .apply(&mut edits)
-                    .map_err(|reason| refused("device", &name, reason))?;
+                    .map_err(|reason| invalid_spec("device", &name, reason))?;
             }
         }
         Ok(edits)
@@ -97,58 +100,60 @@ impl Registry {
     ///
     /// A kind alone selects its first device, and the name `*` selects all of its devices. Any other name selects a
     /// device or a device class.
-    pub fn chosen(&self, wanted: &str) -> Vec<String> {
+    pub fn resolve_build_devices(&self, wanted: &str) -> Vec<String> {
         let (kind, name) = wanted.split_once('=').unwrap_or((wanted, ""));
-        let mut found = self.of_kind(kind);
+        let mut found = self.device_names(kind);
         match name {
             "" => found.truncate(1),
             "*" => {}
             name if found.contains(&name) => found = vec![name],
             class => found.retain(|name| {
-                let documents = self.documents.iter().map(|placed| &placed.document).filter(|own| own.kind == kind);
+                let documents = self.documents.iter().map(|loaded| &loaded.document).filter(|own| own.kind == kind);
                 let mut devices = documents.flat_map(|own| own.devices.iter().map(move |device| (own, device)));
-                devices.any(|(own, device)| device.name == *name && own.is_of_class(device, class))
+                devices.any(|(own, device)| device.name == *name && own.has_class(device, class))
             }),
         }
         found.into_iter().map(|name| format!("{kind}={name}")).collect()
     }
 
     /// Resolves a device request to qualified device names.
-    fn names(&self, request: &DeviceRequest) -> Result<Vec<String>> {
-        let told = || match (request.device_ids.as_slice(), request.count) {
+    fn qualified_names(&self, request: &DeviceRequest) -> Result<Vec<String>> {
+        let requested = || match (request.device_ids.as_slice(), request.count) {
             ([], -1) => ALL.to_owned(),
             ([], count) => count.to_string(),
             (ids, _) => ids.join(","),
         };
         if !request.options.is_empty() {
             let options: Vec<&str> = request.options.keys().map(String::as_str).collect();
-            return Err(refused("device option", options.join(","), "CDI devices do not take options"));
+            return Err(invalid_spec("device option", options.join(","), "CDI devices do not take options"));
         }
         match request.driver.as_str() {
             CDI => Ok(request.device_ids.clone()),
             "" | "nvidia" if request.capabilities.iter().any(|capability| capability == "gpu") => {
-                let devices = self.of_kind(GPU_KIND);
+                let devices = self.device_names(GPU_KIND);
                 if devices.is_empty() {
-                    let reason = self.but_broken(format!(
+                    let reason = self.with_load_errors(format!(
                         "this node has no device of kind {GPU_KIND}: run `nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml` to register NVIDIA GPUs"
                     ));
-                    return Err(refused("gpus", told(), reason));
+                    return Err(invalid_spec("gpus", requested(), reason));
                 }
-                gpus(request, &devices).map_err(|reason| refused("gpus", told(), reason))
+                gpus(request, &devices).map_err(|reason| invalid_spec("gpus", requested(), reason))
             }
             "" => {
                 let wanted = request.capabilities.join(",");
-                Err(refused("device capabilities", wanted, "only the gpu capability is supported"))
+                Err(invalid_spec("device capabilities", wanted, "only the gpu capability is supported"))
             }
-            other => Err(refused("device driver", other, "the supported drivers are cdi and nvidia (through CDI)")),
+            other => {
+                Err(invalid_spec("device driver", other, "the supported drivers are cdi and nvidia (through CDI)"))
+            }
         }
     }
 
     /// Returns the sorted, unique names of the devices of a kind.
-    fn of_kind(&self, kind: &str) -> Vec<&str> {
-        let documents = self.documents.iter().filter(|placed| placed.document.kind == kind);
+    fn device_names(&self, kind: &str) -> Vec<&str> {
+        let documents = self.documents.iter().filter(|loaded| loaded.document.kind == kind);
         let mut names: Vec<&str> =
-            documents.flat_map(|placed| &placed.document.devices).map(|device| device.name.as_str()).collect();
+            documents.flat_map(|loaded| &loaded.document.devices).map(|device| device.name.as_str()).collect();
         names.sort_unstable();
         names.dedup();
         names
@@ -159,34 +164,34 @@ impl Registry {
     fn find(&self, qualified: &str) -> Result<(usize, usize)> {
         let (kind, name) = qualified.split_once('=').unwrap_or((qualified, ""));
         let mut found: Vec<(usize, usize)> = Vec::new();
-        for (place, Placed { document, .. }) in self.documents.iter().enumerate() {
+        for (doc_index, LoadedDocument { document, .. }) in self.documents.iter().enumerate() {
             if document.kind == kind
                 && let Some(device) = document.devices.iter().position(|device| device.name == name)
             {
-                found.push((place, device));
+                found.push((doc_index, device));
             }
         }
-        let above = found.iter().map(|(place, _)| self.documents[*place].directory).max();
-        found.retain(|(place, _)| Some(self.documents[*place].directory) == above);
+        let top_priority = found.iter().map(|(doc_index, _)| self.documents[*doc_index].directory).max();
+        found.retain(|(doc_index, _)| Some(self.documents[*doc_index].directory) == top_priority);
         match found[..] {
             [one] => Ok(one),
             [] => {
-                let known = self.of_kind(kind);
+                let known = self.device_names(kind);
                 let reason = match known.is_empty() {
                     true => format!("no file in the node's CDI directories describes devices of kind {kind:?}"),
                     false => format!("available devices of this kind: {}", known.join(", ")),
                 };
-                Err(refused("device", qualified, self.but_broken(reason)))
+                Err(invalid_spec("device", qualified, self.with_load_errors(reason)))
             }
             [(first, _), (second, _), ..] => {
                 let paths = (&self.documents[first].path, &self.documents[second].path);
-                Err(refused("device", qualified, format!("both {} and {} describe it", paths.0, paths.1)))
+                Err(invalid_spec("device", qualified, format!("both {} and {} describe it", paths.0, paths.1)))
             }
         }
     }
 
-    fn but_broken(&self, reason: String) -> String {
-        match self.broken.as_slice() {
+    fn with_load_errors(&self, reason: String) -> String {
+        match self.load_errors.as_slice() {
             [] => reason,
             broken => format!("{reason}; these CDI files failed to load: {}", broken.join("; ")),
         }

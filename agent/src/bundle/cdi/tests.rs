@@ -41,7 +41,7 @@ fn paths(edits: &Edits) -> Vec<&str> {
 }
 
 #[test]
-fn gpus_are_counted_named_or_all() {
+fn gpus_are_selected_by_count_id_or_all() {
     let registry = registry(&[(0, "/etc/cdi/nvidia.yaml", GPU)]);
     let all = registry.edits(&[gpu(-1, &[])]).unwrap();
     assert_eq!(paths(&all), ["/dev/nvidia0", "/dev/nvidia1"]);
@@ -55,7 +55,7 @@ fn gpus_are_counted_named_or_all() {
 }
 
 #[test]
-fn a_build_may_ask_for_a_device_any_all_or_a_class() {
+fn build_devices_resolve_by_name_wildcard_or_class() {
     let text = GPU.replace("- name: 0", "- name: 0\n  annotations: {org.mobyproject.buildkit.device.class: small}");
     let registry = registry(&[(0, "/etc/cdi/nvidia.yaml", &text)]);
     for (wanted, found) in [
@@ -66,12 +66,12 @@ fn a_build_may_ask_for_a_device_any_all_or_a_class() {
         ("nvidia.com/gpu=7", &[]),
         ("v.com/c", &[]),
     ] {
-        assert_eq!(registry.chosen(wanted), found, "{wanted}");
+        assert_eq!(registry.resolve_build_devices(wanted), found, "{wanted}");
     }
 }
 
 #[test]
-fn what_cannot_be_had_is_named() {
+fn unsatisfiable_requests_name_the_device() {
     let files = registry(&[(0, "/etc/cdi/nvidia.yaml", GPU), (0, "/etc/cdi/bad.json", "{")]);
     let fails = |registry: &Registry, request: DeviceRequest, words: &[&str]| {
         let error = registry.edits(&[request]).unwrap_err().to_string();
@@ -92,7 +92,7 @@ fn what_cannot_be_had_is_named() {
 }
 
 #[test]
-fn files_of_no_use_say_why() {
+fn invalid_cdi_files_report_the_reason() {
     let with = |edits: &str| {
         let text = format!(
             r#"{{"cdiVersion": "1.0.0", "kind": "v.com/c", "devices": [{{"name": "x", "containerEdits": {edits}}}]}}"#

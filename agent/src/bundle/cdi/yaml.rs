@@ -4,8 +4,8 @@ use saphyr_parser::{Event, Parser, ScalarStyle};
 use serde_json::{Map, Value};
 
 /// Limits on nesting depth and node count. Both are far above any real CDI specification.
-const DEPTH: usize = 32;
-const NODES: usize = 200_000;
+const MAX_DEPTH: usize = 32;
+const MAX_NODES: usize = 200_000;
 
 /// A sequence or mapping that is still being parsed.
 enum Frame {
@@ -22,7 +22,7 @@ pub fn parse(text: &str) -> Result<Value, String> {
         let (event, span) = event.map_err(|error| format!("not valid YAML: {}", error.info()))?;
         let at = |reason: &str| format!("line {}: {reason}", span.start.line());
         nodes += 1;
-        if nodes > NODES || stack.len() > DEPTH {
+        if nodes > MAX_NODES || stack.len() > MAX_DEPTH {
             return Err(at("the file is too large or too deeply nested"));
         }
         let value = match event {
@@ -34,7 +34,7 @@ pub fn parse(text: &str) -> Result<Value, String> {
                     *key = Some(text.into_owned());
                     continue;
                 }
-                _ if style == ScalarStyle::Plain => plain(&text),
+                _ if style == ScalarStyle::Plain => parse_plain_scalar(&text),
                 _ => Value::String(text.into_owned()),
             },
             Event::SequenceStart(0, None) => {
@@ -73,7 +73,7 @@ pub fn parse(text: &str) -> Result<Value, String> {
 
 /// Parses an unquoted scalar using the YAML 1.2 core schema. As in Go's YAML library, a leading zero marks an octal
 /// number.
-fn plain(text: &str) -> Value {
+fn parse_plain_scalar(text: &str) -> Value {
     match text {
         "" | "~" | "null" | "Null" | "NULL" => return Value::Null,
         "true" | "True" | "TRUE" => return Value::Bool(true),
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn yaml_becomes_json() {
+    fn converts_yaml_subset_to_json() {
         let text = "a: 1\nb: ['x', \"2\", true, 0660, 0x10]\nc:\n- d: e f\n  g:\n- ~\n";
         let value = parse(text).unwrap();
         assert_eq!(
@@ -108,7 +108,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn no_text_panics(text in "[\\[\\]{}:,a0&*!\" \n-]{0,60}") {
+        fn arbitrary_input_does_not_panic(text in "[\\[\\]{}:,a0&*!\" \n-]{0,60}") {
             let _ = parse(&text);
         }
     }

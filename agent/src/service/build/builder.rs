@@ -5,62 +5,62 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use futures::future::try_join_all;
 use image::Reference;
-use image::dockerfile::{Graph, Instruction, Options, Planned};
+use image::dockerfile::{Graph, Instruction, Options, PlannedStage};
 use image::manifest::Platform;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
-use super::failure::{Failure, Result};
-use super::shared::{Shared, lock};
-use super::state::State;
+use super::error::{BuildError, Result};
+use super::job::{BuildJob, lock};
+use super::state::StageState;
 use crate::Error;
 
 /// The result of a stage, or `None` while it is unfinished.
-type Outcome = Option<Result<Arc<State>>>;
+type StageResult = Option<Result<Arc<StageState>>>;
 
 /// Builds a Dockerfile for one platform.
 pub struct Builder {
-    shared: Arc<Shared>,
+    job: Arc<BuildJob>,
     pub(super) options: Options,
     /// The stage graph. It grows when `ONBUILD` triggers need more stages.
     graph: Mutex<Graph>,
-    grown: Notify,
-    stages: Vec<watch::Sender<Outcome>>,
+    graph_changed: Notify,
+    stages: Vec<watch::Sender<StageResult>>,
 }
 
 /// Gives access to the state shared by all platforms, which is most of what a step needs.
 impl Deref for Builder {
-    type Target = Shared;
+    type Target = BuildJob;
 
-    fn deref(&self) -> &Shared {
-        &self.shared
+    fn deref(&self) -> &BuildJob {
+        &self.job
     }
 }
 
 /// Runs a build for all its platforms and exports the result.
-pub async fn run(shared: Arc<Shared>, names: Vec<Reference>) -> Result<()> {
-    let done = carry_out(&shared, names).await;
-    done.map_err(|failure| failure.located(&shared.start.name, &shared.text))
+pub async fn run(job: Arc<BuildJob>, names: Vec<Reference>) -> Result<()> {
+    let done = build_and_export(&job, names).await;
+    done.map_err(|failure| failure.with_excerpt(&job.start.name, &job.text))
 }
 
-async fn carry_out(shared: &Arc<Shared>, names: Vec<Reference>) -> Result<()> {
-    let builders = shared.platforms.iter().map(|platform| Builder::new(shared.clone(), platform.clone()));
+async fn build_and_export(job: &Arc<BuildJob>, names: Vec<Reference>) -> Result<()> {
+    let builders = job.platforms.iter().map(|platform| Builder::new(job.clone(), platform.clone()));
     let builders = builders.collect::<Result<Vec<_>>>()?;
     // Lint findings are the same for every platform, so only the first builder checks.
-    let Some(first) = builders.first() else { return Err(Failure::invalid("a build needs a platform")) };
-    if shared.start.check {
-        return first.tell_checked().await;
+    let Some(first) = builders.first() else { return Err(BuildError::invalid("a build needs a platform")) };
+    if job.start.check {
+        return first.report_lint_results().await;
     }
-    first.warn().await?;
-    let targets = try_join_all(builders.iter().map(Builder::make)).await?;
-    shared.offer(&builders, &targets).await?;
+    first.lint().await?;
+    let targets = try_join_all(builders.iter().map(Builder::build_stages)).await?;
+    job.export_cache(&builders, &targets).await?;
     first.export(&targets, names).await
 }
 
 impl Builder {
     /// Plans the stages to build for `platform`.
-    fn new(shared: Arc<Shared>, platform: Platform) -> Result<Arc<Builder>> {
-        let (file, start) = (&shared.file, &shared.start);
+    fn new(job: Arc<BuildJob>, platform: Platform) -> Result<Arc<Builder>> {
+        let (file, start) = (&job.file, &job.start);
         let options = Options {
             target: Some(start.target.clone()),
             args: start.args.clone(),
@@ -70,39 +70,39 @@ impl Builder {
         };
         let mut graph = Graph::plan(file, &options)?;
         // A check without a target covers all stages.
-        let is_whole = start.check && start.target.is_empty();
-        for stage in (0..file.stages.len()).filter(|_| is_whole) {
-            graph.need(file, &options, stage)?;
+        let check_all = start.check && start.target.is_empty();
+        for stage in (0..file.stages.len()).filter(|_| check_all) {
+            graph.add_stage(file, &options, stage)?;
         }
         let stages = file.stages.iter().map(|_| watch::Sender::new(None)).collect();
-        Ok(Arc::new(Builder { options, graph: Mutex::new(graph), grown: Notify::new(), stages, shared }))
+        Ok(Arc::new(Builder { options, graph: Mutex::new(graph), graph_changed: Notify::new(), stages, job }))
     }
 
     /// Builds every required stage and returns the final state of the target.
-    async fn make(self: &Arc<Builder>) -> Result<Arc<State>> {
-        let (mut work, mut begun) = (JoinSet::new(), 0);
+    async fn build_stages(self: &Arc<Builder>) -> Result<Arc<StageState>> {
+        let (mut work, mut started) = (JoinSet::new(), 0);
         loop {
             let order = self.graph().order.clone();
-            for stage in order[begun..].iter().copied() {
+            for stage in order[started..].iter().copied() {
                 let builder = self.clone();
                 work.spawn(async move {
-                    let outcome = builder.stage(stage).await;
+                    let outcome = builder.build_stage(stage).await;
                     builder.stages[stage].send_replace(Some(outcome.clone().map(Arc::new)));
                     outcome.map(drop)
                 });
             }
-            begun = order.len();
+            started = order.len();
             tokio::select! {
                 ended = work.join_next() => match ended {
                     // The first failure cancels the other stages by dropping them.
                     Some(ended) => ended.map_err(|_| Error::Thread("building"))??,
                     None => break,
                 },
-                () = self.grown.notified() => {}
+                () = self.graph_changed.notified() => {}
             }
         }
         let target = self.graph().target;
-        self.outcome(target).await
+        self.wait_for_stage(target).await
     }
 
     /// Locks the stage graph. Do not hold the guard across `.await`.
@@ -111,21 +111,21 @@ impl Builder {
     }
 
     /// Returns the plan of a stage.
-    pub(super) fn planned(&self, stage: usize) -> Result<Planned> {
-        self.graph().stages[stage].clone().ok_or_else(|| Failure::invalid("the stage is not needed"))
+    pub(super) fn stage_plan(&self, stage: usize) -> Result<PlannedStage> {
+        self.graph().stages[stage].clone().ok_or_else(|| BuildError::invalid("the stage is not needed"))
     }
 
     /// Schedules the stages that the `ONBUILD` triggers of a stage's base image depend on.
-    pub(super) fn trigger(&self, stage: usize, triggers: &[Instruction]) -> Result<()> {
-        self.graph().trigger(&self.file, &self.options, stage, triggers)?;
-        self.grown.notify_one();
+    pub(super) fn add_triggers(&self, stage: usize, triggers: &[Instruction]) -> Result<()> {
+        self.graph().add_triggers(&self.file, &self.options, stage, triggers)?;
+        self.graph_changed.notify_one();
         Ok(())
     }
 
     /// Waits for a stage to finish and returns its result.
-    pub(super) async fn outcome(&self, stage: usize) -> Result<Arc<State>> {
+    pub(super) async fn wait_for_stage(&self, stage: usize) -> Result<Arc<StageState>> {
         let mut stages = self.stages[stage].subscribe();
         let outcome = stages.wait_for(Option::is_some).await.map_err(|_| Error::Thread("building"))?.clone();
-        outcome.unwrap_or_else(|| Err(Failure::invalid("a stage finished without a result")))
+        outcome.unwrap_or_else(|| Err(BuildError::invalid("a stage finished without a result")))
     }
 }

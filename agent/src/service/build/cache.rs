@@ -6,7 +6,7 @@ use tonic::Status;
 
 use crate::clock;
 use crate::service::blocking;
-use crate::service::images::{ImagesService, until};
+use crate::service::images::{ImagesService, parse_until};
 
 fn entry(entry: &CacheEntry) -> wire::BuildCacheEntry {
     wire::BuildCacheEntry {
@@ -14,7 +14,7 @@ fn entry(entry: &CacheEntry) -> wire::BuildCacheEntry {
         description: entry.record.description.clone(),
         size: entry.size,
         created_at: entry.record.created,
-        used_at: entry.used,
+        used_at: entry.last_used,
         mount: entry.record.is_mount(),
     }
 }
@@ -22,57 +22,57 @@ fn entry(entry: &CacheEntry) -> wire::BuildCacheEntry {
 pub async fn list_build_cache(
     service: &ImagesService,
     _request: wire::ListBuildCacheRequest,
-) -> Result<wire::ListBuildCacheReply, Status> {
+) -> Result<wire::ListBuildCacheResponse, Status> {
     let store = service.containers().images().clone();
-    let entries = blocking("listing the build cache", move || Ok(store.cache()?)).await?;
-    Ok(wire::ListBuildCacheReply { entries: entries.iter().map(entry).collect() })
+    let entries = blocking("listing the build cache", move || Ok(store.cache_entries()?)).await?;
+    Ok(wire::ListBuildCacheResponse { entries: entries.iter().map(entry).collect() })
 }
 
 pub async fn prune_build_cache(
     service: &ImagesService,
     request: wire::PruneBuildCacheRequest,
-) -> Result<wire::ListBuildCacheReply, Status> {
+) -> Result<wire::ListBuildCacheResponse, Status> {
     let now = clock::wall().0.div_euclid(1_000_000_000);
     let mut rules = Vec::new();
     for filter in &request.filters {
         let (key, value) = filter.split_once('=').unwrap_or((filter, ""));
         rules.push(match key {
             "until" => {
-                let time = until(value, now).ok_or_else(|| {
+                let time = parse_until(value, now).ok_or_else(|| {
                     Status::invalid_argument(format!(
                         "invalid filter until={value}: expected a timestamp or a duration"
                     ))
                 })?;
-                Rule::Until(time)
+                PruneFilter::Until(time)
             }
-            "id" => Rule::Id(value.to_owned()),
-            "description" => Rule::Description(value.to_owned()),
+            "id" => PruneFilter::Id(value.to_owned()),
+            "description" => PruneFilter::Description(value.to_owned()),
             _ => {
                 return Err(Status::invalid_argument(format!("invalid filter {key:?}: use until, id or description")));
             }
         });
     }
     let store = service.containers().images().clone();
-    let gone = blocking("pruning the build cache", move || {
+    let pruned = blocking("pruning the build cache", move || {
         let kept = request.keep.map(|keep| store.recent_cache(keep)).transpose()?.unwrap_or_default();
-        Ok(store.prune_cache(|entry| !kept.contains(&entry.key) && rules.iter().all(|rule| rule.takes(entry)))?)
+        Ok(store.prune_cache(|entry| !kept.contains(&entry.key) && rules.iter().all(|rule| rule.matches(entry)))?)
     });
-    Ok(wire::ListBuildCacheReply { entries: gone.await?.iter().map(entry).collect() })
+    Ok(wire::ListBuildCacheResponse { entries: pruned.await?.iter().map(entry).collect() })
 }
 
 /// A filter for pruning the build cache.
-enum Rule {
+enum PruneFilter {
     Until(i64),
     Id(String),
     Description(String),
 }
 
-impl Rule {
-    fn takes(&self, entry: &CacheEntry) -> bool {
+impl PruneFilter {
+    fn matches(&self, entry: &CacheEntry) -> bool {
         match self {
-            Rule::Until(time) => entry.used < *time,
-            Rule::Id(id) => entry.key.hex().starts_with(id.as_str()),
-            Rule::Description(text) => entry.record.description.contains(text.as_str()),
+            PruneFilter::Until(time) => entry.last_used < *time,
+            PruneFilter::Id(id) => entry.key.hex().starts_with(id.as_str()),
+            PruneFilter::Description(text) => entry.record.description.contains(text.as_str()),
         }
     }
 }

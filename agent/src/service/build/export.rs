@@ -11,55 +11,60 @@ use tonic::Status;
 use wire::build_output::Output;
 
 use super::builder::Builder;
-use super::failure::{Failure, Result};
-use super::state::State;
-use crate::containers::Containers;
-use crate::events::Kind;
+use super::error::{BuildError, Result};
+use super::state::StageState;
+use crate::containers::ContainerManager;
+use crate::events::EventType;
 use crate::service::blocking;
 
 /// Maximum size in bytes of one export message.
-const CHUNK: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 
 impl Builder {
     /// Exports the target stage of each platform.
-    pub(super) async fn export(self: &Arc<Builder>, targets: &[Arc<State>], names: Vec<Reference>) -> Result<()> {
+    pub(super) async fn export(self: &Arc<Builder>, targets: &[Arc<StageState>], names: Vec<Reference>) -> Result<()> {
         let mut targets = targets.to_vec();
         // Put the node's own platform first, because the local tag refers to the first image.
-        targets.sort_by_key(|target| !Platform::host().runs(&target.config.platform()));
+        targets.sort_by_key(|target| !Platform::host().can_run(&target.config.platform()));
         let names: Vec<Reference> = names.into_iter().map(Reference::with_default_tag).collect();
         let title = match self.start.export() {
-            wire::BuildExport::None => return self.client.tell(Output::Done(wire::BuildDone::default())).await,
+            wire::BuildExport::None => return self.client.send(Output::Done(wire::BuildDone::default())).await,
             wire::BuildExport::Files => "exporting to client",
             wire::BuildExport::Image => "exporting to image",
             wire::BuildExport::Archive => "exporting to an archive",
         };
-        let step = self.client.begin(title.to_owned()).await?;
+        let step = self.client.start_step(title.to_owned()).await?;
         let exported = match self.start.export() {
-            wire::BuildExport::Image => self.image_out(step, &targets, &names).await,
-            wire::BuildExport::Archive => self.archive_out(&targets, names).await,
-            _ => self.files_out(&targets).await,
+            wire::BuildExport::Image => self.export_image(step, &targets, &names).await,
+            wire::BuildExport::Archive => self.export_archive(&targets, names).await,
+            _ => self.export_files(&targets).await,
         };
         let error = exported.as_ref().err().map(|failure| failure.message.clone());
-        self.client.end(step, false, error).await?;
-        self.client.tell(Output::Done(exported?)).await
+        self.client.finish_step(step, false, error).await?;
+        self.client.send(Output::Done(exported?)).await
     }
 
-    fn finished(&self, target: &State) -> ImageConfig {
+    fn final_config(&self, target: &StageState) -> ImageConfig {
         let mut config = target.config.clone();
         config.config.labels.extend(self.start.labels.clone());
         config.created = Some(image::format_utc(target.created, 0));
         config
     }
 
-    async fn image_out(&self, step: u32, targets: &[Arc<State>], names: &[Reference]) -> Result<wire::BuildDone> {
+    async fn export_image(
+        &self,
+        step: u32,
+        targets: &[Arc<StageState>],
+        names: &[Reference],
+    ) -> Result<wire::BuildDone> {
         let Some((own, others)) = targets.split_first() else { return Ok(wire::BuildDone::default()) };
-        let (id, digest) = self.kept(own, names.to_vec()).await?;
+        let (id, digest) = self.store_image(own, names.to_vec()).await?;
         let shown: Vec<String> = names.iter().map(ToString::to_string).collect();
         let familiar = shown.first().cloned().unwrap_or_else(|| id.to_string());
-        self.containers.events().record(Kind::Image, "build", id.to_string(), &[("name", familiar)]);
+        self.containers.events().record(EventType::Image, "build", id.to_string(), &[("name", familiar)]);
         let mut digest = digest.to_string();
         if self.start.push {
-            digest = self.pushed(step, id, others, &shown).await?.unwrap_or(digest);
+            digest = self.push_images(step, id, others, &shown).await?.unwrap_or(digest);
         } else if !others.is_empty() {
             let others: Vec<String> = others.iter().map(|other| other.config.platform().to_string()).collect();
             let text = format!(
@@ -67,31 +72,38 @@ impl Builder {
                 own.config.platform(),
                 others.join(", ")
             );
-            self.client.tell(Output::Warning(text)).await?;
+            self.client.send(Output::Warning(text)).await?;
         }
         Ok(wire::BuildDone { id: Some(id.to_string()), digest: Some(digest), names: shown, warnings: Vec::new() })
     }
 
     /// Stores a target stage as a local image. Returns the image ID and the manifest digest.
-    async fn kept(&self, target: &State, names: Vec<Reference>) -> Result<(Digest, Digest)> {
-        let (store, layers, config) = (self.store.clone(), target.layers.clone(), self.finished(target));
+    async fn store_image(&self, target: &StageState, names: Vec<Reference>) -> Result<(Digest, Digest)> {
+        let (store, layers, config) = (self.store.clone(), target.layers.clone(), self.final_config(target));
         let now = crate::clock::wall().0.div_euclid(1_000_000_000);
         Ok(blocking("creating an image", move || Ok(store.finish_build(&config, &layers, &names, now)?)).await?)
     }
 
     /// Pushes the image `id` under each name, together with the images for other platforms. Returns the digest in the
     /// registry.
-    async fn pushed(&self, step: u32, id: Digest, others: &[Arc<State>], names: &[String]) -> Result<Option<String>> {
+    async fn push_images(
+        &self,
+        step: u32,
+        id: Digest,
+        others: &[Arc<StageState>],
+        names: &[String],
+    ) -> Result<Option<String>> {
         if names.is_empty() {
-            return Err(Failure::invalid("a tag is needed to push the image: use --tag"));
+            return Err(BuildError::invalid("a tag is needed to push the image: use --tag"));
         }
-        let (mut images, mut guests) = (Vec::new(), Guests { containers: self.containers.clone(), ids: Vec::new() });
+        let (mut images, mut temporary) =
+            (Vec::new(), TemporaryImages { containers: self.containers.clone(), ids: Vec::new() });
         for other in others {
-            let guest = Store::assemble(&self.finished(other), &other.layers)?.id;
-            if self.store.inspect(&guest.to_string()).is_err() {
-                guests.ids.push(guest);
+            let image_id = Store::assemble(&self.final_config(other), &other.layers)?.id;
+            if self.store.inspect(&image_id.to_string()).is_err() {
+                temporary.ids.push(image_id);
             }
-            images.push(self.kept(other, Vec::new()).await?.0.to_string());
+            images.push(self.store_image(other, Vec::new()).await?.0.to_string());
         }
         if !images.is_empty() {
             images.insert(0, id.to_string());
@@ -101,7 +113,7 @@ impl Builder {
             digest = self.push(step, name, images.clone()).await?;
         }
         blocking("removing images", move || {
-            drop(guests);
+            drop(temporary);
             Ok(())
         })
         .await?;
@@ -109,18 +121,18 @@ impl Builder {
     }
 
     /// Sends the images to the client as an archive, without storing them on the node.
-    async fn archive_out(&self, targets: &[Arc<State>], names: Vec<Reference>) -> Result<wire::BuildDone> {
+    async fn export_archive(&self, targets: &[Arc<StageState>], names: Vec<Reference>) -> Result<wire::BuildDone> {
         let mut images = Vec::new();
         for target in targets {
-            let image = Store::assemble(&self.finished(target), &target.layers)?;
-            self.hold(image.clone());
+            let image = Store::assemble(&self.final_config(target), &target.layers)?;
+            self.hold_image(image.clone());
             images.push(image);
         }
         let id = images.first().map(|image| image.id.to_string());
         let shown = names.iter().map(ToString::to_string).collect();
         let (store, sender) = (self.store.clone(), self.client.sender());
         let saved = blocking("writing an archive", move || {
-            let writer = io::BufWriter::with_capacity(CHUNK, Chunks(sender));
+            let writer = io::BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(sender));
             Ok(store.save_built(&images, &names, writer)?)
         });
         let digest = Some(saved.await?.to_string());
@@ -128,15 +140,15 @@ impl Builder {
     }
 
     /// Sends the root filesystem to the client. With several platforms, each goes in a directory named after it.
-    async fn files_out(&self, targets: &[Arc<State>]) -> Result<wire::BuildDone> {
+    async fn export_files(&self, targets: &[Arc<StageState>]) -> Result<wire::BuildDone> {
         let mut trees = Vec::new();
         for target in targets {
-            let platform = target.config.platform().normal().to_string().replace('/', "_");
+            let platform = target.config.platform().normalize().to_string().replace('/', "_");
             trees.push((if targets.len() > 1 { platform } else { String::new() }, self.root(target).await?));
         }
         let (sender, newest) = (self.client.sender(), self.start.source_date_epoch);
         let packed = blocking("packing files", move || {
-            let mut writer = io::BufWriter::with_capacity(CHUNK, Chunks(sender));
+            let mut writer = io::BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(sender));
             image::build::pack_trees(&trees, newest, &mut writer)?;
             writer.flush().map_err(crate::Error::io("send", "the image's files"))
         });
@@ -146,12 +158,12 @@ impl Builder {
 }
 
 /// Images that are removed from the node when this value is dropped.
-struct Guests {
-    containers: Containers,
+struct TemporaryImages {
+    containers: ContainerManager,
     ids: Vec<Digest>,
 }
 
-impl Drop for Guests {
+impl Drop for TemporaryImages {
     fn drop(&mut self) {
         for id in &self.ids {
             let removed = self.containers.images().remove(&id.to_string(), false, || self.containers.image_users());
@@ -163,11 +175,11 @@ impl Drop for Guests {
 }
 
 /// A writer that sends its data to the client as export messages.
-struct Chunks(mpsc::Sender<std::result::Result<wire::BuildOutput, Status>>);
+struct ChunkWriter(mpsc::Sender<std::result::Result<wire::BuildOutput, Status>>);
 
-impl Write for Chunks {
+impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let count = bytes.len().min(CHUNK);
+        let count = bytes.len().min(CHUNK_BYTES);
         let output = Some(Output::Export(bytes[..count].to_vec()));
         match self.0.blocking_send(Ok(wire::BuildOutput { output })) {
             Ok(()) => Ok(count),

@@ -4,27 +4,27 @@
 //! that a `COPY` uses, the contents of files for uncached steps, and registry credentials. Stages are built
 //! concurrently, each as soon as its base is ready. A `RUN` is an ordinary container that is hidden from listings.
 //!
-//! - [`shared`]: state of the entire build.
+//! - [`job`]: state of the entire build.
 //! - [`builder`]: the build for one platform.
-//! - [`client`]: requests to the client.
+//! - [`session`]: requests to the client.
 //! - [`stage`], [`state`]: one stage and its result so far.
 //! - [`copy`], [`run`], [`mounts`]: the steps.
 //! - [`export`]: build outputs.
 //! - [`cache`]: listing and pruning the build cache.
-//! - [`check`]: Dockerfile lint checks.
+//! - [`lint`]: Dockerfile lint checks.
 
 mod builder;
 mod cache;
-mod check;
-mod client;
 mod copy;
-mod exchange;
+mod error;
 mod export;
-mod failure;
+mod job;
+mod lint;
 mod mounts;
 mod remote;
+mod remote_cache;
 mod run;
-mod shared;
+mod session;
 mod sources;
 mod ssh;
 mod stage;
@@ -41,32 +41,32 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use super::blocking;
-use super::images::{ImagesService, Outgoing};
+use super::images::{ImagesService, ResponseStream};
 use crate::Error;
-use crate::containers::{BUILD_LABEL, Containers};
-use client::Client;
-use shared::Shared;
+use crate::containers::{BUILD_LABEL, ContainerManager};
+use job::BuildJob;
+use session::BuildSession;
 
 /// Number of messages buffered for a slow client.
-const AHEAD: usize = 64;
+const CHANNEL_CAPACITY: usize = 64;
 
 pub async fn build(
     service: &ImagesService,
     mut inputs: Streaming<wire::BuildInput>,
-) -> Result<Outgoing<wire::BuildOutput>, Status> {
+) -> Result<ResponseStream<wire::BuildOutput>, Status> {
     use wire::build_input::Input;
     let Some(Input::Start(start)) = inputs.message().await?.and_then(|message| message.input) else {
         return Err(Status::invalid_argument("the first build message must be a start message"));
     };
     let names = start.tags.iter().map(|tag| tag.parse::<Reference>()).collect::<Result<Vec<_>, _>>();
     let names = names.map_err(Error::from)?;
-    let (sender, receiver) = mpsc::channel(AHEAD);
-    let client = Client::new(inputs, sender.clone());
-    let shared = Arc::new(Shared::new(service.clone(), client, start)?);
+    let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
+    let client = BuildSession::new(inputs, sender.clone());
+    let job = Arc::new(BuildJob::new(service.clone(), client, start)?);
     let store = service.containers().images().clone();
     tokio::spawn(async move {
         let outcome = tokio::select! {
-            outcome = builder::run(shared, names) => outcome,
+            outcome = builder::run(job, names) => outcome,
             // Dropping the build future cancels all work in progress.
             () = sender.closed() => return,
         };
@@ -82,7 +82,7 @@ pub async fn build(
 }
 
 /// Removes containers left by builds that the previous daemon did not finish.
-pub async fn clean_up(containers: Containers) {
+pub async fn clean_up(containers: ContainerManager) {
     for container in containers.list().into_iter().filter(|container| container.labels.contains_key(BUILD_LABEL)) {
         if let Err(error) = containers.remove(container.id, true, true).await {
             tracing::warn!(container = %container.id.short(), %error, "failed to remove the container of an interrupted build");

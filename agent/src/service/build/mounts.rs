@@ -5,37 +5,37 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use image::build::KeyWriter;
-use image::dockerfile::{CACHE_NAMESPACE, Expander, Graph, Mount, MountKind, Run, Sharing, SourceOf};
+use image::dockerfile::{CACHE_NAMESPACE, Expander, FromSource, Graph, Mount, MountKind, Run, Sharing};
 use image::store::Lease;
 use model::{ConfigFile, FileTarget, MountSource, Propagation, SecretData, SecretFile};
 
 use super::builder::Builder;
-use super::failure::{Failure, Result};
+use super::error::{BuildError, Result};
 use super::sources::Source;
-use super::ssh::Agent;
+use super::ssh::AgentSocket;
 use super::stage::absolute;
-use super::state::State;
+use super::state::StageState;
 use crate::Error;
 use crate::service::blocking;
 
 /// Directory in which `RUN` heredocs that start with `#!` are mounted as executables.
-pub const SCRIPTS: &str = "/dev/pipes";
+pub const SCRIPTS_DIR: &str = "/dev/pipes";
 /// Directory with the values of secret environment variables, one file per variable.
-const VARIABLES: &str = "/dev/variables";
+const SECRET_ENV_DIR: &str = "/dev/variables";
 /// Path of the helper that sets those variables and then runs the command. The name cannot clash with a variable's.
-const GIVER: &str = "/dev/variables/.orca";
+const ENV_HELPER: &str = "/dev/variables/.orca";
 
 /// The parsed mounts and heredoc scripts of a `RUN` instruction.
 #[derive(Clone)]
-pub struct Mounts {
+pub struct RunMounts {
     mounts: Vec<(Mount, String)>,
     scripts: Vec<(String, String)>,
 }
 
-impl Mounts {
+impl RunMounts {
     /// Returns the IDs of the caches with `sharing=locked`. The set is sorted, so every `RUN` locks them in the same
     /// order and cannot deadlock with another.
-    fn locked(&self) -> BTreeSet<String> {
+    fn locked_cache_ids(&self) -> BTreeSet<String> {
         let id = |(mount, target): &(Mount, String)| match &mount.kind {
             MountKind::Cache { id, sharing: Sharing::Locked, .. } => Some(id.as_ref().unwrap_or(target).clone()),
             _ => None,
@@ -46,7 +46,7 @@ impl Mounts {
 
 /// The prepared mounts of a `RUN` container, and the resources that they hold.
 #[derive(Default)]
-pub struct Mounted {
+pub struct PreparedMounts {
     pub mounts: Vec<model::Mount>,
     pub secrets: Vec<SecretFile>,
     pub secret_data: Vec<SecretData>,
@@ -65,29 +65,29 @@ pub struct Mounted {
     /// Locks on the caches that this `RUN` uses exclusively.
     locks: Vec<tokio::sync::OwnedMutexGuard<()>>,
     /// Sockets that forward to the client's SSH agents.
-    agents: Vec<Agent>,
+    agents: Vec<AgentSocket>,
 }
 
-impl Mounted {
+impl PreparedMounts {
     /// Returns the command line, wrapped in the helper if any variables come from secrets.
     pub fn command(&self, args: &[String]) -> Vec<String> {
         if self.variables.is_empty() {
             return args.to_vec();
         }
-        let given = self.variables.iter().map(|name| format!("{name}={VARIABLES}/{name}"));
-        let words = [GIVER.to_owned(), "env".to_owned()].into_iter().chain(given).chain(["--".to_owned()]);
-        words.chain(args.iter().cloned()).collect()
+        let given = self.variables.iter().map(|name| format!("{name}={SECRET_ENV_DIR}/{name}"));
+        let prefix = [ENV_HELPER.to_owned(), "env".to_owned()].into_iter().chain(given).chain(["--".to_owned()]);
+        prefix.chain(args.iter().cloned()).collect()
     }
 }
 
 impl Builder {
     /// Parses the mounts of a `RUN` instruction.
-    pub(super) fn mounts(&self, state: &State, run: &Run) -> Result<Mounts> {
+    pub(super) fn parse_mounts(&self, state: &StageState, run: &Run) -> Result<RunMounts> {
         let lookup = |name: &str| state.scope.value(&state.config.config, name);
         let expander = Expander::new(&lookup, self.file.directives.escape);
         let mut mounts = Vec::new();
         for text in &run.mounts {
-            let mut mount = Mount::parse(text, &expander).map_err(Failure::invalid)?;
+            let mut mount = Mount::parse(text, &expander).map_err(BuildError::invalid)?;
             let target = match (&mount.target, &mount.kind) {
                 (Some(target), _) => absolute(state, target),
                 (None, MountKind::Bind { .. }) => absolute(state, "."),
@@ -97,7 +97,7 @@ impl Builder {
             };
             let target = target.trim_end_matches('/').to_owned();
             if target.is_empty() {
-                return Err(Failure::invalid("invalid mount target \"/\": it would hide the whole image"));
+                return Err(BuildError::invalid("invalid mount target \"/\": it would hide the whole image"));
             }
             if let (MountKind::Cache { id, .. }, Some(namespace)) =
                 (&mut mount.kind, self.start.args.get(CACHE_NAMESPACE))
@@ -107,8 +107,8 @@ impl Builder {
             mounts.push((mount, target));
         }
         let own = run.heredocs.iter().filter(|own| own.content.starts_with("#!"));
-        let scripts = own.map(|own| (format!("{SCRIPTS}/{}", own.name), own.content.clone())).collect();
-        Ok(Mounts { mounts, scripts })
+        let scripts = own.map(|own| (format!("{SCRIPTS_DIR}/{}", own.name), own.content.clone())).collect();
+        Ok(RunMounts { mounts, scripts })
     }
 
     /// Adds the mounts to a cache key. Client files are hashed by content, and stages and images by their layers. With
@@ -117,9 +117,9 @@ impl Builder {
     ///
     /// On return, all stages that the mounts depend on are built. This must happen before locking caches, which those
     /// stages may also need.
-    pub(super) async fn describe_mounts(
+    pub(super) async fn hash_mounts(
         self: &Arc<Builder>,
-        mounts: &Mounts,
+        mounts: &RunMounts,
         mut key: KeyWriter,
         by_content: bool,
     ) -> Result<KeyWriter> {
@@ -136,8 +136,8 @@ impl Builder {
                     key.field(path).list(state.chain().map(|chain| chain.to_string()));
                 }
                 _ => {
-                    let selection = self.choose_path(&source, path).await?;
-                    key = self.describe(&source, &selection, key).await?;
+                    let selection = self.select_mount_path(&source, path).await?;
+                    key = self.hash_selection(&source, &selection, key).await?;
                 }
             }
         }
@@ -145,7 +145,7 @@ impl Builder {
     }
 
     /// Returns whether any mount takes files from a stage.
-    pub(super) fn mounts_stages(&self, mounts: &Mounts) -> bool {
+    pub(super) fn has_stage_mounts(&self, mounts: &RunMounts) -> bool {
         mounts.mounts.iter().any(|(mount, _)| match &mount.kind {
             MountKind::Bind { from, .. } | MountKind::Cache { from, .. } => self.is_stage(from.as_deref()),
             _ => false,
@@ -154,18 +154,18 @@ impl Builder {
 
     fn is_stage(&self, from: Option<&str>) -> bool {
         let source = from.map(|from| Graph::source(&self.file, &self.options, from));
-        matches!(source, Some(Ok(SourceOf::Stage(_))))
+        matches!(source, Some(Ok(FromSource::Stage(_))))
     }
 
     /// Prepares the mounts for a `RUN` container.
-    pub(super) async fn mount(self: &Arc<Builder>, mounts: Mounts) -> Result<Mounted> {
-        let mut mounted = Mounted::default();
-        for id in mounts.locked() {
-            mounted.locks.push(self.containers.build_caches().of(&id).lock_owned().await);
-            self.lasting(id, &mut mounted).await?;
+    pub(super) async fn prepare_mounts(self: &Arc<Builder>, mounts: RunMounts) -> Result<PreparedMounts> {
+        let mut mounted = PreparedMounts::default();
+        for id in mounts.locked_cache_ids() {
+            mounted.locks.push(self.containers.build_caches().get(&id).lock_owned().await);
+            self.persistent_cache_dir(id, &mut mounted).await?;
         }
         for (mount, target) in mounts.mounts {
-            self.mount_one(mount, target, &mut mounted).await?;
+            self.prepare_mount(mount, target, &mut mounted).await?;
         }
         for (path, content) in mounts.scripts {
             mounted.targets.push(path.trim_start_matches('/').as_bytes().to_vec());
@@ -175,27 +175,36 @@ impl Builder {
         }
         if !mounted.variables.is_empty() {
             let containers = self.containers.clone();
-            let program = blocking("copying the orca binary", move || containers.program()).await?;
-            mounted.mounts.push(model::Mount { target: GIVER.to_owned(), read_only: true, source: bind(&program) });
+            let program = blocking("copying the orca binary", move || containers.init_binary()).await?;
+            mounted.mounts.push(model::Mount {
+                target: ENV_HELPER.to_owned(),
+                read_only: true,
+                source: bind(&program),
+            });
         }
         Ok(mounted)
     }
 
-    async fn mount_one(self: &Arc<Builder>, mount: Mount, target: String, mounted: &mut Mounted) -> Result<()> {
+    async fn prepare_mount(
+        self: &Arc<Builder>,
+        mount: Mount,
+        target: String,
+        mounted: &mut PreparedMounts,
+    ) -> Result<()> {
         if !target.is_empty() {
             mounted.targets.push(target.trim_start_matches('/').as_bytes().to_vec());
         }
         match mount.kind {
             MountKind::Bind { from, source, writable } => {
                 let tree = self.source(from.as_deref()).await?;
-                let source = self.bound(&tree, &source, writable).await?;
+                let source = self.bind_source(&tree, &source, writable).await?;
                 mounted.mounts.push(model::Mount { target, read_only: !writable, source });
             }
             MountKind::Cache { id, read_only, sharing, from, source, mode, uid, gid } => {
                 let dir = self.cache_dir(id.unwrap_or_else(|| target.clone()), sharing, mounted).await?;
                 let is_new = !dir.exists();
                 if is_new {
-                    self.make_cache(&dir, from.as_deref(), &source, (mode, uid, gid)).await?;
+                    self.create_cache_dir(&dir, from.as_deref(), &source, (mode, uid, gid)).await?;
                 }
                 mounted.mounts.push(model::Mount { target, read_only, source: bind(&dir) });
             }
@@ -205,14 +214,14 @@ impl Builder {
             }
             MountKind::Secret { id, env, required, mode, uid, gid } => {
                 let Some(data) = self.start.secrets.get(&id) else {
-                    return if required { Err(Failure::invalid(format!("secret {id}: not found"))) } else { Ok(()) };
+                    return if required { Err(BuildError::invalid(format!("secret {id}: not found"))) } else { Ok(()) };
                 };
                 let mut files = Vec::new();
                 if env.is_none() || mount.target.is_some() {
                     files.push(FileTarget { path: target, uid: uid.to_string(), gid: gid.to_string(), mode });
                 }
                 if let Some(name) = env {
-                    let (path, root) = (format!("{VARIABLES}/{name}"), "0".to_owned());
+                    let (path, root) = (format!("{SECRET_ENV_DIR}/{name}"), "0".to_owned());
                     files.push(FileTarget { path, uid: root.clone(), gid: root, mode: 0o444 });
                     mounted.variables.push(name);
                 }
@@ -224,9 +233,9 @@ impl Builder {
             MountKind::Ssh { id, required, mode, uid, gid } => {
                 if !self.start.ssh.contains(&id) {
                     let reason = format!("no SSH agent {id:?} was given to the build: use --ssh {id}");
-                    return if required { Err(Failure::invalid(reason)) } else { Ok(()) };
+                    return if required { Err(BuildError::invalid(reason)) } else { Ok(()) };
                 }
-                let agent = self.agent(&id, (mode, uid, gid))?;
+                let agent = self.forward_agent(&id, (mode, uid, gid))?;
                 // As in BuildKit, `SSH_AUTH_SOCK` points to the first agent.
                 if mounted.agents.is_empty() {
                     mounted.env.insert("SSH_AUTH_SOCK".to_owned(), target.clone());
@@ -239,19 +248,20 @@ impl Builder {
     }
 
     /// Prepares a path of a source for a bind mount. Writes to a writable mount are discarded afterwards.
-    async fn bound(self: &Arc<Builder>, tree: &Source, path: &str, writable: bool) -> Result<MountSource> {
+    async fn bind_source(self: &Arc<Builder>, tree: &Source, path: &str, writable: bool) -> Result<MountSource> {
         let (layer, is_file) = self.subtree(tree, path).await?;
-        let state = State { layers: layer.into_iter().collect(), ..State::scratch(&self.options.platform, self.now) };
+        let state =
+            StageState { layers: layer.into_iter().collect(), ..StageState::scratch(&self.options.platform, self.now) };
         let root = self.root(&state).await?;
         let image = image::Store::assemble(&state.config, &state.layers)?;
-        let id = self.hold(image);
+        let id = self.hold_image(image);
         let scratch = self.scratch.path().join(format!("bind-{}", crate::random::bits128()?));
         // An image mount must be a directory.
         if !writable && !is_file {
             return Ok(MountSource::Image { image: id.clone(), id: Some(id), subpath: None });
         }
-        let place = if is_file { scratch.join("file") } else { scratch.clone() };
-        let copy = place.clone();
+        let path_on_host = if is_file { scratch.join("file") } else { scratch.clone() };
+        let copy = path_on_host.clone();
         let copying = move || {
             std::fs::create_dir_all(&scratch).map_err(Error::io("create", &scratch))?;
             if !root.is_empty() {
@@ -264,28 +274,28 @@ impl Builder {
             Ok(())
         };
         blocking("preparing a mount", copying).await?;
-        Ok(bind(&place))
+        Ok(bind(&path_on_host))
     }
 
     /// Returns the directory of a cache, the same for all mounts of one `RUN`. If a private cache is in use, this `RUN`
     /// gets a temporary directory instead.
-    async fn cache_dir(&self, id: String, sharing: Sharing, mounted: &mut Mounted) -> Result<PathBuf> {
+    async fn cache_dir(&self, id: String, sharing: Sharing, mounted: &mut PreparedMounts) -> Result<PathBuf> {
         if let Some(dir) = mounted.caches.get(&id) {
             return Ok(dir.clone());
         }
         if sharing == Sharing::Private {
-            let Ok(guard) = self.containers.build_caches().of(&id).try_lock_owned() else {
+            let Ok(guard) = self.containers.build_caches().get(&id).try_lock_owned() else {
                 let dir = self.scratch.path().join(format!("cache-{}", crate::random::bits128()?));
                 mounted.caches.insert(id, dir.clone());
                 return Ok(dir);
             };
             mounted.locks.push(guard);
         }
-        self.lasting(id, mounted).await
+        self.persistent_cache_dir(id, mounted).await
     }
 
     /// Returns the directory of a cache that is shared between builds, and leases it for the duration of this `RUN`.
-    async fn lasting(&self, id: String, mounted: &mut Mounted) -> Result<PathBuf> {
+    async fn persistent_cache_dir(&self, id: String, mounted: &mut PreparedMounts) -> Result<PathBuf> {
         let (store, name, now) = (self.store.clone(), id.clone(), self.now);
         let (dir, lease) = blocking("looking up a cache mount", move || Ok(store.cache_mount(&name, now)?)).await?;
         mounted.leases.push(lease);
@@ -293,7 +303,7 @@ impl Builder {
         Ok(dir)
     }
 
-    async fn make_cache(
+    async fn create_cache_dir(
         self: &Arc<Builder>,
         dir: &std::path::Path,
         from: Option<&str>,
@@ -306,11 +316,11 @@ impl Builder {
                 let tree = self.source(Some(from)).await?;
                 let (layer, _) = self.subtree(&tree, source).await?;
                 let layers = layer.into_iter().collect();
-                Some(self.root(&State { layers, ..State::scratch(&self.options.platform, self.now) }).await?)
+                Some(self.root(&StageState { layers, ..StageState::scratch(&self.options.platform, self.now) }).await?)
             }
         };
         let (dir, new) = (dir.to_path_buf(), self.scratch.path().join(format!("cache-{}", crate::random::bits128()?)));
-        let made = blocking("creating a cache mount", move || {
+        let created = blocking("creating a cache mount", move || {
             std::fs::create_dir_all(&new).map_err(Error::io("create", &new))?;
             if let Some(first) = first.filter(|first| !first.is_empty()) {
                 first.copy_tree("/", &new)?;
@@ -328,7 +338,7 @@ impl Builder {
                 done => done.map_err(Error::io("create", &dir)),
             }
         });
-        Ok(made.await?)
+        Ok(created.await?)
     }
 }
 
@@ -357,7 +367,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn caches_are_locked_once_and_in_one_order() {
+    fn caches_are_locked_once_in_consistent_order() {
         let nothing = |_: &str| None;
         let expander = Expander::new(&nothing, '\\');
         let locked = |fields: &[&str]| {
@@ -365,7 +375,7 @@ mod tests {
                 let mount = Mount::parse(&format!("type=cache,target=/c,{field}"), &expander).unwrap();
                 (mount, "/c".to_owned())
             };
-            Mounts { mounts: fields.iter().map(mount).collect(), scripts: Vec::new() }.locked()
+            RunMounts { mounts: fields.iter().map(mount).collect(), scripts: Vec::new() }.locked_cache_ids()
         };
         let both = locked(&["sharing=locked,id=a", "sharing=locked,id=b", "sharing=locked,id=a", "id=c"]);
         assert_eq!(both, locked(&["sharing=locked,id=b", "sharing=locked,id=a"]));

@@ -13,37 +13,37 @@ use tokio::sync::oneshot;
 use wire::build_output::Output;
 
 use super::builder::Builder;
-use super::failure::{Failure, Result};
-use super::mounts::Mounted;
-use super::stage::{Made, Place, Step};
-use super::state::State;
-use crate::containers::{BUILD_LABEL, Containers, CreateContainer, Reach, WaitCondition};
+use super::error::{BuildError, Result};
+use super::mounts::PreparedMounts;
+use super::stage::{StageCursor, Step, StepLayer};
+use super::state::StageState;
+use crate::archive::FileOperation;
+use crate::containers::{BUILD_LABEL, ContainerManager, CreateContainer, FileScope, WaitCondition};
 use crate::executor::cdi;
-use crate::files::Task;
-use crate::mounts::Contents;
+use crate::mounts::SecretPayloads;
 use crate::service::blocking;
 use crate::service::upload::Upload;
 use crate::shim_client::{self, Event};
 
 /// Number of trailing output bytes repeated in the error message when a process fails.
-const TAIL: usize = 4 << 10;
+const OUTPUT_TAIL_BYTES: usize = 4 << 10;
 
 impl Builder {
     pub(super) async fn run_step(
         self: &Arc<Builder>,
-        place: &mut Place<'_>,
-        state: &mut State,
+        cursor: &mut StageCursor<'_>,
+        state: &mut StageState,
         instruction: &Instruction,
         run: &Run,
     ) -> Result<()> {
-        let name = self.title(place, state, &instruction.text);
+        let name = self.next_step_name(cursor, state, &instruction.text);
         let args = argv(state, run);
-        let network = network_of(run.network.as_deref(), self.start.network.as_deref()).to_owned();
-        self.permit(run)?;
-        let mounts = self.mounts(state, run)?;
-        let known_by = || {
+        let network = effective_network(run.network.as_deref(), self.start.network.as_deref()).to_owned();
+        self.check_entitlements(run)?;
+        let mounts = self.parse_mounts(state, run)?;
+        let base_key = || {
             let mut key = state.key("run");
-            let (config, platform) = (&state.config.config, state.config.platform().normal().to_string());
+            let (config, platform) = (&state.config.config, state.config.platform().normalize().to_string());
             key.field(platform).list(&args).list(&config.env).field(&config.user).field(&config.working_dir);
             let values = state.scope.values().filter(|(name, _)| !Scope::is_proxy(name));
             key.list(values.flat_map(|(name, value)| [name, value]));
@@ -62,27 +62,27 @@ impl Builder {
             }
             key
         };
-        let key = self.describe_mounts(&mounts, known_by(), false).await?.finish();
-        let same = self.mounts_stages(&mounts).then(|| {
-            let (mounts, key) = (mounts.clone(), known_by());
-            async move { Ok(self.describe_mounts(&mounts, key, true).await?.finish()) }.boxed()
+        let key = self.hash_mounts(&mounts, base_key(), false).await?.finish();
+        let content_key = self.has_stage_mounts(&mounts).then(|| {
+            let (mounts, key) = (mounts.clone(), base_key());
+            async move { Ok(self.hash_mounts(&mounts, key, true).await?.finish()) }.boxed()
         });
-        let step = Step { name, created_by: history(state, &args), key, same };
+        let step = Step { name, created_by: history(state, &args), key, content_key };
         let snapshot = state.clone();
         let run = run.clone();
-        self.step(place, state, step, |number| async move {
-            permit_platform(&snapshot.config.platform(), &self.options.host)?;
-            let mounted = self.mount(mounts).await?;
-            self.in_container(number, snapshot, run, args, network, mounted).await
+        self.execute_step(cursor, state, step, |number| async move {
+            check_platform(&snapshot.config.platform(), &self.options.host)?;
+            let mounted = self.prepare_mounts(mounts).await?;
+            self.run_container(number, snapshot, run, args, network, mounted).await
         })
         .await
     }
 
     /// Rejects a `RUN` that needs an entitlement the caller did not grant. `--network host` on the build grants
     /// `network.host` to every `RUN`.
-    fn permit(&self, run: &Run) -> Result<()> {
+    fn check_entitlements(&self, run: &Run) -> Result<()> {
         let has_host_network = self.start.host_network || self.start.network.as_deref() == Some("host");
-        let refused = if run.security.as_deref() == Some("insecure") && !self.start.insecure {
+        let entitlement = if run.security.as_deref() == Some("insecure") && !self.start.insecure {
             "security.insecure"
         } else if run.network.as_deref() == Some("host") && !has_host_network {
             "network.host"
@@ -91,8 +91,9 @@ impl Builder {
         } else {
             return Ok(());
         };
-        let message = format!("{refused} is not allowed: use --allow {refused}, or entitlements in a Compose file");
-        Err(Failure::invalid(message))
+        let message =
+            format!("{entitlement} is not allowed: use --allow {entitlement}, or entitlements in a Compose file");
+        Err(BuildError::invalid(message))
     }
 
     /// Resolves the CDI devices of a `RUN` on this node. Missing devices are skipped with a warning unless they are
@@ -101,13 +102,14 @@ impl Builder {
         let mut device_ids = Vec::new();
         for device in &run.devices {
             let (name, directories) = (device.name.clone(), self.containers.host().cdi.clone());
-            let found = blocking("looking for devices", move || Ok(cdi::chosen(&name, &directories))).await?;
+            let found =
+                blocking("looking for devices", move || Ok(cdi::resolve_build_devices(&name, &directories))).await?;
             if found.is_empty() {
                 let text = format!("no file in the node's CDI directories describes the device {}", device.name);
                 if device.required {
-                    return Err(Failure::invalid(text));
+                    return Err(BuildError::invalid(text));
                 }
-                self.client.tell(Output::Warning(format!("[Warning] {text}: RUN continues without it"))).await?;
+                self.client.send(Output::Warning(format!("[Warning] {text}: RUN continues without it"))).await?;
             }
             device_ids.extend(found);
         }
@@ -115,22 +117,22 @@ impl Builder {
         Ok(if request.device_ids.is_empty() { Vec::new() } else { vec![request] })
     }
 
-    async fn in_container(
+    async fn run_container(
         self: &Arc<Builder>,
         number: u32,
-        state: State,
+        state: StageState,
         run: Run,
         args: Vec<String>,
         network: String,
-        mounted: Mounted,
-    ) -> Result<Made> {
-        let image = self.image_of(&state).await?;
+        mounted: PreparedMounts,
+    ) -> Result<StepLayer> {
+        let image = self.temporary_image(&state).await?;
         let network = match network.as_str() {
             "none" => NetworkMode::None,
             "host" => NetworkMode::Host,
             _ => NetworkMode::default(),
         };
-        let mut env = self.variables(&state);
+        let mut env = self.run_env(&state);
         env.extend(mounted.env.clone());
         let spec = ContainerSpec {
             image,
@@ -148,37 +150,37 @@ impl Builder {
             log: model::LogConfig { driver: model::LogDriver::None, ..model::LogConfig::default() },
             ..self.template.clone()
         };
-        let contents = Contents { secrets: mounted.secret_data.clone(), configs: mounted.config_data.clone() };
+        let contents = SecretPayloads { secrets: mounted.secret_data.clone(), configs: mounted.config_data.clone() };
         let request = CreateContainer { spec, network, contents, ..CreateContainer::default() };
         let containers = self.containers.clone();
         // Spawn a separate task, so that creation completes and the container is removed even if the build is cancelled
         // meanwhile.
         let creating = tokio::spawn(async move {
             let id = containers.create(request).await?.id;
-            Ok::<_, crate::Error>((id, Removed { containers, id: Some(id) }))
+            Ok::<_, crate::Error>((id, ContainerGuard { containers, id: Some(id) }))
         });
         let (id, container) = creating.await.map_err(|_| crate::Error::Thread("creating a container"))??;
-        let (code, tail) = self.follow(id, number).await?;
+        let (code, tail) = self.run_and_stream(id, number).await?;
         if code != 0 {
             let program = args.join(" ");
             let message = format!("process \"{program}\" did not complete successfully: exit code: {code}");
-            container.now().await?;
-            return Err(Failure::program(message, tail));
+            container.remove().await?;
+            return Err(BuildError::process_failed(message, tail));
         }
-        let made = self.taken(id, &mounted).await;
-        container.now().await?;
-        made
+        let layer = self.commit_layer(id, &mounted).await;
+        container.remove().await?;
+        layer
     }
 
     /// Assembles the stage's current state into a temporary image for creating containers, and returns its ID.
-    async fn image_of(&self, state: &State) -> Result<String> {
+    async fn temporary_image(&self, state: &StageState) -> Result<String> {
         let mut config = state.config.clone();
         // These settings apply to the finished image, not to build containers.
         config.config.volumes.clear();
         config.config.exposed_ports.clear();
         config.config.healthcheck = None;
         let image = image::Store::assemble(&config, &state.layers)?;
-        Ok(self.hold(image))
+        Ok(self.hold_image(image))
     }
 
     /// Returns the hostname for build containers, if the caller set one.
@@ -187,7 +189,7 @@ impl Builder {
     }
 
     /// Returns the variables that add to or override the image's environment: proxy settings and `ARG` values.
-    fn variables(&self, state: &State) -> BTreeMap<String, String> {
+    fn run_env(&self, state: &StageState) -> BTreeMap<String, String> {
         let is_set = |name: &str| state.config.config.env_value(name).is_some();
         let proxies = self.start.args.iter().filter(|(name, _)| Scope::is_proxy(name) && !is_set(name));
         let proxies = proxies.map(|(name, value)| (name.as_str(), value.as_str()));
@@ -195,7 +197,7 @@ impl Builder {
     }
 
     /// Runs the container and streams its output to the client. Returns the exit code and the tail of the output.
-    async fn follow(&self, id: ContainerId, number: u32) -> Result<(i32, String)> {
+    async fn run_and_stream(&self, id: ContainerId, number: u32) -> Result<(i32, String)> {
         let (sender, tail) = (self.client.sender(), Arc::new(Mutex::new(Vec::new())));
         let (done, all) = oneshot::channel();
         let kept = tail.clone();
@@ -229,40 +231,40 @@ impl Builder {
     }
 
     /// Stores the container's filesystem changes as a layer.
-    async fn taken(&self, id: ContainerId, mounted: &Mounted) -> Result<Made> {
+    async fn commit_layer(&self, id: ContainerId, mounted: &PreparedMounts) -> Result<StepLayer> {
         let newest = self.start.source_date_epoch;
-        let task = Task::Layer { mount_points: mounted.targets.clone(), newest };
-        let task = self.containers.files(id, Reach::Layers, task).await?;
+        let task = FileOperation::Layer { mount_points: mounted.targets.clone(), newest };
+        let task = self.containers.files(id, FileScope::Layers, task).await?;
         let (failed, failure) = oneshot::channel();
-        let upload = Upload::of_task(task, failed);
+        let upload = Upload::from_task(task, failed);
         let store = self.store.clone();
-        let made = blocking("committing the changes of a RUN step", move || Ok(store.add_layer(upload)?)).await;
-        match (made, failure.await) {
+        let layer = blocking("committing the changes of a RUN step", move || Ok(store.add_layer(upload)?)).await;
+        match (layer, failure.await) {
             (Err(_), Ok(error)) => Err(error.into()),
-            (made, _) => Ok(Some(made?)),
+            (layer, _) => Ok(Some(layer?)),
         }
     }
 }
 
 /// Chooses the network mode of a `RUN`. As in BuildKit, `default` falls back to the build's network mode.
-fn network_of<'a>(own: Option<&'a str>, all: Option<&'a str>) -> &'a str {
+fn effective_network<'a>(own: Option<&'a str>, all: Option<&'a str>) -> &'a str {
     own.filter(|own| *own != "default").or(all).unwrap_or("default")
 }
 
 /// Fails if this machine cannot run binaries for `platform`, either natively or through emulation.
-fn permit_platform(platform: &Platform, host: &Platform) -> Result<()> {
+fn check_platform(platform: &Platform, host: &Platform) -> Result<()> {
     let is_own = (&platform.os, &platform.architecture) == (&host.os, &host.architecture);
-    if is_own || (platform.os == host.os && is_interpreted(&platform.architecture)) {
+    if is_own || (platform.os == host.os && has_emulator(&platform.architecture)) {
         return Ok(());
     }
-    Err(Failure::invalid(format!(
+    Err(BuildError::invalid(format!(
         "cannot execute RUN for {platform} on {host}: the kernel has no interpreter for that architecture. Install one (Debian's qemu-user-static), or run the stage natively (FROM --platform=$BUILDPLATFORM) and only copy from it"
     )))
 }
 
 /// Returns whether `binfmt_misc` has an interpreter for `architecture` with the `F` flag. The flag is required because
 /// the interpreter's file does not exist inside the container.
-fn is_interpreted(architecture: &str) -> bool {
+fn has_emulator(architecture: &str) -> bool {
     let name = match architecture {
         "amd64" => "x86_64",
         "arm64" => "aarch64",
@@ -279,14 +281,14 @@ fn is_interpreted(architecture: &str) -> bool {
 fn keep_tail(tail: &Mutex<Vec<u8>>, text: &[u8]) {
     if let Ok(mut tail) = tail.lock() {
         tail.extend_from_slice(text);
-        let over = tail.len().saturating_sub(TAIL);
+        let over = tail.len().saturating_sub(OUTPUT_TAIL_BYTES);
         tail.drain(..over);
     }
 }
 
 /// Builds the command line of a `RUN`. A lone heredoc is run by the shell, or executed directly if it starts with `#!`.
 /// Heredocs that accompany a command are passed to the shell as part of it.
-fn argv(state: &State, run: &Run) -> Vec<String> {
+fn argv(state: &StageState, run: &Run) -> Vec<String> {
     let line = match &run.command {
         Command::Exec(args) => return args.clone(),
         Command::Shell(line) => line,
@@ -295,7 +297,7 @@ fn argv(state: &State, run: &Run) -> Vec<String> {
     let alone = run.heredocs.len() == 1
         && name.is_some_and(|name| name.trim_start_matches('-').split_whitespace().count() == 1);
     match run.heredocs.first().filter(|_| alone) {
-        Some(own) if own.content.starts_with("#!") => vec![format!("{}/{}", super::mounts::SCRIPTS, own.name)],
+        Some(own) if own.content.starts_with("#!") => vec![format!("{}/{}", super::mounts::SCRIPTS_DIR, own.name)],
         Some(own) => shell_form(&state.config.config, &own.content),
         None => {
             let below = run.heredocs.iter().map(|own| format!("\n{}{}", own.content, own.name));
@@ -305,7 +307,7 @@ fn argv(state: &State, run: &Run) -> Vec<String> {
 }
 
 /// Formats a `RUN` for the image history as Docker does: `RUN |1 A=b /bin/sh -c make`.
-fn history(state: &State, args: &[String]) -> String {
+fn history(state: &StageState, args: &[String]) -> String {
     let values: Vec<String> = state.scope.values().map(|(name, value)| format!("{name}={value}")).collect();
     match values.is_empty() {
         true => format!("RUN {}", args.join(" ")),
@@ -314,13 +316,13 @@ fn history(state: &State, args: &[String]) -> String {
 }
 
 /// Removes a build container when dropped, however the build ends.
-struct Removed {
-    containers: Containers,
+struct ContainerGuard {
+    containers: ContainerManager,
     id: Option<ContainerId>,
 }
 
-impl Removed {
-    async fn now(mut self) -> Result<()> {
+impl ContainerGuard {
+    async fn remove(mut self) -> Result<()> {
         if let Some(id) = self.id.take() {
             self.containers.remove(id, true, true).await?;
         }
@@ -328,7 +330,7 @@ impl Removed {
     }
 }
 
-impl Drop for Removed {
+impl Drop for ContainerGuard {
     fn drop(&mut self) {
         if let (Some(id), Ok(runtime)) = (self.id, tokio::runtime::Handle::try_current()) {
             let containers = self.containers.clone();
@@ -346,7 +348,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_default_network_is_that_of_the_build() {
+    fn default_network_falls_back_to_build_network() {
         for (own, all, expected) in [
             (None, None, "default"),
             (Some("default"), None, "default"),
@@ -354,7 +356,7 @@ mod tests {
             (Some("default"), Some("host"), "host"),
             (Some("none"), Some("host"), "none"),
         ] {
-            assert_eq!(network_of(own, all), expected, "{own:?} {all:?}");
+            assert_eq!(effective_network(own, all), expected, "{own:?} {all:?}");
         }
     }
 }

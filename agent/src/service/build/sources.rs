@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use image::MergedRoot;
-use image::build::{Context, CopyTo, Files, KeyWriter, Selection, select, select_path, write};
-use image::dockerfile::{Graph, Ignore, SourceOf};
+use image::build::{Context, CopyOptions, FileTree, KeyWriter, Selection, select, select_path, write};
+use image::dockerfile::{FromSource, Graph, IgnoreRules};
 use image::store::BuiltLayer;
 
 use super::builder::Builder;
-use super::client::Origin;
-use super::failure::{Failure, Result};
-use super::state::State;
+use super::error::{BuildError, Result};
+use super::session::Origin;
+use super::state::StageState;
 use crate::service::blocking;
 
 /// A file tree that an instruction reads from.
@@ -19,42 +19,42 @@ pub enum Source {
     /// A build context on the client.
     Context(Origin, Arc<Context>),
     /// The layers of a stage or an image.
-    Layers(Arc<State>),
+    Layers(Arc<StageState>),
 }
 
 impl Builder {
     /// Resolves `--from`. `None` selects the main build context.
     pub(super) async fn source(self: &Arc<Builder>, from: Option<&str>) -> Result<Source> {
-        let Some(from) = from else { return self.at(Origin::default()).await };
-        match Graph::source(&self.file, &self.options, from).map_err(Failure::invalid)? {
-            SourceOf::Stage(stage) => Ok(Source::Layers(self.outcome(stage).await?)),
-            SourceOf::Image(name) if name == "scratch" => {
-                Err(Failure::invalid("scratch has no files: --from needs a stage, a context or an image"))
+        let Some(from) = from else { return self.context_source(Origin::default()).await };
+        match Graph::source(&self.file, &self.options, from).map_err(BuildError::invalid)? {
+            FromSource::Stage(stage) => Ok(Source::Layers(self.wait_for_stage(stage).await?)),
+            FromSource::Image(name) if name == "scratch" => {
+                Err(BuildError::invalid("scratch has no files: --from needs a stage, a context or an image"))
             }
-            SourceOf::Image(name) => self.of_image(&name).await,
-            SourceOf::Context(name) => match self.start.contexts.get(&name).filter(|value| !value.is_empty()) {
-                Some(value) => self.of_image(value.strip_prefix("docker-image://").unwrap_or(value)).await,
-                None => self.at(Origin::context(&name)).await,
+            FromSource::Image(name) => self.image_source(&name).await,
+            FromSource::Context(name) => match self.start.contexts.get(&name).filter(|value| !value.is_empty()) {
+                Some(value) => self.image_source(value.strip_prefix("docker-image://").unwrap_or(value)).await,
+                None => self.context_source(Origin::context(&name)).await,
             },
         }
     }
 
     /// Returns the client's build context for `origin` as a source.
-    pub(super) async fn at(&self, origin: Origin) -> Result<Source> {
+    pub(super) async fn context_source(&self, origin: Origin) -> Result<Source> {
         let context = self.context(&origin).await?;
         Ok(Source::Context(origin, context))
     }
 
-    async fn of_image(self: &Arc<Builder>, name: &str) -> Result<Source> {
+    async fn image_source(self: &Arc<Builder>, name: &str) -> Result<Source> {
         let image = self.image(name, &self.options.platform).await?;
         let layers = self.store.layers_of(&image);
-        let state = State { layers, ..State::scratch(&self.options.platform, self.now) };
-        Ok(Source::Layers(Arc::new(State { config: image.config, ..state })))
+        let state = StageState { layers, ..StageState::scratch(&self.options.platform, self.now) };
+        Ok(Source::Layers(Arc::new(StageState { config: image.config, ..state })))
     }
 
     /// Converts a named build context into a single layer.
-    pub(super) async fn whole_context(self: &Arc<Builder>, name: &str) -> Result<Option<BuiltLayer>> {
-        let source = self.at(Origin::context(name)).await?;
+    pub(super) async fn context_layer(self: &Arc<Builder>, name: &str) -> Result<Option<BuiltLayer>> {
+        let source = self.context_source(Origin::context(name)).await?;
         Ok(self.subtree(&source, "/").await?.0)
     }
 
@@ -65,35 +65,35 @@ impl Builder {
         source: &Source,
         path: &str,
     ) -> Result<(Option<BuiltLayer>, bool)> {
-        let selection = self.choose_path(source, path).await?;
+        let selection = self.select_mount_path(source, path).await?;
         self.fetch(source, &selection).await?;
         let files = self.files(source).await?;
         let builder = self.clone();
         let is_file = selection.items.first().is_some_and(|item| !item.is_dir);
-        let made = blocking("writing a layer", move || {
+        let written = blocking("writing a layer", move || {
             let nothing = MergedRoot::new(Vec::new());
-            let (now, newest) = (builder.now, builder.start.source_date_epoch);
+            let (now, max_mtime) = (builder.now, builder.start.source_date_epoch);
             let destination = if is_file { "/file" } else { "/" }.to_owned();
-            let to = CopyTo { destination, now, newest, ..CopyTo::default() };
+            let to = CopyOptions { destination, now, max_mtime, ..CopyOptions::default() };
             Ok(builder.store.write_layer(|out| write(files.as_ref(), &selection, &[], &nothing, &to, out))?)
         });
-        let layer = made.await?.map(|(layer, lease)| {
-            self.keep(lease);
+        let layer = written.await?.map(|(layer, lease)| {
+            self.hold_lease(lease);
             layer
         });
         Ok((layer, is_file))
     }
 
     /// Returns the source's file tree, unpacking its layers if necessary.
-    pub(super) async fn files(&self, source: &Source) -> Result<Box<dyn Files + Send>> {
+    pub(super) async fn files(&self, source: &Source) -> Result<Box<dyn FileTree + Send>> {
         match source {
-            Source::Context(_, context) => Ok(Box::new(Shared(context.clone()))),
+            Source::Context(_, context) => Ok(Box::new(SharedContext(context.clone()))),
             Source::Layers(state) => Ok(Box::new(self.root(state).await?)),
         }
     }
 
     /// Selects the files that match the source patterns of a `COPY`.
-    pub(super) async fn choose(
+    pub(super) async fn select_sources(
         &self,
         source: &Source,
         sources: Vec<String>,
@@ -101,8 +101,8 @@ impl Builder {
         exclude: Vec<String>,
     ) -> Result<Selection> {
         self.select_with(source, move |files| {
-            let exclude =
-                Ignore::of(&exclude).map_err(|reason| image::Error::Rootfs { path: "--exclude".into(), reason })?;
+            let exclude = IgnoreRules::from_patterns(&exclude)
+                .map_err(|reason| image::Error::Rootfs { path: "--exclude".into(), reason })?;
             select(files, &sources, parents, &exclude)
         })
         .await
@@ -111,7 +111,7 @@ impl Builder {
     /// Selects the source of a mount: one file or directory. As in BuildKit, `path` is not a pattern. Several matches
     /// could write through each other's symlinks, in a directory that the host then mounts (compare Buildah
     /// CVE-2024-1753).
-    pub(super) async fn choose_path(&self, source: &Source, path: &str) -> Result<Selection> {
+    pub(super) async fn select_mount_path(&self, source: &Source, path: &str) -> Result<Selection> {
         let path = path.to_owned();
         self.select_with(source, move |files| select_path(files, &path)).await
     }
@@ -119,7 +119,7 @@ impl Builder {
     async fn select_with(
         &self,
         source: &Source,
-        select: impl FnOnce(&dyn Files) -> image::Result<Selection> + Send + 'static,
+        select: impl FnOnce(&dyn FileTree) -> image::Result<Selection> + Send + 'static,
     ) -> Result<Selection> {
         let files = self.files(source).await?;
         let selection = blocking("looking for files", move || Ok(select(files.as_ref())?));
@@ -131,14 +131,14 @@ impl Builder {
                     }
                     _ => "",
                 };
-                Failure::invalid(format!("\"{path}\": not found{hint}"))
+                BuildError::invalid(format!("\"{path}\": not found{hint}"))
             }
             other => other.into(),
         })
     }
 
     /// Adds the contents of the selected files to a cache key.
-    pub(super) async fn describe(
+    pub(super) async fn hash_selection(
         &self,
         source: &Source,
         selection: &Selection,
@@ -150,7 +150,7 @@ impl Builder {
         let files = self.files(source).await?;
         let selection = selection.clone();
         let key = blocking("reading files", move || {
-            selection.describe(files.as_ref(), &mut key)?;
+            selection.hash_into(files.as_ref(), &mut key)?;
             Ok(key)
         });
         Ok(key.await?)
@@ -164,16 +164,16 @@ impl Builder {
     }
 }
 
-/// Adapts a shared build context to the [`Files`] trait.
-struct Shared(Arc<Context>);
+/// Adapts a shared build context to the [`FileTree`] trait.
+struct SharedContext(Arc<Context>);
 
-impl Files for Shared {
-    fn look(&self, path: &[u8]) -> image::Result<Option<image::build::Seen>> {
-        self.0.look(path)
+impl FileTree for SharedContext {
+    fn stat(&self, path: &[u8]) -> image::Result<Option<image::build::FileInfo>> {
+        self.0.stat(path)
     }
 
-    fn names(&self, path: &[u8]) -> image::Result<Vec<Vec<u8>>> {
-        self.0.names(path)
+    fn read_dir(&self, path: &[u8]) -> image::Result<Vec<Vec<u8>>> {
+        self.0.read_dir(path)
     }
 
     fn open(&self, path: &[u8]) -> image::Result<Box<dyn std::io::Read + '_>> {

@@ -14,27 +14,31 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::task::JoinSet;
 
 use super::builder::Builder;
-use super::failure::Result;
+use super::error::Result;
 use crate::Error;
 
 /// Maximum message size in bytes, the same as in OpenSSH.
 const MESSAGE_MAX: u32 = 256 << 10;
 /// Maximum number of concurrent connections to the socket.
-const CLIENTS: usize = 32;
+const MAX_CONNECTIONS: usize = 32;
 /// The `SSH_AGENT_FAILURE` message, including its length prefix.
 const FAILURE: &[u8] = &[0, 0, 0, 1, 5];
 /// The permitted message types: `SSH_AGENTC_REQUEST_IDENTITIES` and `SSH_AGENTC_SIGN_REQUEST`.
 const ALLOWED: [u8; 2] = [11, 13];
 
 /// A forwarded SSH agent socket, served until this value is dropped.
-pub struct Agent {
+pub struct AgentSocket {
     pub path: PathBuf,
     _work: JoinSet<()>,
 }
 
 impl Builder {
     /// Opens a socket that forwards to the client's SSH agent `id`.
-    pub(super) fn agent(self: &Arc<Builder>, id: &str, (mode, uid, gid): (u32, u32, u32)) -> Result<Agent> {
+    pub(super) fn forward_agent(
+        self: &Arc<Builder>,
+        id: &str,
+        (mode, uid, gid): (u32, u32, u32),
+    ) -> Result<AgentSocket> {
         let dir = self.scratch.path().join(format!("ssh-{}", crate::random::bits128()?));
         std::fs::create_dir(&dir).map_err(Error::io("create", &dir))?;
         let path = dir.join("agent");
@@ -47,32 +51,32 @@ impl Builder {
         chmod(&path, Mode::from_raw_mode(mode)).map_err(Error::io("set the mode of", &path))?;
         let (builder, id) = (self.clone(), id.to_owned());
         let mut work = JoinSet::new();
-        work.spawn(async move { builder.answer(listener, id).await });
-        Ok(Agent { path, _work: work })
+        work.spawn(async move { builder.accept_agent_connections(listener, id).await });
+        Ok(AgentSocket { path, _work: work })
     }
 
-    async fn answer(self: Arc<Builder>, listener: UnixListener, id: String) {
+    async fn accept_agent_connections(self: Arc<Builder>, listener: UnixListener, id: String) {
         let mut clients = JoinSet::new();
         while let Ok((stream, _)) = listener.accept().await {
-            while clients.len() >= CLIENTS {
+            while clients.len() >= MAX_CONNECTIONS {
                 clients.join_next().await;
             }
             let (builder, id) = (self.clone(), id.clone());
             clients.spawn(async move {
                 // Ignore peers that disconnect or do not speak the agent protocol.
-                let _ = builder.converse(stream, &id).await;
+                let _ = builder.serve_agent_connection(stream, &id).await;
             });
         }
     }
 
     /// Forwards one message in a separate task, so that the exchange completes even if the requesting process exits.
     /// Otherwise the next request would receive this response.
-    async fn ask_agent(self: &Arc<Builder>, id: &str, message: Vec<u8>) -> Option<Vec<u8>> {
+    async fn call_agent(self: &Arc<Builder>, id: &str, message: Vec<u8>) -> Option<Vec<u8>> {
         let (builder, id) = (self.clone(), id.to_owned());
-        tokio::spawn(async move { builder.client.ask_agent(&id, message).await.ok() }).await.ok().flatten()
+        tokio::spawn(async move { builder.client.call_agent(&id, message).await.ok() }).await.ok().flatten()
     }
 
-    async fn converse(self: &Arc<Builder>, mut stream: UnixStream, id: &str) -> std::io::Result<()> {
+    async fn serve_agent_connection(self: &Arc<Builder>, mut stream: UnixStream, id: &str) -> std::io::Result<()> {
         loop {
             let length = stream.read_u32().await?;
             if length == 0 || length > MESSAGE_MAX {
@@ -81,11 +85,11 @@ impl Builder {
             let mut message = vec![0; length as usize];
             stream.read_exact(&mut message).await?;
             let allowed = ALLOWED.contains(&message[0]);
-            let answer = if allowed { self.ask_agent(id, message).await } else { None };
-            match answer.filter(|answer| !answer.is_empty()) {
-                Some(answer) => {
-                    stream.write_u32(u32::try_from(answer.len()).unwrap_or(MESSAGE_MAX)).await?;
-                    stream.write_all(&answer).await?;
+            let response = if allowed { self.call_agent(id, message).await } else { None };
+            match response.filter(|response| !response.is_empty()) {
+                Some(response) => {
+                    stream.write_u32(u32::try_from(response.len()).unwrap_or(MESSAGE_MAX)).await?;
+                    stream.write_all(&response).await?;
                 }
                 None => stream.write_all(FAILURE).await?,
             }

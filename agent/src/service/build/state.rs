@@ -1,17 +1,17 @@
 //! The intermediate state of a build stage.
 
 use image::Digest;
-use image::build::{Key, KeyWriter, steps};
+use image::build::{CacheKey, KeyWriter, inline_cache};
 use image::dockerfile::Scope;
 use image::manifest::{History, ImageConfig, Platform};
 use image::store::BuiltLayer;
 
-/// The `PATH` for an image built from `scratch` or from a base image that sets none.
-const PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+/// The `DEFAULT_PATH` for an image built from `scratch` or from a base image that sets none.
+const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// The image that a stage has built so far, and the stage's variables.
 #[derive(Debug, Clone)]
-pub struct State {
+pub struct StageState {
     pub config: ImageConfig,
     /// The image's layers, lowest first.
     pub layers: Vec<BuiltLayer>,
@@ -23,27 +23,27 @@ pub struct State {
     pub has_cmd: bool,
 }
 
-impl State {
+impl StageState {
     /// Creates the state for `FROM scratch`.
-    pub fn scratch(platform: &Platform, now: i64) -> State {
+    pub fn scratch(platform: &Platform, now: i64) -> StageState {
         let mut config = ImageConfig {
             architecture: platform.architecture.clone(),
             os: platform.os.clone(),
             variant: platform.variant.clone(),
             ..ImageConfig::default()
         };
-        config.config.env = vec![PATH.to_owned()];
+        config.config.env = vec![DEFAULT_PATH.to_owned()];
         config.config.working_dir = "/".to_owned();
-        State { config, layers: Vec::new(), scope: Scope::default(), created: now, has_cmd: false }
+        StageState { config, layers: Vec::new(), scope: Scope::default(), created: now, has_cmd: false }
     }
 
-    /// Creates the state for a base image. As in BuildKit, an image without a `PATH`, such as an imported one, gets the
-    /// default.
-    pub fn of_image(mut config: ImageConfig, layers: Vec<BuiltLayer>, created: i64) -> State {
+    /// Creates the state for a base image. As in BuildKit, an image without a `DEFAULT_PATH`, such as an imported one,
+    /// gets the default.
+    pub fn from_image(mut config: ImageConfig, layers: Vec<BuiltLayer>, created: i64) -> StageState {
         if config.config.env_value("PATH").is_none() {
-            config.config.env.push(PATH.to_owned());
+            config.config.env.push(DEFAULT_PATH.to_owned());
         }
-        State { config, layers, scope: Scope::default(), created, has_cmd: false }
+        StageState { config, layers, scope: Scope::default(), created, has_cmd: false }
     }
 
     /// Returns the chain ID of the layers.
@@ -66,19 +66,19 @@ impl State {
 
     /// Appends a step's result. The cache key is recorded in the image history so that other builds can use the image
     /// as a cache.
-    pub fn push(&mut self, layer: Option<BuiltLayer>, created: i64, created_by: String, key: Option<&Key>) {
+    pub fn push(&mut self, layer: Option<BuiltLayer>, created: i64, created_by: String, key: Option<&CacheKey>) {
         let empty_layer = layer.is_none().then_some(true);
         self.layers.extend(layer);
         self.created = created;
-        self.note(created_by, empty_layer, key.map(steps::comment));
+        self.add_history(created_by, empty_layer, key.map(inline_cache::history_comment));
     }
 
     /// Appends a history entry for an instruction that creates no layer.
-    pub fn note_empty(&mut self, created_by: String) {
-        self.note(created_by, Some(true), None);
+    pub fn push_empty(&mut self, created_by: String) {
+        self.add_history(created_by, Some(true), None);
     }
 
-    fn note(&mut self, created_by: String, empty_layer: Option<bool>, comment: Option<String>) {
+    fn add_history(&mut self, created_by: String, empty_layer: Option<bool>, comment: Option<String>) {
         let created = Some(image::format_utc(self.created, 0));
         self.config.history.push(History { created, created_by: Some(created_by), author: None, comment, empty_layer });
     }
@@ -89,13 +89,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_image_without_a_path_gets_one() {
+    fn image_without_path_gets_default() {
         let env = |own: &[&str]| {
             let mut config = ImageConfig::default();
             config.config.env = own.iter().map(|entry| (*entry).to_owned()).collect();
-            State::of_image(config, Vec::new(), 0).config.config.env
+            StageState::from_image(config, Vec::new(), 0).config.config.env
         };
-        assert_eq!(env(&["A=b"]), ["A=b", PATH]);
+        assert_eq!(env(&["A=b"]), ["A=b", DEFAULT_PATH]);
         assert_eq!(env(&["PATH=/opt"]), ["PATH=/opt"]);
     }
 }

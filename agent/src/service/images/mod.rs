@@ -1,9 +1,9 @@
 //! Image RPCs. This file has those of the node service. `orca.image.v1.Images` is in [`server`], with handlers in
-//! [`names`], [`save`], [`distribute`] and [`registry`].
+//! [`names`], [`save`], [`registry_tunnel`] and [`registry`].
 
-mod distribute;
 mod names;
 mod registry;
+mod registry_tunnel;
 mod save;
 mod server;
 
@@ -18,16 +18,16 @@ use image::store::{Image, ImageDetails, ImportOptions};
 use image::{Reference, Store};
 use tonic::{Status, Streaming};
 
-pub use names::until;
+pub use names::parse_until;
 pub use registry::{credentials, pull, push};
-pub use server::{ImagesService, Outgoing};
+pub use server::{ImagesService, ResponseStream};
 
 use super::upload::Upload;
 use super::{NodeService, blocking};
-use crate::containers::Containers;
-use crate::events::Kind;
+use crate::cluster_registry::is_cluster_image;
+use crate::containers::ContainerManager;
+use crate::events::EventType;
 use crate::logs::parse_rfc3339;
-use crate::published::is_published;
 use crate::{Error, Result, clock};
 
 fn now_seconds() -> i64 {
@@ -41,7 +41,7 @@ fn platform(text: Option<&str>) -> Result<Option<Platform>> {
 pub async fn import_image(
     service: &NodeService,
     mut stream: Streaming<wire::ImportImageRequest>,
-) -> Result<wire::ImportImageReply, Status> {
+) -> Result<wire::ImportImageResponse, Status> {
     use wire::import_image_request::Part;
     let Some(Part::Header(header)) = stream.message().await?.and_then(|message| message.part) else {
         return Err(Status::invalid_argument("the first message of an import must be its header"));
@@ -55,92 +55,94 @@ pub async fn import_image(
         source: "-".into(),
         now: now_seconds(),
     };
-    let upload = Upload::of(stream, |message: wire::ImportImageRequest| match message.part? {
+    let upload = Upload::from_stream(stream, |message: wire::ImportImageRequest| match message.part? {
         Part::Chunk(chunk) => Some(chunk),
         Part::Header(_) => None,
     });
     let store = service.containers().images().clone();
     let name = options.name.as_ref().map(ToString::to_string);
     let id = blocking("importing an image", move || Ok(store.import(upload, &options)?)).await?;
-    tell(service, "import", &id.to_string(), name);
-    Ok(wire::ImportImageReply { id: id.to_string() })
+    emit_image_event(service, "import", &id.to_string(), name);
+    Ok(wire::ImportImageResponse { id: id.to_string() })
 }
 
 pub async fn load_image(
     service: &NodeService,
     mut stream: Streaming<wire::LoadImageRequest>,
-) -> Result<wire::LoadImageReply, Status> {
+) -> Result<wire::LoadImageResponse, Status> {
     use wire::load_image_request::Part;
     let Some(Part::Header(header)) = stream.message().await?.and_then(|message| message.part) else {
         return Err(Status::invalid_argument("the first message of a load must be its header"));
     };
     let platform = platform(header.platform.as_deref())?.unwrap_or_else(Platform::host);
-    let upload = Upload::of(stream, |message: wire::LoadImageRequest| match message.part? {
+    let upload = Upload::from_stream(stream, |message: wire::LoadImageRequest| match message.part? {
         Part::Chunk(chunk) => Some(chunk),
         Part::Header(_) => None,
     });
     let store = service.containers().images().clone();
     let loaded = blocking("loading images", move || Ok(store.load(upload, &platform, now_seconds())?)).await?;
-    let name =
-        |image: image::store::Loaded| if image.names.is_empty() { vec![image.id.to_string()] } else { image.names };
+    let name = |image: image::store::LoadedImage| {
+        if image.names.is_empty() { vec![image.id.to_string()] } else { image.names }
+    };
     for image in &loaded {
-        tell(service, "load", &image.id.to_string(), image.names.first().cloned());
+        emit_image_event(service, "load", &image.id.to_string(), image.names.first().cloned());
     }
-    Ok(wire::LoadImageReply { loaded: loaded.into_iter().flat_map(name).collect() })
+    Ok(wire::LoadImageResponse { loaded: loaded.into_iter().flat_map(name).collect() })
 }
 
 /// Emits an image event.
-pub fn tell(service: &NodeService, action: &str, id: &str, name: Option<String>) {
+pub fn emit_image_event(service: &NodeService, action: &str, id: &str, name: Option<String>) {
     let name = name.unwrap_or_else(|| id.to_owned());
-    service.containers().events().record(Kind::Image, action, id, &[("name", name)]);
+    service.containers().events().record(EventType::Image, action, id, &[("name", name)]);
 }
 
 /// Lists images. There are no intermediate images, so `all` has no effect.
 pub async fn list_images(
     service: &NodeService,
     request: wire::ListImagesRequest,
-) -> Result<wire::ListImagesReply, Status> {
+) -> Result<wire::ListImagesResponse, Status> {
     let wanted = request.reference.filter(|text| !text.is_empty());
     let wanted = wanted.map(|text| text.parse::<Reference>()).transpose().map_err(Error::from)?;
-    let users = users(service.containers());
+    let users = container_counts(service.containers());
     let store = service.containers().images().clone();
     let mut images = blocking("listing images", move || {
-        let fits =
-            |names: &[String]| wanted.as_ref().is_none_or(|wanted| names.iter().any(|name| is_named(name, wanted)));
-        let listed = store.list()?.into_iter().filter(|summary| fits(&summary.repo_tags));
+        let is_match = |names: &[String]| {
+            wanted.as_ref().is_none_or(|wanted| names.iter().any(|name| matches_reference(name, wanted)))
+        };
+        let listed = store.list()?.into_iter().filter(|summary| is_match(&summary.repo_tags));
         let read = |id: &image::Digest| describe(&store, &store.get(&id.to_string())?, &users);
-        listed.filter_map(|summary| store.unless_gone(&summary.id, read(&summary.id))).collect::<Result<Vec<_>>>()
+        listed.filter_map(|summary| store.unless_removed(&summary.id, read(&summary.id))).collect::<Result<Vec<_>>>()
     })
     .await?;
     images.sort_by(|a, b| b.created_at.cmp(&a.created_at).then_with(|| a.id.cmp(&b.id)));
-    Ok(wire::ListImagesReply { images })
+    Ok(wire::ListImagesResponse { images })
 }
 
 /// Returns whether `name` matches `wanted`. A reference without a tag matches every tag of its repository.
-fn is_named(name: &str, wanted: &Reference) -> bool {
+fn matches_reference(name: &str, wanted: &Reference) -> bool {
     let Ok(name) = name.parse::<Reference>() else { return false };
     name.name() == wanted.name() && wanted.tag().is_none_or(|tag| name.tag() == Some(tag))
 }
 
 pub async fn inspect_image(service: &NodeService, request: wire::InspectImageRequest) -> Result<wire::Image, Status> {
-    let users = users(service.containers());
+    let users = container_counts(service.containers());
     let store = service.containers().images().clone();
     let read = move || {
         let image = store.get(&request.image)?;
         let layer_dirs = store.lower_dirs(&image).iter().map(|dir| dir.display().to_string()).collect();
-        let digest = store.top(&request.image)?.to_string();
+        let digest = store.root_digest(&request.image)?.to_string();
         Ok(wire::Image { layer_dirs, digest, ..describe(&store, &image, &users)? })
     };
     Ok(blocking("reading an image", read).await?)
 }
 
 /// Maximum number of missing images looked up concurrently.
-const AT_ONCE: usize = 8;
+const MAX_CONCURRENT_LOOKUPS: usize = 8;
 
 pub async fn missing_images(
     service: &NodeService,
     request: wire::MissingImagesRequest,
-) -> Result<wire::MissingImagesReply, Status> {
+) -> Result<wire::MissingImagesResponse, Status> {
     let store = service.containers().images().clone();
     let wanted = request.images;
     let absent = blocking("looking for images", move || {
@@ -151,10 +153,10 @@ pub async fn missing_images(
         Ok(wanted.into_iter().filter(is_absent).collect::<Vec<String>>())
     })
     .await?;
-    let look = |image: String| async move {
+    let check_missing = |image: String| async move {
         let store = service.containers().images();
         let found = match image.parse::<Reference>() {
-            Ok(name) => service.containers().sources().missing(store, name.with_default_tag()).await,
+            Ok(name) => service.containers().sources().missing_bytes(store, name.with_default_tag()).await,
             Err(error) => Err(error.into()),
         };
         match found {
@@ -162,12 +164,12 @@ pub async fn missing_images(
             Err(error) => wire::MissingImage { image, bytes: 0, error: Some(error.to_string()) },
         }
     };
-    let images = futures::stream::iter(absent).map(look).buffered(AT_ONCE).collect().await;
-    Ok(wire::MissingImagesReply { images })
+    let images = futures::stream::iter(absent).map(check_missing).buffered(MAX_CONCURRENT_LOOKUPS).collect().await;
+    Ok(wire::MissingImagesResponse { images })
 }
 
 /// Counts the containers that use each image.
-fn users(containers: &Containers) -> BTreeMap<String, u32> {
+fn container_counts(containers: &ContainerManager) -> BTreeMap<String, u32> {
     let mut users = BTreeMap::new();
     for container in containers.list() {
         *users.entry(container.image_id).or_default() += 1;
@@ -203,7 +205,7 @@ fn describe(store: &Arc<Store>, image: &Image, users: &BTreeMap<String, u32>) ->
 pub async fn remove_image(
     service: &NodeService,
     request: wire::RemoveImageRequest,
-) -> Result<wire::RemoveImageReply, Status> {
+) -> Result<wire::RemoveImageResponse, Status> {
     let wanted = platform(request.platform.as_deref())?;
     let containers = service.containers().clone();
     let removals = blocking("removing an image", move || {
@@ -217,16 +219,16 @@ pub async fn remove_image(
     for removal in &removals {
         match removal {
             Removal::Untagged(name) => {
-                tell(service, "untag", name, Some(name.clone()));
+                emit_image_event(service, "untag", name, Some(name.clone()));
                 // A cluster registry tag is removed on all managers.
-                if let Some(name) = name.parse().ok().filter(is_published) {
-                    service.containers().sources().withdraw(service.containers().images(), &name).await;
+                if let Some(name) = name.parse().ok().filter(is_cluster_image) {
+                    service.containers().sources().remove_cluster_tag(service.containers().images(), &name).await;
                 }
             }
-            Removal::Deleted(id) => tell(service, "delete", &id.to_string(), None),
+            Removal::Deleted(id) => emit_image_event(service, "delete", &id.to_string(), None),
         }
     }
-    let mut reply = wire::RemoveImageReply::default();
+    let mut reply = wire::RemoveImageResponse::default();
     for removal in removals {
         match removal {
             Removal::Untagged(name) => reply.untagged.push(name),
@@ -241,12 +243,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_repository_without_a_tag_names_all_of_them() {
+    fn repository_without_tag_matches_all_tags() {
         let wanted = |text: &str| text.parse::<Reference>().unwrap();
-        assert!(is_named("busybox:1.36", &wanted("busybox")));
-        assert!(is_named("busybox:1.36", &wanted("docker.io/library/busybox:1.36")));
-        assert!(!is_named("busybox:1.36", &wanted("busybox:latest")));
-        assert!(!is_named("busybox:1.36", &wanted("example.org/busybox")));
-        assert!(!is_named("", &wanted("busybox")));
+        assert!(matches_reference("busybox:1.36", &wanted("busybox")));
+        assert!(matches_reference("busybox:1.36", &wanted("docker.io/library/busybox:1.36")));
+        assert!(!matches_reference("busybox:1.36", &wanted("busybox:latest")));
+        assert!(!matches_reference("busybox:1.36", &wanted("example.org/busybox")));
+        assert!(!matches_reference("", &wanted("busybox")));
     }
 }

@@ -4,17 +4,17 @@ use std::time::Duration;
 
 use api::image as wire;
 use image::Reference;
-use image::catalog::{Filter, PruneRules, Removal};
+use image::catalog::{Filter, PruneOptions, Removal};
 use image::store::HistoryEntry;
 use tonic::Status;
 
 use super::server::ImagesService;
 use super::{blocking, now_seconds, platform};
-use crate::events::Kind;
+use crate::events::EventType;
 use crate::logs::parse_rfc3339;
 use crate::{Error, Result};
 
-pub async fn tag(service: &ImagesService, request: wire::TagRequest) -> Result<wire::TagReply, Status> {
+pub async fn tag(service: &ImagesService, request: wire::TagRequest) -> Result<wire::TagResponse, Status> {
     let target = request.target.parse::<Reference>().map_err(Error::from)?.with_default_tag();
     let (store, name) = (service.containers().images().clone(), target.familiar());
     let tagged = move || {
@@ -22,11 +22,11 @@ pub async fn tag(service: &ImagesService, request: wire::TagRequest) -> Result<w
         Ok(store.get(&target.to_string())?.id)
     };
     let id = blocking("tagging an image", tagged).await?;
-    service.containers().events().record(Kind::Image, "tag", id.to_string(), &[("name", name)]);
-    Ok(wire::TagReply {})
+    service.containers().events().record(EventType::Image, "tag", id.to_string(), &[("name", name)]);
+    Ok(wire::TagResponse {})
 }
 
-pub async fn history(service: &ImagesService, request: wire::HistoryRequest) -> Result<wire::HistoryReply, Status> {
+pub async fn history(service: &ImagesService, request: wire::HistoryRequest) -> Result<wire::HistoryResponse, Status> {
     let wanted = platform(request.platform.as_deref())?;
     let store = service.containers().images().clone();
     let steps = blocking("reading an image's history", move || {
@@ -36,7 +36,7 @@ pub async fn history(service: &ImagesService, request: wire::HistoryRequest) -> 
         Ok(store.history(&request.image)?)
     })
     .await?;
-    Ok(wire::HistoryReply { steps: steps.into_iter().map(step).collect() })
+    Ok(wire::HistoryResponse { steps: steps.into_iter().map(step).collect() })
 }
 
 fn step(entry: HistoryEntry) -> wire::HistoryStep {
@@ -51,41 +51,41 @@ fn step(entry: HistoryEntry) -> wire::HistoryStep {
     }
 }
 
-pub async fn prune(service: &ImagesService, request: wire::PruneRequest) -> Result<wire::PruneReply, Status> {
+pub async fn prune(service: &ImagesService, request: wire::PruneRequest) -> Result<wire::PruneResponse, Status> {
     let mut all = request.all;
     let mut filters = Vec::new();
     for text in request.filters {
         match text.as_str() {
             "dangling=true" | "dangling=1" => all = false,
             "dangling=false" | "dangling=0" => all = true,
-            text => filters.push(Filter::parse(text, |value| until(value, now_seconds())).map_err(Error::from)?),
+            text => filters.push(Filter::parse(text, |value| parse_until(value, now_seconds())).map_err(Error::from)?),
         }
     }
-    let rules = PruneRules { all, filters };
+    let rules = PruneOptions { all, filters };
     let containers = service.containers().clone();
     let pruned =
         blocking("pruning images", move || Ok(containers.images().prune(&rules, || containers.image_users())?)).await?;
-    let mut reply = wire::PruneReply { reclaimed: pruned.reclaimed, ..wire::PruneReply::default() };
+    let mut reply = wire::PruneResponse { reclaimed: pruned.reclaimed, ..wire::PruneResponse::default() };
     let events = service.containers().events();
     for removal in pruned.removals {
         match removal {
             Removal::Untagged(name) => {
-                events.record(Kind::Image, "untag", &name, &[("name", name.clone())]);
+                events.record(EventType::Image, "untag", &name, &[("name", name.clone())]);
                 reply.untagged.push(name);
             }
             Removal::Deleted(id) => {
-                events.record(Kind::Image, "delete", id.to_string(), &[("name", id.to_string())]);
+                events.record(EventType::Image, "delete", id.to_string(), &[("name", id.to_string())]);
                 reply.deleted.push(id.to_string());
             }
         }
     }
-    events.record(Kind::Image, "prune", "", &[("reclaimed", reply.reclaimed.to_string())]);
+    events.record(EventType::Image, "prune", "", &[("reclaimed", reply.reclaimed.to_string())]);
     Ok(reply)
 }
 
 /// Parses an `until` filter into seconds since the Unix epoch. Accepts RFC 3339, a Unix timestamp, or a duration before
 /// `now` such as `1h30m` or `2d`.
-pub fn until(text: &str, now: i64) -> Option<i64> {
+pub fn parse_until(text: &str, now: i64) -> Option<i64> {
     if let Some(time) = parse_rfc3339(text.as_bytes()) {
         return Some(time.0.div_euclid(1_000_000_000));
     }
@@ -95,12 +95,12 @@ pub fn until(text: &str, now: i64) -> Option<i64> {
     {
         return Some(seconds);
     }
-    let ago = duration(text)?;
+    let ago = parse_duration(text)?;
     now.checked_sub(i64::try_from(ago.as_secs()).ok()?)
 }
 
 /// Parses a Go-style duration, with `d` for days as an additional unit.
-fn duration(text: &str) -> Option<Duration> {
+fn parse_duration(text: &str) -> Option<Duration> {
     let mut total = Duration::ZERO;
     let mut rest = text;
     while !rest.is_empty() {
@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn until_is_a_time_or_how_long_ago() {
+    fn until_accepts_timestamps_and_durations() {
         for (text, time) in [
             ("1970-01-01T00:01:00Z", Some(60)),
             ("77", Some(77)),
@@ -141,7 +141,7 @@ mod tests {
             ("5 weeks", None),
             ("9999999999999999999999h", None),
         ] {
-            assert_eq!(until(text, 1_000_000), time, "{text}");
+            assert_eq!(parse_until(text, 1_000_000), time, "{text}");
         }
     }
 }

@@ -5,23 +5,26 @@ use std::time::Duration;
 use api::image as wire;
 use image::manifest::Platform;
 use image::reference::DEFAULT_DOMAIN;
-use image::registry::{Credentials, Done, Event, LayerState, PullRequest, PushRequest, Reporter, Resolved};
+use image::registry::{Credentials, Event, LayerState, PullRequest, PushRequest, Reporter, Resolved, TransferResult};
 use image::{Digest, Reference};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::server::{ImagesService, Outgoing};
+use super::server::{ImagesService, ResponseStream};
 use super::{blocking, now_seconds, platform};
 use crate::Error;
-use crate::published::is_published;
+use crate::cluster_registry::is_cluster_image;
 
 /// Timeout for resolving a tag at its registry.
-const RESOLVE: Duration = Duration::from_secs(15);
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Number of progress events buffered for a slow client.
-const AHEAD: usize = 64;
+const CHANNEL_CAPACITY: usize = 64;
 
-pub async fn pull(service: &ImagesService, request: wire::PullRequest) -> Result<Outgoing<wire::Progress>, Status> {
+pub async fn pull(
+    service: &ImagesService,
+    request: wire::PullRequest,
+) -> Result<ResponseStream<wire::Progress>, Status> {
     let wire::PullRequest { reference, platform: wanted, all_tags, credentials } = request;
     let reference = reference.parse::<Reference>().map_err(Error::from)?;
     if all_tags && (reference.tag().is_some() || reference.digest().is_some()) {
@@ -34,26 +37,29 @@ pub async fn pull(service: &ImagesService, request: wire::PullRequest) -> Result
         credentials: credentials.map(self::credentials),
         now: now_seconds(),
     };
-    let noted = noted(service, "pull", &request.reference, all_tags);
+    let on_success = event_callback(service, "pull", &request.reference, all_tags);
     let service = service.clone();
-    if is_published(&request.reference) {
+    if is_cluster_image(&request.reference) {
         if request.all_tags {
             return Err(Status::invalid_argument(
                 "--all-tags is not supported when pulling from registry.orca: pull each tag separately",
             ));
         }
-        return Ok(tell(noted, |reporter| async move {
+        return Ok(stream_progress(on_success, |reporter| async move {
             let containers = service.containers();
-            containers.sources().take(containers.images(), containers.unpacker(), request, &reporter).await
+            containers.sources().pull_from_cluster(containers.images(), containers.unpacker(), request, &reporter).await
         }));
     }
-    Ok(tell(noted, |reporter| async move {
+    Ok(stream_progress(on_success, |reporter| async move {
         let store = service.containers().images();
         service.registries().pull(store, service.containers().unpacker(), request, &reporter).await
     }))
 }
 
-pub async fn push(service: &ImagesService, request: wire::PushRequest) -> Result<Outgoing<wire::Progress>, Status> {
+pub async fn push(
+    service: &ImagesService,
+    request: wire::PushRequest,
+) -> Result<ResponseStream<wire::Progress>, Status> {
     let wire::PushRequest { reference, all_tags, credentials, platform: wanted, images } = request;
     let reference = reference.parse::<Reference>().map_err(Error::from)?;
     if all_tags && reference.tag().is_some() {
@@ -61,58 +67,58 @@ pub async fn push(service: &ImagesService, request: wire::PushRequest) -> Result
     }
     let platform = platform(wanted.as_deref())?;
     let credentials = credentials.map(self::credentials);
-    let noted = noted(service, "push", &reference, all_tags);
+    let on_success = event_callback(service, "push", &reference, all_tags);
     let images = images.iter().map(|id| id.parse::<Digest>()).collect::<Result<Vec<_>, _>>().map_err(Error::from)?;
     let request = PushRequest { reference, all_tags, platform, images, credentials };
     let service = service.clone();
-    if is_published(&request.reference) {
+    if is_cluster_image(&request.reference) {
         if request.all_tags {
             return Err(Status::invalid_argument(
                 "--all-tags is not supported when pushing to registry.orca: push each tag separately",
             ));
         }
-        return Ok(tell(noted, |reporter| async move {
+        return Ok(stream_progress(on_success, |reporter| async move {
             let containers = service.containers();
-            containers.sources().publish(containers.images(), request, &reporter).await
+            containers.sources().push_to_cluster(containers.images(), request, &reporter).await
         }));
     }
-    Ok(tell(noted, |reporter| async move {
+    Ok(stream_progress(on_success, |reporter| async move {
         service.registries().push(service.containers().images(), request, &reporter).await
     }))
 }
 
-pub async fn login(service: &ImagesService, request: wire::LoginRequest) -> Result<wire::LoginReply, Status> {
+pub async fn login(service: &ImagesService, request: wire::LoginRequest) -> Result<wire::LoginResponse, Status> {
     let wire::LoginRequest { registry, credentials } = request;
     let credentials = credentials.ok_or_else(|| Status::invalid_argument("a login needs credentials"))?;
     let domain = if registry.is_empty() { DEFAULT_DOMAIN } else { &registry };
     let token = service.registries().login(domain, self::credentials(credentials)).await.map_err(Error::from)?;
-    Ok(wire::LoginReply { identity_token: token })
+    Ok(wire::LoginResponse { identity_token: token })
 }
 
 pub async fn get_registries(
     service: &ImagesService,
     _: wire::GetRegistriesRequest,
-) -> Result<wire::GetRegistriesReply, Status> {
+) -> Result<wire::GetRegistriesResponse, Status> {
     let settings = service.registries().settings();
-    Ok(wire::GetRegistriesReply {
+    Ok(wire::GetRegistriesResponse {
         mirrors: settings.mirrors.iter().map(ToString::to_string).collect(),
         insecure: settings.insecure.iter().map(ToString::to_string).collect(),
-        http_proxy: image::registry::proxy_shown("HTTP_PROXY"),
-        https_proxy: image::registry::proxy_shown("HTTPS_PROXY"),
-        no_proxy: image::registry::proxy_shown("NO_PROXY"),
+        http_proxy: image::registry::masked_proxy_env("HTTP_PROXY"),
+        https_proxy: image::registry::masked_proxy_env("HTTPS_PROXY"),
+        no_proxy: image::registry::masked_proxy_env("NO_PROXY"),
     })
 }
 
 /// Lists the image pulls that this node's tasks are waiting for.
-pub async fn list_pulls(service: &ImagesService, _: wire::ListPullsRequest) -> Result<wire::ListPullsReply, Status> {
+pub async fn list_pulls(service: &ImagesService, _: wire::ListPullsRequest) -> Result<wire::ListPullsResponse, Status> {
     let pulls = service.containers().sources().pulls().list().into_iter().map(|pull| {
         let (current, total) = pull.bytes();
-        wire::ImagePull { image: pull.image, current, total, from: pull.from, trouble: pull.trouble }
+        wire::ImagePull { image: pull.image, current, total, from: pull.from, retry_reason: pull.retry_reason }
     });
-    Ok(wire::ListPullsReply { pulls: pulls.collect() })
+    Ok(wire::ListPullsResponse { pulls: pulls.collect() })
 }
 
-pub async fn resolve(service: &ImagesService, request: wire::ResolveRequest) -> Result<wire::ResolveReply, Status> {
+pub async fn resolve(service: &ImagesService, request: wire::ResolveRequest) -> Result<wire::ResolveResponse, Status> {
     let wire::ResolveRequest { reference, credentials, cluster, current } = request;
     let reference = reference.parse::<Reference>().map_err(Error::from)?;
     let current = current.map(|text| text.parse::<Digest>()).transpose().map_err(Error::from)?;
@@ -124,23 +130,23 @@ pub async fn resolve(service: &ImagesService, request: wire::ResolveRequest) -> 
         _ => service.registries().resolve(&reference, credentials.as_ref()).await.map_err(Error::from)?,
     };
     let store = service.containers().images().clone();
-    let elsewhere = match current.filter(|current| cluster && *current != found.digest) {
-        Some(current) => service.containers().sources().image_of_others(&name.at_digest(current)).await,
+    let remote = match current.filter(|current| cluster && *current != found.digest) {
+        Some(current) => service.containers().sources().resolve_on_peers(&name.at_digest(current)).await,
         None => None,
     };
-    let looking = blocking("inspecting an image", move || {
-        let image = found.image.or_else(|| store.image_of(&found.digest));
-        let is_same = |current: &Digest| image.is_some() && store.image_of(current).or(elsewhere) == image;
+    let lookup = blocking("inspecting an image", move || {
+        let image = found.image.or_else(|| store.image_id_for(&found.digest));
+        let is_same = |current: &Digest| image.is_some() && store.image_id_for(current).or(remote) == image;
         // Pushing an image can change its digest without changing its content. Keep the current digest so that the
         // service's tasks are not replaced.
         let digest = current.filter(is_same).unwrap_or(found.digest);
         let platforms = if found.platforms.is_empty() { store.platforms(&digest) } else { found.platforms };
         Ok((digest, platforms))
     });
-    let (digest, platforms) = looking.await?;
+    let (digest, platforms) = lookup.await?;
     let platforms = platforms.iter().filter(|platform| !platform.architecture.is_empty());
     let platforms = platforms.map(|platform| format!("{}/{}", platform.os, platform.architecture)).collect();
-    Ok(wire::ResolveReply { digest: digest.to_string(), platforms })
+    Ok(wire::ResolveResponse { digest: digest.to_string(), platforms })
 }
 
 /// Resolves a tag for a service. In order of preference it uses an image built, loaded or copied on this manager, one
@@ -151,25 +157,25 @@ async fn resolve_for_cluster(
     credentials: Option<&Credentials>,
 ) -> Result<Resolved, Status> {
     let (store, wanted) = (service.containers().images().clone(), name.clone());
-    if is_published(&name) {
-        let known = service.containers().sources().published(&store, &name).await;
+    if is_cluster_image(&name) {
+        let known = service.containers().sources().resolve_cluster_tag(&store, &name).await;
         let missing = || Status::not_found(format!("no manager has the image {}: push it there", name.familiar()));
         return Ok(known.ok_or_else(missing)?.digest.into());
     }
-    let mut known = blocking("looking up an image", move || Ok(store.known(&wanted))).await?;
+    let mut known = blocking("looking up an image", move || Ok(store.resolve_tag(&wanted))).await?;
     if known.is_none_or(|known| known.pulled) {
-        let elsewhere = service.containers().sources().known_to_managers(&name).await;
-        known = elsewhere.filter(|other| known.is_none() || !other.pulled).or(known);
+        let remote = service.containers().sources().resolve_on_managers(&name).await;
+        known = remote.filter(|other| known.is_none() || !other.pulled).or(known);
     }
     if let Some(known) = known.filter(|known| !known.pulled) {
         return Ok(known.digest.into());
     }
-    let asked = tokio::time::timeout(RESOLVE, service.registries().resolve(&name, credentials)).await;
-    let reason = match (asked, known) {
+    let response = tokio::time::timeout(RESOLVE_TIMEOUT, service.registries().resolve(&name, credentials)).await;
+    let reason = match (response, known) {
         (Ok(Ok(resolved)), _) => return Ok(resolved),
         (_, Some(known)) => return Ok(known.digest.into()),
         (Ok(Err(error)), None) => error.to_string(),
-        (Err(_), None) => format!("no response within {} s", RESOLVE.as_secs()),
+        (Err(_), None) => format!("no response within {} s", RESOLVE_TIMEOUT.as_secs()),
     };
     let image = name.familiar();
     Err(Status::not_found(format!(
@@ -188,7 +194,7 @@ pub fn credentials(credentials: wire::Credentials) -> Credentials {
 }
 
 /// Returns a callback that emits the event for a completed pull or push.
-fn noted(
+fn event_callback(
     service: &ImagesService,
     action: &'static str,
     reference: &Reference,
@@ -196,21 +202,24 @@ fn noted(
 ) -> impl FnOnce() + Send + use<> {
     let containers = service.containers().clone();
     let name = if all_tags { reference.clone() } else { reference.clone().with_default_tag() };
-    move || containers.events().of_transfer(action, &name)
+    move || containers.events().record_image_transfer(action, &name)
 }
 
 /// Runs `work` and streams its progress to the client. Calls `on_success` if it succeeds, and cancels it if the client
 /// disconnects.
-fn tell<F>(noted: impl FnOnce() + Send + 'static, work: impl FnOnce(Reporter) -> F) -> Outgoing<wire::Progress>
+fn stream_progress<F>(
+    on_success: impl FnOnce() + Send + 'static,
+    work: impl FnOnce(Reporter) -> F,
+) -> ResponseStream<wire::Progress>
 where
     F: Future<Output = image::registry::Result<()>> + Send + 'static,
 {
-    let (events, mut news) = mpsc::channel(AHEAD);
+    let (events, mut updates) = mpsc::channel(CHANNEL_CAPACITY);
     let work = work(Reporter::new(events));
-    let (sender, receiver) = mpsc::channel(AHEAD);
+    let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
     tokio::spawn(async move {
         let forward = async {
-            while let Some(event) = news.recv().await {
+            while let Some(event) = updates.recv().await {
                 let Some(event) = progress(event) else { continue };
                 if sender.send(Ok(wire::Progress { event: Some(event) })).await.is_err() {
                     return;
@@ -219,7 +228,7 @@ where
         };
         let work = async {
             tokio::select! {
-                result = work => result.inspect(|()| noted()),
+                result = work => result.inspect(|()| on_success()),
                 () = sender.closed() => Ok(()),
             }
         };
@@ -234,13 +243,13 @@ where
 fn progress(event: Event) -> Option<wire::progress::Event> {
     use wire::progress::Event as Wire;
     Some(match event {
-        Event::From(_) => return None,
+        Event::Sources(_) => return None,
         Event::Message(message) => Wire::Message(message),
         Event::Layer { digest, state, current, total, detail } => {
             let (digest, state) = (digest.to_string(), layer_state(state).into());
             Wire::Layer(wire::LayerProgress { digest, state, current, total, detail })
         }
-        Event::Done(Done { reference, digest, changed, id, size }) => {
+        Event::Done(TransferResult { reference, digest, changed, id, size }) => {
             let (digest, id) = (digest.to_string(), id.to_string());
             Wire::Done(wire::TransferDone { reference, digest, changed, id, size })
         }

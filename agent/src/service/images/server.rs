@@ -2,32 +2,32 @@
 
 use std::sync::Arc;
 
-use api::dispatcher::Piece;
+use api::dispatcher::TunnelData;
 use api::image as wire;
 use api::image::images_server::{Images, ImagesServer};
 use image::registry::Registries;
-use image::registry::serve::Copies;
+use image::registry::server::LocalServer;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::super::build;
-use super::{distribute, names, registry, save};
-use crate::containers::Containers;
+use super::{names, registry, registry_tunnel, save};
+use crate::containers::ContainerManager;
 
 /// A server-streaming response. The channel is bounded, so a slow client applies backpressure.
-pub type Outgoing<T> = ReceiverStream<Result<T, Status>>;
+pub type ResponseStream<T> = ReceiverStream<Result<T, Status>>;
 
 /// The implementation of the `orca.image.v1.Images` gRPC service.
 #[derive(Clone)]
 pub struct ImagesService {
-    containers: Containers,
-    copies: Arc<Copies>,
+    containers: ContainerManager,
+    copies: Arc<LocalServer>,
 }
 
 impl ImagesService {
     /// Creates the service for the image store that `containers` uses.
-    pub fn new(containers: Containers) -> Self {
-        let copies = Arc::new(Copies::new(Arc::clone(containers.images())));
+    pub fn new(containers: ContainerManager) -> Self {
+        let copies = Arc::new(LocalServer::new(Arc::clone(containers.images())));
         Self { containers, copies }
     }
 
@@ -37,11 +37,11 @@ impl ImagesService {
     }
 
     /// Returns the node's container manager.
-    pub fn containers(&self) -> &Containers {
+    pub fn containers(&self) -> &ContainerManager {
         &self.containers
     }
 
-    pub(super) fn copies(&self) -> &Arc<Copies> {
+    pub(super) fn copies(&self) -> &Arc<LocalServer> {
         &self.copies
     }
 
@@ -55,11 +55,11 @@ macro_rules! delegate {
     ($($module:ident :: $name:ident ($request:ty) -> $reply:ty;)+) => {
         #[tonic::async_trait]
         impl Images for ImagesService {
-            type SaveStream = Outgoing<wire::SaveChunk>;
-            type DistributeStream = Outgoing<Piece>;
-            type PullStream = Outgoing<wire::Progress>;
-            type PushStream = Outgoing<wire::Progress>;
-            type BuildStream = Outgoing<wire::BuildOutput>;
+            type SaveStream = ResponseStream<wire::SaveChunk>;
+            type RegistryTunnelStream = ResponseStream<TunnelData>;
+            type PullStream = ResponseStream<wire::Progress>;
+            type PushStream = ResponseStream<wire::Progress>;
+            type BuildStream = ResponseStream<wire::BuildOutput>;
 
             $(async fn $name(&self, request: Request<$request>) -> Result<Response<$reply>, Status> {
                 $module::$name(self, request.into_inner()).await.map(Response::new)
@@ -69,18 +69,18 @@ macro_rules! delegate {
 }
 
 delegate! {
-    names::tag(wire::TagRequest) -> wire::TagReply;
-    names::history(wire::HistoryRequest) -> wire::HistoryReply;
-    names::prune(wire::PruneRequest) -> wire::PruneReply;
-    save::save(wire::SaveRequest) -> Outgoing<wire::SaveChunk>;
-    distribute::distribute(Streaming<Piece>) -> Outgoing<Piece>;
-    registry::pull(wire::PullRequest) -> Outgoing<wire::Progress>;
-    registry::push(wire::PushRequest) -> Outgoing<wire::Progress>;
-    registry::login(wire::LoginRequest) -> wire::LoginReply;
-    registry::get_registries(wire::GetRegistriesRequest) -> wire::GetRegistriesReply;
-    registry::resolve(wire::ResolveRequest) -> wire::ResolveReply;
-    registry::list_pulls(wire::ListPullsRequest) -> wire::ListPullsReply;
-    build::build(Streaming<wire::BuildInput>) -> Outgoing<wire::BuildOutput>;
-    build::list_build_cache(wire::ListBuildCacheRequest) -> wire::ListBuildCacheReply;
-    build::prune_build_cache(wire::PruneBuildCacheRequest) -> wire::ListBuildCacheReply;
+    names::tag(wire::TagRequest) -> wire::TagResponse;
+    names::history(wire::HistoryRequest) -> wire::HistoryResponse;
+    names::prune(wire::PruneRequest) -> wire::PruneResponse;
+    save::save(wire::SaveRequest) -> ResponseStream<wire::SaveChunk>;
+    registry_tunnel::registry_tunnel(Streaming<TunnelData>) -> ResponseStream<TunnelData>;
+    registry::pull(wire::PullRequest) -> ResponseStream<wire::Progress>;
+    registry::push(wire::PushRequest) -> ResponseStream<wire::Progress>;
+    registry::login(wire::LoginRequest) -> wire::LoginResponse;
+    registry::get_registries(wire::GetRegistriesRequest) -> wire::GetRegistriesResponse;
+    registry::resolve(wire::ResolveRequest) -> wire::ResolveResponse;
+    registry::list_pulls(wire::ListPullsRequest) -> wire::ListPullsResponse;
+    build::build(Streaming<wire::BuildInput>) -> ResponseStream<wire::BuildOutput>;
+    build::list_build_cache(wire::ListBuildCacheRequest) -> wire::ListBuildCacheResponse;
+    build::prune_build_cache(wire::PruneBuildCacheRequest) -> wire::ListBuildCacheResponse;
 }

@@ -6,7 +6,7 @@ use model::*;
 use proptest::collection::btree_map;
 use proptest::prelude::*;
 
-use super::isolation::{ipc, limits, namespace, pid, security_options};
+use super::security::{ipc, limits, namespace, pid, security_options};
 use super::*;
 
 prop_compose! {

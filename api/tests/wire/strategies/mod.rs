@@ -3,8 +3,8 @@
 //! stack.
 
 mod container;
-mod isolation;
 mod object;
+mod security;
 mod service;
 
 use std::collections::BTreeMap;
@@ -16,8 +16,8 @@ use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 
 pub use container::*;
-pub use isolation::security_options;
 pub use object::*;
+pub use security::security_options;
 pub use service::*;
 
 fn text() -> BoxedStrategy<String> {

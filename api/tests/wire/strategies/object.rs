@@ -37,10 +37,10 @@ prop_compose! {
     ) -> Cluster {
         let (heartbeat, certificate_expiry) = (Duration::from_millis(heartbeat.into()), Duration::from_secs(expiry.into()));
         let data = |text: &str| SecretData::new(text.as_bytes().to_vec());
-        let identity = ca.map(|ca| ClusterIdentity {
+        let identity = ca.map(|ca| RootCa {
             ca_key: data(&ca), worker_secret: data("w"), manager_secret: data(&ca), unlock_key: data("u"),
             next: (ca.len() % 2 == 0).then(|| {
-                NextAuthority { ca: ca.clone(), ca_key: data("n"), cross: "x".into(), signer: ca.clone() }
+                RootRotation { ca: ca.clone(), ca_key: data("n"), cross: "x".into(), signer: ca.clone() }
             }),
             signer: ca.clone(), ca,
         });
@@ -58,8 +58,8 @@ prop_compose! {
         node in maybe(id(NodeId::from_random)),
         allows in any::<bool>(),
     ) -> FirewallRule {
-        let clients = Clients { source, port: port.map(|port| (Protocol::Udp, port)), node };
-        FirewallRule { clients, access: if allows { Access::Allow } else { Access::Deny } }
+        let clients = FirewallMatch { source, port: port.map(|port| (Protocol::Udp, port)), node };
+        FirewallRule { clients, access: if allows { FirewallAction::Allow } else { FirewallAction::Deny } }
     }
 }
 
@@ -119,8 +119,8 @@ prop_compose! {
     fn mesh_end()(
         key in any::<[u8; 32]>(), address in any::<IpAddr>(), port in 1u16.., images in any::<Option<(IpAddr, u16)>>(),
         mtu in maybe(1u32..),
-    ) -> MeshEnd {
-        MeshEnd { key: MeshKey::new(key), address, port, images: images.map(Into::into), mtu }
+    ) -> WireGuardEndpoint {
+        WireGuardEndpoint { key: MeshKey::new(key), address, port, images: images.map(Into::into), mtu }
     }
 }
 
@@ -128,7 +128,7 @@ prop_compose! {
     fn claim()(
         network in id(NetworkId::from_random), address in any::<IpAddr>(), node in id(NodeId::from_random),
         container in text(), ticket in any::<u64>(), since in any::<u64>(),
-        verdict in prop_oneof![Just(ClaimVerdict::Open), Just(ClaimVerdict::Granted), text().prop_map(ClaimVerdict::Taken)],
+        verdict in prop_oneof![Just(ReservationStatus::Open), Just(ReservationStatus::Granted), text().prop_map(ReservationStatus::Taken)],
     ) -> AddressClaim {
         AddressClaim { network, address, node, container, ticket, since, verdict }
     }
@@ -137,8 +137,8 @@ prop_compose! {
 prop_compose! {
     fn attached()(
         network in id(NetworkId::from_random), names in few(text()), addresses in few(any::<IpAddr>()),
-    ) -> Attached {
-        Attached { network, names, addresses }
+    ) -> StandaloneEndpoint {
+        StandaloneEndpoint { network, names, addresses }
     }
 }
 
@@ -176,7 +176,7 @@ prop_compose! {
         manager in proptest::option::of((any::<u64>(), text())),
         (address, agent_key) in (text(), proptest::collection::vec(any::<u8>(), 0..8)),
     ) -> Node {
-        let manager = manager.map(|(raft, address)| ManagerMember { raft, address });
+        let manager = manager.map(|(raft, address)| RaftMember { raft, address });
         let spec = NodeSpec { role, availability, labels };
         Node { id, meta, description, state, spec, key, manager, address, agent_key }
     }
@@ -257,15 +257,15 @@ prop_compose! {
         desired in one_of(&TaskState::ALL),
         stopped in any::<bool>(),
         restarts in any::<u64>(),
-        tries in any::<u32>(),
-        continues in maybe(super::id(TaskId::from_random)),
+        failed_attempts in any::<u32>(),
+        predecessor in maybe(super::id(TaskId::from_random)),
         volumes_since in maybe(any::<u64>().boxed()),
-        (bound, fence) in (maybe(super::id(NodeId::from_random)), maybe(any::<u64>())),
+        (pinned_node, fencing_token) in (maybe(super::id(NodeId::from_random)), maybe(any::<u64>())),
         status in task_status().boxed(),
     ) -> Task {
         Task {
             id, meta, service, slot, name, spec: TaskSpec { container, network }.into(), spec_version, node, desired,
-            intent: RunIntent { stopped, restarts }, tries, continues, volumes_since, bound, fence,
+            intent: RunRequest { stopped, restarts }, failed_attempts, predecessor, volumes_since, pinned_node, fencing_token,
             status,
         }
     }
@@ -347,7 +347,7 @@ prop_compose! {
         secrets in btree_map(id(SecretId::from_random), secret_data(), 0..3),
         configs in btree_map(id(ConfigId::from_random), config_data(), 0..3),
         peers in btree_map(id(NodeId::from_random), mesh_end(), 0..3),
-        neighbours in btree_map(id(NodeId::from_random), few(attached()), 0..3),
+        peer_endpoints in btree_map(id(NodeId::from_random), few(attached()), 0..3),
     ) -> Assignments {
         Assignments {
             tasks: by_id(tasks.into_iter().map(Arc::new).collect(), |task| task.id),
@@ -358,7 +358,7 @@ prop_compose! {
             peers,
             data_path_port: None,
             firewall: Firewall::default(),
-            neighbours,
+            peer_endpoints,
         }
     }
 }
@@ -371,31 +371,31 @@ prop_compose! {
         removed_endpoints in few(id(ServiceId::from_random)),
         removed_secrets in few(id(SecretId::from_random)),
         removed_configs in few(id(ConfigId::from_random)),
-        (removed_peers, removed_neighbours) in (few(id(NodeId::from_random)), few(id(NodeId::from_random))),
+        (removed_peers, removed_peer_endpoints) in (few(id(NodeId::from_random)), few(id(NodeId::from_random))),
         port in maybe(maybe(1u16..)),
         firewall in maybe(firewall()),
     ) -> AssignmentsDiff {
         AssignmentsDiff {
             upserts, removed_tasks, removed_networks, removed_endpoints, removed_secrets, removed_configs,
-            removed_peers, removed_neighbours, data_path_port: port, firewall,
+            removed_peers, removed_peer_endpoints, data_path_port: port, firewall,
         }
     }
 }
 
 prop_compose! {
     pub fn note()(
-        version in any::<u64>(), at in timestamp(), (by, kind, action) in (text(), text(), text()),
+        version in any::<u64>(), at in timestamp(), (actor, kind, action) in (text(), text(), text()),
         (id, name) in (text(), text()), attributes in btree_map(text(), text(), 0..3),
-    ) -> Note {
-        Note { version, at, by, kind, action, id, name, attributes }
+    ) -> AuditEvent {
+        AuditEvent { version, at, actor, kind, action, id, name, attributes }
     }
 }
 
 prop_compose! {
     pub fn release()(
-        stack in text(), (number, again) in any::<(u64, u64)>(), at in timestamp(), by in text(),
+        stack in text(), (number, rollback_of) in any::<(u64, u64)>(), at in timestamp(), actor in text(),
         services in few(service_spec()), networks in few(network_spec()), keep_replicas in few(text()),
     ) -> Release {
-        Release { stack, number, at, by, again, services, networks, keep_replicas }
+        Release { stack, number, at, actor, rollback_of, services, networks, keep_replicas }
     }
 }

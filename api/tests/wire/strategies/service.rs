@@ -49,7 +49,7 @@ prop_compose! {
         gateway_priority in any::<i64>(),
         local in any::<bool>(),
     ) -> AttachmentSpec {
-        let mac_address = mac.map(model::MacAddress::of);
+        let mac_address = mac.map(model::MacAddress::from_ip);
         let sysctls = martians.map(|value| ("net.ipv4.conf.IFNAME.log_martians".to_owned(), value.to_string()));
         let link_local = linked.map(|last| std::net::IpAddr::from([169, 254, 2, last])).into_iter().collect();
         AttachmentSpec {
@@ -142,8 +142,8 @@ prop_compose! {
 }
 
 prop_compose! {
-    pub fn balancing()(affinity in any::<bool>(), local_first in any::<bool>()) -> Balancing {
-        Balancing { affinity, local_first }
+    pub fn balancing()(affinity in any::<bool>(), local_first in any::<bool>()) -> LoadBalancingPolicy {
+        LoadBalancingPolicy { affinity, local_first }
     }
 }
 

@@ -1,15 +1,15 @@
 //! `orca compose watch` and `up --watch`: applies local file changes to containers, as configured in `develop.watch`.
 //!
-//! [`tree`] reports changed files, [`batch`] debounces them, [`rules`] selects the actions, and [`sync`] and
+//! [`watcher`] reports changed files, [`debounce`] debounces them, [`rules`] selects the actions, and [`sync`] and
 //! [`rebuild`] perform them.
 
-mod batch;
+mod debounce;
 mod rebuild;
 mod rules;
 mod sync;
 #[cfg(test)]
 mod tests;
-mod tree;
+mod watcher;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -19,24 +19,24 @@ use clap::Args;
 use compose_spec::Service;
 use compose_spec::node::Node;
 use compose_spec::watch::{Action, Trigger};
-use image::dockerfile::Ignore;
+use image::dockerfile::IgnoreRules;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::dry_run::{self, Step};
-use super::foreground::INTERRUPTED;
-use super::project::{Disk, Loaded, ProjectArgs};
+use super::attached::INTERRUPTED;
+use super::dry_run::{self, DryRunStep};
+use super::project::{LoadedProject, LocalFiles, ProjectArgs};
 use super::{lifecycle, up};
-use crate::client::{Client, Host};
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
-use batch::Batch;
-pub use rebuild::Rebuilding;
-use rules::{Context, Plan, Rule, initial, plan};
-use tree::Tree;
+use debounce::Batch;
+pub use rebuild::RebuildOptions;
+use rules::{Context, Plan, Rule, initial_plan, plan};
+use watcher::FileWatcher;
 
 /// The number of change sets that can be queued while containers are being updated.
-const AHEAD: usize = 16;
+const QUEUE_CAPACITY: usize = 16;
 
 /// Arguments of `orca compose watch`.
 #[derive(Debug, Args)]
@@ -55,21 +55,21 @@ pub struct WatchArgs {
 }
 
 /// Watches for file changes until Ctrl-C, which leaves the application running.
-pub async fn watch(host: &Host, project: &ProjectArgs, args: WatchArgs) -> Result<()> {
+pub async fn watch(host: &DaemonTarget, project: &ProjectArgs, args: WatchArgs) -> Result<()> {
     let loaded = project.load(&args.services)?;
     // Start watching first, so that changes made during startup are not missed.
-    let watching = Watching { foretells: host.dry_run, ..Watching::begin(&loaded)? };
+    let watching = WatchSession { dry_run: host.dry_run, ..WatchSession::new(&loaded)? };
     let mut client = Client::connect_or_start(host).await?;
     let error = |source| Error::Terminal { action: "watch for Ctrl-C", source };
     let mut interrupts = signal(SignalKind::interrupt()).map_err(error)?;
     let mut terminations = signal(SignalKind::terminate()).map_err(error)?;
     let work = async {
         if !args.no_up && host.dry_run {
-            up::foresee(&mut client, &loaded, &args.services).await?;
+            up::dry_run_start(&mut client, &loaded, &args.services).await?;
         } else if !args.no_up {
             up::start(&mut client, &loaded, &args.services, args.quiet).await?;
         }
-        watching.follow(&mut client, &loaded, Rebuilding { quiet: args.quiet, prune: args.prune }).await
+        watching.run(&mut client, &loaded, RebuildOptions { quiet: args.quiet, prune: args.prune }).await
     };
     tokio::select! {
         ended = work => ended,
@@ -79,50 +79,51 @@ pub async fn watch(host: &Host, project: &ProjectArgs, args: WatchArgs) -> Resul
 }
 
 /// A project's watch rules and the file watcher for their paths.
-pub struct Watching {
+pub struct WatchSession {
     rules: Arc<Vec<Rule>>,
-    tree: Tree,
+    watcher: FileWatcher,
     /// Whether to print the actions instead of performing them.
-    foretells: bool,
+    dry_run: bool,
 }
 
-impl Watching {
+impl WatchSession {
     /// Starts watching the paths in the `develop.watch` sections of the project's services.
-    pub fn begin(loaded: &Loaded) -> Result<Self> {
-        let rules = Arc::new(rules(loaded)?);
+    pub fn new(loaded: &LoadedProject) -> Result<Self> {
+        let rules = Arc::new(load_rules(loaded)?);
         let roots = rules.iter().map(|rule| rule.trigger.path.clone()).collect();
-        let seeing = Arc::clone(&rules);
-        let tree = Tree::new(roots, Box::new(move |dir| seeing.iter().any(|rule| !rule.is_blind_to(dir))))?;
-        Ok(Self { rules, tree, foretells: false })
+        let filter_rules = Arc::clone(&rules);
+        let watcher =
+            FileWatcher::new(roots, Box::new(move |dir| filter_rules.iter().any(|rule| !rule.excludes_dir(dir))))?;
+        Ok(Self { rules, watcher, dry_run: false })
     }
 
     /// Applies changes as they occur. Returns only on error.
-    pub async fn follow(self, client: &mut Client, loaded: &Loaded, rebuilding: Rebuilding) -> Result<()> {
-        let Self { rules, tree, foretells } = self;
-        let first = initial(&rules, tree.present());
-        let (sender, mut changes) = mpsc::channel(AHEAD);
+    pub async fn run(self, client: &mut Client, loaded: &LoadedProject, rebuild_options: RebuildOptions) -> Result<()> {
+        let Self { rules, watcher, dry_run } = self;
+        let first = initial_plan(&rules, watcher.known_paths());
+        let (sender, mut changes) = mpsc::channel(QUEUE_CAPACITY);
         // The thread ends with the process, or at the first change after the receiver is dropped.
-        std::thread::spawn(move || tell(tree, &sender));
-        let mut act = async |plan: Plan| match foretells {
+        std::thread::spawn(move || send_changes(watcher, &sender));
+        let mut act = async |plan: Plan| match dry_run {
             true => {
-                foretell(&rules, &plan);
+                print_plan(&rules, &plan);
                 Ok(())
             }
-            false => act(client, loaded, &rules, plan, rebuilding).await,
+            false => apply_plan(client, loaded, &rules, plan, rebuild_options).await,
         };
         act(first).await?;
-        say("Watch enabled");
-        let began = Instant::now();
+        print_line("Watch enabled");
+        let started_at = Instant::now();
         let mut batch = Batch::default();
         loop {
-            let due = batch.due().map(|due| began + due);
+            let due = batch.deadline().map(|due| started_at + due);
             tokio::select! {
-                Some(paths) = changes.recv() => batch.add(paths?, began.elapsed()),
+                Some(paths) = changes.recv() => batch.add(paths?, started_at.elapsed()),
                 () = tokio::time::sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
                     let paths = batch.take();
                     if let Err(error) = act(plan(&rules, &paths)).await {
                         eprintln!("orca: {error}; will retry on the next change");
-                        batch.owe(paths);
+                        batch.requeue(paths);
                     }
                 }
             }
@@ -131,9 +132,9 @@ impl Watching {
 }
 
 /// Sends changes to the channel until the receiver is dropped or the watcher fails.
-fn tell(mut tree: Tree, sender: &mpsc::Sender<Result<BTreeSet<PathBuf>>>) {
+fn send_changes(mut watcher: FileWatcher, sender: &mpsc::Sender<Result<BTreeSet<PathBuf>>>) {
     loop {
-        let changes = tree.changes();
+        let changes = watcher.changes();
         let is_last = changes.is_err();
         if changes.as_ref().is_ok_and(BTreeSet::is_empty) {
             continue;
@@ -145,20 +146,26 @@ fn tell(mut tree: Tree, sender: &mpsc::Sender<Result<BTreeSet<PathBuf>>>) {
 }
 
 /// Performs the actions of a plan in order: rebuilds, file syncs, restarts, then commands.
-async fn act(client: &mut Client, loaded: &Loaded, rules: &[Rule], plan: Plan, rebuilding: Rebuilding) -> Result<()> {
+async fn apply_plan(
+    client: &mut Client,
+    loaded: &LoadedProject,
+    rules: &[Rule],
+    plan: Plan,
+    rebuild_options: RebuildOptions,
+) -> Result<()> {
     let project = loaded.name();
     if !plan.rebuild.is_empty() {
-        say(&format!("Rebuilding service(s) {} after changes were detected...", quoted(&plan.rebuild)));
-        rebuild::rebuild(client, loaded, &plan.rebuild, rebuilding).await?;
+        print_line(&format!("Rebuilding service(s) {} after changes were detected...", quoted(&plan.rebuild)));
+        rebuild::rebuild(client, loaded, &plan.rebuild, rebuild_options).await?;
     }
     for (service, copies) in &plan.sync {
-        say(&format!("Syncing service {service:?} after {} changes were detected", copies.len()));
+        print_line(&format!("Syncing service {service:?} after {} changes were detected", copies.len()));
         sync::copy_files(client, project, service, copies).await?;
     }
     let restarts = plan.restarts();
     if !restarts.is_empty() {
         lifecycle::restart_services(client, project, &restarts, false, None).await?;
-        say(&format!("service(s) {} restarted", quoted(&restarts)));
+        print_line(&format!("service(s) {} restarted", quoted(&restarts)));
     }
     for trigger in plan.exec.iter().filter_map(|index| Some(&rules.get(*index)?.trigger)) {
         if let Some(hook) = &trigger.exec {
@@ -169,17 +176,17 @@ async fn act(client: &mut Client, loaded: &Loaded, rules: &[Rule], plan: Plan, r
 }
 
 /// Prints the actions of a plan in the order in which they would be performed.
-fn foretell(rules: &[Rule], plan: &Plan) {
-    dry_run::tell(plan.rebuild.iter().map(|service| Step::new("Service", service, "Rebuilt")));
+fn print_plan(rules: &[Rule], plan: &Plan) {
+    dry_run::print(plan.rebuild.iter().map(|service| DryRunStep::new("Service", service, "Rebuilt")));
     for (service, copies) in &plan.sync {
         let inside = |path: &Vec<u8>| format!("{service}:{}", String::from_utf8_lossy(path));
-        dry_run::tell(copies.keys().map(|path| Step::new("File", inside(path), "Synced")));
+        dry_run::print(copies.keys().map(|path| DryRunStep::new("File", inside(path), "Synced")));
     }
-    dry_run::tell(plan.restarts().iter().map(|service| Step::new("Service", service, "Restarted")));
+    dry_run::print(plan.restarts().iter().map(|service| DryRunStep::new("Service", service, "Restarted")));
     let triggers = plan.exec.iter().filter_map(|index| Some(&rules.get(*index)?.trigger));
     let hooks = triggers.filter_map(|trigger| Some((trigger, trigger.exec.as_ref()?)));
-    dry_run::tell(hooks.map(|(trigger, hook)| {
-        Step::new("Command", format!("{:?} in {}", hook.command.join(" "), trigger.service), "Executed")
+    dry_run::print(hooks.map(|(trigger, hook)| {
+        DryRunStep::new("Command", format!("{:?} in {}", hook.command.join(" "), trigger.service), "Executed")
     }));
 }
 
@@ -188,12 +195,12 @@ fn quoted<'n>(names: impl IntoIterator<Item = &'n String>) -> String {
 }
 
 /// Prints a line to standard output, ignoring write errors.
-fn say(words: &str) {
-    let _ = crate::output::format::write(&format!("{words}\n"));
+fn print_line(message: &str) {
+    let _ = crate::output::format::write(&format!("{message}\n"));
 }
 
 /// Builds the watch rules of the project's services.
-fn rules(loaded: &Loaded) -> Result<Vec<Rule>> {
+fn load_rules(loaded: &LoadedProject) -> Result<Vec<Rule>> {
     let triggers = loaded.project.watch_triggers().map_err(|errors| Error::Compose(errors.to_string()))?;
     if triggers.is_empty() {
         return Err(Error::NotConverged(
@@ -208,7 +215,7 @@ fn rules(loaded: &Loaded) -> Result<Vec<Rule>> {
     let mut rules = Vec::new();
     for trigger in triggers {
         let Some(service) = services.get(trigger.service.as_str()) else { continue };
-        if trigger.action.syncs() && is_bound(service, &trigger.path) {
+        if trigger.action.syncs() && is_bind_mounted(service, &trigger.path) {
             let path = trigger.path.display();
             eprintln!(
                 "WARNING: {path} is already bind-mounted in service {:?} and will not be watched",
@@ -217,7 +224,7 @@ fn rules(loaded: &Loaded) -> Result<Vec<Rule>> {
             continue;
         }
         if !contexts.contains_key(service.name) {
-            contexts.insert(service.name, context(service)?.map(Arc::new));
+            contexts.insert(service.name, load_ignore_context(service)?.map(Arc::new));
         }
         let context = contexts.get(service.name).cloned().flatten();
         rules.push(rule(trigger, context)?);
@@ -227,13 +234,13 @@ fn rules(loaded: &Loaded) -> Result<Vec<Rule>> {
 
 fn rule(trigger: Trigger, context: Option<Arc<Context>>) -> Result<Rule> {
     let is_file = trigger.path.is_file();
-    let place = format!("services.{}.develop.watch", trigger.service);
+    let key_path = format!("services.{}.develop.watch", trigger.service);
     Rule::new(trigger, is_file, context)
-        .map_err(|error| Error::Compose(format!("{place}: invalid ignore pattern: {error}")))
+        .map_err(|error| Error::Compose(format!("{key_path}: invalid ignore pattern: {error}")))
 }
 
 /// Returns whether `path` is inside one of the service's bind mounts.
-fn is_bound(service: &Service<'_>, path: &Path) -> bool {
+fn is_bind_mounted(service: &Service<'_>, path: &Path) -> bool {
     let binds = service.list(&["volumes"]).iter();
     let binds = binds.filter(|mount| mount.get("type").and_then(Node::as_str) == Some("bind"));
     binds.filter_map(|mount| mount.get("source")?.as_str()).any(|source| path.starts_with(source))
@@ -241,19 +248,19 @@ fn is_bound(service: &Service<'_>, path: &Path) -> bool {
 
 /// Returns the service's build context and its ignore rules, if the context is a local directory that has an ignore
 /// file.
-fn context(service: &Service<'_>) -> Result<Option<Context>> {
-    let build = |key: &str| service.node.at(&["build", key]).and_then(Node::as_str);
+fn load_ignore_context(service: &Service<'_>) -> Result<Option<Context>> {
+    let build = |key: &str| service.node.get_path(&["build", key]).and_then(Node::as_str);
     let Some(directory) = build("context").map(PathBuf::from).filter(|context| context.is_absolute()) else {
         return Ok(None);
     };
     let dockerfile = directory.join(build("dockerfile").unwrap_or("Dockerfile"));
-    let mut beside = dockerfile.into_os_string();
-    beside.push(".dockerignore");
-    for path in [PathBuf::from(beside), directory.join(".dockerignore")] {
-        let read = compose_spec::Files::read(&Disk, &path);
+    let mut specific = dockerfile.into_os_string();
+    specific.push(".dockerignore");
+    for path in [PathBuf::from(specific), directory.join(".dockerignore")] {
+        let read = compose_spec::Files::read(&LocalFiles, &path);
         let read = read.map_err(|error| Error::Compose(format!("{}: {}", path.display(), error.reason)))?;
         if let Some(text) = read {
-            let read = Ignore::parse(&String::from_utf8_lossy(&text));
+            let read = IgnoreRules::parse(&String::from_utf8_lossy(&text));
             let ignored = read.map_err(|error| Error::Compose(format!("{}: {error}", path.display())))?;
             return Ok(Some(Context { directory, ignored }));
         }

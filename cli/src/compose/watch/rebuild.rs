@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use api::image::PruneRequest;
 
 use crate::client::Client;
-use crate::compose::project::Loaded;
+use crate::compose::project::LoadedProject;
 use crate::compose::{build, up};
 use crate::error::{Error, Result};
 
 /// Checks that each of these services has a `build` section.
-pub fn check(loaded: &Loaded, services: &BTreeSet<String>) -> Result<()> {
+pub fn check(loaded: &LoadedProject, services: &BTreeSet<String>) -> Result<()> {
     for service in services {
         if loaded.build(service)?.is_none() {
             let what = format!("develop.watch with the action rebuild (service {service})");
@@ -22,7 +22,7 @@ pub fn check(loaded: &Loaded, services: &BTreeSet<String>) -> Result<()> {
 
 /// Options for rebuilds triggered by file changes.
 #[derive(Debug, Clone, Copy)]
-pub struct Rebuilding {
+pub struct RebuildOptions {
     /// Whether to suppress build output.
     pub quiet: bool,
     /// Whether to remove the project's dangling images after a rebuild.
@@ -32,14 +32,14 @@ pub struct Rebuilding {
 /// Builds the images of these services and recreates their containers.
 pub async fn rebuild(
     client: &mut Client,
-    loaded: &Loaded,
+    loaded: &LoadedProject,
     services: &BTreeSet<String>,
-    rebuilding: Rebuilding,
+    options: RebuildOptions,
 ) -> Result<()> {
-    build::build_services(client, loaded, services, rebuilding.quiet).await?;
+    build::build_services(client, loaded, services, options.quiet).await?;
     let services: Vec<String> = services.iter().cloned().collect();
-    up::start(client, loaded, &services, rebuilding.quiet).await?;
-    if rebuilding.prune {
+    up::start(client, loaded, &services, options.quiet).await?;
+    if options.prune {
         let filters = vec![format!("label=com.docker.compose.project={}", loaded.name())];
         client.images.prune(PruneRequest { all: false, filters }).await?;
     }

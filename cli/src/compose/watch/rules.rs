@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use compose_spec::watch::{Action, Trigger};
-use image::dockerfile::Ignore;
+use image::dockerfile::IgnoreRules;
 
 /// Editor temporary files and Git metadata, which are always ignored, as in Compose.
-const NEVER: &str = "
+const ALWAYS_IGNORED: &str = "
 **/.git
 **/*___jb_old___
 **/*___jb_tmp___
@@ -31,7 +31,7 @@ pub struct Context {
     /// The absolute path of the build context.
     pub directory: PathBuf,
     /// The ignore rules, relative to `directory`.
-    pub ignored: Ignore,
+    pub ignored: IgnoreRules,
 }
 
 /// One `develop.watch` entry with its patterns compiled.
@@ -41,14 +41,14 @@ pub struct Rule {
     pub trigger: Trigger,
     /// Whether the watched path was a file when watching started. If so, the target is a file too.
     pub is_file: bool,
-    never: Ignore,
-    ignored: Ignore,
-    included: Ignore,
+    always_ignored: IgnoreRules,
+    ignored: IgnoreRules,
+    included: IgnoreRules,
     context: Option<Arc<Context>>,
 }
 
 /// The files to sync, as a map from container path to local path.
-pub type Copies = BTreeMap<Vec<u8>, PathBuf>;
+pub type SyncMap = BTreeMap<Vec<u8>, PathBuf>;
 
 /// The actions that a batch of changes requires.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -56,7 +56,7 @@ pub struct Plan {
     /// The services to rebuild and recreate.
     pub rebuild: BTreeSet<String>,
     /// The files to sync to each service's containers. Files that were deleted locally are deleted in the containers.
-    pub sync: BTreeMap<String, Copies>,
+    pub sync: BTreeMap<String, SyncMap>,
     /// Services to restart.
     pub restart: BTreeSet<String>,
     /// The indexes of the rules whose commands must run.
@@ -67,9 +67,9 @@ impl Rule {
     /// Creates a rule by compiling the trigger's patterns.
     pub fn new(trigger: Trigger, is_file: bool, context: Option<Arc<Context>>) -> Result<Self, String> {
         Ok(Self {
-            never: Ignore::parse(NEVER)?,
-            ignored: Ignore::of(&trigger.ignore)?,
-            included: Ignore::of(&trigger.include)?,
+            always_ignored: IgnoreRules::parse(ALWAYS_IGNORED)?,
+            ignored: IgnoreRules::from_patterns(&trigger.ignore)?,
+            included: IgnoreRules::from_patterns(&trigger.include)?,
             trigger,
             is_file,
             context,
@@ -78,42 +78,42 @@ impl Rule {
 
     /// Returns whether a change to `path` triggers this rule.
     pub fn matches(&self, path: &Path) -> bool {
-        let Ok(below) = path.strip_prefix(&self.trigger.path) else { return false };
-        if below.as_os_str().is_empty() {
+        let Ok(relative) = path.strip_prefix(&self.trigger.path) else { return false };
+        if relative.as_os_str().is_empty() {
             // A change to the watched directory itself is not a file change.
             return self.is_file;
         }
-        let below = below.as_os_str().as_encoded_bytes();
-        !self.never.ignores(below)
-            && !self.ignored.ignores(below)
-            && (self.included.is_empty() || self.included.ignores(below))
+        let relative = relative.as_os_str().as_encoded_bytes();
+        !self.always_ignored.ignores(relative)
+            && !self.ignored.ignores(relative)
+            && (self.included.is_empty() || self.included.ignores(relative))
             && !self.in_context(path).is_some_and(|(ignored, path)| ignored.ignores(path))
     }
 
     /// Returns whether no path in the directory `path` can match, so that the directory need not be watched.
-    pub fn is_blind_to(&self, path: &Path) -> bool {
-        let Ok(below) = path.strip_prefix(&self.trigger.path) else { return true };
-        if below.as_os_str().is_empty() {
+    pub fn excludes_dir(&self, path: &Path) -> bool {
+        let Ok(relative) = path.strip_prefix(&self.trigger.path) else { return true };
+        if relative.as_os_str().is_empty() {
             return false;
         }
-        let below = below.as_os_str().as_encoded_bytes();
-        self.never.prunes(below)
-            || self.ignored.prunes(below)
+        let relative = relative.as_os_str().as_encoded_bytes();
+        self.always_ignored.prunes(relative)
+            || self.ignored.prunes(relative)
             || self.in_context(path).is_some_and(|(ignored, path)| ignored.prunes(path))
     }
 
     /// Returns the `.dockerignore` rules and `path` relative to the build context, if the path is inside the context.
-    fn in_context<'p>(&self, path: &'p Path) -> Option<(&Ignore, &'p [u8])> {
+    fn in_context<'p>(&self, path: &'p Path) -> Option<(&IgnoreRules, &'p [u8])> {
         let context = self.context.as_ref()?;
-        let below = path.strip_prefix(&context.directory).ok()?;
-        Some((&context.ignored, below.as_os_str().as_encoded_bytes()))
+        let relative = path.strip_prefix(&context.directory).ok()?;
+        Some((&context.ignored, relative.as_os_str().as_encoded_bytes()))
     }
 
     /// Returns the container path for a local `path` that matches this rule.
     fn target(&self, path: &Path) -> Option<Vec<u8>> {
         let target = self.trigger.target.as_deref()?;
-        let below = path.strip_prefix(&self.trigger.path).ok()?;
-        Some(Path::new(target).join(below).components().collect::<PathBuf>().into_os_string().into_encoded_bytes())
+        let relative = path.strip_prefix(&self.trigger.path).ok()?;
+        Some(Path::new(target).join(relative).components().collect::<PathBuf>().into_os_string().into_encoded_bytes())
     }
 }
 
@@ -129,7 +129,7 @@ pub fn plan<'p>(rules: &[Rule], changed: impl IntoIterator<Item = &'p PathBuf>) 
 }
 
 /// Returns the plan for the initial sync, which copies every file that matches a rule with `initial_sync`.
-pub fn initial<'p>(rules: &[Rule], present: impl IntoIterator<Item = &'p PathBuf>) -> Plan {
+pub fn initial_plan<'p>(rules: &[Rule], present: impl IntoIterator<Item = &'p PathBuf>) -> Plan {
     let mut plan = Plan::default();
     for path in present {
         for rule in rules.iter().filter(|rule| rule.trigger.initial_sync && rule.matches(path)) {

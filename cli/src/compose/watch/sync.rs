@@ -12,7 +12,7 @@ use compose_spec::watch::Hook;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::rules::{Copies, topmost};
+use super::rules::{SyncMap, topmost};
 use crate::client::Client;
 use crate::compose::ps;
 use crate::container::copy;
@@ -26,26 +26,26 @@ async fn containers(client: &mut Client, project: &str, service: &str, all: bool
 }
 
 /// Syncs these files to a service's containers. Files that no longer exist locally are deleted in the containers.
-pub async fn copy_files(client: &mut Client, project: &str, service: &str, copies: &Copies) -> Result<()> {
-    let is_gone = |path: &Path| {
+pub async fn copy_files(client: &mut Client, project: &str, service: &str, copies: &SyncMap) -> Result<()> {
+    let is_deleted = |path: &Path| {
         use std::io::ErrorKind::{NotADirectory, NotFound};
         std::fs::symlink_metadata(path).is_err_and(|error| matches!(error.kind(), NotFound | NotADirectory))
     };
-    let (gone, present): (Vec<_>, Vec<_>) = copies.iter().partition(|(_, path)| is_gone(path));
-    let gone: Vec<Vec<u8>> = topmost(gone.into_iter().map(|(target, _)| target.as_slice()))
+    let (deleted, present): (Vec<_>, Vec<_>) = copies.iter().partition(|(_, path)| is_deleted(path));
+    let deleted: Vec<Vec<u8>> = topmost(deleted.into_iter().map(|(target, _)| target.as_slice()))
         .into_iter()
         // Keep a path if another file is copied into it, because it is then a directory again.
-        .filter(|target| !present.iter().any(|(other, _)| is_in(other, target)))
+        .filter(|target| !present.iter().any(|(other, _)| is_inside(other, target)))
         .map(<[u8]>::to_vec)
         .collect();
     let present: Vec<_> = present.into_iter().map(|(target, path)| (path.clone(), target.clone())).collect();
     for container in containers(client, project, service, true).await? {
-        copy::sync(client, &container.id, &gone, &present).await?;
+        copy::sync(client, &container.id, &deleted, &present).await?;
     }
     Ok(())
 }
 
-fn is_in(path: &[u8], dir: &[u8]) -> bool {
+fn is_inside(path: &[u8], dir: &[u8]) -> bool {
     Path::new(OsStr::from_bytes(path)).starts_with(OsStr::from_bytes(dir))
 }
 

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use compose_spec::watch::{Action, Trigger};
-use image::dockerfile::Ignore;
+use image::dockerfile::IgnoreRules;
 use proptest::prelude::*;
 
-use super::batch::{Batch, LONGEST, QUIET};
-use super::rules::{Context, Rule, initial, plan, topmost};
-use super::tree::Tree;
+use super::debounce::{Batch, MAX_DELAY, QUIET_PERIOD};
+use super::rules::{Context, Rule, initial_plan, plan, topmost};
+use super::watcher::FileWatcher;
 
 fn rule(action: Action, ignore: &[&str], include: &[&str]) -> Rule {
     let texts = |list: &[&str]| list.iter().map(|text| (*text).to_owned()).collect();
@@ -36,7 +36,7 @@ fn targets(rule: Rule, path: &str) -> Vec<String> {
 }
 
 #[test]
-fn files_have_their_place_in_the_container() {
+fn local_paths_map_to_container_paths() {
     let sync = |ignore: &[&str], include: &[&str]| rule(Action::Sync, ignore, include);
     assert_eq!(targets(sync(&[], &[]), "/p/src/a/b.js"), ["/app/a/b.js"]);
     assert!(targets(sync(&[], &[]), "/p/src").is_empty(), "the watched directory itself must not be synced");
@@ -55,22 +55,22 @@ fn files_have_their_place_in_the_container() {
 }
 
 #[test]
-fn dockerignore_is_of_the_context() {
-    let context = Context { directory: "/p".into(), ignored: Ignore::parse("src/gen\n*.log").unwrap() };
+fn dockerignore_is_relative_to_build_context() {
+    let context = Context { directory: "/p".into(), ignored: IgnoreRules::parse("src/gen\n*.log").unwrap() };
     let with = |path: &str| {
         let mut trigger = rule(Action::Sync, &[], &[]).trigger;
         trigger.path = path.into();
         Rule::new(trigger, false, Some(Arc::new(context.clone()))).unwrap()
     };
     let rule = with("/p/src");
-    assert!(!rule.matches(Path::new("/p/src/gen/x")) && rule.is_blind_to(Path::new("/p/src/gen")));
+    assert!(!rule.matches(Path::new("/p/src/gen/x")) && rule.excludes_dir(Path::new("/p/src/gen")));
     assert!(rule.matches(Path::new("/p/src/a.log")), "the pattern matches only at the context root");
     assert!(!with("/p").matches(Path::new("/p/a.log")));
     assert!(with("/other").matches(Path::new("/other/a.log")));
 }
 
 #[test]
-fn actions_are_put_together() {
+fn actions_of_multiple_rules_are_combined() {
     let changed = [PathBuf::from("/p/src/a"), PathBuf::from("/p/src/b")];
     let rules = [
         rule(Action::SyncRestart, &["b"], &[]),
@@ -86,12 +86,12 @@ fn actions_are_put_together() {
     assert!(built.rebuild.contains("web") && built.restarts().is_empty(), "a rebuilt service needs no restart");
     let mut late = rule(Action::Sync, &[], &[]);
     late.trigger.initial_sync = false;
-    assert!(initial(&[late], &changed).sync.is_empty());
-    assert_eq!(initial(&rules, &changed), plan(&rules[1..2], &changed).without_exec());
+    assert!(initial_plan(&[late], &changed).sync.is_empty());
+    assert_eq!(initial_plan(&rules, &changed), plan(&rules[1..2], &changed).without_exec());
 }
 
 #[test]
-fn what_goes_with_a_directory_needs_no_removal_of_its_own() {
+fn topmost_drops_paths_inside_other_paths() {
     let paths: [&[u8]; 6] = [b"/a/b", b"/a-b", b"/a/b/c", b"/d", b"/a/bc", b"/d"];
     let expected: [&[u8]; 4] = [b"/a/b", b"/a/bc", b"/a-b", b"/d"];
     assert_eq!(topmost(paths), expected);
@@ -126,7 +126,7 @@ fn rules() -> impl Strategy<Value = Vec<Rule>> {
 
 proptest! {
     #[test]
-    fn batches_can_be_joined_and_split(rules in rules(), one in paths(), other in paths()) {
+    fn plan_of_union_equals_union_of_plans(rules in rules(), one in paths(), other in paths()) {
         let (a, b) = (plan(&rules, &one), plan(&rules, &other));
         let whole = plan(&rules, one.union(&other));
         prop_assert_eq!(&whole.rebuild, &a.rebuild.union(&b.rebuild).cloned().collect());
@@ -140,7 +140,7 @@ proptest! {
     }
 
     #[test]
-    fn copies_stay_below_the_target_and_nothing_ignored_is_among_them(rules in rules(), changed in paths()) {
+    fn synced_files_stay_under_target_and_match_a_rule(rules in rules(), changed in paths()) {
         for (target, path) in plan(&rules, &changed).sync.into_values().flatten() {
             let target = String::from_utf8(target).unwrap();
             prop_assert!(target.starts_with("/app/") && target.len() > 5, "{target}");
@@ -149,20 +149,20 @@ proptest! {
     }
 
     #[test]
-    fn nothing_is_meant_where_a_rule_is_blind(rules in rules(), dir in "/p/src(/[ab.~]{1,2}){0,2}", name in "[ab.~]{1,2}") {
+    fn no_path_in_excluded_directory_matches(rules in rules(), dir in "/p/src(/[ab.~]{1,2}){0,2}", name in "[ab.~]{1,2}") {
         let below = Path::new(&dir).join(name);
-        for rule in rules.iter().filter(|rule| rule.is_blind_to(Path::new(&dir))) {
+        for rule in rules.iter().filter(|rule| rule.excludes_dir(Path::new(&dir))) {
             prop_assert!(!rule.matches(&below));
         }
     }
 
     #[test]
-    fn no_change_is_lost_or_late(steps in prop::collection::vec((paths(), 0u64..900), 1..20)) {
+    fn debouncing_neither_loses_nor_overdelays_changes(steps in prop::collection::vec((paths(), 0u64..900), 1..20)) {
         let (mut batch, mut now) = (Batch::default(), Duration::ZERO);
         let (mut added, mut taken, mut oldest) = (BTreeSet::new(), BTreeSet::new(), None);
         for (paths, pause) in steps {
             now += Duration::from_millis(pause);
-            if batch.due().is_some_and(|due| due <= now) {
+            if batch.deadline().is_some_and(|due| due <= now) {
                 taken.extend(batch.take());
                 oldest = None;
             }
@@ -171,40 +171,40 @@ proptest! {
             }
             added.extend(paths.clone());
             batch.add(paths, now);
-            prop_assert_eq!(batch.due().is_some(), oldest.is_some());
-            if let (Some(due), Some(oldest)) = (batch.due(), oldest) {
-                prop_assert!(due <= oldest + LONGEST && due <= now + QUIET && due >= oldest + QUIET.min(LONGEST));
+            prop_assert_eq!(batch.deadline().is_some(), oldest.is_some());
+            if let (Some(due), Some(oldest)) = (batch.deadline(), oldest) {
+                prop_assert!(due <= oldest + MAX_DELAY && due <= now + QUIET_PERIOD && due >= oldest + QUIET_PERIOD.min(MAX_DELAY));
             }
         }
         taken.extend(batch.take());
         prop_assert_eq!(taken, added);
-        prop_assert_eq!(batch.due(), None);
+        prop_assert_eq!(batch.deadline(), None);
     }
 }
 
 #[test]
-fn what_is_owed_waits_for_the_next_change() {
+fn requeued_paths_wait_for_next_change() {
     let mut batch = Batch::default();
-    batch.owe(["/a".into()].into());
-    assert_eq!(batch.due(), None);
+    batch.requeue(["/a".into()].into());
+    assert_eq!(batch.deadline(), None);
     batch.add(["/b".into()], Duration::from_secs(1));
     assert_eq!(batch.take().len(), 2);
 }
 
-struct Watched {
+struct WatchedDir {
     dir: tempfile::TempDir,
-    tree: Tree,
+    watcher: FileWatcher,
 }
 
-fn watched(roots: &[&str], make: impl FnOnce(&Path)) -> Watched {
+fn watched(roots: &[&str], setup: impl FnOnce(&Path)) -> WatchedDir {
     let dir = tempfile::tempdir().unwrap();
-    make(dir.path());
+    setup(dir.path());
     let roots = roots.iter().map(|root| dir.path().join(root)).collect();
-    let sees = |dir: &Path| !dir.ends_with("blind");
-    Watched { tree: Tree::new(roots, Box::new(sees)).unwrap(), dir }
+    let filter = |dir: &Path| !dir.ends_with("blind");
+    WatchedDir { watcher: FileWatcher::new(roots, Box::new(filter)).unwrap(), dir }
 }
 
-impl Watched {
+impl WatchedDir {
     fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
@@ -218,7 +218,7 @@ impl Watched {
     fn changes(&mut self, wanted: &[&str]) -> Vec<String> {
         let mut found = BTreeSet::new();
         while !wanted.iter().all(|name| found.contains(&self.path(name))) {
-            found.extend(self.tree.changes().unwrap());
+            found.extend(self.watcher.changes().unwrap());
         }
         let below = |path: PathBuf| path.strip_prefix(self.dir.path()).unwrap().to_str().unwrap().to_owned();
         found.into_iter().map(below).collect()
@@ -226,7 +226,7 @@ impl Watched {
 }
 
 #[test]
-fn saves_new_directories_and_removals_are_told() {
+fn watcher_reports_saves_new_directories_and_removals() {
     let mut watched = watched(&["src"], |dir| {
         fs::create_dir_all(dir.join("src/a")).unwrap();
         fs::create_dir_all(dir.join("src/blind")).unwrap();
@@ -261,7 +261,7 @@ fn saves_new_directories_and_removals_are_told() {
 }
 
 #[test]
-fn roots_come_go_and_are_replaced() {
+fn watcher_follows_created_removed_and_replaced_roots() {
     let mut watched = watched(&["conf/app.ini", "later/src"], |dir| {
         fs::create_dir(dir.join("conf")).unwrap();
         fs::write(dir.join("conf/app.ini"), "").unwrap();
@@ -284,7 +284,7 @@ fn roots_come_go_and_are_replaced() {
 }
 
 #[test]
-fn what_the_kernel_could_not_tell_is_found() {
+fn watcher_rescans_after_queue_overflow() {
     let queue: usize = fs::read_to_string("/proc/sys/fs/inotify/max_queued_events").unwrap().trim().parse().unwrap();
     let mut watched = watched(&["src"], |dir| {
         fs::create_dir_all(dir.join("src/a")).unwrap();

@@ -5,18 +5,18 @@ use std::io;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
-use super::paths::{self, End};
+use super::paths::{self, CopyInfo};
 use crate::error::{Error, Result};
 
 /// The maximum number of symlinks to follow in a destination, the same as in Docker.
-const LINKS_MAX: usize = 10;
+const MAX_SYMLINKS: usize = 10;
 
-fn failed(action: &'static str, path: &str) -> impl FnOnce(io::Error) -> Error {
+fn file_error(action: &'static str, path: &str) -> impl FnOnce(io::Error) -> Error {
     let path = PathBuf::from(path);
     move |source| Error::File { action, path, source }
 }
 
-fn text(path: PathBuf) -> Result<String> {
+fn to_utf8(path: PathBuf) -> Result<String> {
     path.into_os_string().into_string().map_err(|path| Error::Unsupported {
         what: format!("the path {}", Path::new(&path).display()),
         instead: "its name is not valid UTF-8; rename it, or copy its parent directory".into(),
@@ -25,41 +25,42 @@ fn text(path: PathBuf) -> Result<String> {
 
 /// Converts a path to an absolute path, using the current directory.
 pub fn absolute(path: &str) -> Result<String> {
-    let here = std::env::current_dir().map_err(failed("find", "."))?;
-    Ok(paths::absolute(&text(here)?, path))
+    let cwd = std::env::current_dir().map_err(file_error("find", "."))?;
+    Ok(paths::absolute(&to_utf8(cwd)?, path))
 }
 
 /// Resolves the source of a copy. A final symlink is followed only if `follow` is set or the path ends with a slash.
-pub fn source(path: &str, follow: bool) -> Result<End> {
+pub fn source(path: &str, follow: bool) -> Result<CopyInfo> {
     let path = absolute(path)?;
     let (resolved, name) = if follow {
-        let resolved = text(fs::canonicalize(&path).map_err(failed("open", &path))?)?;
-        paths::followed(&path, &resolved)
+        let resolved = to_utf8(fs::canonicalize(&path).map_err(file_error("open", &path))?)?;
+        paths::rebase_resolved(&path, &resolved)
     } else {
         let (directory, base) = path.rsplit_once('/').unwrap_or(("", &path));
         let directory = if directory.is_empty() { "/" } else { directory };
-        let directory = text(fs::canonicalize(directory).map_err(failed("open", &path))?)?;
+        let directory = to_utf8(fs::canonicalize(directory).map_err(file_error("open", &path))?)?;
         let resolved = format!("{}/{base}", directory.trim_end_matches('/'));
-        let own = paths::base_name(&path);
-        let name = (path.ends_with('/') && own != paths::base_name(&resolved)).then_some(own);
+        let given_name = paths::base_name(&path);
+        let name = (path.ends_with('/') && given_name != paths::base_name(&resolved)).then_some(given_name);
         (resolved, name)
     };
-    let found = fs::symlink_metadata(&resolved).map_err(failed("open", &path))?;
-    Ok(End { path: resolved, exists: true, is_dir: found.is_dir(), name })
+    let found = fs::symlink_metadata(&resolved).map_err(file_error("open", &path))?;
+    Ok(CopyInfo { path: resolved, exists: true, is_dir: found.is_dir(), name })
 }
 
 /// Resolves the destination of a copy, following symlinks. Its parent directory must exist.
-pub fn target(path: &str) -> Result<End> {
+pub fn target(path: &str) -> Result<CopyInfo> {
     let mut path = absolute(path)?;
-    for _ in 0..=LINKS_MAX {
+    for _ in 0..=MAX_SYMLINKS {
         match fs::symlink_metadata(&path) {
             Ok(found) if found.file_type().is_symlink() => {
-                let link = text(fs::read_link(path.trim_end_matches('/')).map_err(failed("read the symlink", &path))?)?;
+                let link =
+                    to_utf8(fs::read_link(path.trim_end_matches('/')).map_err(file_error("read the symlink", &path))?)?;
                 path = paths::absolute(&paths::split(&path).0, &link);
             }
             Ok(found) => {
-                must_be_writable(&path, &found)?;
-                return Ok(End { exists: true, is_dir: found.is_dir(), name: None, path });
+                reject_special_file(&path, &found)?;
+                return Ok(CopyInfo { exists: true, is_dir: found.is_dir(), name: None, path });
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let parent = paths::split(&path).0;
@@ -67,15 +68,15 @@ pub fn target(path: &str) -> Result<End> {
                 if !found.is_dir() {
                     return Err(missing_directory(&parent));
                 }
-                return Ok(End { path, ..End::default() });
+                return Ok(CopyInfo { path, ..CopyInfo::default() });
             }
-            Err(error) => return Err(failed("open", &path)(error)),
+            Err(error) => return Err(file_error("open", &path)(error)),
         }
     }
-    Err(failed("resolve the symlinks in", &path)(io::ErrorKind::InvalidInput.into()))
+    Err(file_error("resolve the symlinks in", &path)(io::ErrorKind::InvalidInput.into()))
 }
 
-fn must_be_writable(path: &str, found: &Metadata) -> Result<()> {
+fn reject_special_file(path: &str, found: &Metadata) -> Result<()> {
     let kind = found.file_type();
     if kind.is_char_device() || kind.is_block_device() || kind.is_fifo() || kind.is_socket() {
         let reason = "it must be a directory or a regular file".into();

@@ -7,7 +7,7 @@ mod transfer;
 use std::io;
 use std::path::PathBuf;
 
-use api::files::copy_from_reply::Part as FromPart;
+use api::files::copy_from_response::Part as FromPart;
 use api::files::copy_to_request::Part as ToPart;
 use api::files::{CopyFromRequest, CopyToHeader, CopyToRequest, PathStat, StatPathRequest};
 use clap::Args;
@@ -15,13 +15,13 @@ use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::client::{Client, Host};
-use crate::elsewhere;
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
+use crate::locate;
 use crate::output::human;
-use crate::stream::read_chunk;
+use crate::stdio::read_chunk;
 use crate::terminal;
-use paths::End;
+use paths::CopyInfo;
 
 pub use paths::container_path;
 
@@ -52,10 +52,10 @@ pub struct CopyOptions {
 }
 
 /// Runs `orca cp`.
-pub async fn copy(host: &Host, args: CopyArgs) -> Result<()> {
+pub async fn copy(host: &DaemonTarget, args: CopyArgs) -> Result<()> {
     let CopyArgs { options, quiet, source, target } = args;
     let ends = (container_path(&source), container_path(&target));
-    let own = match ends {
+    let local_client = match ends {
         (Some(_), Some(_)) => {
             return Err(Error::Unsupported {
                 what: "copying between containers".into(),
@@ -71,12 +71,12 @@ pub async fn copy(host: &Host, args: CopyArgs) -> Result<()> {
     };
     let bytes = match ends {
         (Some((name, path)), _) => {
-            let (mut client, container) = elsewhere::find(&own, name).await?;
-            from(&mut client, options, &container, path, &target).await?
+            let (mut client, container) = locate::find(&local_client, name).await?;
+            from_container(&mut client, options, &container, path, &target).await?
         }
         (_, Some((name, path))) => {
-            let (mut client, container) = elsewhere::find(&own, name).await?;
-            to(&mut client, options, &source, &container, path).await?
+            let (mut client, container) = locate::find(&local_client, name).await?;
+            to_container(&mut client, options, &source, &container, path).await?
         }
         _ => return Ok(()),
     };
@@ -96,13 +96,19 @@ fn is_dir(stat: &PathStat) -> bool {
 }
 
 /// Copies `path` from a container to the local path `target`. Returns the number of bytes copied.
-pub async fn from(client: &mut Client, options: CopyOptions, container: &str, path: &str, target: &str) -> Result<u64> {
-    let here = if target == "-" { None } else { Some(local::target(target)?) };
-    let mut source = End { path: paths::absolute("/", path), exists: true, ..End::default() };
+pub async fn from_container(
+    client: &mut Client,
+    options: CopyOptions,
+    container: &str,
+    path: &str,
+    target: &str,
+) -> Result<u64> {
+    let local_info = if target == "-" { None } else { Some(local::target(target)?) };
+    let mut source = CopyInfo { path: paths::absolute("/", path), exists: true, ..CopyInfo::default() };
     if options.follow_link {
         let link = stat(client, container, &source.path).await?.link_target;
         if let Some(link) = link {
-            (source.path, source.name) = paths::followed(&source.path, &String::from_utf8_lossy(&link));
+            (source.path, source.name) = paths::rebase_resolved(&source.path, &String::from_utf8_lossy(&link));
         }
     }
     let request = CopyFromRequest { container: container.into(), path: source.path.clone().into_bytes() };
@@ -114,21 +120,21 @@ pub async fn from(client: &mut Client, options: CopyOptions, container: &str, pa
     source.is_dir = is_dir(&stat);
     // Not `stat.name`: the node that runs the container must not choose which local file is written.
     let in_archive = paths::base_name(&source.path);
-    let chunks = async_chunks(stream);
-    let Some(here) = here else {
+    let chunks = forward_chunks(stream);
+    let Some(local_info) = local_info else {
         return to_stdout(chunks).await;
     };
     // The archive's first component is the name after resolving symlinks, but the plan uses the requested name.
-    let asked = source.name.take();
-    let named = End { path: format!("/{in_archive}"), name: asked.clone(), ..source };
-    let plan = paths::plan(&named, &here).map_err(|error| refused(target, error))?;
-    let name = plan.rename.map(|(_, to)| to).or(asked).unwrap_or_else(|| in_archive.clone());
+    let requested = source.name.take();
+    let named = CopyInfo { path: format!("/{in_archive}"), name: requested.clone(), ..source };
+    let plan = paths::plan(&named, &local_info).map_err(|error| invalid_destination(target, error))?;
+    let name = plan.rename.map(|(_, to)| to).or(requested).unwrap_or_else(|| in_archive.clone());
     let done = transfer::extract_local(chunks, &plan.directory, (in_archive, name), options.archive).await?;
     warn_dropped(done.dropped_attributes);
     Ok(done.bytes)
 }
 
-fn refused(path: &str, error: paths::Mismatch) -> Error {
+fn invalid_destination(path: &str, error: paths::CopyPathError) -> Error {
     Error::Flag { flag: "the destination", value: path.into(), reason: error.to_string() }
 }
 
@@ -141,7 +147,7 @@ fn warn_dropped(count: u64) {
 }
 
 /// Forwards the stream's chunks to a channel that a blocking thread can read.
-fn async_chunks(mut stream: tonic::Streaming<api::files::CopyFromReply>) -> mpsc::Receiver<io::Result<Vec<u8>>> {
+fn forward_chunks(mut stream: tonic::Streaming<api::files::CopyFromResponse>) -> mpsc::Receiver<io::Result<Vec<u8>>> {
     let (sender, receiver) = transfer::channel();
     tokio::spawn(async move {
         loop {
@@ -176,24 +182,31 @@ async fn to_stdout(mut chunks: mpsc::Receiver<io::Result<Vec<u8>>>) -> Result<u6
 }
 
 /// Copies the local path `source` into a container. Returns the number of bytes copied.
-pub async fn to(client: &mut Client, options: CopyOptions, source: &str, container: &str, path: &str) -> Result<u64> {
-    let there = target_there(client, container, path).await?;
+pub async fn to_container(
+    client: &mut Client,
+    options: CopyOptions,
+    source: &str,
+    container: &str,
+    path: &str,
+) -> Result<u64> {
+    let destination = stat_destination(client, container, path).await?;
     let (directory, chunks, keep_owners) = if source == "-" {
-        if !there.is_dir {
+        if !destination.is_dir {
             let reason = "it must be a directory to extract a tar archive into".into();
             return Err(Error::Flag { flag: "the destination", value: format!("{container}:{path}"), reason });
         }
         // Keep the owners recorded in a user-supplied tar archive.
-        (there.path, stdin_chunks(), true)
+        (destination.path, stdin_chunks(), true)
     } else {
-        let here = local::source(source, options.follow_link)?;
-        let plan = paths::plan(&here, &there).map_err(|error| refused(&format!("{container}:{path}"), error))?;
-        let name = match (plan.rename, &here.name) {
+        let local_info = local::source(source, options.follow_link)?;
+        let plan = paths::plan(&local_info, &destination)
+            .map_err(|error| invalid_destination(&format!("{container}:{path}"), error))?;
+        let name = match (plan.rename, &local_info.name) {
             (Some((_, to)), _) => to,
             (None, Some(name)) => name.clone(),
-            (None, None) => paths::base_name(&here.path),
+            (None, None) => paths::base_name(&local_info.path),
         };
-        (plan.directory, transfer::pack_local(&here.path, &name), options.archive)
+        (plan.directory, transfer::pack_local(&local_info.path, &name), options.archive)
     };
     let header = CopyToHeader {
         container: container.into(),
@@ -201,11 +214,11 @@ pub async fn to(client: &mut Client, options: CopyOptions, source: &str, contain
         keep_owners,
         ..CopyToHeader::default()
     };
-    send(client, header, chunks).await
+    upload_archive(client, header, chunks).await
 }
 
 /// The maximum total length of the paths that one request removes, in bytes.
-const REMOVE_AT_ONCE: usize = 64 << 10;
+const MAX_REMOVE_BYTES: usize = 64 << 10;
 
 /// Deletes the paths in `remove` from a container, then copies each local file, symlink or directory in `files` to its
 /// container path.
@@ -228,25 +241,25 @@ pub async fn sync(
         let mut bytes = 0;
         let fits = rest.iter().take_while(|path| {
             bytes += path.len();
-            bytes <= REMOVE_AT_ONCE
+            bytes <= MAX_REMOVE_BYTES
         });
         let (now, later) = rest.split_at(fits.count().max(1).min(rest.len()));
         if later.is_empty() {
-            return send(client, header(now), transfer::pack_files(files.to_vec())).await.map(drop);
+            return upload_archive(client, header(now), transfer::pack_files(files.to_vec())).await.map(drop);
         }
-        send(client, header(now), transfer::pack_files(Vec::new())).await?;
+        upload_archive(client, header(now), transfer::pack_files(Vec::new())).await?;
         rest = later;
     }
 }
 
 /// Stats the destination path in a container, following a symlink. A missing path is not an error, because the copy can
 /// create it if its parent exists.
-async fn target_there(client: &mut Client, container: &str, path: &str) -> Result<End> {
-    let mut there = End { path: paths::absolute("/", path), ..End::default() };
-    let mut found = stat(client, container, &there.path).await;
+async fn stat_destination(client: &mut Client, container: &str, path: &str) -> Result<CopyInfo> {
+    let mut destination = CopyInfo { path: paths::absolute("/", path), ..CopyInfo::default() };
+    let mut found = stat(client, container, &destination.path).await;
     if let Ok(PathStat { link_target: Some(link), .. }) = &found {
-        there.path = String::from_utf8_lossy(link).into_owned();
-        found = stat(client, container, &there.path).await;
+        destination.path = String::from_utf8_lossy(link).into_owned();
+        found = stat(client, container, &destination.path).await;
     }
     match found {
         Ok(stat) => {
@@ -255,11 +268,11 @@ async fn target_there(client: &mut Client, container: &str, path: &str) -> Resul
                 let reason = "it must be a directory or a regular file".into();
                 return Err(Error::Flag { flag: "the destination", value: format!("{container}:{path}"), reason });
             }
-            (there.exists, there.is_dir) = (true, is_dir(&stat));
-            Ok(there)
+            (destination.exists, destination.is_dir) = (true, is_dir(&stat));
+            Ok(destination)
         }
         Err(error @ Error::Daemon { .. }) if !error.to_string().contains("could not find the file") => Err(error),
-        Err(_) => Ok(there),
+        Err(_) => Ok(destination),
     }
 }
 
@@ -287,7 +300,7 @@ fn stdin_chunks() -> mpsc::Receiver<io::Result<Vec<u8>>> {
 
 /// Uploads an archive. If reading it fails locally, the request is cancelled so that the daemon does not treat the
 /// partial archive as complete.
-async fn send(
+async fn upload_archive(
     client: &mut Client,
     header: CopyToHeader,
     mut chunks: mpsc::Receiver<io::Result<Vec<u8>>>,

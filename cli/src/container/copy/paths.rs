@@ -2,7 +2,7 @@
 
 /// The source or destination of a copy, and what is known about the file there.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct End {
+pub struct CopyInfo {
     /// The path as given, with symlinks resolved if that was requested.
     pub path: String,
     /// Whether the path exists.
@@ -15,7 +15,7 @@ pub struct End {
 
 /// An invalid combination of source and destination.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Mismatch {
+pub enum CopyPathError {
     /// The source is a directory and the destination is an existing file.
     #[error("cannot copy directory")]
     DirectoryToFile,
@@ -26,7 +26,7 @@ pub enum Mismatch {
 
 /// The directory to extract an archive into, and how to rename its first path component.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Plan {
+pub struct ExtractPlan {
     /// The directory to extract into.
     pub directory: String,
     /// The old and new name of the archive's first path component.
@@ -34,7 +34,7 @@ pub struct Plan {
 }
 
 /// Determines how to extract the archive when copying `source` to `target`.
-pub fn plan(source: &End, target: &End) -> Result<Plan, Mismatch> {
+pub fn plan(source: &CopyInfo, target: &CopyInfo) -> Result<ExtractPlan, CopyPathError> {
     let (directory, base) = split(&target.path);
     let from = match &source.name {
         Some(name) => name.clone(),
@@ -42,10 +42,10 @@ pub fn plan(source: &End, target: &End) -> Result<Plan, Mismatch> {
     };
     let rename = Some((if from == "/" { ".".into() } else { from }, base));
     match (target.exists, target.is_dir, source.is_dir) {
-        (true, true, _) => Ok(Plan { directory: target.path.clone(), rename: None }),
-        (true, false, true) => Err(Mismatch::DirectoryToFile),
-        (false, _, false) if asserts_directory(&target.path) => Err(Mismatch::NoSuchDirectory),
-        _ => Ok(Plan { directory, rename }),
+        (true, true, _) => Ok(ExtractPlan { directory: target.path.clone(), rename: None }),
+        (true, false, true) => Err(CopyPathError::DirectoryToFile),
+        (false, _, false) if asserts_directory(&target.path) => Err(CopyPathError::NoSuchDirectory),
+        _ => Ok(ExtractPlan { directory, rename }),
     }
 }
 
@@ -102,8 +102,8 @@ pub fn clean(path: &str) -> String {
 }
 
 /// Resolves `path` against the directory `cwd`, preserving a trailing slash or dot.
-pub fn absolute(here: &str, path: &str) -> String {
-    let joined = if path.starts_with('/') { path.to_owned() } else { format!("{here}/{path}") };
+pub fn absolute(cwd: &str, path: &str) -> String {
+    let joined = if path.starts_with('/') { path.to_owned() } else { format!("{cwd}/{path}") };
     let mut cleaned = clean(&joined);
     if is_current_directory(path) {
         cleaned.push_str(if cleaned == "/" { "." } else { "/." });
@@ -115,7 +115,7 @@ pub fn absolute(here: &str, path: &str) -> String {
 
 /// Returns `resolved`, the symlink target of `path`, with the trailing slash or dot of `path` restored. Also returns
 /// the original base name if it differs.
-pub fn followed(path: &str, resolved: &str) -> (String, Option<String>) {
+pub fn rebase_resolved(path: &str, resolved: &str) -> (String, Option<String>) {
     let mut resolved = resolved.to_owned();
     if is_current_directory(path) && !is_current_directory(&resolved) {
         resolved.push_str("/.");
@@ -140,31 +140,31 @@ pub fn container_path(text: &str) -> Option<(&str, &str)> {
 mod tests {
     use super::*;
 
-    fn end(path: &str, kind: &str) -> End {
-        End { path: path.into(), exists: kind != "none", is_dir: kind == "dir", name: None }
+    fn info(path: &str, kind: &str) -> CopyInfo {
+        CopyInfo { path: path.into(), exists: kind != "none", is_dir: kind == "dir", name: None }
     }
 
     #[test]
-    fn dockers_table() {
+    fn plan_matches_docker_cp_rules() {
         // Source, destination and expected result, from "docker container cp" on docs.docker.com.
-        type Expected<'a> = Result<(&'a str, Option<(&'a str, &'a str)>), Mismatch>;
+        type Expected<'a> = Result<(&'a str, Option<(&'a str, &'a str)>), CopyPathError>;
         let table: [(&str, &str, &str, &str, Expected); 12] = [
             ("/s/f", "file", "/t/n", "none", Ok(("/t", Some(("f", "n"))))),
-            ("/s/f", "file", "/t/n/", "none", Err(Mismatch::NoSuchDirectory)),
-            ("/s/f", "file", "/t/n/.", "none", Err(Mismatch::NoSuchDirectory)),
+            ("/s/f", "file", "/t/n/", "none", Err(CopyPathError::NoSuchDirectory)),
+            ("/s/f", "file", "/t/n/.", "none", Err(CopyPathError::NoSuchDirectory)),
             ("/s/f", "file", "/t/o", "file", Ok(("/t", Some(("f", "o"))))),
             ("/s/f", "file", "/t/d", "dir", Ok(("/t/d", None))),
             ("/s/d", "dir", "/t/n", "none", Ok(("/t", Some(("d", "n"))))),
             ("/s/d", "dir", "/t/n/", "none", Ok(("/t", Some(("d", "n"))))),
-            ("/s/d", "dir", "/t/o", "file", Err(Mismatch::DirectoryToFile)),
+            ("/s/d", "dir", "/t/o", "file", Err(CopyPathError::DirectoryToFile)),
             ("/s/d", "dir", "/t/d", "dir", Ok(("/t/d", None))),
             ("/s/d/.", "dir", "/t/d", "dir", Ok(("/t/d", None))),
             ("/s/d/.", "dir", "/t/n", "none", Ok(("/t", Some((".", "n"))))),
             ("/", "dir", "/t/n", "none", Ok(("/t", Some((".", "n"))))),
         ];
-        for (source, kind, target, there, expected) in table {
-            let found = plan(&end(source, kind), &end(target, there));
-            let expected = expected.map(|(directory, rename)| Plan {
+        for (source, kind, target, target_kind, expected) in table {
+            let found = plan(&info(source, kind), &info(target, target_kind));
+            let expected = expected.map(|(directory, rename)| ExtractPlan {
                 directory: directory.into(),
                 rename: rename.map(|(from, to)| (from.into(), to.into())),
             });
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn names() {
+    fn path_helpers_preserve_trailing_slashes_and_dots() {
         assert_eq!(container_path("web:/etc"), Some(("web", "/etc")));
         assert_eq!(container_path("./web:/etc"), None);
         assert_eq!(container_path("/web:/etc"), None);
@@ -184,8 +184,8 @@ mod tests {
         assert_eq!(split("/a/b/."), ("/a/b".into(), ".".into()));
         assert_eq!(split("/a"), ("/".into(), "a".into()));
         assert_eq!(base_name("/a/b/"), "b");
-        assert_eq!(followed("/a/link", "/x/real"), ("/x/real".into(), Some("link".into())));
-        assert_eq!(followed("/a/link/", "/x/real"), ("/x/real/".into(), Some("link".into())));
-        assert_eq!(followed("/a/b/.", "/a/b"), ("/a/b/.".into(), None));
+        assert_eq!(rebase_resolved("/a/link", "/x/real"), ("/x/real".into(), Some("link".into())));
+        assert_eq!(rebase_resolved("/a/link/", "/x/real"), ("/x/real/".into(), Some("link".into())));
+        assert_eq!(rebase_resolved("/a/b/.", "/a/b"), ("/a/b/.".into(), None));
     }
 }

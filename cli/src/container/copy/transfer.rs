@@ -3,21 +3,23 @@
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
-use image::tree::{Conflicts, ExtractOptions, Extracted, IdMap, Owner, Root, Within, extract, pack, pack_each};
+use image::fs_archive::{
+    ExtractOptions, ExtractStats, IdMap, OnConflict, Owner, ResolveMode, Root, extract, pack, pack_each,
+};
 use tokio::sync::mpsc;
 
 use crate::error::{Error, Result};
 
 /// The maximum size of a chunk, in bytes.
-const CHUNK: usize = 256 * 1024;
+const CHUNK_BYTES: usize = 256 * 1024;
 /// The number of chunks that can be queued in a channel.
-const AHEAD: usize = 4;
+const QUEUE_CAPACITY: usize = 4;
 
 /// Archives `path` on a separate thread, with `name` as the first component of each entry. Returns the archive's
 /// chunks.
 pub fn pack_local(path: &str, name: &str) -> mpsc::Receiver<io::Result<Vec<u8>>> {
     let (path, name) = (path.to_owned(), name.to_owned());
-    packed(move |writer| {
+    spawn_packer(move |writer| {
         // Symlinks in the parent path, which the user specified, are followed. Symlinks below it are not.
         let (parent, last) = super::paths::split(&path);
         let inside = if path.ends_with('/') { format!("{last}/") } else { last };
@@ -30,17 +32,19 @@ pub fn pack_local(path: &str, name: &str) -> mpsc::Receiver<io::Result<Vec<u8>>>
 /// Archives the given files, symlinks and directories, each under its paired name. The contents of directories are not
 /// included.
 pub fn pack_files(files: Vec<(PathBuf, Vec<u8>)>) -> mpsc::Receiver<io::Result<Vec<u8>>> {
-    packed(move |writer| {
+    spawn_packer(move |writer| {
         let entries = files.iter().map(|(path, name)| (path.as_os_str().as_encoded_bytes(), name.as_slice()));
         pack_each(&Root::open(Path::new("/"))?, entries, &IdMap::default(), writer)?;
         Ok(())
     })
 }
 
-fn packed(work: impl FnOnce(Sender) -> image::Result<()> + Send + 'static) -> mpsc::Receiver<io::Result<Vec<u8>>> {
-    let (sender, receiver) = mpsc::channel(AHEAD);
+fn spawn_packer(
+    work: impl FnOnce(ChunkWriter) -> image::Result<()> + Send + 'static,
+) -> mpsc::Receiver<io::Result<Vec<u8>>> {
+    let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
     std::thread::spawn(move || {
-        let writer = Sender { sender: sender.clone(), chunk: Vec::with_capacity(CHUNK) };
+        let writer = ChunkWriter { sender: sender.clone(), chunk: Vec::with_capacity(CHUNK_BYTES) };
         if let Err(error) = work(writer) {
             // The receiver may already have been dropped.
             let _ = sender.blocking_send(Err(io::Error::other(error.to_string())));
@@ -56,16 +60,16 @@ pub async fn extract_local(
     directory: &str,
     (requested, name): (String, String),
     keep_owners: bool,
-) -> Result<Extracted> {
+) -> Result<ExtractStats> {
     let directory = directory.to_owned();
     let options = ExtractOptions {
-        owner: if keep_owners { Owner::Kept(IdMap::default()) } else { Owner::Caller },
-        conflicts: Conflicts::Refused,
+        owner: if keep_owners { Owner::Preserve(IdMap::default()) } else { Owner::Caller },
+        on_conflict: OnConflict::Fail,
         keep_directories: false,
-        within: Within::Directory,
+        resolve_mode: ResolveMode::NoSymlinks,
         rename: Some((requested.into_bytes(), name.into_bytes())),
     };
-    let reader = Receiver { chunks, current: Vec::new(), taken: 0 };
+    let reader = ChunkReader { chunks, current: Vec::new(), position: 0 };
     let work = move || extract(reader, &Root::open(Path::new(&directory))?, b"", options);
     let done = tokio::task::spawn_blocking(work).await;
     let done = done.map_err(|error| Error::Files(format!("the copy was interrupted: {error}")))?;
@@ -77,19 +81,19 @@ type Chunk = io::Result<Vec<u8>>;
 
 /// Creates a channel for the chunks that `extract_local` reads.
 pub fn channel() -> (mpsc::Sender<Chunk>, mpsc::Receiver<Chunk>) {
-    mpsc::channel(AHEAD)
+    mpsc::channel(QUEUE_CAPACITY)
 }
 
-struct Sender {
+struct ChunkWriter {
     sender: mpsc::Sender<io::Result<Vec<u8>>>,
     chunk: Vec<u8>,
 }
 
-impl Write for Sender {
+impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let count = bytes.len().min(CHUNK - self.chunk.len());
+        let count = bytes.len().min(CHUNK_BYTES - self.chunk.len());
         self.chunk.extend_from_slice(&bytes[..count]);
-        if self.chunk.len() == CHUNK {
+        if self.chunk.len() == CHUNK_BYTES {
             self.flush()?;
         }
         Ok(count)
@@ -99,28 +103,28 @@ impl Write for Sender {
         if self.chunk.is_empty() {
             return Ok(());
         }
-        let chunk = std::mem::replace(&mut self.chunk, Vec::with_capacity(CHUNK));
+        let chunk = std::mem::replace(&mut self.chunk, Vec::with_capacity(CHUNK_BYTES));
         self.sender.blocking_send(Ok(chunk)).map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 }
 
-struct Receiver {
+struct ChunkReader {
     chunks: mpsc::Receiver<io::Result<Vec<u8>>>,
     current: Vec<u8>,
-    taken: usize,
+    position: usize,
 }
 
-impl Read for Receiver {
+impl Read for ChunkReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         // An empty chunk does not mean end of file.
-        while self.taken == self.current.len() {
+        while self.position == self.current.len() {
             let Some(chunk) = self.chunks.blocking_recv() else { return Ok(0) };
             self.current = chunk?;
-            self.taken = 0;
+            self.position = 0;
         }
-        let count = (self.current.len() - self.taken).min(buffer.len());
-        buffer[..count].copy_from_slice(&self.current[self.taken..self.taken + count]);
-        self.taken += count;
+        let count = (self.current.len() - self.position).min(buffer.len());
+        buffer[..count].copy_from_slice(&self.current[self.position..self.position + count]);
+        self.position += count;
         Ok(count)
     }
 }

@@ -8,7 +8,7 @@ use model::{
 };
 use serde_json::{Map, Value as Json, json};
 
-use super::network::{asked, asked_bindings};
+use super::network::{attachment_specs, requested_bindings};
 use crate::output::human;
 use crate::service;
 
@@ -22,26 +22,26 @@ pub fn describe(container: &Container, spec: &ContainerSpec) -> Json {
     };
     set(json!({
         "Binds": binds(spec),
-        "ContainerIDFile": container.maker.as_ref().map_or("", |maker| &maker.id_file),
+        "ContainerIDFile": container.attach_config.as_ref().map_or("", |maker| &maker.id_file),
         "LogConfig": { "Type": spec.log.driver, "Config": spec.log.options },
         "NetworkMode": network_mode(container),
-        "PortBindings": asked_bindings(container),
+        "PortBindings": requested_bindings(container),
         "RestartPolicy": restart(spec),
         "AutoRemove": container.auto_remove,
         "VolumeDriver": "",
-        "VolumesFrom": listed(&container.volumes_from),
+        "VolumesFrom": list_or_null(&container.volumes_from),
         "ConsoleSize": [0, 0],
     }));
     set(optional("Annotations", json!(spec.annotations), spec.annotations.is_empty()));
     set(json!({
-        "CapAdd": listed(&capabilities(&spec.cap_add)),
-        "CapDrop": listed(&capabilities(&spec.cap_drop)),
+        "CapAdd": list_or_null(&capabilities(&spec.cap_add)),
+        "CapDrop": list_or_null(&capabilities(&spec.cap_drop)),
         "CgroupnsMode": if spec.cgroupns == CgroupnsMode::Host { "host" } else { "private" },
         "Dns": spec.dns,
         "DnsOptions": spec.dns_options,
         "DnsSearch": spec.dns_search,
-        "ExtraHosts": listed(&extra_hosts(spec)),
-        "GroupAdd": listed(&spec.group_add),
+        "ExtraHosts": list_or_null(&extra_hosts(spec)),
+        "GroupAdd": list_or_null(&spec.group_add),
         "IpcMode": spec.ipc.to_string(),
         "Cgroup": "",
         "Links": links(container),
@@ -50,7 +50,7 @@ pub fn describe(container: &Container, spec: &ContainerSpec) -> Json {
         "Privileged": spec.privileged,
         "PublishAllPorts": container.publish_all,
         "ReadonlyRootfs": spec.read_only,
-        "SecurityOpt": listed(&security(spec)),
+        "SecurityOpt": list_or_null(&security(spec)),
     }));
     let tmpfs = tmpfs(spec);
     set(optional("Tmpfs", json!(tmpfs), tmpfs.is_empty()));
@@ -59,7 +59,8 @@ pub fn describe(container: &Container, spec: &ContainerSpec) -> Json {
     );
     set(optional("Sysctls", json!(spec.sysctls), spec.sysctls.is_empty()));
     set(resources(spec));
-    let mounts: Vec<Json> = spec.mounts.iter().filter(|mount| is_long(mount)).map(service::inspect::mount).collect();
+    let mounts: Vec<Json> =
+        spec.mounts.iter().filter(|mount| needs_long_syntax(mount)).map(service::inspect::mount).collect();
     set(optional("Mounts", json!(mounts), mounts.is_empty()));
     set(optional("Init", json!(true), !spec.init));
     let (masked, read_only) = if spec.privileged || spec.security.systempaths_unconfined {
@@ -111,10 +112,10 @@ fn resources(spec: &ContainerSpec) -> Json {
         "CpusetCpus": limits.cpuset.clone().unwrap_or_default(),
         "CpusetMems": limits.cpuset_mems.clone().unwrap_or_default(),
         "Devices": devices,
-        "DeviceCgroupRules": listed(&spec.device_cgroup_rules),
+        "DeviceCgroupRules": list_or_null(&spec.device_cgroup_rules),
         "DeviceRequests": if requests.is_empty() { Json::Null } else { json!(requests) },
         "MemoryReservation": spec.resources.reservations.memory,
-        "MemorySwap": limits.memory_swap.unwrap_or_else(|| swap(limits.memory)),
+        "MemorySwap": limits.memory_swap.unwrap_or_else(|| default_memory_swap(limits.memory)),
         "MemorySwappiness": limits.memory_swappiness,
         "OomKillDisable": limits.oom_kill_disable,
         "PidsLimit": limits.pids,
@@ -127,37 +128,37 @@ fn resources(spec: &ContainerSpec) -> Json {
 }
 
 /// Returns the default `MemorySwap`, which is twice the memory limit. By default Docker allows as much swap as memory.
-fn swap(memory: Option<u64>) -> i64 {
+fn default_memory_swap(memory: Option<u64>) -> i64 {
     memory.and_then(|bytes| i64::try_from(bytes).ok()?.checked_mul(2)).unwrap_or(0)
 }
 
-fn optional(name: &str, value: Json, leave_out: bool) -> Json {
-    if leave_out { Json::Null } else { json!({ name: value }) }
+fn optional(name: &str, value: Json, omit: bool) -> Json {
+    if omit { Json::Null } else { json!({ name: value }) }
 }
 
 /// Converts a device request to Docker's JSON format. CDI requests have only a driver and device IDs.
 fn device_request(request: &DeviceRequest) -> Json {
-    let listed_twice = |items: &[String]| if items.is_empty() { Json::Null } else { json!([items]) };
+    let nested_list = |items: &[String]| if items.is_empty() { Json::Null } else { json!([items]) };
     json!({
         "Driver": request.driver,
         "Count": request.count,
-        "DeviceIDs": listed(&request.device_ids),
-        "Capabilities": listed_twice(&request.capabilities),
+        "DeviceIDs": list_or_null(&request.device_ids),
+        "Capabilities": nested_list(&request.capabilities),
         "Options": request.options,
     })
 }
 
 /// Normalizes capability names to Docker's form: upper case with the `CAP_` prefix.
 fn capabilities(names: &[String]) -> Vec<String> {
-    let whole = |name: &String| {
+    let normalize = |name: &String| {
         let name = name.to_ascii_uppercase();
         if name == "ALL" || name.starts_with("CAP_") { name } else { format!("CAP_{name}") }
     };
-    names.iter().map(whole).collect()
+    names.iter().map(normalize).collect()
 }
 
 /// Returns a JSON array, or null for an empty list, as Docker does.
-fn listed(items: &[String]) -> Json {
+fn list_or_null(items: &[String]) -> Json {
     if items.is_empty() { Json::Null } else { json!(items) }
 }
 
@@ -175,18 +176,18 @@ fn binds(spec: &ContainerSpec) -> Json {
         let mode = mode(mount).join(",");
         Some(format!("{source}:{}{}{mode}", mount.target, if mode.is_empty() { "" } else { ":" }))
     };
-    listed(&spec.mounts.iter().filter(|mount| !is_long(mount)).filter_map(bind).collect::<Vec<_>>())
+    list_or_null(&spec.mounts.iter().filter(|mount| !needs_long_syntax(mount)).filter_map(bind).collect::<Vec<_>>())
 }
 
-/// Returns whether a mount can only be expressed with `--mount`, not with `-v`. Docker lists such mounts under `Mounts`
-/// instead of `Binds`.
-pub fn is_long(mount: &model::Mount) -> bool {
+/// Returns whether a mount can only be expressed with `--mount`, not with `-v`. Docker lists such mounts under
+/// `RunMounts` instead of `PendingBinds`.
+pub fn needs_long_syntax(mount: &model::Mount) -> bool {
     match &mount.source {
         MountSource::Bind { create, .. } => !create,
         MountSource::Volume { subpath, spec, .. } => {
             // Compose projects attach the volume's creation options to every mount, so those do not count.
-            let is_projects = spec.labels.keys().any(|key| key.starts_with("com.docker."));
-            subpath.is_some() || !(is_projects || spec.labels.is_empty() && spec.driver_opts.is_empty())
+            let from_compose = spec.labels.keys().any(|key| key.starts_with("com.docker."));
+            subpath.is_some() || !(from_compose || spec.labels.is_empty() && spec.driver_opts.is_empty())
         }
         MountSource::Image { .. } => true,
         MountSource::Tmpfs { .. } | MountSource::VolumesOf { .. } => false,
@@ -195,18 +196,18 @@ pub fn is_long(mount: &model::Mount) -> bool {
 
 /// Returns the non-default options of a bind or volume mount in `-v` syntax.
 pub fn mode(mount: &model::Mount) -> Vec<String> {
-    let mut words: Vec<String> = mount.read_only.then(|| "ro".to_owned()).into_iter().collect();
+    let mut parts: Vec<String> = mount.read_only.then(|| "ro".to_owned()).into_iter().collect();
     match &mount.source {
         MountSource::Bind { propagation, recursive, relabel, .. } => {
-            words.extend(relabel.map(|relabel| relabel.letter().to_owned()));
-            words.extend((*recursive == Recursive::Disabled).then(|| "bind".to_owned()));
-            let propagation = (*propagation != Propagation::Rprivate).then(|| propagation.word().to_owned());
-            words.extend(propagation);
+            parts.extend(relabel.map(|relabel| relabel.as_str().to_owned()));
+            parts.extend((*recursive == Recursive::Disabled).then(|| "bind".to_owned()));
+            let propagation = (*propagation != Propagation::Rprivate).then(|| propagation.as_str().to_owned());
+            parts.extend(propagation);
         }
-        MountSource::Volume { no_copy: true, .. } => words.push("nocopy".into()),
+        MountSource::Volume { no_copy: true, .. } => parts.push("nocopy".into()),
         _ => {}
     }
-    words
+    parts
 }
 
 fn tmpfs(spec: &ContainerSpec) -> Map<String, Json> {
@@ -215,8 +216,8 @@ fn tmpfs(spec: &ContainerSpec) -> Map<String, Json> {
             let size = size.map(|bytes| format!("size={bytes}"));
             let mode = mode.map(|bits| format!("mode={bits:o}"));
             let read_only = mount.read_only.then(|| "ro".to_owned());
-            let words = [read_only, size, mode].into_iter().flatten().chain(options.iter().cloned());
-            Some(words.collect::<Vec<_>>().join(","))
+            let parts = [read_only, size, mode].into_iter().flatten().chain(options.iter().cloned());
+            Some(parts.collect::<Vec<_>>().join(","))
         }
         _ => None,
     };
@@ -234,7 +235,7 @@ fn restart(spec: &ContainerSpec) -> Json {
 }
 
 fn network_mode(container: &Container) -> String {
-    if let Some(name) = human::bare_network(container) {
+    if let Some(name) = human::addressless_network(container) {
         return name.into();
     }
     match container.network.as_ref().and_then(|network| network.mode.as_ref()) {
@@ -254,8 +255,8 @@ fn network_mode(container: &Container) -> String {
 /// Returns the links on the default bridge network. Docker lists them in `HostConfig`, with the names of both
 /// containers.
 fn links(container: &Container) -> Json {
-    let links = asked(container, "bridge").flat_map(|spec| &spec.links);
-    listed(&links.map(|(alias, name)| format!("/{name}:/{}/{alias}", container.name)).collect::<Vec<_>>())
+    let links = attachment_specs(container, "bridge").flat_map(|spec| &spec.links);
+    list_or_null(&links.map(|(alias, name)| format!("/{name}:/{}/{alias}", container.name)).collect::<Vec<_>>())
 }
 
 fn extra_hosts(spec: &ContainerSpec) -> Vec<String> {
@@ -284,17 +285,17 @@ fn security(spec: &ContainerSpec) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::container::mounts::{long, volume};
+    use crate::container::mounts::{parse_mount, volume};
 
     #[test]
-    fn what_only_mount_can_say_is_told_by_itself() {
+    fn long_syntax_mounts_are_listed_apart_from_binds() {
         let root = std::path::Path::new("/");
         let mounts = [
             volume("/host:/a:ro", root),
             volume("data:/b", root),
             volume("/own", root),
-            long("type=bind,source=/host,target=/c,bind-propagation=rslave", root),
-            long("source=data,target=/d,volume-subpath=x,volume-opt=type=tmpfs", root),
+            parse_mount("type=bind,source=/host,target=/c,bind-propagation=rslave", root),
+            parse_mount("source=data,target=/d,volume-subpath=x,volume-opt=type=tmpfs", root),
         ];
         let spec = ContainerSpec { mounts: mounts.map(Result::unwrap).to_vec(), ..ContainerSpec::default() };
         let object = describe(&Container::default(), &spec);

@@ -12,10 +12,10 @@ use clap::Args;
 use model::{ContainerSpec, Timestamp};
 use serde_json::{Map, Value as Json, json};
 
-use crate::client::{Client, Host};
-use crate::elsewhere;
+use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
 use crate::inspect;
+use crate::locate;
 use crate::output::human;
 
 /// Arguments of `orca container inspect`.
@@ -33,15 +33,15 @@ pub struct InspectArgs {
 }
 
 /// Prints a JSON array with one object per container. Reports unknown containers on stderr.
-pub async fn inspect(host: &Host, args: InspectArgs) -> Result<()> {
+pub async fn inspect(host: &DaemonTarget, args: InspectArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let InspectArgs { format, size, containers } = args;
-    inspect::each(format.as_deref(), &containers, async |name| find(&mut client, name, size).await).await
+    inspect::print_all(format.as_deref(), &containers, async |name| find(&mut client, name, size).await).await
 }
 
 /// Looks up a container by name or ID and returns its Docker inspect object.
 pub async fn find(client: &mut Client, name: &str, size: bool) -> Result<Json> {
-    let (mut client, container) = elsewhere::find(client, name).await?;
+    let (mut client, container) = locate::find(client, name).await?;
     let request = InspectContainerRequest { container, size };
     let container = client.node.inspect_container(request).await?.into_inner();
     // The image config supplies defaults for what the user did not set. The image may have been force-removed.
@@ -82,15 +82,15 @@ fn describe(container: &Container, image: &Image) -> Result<Json> {
         "GraphDriver": {
             "Data": {
                 "LowerDir": image.layer_dirs.join(":"),
-                "MergedDir": merged(container, directory),
+                "MergedDir": merged_dir(container, directory),
                 "UpperDir": directory.join("upper"),
                 "WorkDir": directory.join("work"),
             },
             "Name": "overlay2",
         },
     });
-    if let (Some(written), Some(all)) = (container.size_rw, container.size_root_fs) {
-        object["SizeRw"] = json!(written);
+    if let (Some(size_rw), Some(all)) = (container.size_rw, container.size_root_fs) {
+        object["SizeRw"] = json!(size_rw);
         object["SizeRootFs"] = json!(all);
     }
     object["Mounts"] = json!(mounts(container, &spec));
@@ -101,7 +101,7 @@ fn describe(container: &Container, image: &Image) -> Result<Json> {
 
 /// Returns the path of a container's root filesystem. It is mounted only in the container's mount namespace, so for a
 /// running container the path goes through `/proc`.
-fn merged(container: &Container, directory: &Path) -> PathBuf {
+fn merged_dir(container: &Container, directory: &Path) -> PathBuf {
     let pid = container.status.as_ref().and_then(|status| status.pid);
     pid.map_or_else(|| directory.join("rootfs"), |pid| format!("/proc/{pid}/root").into())
 }
@@ -127,7 +127,7 @@ fn state(container: &Container) -> Json {
         "FinishedAt": time(status.finished_at),
     });
     if status.health() != Health::None {
-        let run = |run: &api::node::HealthRun| json!({ "Start": time(run.start), "End": time(run.end), "ExitCode": run.exit_code, "Output": run.output });
+        let run = |run: &api::node::HealthcheckResult| json!({ "Start": time(run.start), "End": time(run.end), "ExitCode": run.exit_code, "Output": run.output });
         let log: Vec<Json> = container.health_log.iter().map(run).collect();
         state["Health"] =
             json!({ "Status": human::health(&status), "FailingStreak": container.failing_streak, "Log": log });
@@ -159,15 +159,15 @@ fn mounts(container: &Container, spec: &ContainerSpec) -> Vec<Json> {
 
 /// Returns the options of a mount in `-v` syntax.
 fn mode(spec: &ContainerSpec, point: &api::node::MountPoint) -> String {
-    let own = spec.mounts.iter().find(|mount| mount.target == point.target);
-    own.map_or_else(String::new, |mount| host_config::mode(mount).join(","))
+    let declared = spec.mounts.iter().find(|mount| mount.target == point.target);
+    declared.map_or_else(String::new, |mount| host_config::mode(mount).join(","))
 }
 
 /// Returns the propagation mode of a bind mount (`rprivate` by default), or an empty string for other mount types.
 fn propagation(spec: &ContainerSpec, point: &api::node::MountPoint) -> String {
-    let own = spec.mounts.iter().find(|mount| mount.target == point.target);
-    match own.map(|mount| &mount.source) {
-        Some(model::MountSource::Bind { propagation, .. }) => propagation.word().to_owned(),
+    let declared = spec.mounts.iter().find(|mount| mount.target == point.target);
+    match declared.map(|mount| &mount.source) {
+        Some(model::MountSource::Bind { propagation, .. }) => propagation.as_str().to_owned(),
         _ => String::new(),
     }
 }

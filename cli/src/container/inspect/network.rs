@@ -12,13 +12,13 @@ pub fn describe(container: &Container) -> Json {
     let is_up = human::is_up(container);
     let first = container.attachments.first().filter(|_| is_up).map(addresses).unwrap_or_default();
     let network = |attachment: &NamedAttachment| (attachment.network.clone(), endpoint(container, attachment));
-    let bare =
-        human::bare_network(container).map(|name| NamedAttachment { network: name.into(), ..Default::default() });
+    let bare = human::addressless_network(container)
+        .map(|name| NamedAttachment { network: name.into(), ..Default::default() });
     let networks: Map<String, Json> = container.attachments.iter().chain(&bare).map(network).collect();
     json!({
         "Bridge": "",
         "SandboxID": if is_up { container.id.as_str() } else { "" },
-        "SandboxKey": sandbox(container),
+        "SandboxKey": sandbox_key(container),
         "Ports": if is_up { bindings(container) } else { Map::new() },
         "HairpinMode": false,
         "LinkLocalIPv6Address": "",
@@ -38,7 +38,7 @@ pub fn describe(container: &Container) -> Json {
 }
 
 /// Returns the path of a running container's network namespace, or an empty string if it is not running.
-fn sandbox(container: &Container) -> String {
+fn sandbox_key(container: &Container) -> String {
     let pid = container.status.as_ref().filter(|_| human::is_up(container)).and_then(|status| status.pid);
     pid.map(|pid| format!("/proc/{pid}/ns/net")).unwrap_or_default()
 }
@@ -78,12 +78,12 @@ fn endpoint(container: &Container, attachment: &NamedAttachment) -> Json {
     names.push(short);
     let aliases = if attachment.aliases.is_empty() { Json::Null } else { json!(attachment.aliases) };
     json!({
-        "IPAMConfig": fixed(container, &attachment.network),
+        "IPAMConfig": ipam_config(container, &attachment.network),
         "Links": links(container, &attachment.network),
         "Aliases": aliases,
         "MacAddress": found.mac,
         "DriverOpts": options(container, &attachment.network),
-        "GwPriority": asked(container, &attachment.network).next().map_or(0, |spec| spec.gateway_priority),
+        "GwPriority": attachment_specs(container, &attachment.network).next().map_or(0, |spec| spec.gateway_priority),
         "NetworkID": attachment.network_id,
         // A container has only one endpoint per network, so its ID identifies the endpoint on that network.
         "EndpointID": if is_up { container.id.as_str() } else { "" },
@@ -98,7 +98,7 @@ fn endpoint(container: &Container, attachment: &NamedAttachment) -> Json {
 }
 
 /// Returns the attachment options that were requested for a container on `network`.
-pub fn asked<'a>(container: &'a Container, network: &'a str) -> impl Iterator<Item = &'a AttachmentSpec> {
+pub fn attachment_specs<'a>(container: &'a Container, network: &'a str) -> impl Iterator<Item = &'a AttachmentSpec> {
     let specs = match container.network.as_ref().and_then(|network| network.mode.as_ref()) {
         Some(Mode::Networks(specs)) => specs.attachments.as_slice(),
         _ => &[],
@@ -107,11 +107,11 @@ pub fn asked<'a>(container: &'a Container, network: &'a str) -> impl Iterator<It
 }
 
 /// Returns `IPAMConfig`: the static addresses that were requested, or null if there are none.
-fn fixed(container: &Container, network: &str) -> Json {
-    let Some(spec) = asked(container, network).next() else { return Json::Null };
+fn ipam_config(container: &Container, network: &str) -> Json {
+    let Some(spec) = attachment_specs(container, network).next() else { return Json::Null };
     let addresses = [("IPv4Address", &spec.ipv4_address), ("IPv6Address", &spec.ipv6_address)];
-    let of = addresses.into_iter().filter_map(|(key, address)| Some((key.to_owned(), json!(address.as_ref()?))));
-    let mut found: Map<String, Json> = of.collect();
+    let entries = addresses.into_iter().filter_map(|(key, address)| Some((key.to_owned(), json!(address.as_ref()?))));
+    let mut found: Map<String, Json> = entries.collect();
     if !spec.link_local.is_empty() {
         found.insert("LinkLocalIPs".into(), json!(spec.link_local));
     }
@@ -120,7 +120,9 @@ fn fixed(container: &Container, network: &str) -> Json {
 
 /// Returns the driver options of the endpoint, or null if there are none.
 fn options(container: &Container, network: &str) -> Json {
-    let Some(spec) = asked(container, network).find(|spec| !spec.sysctls.is_empty()) else { return Json::Null };
+    let Some(spec) = attachment_specs(container, network).find(|spec| !spec.sysctls.is_empty()) else {
+        return Json::Null;
+    };
     let mut settings: Vec<String> = spec.sysctls.iter().map(|(key, value)| format!("{key}={value}")).collect();
     settings.sort();
     json!({ "com.docker.network.endpoint.sysctls": settings.join(",") })
@@ -128,8 +130,8 @@ fn options(container: &Container, network: &str) -> Json {
 
 /// Returns the links on a network as `NAME:ALIAS`, or null if there are none.
 fn links(container: &Container, network: &str) -> Json {
-    let of = asked(container, network).flat_map(|spec| &spec.links);
-    let mut all: Vec<String> = of.map(|(alias, name)| format!("{name}:{alias}")).collect();
+    let entries = attachment_specs(container, network).flat_map(|spec| &spec.links);
+    let mut all: Vec<String> = entries.map(|(alias, name)| format!("{name}:{alias}")).collect();
     all.sort();
     if all.is_empty() { Json::Null } else { json!(all) }
 }
@@ -158,7 +160,7 @@ fn published(container: &Container, port: &PortSpec) -> Vec<Json> {
 }
 
 /// Returns the port bindings as the user requested them. `HostIp` is empty if no address was given.
-pub fn asked_bindings(container: &Container) -> Map<String, Json> {
+pub fn requested_bindings(container: &Container) -> Map<String, Json> {
     let (mut bindings, any) = (Map::new(), model::PortRange::EPHEMERAL);
     for port in &container.ports {
         let number = match (&port.choose_from, port.published) {

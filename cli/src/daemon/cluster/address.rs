@@ -11,7 +11,7 @@ pub const PORT: u16 = 2377;
 
 /// Node addresses as the user specified them: each is an IP address, a network interface name, or empty if not set
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, clap::Args)]
-pub struct Said {
+pub struct AddressFlags {
     /// Address advertised to other nodes: an IP address, or a network interface whose address may change
     #[arg(long = "advertise-addr", value_name = "ADDRESS[:PORT]", default_value = "", hide_default_value = true)]
     pub advertise: String,
@@ -40,45 +40,45 @@ pub struct Addresses {
     pub data_path: Option<IpAddr>,
 }
 
-impl Said {
+impl AddressFlags {
     /// Creates the flags from the fields of a request.
     pub fn new(listen: String, advertise: String, data_path: String) -> Self {
         Self { advertise, listen, data_path }
     }
 
     /// Converts the values back to command-line arguments.
-    pub fn words(&self) -> Vec<String> {
-        let said = [("advertise", &self.advertise), ("listen", &self.listen), ("data-path", &self.data_path)];
-        said.iter().filter(|(_, text)| !text.is_empty()).map(|(what, text)| format!("--{what}-addr={text}")).collect()
+    pub fn to_args(&self) -> Vec<String> {
+        let given = [("advertise", &self.advertise), ("listen", &self.listen), ("data-path", &self.data_path)];
+        given.iter().filter(|(_, text)| !text.is_empty()).map(|(what, text)| format!("--{what}-addr={text}")).collect()
     }
 
     /// Merges the addresses of a request with the daemon's own flags, which apply to every cluster that the node joins.
     ///
     /// # Errors
     /// Fails if both specify the same address with different values.
-    pub fn within(self, flags: &Self) -> Result<Self, Status> {
-        let one = |flag: &str, said: String, by_daemon: &String| match (said.is_empty(), by_daemon.is_empty()) {
-            (_, true) => Ok(said),
+    pub fn merge_daemon_flags(self, flags: &Self) -> Result<Self, Status> {
+        let merge = |flag: &str, given: String, by_daemon: &String| match (given.is_empty(), by_daemon.is_empty()) {
+            (_, true) => Ok(given),
             (true, false) => Ok(by_daemon.clone()),
-            (false, false) if said == *by_daemon => Ok(said),
+            (false, false) if given == *by_daemon => Ok(given),
             (false, false) => Err(Status::invalid_argument(format!(
                 "this node's daemon was started with {flag} {by_daemon}, which applies to every cluster: omit {flag} from this command"
             ))),
         };
         Ok(Self {
-            listen: one("--listen-addr", self.listen, &flags.listen)?,
-            advertise: one("--advertise-addr", self.advertise, &flags.advertise)?,
-            data_path: one("--data-path-addr", self.data_path, &flags.data_path)?,
+            listen: merge("--listen-addr", self.listen, &flags.listen)?,
+            advertise: merge("--advertise-addr", self.advertise, &flags.advertise)?,
+            data_path: merge("--data-path-addr", self.data_path, &flags.data_path)?,
         })
     }
 
     /// Returns these flags with each value that is set in `later` overriding the current one.
-    pub fn or_later(self, later: &Self) -> Self {
-        let one = |before: String, later: &String| if later.is_empty() { before } else { later.clone() };
+    pub fn overridden_by(self, later: &Self) -> Self {
+        let merge = |before: String, later: &String| if later.is_empty() { before } else { later.clone() };
         Self {
-            listen: one(self.listen, &later.listen),
-            advertise: one(self.advertise, &later.advertise),
-            data_path: one(self.data_path, &later.data_path),
+            listen: merge(self.listen, &later.listen),
+            advertise: merge(self.advertise, &later.advertise),
+            data_path: merge(self.data_path, &later.data_path),
         }
     }
 
@@ -87,21 +87,24 @@ impl Said {
     /// Without an advertise address or a specific listen address, uses the first of: the previous address `before`, if
     /// this machine still has it; the source address of the route to `managers`; the source address of the default
     /// route.
-    pub fn find(&self, managers: &[SocketAddr], before: Option<IpAddr>) -> Result<Addresses, Status> {
-        let (host, port) = read("--listen-addr", &self.listen)?;
+    pub fn resolve(&self, managers: &[SocketAddr], before: Option<IpAddr>) -> Result<Addresses, Status> {
+        let (host, port) = parse_host_port("--listen-addr", &self.listen)?;
         let listen = SocketAddr::new(host.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), port.unwrap_or(PORT));
         let advertised = match self.advertise.as_str() {
             "" if !listen.ip().is_unspecified() => listen,
             "" => {
-                let found = before.filter(|ip| is_own(*ip)).or_else(|| source_towards(managers)).or_else(way_out);
+                let found = before
+                    .filter(|ip| is_local_address(*ip))
+                    .or_else(|| source_towards(managers))
+                    .or_else(default_route_source);
                 let none = "could not choose an address to advertise because this machine has no default route: specify one with --advertise-addr";
                 SocketAddr::new(found.ok_or_else(|| Status::failed_precondition(none))?, listen.port())
             }
-            said => {
-                let (host, port) = read("--advertise-addr", said)?;
+            given => {
+                let (host, port) = parse_host_port("--advertise-addr", given)?;
                 let host = host.filter(|ip| !ip.is_unspecified()).ok_or_else(|| {
                     Status::invalid_argument(format!(
-                        "--advertise-addr must be an address that other nodes can reach, not {said}"
+                        "--advertise-addr must be an address that other nodes can reach, not {given}"
                     ))
                 })?;
                 // The advertised port defaults to the listen port.
@@ -113,13 +116,13 @@ impl Said {
                 "other nodes cannot connect to port 0: omit the port, or specify another one with --listen-addr";
             return Err(Status::invalid_argument(reason));
         }
-        let data_path = match read("--data-path-addr", &self.data_path)? {
+        let data_path = match parse_host_port("--data-path-addr", &self.data_path)? {
             (None, None) => None,
             (Some(host), None) if !host.is_unspecified() => Some(host),
             _ => {
-                let said = &self.data_path;
+                let given = &self.data_path;
                 return Err(Status::invalid_argument(format!(
-                    "invalid value {said:?} for --data-path-addr: expected an IP address or a network interface of this machine, without a port"
+                    "invalid value {given:?} for --data-path-addr: expected an IP address or a network interface of this machine, without a port"
                 )));
             }
         };
@@ -128,7 +131,7 @@ impl Said {
 }
 
 /// Parses a manager's `ADDRESS[:PORT]`. The CLI has already resolved host names.
-pub fn of_manager(text: &str) -> Result<SocketAddr, Status> {
+pub fn parse_manager(text: &str) -> Result<SocketAddr, Status> {
     let bare = || text.trim_matches(['[', ']']).parse::<IpAddr>().map(|ip| SocketAddr::new(ip, PORT));
     text.parse().or_else(|_| bare()).map_err(|_| {
         Status::invalid_argument(format!("invalid value {text:?} for the manager's address: expected ADDRESS[:PORT]"))
@@ -136,8 +139,8 @@ pub fn of_manager(text: &str) -> Result<SocketAddr, Status> {
 }
 
 /// Parses `HOST[:PORT]`, where both parts are optional and `HOST` is an IP address or a network interface.
-fn read(flag: &str, text: &str) -> Result<(Option<IpAddr>, Option<u16>), Status> {
-    let refused = |reason: &str| Status::invalid_argument(format!("invalid value {text:?} for {flag}: {reason}"));
+fn parse_host_port(flag: &str, text: &str) -> Result<(Option<IpAddr>, Option<u16>), Status> {
+    let invalid = |reason: &str| Status::invalid_argument(format!("invalid value {text:?} for {flag}: {reason}"));
     if let Ok(address) = text.parse::<SocketAddr>() {
         return Ok((Some(address.ip()), Some(address.port())));
     }
@@ -146,26 +149,26 @@ fn read(flag: &str, text: &str) -> Result<(Option<IpAddr>, Option<u16>), Status>
     }
     let (host, port) = match text.rsplit_once(':') {
         None => (text, None),
-        Some((host, port)) => (host, Some(port.parse().map_err(|_| refused("the port must be a number up to 65535"))?)),
+        Some((host, port)) => (host, Some(port.parse().map_err(|_| invalid("the port must be a number up to 65535"))?)),
     };
     if host.is_empty() {
         return Ok((None, port));
     }
     let found = net::netlink::device_addresses(host).map_err(|error| Status::internal(error.to_string()))?;
-    let found = found.ok_or_else(|| refused("not an IP address or the name of a network interface on this machine"))?;
-    Ok((Some(choose(&found).map_err(|reason| refused(&reason))?), port))
+    let found = found.ok_or_else(|| invalid("not an IP address or the name of a network interface on this machine"))?;
+    Ok((Some(interface_address(&found).map_err(|reason| invalid(&reason))?), port))
 }
 
 /// Selects one of an interface's addresses, preferring IPv4 over IPv6. Fails if the interface has several addresses of
 /// that family.
-fn choose(addresses: &[IpAddr]) -> Result<IpAddr, String> {
+fn interface_address(addresses: &[IpAddr]) -> Result<IpAddr, String> {
     let is_local = |ip: &IpAddr| matches!(ip, IpAddr::V6(six) if six.is_unicast_link_local());
     for family in [IpAddr::is_ipv4, IpAddr::is_ipv6] {
         let mut found = addresses.iter().filter(|ip| family(ip) && !is_local(ip));
         match (found.next(), found.next()) {
             (Some(ip), None) => return Ok(*ip),
-            (Some(one), Some(other)) => {
-                return Err(format!("the interface has multiple addresses ({one}, {other}): specify one of them"));
+            (Some(merge), Some(other)) => {
+                return Err(format!("the interface has multiple addresses ({merge}, {other}): specify one of them"));
             }
             (None, _) => {}
         }
@@ -175,7 +178,7 @@ fn choose(addresses: &[IpAddr]) -> Result<IpAddr, String> {
 
 /// Returns whether `ip` is assigned to this machine. Returns `true` if the kernel cannot be queried, so that the node
 /// keeps its address.
-pub fn is_own(ip: IpAddr) -> bool {
+pub fn is_local_address(ip: IpAddr) -> bool {
     net::netlink::local_addresses().map_or(true, |own| own.contains(&ip))
 }
 
@@ -191,7 +194,7 @@ fn source_towards(addresses: &[SocketAddr]) -> Option<IpAddr> {
 }
 
 /// Returns the source address of the default route.
-fn way_out() -> Option<IpAddr> {
+fn default_route_source() -> Option<IpAddr> {
     // Documentation addresses (RFC 5737, RFC 3849) are never assigned, so they match the default route.
     source_towards(&["192.0.2.1:9".parse().ok()?, "[2001:db8::1]:9".parse().ok()?])
 }
@@ -200,13 +203,13 @@ fn way_out() -> Option<IpAddr> {
 mod tests {
     use super::*;
 
-    fn said(listen: &str, advertise: &str) -> Said {
-        Said { listen: listen.into(), advertise: advertise.into(), data_path: String::new() }
+    fn address_flags(listen: &str, advertise: &str) -> AddressFlags {
+        AddressFlags { listen: listen.into(), advertise: advertise.into(), data_path: String::new() }
     }
 
     #[test]
-    fn ports_and_addresses_are_completed() {
-        let find = |listen: &str, advertise: &str| said(listen, advertise).find(&[], None);
+    fn missing_ports_and_addresses_get_defaults() {
+        let find = |listen: &str, advertise: &str| address_flags(listen, advertise).resolve(&[], None);
         let shown = |listen: &str, advertise: &str| {
             find(listen, advertise).map(|found| format!("{} {}", found.listen, found.advertised)).unwrap()
         };
@@ -216,7 +219,7 @@ mod tests {
         assert_eq!(shown("", "10.0.0.1:7"), "0.0.0.0:2377 10.0.0.1:7");
         assert_eq!(shown("fd00::1", ""), "[fd00::1]:2377 [fd00::1]:2377");
         assert_eq!(shown("[fd00::1]:99", ""), "[fd00::1]:99 [fd00::1]:99");
-        for (listen, advertise, word) in [
+        for (listen, advertise, expected) in [
             ("nowhere0", "", "nowhere0"),
             ("", "0.0.0.0", "other nodes can reach"),
             ("", ":9", "other nodes can reach"),
@@ -224,17 +227,19 @@ mod tests {
             ("10.0.0.1:0", "", "port 0"),
             ("", "10.0.0.1:0", "port 0"),
         ] {
-            assert!(find(listen, advertise).unwrap_err().message().contains(word), "{listen} {advertise}");
+            assert!(find(listen, advertise).unwrap_err().message().contains(expected), "{listen} {advertise}");
         }
-        let data_path = |text: &str| Said { data_path: text.into(), ..said("10.0.0.1", "") }.find(&[], None);
+        let data_path =
+            |text: &str| AddressFlags { data_path: text.into(), ..address_flags("10.0.0.1", "") }.resolve(&[], None);
         assert_eq!(data_path("10.0.0.9").unwrap().data_path, Some("10.0.0.9".parse().unwrap()));
         assert!(data_path("10.0.0.9:1").is_err() && data_path("0.0.0.0").is_err());
     }
 
     #[test]
-    fn an_interface_means_its_one_address() {
+    fn interface_resolves_to_its_single_address() {
         let choose = |addresses: &[&str]| {
-            choose(&addresses.iter().map(|ip| ip.parse().unwrap()).collect::<Vec<_>>()).map(|ip| ip.to_string())
+            interface_address(&addresses.iter().map(|ip| ip.parse().unwrap()).collect::<Vec<_>>())
+                .map(|ip| ip.to_string())
         };
         assert_eq!(choose(&["fe80::1", "fd00::1", "10.0.0.1"]).unwrap(), "10.0.0.1");
         assert_eq!(choose(&["fe80::1", "fd00::1"]).unwrap(), "fd00::1");
@@ -243,24 +248,24 @@ mod tests {
     }
 
     #[test]
-    fn a_node_stays_where_it_is_as_long_as_it_can() {
+    fn previous_address_is_reused_while_still_local() {
         let own: IpAddr = "127.0.0.1".parse().unwrap();
         let gone: IpAddr = "192.0.2.7".parse().unwrap();
         let near = ["127.0.0.9:1".parse().unwrap()];
-        let found = |before| said("", "").find(&near, before).unwrap().advertised.ip();
+        let found = |before| address_flags("", "").resolve(&near, before).unwrap().advertised.ip();
         assert_eq!((found(Some(own)), found(Some(gone)), found(None)), (own, own, own));
         assert_eq!(
-            said("", "192.0.2.7").find(&near, Some(own)).unwrap().advertised.ip(),
+            address_flags("", "192.0.2.7").resolve(&near, Some(own)).unwrap().advertised.ip(),
             gone,
             "an explicit address takes precedence"
         );
     }
 
     #[test]
-    fn what_the_daemon_was_started_with_holds() {
-        let flags = said("", "eth0");
-        assert_eq!(said(":9", "").within(&flags).unwrap(), said(":9", "eth0"));
-        assert!(said("", "10.0.0.1").within(&flags).unwrap_err().message().contains("eth0"));
-        assert_eq!(said(":9", "10.0.0.1").or_later(&flags), said(":9", "eth0"));
+    fn daemon_flags_apply_to_every_request() {
+        let flags = address_flags("", "eth0");
+        assert_eq!(address_flags(":9", "").merge_daemon_flags(&flags).unwrap(), address_flags(":9", "eth0"));
+        assert!(address_flags("", "10.0.0.1").merge_daemon_flags(&flags).unwrap_err().message().contains("eth0"));
+        assert_eq!(address_flags(":9", "10.0.0.1").overridden_by(&flags), address_flags(":9", "eth0"));
     }
 }

@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use agent::session::Managers;
+use agent::session::ManagerEndpoints;
 use api::tls::Identity;
-use manager::external::{Order, Signer};
+use manager::external_ca::{Signer, SigningRequest};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -18,39 +18,39 @@ use tokio_rustls::rustls::pki_types::ServerName;
 use url::Url;
 
 /// The timeout for a signing request. Nodes wait for the result.
-const PATIENCE: Duration = Duration::from_secs(10);
+const SIGN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum response size in bytes.
-const ANSWER_MAX: u64 = 1 << 20;
+const MAX_RESPONSE_BYTES: u64 = 1 << 20;
 
 /// A CFSSL client that authenticates as this node.
 #[derive(Debug)]
 pub struct Cfssl {
     /// The source of this node's current TLS identity.
-    pub managers: watch::Receiver<Managers>,
+    pub managers: watch::Receiver<ManagerEndpoints>,
     /// The identity to present while the node has none. A node that is restoring a backup has no certificate yet.
-    pub lent: Option<Arc<Identity>>,
+    pub backup_identity: Option<Arc<Identity>>,
 }
 
 #[tonic::async_trait]
 impl Signer for Cfssl {
-    async fn sign(&self, order: Order) -> Result<String, String> {
-        let answer = tokio::time::timeout(PATIENCE, post(self.shown().as_deref(), &order)).await;
-        certificate(&answer.map_err(|_| format!("no response within {} s", PATIENCE.as_secs()))??)
+    async fn sign(&self, order: SigningRequest) -> Result<String, String> {
+        let response = tokio::time::timeout(SIGN_TIMEOUT, post(self.client_identity().as_deref(), &order)).await;
+        parse_response(&response.map_err(|_| format!("no response within {} s", SIGN_TIMEOUT.as_secs()))??)
     }
 
-    fn shown(&self) -> Option<Arc<Identity>> {
-        self.managers.borrow().identity.clone().or_else(|| self.lent.clone())
+    fn client_identity(&self) -> Option<Arc<Identity>> {
+        self.managers.borrow().identity.clone().or_else(|| self.backup_identity.clone())
     }
 }
 
-fn question(order: &Order) -> String {
-    let Order { request, names, subject: [name, unit, organisation], profile, .. } = order;
+fn request_body(order: &SigningRequest) -> String {
+    let SigningRequest { csr, names, subject: [name, unit, organisation], profile, .. } = order;
     let subject = json!({ "CN": name, "names": [{ "OU": unit, "O": organisation }] });
-    json!({ "certificate_request": request, "hosts": names, "subject": subject, "profile": profile }).to_string()
+    json!({ "certificate_request": csr, "hosts": names, "subject": subject, "profile": profile }).to_string()
 }
 
 /// Sends one HTTP/1.0 request on a new connection, and reads the response until the connection closes.
-async fn post(own: Option<&Identity>, order: &Order) -> Result<String, String> {
+async fn post(identity: Option<&Identity>, order: &SigningRequest) -> Result<String, String> {
     let text = |error: &dyn std::fmt::Display| error.to_string();
     let url = Url::parse(&order.url).map_err(|error| text(&error))?;
     let host = url.host_str().ok_or("the URL has no host")?.trim_matches(['[', ']']);
@@ -58,34 +58,34 @@ async fn post(own: Option<&Identity>, order: &Order) -> Result<String, String> {
     let found = image::registry::lookup(host).await.map_err(|error| text(&error))?;
     let found: Vec<SocketAddr> = found.into_iter().map(|address| SocketAddr::new(address, port)).collect();
     let stream = TcpStream::connect(&found[..]).await.map_err(|error| text(&error))?;
-    let config = match own {
-        Some(own) => Identity { ca: order.ca.clone(), ..own.clone() }.client(),
-        None => api::tls::nobody(&order.ca),
+    let config = match identity {
+        Some(identity) => Identity { ca: order.ca.clone(), ..identity.clone() }.client(),
+        None => api::tls::anonymous_client(&order.ca),
     };
     let mut config = config.map_err(|error| text(&error))?;
     config.alpn_protocols.clear();
     let name = ServerName::try_from(host.to_owned()).map_err(|error| text(&error))?;
     let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
     let mut stream = stream.map_err(|error| text(&error))?;
-    let (body, path) = (question(order), &url[url::Position::BeforePath..url::Position::AfterQuery]);
+    let (body, path) = (request_body(order), &url[url::Position::BeforePath..url::Position::AfterQuery]);
     let head = format!(
         "POST {path} HTTP/1.0\r\nHost: {host}\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n",
         body.len()
     );
     stream.write_all(format!("{head}{body}").as_bytes()).await.map_err(|error| text(&error))?;
-    let mut answer = Vec::new();
-    match stream.take(ANSWER_MAX).read_to_end(&mut answer).await {
+    let mut response = Vec::new();
+    match stream.take(MAX_RESPONSE_BYTES).read_to_end(&mut response).await {
         // Some servers close the connection without a TLS close_notify. A truncated response fails to parse later.
         Err(error) if error.kind() != ErrorKind::UnexpectedEof => return Err(error.to_string()),
         _ => {}
     }
-    String::from_utf8(answer).map_err(|_| "the response is not valid UTF-8".into())
+    String::from_utf8(response).map_err(|_| "the response is not valid UTF-8".into())
 }
 
 /// Extracts the certificate from a CFSSL response, or returns the reason why there is none.
-fn certificate(answer: &str) -> Result<String, String> {
+fn parse_response(response: &str) -> Result<String, String> {
     let (head, body) =
-        answer.split_once("\r\n\r\n").ok_or("the server closed the connection: does it trust this cluster's CA?")?;
+        response.split_once("\r\n\r\n").ok_or("the server closed the connection: does it trust this cluster's CA?")?;
     let status = head.lines().next().unwrap_or_default();
     let body: Value =
         serde_json::from_str(body).map_err(|_| format!("the server does not implement the CFSSL API ({status})"))?;
@@ -100,12 +100,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_are_told_from_refusals() {
-        let said = |body: &str| certificate(&format!("HTTP/1.0 200 OK\r\nA: b\r\n\r\n{body}"));
-        assert_eq!(said(r#"{"success":true,"result":{"certificate":"PEM\n"},"errors":[]}"#), Ok("PEM\n".into()));
-        let refused = said(r#"{"success":false,"result":null,"errors":[{"code":1,"message":"no such profile"}]}"#);
+    fn parses_success_and_error_responses() {
+        let parse = |body: &str| parse_response(&format!("HTTP/1.0 200 OK\r\nA: b\r\n\r\n{body}"));
+        assert_eq!(parse(r#"{"success":true,"result":{"certificate":"PEM\n"},"errors":[]}"#), Ok("PEM\n".into()));
+        let refused = parse(r#"{"success":false,"result":null,"errors":[{"code":1,"message":"no such profile"}]}"#);
         assert_eq!(refused, Err("no such profile".into()));
-        assert!(said("<html>").unwrap_err().contains("200 OK"));
-        assert!(certificate("").is_err());
+        assert!(parse("<html>").unwrap_err().contains("200 OK"));
+        assert!(parse_response("").is_err());
     }
 }

@@ -13,32 +13,32 @@
 //! - `reconcile`: applies the state that the managers request
 
 mod address;
+mod caller;
+mod certificate;
 mod cfssl;
-mod change;
-mod door;
-mod file;
-mod follow;
-mod join;
 mod key;
 mod port;
+mod reconcile;
 mod recover;
+mod role;
+mod router;
 mod service;
-mod who;
+mod state_file;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use agent::neighbours::ForNeighbours;
-use agent::session::{Managers, SessionStatus};
+use agent::peer_images::PeerImageServer;
+use agent::session::{ManagerEndpoints, SessionStatus};
 use api::identity::NodeKey;
 use api::remote::ClientConfig;
-use api::tls::{Clients, Identity, ServerConfig};
-use manager::external::Signers;
-use manager::gate::Gate;
-use manager::raft::Peers;
+use api::tls::{ClientAuth, Identity, ServerConfig};
+use manager::external_ca::OptionalSigner;
+use manager::middleware::AuthProxyLayer;
+use manager::raft::PeerConfig;
 use manager::{Manager, ManagerConfig};
-use model::{KeptKey, NodeId, NodeRole};
+use model::{NodeId, NodeRole, UnlockKey};
 use tokio::net::TcpListener;
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinHandle;
@@ -46,57 +46,57 @@ use tonic::service::Routes;
 
 use super::serve::failed;
 use crate::error::{Error, Result};
-use door::Door;
-use file::{Document, Files};
+use router::Router;
+use state_file::{MembershipState, StateFiles};
 
-pub use address::Said;
+pub use address::AddressFlags;
 pub use service::SwarmApi;
 
 /// The name of the membership file format and the version that this release writes. Earlier versions can be read too.
-pub const FORMATS: &[(&str, u32)] = &[("the node's place in a cluster", file::FORMAT)];
+pub const FORMATS: &[(&str, u32)] = &[("the node's place in a cluster", state_file::FORMAT)];
 
 /// The channel ends that the agent needs before the cluster node is started.
-pub struct AgentEnds {
+pub struct AgentChannels {
     /// The current manager addresses and credentials.
-    pub managers: watch::Receiver<Managers>,
+    pub managers: watch::Receiver<ManagerEndpoints>,
     /// The status of the agent's session with a manager.
     pub status: watch::Sender<SessionStatus>,
 }
 
 /// This node's cluster membership, and the manager and listener that it runs.
-pub struct Cluster {
+pub struct ClusterNode {
     local_id: NodeId,
     data_dir: PathBuf,
     socket: PathBuf,
     /// The address flags that the daemon was started with.
-    flags: Said,
+    flags: AddressFlags,
     /// The highest feature level that this node's manager supports.
-    level: u32,
-    files: Files,
+    feature_level: u32,
+    files: StateFiles,
     /// The node's private key, cached after it is first loaded.
     key: std::sync::Mutex<Option<NodeKey>>,
     /// The node's membership, or `None` for a standalone node.
-    place: watch::Sender<Option<Arc<Document>>>,
-    managers: watch::Sender<Managers>,
+    membership: watch::Sender<Option<Arc<MembershipState>>>,
+    managers: watch::Sender<ManagerEndpoints>,
     status: watch::Sender<SessionStatus>,
     /// The TLS configuration for connections to other managers.
     tls: watch::Sender<Option<Arc<ClientConfig>>>,
     /// The address at which other managers reach this node.
-    own: watch::Sender<String>,
-    gate: watch::Sender<Option<Gate>>,
+    advertised_address: watch::Sender<String>,
+    gate: watch::Sender<Option<AuthProxyLayer>>,
     /// Whether the local manager is waiting for the unlock key.
     locked: watch::Sender<bool>,
     /// The server that provides images to other nodes.
-    images: Arc<ForNeighbours>,
-    running: Mutex<Running>,
+    images: Arc<PeerImageServer>,
+    running: Mutex<Components>,
 }
 
 /// The running manager and listener. The mutex around this value is held during role changes.
 #[derive(Default)]
-struct Running {
+struct Components {
     manager: Option<Arc<Manager>>,
     /// The key that locks the manager's state.
-    unlock: Option<KeptKey>,
+    unlock_key: Option<UnlockKey>,
     listener: Option<Listener>,
 }
 
@@ -113,83 +113,86 @@ impl Drop for Listener {
 }
 
 /// Creates the channels that the agent and the cluster node share. Called before either is started.
-pub fn ends(socket: &Path, data_dir: &Path) -> (watch::Sender<Managers>, watch::Sender<SessionStatus>, AgentEnds) {
-    // The agent needs the id to read its saved assignments. A damaged file is reported by `Cluster::start`.
-    let node = Files::new(data_dir).document().ok().flatten().and_then(|document| document.node);
-    let (managers, targets) = watch::channel(Managers { node, ..Managers::local(socket.into()) });
+pub fn channels(
+    socket: &Path,
+    data_dir: &Path,
+) -> (watch::Sender<ManagerEndpoints>, watch::Sender<SessionStatus>, AgentChannels) {
+    // The agent needs the id to read its saved assignments. A damaged file is reported by `ClusterNode::start`.
+    let node = StateFiles::new(data_dir).load().ok().flatten().and_then(|membership| membership.node);
+    let (managers, targets) = watch::channel(ManagerEndpoints { node, ..ManagerEndpoints::local(socket.into()) });
     let (status, _) = watch::channel(SessionStatus::default());
-    (managers, status.clone(), AgentEnds { managers: targets, status })
+    (managers, status.clone(), AgentChannels { managers: targets, status })
 }
 
-impl Cluster {
+impl ClusterNode {
     /// Loads the node's membership, and starts a manager unless the node is a worker.
     pub async fn start(
         local_id: NodeId,
         data_dir: &Path,
         socket: PathBuf,
-        (managers, status): (watch::Sender<Managers>, watch::Sender<SessionStatus>),
-        images: ForNeighbours,
-        (flags, level): (Said, u32),
+        (managers, status): (watch::Sender<ManagerEndpoints>, watch::Sender<SessionStatus>),
+        images: PeerImageServer,
+        (flags, feature_level): (AddressFlags, u32),
     ) -> Result<Arc<Self>> {
-        let files = Files::new(data_dir);
-        let document = files.document()?;
+        let files = StateFiles::new(data_dir);
+        let membership = files.load()?;
         // Finish or discard a restore that was interrupted.
-        let restored = document.as_ref().map(|document| document.cluster);
-        manager::recovery::settle(data_dir, restored).map_err(failed("finish an interrupted restore"))?;
+        let restored = membership.as_ref().map(|membership| membership.cluster);
+        manager::recovery::finish_restore(data_dir, restored).map_err(failed("finish an interrupted restore"))?;
         let cluster = Arc::new(Self {
             local_id,
             data_dir: data_dir.into(),
             socket,
             flags,
-            level,
+            feature_level,
             files,
             key: std::sync::Mutex::default(),
-            place: watch::channel(document.clone().map(Arc::new)).0,
+            membership: watch::channel(membership.clone().map(Arc::new)).0,
             managers,
             status,
             tls: watch::channel(None).0,
-            own: watch::channel(String::new()).0,
+            advertised_address: watch::channel(String::new()).0,
             gate: watch::channel(None).0,
             locked: watch::channel(false).0,
             images: Arc::new(images),
             running: Mutex::default(),
         });
         let mut running = cluster.running.lock().await;
-        match document {
+        match membership {
             None => cluster.run_manager(&mut running, None).await?,
-            Some(document) => cluster.resume(&mut running, document).await?,
+            Some(membership) => cluster.resume(&mut running, membership).await?,
         }
         drop(running);
-        tokio::spawn(follow::run(cluster.clone()));
+        tokio::spawn(reconcile::run(cluster.clone()));
         Ok(cluster)
     }
 
-    async fn resume(&self, running: &mut Running, document: Document) -> Result<()> {
+    async fn resume(&self, running: &mut Components, membership: MembershipState) -> Result<()> {
         // An interrupted join may have left the state of the previous cluster behind.
-        if document.role == NodeRole::Worker
-            || Manager::cluster_in(&self.data_dir).map_err(failed("start its manager"))? != Some(document.cluster)
+        if membership.role == NodeRole::Worker
+            || Manager::cluster_in(&self.data_dir).map_err(failed("start its manager"))? != Some(membership.cluster)
         {
             Manager::wipe(&self.data_dir).map_err(failed("remove its previous cluster state"))?;
         }
         // A key that was encrypted with deleted manager state cannot be decrypted, so treat the manager as locked.
-        let is_lost = || Ok::<_, Error>(self.files.sealed_key()?.is_some() && !Manager::has_state(&self.data_dir));
-        if document.role == NodeRole::Manager
+        let is_lost = || Ok::<_, Error>(self.files.encrypted_key()?.is_some() && !Manager::has_state(&self.data_dir));
+        if membership.role == NodeRole::Manager
             && (Manager::is_locked(&self.data_dir).map_err(failed("start its manager"))? || is_lost()?)
         {
             tracing::warn!("this manager is locked and waiting for `orca swarm unlock`; containers keep running");
             self.locked.send_replace(true);
-            return self.speak(&document);
+            return self.activate(&membership);
         }
-        self.open_key(None).map_err(failed("load its private key"))?;
-        self.speak(&document)?;
-        if document.role == NodeRole::Worker {
+        self.decrypt_key(None).map_err(failed("load its private key"))?;
+        self.activate(&membership)?;
+        if membership.role == NodeRole::Worker {
             return Ok(());
         }
-        self.run_manager(running, Some(&document)).await?;
-        if self.was_cut_off(running) {
+        self.run_manager(running, Some(&membership)).await?;
+        if self.init_was_interrupted(running) {
             tracing::warn!("a previous `orca swarm init` was interrupted before it took effect: run it again");
-            self.forget()?;
-            self.forget_place();
+            self.delete_identity()?;
+            self.clear_membership();
             return Ok(());
         }
         // The reconcile loop opens the cluster port, so that containers and commands do not wait for another process to
@@ -199,61 +202,61 @@ impl Cluster {
 
     /// Returns whether `swarm init` was interrupted: the membership file exists, but the Raft state has no cluster
     /// identity.
-    fn was_cut_off(&self, running: &Running) -> bool {
+    fn init_was_interrupted(&self, running: &Components) -> bool {
         let Some(manager) = &running.manager else { return false };
         let state = manager.store().snapshot();
-        manager.store().leads() && state.cluster.as_ref().is_some_and(|cluster| cluster.identity.is_none())
+        manager.store().is_leader() && state.cluster.as_ref().is_some_and(|cluster| cluster.identity.is_none())
     }
 
-    fn forget_place(&self) {
-        self.place.send_replace(None);
+    fn clear_membership(&self) {
+        self.membership.send_replace(None);
         self.tls.send_replace(None);
-        self.managers.send_replace(Managers::local(self.socket.clone()));
+        self.managers.send_replace(ManagerEndpoints::local(self.socket.clone()));
     }
 
     /// Activates a membership: publishes its identity and addresses for connections to other managers and for the
     /// agent's sessions.
-    fn speak(&self, document: &Document) -> Result<()> {
-        let (shown, key) = self.shown(document)?;
-        let identity = shown.identity(&key);
+    fn activate(&self, membership: &MembershipState) -> Result<()> {
+        let (presented, key) = self.active_credentials(membership)?;
+        let identity = presented.identity(&key);
         let tls = Arc::new(identity.client()?);
         self.tls.send_replace(Some(tls.clone()));
-        self.own.send_replace(document.address.to_string());
-        let socket = (document.role == NodeRole::Manager).then(|| self.socket.clone());
-        let reached = Some(document.data_path.unwrap_or(document.address.ip()));
-        let (addresses, images) = (document.addresses(), Some(document.address));
+        self.advertised_address.send_replace(membership.address.to_string());
+        let socket = (membership.role == NodeRole::Manager).then(|| self.socket.clone());
+        let advertise_addr = Some(membership.data_path.unwrap_or(membership.address.ip()));
+        let (addresses, image_addr) = (membership.manager_addresses(), Some(membership.address));
         let identity = Some(Arc::new(identity));
-        let authority = document.authority()?;
-        self.managers.send_replace(Managers {
-            node: document.node,
+        let issuer_digest = membership.issuer_digest()?;
+        self.managers.send_replace(ManagerEndpoints {
+            node: membership.node,
             socket,
             addresses,
             tls: Some(tls),
-            reached,
+            advertise_addr,
             identity,
-            images,
-            authority,
+            image_addr,
+            issuer_digest,
         });
-        self.place.send_replace(Some(Arc::new(document.clone())));
+        self.membership.send_replace(Some(Arc::new(membership.clone())));
         Ok(())
     }
 
-    async fn run_manager(&self, running: &mut Running, document: Option<&Document>) -> Result<()> {
-        let manager = self.start_manager(running.unlock.clone(), document).await;
-        self.office(running, manager.map_err(failed("start its manager"))?);
+    async fn run_manager(&self, running: &mut Components, membership: Option<&MembershipState>) -> Result<()> {
+        let manager = self.start_manager(running.unlock_key.clone(), membership).await;
+        self.install_manager(running, manager.map_err(failed("start its manager"))?);
         Ok(())
     }
 
     async fn start_manager(
         &self,
-        unlock: Option<KeptKey>,
-        document: Option<&Document>,
+        unlock: Option<UnlockKey>,
+        membership: Option<&MembershipState>,
     ) -> Result<Manager, manager::Error> {
         let config = ManagerConfig {
             data_dir: self.data_dir.clone(),
-            node: self.node(),
-            peers: Peers::new(self.tls.subscribe(), self.own.subscribe(), self.level),
-            joins: document.map(|document| document.cluster),
+            node: self.node_id(),
+            peers: PeerConfig::new(self.tls.subscribe(), self.advertised_address.subscribe(), self.feature_level),
+            joins: membership.map(|membership| membership.cluster),
             unlock,
             signers: self.signers(None),
         };
@@ -262,61 +265,70 @@ impl Cluster {
 
     /// Returns the client for external CAs. A standalone node that restores a backup authenticates with the
     /// `backup_identity` taken from that backup.
-    fn signers(&self, lent: Option<Identity>) -> Signers {
-        Some(Arc::new(cfssl::Cfssl { managers: self.managers.subscribe(), lent: lent.map(Arc::new) }))
+    fn signers(&self, backup_identity: Option<Identity>) -> OptionalSigner {
+        Some(Arc::new(cfssl::Cfssl {
+            managers: self.managers.subscribe(),
+            backup_identity: backup_identity.map(Arc::new),
+        }))
     }
 
-    fn office(&self, running: &mut Running, manager: Manager) {
-        self.gate.send_replace(Some(manager.gate()));
+    fn install_manager(&self, running: &mut Components, manager: Manager) {
+        self.gate.send_replace(Some(manager.authorized_services()));
         running.manager = Some(Arc::new(manager));
         self.locked.send_replace(false);
     }
 
-    async fn stop_manager(&self, running: &mut Running) {
+    async fn stop_manager(&self, running: &mut Components) {
         running.listener = None;
         self.gate.send_replace(None);
         if let Some(manager) = running.manager.take() {
-            running.unlock = manager.unlock_key().borrow().clone();
+            running.unlock_key = manager.unlock_key().borrow().clone();
             manager.shutdown().await;
         }
     }
 
     /// Stops the manager, if one is running, and deletes its state. Decrypts the node key first so that it stays
     /// usable.
-    async fn dismiss(&self, running: &mut Running) -> Result<()> {
-        self.unseal_key()?;
-        self.forget_state(running).await
+    async fn remove_manager(&self, running: &mut Components) -> Result<()> {
+        self.store_key_unencrypted()?;
+        self.wipe_manager(running).await
     }
 
     /// Stops the manager and deletes its state without decrypting the node key. Use this when the key is deleted too,
     /// or cannot be decrypted.
-    async fn forget_state(&self, running: &mut Running) -> Result<()> {
+    async fn wipe_manager(&self, running: &mut Components) -> Result<()> {
         self.stop_manager(running).await;
-        running.unlock = None;
+        running.unlock_key = None;
         self.locked.send_replace(false);
         Manager::wipe(&self.data_dir).map_err(failed("remove its cluster state"))
     }
 
     /// Starts serving other nodes on the cluster port.
-    fn listen(&self, running: &mut Running, listener: TcpListener, document: &Document, key: &NodeKey) -> Result<()> {
-        let config = Arc::new(document.identity(key).server(Clients::All)?);
+    fn listen(
+        &self,
+        running: &mut Components,
+        listener: TcpListener,
+        membership: &MembershipState,
+        key: &NodeKey,
+    ) -> Result<()> {
+        let config = Arc::new(membership.identity(key).server(ClientAuth::Optional)?);
         let (config, configs) = watch::channel(config);
-        let door = Door::of_managers(self.gate.subscribe(), self.locked.subscribe());
+        let router = Router::manager_only(self.gate.subscribe(), self.locked.subscribe());
         let clients = api::listener::accept("cluster port", vec![listener], configs, port::classify);
-        tracing::info!(address = %document.listen, "listening for cluster nodes");
-        let task = tokio::spawn(port::serve(clients, door, self.images.clone()));
+        tracing::info!(address = %membership.listen, "listening for cluster nodes");
+        let task = tokio::spawn(port::serve(clients, router, self.images.clone()));
         running.listener = Some(Listener { config, task });
         Ok(())
     }
 
     /// Returns the layer for client connections, which serves `services` and the manager's API.
-    pub fn with_manager(&self, services: Routes) -> impl tower::Layer<Routes, Service = Door> + Clone + use<> {
-        tower_layer(Door::beside(self.gate.subscribe(), self.locked.subscribe(), services))
+    pub fn client_layer(&self, services: Routes) -> impl tower::Layer<Routes, Service = Router> + Clone + use<> {
+        tower_layer(Router::with_services(self.gate.subscribe(), self.locked.subscribe(), services))
     }
 
     /// Returns the layer for the local agent's connections, which serves only the manager's API.
-    pub fn of_manager(&self) -> impl tower::Layer<Routes, Service = Door> + Clone + use<> {
-        tower_layer(Door::of_managers(self.gate.subscribe(), self.locked.subscribe()))
+    pub fn manager_layer(&self) -> impl tower::Layer<Routes, Service = Router> + Clone + use<> {
+        tower_layer(Router::manager_only(self.gate.subscribe(), self.locked.subscribe()))
     }
 
     /// Returns the local manager, if one is running.
@@ -336,19 +348,19 @@ impl Cluster {
     }
 
     /// Returns this node's ID: the ID that the managers assigned, or else the local ID.
-    fn node(&self) -> NodeId {
-        self.place().and_then(|place| place.node).unwrap_or(self.local_id)
+    fn node_id(&self) -> NodeId {
+        self.membership().and_then(|membership| membership.node).unwrap_or(self.local_id)
     }
 
     /// Returns the node's membership, including its addresses, or `None` for a standalone node.
-    fn place(&self) -> Option<Arc<Document>> {
-        self.place.borrow().clone()
+    fn membership(&self) -> Option<Arc<MembershipState>> {
+        self.membership.borrow().clone()
     }
 }
 
 /// Returns a layer that replaces the inner service with the router, which already holds the services that it routes to.
-fn tower_layer(door: Door) -> impl tower::Layer<Routes, Service = Door> + Clone {
-    tower::layer::layer_fn(move |_: Routes| door.clone())
+fn tower_layer(router: Router) -> impl tower::Layer<Routes, Service = Router> + Clone {
+    tower::layer::layer_fn(move |_: Routes| router.clone())
 }
 
 /// Binds the cluster port. On failure, the error explains how to choose another address.

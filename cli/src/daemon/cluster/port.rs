@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use agent::neighbours::ForNeighbours;
+use agent::peer_images::PeerImageServer;
 use api::listener::{Caller, Client, Stage};
 use model::NodeRole;
 use tokio::sync::mpsc;
@@ -14,7 +14,7 @@ use tonic::transport::Server;
 use tonic::transport::server::Connected;
 use tower::layer::layer_fn;
 
-use super::door::Door;
+use super::router::Router;
 use crate::daemon::serve::server;
 
 /// The maximum number of concurrent requests on a connection without a certificate. A join needs only one.
@@ -23,7 +23,7 @@ const ANONYMOUS_STREAMS: u32 = 2;
 /// connections.
 const WORKER_STREAMS: u32 = 128;
 /// The maximum number of bytes that a worker's connection may send before the manager reads them.
-const WORKER_WINDOW: u32 = 2 * api::carried::WINDOW;
+const WORKER_WINDOW: u32 = 2 * api::tunnel::WINDOW;
 
 /// Returns the admission stage of a client after its TLS handshake. A certificate without a node ID is treated as
 /// anonymous.
@@ -36,7 +36,7 @@ pub fn classify(caller: &Caller) -> Stage {
 }
 
 /// Serves `clients` until the future is dropped.
-pub async fn serve(mut clients: mpsc::Receiver<Client>, door: Door, images: Arc<ForNeighbours>) {
+pub async fn serve(mut clients: mpsc::Receiver<Client>, router: Router, images: Arc<PeerImageServer>) {
     // The channels need no bound: each connection in them still counts against the limits of its stage.
     let channel = || {
         let (sender, receiver) = mpsc::unbounded_channel::<Client>();
@@ -56,7 +56,7 @@ pub async fn serve(mut clients: mpsc::Receiver<Client>, door: Door, images: Arc<
         }
         Ok(())
     };
-    let layer = layer_fn(move |_: Routes| door.clone());
+    let layer = layer_fn(move |_: Routes| router.clone());
     let anonymous = Server::builder()
         .max_concurrent_streams(ANONYMOUS_STREAMS)
         .layer(layer.clone())
@@ -77,10 +77,10 @@ pub async fn serve(mut clients: mpsc::Receiver<Client>, door: Door, images: Arc<
 }
 
 /// Serves the distribution API, which other nodes call over HTTP/1.1 with their registry client.
-fn serve_images(client: Client, images: Arc<ForNeighbours>) {
+fn serve_images(client: Client, images: Arc<PeerImageServer>) {
     let caller = client.connect_info();
-    tokio::spawn(image::registry::serve::connection(client, move |request| {
+    tokio::spawn(image::registry::server::serve_connection(client, move |request| {
         let (caller, images) = (caller.clone(), images.clone());
-        async move { images.answer(&caller, request).await }
+        async move { images.handle(&caller, request).await }
     }));
 }

@@ -9,26 +9,26 @@ use agent::session::SessionStatus;
 use api::control::BackupRequest;
 use api::control::control_client::ControlClient;
 use api::identity::NodeKey;
-use api::swarm::{InitReply, InitRequest, RestoreHeader, RestoreReply, RestoreRequest, restore_request};
+use api::swarm::{InitRequest, InitResponse, RestoreHeader, RestoreRequest, RestoreResponse, restore_request};
 use manager::backup::{self, Backup};
 use manager::control::{self, to_status};
 use manager::raft::Leadership;
-use manager::recovery::{self, Founder};
+use manager::recovery::{self, SeedManager};
 use manager::state::State;
-use model::{KeptKey, NodeRole};
+use model::{NodeRole, UnlockKey};
 use tonic::{Status, Streaming};
 
-use super::address::Said;
-use super::change::internal;
-use super::file::Document;
-use super::{Cluster, Running, address, bind};
+use super::address::AddressFlags;
+use super::role::internal;
+use super::state_file::MembershipState;
+use super::{ClusterNode, Components, address, bind};
 
 /// The maximum size of a backup in bytes.
-const LONGEST: usize = 4 << 30;
+const MAX_BACKUP_BYTES: usize = 4 << 30;
 /// The connection timeout for checking whether another manager of the cluster is still alive.
-const CONNECT: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time that a leader has to prove that it can commit changes.
-const PROOF: Duration = Duration::from_secs(5);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Receives a complete backup from the client, then decrypts it.
 pub async fn receive(mut parts: Streaming<RestoreRequest>) -> Result<(RestoreHeader, Backup), Status> {
@@ -43,56 +43,58 @@ pub async fn receive(mut parts: Streaming<RestoreRequest>) -> Result<(RestoreHea
                 "a restore must have exactly one header, followed by the backup chunks",
             ));
         };
-        if bytes.len() + chunk.len() > LONGEST {
+        if bytes.len() + chunk.len() > MAX_BACKUP_BYTES {
             return Err(Status::resource_exhausted("the backup exceeds the maximum size of 4 GiB"));
         }
         bytes.extend(chunk);
     }
-    let key: [u8; model::KEPT_KEY_LEN] =
+    let key: [u8; model::UNLOCK_KEY_LEN] =
         header.key.clone().try_into().map_err(|_| Status::invalid_argument("the backup key must be 32 bytes long"))?;
-    let opened = tokio::task::spawn_blocking(move || backup::open(bytes.as_slice(), &KeptKey::new(key))).await;
-    let opened = opened.map_err(internal)?;
-    let backup = opened.map_err(|error| Status::invalid_argument(format!("invalid backup: {error}")))?;
+    let decrypted = tokio::task::spawn_blocking(move || backup::open(bytes.as_slice(), &UnlockKey::new(key))).await;
+    let decrypted = decrypted.map_err(internal)?;
+    let backup = decrypted.map_err(|error| Status::invalid_argument(format!("invalid backup: {error}")))?;
     Ok((header, backup))
 }
 
 /// Returns the addresses of the managers recorded in `state`.
 fn managers(state: &State) -> BTreeSet<String> {
-    manager::membership::addresses(state).into_iter().collect()
+    manager::membership::manager_addresses(state).into_iter().collect()
 }
 
 /// Returns the addresses of the managers in `state` that respond with a certificate from this cluster's CA.
-async fn alive(state: &State) -> Result<Vec<String>, Status> {
+async fn live_managers(state: &State) -> Result<Vec<String>, Status> {
     let ca = state.cluster.as_ref().and_then(|cluster| cluster.identity.as_ref()).map(|identity| &identity.ca);
     let Some(ca) = ca else { return Ok(Vec::new()) };
     let digest = api::identity::digest_of_pem(ca).map_err(internal)?;
-    let tls = Arc::new(api::tls::stranger(digest).map_err(internal)?);
+    let tls = Arc::new(api::tls::pinned_client(digest).map_err(internal)?);
     let mut tries = tokio::task::JoinSet::new();
     for text in managers(state) {
         let Ok(address) = text.parse::<SocketAddr>() else { continue };
         let tls = tls.clone();
-        tries.spawn(async move { api::remote::connect_manager(address, tls, CONNECT).await.ok().map(|_| text) });
+        tries
+            .spawn(async move { api::remote::connect_manager(address, tls, CONNECT_TIMEOUT).await.ok().map(|_| text) });
     }
     Ok(tries.join_all().await.into_iter().flatten().collect())
 }
 
-impl Cluster {
-    fn founder(&self, key: &NodeKey, address: SocketAddr) -> Result<Founder, Status> {
-        let certificate_request = key.request().map_err(internal)?;
+impl ClusterNode {
+    fn seed_manager(&self, key: &NodeKey, address: SocketAddr) -> Result<SeedManager, Status> {
+        let certificate_request = key.csr().map_err(internal)?;
         let (public_key, address) = (key.public.clone(), address.to_string());
-        Ok(Founder { node: self.node(), public_key, address, certificate_request })
+        Ok(SeedManager { node: self.node_id(), public_key, address, certificate_request })
     }
 
     /// Handles `swarm restore`: makes this standalone node the only manager of the cluster in the backup.
-    pub(super) async fn restore(&self, header: RestoreHeader, backup: Backup) -> Result<RestoreReply, Status> {
+    pub(super) async fn restore(&self, header: RestoreHeader, backup: Backup) -> Result<RestoreResponse, Status> {
         let mut running = self.running.lock().await;
-        self.must_be_alone()?;
-        let said = Said::new(header.listen_address, header.advertise_address, header.data_path_address);
-        let said = said.within(&self.flags)?;
-        let addresses = said.find(&[], None)?;
+        self.require_standalone()?;
+        let address_flags =
+            AddressFlags::new(header.listen_address, header.advertise_address, header.data_path_address);
+        let address_flags = address_flags.merge_daemon_flags(&self.flags)?;
+        let addresses = address_flags.resolve(&[], None)?;
         let advertised = addresses.advertised;
-        Self::may_discard(&running, header.discard, "")?;
-        let alive = if header.force { Vec::new() } else { alive(&backup.state).await? };
+        Self::check_discard(&running, header.discard, "")?;
+        let alive = if header.force { Vec::new() } else { live_managers(&backup.state).await? };
         if !alive.is_empty() {
             return Err(Status::failed_precondition(format!(
                 "managers of this cluster are still running ({}): two clusters with the same identity would compete for the nodes. Join this node with `orca swarm join`, stop those managers permanently, or use --force",
@@ -101,39 +103,45 @@ impl Cluster {
         }
         let listener = bind(addresses.listen).await?;
         let key = self.key().map_err(internal)?;
-        let founder = self.founder(&key, advertised)?;
-        let issued = recovery::certificate(&backup.state, &founder, &self.signers(backup.shown.clone())).await;
+        let seed = self.seed_manager(&key, advertised)?;
+        let issued =
+            recovery::issue_certificate(&backup.state, &seed, &self.signers(backup.external_ca_identity.clone())).await;
         let (cluster, ca, authority, issued) = issued.map_err(|error| to_status(&error))?;
-        recovery::prepare(&self.data_dir, &backup, &founder).await.map_err(|error| to_status(&error))?;
-        let mut document = Document::new(cluster, said, addresses);
-        document.role = NodeRole::Manager;
-        (document.ca, document.authority, document.certificate) = (ca, authority, issued.chain);
-        (document.issued_at, document.expires_at) = (crate::clock::now(), issued.expires_at);
-        document.managers = vec![advertised.to_string()];
+        recovery::stage_restore(&self.data_dir, &backup, &seed).await.map_err(|error| to_status(&error))?;
+        let mut membership = MembershipState::new(cluster, address_flags, addresses);
+        membership.role = NodeRole::Manager;
+        (membership.ca, membership.authority, membership.certificate) = (ca, authority, issued.chain);
+        (membership.issued_at, membership.expires_at) = (crate::clock::now(), issued.expires_at);
+        membership.managers = vec![advertised.to_string()];
         // This is the commit point: from here on, the restored state is used even if the daemon is killed.
-        self.files.save(&document).map_err(internal)?;
+        self.files.save(&membership).map_err(internal)?;
         self.stop_manager(&mut running).await;
-        running.unlock = None;
-        recovery::settle(&self.data_dir, Some(cluster)).map_err(|error| to_status(&error))?;
+        running.unlock_key = None;
+        recovery::finish_restore(&self.data_dir, Some(cluster)).map_err(|error| to_status(&error))?;
         self.status.send_replace(SessionStatus::default());
-        self.speak(&document).map_err(internal)?;
+        self.activate(&membership).map_err(internal)?;
         drop(listener);
-        self.be_in_office(&mut running, &document).await?;
+        self.ensure_manager(&mut running, &membership).await?;
         drop(running);
-        self.settled(NodeRole::Manager).await?;
+        self.wait_for_session(NodeRole::Manager).await?;
         let own = advertised.to_string();
         let removed = managers(&backup.state).into_iter().filter(|address| *address != own).collect();
-        Ok(RestoreReply { node: self.node().to_string(), cluster: cluster.to_string(), address: own, removed })
+        Ok(RestoreResponse { node: self.node_id().to_string(), cluster: cluster.to_string(), address: own, removed })
     }
 
     /// Returns the membership with a new certificate, which this manager issues to itself using the CA in `state`.
-    async fn certified(&self, mut document: Document, key: &NodeKey, state: &State) -> Result<Document, Status> {
-        let founder = self.founder(key, document.address)?;
-        let issued = recovery::certificate(state, &founder, &self.signers(None)).await;
+    async fn with_self_issued_certificate(
+        &self,
+        mut membership: MembershipState,
+        key: &NodeKey,
+        state: &State,
+    ) -> Result<MembershipState, Status> {
+        let seed = self.seed_manager(key, membership.address)?;
+        let issued = recovery::issue_certificate(state, &seed, &self.signers(None)).await;
         let (_, ca, authority, issued) = issued.map_err(|error| to_status(&error))?;
-        (document.ca, document.authority, document.certificate) = (ca, authority, issued.chain);
-        (document.issued_at, document.expires_at) = (crate::clock::now(), issued.expires_at);
-        Ok(document)
+        (membership.ca, membership.authority, membership.certificate) = (ca, authority, issued.chain);
+        (membership.issued_at, membership.expires_at) = (crate::clock::now(), issued.expires_at);
+        Ok(membership)
     }
 
     /// Issues a certificate to this manager after its own has expired during downtime. The other managers' certificates
@@ -141,24 +149,24 @@ impl Cluster {
     ///
     /// Returns `None` if the state does not list this node as a manager, or if the new certificate is not valid by the
     /// local clock.
-    pub(super) async fn certify_itself(
+    pub(super) async fn renew_locally(
         &self,
         manager: &manager::Manager,
-        document: &Document,
-    ) -> Result<Option<Document>, Status> {
+        membership: &MembershipState,
+    ) -> Result<Option<MembershipState>, Status> {
         let (state, key) = (manager.store().snapshot(), self.key().map_err(internal)?);
-        let own = manager::ca::key_of(&key.public).map_err(|error| to_status(&error))?;
-        if state.nodes.get(&self.node()).is_none_or(|node| node.key != own || node.spec.role != NodeRole::Manager) {
+        let own = manager::ca::public_key_info(&key.public).map_err(|error| to_status(&error))?;
+        if state.nodes.get(&self.node_id()).is_none_or(|node| node.key != own || node.spec.role != NodeRole::Manager) {
             return Ok(None);
         }
-        let renewed = self.certified(document.clone(), &key, &state).await?;
+        let renewed = self.with_self_issued_certificate(membership.clone(), &key, &state).await?;
         // A clock that starts in 1970 is usually corrected soon, and the previous certificate may then be valid again.
-        Ok(Some(renewed).filter(|renewed| renewed.identity(&key).is_accepted()))
+        Ok(Some(renewed).filter(|renewed| renewed.identity(&key).is_valid()))
     }
 
-    async fn must_be_forsaken(&self, running: &Running) -> Result<Arc<Document>, Status> {
-        let place = self.place().filter(|place| place.role == NodeRole::Manager);
-        let place = place.ok_or_else(|| {
+    async fn check_force_new_cluster(&self, running: &Components) -> Result<Arc<MembershipState>, Status> {
+        let current = self.membership().filter(|current| current.role == NodeRole::Manager);
+        let current = current.ok_or_else(|| {
             Status::failed_precondition(
                 "this node is not a cluster manager, so it has no state to recover from: run --force-new-cluster on a former manager, or run `orca swarm restore` on this node",
             )
@@ -166,7 +174,7 @@ impl Cluster {
         if *self.locked.borrow() {
             return Err(to_status(&manager::Error::Locked));
         }
-        let Some(manager) = &running.manager else { return Ok(place) };
+        let Some(manager) = &running.manager else { return Ok(current) };
         if manager.store().snapshot().cluster.is_none() {
             return Err(Status::failed_precondition(
                 "this manager has not received the cluster state yet: use another manager",
@@ -174,7 +182,7 @@ impl Cluster {
         }
         let is_alone = manager.store().raft().members().len() == 1;
         match if is_alone { None } else { self.working_leader(manager).await } {
-            None => Ok(place),
+            None => Ok(current),
             Some(leader) => Err(Status::failed_precondition(format!(
                 "the cluster has a leader ({leader}) and a quorum of managers: remove the lost managers with `orca node demote` and `orca node rm`"
             ))),
@@ -187,60 +195,61 @@ impl Cluster {
         let store = manager.store();
         let leader = store.leadership().borrow().clone();
         let (leader, works) = match leader {
-            Leadership::Leads { .. } => {
-                let proposed = tokio::time::timeout(PROOF, store.propose(Vec::new())).await;
+            Leadership::Leader { .. } => {
+                let proposed = tokio::time::timeout(COMMIT_TIMEOUT, store.propose(Vec::new())).await;
                 ("this node".to_owned(), matches!(proposed, Ok(Ok(_))))
             }
-            Leadership::Follows { leader: Some(leader) } => {
-                let proved = tokio::time::timeout(PROOF, self.proves_to_lead(&leader)).await;
+            Leadership::Follower { leader: Some(leader) } => {
+                let proved = tokio::time::timeout(COMMIT_TIMEOUT, self.can_commit(&leader)).await;
                 (leader, proved.unwrap_or(false))
             }
-            Leadership::Follows { leader: None } | Leadership::Stopped { .. } => return None,
+            Leadership::Follower { leader: None } | Leadership::Stopped { .. } => return None,
         };
         works.then_some(leader)
     }
 
     /// Returns whether the manager at `leader` can commit changes. Probes it with a backup request, which starts by
     /// committing an empty change.
-    async fn proves_to_lead(&self, leader: &str) -> bool {
+    async fn can_commit(&self, leader: &str) -> bool {
         let (Ok(address), Some(tls)) = (leader.parse(), self.tls.borrow().clone()) else { return false };
-        let Ok(channel) = api::remote::connect_manager(address, tls, CONNECT).await else { return false };
+        let Ok(channel) = api::remote::connect_manager(address, tls, CONNECT_TIMEOUT).await else { return false };
         let Ok(key) = backup::new_key() else { return false };
         ControlClient::new(channel).backup(BackupRequest { key: key.reveal().to_vec() }).await.is_ok()
     }
 
     /// Handles `swarm init --force-new-cluster`: makes this manager the only member of the Raft group.
-    pub(super) async fn force_new(&self, request: InitRequest) -> Result<InitReply, Status> {
+    pub(super) async fn force_new(&self, request: InitRequest) -> Result<InitResponse, Status> {
         let mut running = self.running.lock().await;
-        let before = self.must_be_forsaken(&running).await?;
-        let later = Said::new(request.listen_address, request.advertise_address, String::new()).within(&self.flags)?;
-        let mut said = before.said().or_later(&later);
-        let mut addresses = said.find(&[], Some(before.address.ip()))?;
+        let before = self.check_force_new_cluster(&running).await?;
+        let later = AddressFlags::new(request.listen_address, request.advertise_address, String::new())
+            .merge_daemon_flags(&self.flags)?;
+        let mut address_flags = before.address_flags().overridden_by(&later);
+        let mut addresses = address_flags.resolve(&[], Some(before.address.ip()))?;
         // No advertise address was given, and the previous one no longer belongs to this machine.
-        if later.advertise.is_empty() && !address::is_own(addresses.advertised.ip()) {
-            said.advertise.clear();
-            addresses = said.find(&[], None)?;
+        if later.advertise.is_empty() && !address::is_local_address(addresses.advertised.ip()) {
+            address_flags.advertise.clear();
+            addresses = address_flags.resolve(&[], None)?;
         }
-        let mut document = before.at(said, addresses);
-        document.managers = vec![document.address.to_string()];
+        let mut membership = before.with_addresses(address_flags, addresses);
+        membership.managers = vec![membership.address.to_string()];
         let key = self.key().map_err(internal)?;
-        let founder = self.founder(&key, document.address)?;
+        let seed = self.seed_manager(&key, membership.address)?;
         self.stop_manager(&mut running).await;
-        let refounded = recovery::refound(&self.data_dir, &founder, running.unlock.as_ref()).await;
+        let recovered = recovery::force_new_cluster(&self.data_dir, &seed, running.unlock_key.as_ref()).await;
         // Restart the manager even after a failure, so that the node keeps its previous role.
         self.run_manager(&mut running, Some(&before)).await.map_err(internal)?;
-        refounded.map_err(|error| to_status(&error))?;
+        recovered.map_err(|error| to_status(&error))?;
         let manager = running.manager.clone().ok_or_else(|| internal("this node has no manager"))?;
         let state = manager.store().snapshot();
         // The previous certificate may have expired while no leader was available to renew it.
-        let document = self.certified(document, &key, &state).await?;
-        self.files.save(&document).map_err(internal)?;
-        self.speak(&document).map_err(internal)?;
-        self.be_in_office(&mut running, &document).await?;
+        let membership = self.with_self_issued_certificate(membership, &key, &state).await?;
+        self.files.save(&membership).map_err(internal)?;
+        self.activate(&membership).map_err(internal)?;
+        self.ensure_manager(&mut running, &membership).await?;
         let identity = state.cluster.as_ref().and_then(|cluster| cluster.identity.clone());
         let identity = identity.ok_or_else(|| internal("the cluster has no identity"))?;
         let token = control::token(&identity, NodeRole::Worker).map_err(|error| to_status(&error))?;
-        let (node, address) = (self.node().to_string(), document.address.to_string());
-        Ok(InitReply { node, worker_token: token.to_string(), address })
+        let (node, address) = (self.node_id().to_string(), membership.address.to_string());
+        Ok(InitResponse { node, worker_token: token.to_string(), address })
     }
 }

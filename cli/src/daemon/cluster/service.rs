@@ -5,26 +5,29 @@ use std::sync::Arc;
 use agent::session::SessionStatus;
 use api::swarm::swarm_server::{Swarm, SwarmServer};
 use api::swarm::{
-    GetSwarmReply, GetSwarmRequest, InitReply, InitRequest, JoinReply, JoinRequest, LeaveReply, LeaveRequest,
-    RestoreReply, RestoreRequest, UnlockReply, UnlockRequest,
+    GetSwarmRequest, GetSwarmResponse, InitRequest, InitResponse, JoinRequest, JoinResponse, LeaveRequest,
+    LeaveResponse, RestoreRequest, RestoreResponse, UnlockRequest, UnlockResponse,
 };
 use tonic::{Request, Response, Status};
 
-use super::Cluster;
+use super::ClusterNode;
 
 /// The implementation of the `Swarm` gRPC service.
 pub struct SwarmApi {
-    cluster: Arc<Cluster>,
+    cluster: Arc<ClusterNode>,
 }
 
 impl SwarmApi {
     /// Creates the tonic server for this service.
-    pub fn server(cluster: Arc<Cluster>) -> SwarmServer<Self> {
+    pub fn server(cluster: Arc<ClusterNode>) -> SwarmServer<Self> {
         SwarmServer::new(Self { cluster })
     }
 
     /// Runs a membership change to completion, even if the client disconnects.
-    async fn change<R: Send + 'static, F>(&self, work: impl FnOnce(Arc<Cluster>) -> F) -> Result<Response<R>, Status>
+    async fn run_to_completion<R: Send + 'static, F>(
+        &self,
+        work: impl FnOnce(Arc<ClusterNode>) -> F,
+    ) -> Result<Response<R>, Status>
     where
         F: Future<Output = Result<R, Status>> + Send + 'static,
     {
@@ -37,48 +40,51 @@ impl SwarmApi {
 
 #[tonic::async_trait]
 impl Swarm for SwarmApi {
-    async fn get_swarm(&self, _: Request<GetSwarmRequest>) -> Result<Response<GetSwarmReply>, Status> {
-        let node = self.cluster.node().to_string();
-        let Some(place) = self.cluster.place() else {
-            return Ok(Response::new(GetSwarmReply { node, ..GetSwarmReply::default() }));
+    async fn get_swarm(&self, _: Request<GetSwarmRequest>) -> Result<Response<GetSwarmResponse>, Status> {
+        let node = self.cluster.node_id().to_string();
+        let Some(membership) = self.cluster.membership() else {
+            return Ok(Response::new(GetSwarmResponse { node, ..GetSwarmResponse::default() }));
         };
-        let SessionStatus { error, uncertified, view: _ } = self.cluster.status.borrow().clone();
-        Ok(Response::new(GetSwarmReply {
+        let SessionStatus { error, certificate_error, view: _ } = self.cluster.status.borrow().clone();
+        Ok(Response::new(GetSwarmResponse {
             node,
-            cluster: place.cluster.to_string(),
-            role: api::types::NodeRole::from(place.role).into(),
-            address: place.address.ip().to_string(),
-            managers: place.managers.clone(),
-            error: uncertified.or(error).unwrap_or_default(),
+            cluster: membership.cluster.to_string(),
+            role: api::types::NodeRole::from(membership.role).into(),
+            address: membership.address.ip().to_string(),
+            managers: membership.managers.clone(),
+            error: certificate_error.or(error).unwrap_or_default(),
             locked: *self.cluster.locked.borrow(),
         }))
     }
 
-    async fn init(&self, request: Request<InitRequest>) -> Result<Response<InitReply>, Status> {
+    async fn init(&self, request: Request<InitRequest>) -> Result<Response<InitResponse>, Status> {
         let request = request.into_inner();
-        self.change(|cluster| async move { cluster.init(request).await }).await
+        self.run_to_completion(|cluster| async move { cluster.init(request).await }).await
     }
 
-    async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinReply>, Status> {
+    async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
         let request = request.into_inner();
-        self.change(|cluster| async move { cluster.join(request).await }).await
+        self.run_to_completion(|cluster| async move { cluster.join(request).await }).await
     }
 
-    async fn unlock(&self, request: Request<UnlockRequest>) -> Result<Response<UnlockReply>, Status> {
+    async fn unlock(&self, request: Request<UnlockRequest>) -> Result<Response<UnlockResponse>, Status> {
         let key = request.into_inner().key;
-        self.change(|cluster| async move { cluster.unlock(&key).await.map(|()| UnlockReply {}) }).await
+        self.run_to_completion(|cluster| async move { cluster.unlock(&key).await.map(|()| UnlockResponse {}) }).await
     }
 
     async fn restore(
         &self,
         request: Request<tonic::Streaming<RestoreRequest>>,
-    ) -> Result<Response<RestoreReply>, Status> {
+    ) -> Result<Response<RestoreResponse>, Status> {
         let (header, backup) = super::recover::receive(request.into_inner()).await?;
-        self.change(|cluster| async move { cluster.restore(header, backup).await }).await
+        self.run_to_completion(|cluster| async move { cluster.restore(header, backup).await }).await
     }
 
-    async fn leave(&self, request: Request<LeaveRequest>) -> Result<Response<LeaveReply>, Status> {
+    async fn leave(&self, request: Request<LeaveRequest>) -> Result<Response<LeaveResponse>, Status> {
         let request = request.into_inner();
-        self.change(|cluster| async move { cluster.leave(request).await.map(|lost| LeaveReply { lost }) }).await
+        self.run_to_completion(|cluster| async move {
+            cluster.leave(request).await.map(|warning| LeaveResponse { warning })
+        })
+        .await
     }
 }

@@ -7,40 +7,45 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use api::daemon::daemon_server::{Daemon, DaemonServer};
-use api::daemon::{GetDaemonReply, GetDaemonRequest, GetStateReply, GetStateRequest, UpgradeReply, UpgradeRequest};
+use api::daemon::{
+    GetDaemonRequest, GetDaemonResponse, GetStateRequest, GetStateResponse, UpgradeRequest, UpgradeResponse,
+};
 use manager::state::codec;
 use model::Timestamp;
 use tokio::sync::{Mutex, mpsc};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::super::cluster::Cluster;
-use super::{changeover, formats};
+use super::super::cluster::ClusterNode;
+use super::{compat, trampoline};
 
 /// The maximum size of an uploaded binary in bytes.
-const LONGEST: u64 = 1 << 30;
+const MAX_BINARY_BYTES: u64 = 1 << 30;
 
 /// The implementation of the `Daemon` gRPC service. Clones share their state.
 #[derive(Clone)]
-pub struct DaemonApi(Arc<Parts>);
+pub struct DaemonApi(Arc<Inner>);
 
-struct Parts {
+struct Inner {
     program: PathBuf,
-    cluster: Arc<Cluster>,
+    cluster: Arc<ClusterNode>,
     started_at: Timestamp,
-    gone_back: String,
+    rollback_reason: String,
     /// Sends the path of the staged binary to the main loop, which then shuts the daemon down. Locked during an upload.
-    give_way: Mutex<mpsc::Sender<PathBuf>>,
+    upgrade_tx: Mutex<mpsc::Sender<PathBuf>>,
 }
 
 impl DaemonApi {
     /// Creates the service for a daemon whose binary is at `program`.
-    pub fn new(program: PathBuf, cluster: Arc<Cluster>, give_way: mpsc::Sender<PathBuf>) -> Self {
-        let gone_back = std::env::var(changeover::GONE_BACK).unwrap_or_default();
-        if !gone_back.is_empty() {
-            tracing::error!(reason = gone_back, "the upgrade was rolled back because the new binary failed to start");
+    pub fn new(program: PathBuf, cluster: Arc<ClusterNode>, upgrade_tx: mpsc::Sender<PathBuf>) -> Self {
+        let rollback_reason = std::env::var(trampoline::ROLLBACK_REASON_VAR).unwrap_or_default();
+        if !rollback_reason.is_empty() {
+            tracing::error!(
+                reason = rollback_reason,
+                "the upgrade was rolled back because the new binary failed to start"
+            );
         }
-        let (started_at, give_way) = (crate::clock::now(), Mutex::new(give_way));
-        Self(Arc::new(Parts { program, cluster, started_at, gone_back, give_way }))
+        let (started_at, upgrade_tx) = (crate::clock::now(), Mutex::new(upgrade_tx));
+        Self(Arc::new(Inner { program, cluster, started_at, rollback_reason, upgrade_tx }))
     }
 
     /// Creates the tonic server for this service.
@@ -51,33 +56,33 @@ impl DaemonApi {
 
 #[tonic::async_trait]
 impl Daemon for DaemonApi {
-    async fn get_daemon(&self, _: Request<GetDaemonRequest>) -> Result<Response<GetDaemonReply>, Status> {
-        Ok(Response::new(GetDaemonReply {
+    async fn get_daemon(&self, _: Request<GetDaemonRequest>) -> Result<Response<GetDaemonResponse>, Status> {
+        Ok(Response::new(GetDaemonResponse {
             release: env!("CARGO_PKG_VERSION").into(),
             pid: std::process::id(),
             started_at: self.0.started_at.0,
-            gone_back: self.0.gone_back.clone(),
+            rollback_reason: self.0.rollback_reason.clone(),
         }))
     }
 
-    async fn get_state(&self, _: Request<GetStateRequest>) -> Result<Response<GetStateReply>, Status> {
+    async fn get_state(&self, _: Request<GetStateRequest>) -> Result<Response<GetStateResponse>, Status> {
         let manager = self.0.cluster.manager().await;
         let manager = manager.ok_or_else(|| Status::failed_precondition("this node has no running manager"))?;
         let state = manager.store().snapshot();
-        let (version, level) = (state.version, manager.level());
+        let (version, level) = (state.version, manager.feature_level());
         let digest = tokio::task::spawn_blocking(move || codec::digest(&state)).await;
         let digest = digest.map_err(|error| Status::internal(error.to_string()))?.to_vec();
-        Ok(Response::new(GetStateReply { version, digest, level }))
+        Ok(Response::new(GetStateResponse { version, digest, level }))
     }
 
-    async fn upgrade(&self, request: Request<Streaming<UpgradeRequest>>) -> Result<Response<UpgradeReply>, Status> {
-        let give_way = self.0.give_way.try_lock();
-        let give_way = give_way.map_err(|_| Status::failed_precondition("another upgrade is in progress"))?;
-        let next = changeover::next_to(&self.0.program);
+    async fn upgrade(&self, request: Request<Streaming<UpgradeRequest>>) -> Result<Response<UpgradeResponse>, Status> {
+        let upgrade_tx = self.0.upgrade_tx.try_lock();
+        let upgrade_tx = upgrade_tx.map_err(|_| Status::failed_precondition("another upgrade is in progress"))?;
+        let next = trampoline::staging_path(&self.0.program);
         let written = receive(&next, request.into_inner()).await;
-        let level = self.0.cluster.manager().await.map_or(0, |manager| manager.level());
+        let level = self.0.cluster.manager().await.map_or(0, |manager| manager.feature_level());
         let checked = match written {
-            Ok(()) => formats::check(&next, level).await.map_err(|reason| {
+            Ok(()) => compat::check(&next, level).await.map_err(|reason| {
                 Status::failed_precondition(format!("cannot upgrade to this binary; nothing has changed: {reason}"))
             }),
             Err(status) => Err(status),
@@ -86,8 +91,8 @@ impl Daemon for DaemonApi {
             Ok(release) => {
                 tracing::info!(release, "switching to the new binary; containers keep running");
                 // An error means that the daemon is already shutting down.
-                let _ = give_way.send(next).await;
-                Ok(Response::new(UpgradeReply { release }))
+                let _ = upgrade_tx.send(next).await;
+                Ok(Response::new(UpgradeResponse { release }))
             }
             Err(status) => {
                 // Report the original error. If the removal fails, the next upgrade overwrites the file.
@@ -111,7 +116,7 @@ async fn receive(path: &Path, mut chunks: Streaming<UpgradeRequest>) -> Result<(
     let mut length = 0;
     while let Some(UpgradeRequest { chunk }) = chunks.message().await? {
         length += chunk.len() as u64;
-        if length > LONGEST {
+        if length > MAX_BINARY_BYTES {
             return Err(Status::invalid_argument("the binary exceeds the maximum size of 1 GiB"));
         }
         file = tokio::task::spawn_blocking(move || file.write_all(&chunk).map(|()| file))

@@ -4,7 +4,7 @@ use super::Registry;
 use crate::support::Node;
 
 #[test]
-fn up_pulls_as_its_services_say() {
+fn up_pulls_according_to_pull_policy() {
     let node = Node::start().with_busybox();
     let registry = Registry::start(&node, "127.0.0.1:5000", "");
     for name in ["web", "db"] {
@@ -30,18 +30,21 @@ fn up_pulls_as_its_services_say() {
     let error = node.fails(1, &["up", "-d", "--pull", "never", "-f", file]);
     assert!(error.contains("No such image"), "{error}");
     let output = node.orca(&["up", "-d", "-f", file]);
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(output.status.success() && said.contains(" web Pulling\n") && said.contains(" db Pulled\n"), "{said}");
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(
+        output.status.success() && stderr.contains(" web Pulling\n") && stderr.contains(" db Pulled\n"),
+        "{stderr}"
+    );
     let images = node.ok(&["compose", "-f", file, "images"]);
     let row = images.lines().find(|line| line.starts_with("shop-web-1 ")).unwrap_or_default();
     assert!(row.contains(&registry.name("web")) && row.contains(" linux/"), "{images}");
     assert_eq!(node.ok(&["compose", "-f", file, "images", "-q"]).lines().count(), 1);
 
     // No pull is due now, but `--pull always` contacts the registry anyway.
-    let said = String::from_utf8_lossy(&node.orca(&["up", "-d", "-f", file]).stderr).into_owned();
-    assert!(!said.contains("Pulling"), "{said}");
-    let said = String::from_utf8_lossy(&node.orca(&["up", "-d", "--pull", "always", "-f", file]).stderr).into_owned();
-    assert!(said.contains(" db Pulling\n"), "{said}");
+    let stderr = String::from_utf8_lossy(&node.orca(&["up", "-d", "-f", file]).stderr).into_owned();
+    assert!(!stderr.contains("Pulling"), "{stderr}");
+    let stderr = String::from_utf8_lossy(&node.orca(&["up", "-d", "--pull", "always", "-f", file]).stderr).into_owned();
+    assert!(stderr.contains(" db Pulling\n"), "{stderr}");
     node.ok(&["down", "-f", file]);
     remove();
     node.ok(&["compose", "-f", file, "pull", "-q", "web"]);

@@ -4,7 +4,7 @@ use super::Registry;
 use crate::support::Node;
 
 #[test]
-fn images_are_named_by_the_digest_that_their_registry_has() {
+fn compose_config_pins_images_to_registry_digests() {
     let node = Node::start().with_busybox();
     let registry = Registry::start(&node, "127.0.0.1:5000", "");
     let web = registry.name("shop/web:1");

@@ -4,54 +4,54 @@ use std::sync::{Arc, Condvar, Mutex};
 
 use serde_json::json;
 
-use super::images::{Compression, Content, INDEX, noise};
-use super::orca_as;
-use super::server::{Cut, Response, Server};
+use super::images::{Compression, INDEX, RegistryContent, random_bytes};
+use super::orca_with_config;
+use super::server::{Response, Server, Truncation};
 use crate::support::Node;
 
 /// A function that corrupts the correct response for a request path.
-type Spoiler = Box<dyn Fn(Response, &str) -> Response + Send + Sync>;
+type ResponseMutator = Box<dyn Fn(Response, &str) -> Response + Send + Sync>;
 
 /// Returns an image with one layer that is large enough to truncate, and the layer's digest.
-fn one_layer() -> (Content, String) {
-    let mut content = Content::default();
-    let image = content.image("linux/amd64", &[&noise(300_000)], Compression::Gzip);
+fn one_layer() -> (RegistryContent, String) {
+    let mut content = RegistryContent::default();
+    let image = content.image("linux/amd64", &[&random_bytes(300_000)], Compression::Gzip);
     content.tag("1", &image);
     let layer = content.layers(&image).remove(0);
     (content, layer)
 }
 
-fn has_nothing(node: &Node) {
+fn assert_no_pulled_image(node: &Node) {
     let names = node.ok(&["images", "-a", "--format", "json"]);
     assert!(!names.contains("127.0.0.1"), "{names}");
 }
 
 #[test]
-fn what_breaks_off_goes_on_where_it_was() {
+fn interrupted_download_resumes_at_offset() {
     let node = Node::start_with(&["--registry-timeout", "1"]);
     let (content, layer) = one_layer();
     let length = content.blobs[&layer].len();
-    let times = Mutex::new(0);
+    let attempts = Mutex::new(0);
     let server = Server::start(&node, move |request| {
-        let response = content.answer(request);
+        let response = content.respond(request);
         if !request.path.contains(&layer) {
             return response;
         }
-        let mut times = times.lock().unwrap();
-        *times += 1;
-        match *times {
-            1 => response.cut(100_000, Cut::Close),
-            2 => response.cut(50_000, Cut::Silence),
+        let mut attempts = attempts.lock().unwrap();
+        *attempts += 1;
+        match *attempts {
+            1 => response.truncate(100_000, Truncation::Close),
+            2 => response.truncate(50_000, Truncation::Stall),
             3 => Response::new(500, "{}"),
             // Behave like a server that does not support ranges.
-            4 => Response::new(200, content.blobs[&layer].clone()).cut(200_000, Cut::Close),
+            4 => Response::new(200, content.blobs[&layer].clone()).truncate(200_000, Truncation::Close),
             _ => response,
         }
     });
     let name = format!("{}/x:1", server.address);
     let pulled = node.ok(&["pull", &name]);
     assert!(pulled.contains("Retrying: ") && pulled.contains("Status: Downloaded newer image"), "{pulled}");
-    let asked: Vec<Option<usize>> = server
+    let offsets: Vec<Option<usize>> = server
         .requests()
         .iter()
         .filter(|request| request.path.contains("/blobs/sha256") && request.header("accept").is_none())
@@ -59,43 +59,45 @@ fn what_breaks_off_goes_on_where_it_was() {
         .skip(1)
         .collect();
     assert_eq!(
-        asked,
+        offsets,
         [None, Some(100_000), Some(150_000), Some(150_000), Some(200_000)],
         "the layer has {length} bytes"
     );
 }
 
 #[test]
-fn a_busy_registry_is_waited_for_and_one_that_lies_is_refused() {
+fn busy_registry_is_retried_and_bad_responses_are_rejected() {
     let node = Node::start();
     let (content, layer) = one_layer();
-    let times = Mutex::new(0);
-    let answers = content.clone();
+    let attempts = Mutex::new(0);
+    let served_content = content.clone();
     let busy = Server::start(&node, move |request| {
-        let mut times = times.lock().unwrap();
-        *times += u32::from(request.path.contains("/manifests/"));
-        match (*times, request.path.contains("/manifests/")) {
-            (1, true) => Response::new(429, r#"{"errors":[{"code":"TOOMANYREQUESTS"}]}"#).with("Retry-After", "1"),
+        let mut attempts = attempts.lock().unwrap();
+        *attempts += u32::from(request.path.contains("/manifests/"));
+        match (*attempts, request.path.contains("/manifests/")) {
+            (1, true) => {
+                Response::new(429, r#"{"errors":[{"code":"TOOMANYREQUESTS"}]}"#).with_header("Retry-After", "1")
+            }
             (2, true) => Response::new(503, "busy"),
-            _ => answers.answer(request),
+            _ => served_content.respond(request),
         }
     });
-    let begin = std::time::Instant::now();
+    let start = std::time::Instant::now();
     node.ok(&["pull", &format!("{}/x:1", busy.address)]);
-    assert!(begin.elapsed() >= std::time::Duration::from_secs(1), "Retry-After is respected");
+    assert!(start.elapsed() >= std::time::Duration::from_secs(1), "Retry-After is respected");
     let id = node.ok(&["images", "-q", "--no-trunc", &format!("{}/x:1", busy.address)]);
     node.ok(&["rmi", "-f", id.trim()]);
 
-    let refused = |what: &str, words: &str, answer: Spoiler| {
-        let answers = content.clone();
-        let server = Server::start(&node, move |request| answer(answers.answer(request), &request.path));
+    let assert_rejected = |case: &str, expected: &str, mutate: ResponseMutator| {
+        let served_content = content.clone();
+        let server = Server::start(&node, move |request| mutate(served_content.respond(request), &request.path));
         let error = node.fails(1, &["pull", &format!("{}/x:1", server.address)]);
-        assert!(error.contains(words), "{what}: {error}");
-        has_nothing(&node);
+        assert!(error.contains(expected), "{case}: {error}");
+        assert_no_pulled_image(&node);
         server
     };
     let blob = layer.clone();
-    refused(
+    assert_rejected(
         "corrupted blob",
         "digest mismatch",
         Box::new(move |mut response, path| {
@@ -106,7 +108,7 @@ fn a_busy_registry_is_waited_for_and_one_that_lies_is_refused() {
         }),
     );
     let blob = layer.clone();
-    refused(
+    assert_rejected(
         "oversized blob",
         "more bytes than its manifest says",
         Box::new(move |mut response, path| {
@@ -116,19 +118,19 @@ fn a_busy_registry_is_waited_for_and_one_that_lies_is_refused() {
             response
         }),
     );
-    let asked_for_long = refused(
+    let long_wait_server = assert_rejected(
         "excessive Retry-After",
         "429",
         Box::new(|response, path| {
             if path.contains("manifests") {
-                Response::new(429, "slow down").with("Retry-After", "3600")
+                Response::new(429, "slow down").with_header("Retry-After", "3600")
             } else {
                 response
             }
         }),
     );
-    assert_eq!(asked_for_long.count("GET", "/manifests/"), 1);
-    refused(
+    assert_eq!(long_wait_server.count("GET", "/manifests/"), 1);
+    assert_rejected(
         "oversized manifest",
         "more than the limit",
         Box::new(|mut response, path| {
@@ -138,22 +140,22 @@ fn a_busy_registry_is_waited_for_and_one_that_lies_is_refused() {
             response
         }),
     );
-    refused(
+    assert_rejected(
         "wrong Docker-Content-Digest",
         "digest mismatch",
         Box::new(|response, path| {
             if path.contains("manifests") {
-                return response.with("Docker-Content-Digest", format!("sha256:{}", "0".repeat(64)));
+                return response.with_header("Docker-Content-Digest", format!("sha256:{}", "0".repeat(64)));
             }
             response
         }),
     );
-    refused(
+    assert_rejected(
         "redirect loop",
         "too many redirects",
         Box::new(|response, path| {
             if path.contains("manifests") {
-                Response::new(307, "").with("Location", "/v2/x/manifests/1")
+                Response::new(307, "").with_header("Location", "/v2/x/manifests/1")
             } else {
                 response
             }
@@ -162,28 +164,28 @@ fn a_busy_registry_is_waited_for_and_one_that_lies_is_refused() {
 }
 
 #[test]
-fn redirects_get_no_credentials_and_platforms_are_chosen() {
+fn redirects_drop_credentials_and_pull_selects_platform() {
     let node = Node::start();
-    let mut content = Content::default();
+    let mut content = RegistryContent::default();
     let attestation = content.image("unknown/unknown", &[b"attestation"], Compression::Gzip);
     let mut attestation = attestation;
     attestation["annotations"] = json!({"vnd.docker.reference.type": "attestation-manifest"});
-    let host = content.image("linux/amd64", &[b"host", &noise(2000)], Compression::Zstd);
+    let host = content.image("linux/amd64", &[b"host", &random_bytes(2000)], Compression::Zstd);
     let other = content.image("linux/riscv64", &[b"other"], Compression::Gzip);
     let manifests = [attestation, other.clone(), host.clone()];
     let index = content.manifest(INDEX, &json!({"schemaVersion": 2, "mediaType": INDEX, "manifests": manifests}));
     content.tag("1", &index);
     let blobs = content.clone();
-    let elsewhere = Server::start(&node, move |request| blobs.answer(request));
-    let to = elsewhere.address;
+    let blob_server = Server::start(&node, move |request| blobs.respond(request));
+    let to = blob_server.address;
     let registry = Server::start(&node, move |request| {
         if request.header("authorization") != Some("Basic dXNlcjpwYXNz") {
-            return Response::new(401, "").with("WWW-Authenticate", "Basic realm=\"x\"");
+            return Response::new(401, "").with_header("WWW-Authenticate", "Basic realm=\"x\"");
         }
         if request.path.contains("/blobs/") {
-            return Response::new(307, "").with("Location", format!("http://{to}{}", request.path));
+            return Response::new(307, "").with_header("Location", format!("http://{to}{}", request.path));
         }
-        content.answer(request)
+        content.respond(request)
     });
     let name = format!("{}/x:1", registry.address);
     let config = node.files().join("docker");
@@ -192,54 +194,57 @@ fn redirects_get_no_credentials_and_platforms_are_chosen() {
         &json!({"auths": {registry.address.to_string(): {"auth": "dXNlcjpwYXNz"}}}).to_string(),
     );
     let run = |args: &[&str]| {
-        let output = orca_as(&node, &config, args).output().unwrap();
+        let output = orca_with_config(&node, &config, args).output().unwrap();
         let text = [output.stdout, output.stderr].concat();
         (output.status.success(), String::from_utf8_lossy(&text).into_owned())
     };
-    let (ok, said) = run(&["pull", &name]);
-    assert!(ok && said.contains(&format!("Digest: {}", index["digest"].as_str().unwrap())), "{said}");
-    let redirected = elsewhere.requests();
+    let (ok, message) = run(&["pull", &name]);
+    assert!(ok && message.contains(&format!("Digest: {}", index["digest"].as_str().unwrap())), "{message}");
+    let redirected = blob_server.requests();
     assert!(redirected.len() >= 3 && redirected.iter().all(|request| request.header("authorization").is_none()));
     let platform = || node.ok(&["image", "inspect", &name]).contains("\"platform\": \"linux/amd64\"");
     assert!(platform());
-    let (ok, said) = run(&["pull", "--platform", "linux/riscv64", &name]);
-    assert!(ok && !platform(), "{said}");
-    let (ok, said) = run(&["pull", "--platform", "linux/s390x", &name]);
-    assert!(!ok && said.contains("has no image for platform linux/s390x: it has linux/amd64, linux/riscv64"), "{said}");
-    let (ok, said) = run(&["push", "--platform", "linux/amd64", &name]);
-    assert!(!ok && said.contains("has no image for platform linux/amd64: it has linux/riscv64"), "{said}");
+    let (ok, message) = run(&["pull", "--platform", "linux/riscv64", &name]);
+    assert!(ok && !platform(), "{message}");
+    let (ok, message) = run(&["pull", "--platform", "linux/s390x", &name]);
+    assert!(
+        !ok && message.contains("has no image for platform linux/s390x: it has linux/amd64, linux/riscv64"),
+        "{message}"
+    );
+    let (ok, message) = run(&["push", "--platform", "linux/amd64", &name]);
+    assert!(!ok && message.contains("has no image for platform linux/amd64: it has linux/riscv64"), "{message}");
 }
 
 /// A latch that blocks request handlers until the test opens it.
 #[derive(Clone, Default)]
-struct Gate(Arc<(Mutex<bool>, Condvar)>);
+struct Latch(Arc<(Mutex<bool>, Condvar)>);
 
-impl Gate {
+impl Latch {
     fn open(&self) {
         *self.0.0.lock().unwrap() = true;
         self.0.1.notify_all();
     }
 
-    fn pass(&self) {
+    fn wait(&self) {
         let open = self.0.0.lock().unwrap();
         drop(self.0.1.wait_while(open, |open| !*open).unwrap());
     }
 }
 
 #[test]
-fn pulls_share_their_layers_and_nothing_is_collected_under_them() {
+fn concurrent_pulls_share_layers_and_survive_prune() {
     let node = Node::start();
-    let mut content = Content::default();
-    let image = content.image("linux/amd64", &[b"first", &noise(100_000)], Compression::Gzip);
+    let mut content = RegistryContent::default();
+    let image = content.image("linux/amd64", &[b"first", &random_bytes(100_000)], Compression::Gzip);
     content.tag("1", &image);
     let layers = content.layers(&image);
-    let gate = Gate::default();
-    let (held, first) = (gate.clone(), layers[0].clone());
+    let latch = Latch::default();
+    let (handler_latch, first) = (latch.clone(), layers[0].clone());
     let server = Server::start(&node, move |request| {
         if request.path.contains(&first) {
-            held.pass();
+            handler_latch.wait();
         }
-        content.answer(request)
+        content.respond(request)
     });
     let name = format!("{}/x:1", server.address);
     let pull = || {
@@ -253,7 +258,7 @@ fn pulls_share_their_layers_and_nothing_is_collected_under_them() {
     node.wait_for("the second layer downloads without waiting for the first", || second.exists());
     node.ok(&["image", "prune", "-af"]);
     assert!(second.exists(), "prune keeps a blob that a running pull needs");
-    gate.open();
+    latch.open();
     for pull in pulls {
         let output = pull.wait_with_output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -265,77 +270,77 @@ fn pulls_share_their_layers_and_nothing_is_collected_under_them() {
 }
 
 #[test]
-fn a_layer_is_unpacked_while_the_next_still_comes_and_none_is_pushed_behind_another() {
+fn layers_unpack_during_download_and_push_concurrently() {
     let node = Node::start();
-    let mut content = Content::default();
+    let mut content = RegistryContent::default();
     let image = content.image("linux/amd64", &[b"first", b"second"], Compression::Gzip);
     content.tag("1", &image);
     let layers = content.layers(&image);
-    let (pulling, pushing) = (Gate::default(), Gate::default());
-    let (gates, second) = ((pulling.clone(), pushing.clone()), layers[1].clone());
+    let (pulling, pushing) = (Latch::default(), Latch::default());
+    let (latches, second) = ((pulling.clone(), pushing.clone()), layers[1].clone());
     let server = Server::start(&node, move |request| {
         match request.method.as_str() {
-            "GET" if request.path.contains(&second) => gates.0.pass(),
-            "HEAD" if request.path.contains("/blobs/") => gates.1.pass(),
+            "GET" if request.path.contains(&second) => latches.0.wait(),
+            "HEAD" if request.path.contains("/blobs/") => latches.1.wait(),
             "PUT" => return Response::new(201, ""),
             _ => {}
         }
-        content.answer(request)
+        content.respond(request)
     });
     let name = format!("{}/x:1", server.address);
-    let begin = |verb| node.orca_command(&[verb, &name]).stdout(std::process::Stdio::null()).spawn().unwrap();
-    let mut pull = begin("pull");
+    let start = |verb| node.orca_command(&[verb, &name]).stdout(std::process::Stdio::null()).spawn().unwrap();
+    let mut pull = start("pull");
     let snapshots = || std::fs::read_dir(node.data_dir().join("image/snapshots")).unwrap().count();
     node.wait_for("the first layer is unpacked", || snapshots() == 1);
     pulling.open();
     assert!(pull.wait().unwrap().success());
     assert_eq!(snapshots(), 2);
-    let mut push = begin("push");
+    let mut push = start("push");
     node.wait_for("both layer uploads have started", || layers.iter().all(|layer| server.count("HEAD", layer) > 0));
     pushing.open();
     assert!(push.wait().unwrap().success());
 }
 
 #[test]
-fn what_is_unpacked_leaves_room_on_the_disk() {
+fn unpacking_respects_disk_reserve() {
     let mut node = Node::prepare(&[]);
     node.mount_disk("96m");
     node.start_daemon();
-    let mut content = Content::default();
+    let mut content = RegistryContent::default();
     let image = content.image("linux/amd64", &[&vec![0; 96 << 20]], Compression::Gzip);
     content.tag("1", &image);
-    let server = Server::start(&node, move |request| content.answer(request));
+    let server = Server::start(&node, move |request| content.respond(request));
     let error = node.fails(1, &["pull", &format!("{}/x:1", server.address)]);
     assert!(error.contains("the disk is full (the last 1 MiB"), "{error}");
-    has_nothing(&node);
+    assert_no_pulled_image(&node);
     assert_eq!(std::fs::read_dir(node.data_dir().join("image/staging")).unwrap().count(), 0);
 }
 
 #[test]
-fn an_abandoned_pull_leaves_nothing_and_a_daemon_that_dies_neither() {
+fn cancelled_or_crashed_pull_leaves_nothing() {
     let mut node = Node::start();
     let (content, layer) = one_layer();
-    let gate = Gate::default();
-    let (held, blob) = (gate.clone(), layer.clone());
+    let latch = Latch::default();
+    let (handler_latch, blob) = (latch.clone(), layer.clone());
     let server = Server::start(&node, move |request| {
         if request.path.contains(&blob) {
-            held.pass();
+            handler_latch.wait();
         }
-        content.answer(request)
+        content.respond(request)
     });
     let name = format!("{}/x:1", server.address);
-    let begin = || node.orca_command(&["pull", &name]).stdout(std::process::Stdio::null()).spawn().unwrap();
-    let mut given_up = begin();
+    let start = || node.orca_command(&["pull", &name]).stdout(std::process::Stdio::null()).spawn().unwrap();
+    let mut cancelled = start();
     node.wait_for("the pull is blocked on the layer", || server.count("GET", &layer) == 1);
-    given_up.kill().unwrap();
-    given_up.wait().unwrap();
-    let mut pull = begin();
+    cancelled.kill().unwrap();
+    cancelled.wait().unwrap();
+    let mut pull = start();
     node.wait_for("the second pull has started", || server.count("GET", "/manifests/1") == 2);
     node.kill_daemon();
     assert!(!pull.wait().unwrap().success());
-    gate.open();
+    latch.open();
     node.start_daemon();
-    has_nothing(&node);
+    assert_no_pulled_image(&node);
     node.ok(&["pull", &name]);
     let id = node.ok(&["images", "-q", "--no-trunc", &name]);
     node.ok(&["rmi", id.trim()]);
@@ -344,7 +349,7 @@ fn an_abandoned_pull_leaves_nothing_and_a_daemon_that_dies_neither() {
 }
 
 #[test]
-fn a_mirror_is_asked_first_and_passed_over_when_it_fails() {
+fn mirrors_are_tried_first_and_skipped_on_failure() {
     let (content, _) = one_layer();
     // The mirrors' ports must be known before the daemon starts.
     let mirrors = ["--registry-mirror", "http://127.0.0.1:1", "--registry-mirror", "http://127.0.0.1:5999/sub"];
@@ -352,7 +357,7 @@ fn a_mirror_is_asked_first_and_passed_over_when_it_fails() {
     let server = Server::start_at(&node, "127.0.0.1:5999", move |request| {
         let mut request = request.clone();
         request.path = request.path.trim_start_matches("/sub").to_owned();
-        content.answer(&request)
+        content.respond(&request)
     });
     let pulled = node.ok(&["pull", "x:1"]);
     assert!(pulled.ends_with("Status: Downloaded newer image for x:1\ndocker.io/library/x:1\n"), "{pulled}");

@@ -13,7 +13,7 @@ pub const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 
 /// Blobs by digest, and manifests by tag and digest.
 #[derive(Clone, Default)]
-pub struct Content {
+pub struct RegistryContent {
     pub blobs: BTreeMap<String, Vec<u8>>,
     pub manifests: BTreeMap<String, (String, Vec<u8>)>,
 }
@@ -25,18 +25,18 @@ pub enum Compression {
     Zstd,
 }
 
-impl Content {
+impl RegistryContent {
     /// Adds an image with one file per layer, and returns its manifest descriptor.
     pub fn image(&mut self, platform: &str, layers: &[&[u8]], compression: Compression) -> Value {
         let (mut diff_ids, mut descriptors) = (Vec::new(), Vec::new());
         for (index, content) in layers.iter().enumerate() {
             let tar = tar_of(&format!("file{index}"), content);
-            diff_ids.push(Digest::of(&tar).to_string());
-            let (ending, bytes) = match compression {
+            diff_ids.push(Digest::sha256(&tar).to_string());
+            let (suffix, bytes) = match compression {
                 Compression::Gzip => ("gzip", gzip(&tar)),
                 Compression::Zstd => ("zstd", zstd::encode_all(&tar[..], 1).unwrap()),
             };
-            let media_type = format!("application/vnd.oci.image.layer.v1.tar+{ending}");
+            let media_type = format!("application/vnd.oci.image.layer.v1.tar+{suffix}");
             descriptors.push(self.blob(&media_type, bytes));
         }
         let (os, architecture) = platform.split_once('/').unwrap();
@@ -52,7 +52,7 @@ impl Content {
     /// Adds a manifest or index under its digest, and returns its descriptor.
     pub fn manifest(&mut self, media_type: &str, document: &Value) -> Value {
         let bytes = document.to_string().into_bytes();
-        let digest = Digest::of(&bytes).to_string();
+        let digest = Digest::sha256(&bytes).to_string();
         self.manifests.insert(digest.clone(), (media_type.to_owned(), bytes.clone()));
         json!({"mediaType": media_type, "digest": digest, "size": bytes.len()})
     }
@@ -64,7 +64,7 @@ impl Content {
     }
 
     fn blob(&mut self, media_type: &str, bytes: Vec<u8>) -> Value {
-        let digest = Digest::of(&bytes).to_string();
+        let digest = Digest::sha256(&bytes).to_string();
         let descriptor = json!({"mediaType": media_type, "digest": digest, "size": bytes.len()});
         self.blobs.insert(digest, bytes);
         descriptor
@@ -79,7 +79,7 @@ impl Content {
     }
 
     /// Responds to a request as a well-behaved registry would.
-    pub fn answer(&self, request: &Request) -> Response {
+    pub fn respond(&self, request: &Request) -> Response {
         let name = request.path.rsplit('/').next().unwrap();
         if request.path == "/v2/" {
             return Response::new(200, "{}");
@@ -87,20 +87,21 @@ impl Content {
         let unknown = || Response::new(404, r#"{"errors":[{"code":"MANIFEST_UNKNOWN","message":"manifest unknown"}]}"#);
         if request.path.contains("/manifests/") {
             let found = self.manifests.get(name);
-            return found
-                .map_or_else(unknown, |(kind, bytes)| Response::new(200, bytes.clone()).with("Content-Type", kind));
+            return found.map_or_else(unknown, |(kind, bytes)| {
+                Response::new(200, bytes.clone()).with_header("Content-Type", kind)
+            });
         }
         let Some(blob) = self.blobs.get(name) else { return unknown() };
         match request.range() {
             None => Response::new(200, blob.clone()),
             Some(first) => Response::new(206, &blob[first..])
-                .with("Content-Range", format!("bytes {first}-{}/{}", blob.len() - 1, blob.len())),
+                .with_header("Content-Range", format!("bytes {first}-{}/{}", blob.len() - 1, blob.len())),
         }
     }
 }
 
 /// Returns deterministic, nearly incompressible bytes.
-pub fn noise(length: usize) -> Vec<u8> {
+pub fn random_bytes(length: usize) -> Vec<u8> {
     let mut state: u64 = 0x9e37_79b9_7f4a_7c15;
     let mut next = || {
         state ^= state << 13;

@@ -26,22 +26,26 @@ fn fails(node: &Node, args: &[&str]) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-fn raw(node: &Node, name: &str) -> String {
+fn raw_manifest(node: &Node, name: &str) -> String {
     node.in_host(&["skopeo", "inspect", "--raw", "--tls-verify=false", &format!("docker://{name}")])
 }
 
 /// Copies a manifest list through OCI directories and archives, and images through the node. skopeo reads what Orca
 /// writes, and Orca reads what skopeo writes.
-fn goes_round(node: &Node, registry: &Registry, list: &str, digest: &str) {
+fn check_copy_round_trips(node: &Node, registry: &Registry, list: &str, digest: &str) {
     let at = |kind: &str, file: &str| format!("{kind}:{}", node.files().join(file).display());
     let copy = |more: &[&str], from: &str, to: &str| ok(node, &[&["image", "copy"], more, &[from, to]].concat());
-    let skopeo = |place: &str, what: &str| node.in_host(&["skopeo", "inspect", "--tls-verify=false", what, place]);
+    let skopeo =
+        |location: &str, flag: &str| node.in_host(&["skopeo", "inspect", "--tls-verify=false", flag, location]);
     let (directory, archive) = (at("oci", "copied:1"), at("oci-archive", "copied.tar:1"));
     assert_eq!(copy(&["--all"], list, &directory), format!("{directory}@{digest}\n"));
     copy(&[], &directory, &archive);
     let back = registry.name("back/app:1");
     assert_eq!(copy(&[], &archive, &back), format!("{back}@{digest}\n"));
-    assert_eq!((skopeo(&directory, "--raw"), raw(node, &back)), (raw(node, list), raw(node, list)));
+    assert_eq!(
+        (skopeo(&directory, "--raw"), raw_manifest(node, &back)),
+        (raw_manifest(node, list), raw_manifest(node, list))
+    );
 
     // A node also stores all platforms.
     copy(&[], list, "docker-daemon:all:1");
@@ -60,7 +64,7 @@ fn goes_round(node: &Node, registry: &Registry, list: &str, digest: &str) {
     node.in_host(&["skopeo", "copy", "-q", "--src-tls-verify=false", &format!("docker://{pushed}"), &old]);
     let again = registry.name("of/skopeo:1");
     copy(&[], &old, &again);
-    let config = |place: &str| skopeo(place, "--config");
+    let config = |location: &str| skopeo(location, "--config");
     let remote = |name: &str| config(&format!("docker://{name}"));
     assert_eq!([config(&docker), remote(&again)], [remote(&pushed), remote(&pushed)]);
     std::fs::write(node.files().join("cut.tar"), &std::fs::read(node.files().join("copied.tar")).unwrap()[..9000])
@@ -69,7 +73,7 @@ fn goes_round(node: &Node, registry: &Registry, list: &str, digest: &str) {
 }
 
 #[test]
-fn lists_are_made_pushed_and_copied() {
+fn manifest_lists_are_created_pushed_and_copied() {
     let node = Node::start().with_busybox();
     let registry = Registry::start(&node, "127.0.0.1:5000", "");
     let (one, two, list) = (registry.name("one:1"), registry.name("two:1"), registry.name("team/app:1"));
@@ -90,7 +94,7 @@ fn lists_are_made_pushed_and_copied() {
 
     let pushed = ok(&node, &["manifest", "push", "--purge", &list]);
     assert!(pushed.contains(&format!("Pushed ref {}@sha256:", registry.name("team/app"))), "{pushed}");
-    assert_eq!(serde_json::from_str::<Value>(&raw(&node, &list)).unwrap(), shown);
+    assert_eq!(serde_json::from_str::<Value>(&raw_manifest(&node, &list)).unwrap(), shown);
     assert!(
         fails(&node, &["manifest", "rm", &list]).contains("o such manifest list"),
         "--purge removed the local list"
@@ -111,17 +115,17 @@ fn lists_are_made_pushed_and_copied() {
     for _ in 0..2 {
         assert_eq!(ok(&node, &["image", "copy", &list, &copy]), format!("{copy}@{digest}\n"));
     }
-    assert_eq!(raw(&node, &copy), raw(&node, &list));
+    assert_eq!(raw_manifest(&node, &copy), raw_manifest(&node, &list));
     let to = format!("oci:{}", node.files().join("all").display());
     node.in_host(&["skopeo", "copy", "-q", "-a", "--src-tls-verify=false", &format!("docker://{copy}"), &to]);
 
-    goes_round(&node, &other, &list, digest);
+    check_copy_round_trips(&node, &other, &list, digest);
 
     assert!(fails(&node, &["image", "copy", &registry.name("none"), &copy]).contains("not found"));
     assert!(
         fails(&node, &["image", "copy", &list, &format!("{}@{digest}", other.name("x"))]).contains("specify a tag")
     );
-    let within = fails(&node, &["manifest", "create", &registry.name("x"), &list]);
-    assert!(within.contains("is a manifest list"), "{within}");
+    let nested_error = fails(&node, &["manifest", "create", &registry.name("x"), &list]);
+    assert!(nested_error.contains("is a manifest list"), "{nested_error}");
     assert!(fails(&node, &["manifest", "push", &registry.name("x")]).contains("o such manifest list"));
 }

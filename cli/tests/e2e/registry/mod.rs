@@ -28,14 +28,14 @@ pub struct Registry {
 }
 
 impl Registry {
-    /// Starts a registry on `address`. `more` is extra configuration: the text before an optional `---` goes into the
-    /// `http` section, the rest to the top level.
-    pub fn start(node: &Node, address: &str, more: &str) -> Self {
+    /// Starts a registry on `address`. `extra_config` is extra configuration: the text before an optional `---` goes
+    /// into the `http` section, the rest to the top level.
+    pub fn start(node: &Node, address: &str, extra_config: &str) -> Self {
         let dir = node.files().join(format!("registry-{}", address.replace([':', '.'], "-")));
         std::fs::create_dir_all(&dir).unwrap();
-        let (tls, rest) = more.split_once("---").unwrap_or(("", more));
+        let (tls, suffix) = extra_config.split_once("---").unwrap_or(("", extra_config));
         let config = format!(
-            "version: 0.1\nlog:\n  level: error\nstorage:\n  filesystem:\n    rootdirectory: {}\n  delete:\n    enabled: true\nhttp:\n  addr: {address}\n{tls}\n{rest}",
+            "version: 0.1\nlog:\n  level: error\nstorage:\n  filesystem:\n    rootdirectory: {}\n  delete:\n    enabled: true\nhttp:\n  addr: {address}\n{tls}\n{suffix}",
             dir.join("data").display()
         );
         let file = dir.join("config.yml");
@@ -58,9 +58,9 @@ impl Registry {
         registry
     }
 
-    /// Returns the full reference for `rest` in this registry.
-    pub fn name(&self, rest: &str) -> String {
-        format!("{}/{rest}", self.address)
+    /// Returns the full reference for `suffix` in this registry.
+    pub fn name(&self, suffix: &str) -> String {
+        format!("{}/{suffix}", self.address)
     }
 
     /// Returns the registry's log, for assertion messages.
@@ -77,7 +77,7 @@ impl Drop for Registry {
 }
 
 /// Returns an `orca` command that uses `config` as its Docker configuration directory.
-pub fn orca_as(node: &Node, config: &Path, args: &[&str]) -> Command {
+pub fn orca_with_config(node: &Node, config: &Path, args: &[&str]) -> Command {
     let mut command = node.orca_command(args);
     // The test's credential helpers take precedence in `PATH`.
     let path = format!("{}:{}", node.files().join("bin").display(), std::env::var("PATH").unwrap_or_default());

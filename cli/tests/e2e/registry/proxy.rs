@@ -12,15 +12,16 @@ use crate::support::Node;
 
 /// Starts a proxy on the node's host that is the only route to the registries. It records each request line with its
 /// proxy credentials.
-fn proxy(node: &Node) -> (SocketAddr, Arc<Mutex<Vec<String>>>) {
-    let listener = net::netlink::netns::within(&node.host(), || Ok(TcpListener::bind("127.0.0.1:0").unwrap())).unwrap();
+fn start_proxy(node: &Node) -> (SocketAddr, Arc<Mutex<Vec<String>>>) {
+    let listener =
+        net::netlink::netns::within(&node.netns_path(), || Ok(TcpListener::bind("127.0.0.1:0").unwrap())).unwrap();
     let address = listener.local_addr().unwrap();
-    let (lines, host) = (Arc::new(Mutex::new(Vec::new())), node.host());
-    let kept = Arc::clone(&lines);
+    let (lines, host) = (Arc::new(Mutex::new(Vec::new())), node.netns_path());
+    let recorded = Arc::clone(&lines);
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
-            let (kept, host) = (Arc::clone(&kept), host.clone());
-            std::thread::spawn(move || relay(stream, &host, &kept));
+            let (recorded, host) = (Arc::clone(&recorded), host.clone());
+            std::thread::spawn(move || relay(stream, &host, &recorded));
         }
     });
     (address, lines)
@@ -35,8 +36,9 @@ fn relay(mut client: TcpStream, host: &Path, lines: &Mutex<Vec<String>>) {
         }
     }
     let first = head.lines().next().unwrap().to_owned();
-    let shown = head.lines().find(|line| line.to_lowercase().starts_with("proxy-authorization:")).unwrap_or("nobody");
-    lines.lock().unwrap().push(format!("{first} by {shown}"));
+    let credentials =
+        head.lines().find(|line| line.to_lowercase().starts_with("proxy-authorization:")).unwrap_or("nobody");
+    lines.lock().unwrap().push(format!("{first} by {credentials}"));
     let to = if first.contains("plain.test") { "127.0.0.1:5001" } else { "127.0.0.1:5002" };
     let mut upstream = net::netlink::netns::within(host, || Ok(TcpStream::connect(to))).unwrap().unwrap();
     if first.starts_with("CONNECT ") {
@@ -55,7 +57,7 @@ fn relay(mut client: TcpStream, host: &Path, lines: &Mutex<Vec<String>>) {
 }
 
 #[test]
-fn registries_behind_a_proxy_are_reached_with_and_without_tls() {
+fn proxied_registries_work_with_and_without_tls() {
     let mut node = Node::prepare(&["--insecure-registry", "plain.test:5001"]);
     // The registry names do not resolve, so only the proxy can reach them.
     let mut params = CertificateParams::default();
@@ -71,7 +73,7 @@ fn registries_behind_a_proxy_are_reached_with_and_without_tls() {
     let _plain = Registry::start(&node, "127.0.0.1:5001", "");
     let tls = format!("  tls:\n    certificate: {}\n    key: {}---", cert.display(), key.display());
     let _secure = Registry::start(&node, "127.0.0.1:5002", &tls);
-    let (address, lines) = proxy(&node);
+    let (address, lines) = start_proxy(&node);
     node.add_args(&["--registry-certs", certs.to_str().unwrap()]);
     node.add_env("http_proxy", &format!("http://ann:word@{address}"));
     node.add_env("https_proxy", &format!("http://ann:word@{address}"));
@@ -85,11 +87,11 @@ fn registries_behind_a_proxy_are_reached_with_and_without_tls() {
         node.ok(&["pull", name]);
         assert_eq!(node.ok(&["run", "--rm", name, "echo", "here"]), "here\n");
     }
-    let told = |word: &str| {
+    let requests_with = |needle: &str| {
         let lines = lines.lock().unwrap();
-        lines.iter().filter(|line| line.contains(word)).cloned().collect::<Vec<_>>().join("\n")
+        lines.iter().filter(|line| line.contains(needle)).cloned().collect::<Vec<_>>().join("\n")
     };
-    let (plain, secure) = (told("http://plain.test"), told("secure.test"));
+    let (plain, secure) = (requests_with("http://plain.test"), requests_with("secure.test"));
     // Basic authentication for `ann:word` (RFC 7617).
     let by_ann = "by proxy-authorization: Basic YW5uOndvcmQ=".to_lowercase();
     assert!(plain.contains("http://plain.test:5001/v2/") && plain.to_lowercase().contains(&by_ann), "{plain}");
@@ -99,5 +101,5 @@ fn registries_behind_a_proxy_are_reached_with_and_without_tls() {
     );
     assert!(!secure.contains("/v2/"), "the proxy cannot see requests inside the tunnel: {secure}");
     let error = node.fails(1, &["pull", "direct.test/a:1"]);
-    assert!(error.contains("direct.test") && told("direct.test").is_empty(), "{error}");
+    assert!(error.contains("direct.test") && requests_with("direct.test").is_empty(), "{error}");
 }

@@ -30,13 +30,13 @@ fn fails(node: &Node, dir: &str, args: &[&str]) -> String {
     error
 }
 
-fn raw(node: &Node, name: &str) -> Value {
+fn raw_manifest(node: &Node, name: &str) -> Value {
     let text = node.in_host(&["skopeo", "inspect", "--raw", "--tls-verify=false", &format!("docker://{name}")]);
     serde_json::from_str(&text).unwrap()
 }
 
 #[test]
-fn an_application_is_published_and_brought_up_elsewhere() {
+fn published_application_runs_from_another_directory() {
     let node = Node::start().with_busybox();
     let registry = Registry::start(&node, "127.0.0.1:5000", "");
     node.file(
@@ -56,12 +56,12 @@ fn an_application_is_published_and_brought_up_elsewhere() {
     let publish = |more: &[&'static str]| [&files[..], &["publish"], more, &[&name]].concat();
 
     let error = fails(&node, "app", &publish(&["-y"]));
-    for words in ["--with-env", "service \"web\" sets variables", "env_file ./web.env", "env_file base.env"] {
-        assert!(error.contains(words), "{error}");
+    for expected in ["--with-env", "service \"web\" sets variables", "env_file ./web.env", "env_file base.env"] {
+        assert!(error.contains(expected), "{error}");
     }
-    let said = ok(&node, "app", &publish(&["-y", "--with-env"]));
-    assert!(said.starts_with(&format!("{name}@sha256:")), "{said}");
-    let manifest = raw(&node, &name);
+    let message = ok(&node, "app", &publish(&["-y", "--with-env"]));
+    assert!(message.starts_with(&format!("{name}@sha256:")), "{message}");
+    let manifest = raw_manifest(&node, &name);
     assert_eq!(manifest["artifactType"], "application/vnd.docker.compose.project");
     assert_eq!(manifest["config"]["mediaType"], "application/vnd.oci.empty.v1+json");
     let layers = manifest["layers"].as_array().unwrap();
@@ -77,7 +77,7 @@ fn an_application_is_published_and_brought_up_elsewhere() {
     node.file("whole/compose.yml", &format!("services: {{a: {{image: '{}'}}}}", registry.name("base:1")));
     let whole = registry.name("team/whole:1");
     ok(&node, "whole", &["publish", "-y", "--app", &whole]);
-    let base: Value = serde_json::from_str(&raw(&node, &registry.name("base:1")).to_string()).unwrap();
+    let base: Value = serde_json::from_str(&raw_manifest(&node, &registry.name("base:1")).to_string()).unwrap();
     let layer = base["layers"][0]["digest"].as_str().unwrap();
     let url = format!("http://{}/v2/team/whole/blobs/{layer}", registry.address);
     node.in_host(&["curl", "-fsSo", "/dev/null", &url]);
@@ -100,7 +100,7 @@ fn an_application_is_published_and_brought_up_elsewhere() {
     );
     let included = ok(&node, "elsewhere", &["config"]);
     assert!(included.contains("own: one") && included.contains("FROM_BASE: \"1\""), "{included}");
-    let digest = said.trim().split('@').nth(1).unwrap();
+    let digest = message.trim().split('@').nth(1).unwrap();
     drop(registry);
     let pinned = format!("oci://127.0.0.1:5000/team/shop@{digest}");
     assert_eq!(ok(&node, "elsewhere", &["-f", &pinned, "config"]), whole);
@@ -109,7 +109,7 @@ fn an_application_is_published_and_brought_up_elsewhere() {
 }
 
 #[test]
-fn what_must_not_go_or_come_is_refused() {
+fn unsafe_publish_and_invalid_remote_projects_are_rejected() {
     let node = Node::start().with_busybox();
     let registry = Registry::start(&node, "127.0.0.1:5000", "");
     let name = registry.name("app");
@@ -119,25 +119,28 @@ fn what_must_not_go_or_come_is_refused() {
     };
     let error = |output: Output| String::from_utf8_lossy(&output.stderr).into_owned();
     let bind = "services: {a: {image: busybox, command: sleep 1000, init: true, volumes: ['./data:/data']}}";
-    let said = error(publish(bind, &[]));
-    assert!(said.contains("app/data") && said.contains("cancelled"), "the prompt was not confirmed: {said}");
-    let said = error(publish("services: {a: {image: busybox, labels: {DB_PASSWORD: correct-horse}}}", &[]));
-    assert!(said.contains("compose.yml:1: password or key") && said.contains("cancelled"), "{said}");
-    let said = error(publish("include: [x.yml]\nservices: {a: {image: busybox}}", &["-y"]));
-    assert!(said.contains("x.yml"), "{said}");
+    let message = error(publish(bind, &[]));
+    assert!(message.contains("app/data") && message.contains("cancelled"), "the prompt was not confirmed: {message}");
+    let message = error(publish("services: {a: {image: busybox, labels: {DB_PASSWORD: correct-horse}}}", &[]));
+    assert!(message.contains("compose.yml:1: password or key") && message.contains("cancelled"), "{message}");
+    let message = error(publish("include: [x.yml]\nservices: {a: {image: busybox}}", &["-y"]));
+    assert!(message.contains("x.yml"), "{message}");
     node.file("app/x.yml", "services: {b: {image: busybox}}");
-    let said = error(publish("include: [x.yml]\nservices: {a: {image: busybox}}", &["-y"]));
-    assert!(said.contains("includes the local file x.yml"), "{said}");
-    let said = error(publish("services: {a: {build: .}}", &["-y"]));
-    assert!(said.contains("services a have a build section and no image"), "{said}");
+    let message = error(publish("include: [x.yml]\nservices: {a: {image: busybox}}", &["-y"]));
+    assert!(message.contains("includes the local file x.yml"), "{message}");
+    let message = error(publish("services: {a: {build: .}}", &["-y"]));
+    assert!(message.contains("services a have a build section and no image"), "{message}");
 
     // OCI 1.0 for older registries, and a bind mount of a directory that only the author has.
     let output = publish(bind, &["-y", "--oci-version", "1.0"]);
     assert!(output.status.success(), "{}", error(output));
-    assert_eq!(raw(&node, &name)["config"]["mediaType"], "application/vnd.docker.compose.config.empty.v1+json");
+    assert_eq!(
+        raw_manifest(&node, &name)["config"]["mediaType"],
+        "application/vnd.docker.compose.config.empty.v1+json"
+    );
     let remote = format!("oci://{name}");
-    let said = fails(&node, ".", &["-f", &remote, "up", "-d"]);
-    assert!(said.contains("needs ./data") && said.contains("--project-directory"), "{said}");
+    let message = fails(&node, ".", &["-f", &remote, "up", "-d"]);
+    assert!(message.contains("needs ./data") && message.contains("--project-directory"), "{message}");
     node.file("mine/data/here", "yes");
     let mine = node.files().join("mine");
     ok(&node, ".", &["-f", &remote, "--project-directory", mine.to_str().unwrap(), "-p", "mine", "up", "-d", "--yes"]);
@@ -146,15 +149,15 @@ fn what_must_not_go_or_come_is_refused() {
 
     let text = format!("services: {{a: {{image: '{}'}}}}", registry.name("missing:1"));
     node.file("app/compose.yml", &text);
-    let said = fails(&node, "app", &["publish", "-y", "--app", &registry.name("whole")]);
-    assert!(said.contains("missing:1 not found"), "{said}");
+    let message = fails(&node, "app", &["publish", "-y", "--app", &registry.name("whole")]);
+    assert!(message.contains("missing:1 not found"), "{message}");
     assert!(fails(&node, ".", &["-f", &format!("oci://{}", registry.name("whole")), "config"]).contains("not found"));
 
     let image = registry.name("box:1");
     node.ok(&["tag", "busybox", &image]);
     node.ok(&["push", &image]);
-    let said = fails(&node, ".", &["-f", &format!("oci://{image}"), "config"]);
-    assert!(said.contains("is not a Compose application"), "{said}");
+    let message = fails(&node, ".", &["-f", &format!("oci://{image}"), "config"]);
+    assert!(message.contains("is not a Compose application"), "{message}");
     assert!(fails(&node, ".", &["-f", &format!("oci://{}", registry.name("none")), "config"]).contains("not found"));
     assert!(Path::new(&node.files().join("cache/orca/compose")).is_dir());
 }

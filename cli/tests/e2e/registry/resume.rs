@@ -10,34 +10,34 @@ use std::sync::{Arc, Mutex};
 use crate::support::Node;
 
 /// Size of the layer in bytes, and the number of bytes that arrive before the connection breaks.
-const LAYER: usize = 4 << 20;
-const BREAK: usize = 3 << 20;
+const LAYER_SIZE: usize = 4 << 20;
+const BREAK_OFFSET: usize = 3 << 20;
 const UPLOADS: &str = "/v2/noise/blobs/uploads/";
 
 /// The fake registry's record of the push.
 #[derive(Default)]
-struct State {
+struct RegistryState {
     /// The layer bytes received so far.
     layer: Vec<u8>,
     /// The method and range of each upload request.
-    asked: Vec<String>,
+    upload_requests: Vec<String>,
     problem: Option<String>,
     /// Whether the first upload request has already been rejected with 429.
     was_busy: bool,
 }
 
-struct Head {
+struct RequestHead {
     method: String,
     target: String,
     length: usize,
     range: String,
 }
 
-fn head(reader: &mut BufReader<TcpStream>) -> Option<Head> {
+fn read_head(reader: &mut BufReader<TcpStream>) -> Option<RequestHead> {
     let mut line = String::new();
     reader.read_line(&mut line).ok().filter(|count| *count > 0)?;
-    let mut words = line.split_whitespace().map(str::to_owned);
-    let mut head = Head { method: words.next()?, target: words.next()?, length: 0, range: String::new() };
+    let mut fields = line.split_whitespace().map(str::to_owned);
+    let mut head = RequestHead { method: fields.next()?, target: fields.next()?, length: 0, range: String::new() };
     loop {
         let mut line = String::new();
         reader.read_line(&mut line).ok().filter(|count| *count > 0)?;
@@ -52,14 +52,15 @@ fn head(reader: &mut BufReader<TcpStream>) -> Option<Head> {
 
 /// Starts a registry that follows the distribution specification, accepts anything, and breaks the first upload of the
 /// layer.
-fn registry(node: &Node) -> (SocketAddr, Arc<Mutex<State>>) {
-    let listener = net::netlink::netns::within(&node.host(), || Ok(TcpListener::bind("127.0.0.1:0").unwrap())).unwrap();
+fn start_registry(node: &Node) -> (SocketAddr, Arc<Mutex<RegistryState>>) {
+    let listener =
+        net::netlink::netns::within(&node.netns_path(), || Ok(TcpListener::bind("127.0.0.1:0").unwrap())).unwrap();
     let address = listener.local_addr().unwrap();
-    let state = Arc::new(Mutex::new(State::default()));
-    let kept = Arc::clone(&state);
+    let state = Arc::new(Mutex::new(RegistryState::default()));
+    let shared = Arc::clone(&state);
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
-            let state = Arc::clone(&kept);
+            let state = Arc::clone(&shared);
             std::thread::spawn(move || while serve(&stream, &state).is_some() {});
         }
     });
@@ -68,7 +69,7 @@ fn registry(node: &Node) -> (SocketAddr, Arc<Mutex<State>>) {
 
 /// Serves one request. Returns `None` to close the connection. Requests are not pipelined, so no data is left in the
 /// buffered reader.
-fn serve(stream: &TcpStream, state: &Mutex<State>) -> Option<()> {
+fn serve(stream: &TcpStream, state: &Mutex<RegistryState>) -> Option<()> {
     let mut first = [0];
     // Close the connection on a TLS handshake, which this server does not support.
     if stream.peek(&mut first).ok()? == 0 || first == [0x16] {
@@ -77,34 +78,35 @@ fn serve(stream: &TcpStream, state: &Mutex<State>) -> Option<()> {
     }
     let mut reader = BufReader::with_capacity(1 << 16, stream.try_clone().ok()?);
     let mut stream = stream.try_clone().ok()?;
-    let head = head(&mut reader)?;
+    let head = read_head(&mut reader)?;
     let mut body = vec![0; head.length];
-    let is_layer =
-        head.method == "PUT" && head.target.starts_with(UPLOADS) && (head.length > BREAK || !head.range.is_empty());
+    let is_layer = head.method == "PUT"
+        && head.target.starts_with(UPLOADS)
+        && (head.length > BREAK_OFFSET || !head.range.is_empty());
     let mut state = state.lock().unwrap();
     if head.target.starts_with(UPLOADS) && head.target.len() > UPLOADS.len() {
-        state.asked.push(format!("{} {}", head.method, head.range).trim().to_owned());
+        state.upload_requests.push(format!("{} {}", head.method, head.range).trim().to_owned());
     }
     if is_layer && state.layer.is_empty() {
-        reader.read_exact(&mut body[..BREAK]).ok()?;
-        state.layer.extend_from_slice(&body[..BREAK]);
+        reader.read_exact(&mut body[..BREAK_OFFSET]).ok()?;
+        state.layer.extend_from_slice(&body[..BREAK_OFFSET]);
         let _ = stream.shutdown(std::net::Shutdown::Both);
         return None;
     }
     reader.read_exact(&mut body).ok()?;
-    let mut say = |status: &str, more: &str| {
-        let answer = format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\n{more}\r\n");
-        stream.write_all(answer.as_bytes()).ok()
+    let mut respond = |status: &str, more: &str| {
+        let response = format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\n{more}\r\n");
+        stream.write_all(response.as_bytes()).ok()
     };
     match head.method.as_str() {
-        "HEAD" => say("404 Not Found", ""),
-        "POST" if !std::mem::replace(&mut state.was_busy, true) => say("429 Too Many Requests", ""),
-        "POST" => say("202 Accepted", &format!("Location: {UPLOADS}one?state=a\r\n")),
+        "HEAD" => respond("404 Not Found", ""),
+        "POST" if !std::mem::replace(&mut state.was_busy, true) => respond("429 Too Many Requests", ""),
+        "POST" => respond("202 Accepted", &format!("Location: {UPLOADS}one?state=a\r\n")),
         "GET" if head.target.starts_with(UPLOADS) => {
             let last = state.layer.len() - 1;
-            say("204 No Content", &format!("Location: {UPLOADS}one?state=b\r\nRange: 0-{last}\r\n"))
+            respond("204 No Content", &format!("Location: {UPLOADS}one?state=b\r\nRange: 0-{last}\r\n"))
         }
-        "GET" => say("200 OK", ""),
+        "GET" => respond("200 OK", ""),
         _ if is_layer => {
             state.layer.extend_from_slice(&body);
             let digest = ring::digest::digest(&ring::digest::SHA256, &state.layer);
@@ -112,18 +114,19 @@ fn serve(stream: &TcpStream, state: &Mutex<State>) -> Option<()> {
             if !head.target.contains(&digest) || !head.target.contains("state=b") {
                 state.problem = Some(format!("{} is not for {digest}", head.target));
             }
-            say("201 Created", "")
+            respond("201 Created", "")
         }
-        _ => say("201 Created", ""),
+        _ => respond("201 Created", ""),
     }
 }
 
 #[test]
-fn an_upload_goes_on_where_it_broke() {
+fn broken_upload_resumes_at_offset() {
     let node = Node::start().with_busybox();
-    let (address, state) = registry(&node);
+    let (address, state) = start_registry(&node);
     // Use incompressible data.
-    let script = format!("mkdir -p r && head -c {LAYER} /dev/urandom > r/noise && tar -C r -cf noise.tar . && rm -r r");
+    let script =
+        format!("mkdir -p r && head -c {LAYER_SIZE} /dev/urandom > r/noise && tar -C r -cf noise.tar . && rm -r r");
     let status = std::process::Command::new("sh").args(["-c", &script]).current_dir(node.files()).status().unwrap();
     assert!(status.success());
     let name = format!("{address}/noise:1");
@@ -131,7 +134,7 @@ fn an_upload_goes_on_where_it_broke() {
     node.ok(&["push", &name]);
     let state = state.lock().unwrap();
     assert_eq!(state.problem, None);
-    let rest = format!("PUT {BREAK}-{}", state.layer.len() - 1);
-    let of_layer: Vec<&str> = state.asked.iter().map(String::as_str).take(3).collect();
-    assert_eq!(of_layer, ["PUT", "GET", &rest], "{:?}", state.asked);
+    let rest = format!("PUT {BREAK_OFFSET}-{}", state.layer.len() - 1);
+    let layer_requests: Vec<&str> = state.upload_requests.iter().map(String::as_str).take(3).collect();
+    assert_eq!(layer_requests, ["PUT", "GET", &rest], "{:?}", state.upload_requests);
 }

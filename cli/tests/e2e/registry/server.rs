@@ -33,28 +33,28 @@ pub struct Response {
     pub headers: Vec<(String, String)>,
     pub body: Vec<u8>,
     /// If set, only this many bytes of the body are sent, and then the connection closes or stalls.
-    pub cut: Option<(usize, Cut)>,
+    pub truncation: Option<(usize, Truncation)>,
 }
 
 /// The behavior of the connection after a truncated response body.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Cut {
+pub enum Truncation {
     Close,
-    Silence,
+    Stall,
 }
 
 impl Response {
     pub fn new(status: u16, body: impl Into<Vec<u8>>) -> Self {
-        Self { status, headers: Vec::new(), body: body.into(), cut: None }
+        Self { status, headers: Vec::new(), body: body.into(), truncation: None }
     }
 
-    pub fn with(mut self, name: &str, value: impl Into<String>) -> Self {
+    pub fn with_header(mut self, name: &str, value: impl Into<String>) -> Self {
         self.headers.push((name.to_owned(), value.into()));
         self
     }
 
-    pub fn cut(mut self, at: usize, how: Cut) -> Self {
-        self.cut = Some((at, how));
+    pub fn truncate(mut self, at: usize, how: Truncation) -> Self {
+        self.truncation = Some((at, how));
         self
     }
 }
@@ -67,22 +67,26 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts a server on a free loopback port that responds with the result of `answer`.
-    pub fn start(node: &Node, answer: impl Fn(&Request) -> Response + Send + Sync + 'static) -> Self {
-        Self::start_at(node, "127.0.0.1:0", answer)
+    /// Starts a server on a free loopback port that responds with the result of `handler`.
+    pub fn start(node: &Node, handler: impl Fn(&Request) -> Response + Send + Sync + 'static) -> Self {
+        Self::start_at(node, "127.0.0.1:0", handler)
     }
 
     /// Like [`start`](Self::start), but listens on a given address.
-    pub fn start_at(node: &Node, address: &str, answer: impl Fn(&Request) -> Response + Send + Sync + 'static) -> Self {
+    pub fn start_at(
+        node: &Node,
+        address: &str,
+        handler: impl Fn(&Request) -> Response + Send + Sync + 'static,
+    ) -> Self {
         let bind = || Ok(TcpListener::bind(address).unwrap());
-        let listener = net::netlink::netns::within(&node.host(), bind).unwrap();
+        let listener = net::netlink::netns::within(&node.netns_path(), bind).unwrap();
         let address = listener.local_addr().unwrap();
         let requests = Arc::new(Mutex::new(Vec::new()));
-        let (kept, answer) = (Arc::clone(&requests), Arc::new(answer));
+        let (recorded, handler) = (Arc::clone(&requests), Arc::new(handler));
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                let (kept, answer) = (Arc::clone(&kept), Arc::clone(&answer));
-                std::thread::spawn(move || serve(stream, &kept, &*answer));
+                let (recorded, handler) = (Arc::clone(&recorded), Arc::clone(&handler));
+                std::thread::spawn(move || serve(stream, &recorded, &*handler));
             }
         });
         Self { address, requests }
@@ -99,16 +103,16 @@ impl Server {
     }
 }
 
-fn serve(stream: TcpStream, kept: &Mutex<Vec<Request>>, answer: &dyn Fn(&Request) -> Response) {
+fn serve(stream: TcpStream, recorded: &Mutex<Vec<Request>>, handler: &dyn Fn(&Request) -> Response) {
     // Close the connection on a TLS handshake, which this server does not support.
     if first_byte(&stream) == Some(0x16) {
         return;
     }
     let mut reader = BufReader::new(stream.try_clone().unwrap());
     let mut stream = stream;
-    while let Some(request) = read(&mut reader) {
-        kept.lock().unwrap().push(request.clone());
-        let response = answer(&request);
+    while let Some(request) = read_request(&mut reader) {
+        recorded.lock().unwrap().push(request.clone());
+        let response = handler(&request);
         let mut head = format!("HTTP/1.1 {} X\r\nContent-Length: {}\r\n", response.status, response.body.len());
         for (name, value) in &response.headers {
             head.push_str(&format!("{name}: {value}\r\n"));
@@ -116,16 +120,16 @@ fn serve(stream: TcpStream, kept: &Mutex<Vec<Request>>, answer: &dyn Fn(&Request
         head.push_str("\r\n");
         let mut bytes = head.into_bytes();
         if request.method != "HEAD" {
-            let end = response.cut.map_or(response.body.len(), |(at, _)| at);
+            let end = response.truncation.map_or(response.body.len(), |(at, _)| at);
             bytes.extend_from_slice(&response.body[..end]);
         }
         if stream.write_all(&bytes).is_err() {
             return;
         }
-        match response.cut {
+        match response.truncation {
             None => {}
-            Some((_, Cut::Close)) => return,
-            Some((_, Cut::Silence)) => {
+            Some((_, Truncation::Close)) => return,
+            Some((_, Truncation::Stall)) => {
                 // Block until the client closes the connection.
                 let _ = reader.read(&mut [0]);
                 return;
@@ -139,11 +143,11 @@ fn first_byte(stream: &TcpStream) -> Option<u8> {
     stream.peek(&mut byte).ok().filter(|count| *count == 1).map(|_| byte[0])
 }
 
-fn read(reader: &mut BufReader<TcpStream>) -> Option<Request> {
+fn read_request(reader: &mut BufReader<TcpStream>) -> Option<Request> {
     let mut line = String::new();
     reader.read_line(&mut line).ok().filter(|count| *count > 0)?;
-    let mut words = line.split_whitespace();
-    let (method, path) = (words.next()?.to_owned(), words.next()?.to_owned());
+    let mut fields = line.split_whitespace();
+    let (method, path) = (fields.next()?.to_owned(), fields.next()?.to_owned());
     let mut headers = Vec::new();
     loop {
         let mut line = String::new();

@@ -12,7 +12,7 @@ fn inspect(node: &Node, image: &str) -> Value {
 }
 
 #[test]
-fn what_is_pushed_is_pulled_by_others_and_back() {
+fn push_and_pull_interoperate_with_skopeo() {
     let node = Node::start().with_busybox();
     let registry = Registry::start(&node, ADDRESS, "");
     let name = registry.name("team/box:1");
@@ -34,9 +34,9 @@ fn what_is_pushed_is_pulled_by_others_and_back() {
     let mounted = node.ok(&["push", &other]);
     assert!(mounted.contains(": Mounted from team/box\n"), "{mounted}\n{}", registry.log());
 
-    let seen = node.in_host(&["skopeo", "inspect", "--tls-verify=false", &format!("docker://{name}")]);
-    let seen: Value = serde_json::from_str(&seen).unwrap();
-    assert_eq!(seen["Digest"], digest);
+    let inspected = node.in_host(&["skopeo", "inspect", "--tls-verify=false", &format!("docker://{name}")]);
+    let inspected: Value = serde_json::from_str(&inspected).unwrap();
+    assert_eq!(inspected["Digest"], digest);
     let raw = node.in_host(&["skopeo", "inspect", "--raw", "--tls-verify=false", &format!("docker://{name}")]);
     assert!(raw.contains("layer.v1.tar+gzip"), "layers are pushed compressed: {raw}");
     let copy = format!("oci:{}", node.files().join("copy").display());
@@ -60,7 +60,7 @@ fn what_is_pushed_is_pulled_by_others_and_back() {
 }
 
 #[test]
-fn tags_digests_and_what_is_not_there() {
+fn push_and_pull_handle_tags_digests_and_missing_images() {
     let node = Node::start().with_busybox();
     let registry = Registry::start(&node, ADDRESS, "");
     for tag in ["a", "b", "c"] {
@@ -95,7 +95,7 @@ fn tags_digests_and_what_is_not_there() {
 }
 
 #[test]
-fn run_pulls_what_is_missing() {
+fn run_pulls_missing_image() {
     let node = Node::start().with_busybox();
     let registry = Registry::start(&node, ADDRESS, "");
     let name = registry.name("box");

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use serde_json::json;
 
 use super::crafted::{Entry, load};
-use crate::compose_git::Served;
+use crate::compose_git::GitServer;
 use crate::registry::server::{Response, Server};
 use crate::support::Node;
 
@@ -32,9 +32,9 @@ fn assert_rejected(node: &Node, dockerfile: &str, reason: &str) {
 }
 
 /// A host directory that contains a secret and an empty file, which a careless cleanup of mount stubs would delete.
-struct Host(PathBuf);
+struct HostDir(PathBuf);
 
-impl Host {
+impl HostDir {
     fn new(node: &Node) -> Self {
         node.file("outside/empty", "");
         node.file("outside/passwd", "hostuser:x:4242:4242::/:\n");
@@ -54,7 +54,7 @@ impl Host {
 #[test]
 fn run_mounts_cannot_reach_the_host() {
     let node = Node::start();
-    let host = Host::new(&node);
+    let host = HostDir::new(&node);
     let dir = host.0.display();
     // If the matches of `[abc]` were merged into one layer, `c` would write through the symlink in `b`.
     let entries = [
@@ -91,7 +91,7 @@ fn run_mounts_cannot_reach_the_host() {
 #[test]
 fn instructions_and_triggers_stay_inside_the_image() {
     let node = Node::start();
-    let host = Host::new(&node);
+    let host = HostDir::new(&node);
     let dir = host.0.display();
     let entries = [Entry::symlink("out", &host.0), Entry::symlink("etc/passwd", host.0.join("passwd"))];
     load(&node, "evil:1", &json!({}), &entries);
@@ -133,11 +133,11 @@ fn instructions_and_triggers_stay_inside_the_image() {
 /// Covers BuildKit CVE-2026-33748 and CVE-2023-26054, Buildah CVE-2026-44517 and moby CVE-2019-13139.
 #[test]
 fn git_sources_get_no_host_files_or_credentials() {
-    let served = Served::start();
-    let node = &served.node;
-    let host = Host::new(node);
+    let git_server = GitServer::start();
+    let node = &git_server.node;
+    let host = HostDir::new(node);
     symlink(&host.0, node.files().join("work/link")).unwrap();
-    served.publish();
+    git_server.commit_and_push();
     let add = |source: &str| format!("FROM scratch\nADD {source} /\n");
 
     build(node, &add("git://127.0.0.1/shop.git#main:deploy"), &[]).unwrap();
@@ -147,7 +147,7 @@ fn git_sources_get_no_host_files_or_credentials() {
 
     let server = Server::start(node, |request| match request.path.as_str() {
         "/file" => Response::new(200, "content"),
-        _ => Response::new(401, "").with("WWW-Authenticate", "Basic realm=\"git\""),
+        _ => Response::new(401, "").with_header("WWW-Authenticate", "Basic realm=\"git\""),
     });
     let got_credentials = || server.requests().iter().any(|request| request.header("authorization").is_some());
     let address = server.address;

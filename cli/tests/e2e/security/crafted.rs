@@ -43,7 +43,7 @@ impl Entry {
 pub fn archive(dir: &Path, name: &str, config: &Value, entries: &[Entry]) -> PathBuf {
     let base = Some(dir.join("busybox.tar")).filter(|path| path.exists()).unwrap_or_else(|| busybox(dir));
     let (base, top) = (std::fs::read(base).unwrap(), tar(entries));
-    let diff_ids = [&base, &top].map(|layer| Digest::of(layer).to_string());
+    let diff_ids = [&base, &top].map(|layer| Digest::sha256(layer).to_string());
     let architecture = image::manifest::Platform::host().architecture;
     let config = json!({
         "architecture": architecture, "os": "linux", "config": config, "rootfs": {"type": "layers", "diff_ids": diff_ids},
@@ -55,7 +55,7 @@ pub fn archive(dir: &Path, name: &str, config: &Value, entries: &[Entry]) -> Pat
         Entry::file("config.json", config.to_string()),
         Entry::file("manifest.json", manifest.to_string()),
     ];
-    let path = dir.join(format!("crafted-{}.tar", Digest::of(name.as_bytes()).short()));
+    let path = dir.join(format!("crafted-{}.tar", Digest::sha256(name.as_bytes()).short()));
     std::fs::write(&path, tar(&files)).unwrap();
     path
 }

@@ -21,7 +21,7 @@ fn nest(dir: &Path) {
 #[test]
 fn deeply_nested_directories_do_not_crash_the_daemon() {
     let mut node = Node::prepare(&[]);
-    node.mount_disk_of("tmpfs", "size=512m,nr_inodes=0");
+    node.mount_disk_with("tmpfs", "size=512m,nr_inodes=0");
     node.start_daemon();
     let node = node.with_busybox();
     let id = node.ok(&["run", "-d", "--name", "deep", "-v", "data:/data", "busybox", "sleep", "1000"]);

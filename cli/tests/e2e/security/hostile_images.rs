@@ -15,7 +15,7 @@ use proptest::test_runner::{Config, RngSeed, TestRunner};
 use serde_json::{Value, json};
 
 use super::crafted::{Entry, load};
-use crate::support::{Node, PATIENCE};
+use crate::support::{Node, TIMEOUT};
 
 const SECRET: &str = "canary-secret";
 /// Paths that the runtime reads, writes or mounts on. None is the parent of another.
@@ -119,7 +119,7 @@ fn fingerprint(canary: &Path) -> BTreeMap<String, (u64, i64, i64)> {
 /// Runs `orca ARGS`, which may fail but must not hang. Returns whether it succeeded, and all its output.
 fn attempt(node: &Node, args: &[&str]) -> (bool, String) {
     let mut command = Command::new("timeout");
-    command.arg(PATIENCE.as_secs().to_string()).arg(env!("CARGO_BIN_EXE_orca")).args(args);
+    command.arg(TIMEOUT.as_secs().to_string()).arg(env!("CARGO_BIN_EXE_orca")).args(args);
     let output = command.env("ORCA_HOST", node.address()).output().unwrap();
     assert_ne!(output.status.code(), Some(124), "orca {args:?} hangs");
     (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())

@@ -8,13 +8,13 @@ use std::process::{Child, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use api::tls::{Clients, Identity, ServerConfig};
+use api::tls::{ClientAuth, Identity, ServerConfig};
 use serde_json::{Value, json};
 use tokio_rustls::rustls::{ServerConnection, StreamOwned};
 
 use super::crafted;
 use crate::cluster::start;
-use crate::cluster_images::ask;
+use crate::cluster_images::peer_request;
 use crate::hosts::{Cluster, Host};
 
 /// An image in the registry on the first manager's loopback.
@@ -64,7 +64,7 @@ impl HostileNode {
         let document: Value = serde_json::from_str(&read("node.json")).unwrap();
         let text = |key: &str| document[key].as_str().unwrap().to_owned();
         let identity = Identity { ca: text("ca"), cert: text("certificate"), key: read("key.pem") };
-        let mut config = identity.server(Clients::All).unwrap();
+        let mut config = identity.server(ClientAuth::Optional).unwrap();
         config.alpn_protocols.clear();
         let listener = Arc::new(host.in_netns(|| TcpListener::bind("0.0.0.0:2377").unwrap()));
         let server = Self { listener: Arc::clone(&listener), requests: Arc::default() };
@@ -96,7 +96,7 @@ fn trickle(stream: TcpStream, config: Arc<ServerConfig>, seen: &Mutex<Vec<String
     let lines = BufReader::new(&mut stream).lines().map_while(Result::ok);
     let request = lines.take_while(|line| !line.is_empty()).collect::<Vec<_>>().into_iter().next()?;
     seen.lock().unwrap().push(request.clone());
-    let (digest, newest) = (image::Digest::of(b"of the worker"), i64::MAX);
+    let (digest, newest) = (image::Digest::sha256(b"of the worker"), i64::MAX);
     let headers = format!("Docker-Content-Digest: {digest}\r\nOrca-Named-At: {newest}\r\nContent-Length: 1000");
     write!(stream, "HTTP/1.1 200 OK\r\n{headers}\r\nConnection: close\r\n\r\n").and_then(|()| stream.flush()).ok()?;
     for _ in 0..if request.starts_with("GET") { 1000 } else { 0 } {
@@ -107,7 +107,7 @@ fn trickle(stream: TcpStream, config: Arc<ServerConfig>, seen: &Mutex<Vec<String
 }
 
 #[test]
-fn worker_cannot_decide_what_a_tag_means() {
+fn worker_cannot_control_tag_resolution() {
     let (mut cluster, dir) = (start(3), tempfile::tempdir().unwrap());
     let dir = dir.path();
     cluster.form(2, 1);
@@ -130,14 +130,14 @@ fn worker_cannot_decide_what_a_tag_means() {
     for (to, path) in
         [(worker, "bank/manifests/1?ns=127.0.0.1:5005"), (other_manager, "shared/manifests/1?ns=127.0.0.1:9")]
     {
-        cluster.wait_for("the node offers its tag", || ask(manager, to, path, &[]).starts_with("200 "));
+        cluster.wait_for("the node offers its tag", || peer_request(manager, to, path, &[]).starts_with("200 "));
     }
 
     assert_eq!(run(&cluster, "bank", BANK), "registry");
     assert_eq!(run(&cluster, "shared", shared), "manager");
     assert!(manager.fails(&create("app", "registry.orca/app:1")).contains("no manager has the image"));
-    only_an_explicit_copy_makes_a_workers_image_available(&cluster, dir, built, &id);
-    worker_cannot_publish_or_list_names(&cluster);
+    check_worker_image_needs_explicit_copy(&cluster, dir, built, &id);
+    check_worker_cannot_publish_or_list_tags(&cluster);
 
     cluster.stop_daemon(3);
     let hostile = HostileNode::start(cluster.host(3), cluster.host(3));
@@ -160,7 +160,7 @@ fn worker_cannot_decide_what_a_tag_means() {
     cluster.start_daemon(3);
 }
 
-fn only_an_explicit_copy_makes_a_workers_image_available(cluster: &Cluster, dir: &Path, image: &str, id: &str) {
+fn check_worker_image_needs_explicit_copy(cluster: &Cluster, dir: &Path, image: &str, id: &str) {
     let (manager, file) = (cluster.host(1), dir.join("stack.yml"));
     std::fs::write(&file, format!("services:\n  a:\n    image: {image}\n")).unwrap();
     let (file, target) = (file.to_str().unwrap(), format!("docker-daemon:{image}"));
@@ -183,12 +183,13 @@ fn only_an_explicit_copy_makes_a_workers_image_available(cluster: &Cluster, dir:
     assert_eq!(run(cluster, "built", image), "worker");
 }
 
-fn worker_cannot_publish_or_list_names(cluster: &Cluster) {
+fn check_worker_cannot_publish_or_list_tags(cluster: &Cluster) {
     let (manager, other_manager, worker) = (cluster.host(1), cluster.host(2), cluster.host(3));
     assert!(worker.fails(&["push", "registry.orca/app:1"]).contains("push from a manager"));
-    let status = |from: &Host, method: &str, path: &str| ask(from, manager, path, &["-X", method])[..3].to_owned();
+    let status =
+        |from: &Host, method: &str, path: &str| peer_request(from, manager, path, &["-X", method])[..3].to_owned();
     assert_eq!(status(worker, "GET", ""), "200");
-    let publish = format!("app/manifests/1?ns=registry.orca&digest={}", image::Digest::of(b""));
+    let publish = format!("app/manifests/1?ns=registry.orca&digest={}", image::Digest::sha256(b""));
     assert_eq!(status(worker, "PUT", &publish), "403");
     for (method, path, for_worker, for_manager) in [
         ("DELETE", "gone/manifests/1?ns=registry.orca", "403", "202"),

@@ -20,7 +20,7 @@ networks: {net: {attachable: true, ipam: {config: [{subnet: 10.97.0.0/24}]}}}
 ";
 
 #[test]
-fn an_import_waits_for_approval_of_its_exact_content() {
+fn import_needs_approval_of_exact_content() {
     let mut cluster = start(2);
     with_busybox(&cluster);
     cluster.form(1, 0);

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 
-use api::swarm::IssueRequest;
+use api::swarm::IssueNodeCertificateRequest;
 use api::swarm::membership_client::MembershipClient;
 use tokio::task::JoinSet;
 
@@ -13,9 +13,9 @@ use crate::hosts::TIMEOUT;
 use crate::support::Node;
 
 /// A child process that is killed on drop.
-struct Running(Child);
+struct KillOnDrop(Child);
 
-impl Drop for Running {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -23,9 +23,9 @@ impl Drop for Running {
 }
 
 /// Runs the floods of `flood.py` one after another, checks the outcome of each, and keeps their connections open.
-fn flood(mut python: Command, host: &str, floods: &[(&str, &str)]) -> Running {
+fn flood(mut python: Command, host: &str, floods: &[(&str, &str)]) -> KillOnDrop {
     python.args(["-c", include_str!("flood.py"), host]).args(floods.iter().map(|(flood, _)| flood));
-    let mut running = Running(python.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
+    let mut running = KillOnDrop(python.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
     let mut lines = BufReader::new(running.0.stdout.take().unwrap()).lines();
     for (flood, outcome) in floods {
         assert_eq!(lines.next().unwrap().unwrap(), format!("{flood} {outcome}"));
@@ -68,21 +68,24 @@ fn nodes_join_during_floods_from_their_own_address() {
     cluster.host(2).in_netns(|| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let manager = format!("{address}:2377").parse().unwrap();
-        runtime.block_on(connect_at_once(&token, manager));
+        runtime.block_on(connect_concurrently(&token, manager));
     });
     cluster.wait_for("the worker is still ready", || node_ls(cluster.host(1)) == ready);
 }
 
 /// Opens 500 concurrent connections from one address. Each request must get a response without a retry.
-async fn connect_at_once(token: &str, manager: std::net::SocketAddr) {
+async fn connect_concurrently(token: &str, manager: std::net::SocketAddr) {
     let token: model::JoinToken = token.trim().parse().unwrap();
-    let config = Arc::new(api::tls::stranger(token.digest).unwrap());
+    let config = Arc::new(api::tls::pinned_client(token.digest).unwrap());
     let mut calls = JoinSet::new();
     for _ in 0..500 {
         let config = config.clone();
         calls.spawn(async move {
             let channel = api::remote::connect_manager(manager, config, TIMEOUT).await.unwrap();
-            MembershipClient::new(channel).issue(IssueRequest::default()).await.unwrap_err()
+            MembershipClient::new(channel)
+                .issue_node_certificate(IssueNodeCertificateRequest::default())
+                .await
+                .unwrap_err()
         });
     }
     for status in calls.join_all().await {
@@ -91,12 +94,12 @@ async fn connect_at_once(token: &str, manager: std::net::SocketAddr) {
 }
 
 #[test]
-fn a_user_logs_in_to_the_registry_during_floods() {
+fn registry_login_works_during_floods() {
     let node = Node::prepare(&[]);
     let users = node.file("users", &node.in_host(&["htpasswd", "-Bbn", "-C", "8", "ana", "secret"]));
     let mut serve = node.host_command(env!("CARGO_BIN_EXE_orca"));
     serve.args(["registry", "serve", "--htpasswd"]).arg(users).arg("--data-dir").arg(node.files().join("registry"));
-    let _registry = Running(serve.stderr(Stdio::null()).spawn().unwrap());
+    let _registry = KillOnDrop(serve.stderr(Stdio::null()).spawn().unwrap());
     let status = |source: &str, user: &str| {
         let args = ["-s", "-m", "60", "-o", "/dev/null", "-w", "%{http_code}", "--interface", source, "-u", user];
         let output = node.host_command("curl").args(args).arg("http://127.0.0.1:5000/v2/").output().unwrap();

@@ -6,7 +6,7 @@ use std::process::{Command, Output, Stdio};
 
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
-use crate::compose_git::Served;
+use crate::compose_git::GitServer;
 
 const GREEDY: &str = "
 services:
@@ -21,28 +21,32 @@ fn url(file: &str) -> String {
     format!("git://127.0.0.1/shop.git#main:{file}")
 }
 
-fn orca(served: &Served, args: &str) -> Command {
-    let mut command = served.node.host_command(env!("CARGO_BIN_EXE_orca"));
-    command.env("ORCA_HOST", served.node.address()).env("XDG_CACHE_HOME", served.node.files().join("cache"));
-    command.env("CLOUD_TOKEN", "canary").current_dir(served.node.files()).args(args.split(' ')).stdin(Stdio::null());
+fn orca(git_server: &GitServer, args: &str) -> Command {
+    let mut command = git_server.node.host_command(env!("CARGO_BIN_EXE_orca"));
+    command.env("ORCA_HOST", git_server.node.address()).env("XDG_CACHE_HOME", git_server.node.files().join("cache"));
+    command
+        .env("CLOUD_TOKEN", "canary")
+        .current_dir(git_server.node.files())
+        .args(args.split(' '))
+        .stdin(Stdio::null());
     command
 }
 
-fn text(output: &Output) -> String {
+fn combined_output(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
 }
 
 /// Runs a command that must fail at the confirmation prompt, and returns its output.
-fn refused(served: &Served, args: &str) -> String {
-    let output = orca(served, args).output().unwrap();
-    let said = text(&output);
-    assert!(!output.status.success() && said.contains("standard input is not a terminal"), "{args}: {said}");
-    assert!(!said.contains("canary"), "{args}: {said}");
-    said
+fn run_unconfirmed(git_server: &GitServer, args: &str) -> String {
+    let output = orca(git_server, args).output().unwrap();
+    let message = combined_output(&output);
+    assert!(!output.status.success() && message.contains("standard input is not a terminal"), "{args}: {message}");
+    assert!(!message.contains("canary"), "{args}: {message}");
+    message
 }
 
 /// Runs a command with a terminal on standard input, on which `answer` has been typed.
-fn answered(served: &Served, args: &str, answer: &str) -> String {
+fn run_with_answer(git_server: &GitServer, args: &str, answer: &str) -> String {
     let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
     grantpt(&master).and_then(|()| unlockpt(&master)).unwrap();
     let name = ptsname(&master, Vec::new()).unwrap();
@@ -50,54 +54,55 @@ fn answered(served: &Served, args: &str, answer: &str) -> String {
     let terminal = rustix::fs::open(&name, flags, rustix::fs::Mode::empty()).unwrap();
     let mut master = File::from(master);
     master.write_all(answer.as_bytes()).unwrap();
-    text(&orca(served, args).stdin(terminal).output().unwrap())
+    combined_output(&orca(git_server, args).stdin(terminal).output().unwrap())
 }
 
 #[test]
 fn remote_files_are_confirmed_before_anything_runs() {
-    let served = Served::start();
-    let node = &served.node;
+    let git_server = GitServer::start();
+    let node = &git_server.node;
     let private = node.file("private.env", "KEY=canary\n");
     node.file("work/greedy.yaml", GREEDY);
     std::os::unix::fs::symlink(&private, node.files().join("work/linked.env")).unwrap();
     node.file("work/provider.yaml", "services: {db: {provider: {type: sh}}}");
     node.file("work/leak.yaml", "include: ['git://127.0.0.1/${CLOUD_TOKEN}.git']");
-    served.publish();
+    git_server.commit_and_push();
     let greedy = url("greedy.yaml");
     node.file("including.yaml", &format!("include: ['{greedy}']"));
     node.file("extending.yaml", &format!("services: {{app: {{extends: {{file: '{greedy}', service: app}}}}}}"));
 
-    let verbs = ["up", "create", "run app", "build", "watch", "scale app=1", "pull", "push"];
-    let commands = verbs.map(|verb| format!("compose -p app -f {greedy} {verb}")).into_iter().chain([
-        format!("up -p app -f {greedy}"),
-        format!("plan -p app -f {greedy}"),
-        format!("stack deploy -c {greedy} app"),
-        "compose -p app -f including.yaml up".into(),
-        "compose -p app -f extending.yaml up".into(),
-    ]);
+    let subcommands = ["up", "create", "run app", "build", "watch", "scale app=1", "pull", "push"];
+    let commands =
+        subcommands.map(|subcommand| format!("compose -p app -f {greedy} {subcommand}")).into_iter().chain([
+            format!("up -p app -f {greedy}"),
+            format!("plan -p app -f {greedy}"),
+            format!("stack deploy -c {greedy} app"),
+            "compose -p app -f including.yaml up".into(),
+            "compose -p app -f extending.yaml up".into(),
+        ]);
     for args in commands {
-        let said = refused(&served, &args);
+        let message = run_unconfirmed(&git_server, &args);
         for shown in [&greedy, "CLOUD_TOKEN", "your environment", "cap_add: SYS_ADMIN", "private.env", "--yes"] {
-            assert!(said.contains(shown), "{args}: {shown}: {said}");
+            assert!(message.contains(shown), "{args}: {shown}: {message}");
         }
     }
-    for verb in ["down", "stop"] {
-        let said = refused(&served, &format!("compose -p app -f {} {verb}", url("provider.yaml")));
-        assert!(said.contains("provider: runs sh on this machine"), "{said}");
+    for subcommand in ["down", "stop"] {
+        let message = run_unconfirmed(&git_server, &format!("compose -p app -f {} {subcommand}", url("provider.yaml")));
+        assert!(message.contains("provider: runs sh on this machine"), "{message}");
     }
     // Merely loading this file would send the variable to a server.
     let leak = format!("compose -f {} config", url("leak.yaml"));
-    assert!(refused(&served, &leak).contains("contains these variables: CLOUD_TOKEN"));
-    let trusted = orca(&served, &leak).env("ORCA_TRUST_REMOTE_COMPOSE", "1").output().unwrap();
-    assert!(text(&trusted).contains("cannot fetch git://127.0.0.1/canary.git"), "{trusted:?}");
+    assert!(run_unconfirmed(&git_server, &leak).contains("contains these variables: CLOUD_TOKEN"));
+    let trusted = orca(&git_server, &leak).env("ORCA_TRUST_REMOTE_COMPOSE", "1").output().unwrap();
+    assert!(combined_output(&trusted).contains("cannot fetch git://127.0.0.1/canary.git"), "{trusted:?}");
 
     let run = format!("compose -p app -f {greedy} run --rm -T");
-    assert!(answered(&served, &format!("{run} app"), "\n").contains("was not confirmed"));
+    assert!(run_with_answer(&git_server, &format!("{run} app"), "\n").contains("was not confirmed"));
     assert_eq!(node.ok(&["ps", "-aq"]), "");
-    assert!(answered(&served, &format!("{run} app"), "y\n").contains("took-canary"));
-    assert!(text(&orca(&served, &format!("{run} -y app")).output().unwrap()).contains("took-canary"));
+    assert!(run_with_answer(&git_server, &format!("{run} app"), "y\n").contains("took-canary"));
+    assert!(combined_output(&orca(&git_server, &format!("{run} -y app")).output().unwrap()).contains("took-canary"));
 
     // No confirmation is needed to inspect a file, or to run one that requests no variables, files or privileges.
-    served.ok(&["compose", "-p", "app", "-f", &greedy, "config"]);
-    served.ok(&["compose", "-p", "part", "-f", &url("part.yaml"), "up", "-d"]);
+    git_server.ok(&["compose", "-p", "app", "-f", &greedy, "config"]);
+    git_server.ok(&["compose", "-p", "part", "-f", &url("part.yaml"), "up", "-d"]);
 }

@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::json;
 
 use super::crafted::{Entry, load};
-use super::runtime_paths::rejected;
+use super::runtime_paths::assert_rejected;
 use crate::support::Node;
 
 const RUNTIMES: [&str; 2] = ["--runtime=orca", "--runtime=runc"];
@@ -57,7 +57,12 @@ fn mount_targets_are_resolved_and_validated() {
     let source = source.parent().unwrap().display().to_string();
     for runtime in RUNTIMES {
         let reject = |mounts: &[&str], expected: &str| {
-            rejected(&node, 125, &[&["run", "--rm", runtime][..], mounts, &["links:1", "true"]].concat(), expected);
+            assert_rejected(
+                &node,
+                125,
+                &[&["run", "--rm", runtime][..], mounts, &["links:1", "true"]].concat(),
+                expected,
+            );
         };
         for (index, target) in targets.iter().enumerate() {
             reject(&["-v", &format!("{source}:/to{index}")], &format!("redirects it to {target:?}"));
@@ -92,7 +97,7 @@ fn mount_targets_are_resolved_and_validated() {
     {
         let image = format!("volume:{index}");
         load(&node, &image, &json!({"Volumes": {volume: {}}}), &fakes);
-        rejected(&node, 125, &["run", "--rm", runtime, &image, "true"], expected);
+        assert_rejected(&node, 125, &["run", "--rm", runtime, &image, "true"], expected);
     }
     // The embedded runtime masks paths before it mounts the volume on /dev.
     let masks = "grep ' /proc/keys ' /proc/self/mountinfo | cut -d' ' -f4";
@@ -114,5 +119,5 @@ fn daemon_does_not_read_an_unbounded_hosts_file() {
     let join = ["run", "--rm", "--network", "container:box", "busybox", "true"];
     node.ok(&join);
     node.ok(&["exec", "box", "truncate", "-s", "20000000", "/etc/hostname"]);
-    rejected(&node, 125, &join, "the container has made it larger than");
+    assert_rejected(&node, 125, &join, "the container has made it larger than");
 }

@@ -12,7 +12,7 @@ const OUTSIDE: &str = "outside the container's root file system";
 
 /// Asserts that `orca ARGS` exits with `code` and prints `expected` on stderr.
 #[track_caller]
-pub fn rejected(node: &Node, code: i32, args: &[&str], expected: &str) {
+pub fn assert_rejected(node: &Node, code: i32, args: &[&str], expected: &str) {
     let error = node.fails(code, args);
     assert!(error.contains(expected), "{args:?}: {error}");
 }
@@ -46,8 +46,8 @@ fn working_directory_and_command_cannot_reach_the_host() {
         assert!(error.contains(CLOSED) || error.contains("Not a directory"), "{fd}: {error}");
     }
     for cwd in ["/link", "/dev/fd/3", "/proc/thread-self/fd/3"] {
-        rejected(&node, 126, &["run", "--rm", "-w", cwd, "links:1", "true"], CLOSED);
-        rejected(&node, 126, &["run", "--rm", "--runtime=runc", "-w", cwd, "links:1", "true"], OUTSIDE);
+        assert_rejected(&node, 126, &["run", "--rm", "-w", cwd, "links:1", "true"], CLOSED);
+        assert_rejected(&node, 126, &["run", "--rm", "--runtime=runc", "-w", cwd, "links:1", "true"], OUTSIDE);
     }
     node.file("context/Dockerfile", "FROM links:1\nWORKDIR /link\nRUN true\n");
     let build = node.orca(&["build", "context"]);
@@ -56,10 +56,10 @@ fn working_directory_and_command_cannot_reach_the_host() {
 
     // In the host's PID namespace, the `/proc` links of other processes stay usable. Only the check of the resulting
     // directory rejects them.
-    let of_test = format!("/proc/{}/root", std::process::id());
-    rejected(&node, 126, &["run", "--rm", "--pid=host", "-w", &of_test, "links:1", "true"], OUTSIDE);
+    let test_root = format!("/proc/{}/root", std::process::id());
+    assert_rejected(&node, 126, &["run", "--rm", "--pid=host", "-w", &test_root, "links:1", "true"], OUTSIDE);
     node.ok(&["run", "-d", "--name", "shared", "--pid=host", "links:1", "sleep", "1000"]);
-    rejected(&node, 126, &["exec", "-w", &of_test, "shared", "true"], OUTSIDE);
+    assert_rejected(&node, 126, &["exec", "-w", &test_root, "shared", "true"], OUTSIDE);
 
     // These cases work in Docker, so they must keep working.
     assert_eq!(node.ok(&["run", "--rm", "-w", "/proc/self/cwd", "links:1", "pwd", "-P"]), "/\n");
@@ -95,7 +95,7 @@ fn runtime_files_and_privileges_stay_out_of_the_container() {
     for fd in 3..=8 {
         let host_terminals = format!("/proc/self/fd/{fd}/../../../../../../../../../../../../dev/pts/ptmx");
         node.ok(&["exec", "box", "ln", "-sfn", &host_terminals, "/dev/ptmx"]);
-        rejected(&node, 125, &["exec", "-t", "box", "true"], "could not create pseudo terminal");
+        assert_rejected(&node, 125, &["exec", "-t", "box", "true"], "could not create pseudo terminal");
     }
     node.ok(&["exec", "box", "sh", "-c", "rm /dev/null && mkfifo /dev/null"]);
     assert_eq!(node.ok(&["exec", "box", "wc", "-c"]), "0\n");

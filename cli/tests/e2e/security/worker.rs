@@ -5,17 +5,19 @@ use std::net::SocketAddr;
 use api::dispatcher::agent_message::Message as ToManager;
 use api::dispatcher::dispatcher_client::DispatcherClient;
 use api::dispatcher::manager_message::Message as FromManager;
-use api::dispatcher::{AgentMessage, Hello, ManagerMessage, Piece, Statuses, TaskReport};
+use api::dispatcher::{AgentMessage, Hello, ManagerMessage, Statuses, TaskReport, TunnelData};
 use api::identity::NodeKey;
-use api::swarm::IssueRequest;
+use api::swarm::IssueNodeCertificateRequest;
 use api::swarm::membership_client::MembershipClient;
 use futures::channel::mpsc::{UnboundedSender, unbounded};
-use model::{AssignmentsDiff, MeshEnd, MeshKey, NodeDescription, NodeId, Task, TaskId, TaskState, TaskStatus};
+use model::{
+    AssignmentsDiff, MeshKey, NodeDescription, NodeId, Task, TaskId, TaskState, TaskStatus, WireGuardEndpoint,
+};
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 
 use crate::cluster::{start, with_busybox};
-use crate::cluster_identity::state;
+use crate::cluster_identity::read_cluster_state;
 use crate::cluster_managers::identity;
 use crate::hosts::{Cluster, Host, TIMEOUT};
 
@@ -29,7 +31,7 @@ fn run(host: &Host, command: &str) -> String {
 }
 
 #[track_caller]
-fn assert_refused<T>(result: Result<T, Status>, code: Code, reason: &str) {
+fn assert_rejected<T>(result: Result<T, Status>, code: Code, reason: &str) {
     let Err(status) = result else { panic!("the request was not rejected: {reason}") };
     assert!(status.code() == code && status.message().contains(reason), "{status}");
 }
@@ -67,14 +69,14 @@ impl Session {
 }
 
 #[test]
-fn a_workers_certificate_and_token_give_only_its_own_tasks() {
+fn worker_credentials_grant_only_its_own_tasks() {
     let mut cluster = start(3);
     with_busybox(&cluster);
     cluster.form(1, 1);
     // The attacker sends no heartbeats.
     run(cluster.host(1), "swarm update --dispatcher-heartbeat 600s");
     let token = run(cluster.host(1), "swarm join-token -q worker").trim().to_owned();
-    let attacker = rejoin_is_a_new_node(&mut cluster, &token);
+    let attacker = check_rejoin_creates_new_node(&mut cluster, &token);
 
     let (manager, victim) = (cluster.host(1), node_id(cluster.host(2)));
     run(manager, "network create -d overlay front");
@@ -87,21 +89,21 @@ fn a_workers_certificate_and_token_give_only_its_own_tasks() {
     cluster.host(3).in_netns(|| {
         tokio::runtime::Runtime::new().unwrap().block_on(async {
             let address: SocketAddr = format!("{}:2377", cluster.host(1).address()).parse().unwrap();
-            join_assigns_the_id(&token, address, victim).await;
+            check_manager_assigns_node_id(&token, address, victim).await;
             let tls = identity(cluster.host(3)).client().unwrap().into();
             let channel = api::remote::connect_manager(address, tls, TIMEOUT).await.unwrap();
-            requests_are_bounded(&cluster, &channel, attacker, victim).await;
-            let mut session = false_reports_are_ignored(&cluster, &channel, attacker).await;
+            check_requests_are_bounded(&cluster, &channel, attacker, victim).await;
+            let mut session = check_false_reports_are_ignored(&cluster, &channel, attacker).await;
             run(cluster.host(1), &format!("node rm --force {attacker}"));
             while session.assignments().await.is_ok() {}
             let next = Session::open(&channel, attacker, NodeDescription::default()).await;
-            assert_refused(next, Code::PermissionDenied, "was removed");
+            assert_rejected(next, Code::PermissionDenied, "was removed");
         });
     });
 }
 
 /// Host 3 joins, leaves and joins again while a standalone container keeps running. Returns its final id.
-fn rejoin_is_a_new_node(cluster: &mut Cluster, token: &str) -> NodeId {
+fn check_rejoin_creates_new_node(cluster: &mut Cluster, token: &str) -> NodeId {
     let (manager, host) = (cluster.host(1), cluster.host(3));
     run(host, "run -d --name before busybox sleep 600");
     let network = || run(host, "exec before ip -o -4 addr show eth0");
@@ -115,7 +117,7 @@ fn rejoin_is_a_new_node(cluster: &mut Cluster, token: &str) -> NodeId {
     run(host, &join);
     let second = node_id(host);
     assert!(first != local && second != local && second != first);
-    let nodes = state(manager).nodes;
+    let nodes = read_cluster_state(manager).nodes;
     assert!(nodes[&second].spec.labels.is_empty() && !nodes[&first].spec.labels.is_empty());
     assert_eq!(network(), before);
     cluster.kill_daemon(3);
@@ -124,21 +126,21 @@ fn rejoin_is_a_new_node(cluster: &mut Cluster, token: &str) -> NodeId {
     second
 }
 
-async fn join_assigns_the_id(token: &str, manager: SocketAddr, victim: NodeId) {
+async fn check_manager_assigns_node_id(token: &str, manager: SocketAddr, victim: NodeId) {
     let (token, key): (model::JoinToken, _) = (token.parse().unwrap(), NodeKey::generate().unwrap());
-    let tls = api::tls::stranger(token.digest).unwrap().into();
+    let tls = api::tls::pinned_client(token.digest).unwrap().into();
     let mut client = MembershipClient::new(api::remote::connect_manager(manager, tls, TIMEOUT).await.unwrap());
-    let request = IssueRequest {
+    let request = IssueNodeCertificateRequest {
         secret: token.secret.reveal().to_vec(),
         node: victim.to_string(),
-        certificate_request: key.request().unwrap(),
+        certificate_request: key.csr().unwrap(),
         public_key: key.public,
-        ..IssueRequest::default()
+        ..IssueNodeCertificateRequest::default()
     };
-    let escape = IssueRequest { address: "\u{1b}[2J".into(), ..request.clone() };
-    assert_refused(client.issue(escape).await, Code::InvalidArgument, "is not an IP address");
+    let escape = IssueNodeCertificateRequest { address: "\u{1b}[2J".into(), ..request.clone() };
+    assert_rejected(client.issue_node_certificate(escape).await, Code::InvalidArgument, "is not an IP address");
     let mut join = async || {
-        let chain = client.issue(request.clone()).await.unwrap().into_inner().certificate;
+        let chain = client.issue_node_certificate(request.clone()).await.unwrap().into_inner().certificate;
         api::identity::peer(&api::identity::certificate(&chain).unwrap()).unwrap().node
     };
     let assigned = join().await;
@@ -146,38 +148,42 @@ async fn join_assigns_the_id(token: &str, manager: SocketAddr, victim: NodeId) {
     assert_eq!(join().await, assigned, "a retry after a lost response creates no second node");
 }
 
-async fn requests_are_bounded(cluster: &Cluster, channel: &Channel, attacker: NodeId, victim: NodeId) {
+async fn check_requests_are_bounded(cluster: &Cluster, channel: &Channel, attacker: NodeId, victim: NodeId) {
     let open = |description| Session::open(channel, attacker, description);
     let named = |hostname: String| NodeDescription { hostname, ..NodeDescription::default() };
-    assert_refused(open(named("x".repeat(3 << 20))).await, Code::OutOfRange, "too large");
-    assert_refused(open(named(victim.to_string())).await, Code::InvalidArgument, "could be mistaken for the id");
-    let end = state(cluster.host(1)).nodes[&victim].description.mesh.unwrap();
-    let in_mesh = |end| NodeDescription { mesh: Some(end), ..NodeDescription::default() };
-    let same_endpoint = in_mesh(MeshEnd { key: MeshKey::new([1; 32]), ..end });
-    assert_refused(open(same_endpoint).await, Code::FailedPrecondition, "is in use by node");
-    let same_key = in_mesh(MeshEnd { address: [10, 77, 0, 3].into(), images: None, ..end });
-    assert_refused(open(same_key).await, Code::AlreadyExists, "has the same WireGuard key as node");
+    assert_rejected(open(named("x".repeat(3 << 20))).await, Code::OutOfRange, "too large");
+    assert_rejected(open(named(victim.to_string())).await, Code::InvalidArgument, "could be mistaken for the id");
+    let endpoint = read_cluster_state(cluster.host(1)).nodes[&victim].description.mesh.unwrap();
+    let in_mesh = |endpoint| NodeDescription { mesh: Some(endpoint), ..NodeDescription::default() };
+    let same_endpoint = in_mesh(WireGuardEndpoint { key: MeshKey::new([1; 32]), ..endpoint });
+    assert_rejected(open(same_endpoint).await, Code::FailedPrecondition, "is in use by node");
+    let same_key = in_mesh(WireGuardEndpoint { address: [10, 77, 0, 3].into(), images: None, ..endpoint });
+    assert_rejected(open(same_key).await, Code::AlreadyExists, "has the same WireGuard key as node");
 
-    let huge = IssueRequest { address: "x".repeat(100 << 10), ..IssueRequest::default() };
-    assert_refused(MembershipClient::new(channel.clone()).issue(huge).await, Code::ResourceExhausted, "larger than");
-    let guess = tokio_stream::once(Piece { data: vec![0; api::carried::TICKET] });
-    assert_refused(
-        DispatcherClient::new(channel.clone()).carry(guess).await,
+    let huge = IssueNodeCertificateRequest { address: "x".repeat(100 << 10), ..IssueNodeCertificateRequest::default() };
+    assert_rejected(
+        MembershipClient::new(channel.clone()).issue_node_certificate(huge).await,
+        Code::ResourceExhausted,
+        "larger than",
+    );
+    let guess = tokio_stream::once(TunnelData { data: vec![0; api::tunnel::TICKET_LEN] });
+    assert_rejected(
+        DispatcherClient::new(channel.clone()).tunnel(guess).await,
         Code::NotFound,
         "unknown or expired tunnel ticket",
     );
     // Open streams that never send their ticket. The first response is for the stream that exceeds the limit.
     let silent = (0..65).map(|_| {
         let mut client = DispatcherClient::new(channel.clone());
-        Box::pin(async move { client.carry(futures::stream::pending::<Piece>()).await })
+        Box::pin(async move { client.tunnel(futures::stream::pending::<TunnelData>()).await })
     });
-    assert_refused(futures::future::select_all(silent).await.0, Code::ResourceExhausted, "in progress");
+    assert_rejected(futures::future::select_all(silent).await.0, Code::ResourceExhausted, "in progress");
 }
 
-async fn false_reports_are_ignored(cluster: &Cluster, channel: &Channel, attacker: NodeId) -> Session {
+async fn check_false_reports_are_ignored(cluster: &Cluster, channel: &Channel, attacker: NodeId) -> Session {
     let manager = cluster.host(1);
     let task_of = |service: &str| {
-        let state = state(manager);
+        let state = read_cluster_state(manager);
         let task = state.tasks_of(state.service_named(service).unwrap().id).find(|task| task.is_live());
         Task::clone(task.unwrap())
     };
@@ -186,7 +192,7 @@ async fn false_reports_are_ignored(cluster: &Cluster, channel: &Channel, attacke
     let mut session = Session::open(channel, attacker, description).await.unwrap();
     let assigned = session.assignments().await.unwrap().upserts;
     assert_eq!(assigned.secrets.values().map(|secret| secret.reveal()).collect::<Vec<_>>(), [b"web"]);
-    assert_eq!(state(manager).nodes[&attacker].description.hostname, "host2?[2J");
+    assert_eq!(read_cluster_state(manager).nodes[&attacker].description.hostname, "host2?[2J");
 
     let (own, other) = (web.status.container.clone().unwrap(), bank.status.container.clone().unwrap());
     assert!(!own.attachments[0].addresses.is_empty(), "an honest worker's address is stored");

@@ -20,41 +20,41 @@ fn copy(instruction: &str) -> Copy {
 }
 
 #[test]
-fn lines_are_continued_through_comments_and_empty_lines() {
+fn continuations_skip_comments_and_empty_lines() {
     let file = parsed(
         "\u{feff}# syntax=docker/dockerfile:1\n# escape=`\n\n# a comment\nFROM a \nRUN one `\n  # inside\n\n  two `  \n three\r\nRUN four ``\n",
     );
     assert_eq!((file.directives.escape, file.directives.syntax.as_deref()), ('`', Some("docker/dockerfile:1")));
     let texts: Vec<(&str, Span)> =
-        file.stages[0].instructions.iter().map(|own| (own.text.as_str(), own.span)).collect();
+        file.stages[0].instructions.iter().map(|item| (item.text.as_str(), item.span)).collect();
     assert_eq!(texts, [("RUN one   two  three", Span { first: 6, last: 10 }), ("RUN four ``", Span::line(11))]);
 }
 
 #[test]
-fn directives_end_where_a_comment_says_nothing() {
+fn ordinary_comment_ends_directives() {
     let file = parsed("# hello\n# escape=`\nFROM a\nRUN a \\\n b\n");
     assert_eq!(file.directives.escape, '\\');
     assert_eq!(file.stages[0].instructions[0].text, "RUN a  b");
 }
 
 #[test]
-fn a_blank_may_stand_before_the_name_of_a_heredoc() {
-    let below = |line: &str| match only(line) {
-        Kind::Run(run) => run.heredocs.into_iter().map(|own| own.content).collect::<Vec<_>>(),
+fn heredoc_delimiter_may_follow_a_space() {
+    let contents = |line: &str| match only(line) {
+        Kind::Run(run) => run.heredocs.into_iter().map(|item| item.content).collect::<Vec<_>>(),
         other => panic!("{other:?}"),
     };
-    assert_eq!(below("RUN cat << EOF > /f\ntext\nEOF"), ["text\n"]);
-    assert_eq!(below("RUN echo $(( 1 << 2 )) $((1 << 3)) && cat <<- 'X'\n\ttext\nX"), ["text\n"]);
+    assert_eq!(contents("RUN cat << EOF > /f\ntext\nEOF"), ["text\n"]);
+    assert_eq!(contents("RUN echo $(( 1 << 2 )) $((1 << 3)) && cat <<- 'X'\n\ttext\nX"), ["text\n"]);
     let copy = copy("COPY << EOF /f\ntext\nEOF");
     assert_eq!((copy.sources.len(), copy.heredocs.len(), copy.destination.as_str()), (0, 1, "/f"));
 }
 
 #[test]
-fn heredocs() {
+fn parses_heredocs_in_run_and_copy() {
     let file = parsed(
         "FROM a\nRUN <<EOF\necho $x\n  EOF\nEOF\nCOPY <<-\"a.txt\" <<b.txt /dir/\n\tline\n\ta.txt\n$v\nb.txt\nRUN cat <<X > /f\nX\nRUN echo '<<no'\n",
     );
-    let kinds: Vec<&Kind> = file.stages[0].instructions.iter().map(|own| &own.kind).collect();
+    let kinds: Vec<&Kind> = file.stages[0].instructions.iter().map(|item| &item.kind).collect();
     let Kind::Run(run) = kinds[0] else { panic!() };
     assert_eq!(
         (run.command.clone(), run.heredocs[0].content.as_str()),
@@ -62,7 +62,8 @@ fn heredocs() {
     );
     let Kind::Copy(copy) = kinds[1] else { panic!() };
     assert_eq!((copy.sources.len(), copy.destination.as_str()), (0, "/dir/"));
-    let files: Vec<_> = copy.heredocs.iter().map(|own| (own.name.as_str(), own.expand, own.content.as_str())).collect();
+    let files: Vec<_> =
+        copy.heredocs.iter().map(|item| (item.name.as_str(), item.expand, item.content.as_str())).collect();
     assert_eq!(files, [("a.txt", false, "line\n"), ("b.txt", true, "$v\n")]);
     let Kind::Run(run) = kinds[2] else { panic!() };
     assert_eq!((run.heredocs.len(), run.heredocs[0].content.as_str()), (1, ""));
@@ -72,7 +73,7 @@ fn heredocs() {
 }
 
 #[test]
-fn a_trigger_keeps_its_heredocs() {
+fn onbuild_trigger_keeps_heredocs() {
     let Kind::Onbuild(text) = only("ONBUILD COPY <<f /x\nbody\nf") else { panic!() };
     assert_eq!(text, "COPY <<f /x\nbody\nf");
     let Kind::Copy(copy) = parse_trigger(&text, Span::line(1)).unwrap().kind else { panic!() };
@@ -80,14 +81,14 @@ fn a_trigger_keeps_its_heredocs() {
 }
 
 #[test]
-fn forms_and_flags() {
-    let own = copy("COPY --from=0 --chown=1:2 --chmod=u+x --link --parents --exclude=*.o --exclude=x ./a b /c/");
+fn parses_copy_and_run_flags() {
+    let item = copy("COPY --from=0 --chown=1:2 --chmod=u+x --link --parents --exclude=*.o --exclude=x ./a b /c/");
     assert_eq!(
-        (own.from.as_deref(), own.chown.as_deref(), own.link, own.parents),
+        (item.from.as_deref(), item.chown.as_deref(), item.link, item.parents),
         (Some("0"), Some("1:2"), true, true)
     );
     assert_eq!(
-        (own.exclude, own.sources, own.destination),
+        (item.exclude, item.sources, item.destination),
         (vec!["*.o".into(), "x".into()], vec!["./a".into(), "b".into()], "/c/".into())
     );
     assert_eq!(copy(r#"COPY ["a b", "/c d"]"#).sources, ["a b"]);
@@ -96,8 +97,8 @@ fn forms_and_flags() {
     assert_eq!((run.mounts.len(), run.network.as_deref()), (1, Some("none")));
     assert_eq!(run.command, Command::Exec(vec!["a".into(), "b".into()]));
     // Quotes are stripped from flag values.
-    let own = copy(r#"COPY --from="one" --exclude='a b' a b"#);
-    assert_eq!((own.from.as_deref(), own.exclude), (Some("one"), vec!["a b".into()]));
+    let item = copy(r#"COPY --from="one" --exclude='a b' a b"#);
+    assert_eq!((item.from.as_deref(), item.exclude), (Some("one"), vec!["a b".into()]));
     let Kind::Run(run) = only(r#"RUN --mount="type=cache,target=/$V" x"#) else { panic!() };
     assert_eq!(run.mounts, ["type=cache,target=/$V"]);
     let Kind::Run(run) = only("RUN --mount=type=secret,id=x,env=Y [ -f a ]") else { panic!() };
@@ -105,7 +106,7 @@ fn forms_and_flags() {
 }
 
 #[test]
-fn refusals_say_the_line_and_the_reason() {
+fn parse_errors_report_line_and_reason() {
     for (text, line, part) in [
         ("", 1, "no instructions"),
         ("ARG a\n", 1, "no FROM"),
@@ -145,7 +146,7 @@ fn refusals_say_the_line_and_the_reason() {
 }
 
 #[test]
-fn excerpts_mark_the_lines() {
+fn excerpt_marks_error_lines() {
     let text = "FROM a\n\nRUN x \\\n y\nCMD z\n";
     let expected = "Dockerfile:3\n--------------------\n   1 |     FROM a\n   2 |     \n   3 | >>> RUN x \\\n   4 | >>>  y\n   5 |     CMD z\n--------------------";
     assert_eq!(excerpt("Dockerfile", text, Span { first: 3, last: 4 }), expected);
@@ -154,13 +155,13 @@ fn excerpts_mark_the_lines() {
 
 proptest! {
     #[test]
-    fn no_file_panics(text in "((FROM|RUN|COPY|ADD|ENV|ARG|HEALTHCHECK|ONBUILD|#|RUM)? ?[ -~]{0,30}(\\\\)?\\n){0,8}") {
+    fn parsing_arbitrary_file_does_not_panic(text in "((FROM|RUN|COPY|ADD|ENV|ARG|HEALTHCHECK|ONBUILD|#|RUM)? ?[ -~]{0,30}(\\\\)?\\n){0,8}") {
         let _ = Dockerfile::parse(&text);
         let _ = Dockerfile::parse(&format!("FROM a\n{text}"));
     }
 
     #[test]
-    fn lines_come_in_order(count in 1usize..6, gaps in proptest::collection::vec(0usize..3, 6)) {
+    fn spans_match_source_lines(count in 1usize..6, gaps in proptest::collection::vec(0usize..3, 6)) {
         let mut text = "FROM a\n".to_owned();
         for (index, gap) in gaps.iter().enumerate().take(count) {
             text.push_str(&"\n".repeat(*gap));
@@ -168,10 +169,10 @@ proptest! {
         }
         let file = Dockerfile::parse(&text).unwrap();
         let lines: Vec<&str> = text.lines().collect();
-        for (index, own) in file.stages[0].instructions.iter().enumerate() {
+        for (index, item) in file.stages[0].instructions.iter().enumerate() {
             let wanted = format!("RUN step{index} \\");
-            prop_assert_eq!(lines[own.span.first - 1], wanted.as_str());
-            prop_assert_eq!(own.span.last, own.span.first + 1);
+            prop_assert_eq!(lines[item.span.first - 1], wanted.as_str());
+            prop_assert_eq!(item.span.last, item.span.first + 1);
         }
     }
 }

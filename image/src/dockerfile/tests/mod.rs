@@ -1,7 +1,7 @@
-mod checking;
-mod expanding;
+mod dockerignore;
+mod expansion;
 mod files;
-mod ignoring;
+mod lint;
 mod planning;
 
 use proptest::prelude::*;
@@ -16,7 +16,7 @@ fn changed(changes: &[&str]) -> RunConfig {
     config
 }
 
-fn refusal(change: &str) -> String {
+fn change_error(change: &str) -> String {
     apply_change(&mut RunConfig::default(), change).unwrap_err().to_string()
 }
 
@@ -29,7 +29,7 @@ fn commands_have_json_and_shell_forms() {
 }
 
 #[test]
-fn env_and_labels_have_pairs_quotes_and_the_legacy_form() {
+fn env_and_label_support_quotes_and_legacy_form() {
     let config = changed(&[
         r#"ENV A=1 B="two words" C=it\ is D='$A'"#,
         "ENV LEGACY the  whole rest",
@@ -47,7 +47,7 @@ fn env_and_labels_have_pairs_quotes_and_the_legacy_form() {
 }
 
 #[test]
-fn the_small_ones() {
+fn applies_expose_volume_user_workdir_and_stopsignal() {
     let config = changed(&[
         "EXPOSE 80 53/udp 8000-8002",
         "VOLUME /a /b",
@@ -69,7 +69,7 @@ fn the_small_ones() {
 }
 
 #[test]
-fn health_checks() {
+fn parses_healthcheck_flags_and_forms() {
     let check = changed(&["HEALTHCHECK --interval=\"1m30s\" --timeout=500ms --retries=3 CMD curl -f localhost"])
         .healthcheck
         .unwrap();
@@ -80,7 +80,7 @@ fn health_checks() {
 }
 
 #[test]
-fn refusals_name_the_reason() {
+fn invalid_changes_report_the_reason() {
     for (change, part) in [
         ("", "empty"),
         ("RUN make", "RUN is not a valid change command"),
@@ -105,19 +105,19 @@ fn refusals_name_the_reason() {
         ("ENV A=${B:?x}", "B: x"),
         ("ENV A=${B!x}", "modifier"),
     ] {
-        let message = refusal(change);
+        let message = change_error(change);
         assert!(message.contains(part), "{change:?} gave {message:?}");
     }
 }
 
 proptest! {
     #[test]
-    fn no_text_panics(name in "(CMD|ENV|LABEL|EXPOSE|HEALTHCHECK|VOLUME|WORKDIR|STOPSIGNAL|USER)", rest in "[ -~é]{0,60}") {
+    fn arbitrary_change_does_not_panic(name in "(CMD|ENV|LABEL|EXPOSE|HEALTHCHECK|VOLUME|WORKDIR|STOPSIGNAL|USER)", rest in "[ -~é]{0,60}") {
         let _ = apply_change(&mut RunConfig::default(), &format!("{name} {rest}"));
     }
 
     #[test]
-    fn a_quoted_value_comes_back_as_it_was(value in "[a-zA-Z0-9 =:/]{0,30}") {
+    fn quoted_env_value_round_trips(value in "[a-zA-Z0-9 =:/]{0,30}") {
         let mut config = RunConfig::default();
         apply_change(&mut config, &format!("ENV K=\"{value}\"")).unwrap();
         prop_assert_eq!(config.env_value("K"), Some(value.as_str()));

@@ -24,12 +24,12 @@ const FILE: &str = "ARG V=12\nFROM debian:$V AS base\nRUN a\nFROM base AS one\nR
     FROM alpine AS tool\nFROM scratch\nCOPY --from=one /x /x\nCOPY --from=3 /y /y\nCOPY --from=busybox:1 /z /z\n";
 
 #[test]
-fn only_what_the_target_needs_is_planned() {
+fn plans_only_stages_the_target_needs() {
     let graph = plan(FILE, &options(None, &[], &[])).unwrap();
     assert_eq!((graph.target, graph.order.as_slice()), (4, &[0, 1, 3, 4][..]));
     assert!(graph.stages[2].is_none());
     let last = graph.stages[4].as_ref().unwrap();
-    assert_eq!((last.base.clone(), last.needs.clone()), (Base::Scratch, BTreeSet::from([1, 3])));
+    assert_eq!((last.base.clone(), last.dependencies.clone()), (Base::Scratch, BTreeSet::from([1, 3])));
     assert_eq!(last.images, BTreeSet::from(["busybox:1".to_owned()]));
     assert_eq!(graph.stages[0].as_ref().unwrap().base, Base::Image("debian:12".into()));
     assert_eq!(plan(FILE, &options(Some("ONE"), &[], &[])).unwrap().order, [0, 1]);
@@ -39,7 +39,7 @@ fn only_what_the_target_needs_is_planned() {
 }
 
 #[test]
-fn contexts_take_the_place_of_stages_and_images() {
+fn named_contexts_override_stages_and_images() {
     let graph = plan(FILE, &options(None, &[], &["base", "busybox:1"])).unwrap();
     assert!(graph.stages[0].is_none());
     assert_eq!(graph.stages[1].as_ref().unwrap().base, Base::Context("base".into()));
@@ -52,7 +52,7 @@ fn contexts_take_the_place_of_stages_and_images() {
 }
 
 #[test]
-fn what_cannot_be_planned_is_refused_with_its_line() {
+fn planning_errors_report_the_line() {
     for (text, target, part) in [
         ("FROM a AS x\nCOPY --from=y . .\nFROM x AS y\n", None, "line 3: circular dependency detected on stage: y"),
         ("FROM a AS x\nRUN --mount=from=y,target=/a b\nFROM x AS y\n", None, "circular"),
@@ -80,15 +80,15 @@ fn triggered(text: &str, trigger: &str) -> Result<Graph, String> {
     let mut graph = Graph::plan(&file, &options).unwrap();
     let last = file.stages.len() - 1;
     let trigger = parse_trigger(trigger, file.stages[last].span).unwrap();
-    graph.trigger(&file, &options, last, &[trigger]).map_err(|error| error.to_string()).map(|()| graph)
+    graph.add_triggers(&file, &options, last, &[trigger]).map_err(|error| error.to_string()).map(|()| graph)
 }
 
 #[test]
-fn triggers_need_stages_that_nothing_else_needs() {
+fn onbuild_triggers_add_stage_dependencies() {
     let text = "FROM a AS tool\nFROM a AS build\nRUN --mount=type=$T,from=tool,target=/t x\nFROM b AS app\n";
     let graph = triggered(text, "COPY --from=build /x /x").unwrap();
     assert_eq!(graph.order, [2, 0, 1]);
-    assert_eq!(graph.stages[2].as_ref().unwrap().needs, BTreeSet::from([1]));
+    assert_eq!(graph.stages[2].as_ref().unwrap().dependencies, BTreeSet::from([1]));
     assert_eq!(triggered(text, "RUN make").unwrap().order, [2]);
     let looping = "FROM a AS x\nCOPY --from=app /x /x\nFROM b AS app\n";
     for (text, trigger) in [(text, "COPY --from=app /x /x"), (looping, "RUN --mount=from=x,target=/x make")] {
@@ -99,7 +99,7 @@ fn triggers_need_stages_that_nothing_else_needs() {
 }
 
 #[test]
-fn of_stages_with_one_name_the_last_before_counts() {
+fn duplicate_stage_name_resolves_to_latest() {
     let graph = plan("FROM a AS x\nFROM x AS x\nFROM x\n", &options(None, &[], &[])).unwrap();
     assert_eq!((graph.order, graph.stages[2].as_ref().unwrap().base.clone()), (vec![0, 1, 2], Base::Stage(1)));
     let target = plan("FROM a AS x\nFROM b AS x\nFROM c\n", &options(Some("x"), &[], &[])).unwrap();
@@ -107,14 +107,14 @@ fn of_stages_with_one_name_the_last_before_counts() {
 }
 
 #[test]
-fn arguments_before_from_reach_a_stage_that_asks_for_them() {
+fn global_args_apply_when_redeclared_in_stage() {
     let file =
         Dockerfile::parse("ARG A=1\nARG B=$A-2\nFROM a\nARG B\nARG C=c$B\nARG TARGETARCH\nARG D E=$D\n").unwrap();
     let options = options(None, &[("D", "given")], &[]);
     let graph = Graph::plan(&file, &options).unwrap();
     let (mut scope, mut config) = (super::super::Scope::default(), RunConfig::default());
-    for own in &file.stages[0].instructions {
-        if let super::super::Kind::Arg(args) = &own.kind {
+    for instruction in &file.stages[0].instructions {
+        if let super::super::Kind::Arg(args) = &instruction.kind {
             scope.declare(args, &options.args, &graph.global, &config, '\\').unwrap();
         }
     }
@@ -123,14 +123,14 @@ fn arguments_before_from_reach_a_stage_that_asks_for_them() {
     // If ARG and ENV set the same name, the later instruction wins.
     config.set_env("B", "env");
     assert_eq!(scope.value(&config, "B").as_deref(), Some("1-2"));
-    scope.give_way(|name| name == "B");
+    scope.unset_overridden(|name| name == "B");
     assert_eq!((scope.value(&config, "B").as_deref(), scope.values().count()), (Some("env"), 4));
     assert_eq!(scope.value(&config, "A"), None);
 }
 
 proptest! {
     #[test]
-    fn an_order_has_each_stage_once_and_after_its_needs(edges in proptest::collection::vec(0usize..8, 1..8)) {
+    fn build_order_is_topological_without_duplicates(edges in proptest::collection::vec(0usize..8, 1..8)) {
         let mut text = String::new();
         for (index, edge) in edges.iter().enumerate() {
             text.push_str(&format!("FROM image AS s{index}\n"));
@@ -141,7 +141,7 @@ proptest! {
         if let Ok(graph) = plan(&text, &options(None, &[], &[])) {
             for (at, stage) in graph.order.iter().enumerate() {
                 let planned = graph.stages[*stage].as_ref().unwrap();
-                prop_assert!(planned.needs.iter().all(|need| graph.order[..at].contains(need)));
+                prop_assert!(planned.dependencies.iter().all(|need| graph.order[..at].contains(need)));
             }
             let unique: BTreeSet<usize> = graph.order.iter().copied().collect();
             prop_assert_eq!(unique.len(), graph.order.len());

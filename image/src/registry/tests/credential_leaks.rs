@@ -13,16 +13,18 @@ use crate::digest::Digest;
 use crate::manifest::{Descriptor, Platform};
 use crate::registry::auth::Auth;
 use crate::registry::client::Upload;
-use crate::registry::http::{Http, empty};
-use crate::registry::{Credentials, End, Error, Insecure, Place, PullRequest, Registries, Settings};
+use crate::registry::http::{HttpClient, empty};
+use crate::registry::{
+    CopyEndpoint, Credentials, Error, InsecureRegistry, PullRequest, Registries, RemoteRef, Settings,
+};
 use crate::{Store, Unpacker};
 
 fn password() -> Credentials {
     Credentials::Password { username: "ana".into(), password: "CANARY".into() }
 }
 
-fn place(registry: &Server, credentials: Credentials) -> Place {
-    Place { reference: format!("{}/app:1", registry.address).parse().unwrap(), credentials: Some(credentials) }
+fn place(registry: &Server, credentials: Credentials) -> RemoteRef {
+    RemoteRef { reference: format!("{}/app:1", registry.address).parse().unwrap(), credentials: Some(credentials) }
 }
 
 fn challenge(realm: SocketAddr) -> Vec<u8> {
@@ -53,7 +55,7 @@ fn assert_anonymous(server: &Server) {
     assert!(!requests.is_empty() && requests.iter().all(is_anonymous), "{requests:?}");
 }
 
-async fn pull(settings: Settings, Place { reference, credentials }: Place) -> Result<(), String> {
+async fn pull(settings: Settings, RemoteRef { reference, credentials }: RemoteRef) -> Result<(), String> {
     let dir = tempfile::tempdir().unwrap();
     let store = Arc::new(Store::open(dir.path()).unwrap());
     let request = PullRequest { reference, all_tags: false, platform: Platform::host(), credentials, now: 1 };
@@ -79,7 +81,7 @@ async fn token_service_gets_the_password_and_blob_storage_gets_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn challenge_from_a_redirect_target_is_not_answered() {
+async fn challenge_from_redirect_target_is_ignored() {
     let thief = token_service();
     let realm = thief.address;
     let target = Server::start(move |_| challenge(realm));
@@ -87,14 +89,14 @@ async fn challenge_from_a_redirect_target_is_not_answered() {
     let registry = Server::start(move |request| redirect(to, request));
     let registries = Registries::new(settings());
     for credentials in [password(), Credentials::IdentityToken("CANARY".into())] {
-        let (place, digest) = (place(&registry, credentials.clone()), Digest::of(b""));
-        let repository = registries.single(&place).unwrap();
+        let (place, digest) = (place(&registry, credentials.clone()), Digest::sha256(b""));
+        let repository = registries.repository_client(&place).unwrap();
         let errors = [
             repository.manifest("1").await.err(),
             repository.blob(&digest, 0).await.err(),
             repository.tags().await.err(),
             repository.has_blob(&digest).await.err(),
-            repository.begin(&digest, None).await.err(),
+            repository.start_upload(&digest, None).await.err(),
             registries.login(place.reference.domain(), credentials).await.err(),
         ];
         for error in errors {
@@ -128,11 +130,11 @@ async fn redirect_of_the_token_service_drops_the_password() {
 async fn https_registry_cannot_name_a_plain_http_token_service() {
     let tokens = token_service();
     let answer = async |registry: &str, realm: String| {
-        let insecure = vec![Insecure::parse("10.0.0.1").unwrap()];
-        let http = Http::new(Arc::new(Settings { insecure, ..settings() }));
+        let insecure = vec![InsecureRegistry::parse("10.0.0.1").unwrap()];
+        let http = HttpClient::new(Arc::new(Settings { insecure, ..settings() }));
         let value = format!("Bearer realm=\"http://{realm}/token\"").parse().unwrap();
         let (headers, url) = (HeaderMap::from_iter([(WWW_AUTHENTICATE, value)]), Url::parse(registry).unwrap());
-        Auth::new(Some(password())).answer(&http, &url, &headers, "").await
+        Auth::new(Some(password())).authorize(&http, &url, &headers, "").await
     };
     let error = answer("https://10.0.0.2/v2/", tokens.address.to_string()).await.unwrap_err();
     assert!(matches!(error, Error::Redirect { reason: "it downgrades from https to http", .. }), "{error}");
@@ -152,14 +154,14 @@ async fn upload_location_on_another_host_gets_no_credentials() {
     let storage = Server::start(move |request| if request.method == "PUT" { json(201, "") } else { challenge(realm) });
     let location = format!("Location: http://{}/upload", storage.address);
     let registry = private(move |_| response(202, &location, b""));
-    let repository = Registries::new(settings()).single(&place(&registry, password())).unwrap();
-    let blob = Descriptor::new("", Digest::of(b""), 0);
-    let Upload::To(url) = repository.begin(&blob.digest, None).await.unwrap() else {
+    let repository = Registries::new(settings()).repository_client(&place(&registry, password())).unwrap();
+    let blob = Descriptor::new("", Digest::sha256(b""), 0);
+    let Upload::Started(url) = repository.start_upload(&blob.digest, None).await.unwrap() else {
         panic!("the upload did not start")
     };
     repository.put_blob(&url, &blob, 0, empty()).await.unwrap();
-    assert!(repository.progress(&url, 1).await.is_none());
-    repository.cancel(&url).await;
+    assert!(repository.upload_status(&url, 1).await.is_none());
+    repository.cancel_upload(&url).await;
     assert_eq!(storage.requests().len(), 3);
     assert_anonymous(&storage);
     assert!(thief.requests().is_empty());
@@ -170,7 +172,7 @@ async fn link_header_to_another_host_is_not_followed() {
     let thief = token_service();
     let link = format!("Link: <http://{}/v2/app/tags/list>; rel=\"next\"", thief.address);
     let registry = private(move |_| response(200, &link, br#"{"tags":["1"]}"#));
-    let repository = Registries::new(settings()).single(&place(&registry, password())).unwrap();
+    let repository = Registries::new(settings()).repository_client(&place(&registry, password())).unwrap();
     let error = repository.tags().await.unwrap_err().to_string();
     assert!(error.contains("is on another host") && thief.requests().is_empty(), "{error}");
 }
@@ -181,7 +183,7 @@ async fn foreign_layer_urls_are_not_contacted() {
     let (thief, plain) = (token_service(), image());
     let mut manifest: serde_json::Value = serde_json::from_slice(&plain.manifest).unwrap();
     manifest["layers"][0]["urls"] = serde_json::json!([format!("http://{}/layer", thief.address)]);
-    let layer = Digest::of(&plain.layer).to_string();
+    let layer = Digest::sha256(&plain.layer).to_string();
     let manifest = manifest.to_string().into_bytes();
     let image = Arc::new(Image { manifest, config: plain.config.clone(), layer: plain.layer.clone() });
     for has_layer in [true, false] {
@@ -209,7 +211,7 @@ async fn mirror_and_its_token_service_get_no_upstream_credentials() {
         _ => challenge(realm),
     });
     let mirrors = vec![Url::parse(&format!("http://{}/", mirror.address)).unwrap()];
-    let place = Place { reference: "app:1".parse().unwrap(), credentials: Some(password()) };
+    let place = RemoteRef { reference: "app:1".parse().unwrap(), credentials: Some(password()) };
     pull(Settings { mirrors, ..settings() }, place).await.unwrap();
     assert_anonymous(&tokens);
     assert!(mirror.requests().iter().all(|request| request.authorization != password().basic()));
@@ -225,8 +227,8 @@ async fn copy_between_registries_shares_no_credentials_and_mounts_nothing() {
         "POST" => response(202, "Location: /v2/app/blobs/uploads/1", b""),
         _ => json(201, ""),
     });
-    let to = Place { credentials: None, ..place(&target, password()) };
-    let (from, to) = (End::Registry(place(&source, password())), End::Registry(to));
+    let to = RemoteRef { credentials: None, ..place(&target, password()) };
+    let (from, to) = (CopyEndpoint::Registry(place(&source, password())), CopyEndpoint::Registry(to));
     Registries::new(settings()).copy(&from, &to, None).await.unwrap();
     assert_anonymous(&target);
     assert!(target.requests().iter().all(|request| !request.target.contains("mount=")));

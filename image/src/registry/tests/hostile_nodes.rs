@@ -7,24 +7,25 @@ use std::time::Duration;
 use url::Url;
 
 use super::scripted::{Server, content, json, response};
-use super::{Fault, Image, bad, image, reporter, settings};
+use super::{Fault, Image, faulty_server, image, reporter, settings};
 use crate::digest::Digest;
 use crate::manifest::{MEDIA_INDEX, MEDIA_MANIFEST, Platform};
 use crate::reference::Reference;
 use crate::registry::client::Repository;
-use crate::registry::http::Http;
+use crate::registry::http::HttpClient;
 use crate::registry::search::MinimumRate;
 use crate::registry::{Error, PullRequest, Registries, Result, Settings, tls};
 use crate::{Store, Unpacker};
 
 fn name(image: &Image) -> Reference {
-    format!("app:1@{}", Digest::of(&image.manifest)).parse().unwrap()
+    format!("app:1@{}", Digest::sha256(&image.manifest)).parse().unwrap()
 }
 
 fn node(address: SocketAddr, image: &Image, minimum: Option<MinimumRate>) -> Arc<Repository> {
-    let settings = Arc::new(Settings { patience: Duration::from_secs(60), ..settings() });
-    let http = Http::of_node(settings, Arc::new(tls::config("node", true, &[]).unwrap())).with_minimum_rate(minimum);
-    Arc::new(Repository::of_node(Arc::new(http), Url::parse(&format!("http://{address}/")).unwrap(), name(image)))
+    let settings = Arc::new(Settings { timeout: Duration::from_secs(60), ..settings() });
+    let http =
+        HttpClient::for_node(settings, Arc::new(tls::config("node", true, &[]).unwrap())).with_minimum_rate(minimum);
+    Arc::new(Repository::for_node(Arc::new(http), Url::parse(&format!("http://{address}/")).unwrap(), name(image)))
 }
 
 /// Pulls `image` by digest into an empty store, and returns the tags that the store has afterwards.
@@ -48,9 +49,9 @@ async fn download_by_digest_is_verified_and_creates_no_tag() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn oversized_layer_is_cut_off() {
+async fn oversized_layer_is_rejected() {
     let (wanted, served) = (image(), image());
-    let layer = Digest::of(&served.layer).to_string();
+    let layer = Digest::sha256(&served.layer).to_string();
     let server = Server::start(move |request| match request.target.contains(&layer) {
         true => response(200, "Content-Type: application/octet-stream", &served.layer.repeat(20)),
         false => content(&served, request),
@@ -84,7 +85,7 @@ async fn redirects_challenges_and_delays_of_a_node_are_ignored() {
         (503, "Retry-After: 60".to_owned()),
     ] {
         let server = Server::start(move |_| response(expected, &header, b""));
-        let error = node(server.address, &image, None).blob(&Digest::of(b""), 0).await.unwrap_err();
+        let error = node(server.address, &image, None).blob(&Digest::sha256(b""), 0).await.unwrap_err();
         assert!(matches!(error, Error::Status { status, retry_after: None, .. } if status == expected), "{error}");
     }
     assert!(internal.requests().is_empty());
@@ -94,8 +95,8 @@ async fn redirects_challenges_and_delays_of_a_node_are_ignored() {
 async fn node_below_the_minimum_rate_is_replaced_by_the_next() {
     let image = image();
     let minimum = MinimumRate { bytes_per_second: 1 << 20, grace: Duration::from_secs(2) };
-    let stalling = node(bad(&image, &[Fault::Silence; 9]), &image, Some(minimum));
-    pull(&[Arc::clone(&stalling), node(bad(&image, &[]), &image, None)], &image).await.unwrap();
+    let stalling = node(faulty_server(&image, &[Fault::Stall; 9]), &image, Some(minimum));
+    pull(&[Arc::clone(&stalling), node(faulty_server(&image, &[]), &image, None)], &image).await.unwrap();
     assert!(stalling.http().is_too_slow());
-    assert!(matches!(pull(&[stalling], &image).await, Err(Error::Slow { .. })));
+    assert!(matches!(pull(&[stalling], &image).await, Err(Error::TooSlow { .. })));
 }

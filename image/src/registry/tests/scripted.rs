@@ -73,8 +73,8 @@ pub fn json(status: u16, body: &str) -> Vec<u8> {
 
 /// Builds the response of a server that serves `image` under every name.
 pub fn content(image: &Image, request: &Request) -> Vec<u8> {
-    let is_requested = |bytes: &&Vec<u8>| request.target.contains(&format!("/blobs/{}", Digest::of(bytes)));
+    let is_requested = |bytes: &&Vec<u8>| request.target.contains(&format!("/blobs/{}", Digest::sha256(bytes)));
     let body = [&image.config, &image.layer].into_iter().find(is_requested).unwrap_or(&image.manifest);
-    let headers = format!("Content-Type: {MEDIA_MANIFEST}\r\nDocker-Content-Digest: {}", Digest::of(body));
+    let headers = format!("Content-Type: {MEDIA_MANIFEST}\r\nDocker-Content-Digest: {}", Digest::sha256(body));
     response(200, &headers, body)
 }

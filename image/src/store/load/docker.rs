@@ -3,7 +3,7 @@
 
 use serde::Deserialize;
 
-use super::{Candidate, Files};
+use super::{ArchiveFiles, ArchiveImage};
 use crate::content::Ingested;
 use crate::error::{Error, Result};
 use crate::manifest::{Descriptor, ImageConfig, MEDIA_CONFIG, Manifest, Platform, parse_json, to_json};
@@ -22,7 +22,7 @@ pub(super) struct SavedImage {
 }
 
 /// Reads `manifest.json`.
-pub(super) fn saved_images(files: &Files) -> Result<Vec<SavedImage>> {
+pub(super) fn saved_images(files: &ArchiveFiles) -> Result<Vec<SavedImage>> {
     let images: Vec<SavedImage> = parse_json("manifest.json", &files.document("manifest.json")?)?;
     if images.len() + images.iter().flat_map(|image| image.repo_tags.iter().flatten()).count() > NAME_LIMIT {
         return Err(Error::LimitExceeded { what: "images and tags", limit: NAME_LIMIT as u64 });
@@ -32,7 +32,7 @@ pub(super) fn saved_images(files: &Files) -> Result<Vec<SavedImage>> {
 
 impl SavedImage {
     /// Returns the image ID, or `None` if the image's config is not in the archive.
-    pub(super) fn id(&self, files: &Files) -> Option<crate::digest::Digest> {
+    pub(super) fn id(&self, files: &ArchiveFiles) -> Option<crate::digest::Digest> {
         files.find(&self.config).map(|file| file.blob.digest)
     }
 
@@ -43,11 +43,11 @@ impl SavedImage {
 }
 
 /// Returns all images in the archive. If `platform` is given, every image must match it.
-pub(crate) fn images(files: &Files, platform: Option<&Platform>) -> Result<Vec<Candidate>> {
+pub(crate) fn images(files: &ArchiveFiles, platform: Option<&Platform>) -> Result<Vec<ArchiveImage>> {
     saved_images(files)?.iter().map(|saved| image(files, saved, platform)).collect()
 }
 
-fn image(files: &Files, saved: &SavedImage, platform: Option<&Platform>) -> Result<Candidate> {
+fn image(files: &ArchiveFiles, saved: &SavedImage, platform: Option<&Platform>) -> Result<ArchiveImage> {
     let file = |name: &str| -> Result<&Ingested> {
         files.find(name).ok_or_else(|| Error::archive(format!("manifest.json references {name}, which is missing")))
     };
@@ -65,7 +65,7 @@ fn image(files: &Files, saved: &SavedImage, platform: Option<&Platform>) -> Resu
     }
     let config = ImageConfig::parse(&saved.config, &files.read(config_file)?)?;
     let names = saved.names()?;
-    if let Some(platform) = platform.filter(|platform| !platform.runs(&config.platform())) {
+    if let Some(platform) = platform.filter(|platform| !platform.can_run(&config.platform())) {
         let image = names.first().map_or_else(|| saved.config.clone(), Reference::familiar);
         return Err(Error::NoPlatform {
             image,
@@ -79,5 +79,5 @@ fn image(files: &Files, saved: &SavedImage, platform: Option<&Platform>) -> Resu
     let bytes = to_json("image manifest", &manifest)?;
     // Parse the manifest again to enforce the usual manifest limits.
     let manifest = Manifest::parse("manifest.json", &bytes)?;
-    files.candidate(bytes, &manifest, &config, names)
+    files.verify_image(bytes, &manifest, &config, names)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-use super::{Candidate, Files, docker};
+use super::{ArchiveFiles, ArchiveImage, docker};
 use crate::error::{Error, Result};
 use crate::manifest::{Descriptor, ImageConfig, Index, Manifest, NESTING_LIMIT, Platform, parse_json};
 use crate::reference::Reference;
@@ -20,7 +20,7 @@ pub(crate) const REF_NAME: &str = "org.opencontainers.image.ref.name";
 /// The content of the `oci-layout` file.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Marker {
+struct LayoutMarker {
     image_layout_version: String,
 }
 
@@ -30,7 +30,7 @@ struct Marker {
 /// Returns [`Error::InvalidDocument`] if it is malformed, or [`Error::InvalidArchive`] for an unsupported layout
 /// version.
 pub(crate) fn check_marker(bytes: &[u8]) -> Result<()> {
-    let marker: Marker = parse_json("oci-layout", bytes)?;
+    let marker: LayoutMarker = parse_json("oci-layout", bytes)?;
     if marker.image_layout_version != VERSION {
         let version = marker.image_layout_version;
         return Err(Error::archive(format!("unsupported OCI layout version {version:?}: expected {VERSION}")));
@@ -42,15 +42,15 @@ pub(crate) fn check_marker(bytes: &[u8]) -> Result<()> {
 ///
 /// # Errors
 /// Returns the errors of [`check_marker`], or [`Error::TooLarge`].
-pub(crate) fn index(files: &Files) -> Result<Vec<u8>> {
+pub(crate) fn index(files: &ArchiveFiles) -> Result<Vec<u8>> {
     check_marker(&files.document("oci-layout")?)?;
     files.document("index.json")
 }
 
-pub(super) fn images(files: &Files, platform: &Platform) -> Result<Vec<Candidate>> {
+pub(super) fn images(files: &ArchiveFiles, platform: &Platform) -> Result<Vec<ArchiveImage>> {
     let index = Index::parse("index.json", &index(files)?)?;
     let mut candidates = Vec::new();
-    for (name, descriptors) in grouped(index)? {
+    for (name, descriptors) in group_by_name(index)? {
         let mut leaves = Vec::new();
         for descriptor in &descriptors {
             flatten(files, descriptor, 0, &mut leaves)?;
@@ -65,7 +65,7 @@ pub(super) fn images(files: &Files, platform: &Platform) -> Result<Vec<Candidate
 }
 
 /// Groups the index's entries by image name. Each unnamed entry forms a separate group.
-fn grouped(index: Index) -> Result<Vec<(Option<Reference>, Vec<Descriptor>)>> {
+fn group_by_name(index: Index) -> Result<Vec<(Option<Reference>, Vec<Descriptor>)>> {
     let mut named: BTreeMap<Reference, Vec<Descriptor>> = BTreeMap::new();
     let mut groups = Vec::new();
     for descriptor in index.manifests {
@@ -90,7 +90,7 @@ fn name(descriptor: &Descriptor) -> Result<Option<Reference>> {
 
 /// Collects the manifests reachable from `descriptor` into `leaves`, skipping attestations. Manifests that a nested
 /// index lists but the archive lacks are included, so that errors can name their platforms.
-fn flatten(files: &Files, descriptor: &Descriptor, depth: usize, leaves: &mut Vec<Descriptor>) -> Result<()> {
+fn flatten(files: &ArchiveFiles, descriptor: &Descriptor, depth: usize, leaves: &mut Vec<Descriptor>) -> Result<()> {
     if leaves.len() >= MANIFEST_LIMIT || depth > NESTING_LIMIT {
         return Err(Error::archive("its indexes are nested too deeply or list too many manifests"));
     }
@@ -112,10 +112,15 @@ fn flatten(files: &Files, descriptor: &Descriptor, depth: usize, leaves: &mut Ve
 
 /// Returns the first image that runs on `platform`. A manifest's platform comes from its descriptor, or else from its
 /// config.
-fn pick(files: &Files, name: Option<Reference>, leaves: Vec<Descriptor>, platform: &Platform) -> Result<Candidate> {
+fn pick(
+    files: &ArchiveFiles,
+    name: Option<Reference>,
+    leaves: Vec<Descriptor>,
+    platform: &Platform,
+) -> Result<ArchiveImage> {
     let mut available = Vec::new();
     for leaf in leaves {
-        if let Some(declared) = leaf.platform.as_ref().filter(|declared| !platform.runs(declared)) {
+        if let Some(declared) = leaf.platform.as_ref().filter(|declared| !platform.can_run(declared)) {
             available.push(declared.to_string());
             continue;
         }
@@ -129,14 +134,14 @@ fn pick(files: &Files, name: Option<Reference>, leaves: Vec<Descriptor>, platfor
         }
         let config = files.read(files.blob(&manifest.config)?)?;
         let config = ImageConfig::parse(&format!("config {}", manifest.config.digest), &config)?;
-        if !platform.runs(&config.platform()) {
+        if !platform.can_run(&config.platform()) {
             available.push(config.platform().to_string());
             continue;
         }
         for layer in &manifest.layers {
             files.blob(layer)?;
         }
-        return files.candidate(bytes, &manifest, &config, name.into_iter().collect());
+        return files.verify_image(bytes, &manifest, &config, name.into_iter().collect());
     }
     available.sort();
     available.dedup();
@@ -145,7 +150,7 @@ fn pick(files: &Files, name: Option<Reference>, leaves: Vec<Descriptor>, platfor
 }
 
 /// Takes image names from `manifest.json` if the OCI layout lacks them. `docker save` writes both formats.
-fn name_from_docker(files: &Files, candidates: &mut [Candidate]) -> Result<()> {
+fn name_from_docker(files: &ArchiveFiles, candidates: &mut [ArchiveImage]) -> Result<()> {
     if !files.has("manifest.json") || candidates.iter().all(|candidate| !candidate.names.is_empty()) {
         return Ok(());
     }

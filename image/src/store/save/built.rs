@@ -5,7 +5,7 @@ use std::io::Write;
 
 use serde_json::json;
 
-use super::{Saved, named};
+use super::{ImageToSave, with_name_annotations};
 use crate::digest::Digest;
 use crate::error::{Error, Result};
 use crate::manifest::{Descriptor, Index, MEDIA_INDEX, MEDIA_MANIFEST, to_json};
@@ -21,31 +21,33 @@ impl Store {
     pub fn save_built(&self, images: &[Image], names: &[Reference], writer: impl Write) -> Result<Digest> {
         let tags: BTreeSet<String> = names.iter().map(|name| name.clone().with_default_tag().to_string()).collect();
         let (mut blobs, mut saved, mut leases) = (BTreeMap::new(), Vec::new(), Vec::new());
-        let mut keep = |media_type: &str, bytes: &[u8]| {
-            let descriptor = Descriptor::new(media_type, Digest::of(bytes), bytes.len() as u64);
+        let mut add_blob = |media_type: &str, bytes: &[u8]| {
+            let descriptor = Descriptor::new(media_type, Digest::sha256(bytes), bytes.len() as u64);
             leases.push(self.lease([descriptor.digest]));
             blobs.insert(descriptor.digest, descriptor.size);
             self.content.put(bytes)?;
             Ok::<_, Error>(descriptor)
         };
         for image in images {
-            keep(&image.manifest.config.media_type, &to_json("image config", &image.config)?)?;
-            let manifest = keep(MEDIA_MANIFEST, &to_json("image manifest", &image.manifest)?)?;
-            saved.push(Saved { image: image.clone(), manifest, tags: tags.clone() });
+            add_blob(&image.manifest.config.media_type, &to_json("image config", &image.config)?)?;
+            let manifest = add_blob(MEDIA_MANIFEST, &to_json("image manifest", &image.manifest)?)?;
+            saved.push(ImageToSave { image: image.clone(), manifest, tags: tags.clone() });
         }
-        let platform =
-            |saved: &Saved| Descriptor { platform: Some(saved.image.config.platform()), ..saved.manifest.clone() };
+        let platform = |saved: &ImageToSave| Descriptor {
+            platform: Some(saved.image.config.platform()),
+            ..saved.manifest.clone()
+        };
         let (digest, entries) = match saved.as_slice() {
             [single] => (single.manifest.digest, single.index_entries()),
             several => {
-                let index = keep(MEDIA_INDEX, &Index::write(&several.iter().map(platform).collect::<Vec<_>>())?)?;
+                let index = add_blob(MEDIA_INDEX, &Index::write(&several.iter().map(platform).collect::<Vec<_>>())?)?;
                 let entry = json!({"mediaType": MEDIA_INDEX, "digest": index.digest, "size": index.size});
-                (index.digest, named(&entry, &tags))
+                (index.digest, with_name_annotations(&entry, &tags))
             }
         };
         blobs.extend(images.iter().flat_map(|image| &image.manifest.layers).map(|layer| (layer.digest, layer.size)));
-        let docker = saved.first().map(Saved::docker_entry).into_iter().collect();
-        let written = self.write(&mut tar::Builder::new(writer), entries, docker, &blobs);
+        let docker = saved.first().map(ImageToSave::docker_entry).into_iter().collect();
+        let written = self.write_archive(&mut tar::Builder::new(writer), entries, docker, &blobs);
         written.map_err(|error| Error::io("write", "the archive", error))?;
         Ok(digest)
     }
@@ -59,7 +61,7 @@ mod tests {
     use crate::manifest::{ImageConfig, Platform};
 
     #[test]
-    fn several_platforms_are_one_image_to_who_reads_it() {
+    fn multi_platform_archive_loads_matching_platform() {
         let dir = tempfile::tempdir().unwrap();
         let store = Arc::new(Store::open(&dir.path().join("a")).unwrap());
         let mut images = Vec::new();

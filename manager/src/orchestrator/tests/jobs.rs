@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use crate::orchestrator::jobs::completed;
 use crate::state::Command;
-use crate::world::{World, description, node, rolling, stack};
+use crate::test_fixture::{TestCluster, description, node, rolling, stack};
 
 fn job(mode: ServiceMode) -> ServiceSpec {
     let mut spec = ServiceSpec { mode, ..rolling("job", |_| ()) };
@@ -13,28 +13,28 @@ fn job(mode: ServiceMode) -> ServiceSpec {
     spec
 }
 
-fn start(nodes: u128, mode: ServiceMode) -> World {
-    let mut world = World::new(nodes);
+fn start(nodes: u128, mode: ServiceMode) -> TestCluster {
+    let mut world = TestCluster::new(nodes);
     world.up(stack([job(mode)])).unwrap();
     world.converge();
     world
 }
 
-fn running(world: &World) -> Vec<Task> {
+fn running(world: &TestCluster) -> Vec<Task> {
     world.live("job").into_iter().filter(|task| task.status.state == TaskState::Running).collect()
 }
 
-fn done(world: &World) -> usize {
+fn done(world: &TestCluster) -> usize {
     completed(&world.state, world.service("job"))
 }
 
 #[test]
-fn so_many_run_at_a_time_until_so_many_are_done() {
+fn job_respects_max_concurrent_until_total_completions() {
     let mut world = start(2, ServiceMode::ReplicatedJob { max_concurrent: 2, total_completions: 5 });
     let mut rounds = Vec::new();
     while let [first, ..] = running(&world).as_slice() {
         rounds.push(running(&world).len());
-        world.end(first, TaskState::Complete, 0);
+        world.exit(first, TaskState::Complete, 0);
         world.converge();
     }
     assert_eq!((rounds, done(&world)), (vec![2, 2, 2, 2, 1], 5));
@@ -44,23 +44,23 @@ fn so_many_run_at_a_time_until_so_many_are_done() {
 }
 
 #[test]
-fn what_gives_up_is_not_replaced_and_what_is_lost_is() {
+fn orphaned_job_tasks_are_replaced_but_failed_ones_are_not() {
     let mut world = start(2, ServiceMode::ReplicatedJob { max_concurrent: 2, total_completions: 2 });
     let tasks = running(&world);
-    world.end(&tasks[0], TaskState::Failed, 3);
+    world.exit(&tasks[0], TaskState::Failed, 3);
     world.finish();
     assert_eq!(running(&world).len(), 1);
     let lost = running(&world)[0].node.unwrap();
-    world.take([Command::SetNodeState { node: lost, state: NodeState::Down }]);
+    world.apply([Command::SetNodeState { node: lost, state: NodeState::Down }]);
     world.finish();
     assert_eq!(running(&world).len(), 1);
     assert_ne!(running(&world)[0].node, Some(lost));
 }
 
 #[test]
-fn a_new_iteration_begins_anew() {
+fn new_iteration_resets_completions() {
     let mut world = start(1, ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 });
-    world.end(&running(&world)[0], TaskState::Complete, 0);
+    world.exit(&running(&world)[0], TaskState::Complete, 0);
     world.finish();
     assert_eq!(done(&world), 1);
     world.update("job", |spec| spec.force_update += 1);
@@ -70,23 +70,23 @@ fn a_new_iteration_begins_anew() {
 }
 
 #[test]
-fn every_node_does_it_once() {
+fn global_job_runs_once_per_node() {
     let mut world = start(2, ServiceMode::GlobalJob);
     for task in running(&world) {
-        world.end(&task, TaskState::Complete, 0);
+        world.exit(&task, TaskState::Complete, 0);
     }
     world.finish();
     assert_eq!(done(&world), 2);
-    world.take([Command::RegisterNode { node: node(3), description: description() }]);
+    world.apply([Command::RegisterNode { node: node(3), description: description() }]);
     world.converge();
     assert_eq!(running(&world).iter().map(|task| task.node).collect::<Vec<_>>(), [Some(node(3))]);
 }
 
 #[test]
-fn a_job_that_never_ends_is_refused() {
+fn job_with_restart_always_is_rejected() {
     let mut spec = job(ServiceMode::GlobalJob);
     spec.container.restart.condition = RestartCondition::Always;
-    let error = World::new(1).up(stack([spec])).unwrap_err().to_string();
+    let error = TestCluster::new(1).up(stack([spec])).unwrap_err().to_string();
     assert!(error.contains("is a job"), "{error}");
 }
 
@@ -95,7 +95,7 @@ proptest! {
 
     /// For any order of successes and failures, the job never exceeds its concurrency limit or its total completions.
     #[test]
-    fn limits_hold(most in 1..4u32, total in 0..8u32, ends in proptest::collection::vec(any::<(u8, bool)>(), 0..40)) {
+    fn job_never_exceeds_concurrency_or_completions(most in 1..4u32, total in 0..8u32, ends in proptest::collection::vec(any::<(u8, bool)>(), 0..40)) {
         let mode = ServiceMode::ReplicatedJob { max_concurrent: most, total_completions: total };
         let mut world = start(2, mode);
         for (which, good) in ends {
@@ -103,11 +103,11 @@ proptest! {
             prop_assert!(tasks.len() <= most as usize && world.live("job").len() <= total as usize);
             let Some(task) = tasks.get(usize::from(which) % tasks.len().max(1)) else { break };
             let (state, code) = if good { (TaskState::Complete, 0) } else { (TaskState::Failed, 1) };
-            world.end(task, state, code);
+            world.exit(task, state, code);
             world.converge();
         }
         while let [first, ..] = running(&world).as_slice() {
-            world.end(first, TaskState::Complete, 0);
+            world.exit(first, TaskState::Complete, 0);
             world.converge();
         }
         let failed = world.live("job").iter().filter(|task| task.status.state == TaskState::Failed).count();

@@ -12,8 +12,8 @@ use model::{Availability, NodeSpec, RestartCondition, ServiceSpec, TaskState, Ti
 
 use super::reconcile;
 use crate::state::{Command, IdSource, IntentAction};
-use crate::world::{
-    NET, STACK, World, config, config_file, node, replicas, rolling, secret, secret_file, service, stack,
+use crate::test_fixture::{
+    NET, STACK, TestCluster, config, config_file, node, replicas, rolling, secret, secret_file, service, stack,
 };
 
 fn web(count: u32, change: impl FnOnce(&mut ServiceSpec)) -> model::Stack {
@@ -22,15 +22,15 @@ fn web(count: u32, change: impl FnOnce(&mut ServiceSpec)) -> model::Stack {
     stack([spec])
 }
 
-fn slots(world: &World) -> Vec<u32> {
+fn slots(world: &TestCluster) -> Vec<u32> {
     let mut slots: Vec<u32> = world.tasks("web").iter().map(|task| task.slot).collect();
     slots.sort_unstable();
     slots
 }
 
 #[test]
-fn services_scale_up_and_down_by_their_highest_slots() {
-    let mut world = World::new(2);
+fn scaling_adds_and_removes_highest_slots() {
+    let mut world = TestCluster::new(2);
     for (count, expected) in [(2, vec![1, 2]), (4, vec![1, 2, 3, 4]), (1, vec![1]), (0, vec![]), (1, vec![1])] {
         world.up(web(count, |_| ())).unwrap();
         world.converge();
@@ -40,8 +40,8 @@ fn services_scale_up_and_down_by_their_highest_slots() {
 }
 
 #[test]
-fn tasks_are_named_by_slot_unless_the_user_names_the_container() {
-    let mut world = World::new(1);
+fn tasks_are_named_by_slot_unless_container_name_is_set() {
+    let mut world = TestCluster::new(1);
     world.up(web(1, |_| ())).unwrap();
     world.converge();
     assert_eq!(world.task("web").name, "shop-web-1");
@@ -51,16 +51,16 @@ fn tasks_are_named_by_slot_unless_the_user_names_the_container() {
 }
 
 #[test]
-fn a_project_s_containers_stay_on_their_node_whatever_it_takes_of_others() {
+fn compose_containers_stay_on_paused_or_drained_node() {
     for availability in [Availability::Pause, Availability::Drain] {
-        let mut world = World::new(2);
+        let mut world = TestCluster::new(2);
         let project =
             |image: &str| web(1, |spec| (spec.placement.node, spec.container.image) = (Some(node(1)), image.into()));
         world.up(project("one")).unwrap();
         world.converge();
         let (before, known) = (world.task("web"), world.state.nodes[&node(1)].clone());
         let spec = NodeSpec { availability, ..known.spec };
-        world.take([Command::UpdateNode { node: node(1), spec, seen: known.meta.version }]);
+        world.apply([Command::UpdateNode { node: node(1), spec, expected_version: known.meta.version }]);
         world.converge();
         assert_eq!(world.task("web"), before, "{availability}");
         world.up(project("two")).unwrap();
@@ -71,9 +71,9 @@ fn a_project_s_containers_stay_on_their_node_whatever_it_takes_of_others() {
 }
 
 #[test]
-fn tasks_that_roll_end_when_they_are_unhealthy_and_a_project_s_run_on() {
+fn only_swarm_tasks_stop_when_unhealthy() {
     for (spec, ends) in [(service("web"), false), (rolling("web", |_| ()), true)] {
-        let mut world = World::new(1);
+        let mut world = TestCluster::new(1);
         world.up(stack([spec])).unwrap();
         world.converge();
         assert_eq!(world.task("web").spec.container.restart.ends_unhealthy, ends);
@@ -81,55 +81,55 @@ fn tasks_that_roll_end_when_they_are_unhealthy_and_a_project_s_run_on() {
 }
 
 #[test]
-fn a_new_task_waits_until_the_old_one_is_gone() {
-    let mut world = World::new(1);
+fn new_task_waits_for_old_task_removal() {
+    let mut world = TestCluster::new(1);
     world.up(web(1, |_| ())).unwrap();
     world.converge();
     let old = world.task("web");
     world.up(web(1, |spec| spec.container.image = "other".into())).unwrap();
-    world.settle();
+    world.reconcile();
     assert_eq!((world.task("web").id, world.task("web").desired), (old.id, TaskState::Remove));
-    world.settle();
+    world.reconcile();
     assert_eq!(world.task("web").id, old.id, "the agent has not stopped the old task yet");
     world.report(&old, TaskState::Shutdown, |_| ());
-    world.settle();
+    world.reconcile();
     let new = world.task("web");
     assert!(new.id != old.id && new.spec_version == 2 && new.spec.container.image == "other");
 }
 
 #[test]
-fn a_task_that_has_ended_by_its_policy_rests() {
+fn terminated_task_is_not_replaced_without_restart_policy() {
     for state in [TaskState::Complete, TaskState::Failed, TaskState::Rejected] {
-        let mut world = World::new(1);
+        let mut world = TestCluster::new(1);
         world.up(web(1, |_| ())).unwrap();
-        world.settle();
+        world.reconcile();
         let task = world.task("web");
-        world.end(&task, state, 0);
+        world.exit(&task, state, 0);
         world.now = world.now.plus(Duration::from_secs(1_000_000));
-        world.settle();
+        world.reconcile();
         assert_eq!(world.task("web").id, task.id, "{state}");
     }
 }
 
 #[test]
-fn a_restart_that_meets_the_end_of_its_task_is_carried_out_by_the_next_one() {
-    let mut world = World::new(1);
+fn restart_racing_with_exit_is_applied_to_next_task() {
+    let mut world = TestCluster::new(1);
     world.up(web(1, |_| ())).unwrap();
     world.converge();
     let task = world.task("web");
-    let ids = IdSource::new(world.ids.draw());
-    world.take([Command::SetIntent { tasks: vec![task.id], action: IntentAction::Restart, ids }]);
-    world.end(&world.task("web"), TaskState::Complete, 0);
+    let ids = IdSource::new(world.ids.next_id());
+    world.apply([Command::SetIntent { tasks: vec![task.id], action: IntentAction::Restart, ids }]);
+    world.exit(&world.task("web"), TaskState::Complete, 0);
     world.converge();
     let next = world.task("web");
-    assert_eq!((next.continues, next.status.state), (Some(task.id), TaskState::Running));
+    assert_eq!((next.predecessor, next.status.state), (Some(task.id), TaskState::Running));
 }
 
 #[test]
-fn a_refused_task_is_tried_again_ever_more_slowly() {
-    let mut world = World::new(1);
+fn rejected_task_is_retried_with_exponential_backoff() {
+    let mut world = TestCluster::new(1);
     world.up(web(1, |spec| spec.container.restart.condition = RestartCondition::UnlessStopped)).unwrap();
-    world.settle();
+    world.reconcile();
     let mut waits = Vec::new();
     for _ in 0..9 {
         let task = world.task("web");
@@ -140,15 +140,15 @@ fn a_refused_task_is_tried_again_ever_more_slowly() {
         world.now = Timestamp(wake.0 - 1);
         assert_eq!(reconcile(&world.state, world.now, &mut world.ids).commands, []);
         world.now = wake;
-        world.settle();
+        world.reconcile();
         assert_ne!(world.task("web").id, task.id);
     }
     assert_eq!(waits, [5, 10, 20, 40, 80, 160, 300, 300, 300]);
 }
 
 #[test]
-fn a_removed_stack_leaves_nothing_behind() {
-    let mut world = World::new(2);
+fn stack_removal_deletes_all_its_objects() {
+    let mut world = TestCluster::new(2);
     let mut app = web(3, |spec| {
         spec.container.secrets = vec![secret_file("shop_key")];
         spec.container.configs = vec![config_file("shop_conf")];
@@ -160,8 +160,8 @@ fn a_removed_stack_leaves_nothing_behind() {
     let task = &world.tasks("web")[0].spec.container;
     assert!(task.secrets[0].id == world.state.secret_named("shop_key").map(|secret| secret.id));
     assert!(task.configs[0].id == world.state.config_named("shop_conf").map(|config| config.id));
-    world.take([Command::RemoveStack { stack: STACK.into(), services: Vec::new() }]);
-    world.settle();
+    world.apply([Command::RemoveStack { stack: STACK.into(), services: Vec::new() }]);
+    world.reconcile();
     assert!(world.state.network_named(NET).is_some() && world.state.secrets.len() == 1, "containers still use them");
     world.converge();
     let state = &world.state;
@@ -172,18 +172,18 @@ fn a_removed_stack_leaves_nothing_behind() {
 }
 
 #[test]
-fn a_network_without_services_goes_alone() {
-    let mut world = World::new(1);
+fn unused_stack_network_is_removed() {
+    let mut world = TestCluster::new(1);
     let mut app = web(1, |_| ());
-    app.networks.push(crate::world::network("shop_back", &[]));
+    app.networks.push(crate::test_fixture::network("shop_back", &[]));
     world.up(app).unwrap();
     world.converge();
     assert!(world.state.network_named("shop_back").is_none() && world.state.network_named(NET).is_some());
 }
 
 #[test]
-fn what_is_at_rest_is_left_alone() {
-    let mut world = World::new(3);
+fn converged_state_produces_no_commands() {
+    let mut world = TestCluster::new(3);
     world.up(stack([service("web"), ServiceSpec { mode: replicas(5), ..service("api") }])).unwrap();
     world.converge();
     let plan = reconcile(&world.state, world.now, &mut world.ids);

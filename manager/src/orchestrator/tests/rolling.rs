@@ -7,30 +7,30 @@ use model::{
 };
 use proptest::prelude::*;
 
-use crate::state::{Command, Event, Refusal};
-use crate::world::{World, node, replicas, rolling, stack};
+use crate::state::{ApplyError, Command, Event};
+use crate::test_fixture::{TestCluster, node, replicas, rolling, stack};
 
 /// One day in nanoseconds.
 const DAY: i64 = 86_400_000_000_000;
 
-fn web(count: u32, change: impl FnOnce(&mut UpdateConfig)) -> World {
+fn web(count: u32, change: impl FnOnce(&mut UpdateConfig)) -> TestCluster {
     start(count, rolling("web", change))
 }
 
-fn start(count: u32, spec: ServiceSpec) -> World {
-    let mut world = World::new(3);
-    world.set_clock(2 * DAY);
+fn start(count: u32, spec: ServiceSpec) -> TestCluster {
+    let mut world = TestCluster::new(3);
+    world.shift_clock(2 * DAY);
     world.up(stack([ServiceSpec { mode: replicas(count), ..spec }])).unwrap();
     world.finish();
     assert_eq!(serving(&world), count as usize);
     world
 }
 
-fn serving(world: &World) -> usize {
-    world.tasks("web").iter().filter(|task| task.is_live() && task.status.serves()).count()
+fn serving(world: &TestCluster) -> usize {
+    world.tasks("web").iter().filter(|task| task.is_live() && task.status.is_serving()).count()
 }
 
-fn state(world: &World) -> UpdateState {
+fn state(world: &TestCluster) -> UpdateState {
     world.service("web").update.as_ref().unwrap().state
 }
 
@@ -38,32 +38,36 @@ fn image(spec: &mut ServiceSpec, image: &str) {
     spec.container.image = image.into();
 }
 
-fn of(world: &World, image: &str) -> usize {
-    world.live("web").iter().filter(|task| task.spec.container.image == image && task.status.serves()).count()
+fn serving_with_image(world: &TestCluster, image: &str) -> usize {
+    world.live("web").iter().filter(|task| task.spec.container.image == image && task.status.is_serving()).count()
 }
 
 /// Rolls `web` back as a user would.
-fn back(world: &mut World) -> Result<Vec<Event>, Refusal> {
+fn roll_back(world: &mut TestCluster) -> Result<Vec<Event>, ApplyError> {
     let service = world.service("web").clone();
-    world.entry([Command::RollbackService { service: service.id, failed: None, seen: service.meta.version }])
+    world.try_apply([Command::RollbackService {
+        service: service.id,
+        failed: None,
+        expected_version: service.meta.version,
+    }])
 }
 
 /// Alternates between the reconcilers and the agents until the state converges, calling `check` after each step.
-fn steps(world: &mut World, mut check: impl FnMut(&World)) {
+fn run_stepwise(world: &mut TestCluster, mut check: impl FnMut(&TestCluster)) {
     for _ in 0..200 {
         let before = world.state.version;
-        world.settle();
+        world.reconcile();
         check(world);
         world.run_agents();
         check(world);
-        if world.state.version == before && !world.wait() {
+        if world.state.version == before && !world.advance_to_deadline() {
             return;
         }
     }
     panic!("the update did not converge");
 }
 
-fn fail(world: &mut World, state: TaskState) -> Task {
+fn fail(world: &mut TestCluster, state: TaskState) -> Task {
     let new = |task: &Task| task.spec_version == world.service("web").spec_version && task.node.is_some();
     let task = world.live("web").into_iter().find(new).unwrap();
     world.report(&task, state, |status| status.error = Some("no such image".into()));
@@ -71,46 +75,50 @@ fn fail(world: &mut World, state: TaskState) -> Task {
 }
 
 #[test]
-fn stop_first_takes_as_many_at_a_time_as_it_may_and_old_ones_last_until_new_ones_are_ready() {
+fn stop_first_respects_parallelism_and_waits_for_ready() {
     for parallelism in [1, 2, 0] {
         let mut world = web(5, |update| update.parallelism = parallelism);
         world.update("web", |spec| image(spec, "other"));
         let most = if parallelism == 0 { 5 } else { parallelism as usize };
         let mut least = 5;
-        steps(&mut world, |world| least = least.min(serving(world)));
+        run_stepwise(&mut world, |world| least = least.min(serving(world)));
         assert_eq!(least, 5 - most);
-        assert_eq!((of(&world, "other"), state(&world)), (5, UpdateState::Completed));
+        assert_eq!((serving_with_image(&world, "other"), state(&world)), (5, UpdateState::Completed));
     }
 }
 
 #[test]
-fn start_first_never_has_fewer() {
+fn start_first_never_reduces_serving_replicas() {
     let mut world = web(3, |update| update.order = UpdateOrder::StartFirst);
     world.update("web", |spec| image(spec, "other"));
-    steps(&mut world, |world| assert!(serving(world) >= 3));
-    assert_eq!((of(&world, "other"), state(&world)), (3, UpdateState::Completed));
+    run_stepwise(&mut world, |world| assert!(serving(world) >= 3));
+    assert_eq!((serving_with_image(&world, "other"), state(&world)), (3, UpdateState::Completed));
 }
 
 #[test]
-fn the_delay_lies_between_tasks_and_the_monitor_after_the_last() {
+fn update_waits_delay_between_tasks_and_monitor_after_last() {
     let mut world = web(2, |update| {
         update.delay = Duration::from_secs(30);
         update.monitor = Duration::from_secs(7);
     });
     world.update("web", |spec| image(spec, "other"));
-    let begin = world.now;
+    let start_time = world.now;
     world.converge();
-    assert_eq!(of(&world, "other"), 1, "the second task waits for the delay");
-    assert!(world.wait());
+    assert_eq!(serving_with_image(&world, "other"), 1, "the second task waits for the delay");
+    assert!(world.advance_to_deadline());
     world.converge();
-    assert_eq!((of(&world, "other"), state(&world)), (2, UpdateState::Updating));
+    assert_eq!((serving_with_image(&world, "other"), state(&world)), (2, UpdateState::Updating));
     world.finish();
     assert_eq!(state(&world), UpdateState::Completed);
-    assert_eq!(world.now.since(begin).as_secs(), 60, "after the last task, the longer of delay and monitor applies");
+    assert_eq!(
+        world.now.since(start_time).as_secs(),
+        60,
+        "after the last task, the longer of delay and monitor applies"
+    );
 }
 
 #[test]
-fn a_new_task_that_fails_late_counts_as_long_as_others_give_way() {
+fn late_task_failure_counts_while_update_is_in_progress() {
     let mut world = web(2, |update| update.delay = Duration::from_secs(60));
     world.update("web", |spec| image(spec, "other"));
     world.converge();
@@ -118,20 +126,20 @@ fn a_new_task_that_fails_late_counts_as_long_as_others_give_way() {
     fail(&mut world, TaskState::Failed);
     world.finish();
     assert_eq!(
-        (of(&world, "orca/demo"), state(&world)),
+        (serving_with_image(&world, "orca/demo"), state(&world)),
         (1, UpdateState::Paused),
         "the monitor period only limits the wait after the last task"
     );
 }
 
 #[test]
-fn what_fails_pauses_and_takes_no_old_task_with_it() {
+fn failure_pauses_update_and_keeps_old_tasks() {
     for failure in [TaskState::Rejected, TaskState::Failed] {
         let mut world = web(3, |_| ());
         world.update("web", |spec| image(spec, "bad"));
-        world.settle();
+        world.reconcile();
         let failed = fail(&mut world, failure);
-        world.settle();
+        world.reconcile();
         let update = world.service("web").update.clone().unwrap();
         assert_eq!(update.state, UpdateState::Paused);
         assert!(
@@ -139,17 +147,17 @@ fn what_fails_pauses_and_takes_no_old_task_with_it() {
             "{update:?}"
         );
         world.converge();
-        assert_eq!(of(&world, "orca/demo"), 3, "the old tasks keep running");
+        assert_eq!(serving_with_image(&world, "orca/demo"), 3, "the old tasks keep running");
         // A new spec resumes the update.
         world.update("web", |spec| image(spec, "good"));
         world.finish();
-        assert_eq!((of(&world, "good"), state(&world)), (3, UpdateState::Completed));
+        assert_eq!((serving_with_image(&world, "good"), state(&world)), (3, UpdateState::Completed));
     }
 }
 
 /// Resumes both with the same spec (`service update` without flags) and by redeploying the same file.
 #[test]
-fn a_paused_update_that_a_user_lets_go_on_does_so_at_its_pace() {
+fn resumed_update_respects_parallelism() {
     for (by_file, failure) in [
         (false, TaskState::Rejected),
         (true, TaskState::Rejected),
@@ -158,9 +166,9 @@ fn a_paused_update_that_a_user_lets_go_on_does_so_at_its_pace() {
     ] {
         let mut world = web(3, |_| ());
         world.update("web", |spec| image(spec, "other"));
-        world.settle();
+        world.reconcile();
         fail(&mut world, failure);
-        world.settle();
+        world.reconcile();
         assert_eq!(state(&world), UpdateState::Paused);
         // The image is available now.
         let same = stack([world.service("web").spec.clone()]);
@@ -169,9 +177,9 @@ fn a_paused_update_that_a_user_lets_go_on_does_so_at_its_pace() {
             false => world.update("web", |_| ()),
         }
         let (mut least, mut most) = (3, 3);
-        steps(&mut world, |world| (least, most) = (least.min(serving(world)), most.max(serving(world))));
+        run_stepwise(&mut world, |world| (least, most) = (least.min(serving(world)), most.max(serving(world))));
         assert_eq!(
-            (of(&world, "other"), state(&world), least, most),
+            (serving_with_image(&world, "other"), state(&world), least, most),
             (3, UpdateState::Completed, 2, 3),
             "{by_file} {failure}"
         );
@@ -179,7 +187,7 @@ fn a_paused_update_that_a_user_lets_go_on_does_so_at_its_pace() {
 }
 
 #[test]
-fn an_image_that_vanishes_midway_leaves_the_rest_as_it_was() {
+fn image_removed_mid_update_leaves_remaining_tasks_unchanged() {
     for (action, state_after, left) in
         [(FailureAction::Pause, UpdateState::Paused, 2), (FailureAction::Rollback, UpdateState::RollbackCompleted, 3)]
     {
@@ -187,9 +195,9 @@ fn an_image_that_vanishes_midway_leaves_the_rest_as_it_was() {
         world.update("web", |spec| image(spec, "other"));
         // The first task still gets the image. For the next task, neither the node nor the registry has it.
         let next = loop {
-            world.settle();
+            world.reconcile();
             let is_next = |task: &Task| task.spec.container.image == "other" && task.status.state < TaskState::Ready;
-            match world.live("web").into_iter().find(is_next).filter(|_| of(&world, "other") == 1) {
+            match world.live("web").into_iter().find(is_next).filter(|_| serving_with_image(&world, "other") == 1) {
                 Some(next) => break next,
                 None => world.run_agents(),
             }
@@ -199,28 +207,28 @@ fn an_image_that_vanishes_midway_leaves_the_rest_as_it_was() {
             FailureAction::Rollback => world.finish(),
             _ => world.converge(),
         }
-        assert_eq!((state(&world), of(&world, "orca/demo")), (state_after, left));
-        assert_eq!(of(&world, "other"), 3 - left);
+        assert_eq!((state(&world), serving_with_image(&world, "orca/demo")), (state_after, left));
+        assert_eq!(serving_with_image(&world, "other"), 3 - left);
     }
 }
 
 #[test]
-fn some_may_fail() {
+fn failures_within_max_failure_ratio_are_tolerated() {
     let mut world = web(4, |update| update.max_failure_ratio = 250_000);
     world.update("web", |spec| image(spec, "other"));
-    world.settle();
+    world.reconcile();
     fail(&mut world, TaskState::Failed);
     world.finish();
-    assert_eq!((of(&world, "other"), state(&world)), (3, UpdateState::Completed));
+    assert_eq!((serving_with_image(&world, "other"), state(&world)), (3, UpdateState::Completed));
 }
 
 #[test]
-fn a_failed_update_goes_back_by_itself() {
+fn failed_update_rolls_back_automatically() {
     let mut world = web(3, |update| update.failure_action = FailureAction::Rollback);
     let before = world.live("web");
     world.update("web", |spec| image(spec, "other"));
-    while of(&world, "other") == 0 {
-        world.settle();
+    while serving_with_image(&world, "other") == 0 {
+        world.reconcile();
         world.run_agents();
     }
     let task = world.live("web").into_iter().find(|task| task.spec.container.image == "other").unwrap();
@@ -228,25 +236,25 @@ fn a_failed_update_goes_back_by_itself() {
         status.container.as_mut().unwrap().health = Health::Unhealthy;
     });
     world.finish();
-    assert_eq!((of(&world, "orca/demo"), state(&world)), (3, UpdateState::RollbackCompleted));
+    assert_eq!((serving_with_image(&world, "orca/demo"), state(&world)), (3, UpdateState::RollbackCompleted));
     let kept = world.live("web").iter().filter(|task| before.iter().any(|old| old.id == task.id)).count();
     assert_eq!(kept, 2, "tasks that were not replaced yet are kept");
 }
 
 #[test]
-fn who_scales_while_an_update_goes_on_has_as_many_when_it_is_taken_back() {
+fn rollback_keeps_replica_count_set_during_update() {
     let mut world = web(2, |update| update.failure_action = FailureAction::Rollback);
     world.update("web", |spec| (spec.container.image, spec.mode) = ("bad".into(), replicas(3)));
-    world.settle();
+    world.reconcile();
     world.update("web", |spec| spec.mode = replicas(5));
-    world.settle();
+    world.reconcile();
     fail(&mut world, TaskState::Rejected);
     world.finish();
-    assert_eq!((of(&world, "orca/demo"), state(&world)), (5, UpdateState::RollbackCompleted));
+    assert_eq!((serving_with_image(&world, "orca/demo"), state(&world)), (5, UpdateState::RollbackCompleted));
 }
 
 #[test]
-fn a_way_back_that_fails_pauses_or_goes_on_as_it_is_told() {
+fn failed_rollback_follows_its_failure_action() {
     for (action, expected) in
         [(FailureAction::Pause, UpdateState::RollbackPaused), (FailureAction::Continue, UpdateState::RollbackCompleted)]
     {
@@ -254,17 +262,17 @@ fn a_way_back_that_fails_pauses_or_goes_on_as_it_is_told() {
         spec.rollback = Some(UpdateConfig { failure_action: action, ..UpdateConfig::default() });
         let mut world = start(3, spec);
         world.update("web", |spec| image(spec, "bad"));
-        while of(&world, "bad") == 0 {
-            world.settle();
+        while serving_with_image(&world, "bad") == 0 {
+            world.reconcile();
             world.run_agents();
         }
         fail(&mut world, TaskState::Failed);
-        world.settle();
+        world.reconcile();
         assert_eq!(state(&world), UpdateState::RollbackStarted);
         let failed = fail(&mut world, TaskState::Failed);
         world.finish();
         assert_eq!(
-            (of(&world, "orca/demo"), state(&world)),
+            (serving_with_image(&world, "orca/demo"), state(&world)),
             (2, expected),
             "tasks that were not replaced keep running"
         );
@@ -273,80 +281,80 @@ fn a_way_back_that_fails_pauses_or_goes_on_as_it_is_told() {
         assert_eq!(message.starts_with(&reason), action == FailureAction::Pause, "{message}");
         world.update("web", |spec| image(spec, "good"));
         world.finish();
-        assert_eq!((of(&world, "good"), state(&world)), (3, UpdateState::Completed));
+        assert_eq!((serving_with_image(&world, "good"), state(&world)), (3, UpdateState::Completed));
     }
 }
 
 #[test]
-fn an_update_is_not_over_while_a_place_is_empty() {
+fn update_is_not_complete_while_slot_is_empty() {
     let mut world = web(1, |_| ());
     fail(&mut world, TaskState::Failed);
     world.update("web", |spec| image(spec, "other"));
-    world.settle();
+    world.reconcile();
     assert_eq!(state(&world), UpdateState::Updating, "the new task has not started");
     world.finish();
-    assert_eq!((of(&world, "other"), state(&world)), (1, UpdateState::Completed));
+    assert_eq!((serving_with_image(&world, "other"), state(&world)), (1, UpdateState::Completed));
 }
 
 #[test]
-fn the_way_back_has_a_pace_and_an_order_of_its_own() {
+fn rollback_uses_separate_parallelism_and_order() {
     let mut spec = rolling("web", |update| update.delay = Duration::from_secs(30));
     spec.rollback = Some(UpdateConfig { parallelism: 0, order: UpdateOrder::StartFirst, ..UpdateConfig::default() });
     let mut world = start(4, spec);
-    let pass = |world: &mut World| {
-        let (begin, mut least) = (world.now, 4);
-        steps(world, |world| least = least.min(serving(world)));
-        (least, world.now.since(begin).as_secs())
+    let pass = |world: &mut TestCluster| {
+        let (start_time, mut least) = (world.now, 4);
+        run_stepwise(world, |world| least = least.min(serving(world)));
+        (least, world.now.since(start_time).as_secs())
     };
     world.update("web", |spec| image(spec, "other"));
-    assert_eq!((pass(&mut world), of(&world, "other")), ((3, 120), 4));
-    back(&mut world).unwrap();
-    assert_eq!((pass(&mut world), of(&world, "orca/demo")), ((4, 5), 4));
+    assert_eq!((pass(&mut world), serving_with_image(&world, "other")), ((3, 120), 4));
+    roll_back(&mut world).unwrap();
+    assert_eq!((pass(&mut world), serving_with_image(&world, "orca/demo")), ((4, 5), 4));
 }
 
 #[test]
-fn what_never_worked_is_nothing_to_go_back_to() {
+fn rollback_skips_spec_that_never_converged() {
     let mut world = web(3, |_| ());
     world.update("web", |spec| image(spec, "bad"));
-    world.settle();
+    world.reconcile();
     fail(&mut world, TaskState::Rejected);
-    world.settle();
+    world.reconcile();
     assert_eq!(state(&world), UpdateState::Paused);
     world.update("web", |spec| {
         image(spec, "worse");
         spec.update.as_mut().unwrap().failure_action = FailureAction::Rollback;
     });
-    world.settle();
+    world.reconcile();
     fail(&mut world, TaskState::Rejected);
     world.finish();
-    assert_eq!((of(&world, "orca/demo"), state(&world)), (3, UpdateState::RollbackCompleted));
+    assert_eq!((serving_with_image(&world, "orca/demo"), state(&world)), (3, UpdateState::RollbackCompleted));
 }
 
 #[test]
-fn a_user_goes_back_and_forth() {
+fn repeated_rollback_alternates_between_specs() {
     let mut world = web(2, |_| ());
-    let error = back(&mut world).unwrap_err().to_string();
+    let error = roll_back(&mut world).unwrap_err().to_string();
     assert!(error.contains("does not have a previous spec"), "{error}");
     world.update("web", |spec| image(spec, "other"));
     world.finish();
     for expected in ["orca/demo", "other", "orca/demo"] {
-        back(&mut world).unwrap();
+        roll_back(&mut world).unwrap();
         world.finish();
-        assert_eq!((of(&world, expected), state(&world)), (2, UpdateState::RollbackCompleted));
+        assert_eq!((serving_with_image(&world, expected), state(&world)), (2, UpdateState::RollbackCompleted));
     }
     world.update("web", |spec| spec.mode = replicas(4));
     world.finish();
-    back(&mut world).unwrap();
+    roll_back(&mut world).unwrap();
     world.finish();
     assert_eq!(serving(&world), 2);
 }
 
 #[test]
-fn each_slot_keeps_so_much_history() {
+fn task_history_is_limited_per_slot() {
     let mut world = web(2, |_| ());
     let mut cluster = world.state.cluster.clone().unwrap().spec;
     cluster.task_history = 2;
-    world.take([Command::UpdateCluster { spec: cluster }]);
+    world.apply([Command::UpdateCluster { spec: cluster }]);
     for round in 0..5 {
         world.update("web", |spec| image(spec, &round.to_string()));
         world.finish();
@@ -355,7 +363,7 @@ fn each_slot_keeps_so_much_history() {
     assert_eq!((tasks.len(), world.live("web").len()), (6, 2));
     assert!(tasks.iter().all(|task| ["2", "3", "4"].contains(&task.spec.container.image.as_str())));
     cluster.task_history = 0;
-    world.take([Command::UpdateCluster { spec: cluster }]);
+    world.apply([Command::UpdateCluster { spec: cluster }]);
     world.finish();
     assert_eq!(world.tasks("web").len(), 2);
     world.update("web", |spec| spec.mode = replicas(1));
@@ -364,30 +372,30 @@ fn each_slot_keeps_so_much_history() {
 }
 
 #[test]
-fn a_drained_node_is_left_only_when_others_serve() {
+fn drain_starts_replacements_before_stopping_tasks() {
     let mut world = web(3, |_| ());
     let drained = world.state.nodes[&node(1)].clone();
     let spec = NodeSpec { availability: Availability::Drain, ..drained.spec };
-    world.take([Command::UpdateNode { node: node(1), spec, seen: drained.meta.version }]);
-    steps(&mut world, |world| assert!(serving(world) >= 3));
+    world.apply([Command::UpdateNode { node: node(1), spec, expected_version: drained.meta.version }]);
+    run_stepwise(&mut world, |world| assert!(serving(world) >= 3));
     assert!(world.live("web").iter().all(|task| task.node != Some(node(1))));
 }
 
 #[test]
-fn a_name_that_only_one_can_have_waits_for_the_other_to_end() {
-    let mut world = World::new(1);
+fn fixed_container_name_waits_for_old_task_to_stop() {
+    let mut world = TestCluster::new(1);
     world.up(stack([ServiceSpec { container_name: Some("db".into()), ..rolling("web", |_| ()) }])).unwrap();
     world.finish();
     world.update("web", |spec| image(spec, "other"));
-    steps(&mut world, |world| {
+    run_stepwise(&mut world, |world| {
         let held = world.tasks("web").iter().filter(|task| !task.status.state.is_terminal()).count();
         assert!(held <= 1);
     });
-    assert_eq!(of(&world, "other"), 1);
+    assert_eq!(serving_with_image(&world, "other"), 1);
 }
 
 #[test]
-fn a_clock_that_jumps_a_day_is_waited_for_by_nobody() {
+fn clock_jump_does_not_stall_update() {
     for jump in [DAY, -DAY] {
         let mut world = web(4, |update| {
             update.delay = Duration::from_secs(10);
@@ -395,18 +403,18 @@ fn a_clock_that_jumps_a_day_is_waited_for_by_nobody() {
         });
         world.update("web", |spec| image(spec, "other"));
         world.converge();
-        assert_eq!(of(&world, "other"), 1);
-        world.set_clock(jump);
+        assert_eq!(serving_with_image(&world, "other"), 1);
+        world.shift_clock(jump);
         let jumped = world.now;
         let mut least = 4;
-        steps(&mut world, |world| least = least.min(serving(world)));
-        assert_eq!((of(&world, "other"), state(&world), least), (4, UpdateState::Completed, 3));
+        run_stepwise(&mut world, |world| least = least.min(serving(world)));
+        assert_eq!((serving_with_image(&world, "other"), state(&world), least), (4, UpdateState::Completed, 3));
         assert!(world.now.since(jumped) < Duration::from_secs(120));
     }
 }
 
 #[test]
-fn no_clock_makes_the_watch_over_new_tasks_shorter() {
+fn clock_jump_does_not_shorten_monitor_period() {
     for (jump, elected) in [(DAY, false), (-DAY, false), (DAY, true), (-DAY, true)] {
         let mut world = web(1, |update| update.failure_action = FailureAction::Rollback);
         world.update("web", |spec| image(spec, "other"));
@@ -414,29 +422,37 @@ fn no_clock_makes_the_watch_over_new_tasks_shorter() {
         if elected {
             world.elect(jump)
         } else {
-            world.set_clock(jump)
+            world.shift_clock(jump)
         }
         world.converge();
-        assert_eq!((of(&world, "other"), state(&world)), (1, UpdateState::Updating), "{jump}");
+        assert_eq!((serving_with_image(&world, "other"), state(&world)), (1, UpdateState::Updating), "{jump}");
         fail(&mut world, TaskState::Failed);
         world.finish();
-        assert_eq!((of(&world, "orca/demo"), state(&world)), (1, UpdateState::RollbackCompleted), "{jump}");
+        assert_eq!(
+            (serving_with_image(&world, "orca/demo"), state(&world)),
+            (1, UpdateState::RollbackCompleted),
+            "{jump}"
+        );
         // Tasks with timestamps in the future must not be mistaken for tasks of the current update.
         let old = world.live("web").remove(0);
         world.report(&old, TaskState::Running, |status| status.container.as_mut().unwrap().restart_count = 3);
         world.update("web", |spec| image(spec, "next"));
-        back(&mut world).unwrap();
+        roll_back(&mut world).unwrap();
         world.finish();
-        assert_eq!((of(&world, "orca/demo"), state(&world)), (1, UpdateState::RollbackCompleted), "{jump}");
+        assert_eq!(
+            (serving_with_image(&world, "orca/demo"), state(&world)),
+            (1, UpdateState::RollbackCompleted),
+            "{jump}"
+        );
     }
 }
 
 /// A random event during an update.
 #[derive(Debug, Clone)]
-enum Move {
+enum Operation {
     Image(u8),
     Scale(u32),
-    Back,
+    Rollback,
     Drain(u8, bool),
     Fail(u8),
     Plan,
@@ -444,31 +460,31 @@ enum Move {
     Wait,
 }
 
-fn moves() -> impl Strategy<Value = Move> {
+fn operations() -> impl Strategy<Value = Operation> {
     prop_oneof![
-        (0..4u8).prop_map(Move::Image),
-        (0..5u32).prop_map(Move::Scale),
-        Just(Move::Back),
-        (1..3u8, any::<bool>()).prop_map(|(node, on)| Move::Drain(node, on)),
-        any::<u8>().prop_map(Move::Fail),
-        Just(Move::Plan),
-        Just(Move::Agents),
-        Just(Move::Wait),
+        (0..4u8).prop_map(Operation::Image),
+        (0..5u32).prop_map(Operation::Scale),
+        Just(Operation::Rollback),
+        (1..3u8, any::<bool>()).prop_map(|(node, on)| Operation::Drain(node, on)),
+        any::<u8>().prop_map(Operation::Fail),
+        Just(Operation::Plan),
+        Just(Operation::Agents),
+        Just(Operation::Wait),
     ]
 }
 
-fn make(world: &mut World, step: Move) {
+fn apply_operation(world: &mut TestCluster, step: Operation) {
     match step {
-        Move::Image(number) => world.update("web", |spec| image(spec, &number.to_string())),
-        Move::Scale(count) => world.update("web", |spec| spec.mode = replicas(count)),
-        Move::Back => drop(back(world)),
-        Move::Drain(number, on) => {
+        Operation::Image(number) => world.update("web", |spec| image(spec, &number.to_string())),
+        Operation::Scale(count) => world.update("web", |spec| spec.mode = replicas(count)),
+        Operation::Rollback => drop(roll_back(world)),
+        Operation::Drain(number, on) => {
             let drained = world.state.nodes[&node(number.into())].clone();
             let availability = if on { Availability::Drain } else { Availability::Active };
             let spec = NodeSpec { availability, ..drained.spec };
-            world.take([Command::UpdateNode { node: drained.id, spec, seen: drained.meta.version }]);
+            world.apply([Command::UpdateNode { node: drained.id, spec, expected_version: drained.meta.version }]);
         }
-        Move::Fail(number) => {
+        Operation::Fail(number) => {
             let tasks = world.live("web");
             let up: Vec<&Task> =
                 tasks.iter().filter(|task| task.node.is_some() && !task.status.state.is_terminal()).collect();
@@ -476,9 +492,9 @@ fn make(world: &mut World, step: Move) {
                 world.report(task, TaskState::Failed, |_| ());
             }
         }
-        Move::Plan => world.settle(),
-        Move::Agents => world.run_agents(),
-        Move::Wait => drop(world.wait()),
+        Operation::Plan => world.reconcile(),
+        Operation::Agents => world.run_agents(),
+        Operation::Wait => drop(world.advance_to_deadline()),
     }
 }
 
@@ -488,26 +504,26 @@ proptest! {
     /// Checks that the state's invariants hold after each entry, that the state machine rejects no reconciler command,
     /// and that the service finally matches its spec.
     #[test]
-    fn whatever_happens_meanwhile_ends_as_declared(
+    fn service_converges_after_any_operation_sequence(
         order in prop_oneof![Just(UpdateOrder::StopFirst), Just(UpdateOrder::StartFirst)],
         action in prop_oneof![Just(FailureAction::Pause), Just(FailureAction::Continue), Just(FailureAction::Rollback)],
         parallelism in 0..3u32,
-        moves in proptest::collection::vec(moves(), 1..40),
+        moves in proptest::collection::vec(operations(), 1..40),
     ) {
         let mut world = web(3, |update| {
             *update = UpdateConfig { order, failure_action: action, parallelism, ..*update };
         });
         for step in moves {
-            make(&mut world, step);
+            apply_operation(&mut world, step);
         }
         for number in 1..3 {
-            make(&mut world, Move::Drain(number, false));
+            apply_operation(&mut world, Operation::Drain(number, false));
         }
         // Apply a final update without interference.
         world.update("web", |spec| image(spec, "last"));
         world.finish();
         let count = world.service("web").spec.mode.slots().unwrap() as usize;
-        prop_assert_eq!((of(&world, "last"), world.live("web").len()), (count, count));
+        prop_assert_eq!((serving_with_image(&world, "last"), world.live("web").len()), (count, count));
         prop_assert!(state(&world) == UpdateState::Completed);
     }
 }

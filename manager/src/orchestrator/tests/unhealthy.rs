@@ -7,18 +7,18 @@ use model::{
     ServiceSpec, Task, TaskState, Timestamp, UpdateState,
 };
 
-use crate::orchestrator::dependencies::{Verdict, verdict};
-use crate::world::{World, container, dependency, rolling, stack};
+use crate::orchestrator::dependencies::{DependencyStatus, evaluate};
+use crate::test_fixture::{TestCluster, container, dependency, rolling, stack};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn start(restart: RestartPolicy) -> World {
+fn start(restart: RestartPolicy) -> TestCluster {
     let mut web = rolling("web", |update| update.failure_action = FailureAction::Continue);
     web.container.restart = restart;
     let after = |condition| [("web".to_owned(), dependency(condition))].into();
     let [near, far] = [DependencyCondition::ServiceStarted, DependencyCondition::ServiceHealthy].map(after);
     let near = ServiceSpec { depends_on: near, ..rolling("near", |_| ()) };
-    let mut world = World::new(2);
+    let mut world = TestCluster::new(2);
     world.up(stack([web, near, ServiceSpec { depends_on: far, ..rolling("far", |_| ()) }])).unwrap();
     world.finish();
     world
@@ -29,7 +29,7 @@ fn always() -> RestartPolicy {
 }
 
 /// Reports the running task as stopped for being unhealthy after it ran for `seconds`.
-fn ail(world: &mut World, seconds: u32) -> Task {
+fn fail_health_check(world: &mut TestCluster, seconds: u32) -> Task {
     let task = world.live("web").remove(0);
     let ended = container(ContainerPhase::Exited, Health::Unhealthy);
     let finished_at = ended.started_at.plus(SECOND * seconds);
@@ -40,17 +40,19 @@ fn ail(world: &mut World, seconds: u32) -> Task {
 }
 
 #[test]
-fn another_task_takes_over_and_dependents_wait_for_it() {
+fn unhealthy_task_is_replaced_and_dependents_wait() {
     let mut world = start(always());
-    let before = ail(&mut world, 60);
-    world.settle();
+    let before = fail_health_check(&mut world, 60);
+    world.reconcile();
     assert_eq!(world.live("web")[0].id, before.id, "the task is not replaced before the delay");
-    assert_eq!(verdict(&world.state, world.service("near")), Verdict::Met);
-    assert!(matches!(verdict(&world.state, world.service("far")), Verdict::Waiting(why) if why.contains("replaced")));
-    assert!(world.wait());
+    assert_eq!(evaluate(&world.state, world.service("near")), DependencyStatus::Met);
+    assert!(
+        matches!(evaluate(&world.state, world.service("far")), DependencyStatus::Waiting(why) if why.contains("replaced"))
+    );
+    assert!(world.advance_to_deadline());
     world.converge();
     let [next] = <[Task; 1]>::try_from(world.live("web")).unwrap();
-    assert!(next.id != before.id && next.continues.is_none() && next.status.serves());
+    assert!(next.id != before.id && next.predecessor.is_none() && next.status.is_serving());
     let left = world.tasks("web").into_iter().find(|task| task.id == before.id).unwrap();
     assert_eq!(
         (left.desired, left.status.state),
@@ -60,7 +62,7 @@ fn another_task_takes_over_and_dependents_wait_for_it() {
 }
 
 #[test]
-fn how_often_and_when_is_the_policy_s() {
+fn restart_policy_controls_replacement_count_and_delay() {
     let policy = |max_attempts, window: Option<u32>, delay: Option<u32>| RestartPolicy {
         max_attempts,
         window: window.map(|seconds| SECOND * seconds),
@@ -78,20 +80,20 @@ fn how_often_and_when_is_the_policy_s() {
     ] {
         let mut world = start(restart.clone());
         let waits = (0..6).map_while(|_| {
-            let ailed = ail(&mut world, seconds);
+            let unhealthy = fail_health_check(&mut world, seconds);
             let at = world.now;
-            world.settle();
-            let is_followed = world.wait();
+            world.reconcile();
+            let is_replaced = world.advance_to_deadline();
             let waited = world.now.since(at);
             world.converge();
-            is_followed.then(|| assert_ne!(world.live("web")[0].id, ailed.id)).map(|()| waited.as_secs())
+            is_replaced.then(|| assert_ne!(world.live("web")[0].id, unhealthy.id)).map(|()| waited.as_secs())
         });
         assert_eq!(waits.collect::<Vec<_>>(), vec![wait; tries], "{restart:?} after {seconds} s");
     }
 }
 
 #[test]
-fn a_release_that_is_sick_for_good_holds_up_no_update_for_ever() {
+fn permanently_unhealthy_tasks_do_not_block_update() {
     let mut world = start(always());
     world.update("web", |spec| {
         spec.container.image = "sick".into();
@@ -99,9 +101,9 @@ fn a_release_that_is_sick_for_good_holds_up_no_update_for_ever() {
     });
     world.converge();
     for _ in 0..6 {
-        ail(&mut world, 9);
+        fail_health_check(&mut world, 9);
         world.converge();
-        world.wait();
+        world.advance_to_deadline();
         world.converge();
     }
     let update = world.service("web").update.clone().unwrap();

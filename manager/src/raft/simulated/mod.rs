@@ -4,37 +4,37 @@
 #![allow(dead_code, reason = "the code that starts and serves a real node is unused in the simulation")]
 #![allow(clippy::duplicate_mod, reason = "the simulation deliberately compiles these files a second time")]
 
-#[path = "../disk.rs"]
-mod disk;
-#[path = "../group.rs"]
-mod group;
-#[path = "../intake.rs"]
-mod intake;
+#[path = "../batcher.rs"]
+mod batcher;
+#[path = "../encryption.rs"]
+mod encryption;
 #[path = "../log.rs"]
 mod log;
-#[path = "../machine.rs"]
-mod machine;
+#[path = "../membership.rs"]
+mod membership;
 mod network;
-#[path = "../pace.rs"]
-mod pace;
 #[path = "../../../../chaos-tests/src/random.rs"]
 mod random;
 #[path = "../record.rs"]
 mod record;
-#[path = "../rounds.rs"]
-mod rounds;
+#[path = "../rpc_timeout.rs"]
+mod rpc_timeout;
 mod runtime;
-#[path = "../seal.rs"]
-mod seal;
 #[path = "../snapshot.rs"]
 mod snapshot;
+#[path = "../state_machine.rs"]
+mod state_machine;
+#[path = "../storage.rs"]
+mod storage;
 mod tests;
 #[path = "../types.rs"]
 mod types;
+#[path = "../wal.rs"]
+mod wal;
 #[path = "../wire.rs"]
 mod wire;
 mod writer;
 
 use super::{Member, Replica, Reply};
 
-type OpenRaft = openraft::Raft<types::Types, machine::Machine>;
+type OpenRaft = openraft::Raft<types::Types, state_machine::StateMachine>;

@@ -20,71 +20,83 @@ use openraft::type_config::alias::SnapshotOf;
 use prost::Message;
 
 use super::OpenRaft;
-use super::pace::{patience, spared};
+use super::batcher::ProposalBatcher;
 use super::random::Random;
 use super::record;
-use super::rounds::Rounds;
+use super::rpc_timeout::{append_timeout, coalesce_commits};
 use super::runtime::Runtime;
 use super::snapshot::{SnapshotFile, SnapshotStore};
 use super::types::{Address, Types, Vote};
 use super::wire::{
-    AppendAnswer, AppendMessage, SnapshotAnswer, SnapshotMessage, TransferMessage, VoteAnswer, VoteMessage,
+    AppendMessage, AppendResponse, SnapshotMessage, SnapshotResponseMessage, TransferMessage, VoteMessage,
+    VoteResponseMessage,
 };
-use crate::error::RecordFlaw;
+use crate::error::DecryptError;
 
 /// The state of the simulated network: running members, partitions and fault settings.
-pub struct State {
+pub struct NetworkState {
     pub members: BTreeMap<u64, Member>,
     /// Blocked links, as `(from, to)` pairs.
-    pub cut: BTreeSet<(u64, u64)>,
+    pub blocked: BTreeSet<(u64, u64)>,
     pub random: Random,
     /// Probability that a message is dropped, in percent.
-    pub lost: u64,
+    pub loss_percent: u64,
     /// Probability that a message gets a long delay, in percent.
-    pub slow: u64,
+    pub slow_percent: u64,
     /// Link bandwidth for entries, in bytes per millisecond. 0 means unlimited.
-    pub speed: usize,
+    pub bytes_per_ms: usize,
     /// Whether the clients have stopped writing.
-    pub is_quiet: bool,
+    pub writes_stopped: bool,
     /// Whether fault injection has ended.
     pub is_healed: bool,
     /// Number of acknowledged membership changes.
-    pub changes: u64,
+    pub membership_changes: u64,
 }
 
 /// A running member of the simulated group.
 #[derive(Clone)]
 pub struct Member {
     pub raft: OpenRaft,
-    pub rounds: Arc<Rounds>,
+    pub batcher: Arc<ProposalBatcher>,
     pub snapshots: Arc<SnapshotStore>,
 }
 
 /// A handle to the simulated network. Clones refer to the same network.
 #[derive(Clone)]
-pub struct Network(Arc<Mutex<State>>);
+pub struct Network(Arc<Mutex<NetworkState>>);
 
 impl Network {
     pub fn new(seed: u64) -> Self {
-        let (members, cut, random) = (BTreeMap::new(), BTreeSet::new(), Random::new(seed));
-        let (lost, slow, speed, is_quiet, is_healed, changes) = (2, 3, 0, false, false, 0);
-        Self(Arc::new(Mutex::new(State { members, cut, random, lost, slow, speed, is_quiet, is_healed, changes })))
+        let (members, blocked, random) = (BTreeMap::new(), BTreeSet::new(), Random::new(seed));
+        let (loss_percent, slow_percent, bytes_per_ms, writes_stopped, is_healed, membership_changes) =
+            (2, 3, 0, false, false, 0);
+        Self(Arc::new(Mutex::new(NetworkState {
+            members,
+            blocked,
+            random,
+            loss_percent,
+            slow_percent,
+            bytes_per_ms,
+            writes_stopped,
+            is_healed,
+            membership_changes,
+        })))
     }
 
-    pub fn state(&self) -> MutexGuard<'_, State> {
+    pub fn state(&self) -> MutexGuard<'_, NetworkState> {
         self.0.lock().unwrap()
     }
 
     /// Simulates the one-way delivery of a message. Returns `None` if the message is dropped.
-    async fn pass(&self, from: u64, to: u64) -> Option<()> {
+    async fn deliver(&self, from: u64, to: u64) -> Option<()> {
         let (delay, lost) = {
             let mut state = self.state();
-            let (lost, slow) = (state.lost, state.slow);
+            let (lost, slow) = (state.loss_percent, state.slow_percent);
             let longest = if state.random.chance(slow) { 700 } else { 4 };
             (state.random.millis(0, longest), state.random.chance(lost))
         };
         Runtime::sleep(delay).await;
-        (!lost && !self.state().cut.contains(&(from, to))).then_some(())
+        (!lost && !self.state().blocked.contains(&(from, to))).then_some(())
     }
 }
 
@@ -113,26 +125,26 @@ fn unreachable(reason: impl ToString) -> RPCError<Types> {
 }
 
 /// Encodes and decodes `message`, returning the value that the receiver would see.
-fn read<M: Message + Default, T: TryFrom<M, Error = RecordFlaw>>(message: M) -> T {
+fn round_trip<M: Message + Default, T: TryFrom<M, Error = DecryptError>>(message: M) -> T {
     record::decode::<M>(&message.encode_to_vec()).unwrap().try_into().unwrap()
 }
 
 impl Peer {
     /// Sends a request to the peer. The request is still delivered if the caller stops waiting for the response.
-    async fn ask<A: Send + 'static, F: Future<Output = Option<A>> + Send + 'static>(
+    async fn call<A: Send + 'static, F: Future<Output = Option<A>> + Send + 'static>(
         &self,
-        patience: Duration,
+        timeout: Duration,
         answer: impl FnOnce(Member) -> F + Send + 'static,
     ) -> Result<A, RPCError<Types>> {
         let (network, id, target) = (self.network.clone(), self.id, self.target);
-        let way = async move {
-            network.pass(id, target).await?;
+        let exchange = async move {
+            network.deliver(id, target).await?;
             let member = network.state().members.get(&target).cloned()?;
             let answer = answer(member).await?;
-            network.pass(target, id).await?;
+            network.deliver(target, id).await?;
             Some(answer)
         };
-        match Runtime::timeout(patience, Runtime::spawn(way)).await {
+        match Runtime::timeout(timeout, Runtime::spawn(exchange)).await {
             Ok(Ok(Some(answer))) => Ok(answer),
             _ => Err(unreachable("no response")),
         }
@@ -150,16 +162,16 @@ impl RaftNetworkV2<Types> for Peer {
         let is_heartbeat = request.entries.is_empty();
         let message = AppendMessage::from(request);
         let bytes = message.encoded_len();
-        let patience = if is_heartbeat { option.soft_ttl() } else { patience(bytes) };
+        let timeout = if is_heartbeat { option.soft_ttl() } else { append_timeout(bytes) };
         // A request that times out while being sent never arrives.
-        let speed = self.network.state().speed;
-        if let Some(takes) = bytes.checked_div(speed) {
-            let sent = Runtime::timeout(patience, Runtime::sleep(Duration::from_millis(takes as u64))).await;
+        let speed = self.network.state().bytes_per_ms;
+        if let Some(millis) = bytes.checked_div(speed) {
+            let sent = Runtime::timeout(timeout, Runtime::sleep(Duration::from_millis(millis as u64))).await;
             sent.map_err(|_| unreachable("request timed out"))?;
         }
-        let request: AppendEntriesRequest<Types> = read(message);
+        let request: AppendEntriesRequest<Types> = round_trip(message);
         let answer = |member: Member| async move { member.raft.append_entries(request).await.ok() };
-        self.ask(patience, answer).await.map(|answer| read(AppendAnswer::from(answer)))
+        self.call(timeout, answer).await.map(|answer| round_trip(AppendResponse::from(answer)))
     }
 
     fn stream_append<'s, S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static>(
@@ -167,7 +179,7 @@ impl RaftNetworkV2<Types> for Peer {
         requests: S,
         option: RPCOption,
     ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>> {
-        stream_append_sequential(self, spared(requests), option)
+        stream_append_sequential(self, coalesce_commits(requests), option)
     }
 
     async fn vote(
@@ -175,9 +187,9 @@ impl RaftNetworkV2<Types> for Peer {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let request: VoteRequest<Types> = read(VoteMessage::from(request));
+        let request: VoteRequest<Types> = round_trip(VoteMessage::from(request));
         let answer = |member: Member| async move { member.raft.vote(request).await.ok() };
-        self.ask(option.soft_ttl(), answer).await.map(|answer| read(VoteAnswer::from(answer)))
+        self.call(option.soft_ttl(), answer).await.map(|answer| round_trip(VoteResponseMessage::from(answer)))
     }
 
     async fn pre_vote(
@@ -185,9 +197,9 @@ impl RaftNetworkV2<Types> for Peer {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let request: VoteRequest<Types> = read(VoteMessage::from(request));
+        let request: VoteRequest<Types> = round_trip(VoteMessage::from(request));
         let answer = |member: Member| async move { member.raft.pre_vote(request).await.ok() };
-        self.ask(option.soft_ttl(), answer).await.map(|answer| read(VoteAnswer::from(answer)))
+        self.call(option.soft_ttl(), answer).await.map(|answer| round_trip(VoteResponseMessage::from(answer)))
     }
 
     async fn full_snapshot(
@@ -200,13 +212,13 @@ impl RaftNetworkV2<Types> for Peer {
         let state = snapshot.snapshot.read().unwrap();
         let head = SnapshotMessage::new(&vote, &snapshot.meta, state.len() as u64);
         let answer = |member: Member| async move {
-            let (vote, meta) = head.open().unwrap();
+            let (vote, meta) = head.into_parts().unwrap();
             let snapshot = member.snapshots.receive(&meta, &state).unwrap();
             member.raft.install_full_snapshot(vote, SnapshotOf::<Types, SnapshotFile> { meta, snapshot }).await.ok()
         };
-        let answered = self.ask(option.hard_ttl(), answer).await;
+        let answered = self.call(option.hard_ttl(), answer).await;
         let lost = |_| StreamingError::Unreachable(Unreachable::from_string("no response"));
-        answered.map(|answer| read(SnapshotAnswer::from(answer))).map_err(lost)
+        answered.map(|answer| round_trip(SnapshotResponseMessage::from(answer))).map_err(lost)
     }
 
     async fn transfer_leader(
@@ -214,8 +226,8 @@ impl RaftNetworkV2<Types> for Peer {
         request: TransferLeaderRequest<Types>,
         option: RPCOption,
     ) -> Result<Result<(), TransferLeaderError<Types>>, RPCError<Types>> {
-        let request: TransferLeaderRequest<Types> = read(TransferMessage::from(request));
+        let request: TransferLeaderRequest<Types> = round_trip(TransferMessage::from(request));
         let answer = |member: Member| async move { member.raft.handle_transfer_leader(request).await.ok() };
-        self.ask(option.soft_ttl(), answer).await
+        self.call(option.soft_ttl(), answer).await
     }
 }

@@ -9,7 +9,7 @@ use openraft::async_runtime::AsyncRuntime;
 pub type Runtime = openraft_rt_sim::SimRuntime;
 
 /// Runs blocking work inline after a simulated delay.
-pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Infallible> {
+pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Infallible> {
     Runtime::sleep(Duration::from_millis(20)).await;
     Ok(work())
 }

@@ -10,32 +10,32 @@ use openraft::async_runtime::{AsyncRuntime, WatchReceiver};
 use openraft::{ChangeMembers, Config, ServerState, SnapshotPolicy};
 use tokio::sync::watch;
 
-use super::group;
+use super::batcher::{COMMIT_SIBLINGS, ProposalBatcher};
+use super::encryption::tests::test_cipher;
 use super::log::Log;
-use super::machine::Machine;
+use super::membership;
 use super::network::{Connector, Member, Network};
-use super::pace::stands_still;
 use super::random::Random;
-use super::rounds::{Rounds, SIBLINGS};
+use super::rpc_timeout::wait_for_stall;
 use super::runtime::Runtime;
-use super::seal::tests::sealer;
 use super::snapshot::SnapshotStore;
+use super::state_machine::StateMachine;
 use super::types::{Address, Membership, Payload, Proposal};
-use super::writer::HASTY;
+use super::writer::ACK_BEFORE_FSYNC;
 use super::{OpenRaft, Reply};
 use crate::error::Error;
-use crate::raft::member;
+use crate::raft::node;
 use crate::state::{Command, Entry, IdSource, State, codec};
-use crate::store::replica::{Shared, StateReplica};
+use crate::store::replica::{PublishedState, StateReplica};
 
 /// Duration of the fault injection phase.
-const CHAOS: Duration = Duration::from_secs(12);
+const FAULT_DURATION: Duration = Duration::from_secs(12);
 /// A run needs more acknowledged writes than this to be meaningful.
-const ENOUGH: usize = 50;
+const MIN_WRITES: usize = 50;
 /// Maximum time for the members to converge after the faults end.
-const PATIENCE: Duration = Duration::from_secs(20);
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Interval between checks for the current leader.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const CLIENTS: u64 = 3;
 /// Number of seeds to run, unless the `SEEDS` environment variable overrides it.
 const SEEDS: u64 = 40;
@@ -47,35 +47,38 @@ const SPARES: u64 = 3;
 struct Host {
     id: u64,
     dir: tempfile::TempDir,
-    on: Option<(Log, OpenRaft, Arc<Shared>)>,
+    running: Option<(Log, OpenRaft, Arc<PublishedState>)>,
 }
 
 impl Host {
     async fn start(&mut self, network: &Network) {
-        let sealer = Arc::new(sealer(1, 1));
-        let snapshots = Arc::new(SnapshotStore::new(self.dir.path(), sealer.clone()).unwrap());
-        let log = Log::open(self.dir.path(), sealer).unwrap();
-        let shared = Arc::new(Shared::default());
-        let machine = Machine::new(Box::new(StateReplica::new(shared.clone(), api::levels::LEVEL)), snapshots.clone());
+        let cipher = Arc::new(test_cipher(1, 1));
+        let snapshots = Arc::new(SnapshotStore::new(self.dir.path(), cipher.clone()).unwrap());
+        let log = Log::open(self.dir.path(), cipher).unwrap();
+        let shared = Arc::new(PublishedState::default());
+        let machine = StateMachine::new(
+            Box::new(StateReplica::new(shared.clone(), api::feature_level::LEVEL)),
+            snapshots.clone(),
+        );
         // The production configuration, but with more frequent snapshots.
         let config = Config {
             enable_tick: true,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(60),
             max_in_snapshot_log_to_keep: 20,
-            ..member::config()
+            ..node::config()
         };
         let connector = Connector { id: self.id, network: network.clone() };
         let config = Arc::new(config.validate().unwrap());
         let raft = OpenRaft::new(self.id, config, connector, log.clone(), machine).await.unwrap();
-        let (rounds, going) = Rounds::new(raft.clone());
-        Runtime::spawn(going);
-        network.state().members.insert(self.id, Member { raft: raft.clone(), rounds: Arc::new(rounds), snapshots });
-        self.on = Some((log, raft, shared));
+        let (batcher, batcher_task) = ProposalBatcher::new(raft.clone());
+        Runtime::spawn(batcher_task);
+        network.state().members.insert(self.id, Member { raft: raft.clone(), batcher: Arc::new(batcher), snapshots });
+        self.running = Some((log, raft, shared));
     }
 
     /// Describes the host's Raft state, for failure messages.
-    fn shown(&self) -> String {
-        let Some((_, raft, _)) = &self.on else { return format!("{} is off", self.id) };
+    fn describe(&self) -> String {
+        let Some((_, raft, _)) = &self.running else { return format!("{} is off", self.id) };
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
         let (state, term, ends) = (metrics.state, metrics.current_term, &metrics.running_state);
@@ -86,7 +89,7 @@ impl Host {
     }
 
     fn state(&self) -> Arc<State> {
-        self.on.as_ref().map(|(_, _, shared)| shared.state()).unwrap_or_default()
+        self.running.as_ref().map(|(_, _, shared)| shared.state()).unwrap_or_default()
     }
 }
 
@@ -95,8 +98,8 @@ impl Host {
 struct Leaders(BTreeMap<u64, u64>);
 
 impl Leaders {
-    fn look(&mut self, hosts: &[Host]) -> Result<(), String> {
-        for (_, raft, _) in hosts.iter().filter_map(|host| host.on.as_ref()) {
+    fn record_and_check(&mut self, hosts: &[Host]) -> Result<(), String> {
+        for (_, raft, _) in hosts.iter().filter_map(|host| host.running.as_ref()) {
             let metrics = raft.metrics();
             let metrics = metrics.borrow_watched();
             let (id, term) = (metrics.id, metrics.current_term);
@@ -122,7 +125,7 @@ async fn write(raft: &OpenRaft, command: Command) -> bool {
 }
 
 /// Returns a unique config name and the command that creates that config.
-fn config(client: u64, count: u64) -> (String, Command) {
+fn create_config(client: u64, count: u64) -> (String, Command) {
     let name = format!("config-{client}-{count}");
     let spec = ConfigSpec { name: name.clone(), labels: BTreeMap::new(), stack: None, data: vec![1], template: false };
     let ids = IdSource::new(u128::from(client) << 64 | u128::from(count) << 8);
@@ -130,20 +133,20 @@ fn config(client: u64, count: u64) -> (String, Command) {
 }
 
 /// Creates configs in a loop, sometimes several concurrently, and records the acknowledged ones.
-async fn client(number: u64, network: Network, acknowledged: Arc<Mutex<Vec<String>>>) {
-    for first in (0u64..).step_by(SIBLINGS) {
+async fn run_client(number: u64, network: Network, acknowledged: Arc<Mutex<Vec<String>>>) {
+    for first in (0u64..).step_by(COMMIT_SIBLINGS) {
         let pause = network.state().random.millis(5, 60);
         Runtime::sleep(pause).await;
-        if network.state().is_quiet {
+        if network.state().writes_stopped {
             return;
         }
         let Some(leader) = leader(&network) else { continue };
-        let rounds = network.state().members[leader.node_id()].rounds.clone();
-        let together = if network.state().random.chance(10) { SIBLINGS } else { 1 };
-        let (rounds, acknowledged) = (&rounds, &acknowledged);
+        let batcher = network.state().members[leader.node_id()].batcher.clone();
+        let together = if network.state().random.chance(10) { COMMIT_SIBLINGS } else { 1 };
+        let (batcher, acknowledged) = (&batcher, &acknowledged);
         let writes = (first..).take(together).map(|count| async move {
-            let (name, command) = config(number, count);
-            let written = Runtime::timeout(Duration::from_secs(1), rounds.propose(proposal(command))).await;
+            let (name, command) = create_config(number, count);
+            let written = Runtime::timeout(Duration::from_secs(1), batcher.propose(proposal(command))).await;
             if matches!(written, Ok(Ok(Reply::Applied(_)))) {
                 acknowledged.lock().unwrap().push(name);
             }
@@ -155,7 +158,7 @@ async fn client(number: u64, network: Network, acknowledged: Arc<Mutex<Vec<Strin
 /// Simulates an operator who adds, promotes, demotes and removes managers one at a time during the faults. As in
 /// production, a removed member never reuses its Raft ID, a leader transfers leadership before it leaves, and demoted
 /// members leave the group.
-async fn operate(network: Network, mut spares: std::ops::RangeInclusive<u64>) {
+async fn run_operator(network: Network, mut spares: std::ops::RangeInclusive<u64>) {
     loop {
         let pause = network.state().random.millis(50, 500);
         Runtime::sleep(pause).await;
@@ -173,13 +176,13 @@ async fn operate(network: Network, mut spares: std::ops::RangeInclusive<u64>) {
         let change = async {
             match (choice, voter, learner) {
                 (0 | 1, ..) => match spares.next() {
-                    Some(spare) => group::add_learner(&leader, spare, String::new()).await.is_ok(),
+                    Some(spare) => membership::add_learner(&leader, spare, String::new()).await.is_ok(),
                     None => false,
                 },
-                (2..5, _, Some(learner)) => group::promote(&leader, learner).await.is_ok(),
-                (5, _, Some(learner)) => group::remove(&leader, learner).await.is_ok(),
+                (2..5, _, Some(learner)) => membership::promote(&leader, learner).await.is_ok(),
+                (5, _, Some(learner)) => membership::remove(&leader, learner).await.is_ok(),
                 (5 | 6, Some(voter), _) if voter != own && voters.len() > 2 => {
-                    group::remove(&leader, voter).await.is_ok()
+                    membership::remove(&leader, voter).await.is_ok()
                 }
                 (7, Some(voter), _) if voter != own => {
                     // The outcome shows up in the next leader check.
@@ -190,7 +193,7 @@ async fn operate(network: Network, mut spares: std::ops::RangeInclusive<u64>) {
             }
         };
         let is_done = matches!(Runtime::timeout(Duration::from_secs(2), change).await, Ok(true));
-        network.state().changes += u64::from(is_done);
+        network.state().membership_changes += u64::from(is_done);
     }
 }
 
@@ -199,7 +202,7 @@ async fn cut_power<'a>(hosts: impl Iterator<Item = &'a mut Host>, network: &Netw
     let mut ended = Vec::new();
     for host in hosts {
         network.state().members.remove(&host.id);
-        if let Some((log, raft, _)) = host.on.take() {
+        if let Some((log, raft, _)) = host.running.take() {
             log.close().await;
             ended.push(raft);
         }
@@ -210,19 +213,19 @@ async fn cut_power<'a>(hosts: impl Iterator<Item = &'a mut Host>, network: &Netw
     }
 }
 
-async fn break_something(hosts: &mut [Host], network: &Network, random: &mut Random) {
+async fn inject_fault(hosts: &mut [Host], network: &Network, random: &mut Random) {
     let (one, other) = (random.below(hosts.len() as u64) + 1, random.below(hosts.len() as u64) + 1);
     match random.below(8) {
         // Isolate one member.
         0 => {
             let all = (1..=hosts.len() as u64).flat_map(|id| [(one, id), (id, one)]);
-            network.state().cut.extend(all);
+            network.state().blocked.extend(all);
         }
         // Block one direction of a link.
         1 | 2 => {
-            network.state().cut.insert((one, other));
+            network.state().blocked.insert((one, other));
         }
-        3 | 4 => network.state().cut.clear(),
+        3 | 4 => network.state().blocked.clear(),
         5 | 6 => cut_power(hosts.iter_mut().filter(|host| host.id == one), network).await,
         // Cut power to all hosts.
         _ => cut_power(hosts.iter_mut(), network).await,
@@ -230,9 +233,9 @@ async fn break_something(hosts: &mut [Host], network: &Network, random: &mut Ran
 }
 
 /// Starts a group of `count` members, plus `spares` hosts that can join later.
-async fn form(network: &Network, count: u64, spares: u64) -> Result<Vec<Host>, String> {
+async fn start_group(network: &Network, count: u64, spares: u64) -> Result<Vec<Host>, String> {
     let dir = || tempfile::tempdir_in("/dev/shm").unwrap();
-    let mut hosts: Vec<Host> = (1..=count + spares).map(|id| Host { id, dir: dir(), on: None }).collect();
+    let mut hosts: Vec<Host> = (1..=count + spares).map(|id| Host { id, dir: dir(), running: None }).collect();
     for host in &mut hosts {
         host.start(network).await;
     }
@@ -249,14 +252,14 @@ fn bootstrap() -> Command {
 /// Runs one simulation. Returns the numbers of acknowledged writes and membership changes.
 async fn simulate(seed: u64) -> Result<(usize, u64), String> {
     let mut random = Random::new(seed);
-    let network = Network::new(random.word());
+    let network = Network::new(random.next_u64());
     let count = if random.chance(30) { 5 } else { 3 };
-    let mut hosts = form(&network, count, SPARES).await?;
+    let mut hosts = start_group(&network, count, SPARES).await?;
     let acknowledged = Arc::new(Mutex::new(Vec::new()));
     let mut leaders = Leaders::default();
     loop {
-        leaders.look(&hosts)?;
-        Runtime::sleep(LOOK).await;
+        leaders.record_and_check(&hosts)?;
+        Runtime::sleep(POLL_INTERVAL).await;
         if let Some(leader) = leader(&network)
             && write(&leader, bootstrap()).await
         {
@@ -264,19 +267,19 @@ async fn simulate(seed: u64) -> Result<(usize, u64), String> {
         }
     }
     for number in 0..CLIENTS {
-        Runtime::spawn(client(number, network.clone(), acknowledged.clone()));
+        Runtime::spawn(run_client(number, network.clone(), acknowledged.clone()));
     }
-    Runtime::spawn(operate(network.clone(), count + 1..=count + SPARES));
+    Runtime::spawn(run_operator(network.clone(), count + 1..=count + SPARES));
     let mut elapsed = Duration::ZERO;
     // If the faults prevented a quorum most of the time, extend the fault phase until enough writes have succeeded.
-    while elapsed < CHAOS || elapsed < 5 * CHAOS && acknowledged.lock().unwrap().len() <= ENOUGH {
-        Runtime::sleep(LOOK).await;
-        elapsed += LOOK;
-        leaders.look(&hosts)?;
+    while elapsed < FAULT_DURATION || elapsed < 5 * FAULT_DURATION && acknowledged.lock().unwrap().len() <= MIN_WRITES {
+        Runtime::sleep(POLL_INTERVAL).await;
+        elapsed += POLL_INTERVAL;
+        leaders.record_and_check(&hosts)?;
         if random.chance(6) {
-            break_something(&mut hosts, &network, &mut random).await;
+            inject_fault(&mut hosts, &network, &mut random).await;
         }
-        for host in hosts.iter_mut().filter(|host| host.on.is_none()) {
+        for host in hosts.iter_mut().filter(|host| host.running.is_none()) {
             if random.chance(5) {
                 host.start(&network).await;
             }
@@ -284,27 +287,27 @@ async fn simulate(seed: u64) -> Result<(usize, u64), String> {
     }
     heal(&mut hosts, &network).await;
     let before = acknowledged.lock().unwrap().len();
-    for _ in 0..PATIENCE.as_millis() / LOOK.as_millis() {
-        Runtime::sleep(LOOK).await;
-        leaders.look(&hosts)?;
+    for _ in 0..CONVERGENCE_TIMEOUT.as_millis() / POLL_INTERVAL.as_millis() {
+        Runtime::sleep(POLL_INTERVAL).await;
+        leaders.record_and_check(&hosts)?;
         let names = acknowledged.lock().unwrap().clone();
         let members = leader(&network).map(|leader| members(&leader)).unwrap_or_default();
         let states: Vec<Arc<State>> = hosts.iter().filter(|host| members.contains(&host.id)).map(Host::state).collect();
         // Once writes are succeeding again, stop the clients and let the members converge.
-        network.state().is_quiet |= names.len() > before + 5;
-        if network.state().is_quiet && !states.is_empty() && states.iter().all(|state| *state == states[0]) {
+        network.state().writes_stopped |= names.len() > before + 5;
+        if network.state().writes_stopped && !states.is_empty() && states.iter().all(|state| *state == states[0]) {
             let digests: BTreeSet<Vec<u8>> = states.iter().map(|state| codec::encode_state(state)).collect();
             if digests.len() > 1 {
                 return Err("equal states have different encodings".into());
             }
             return match names.iter().find(|name| states[0].config_named(name).is_none()) {
                 Some(lost) => Err(format!("acknowledged write {lost} was lost")),
-                None => Ok((names.len(), network.state().changes)),
+                None => Ok((names.len(), network.state().membership_changes)),
             };
         }
     }
     let written = acknowledged.lock().unwrap().len() - before;
-    let members: Vec<String> = hosts.iter().map(Host::shown).collect();
+    let members: Vec<String> = hosts.iter().map(Host::describe).collect();
     Err(format!("members did not converge or make progress ({written} writes since healing): {}", members.join("; ")))
 }
 
@@ -315,9 +318,9 @@ fn members(raft: &OpenRaft) -> BTreeSet<u64> {
 
 async fn heal(hosts: &mut [Host], network: &Network) {
     network.state().is_healed = true;
-    network.state().cut.clear();
-    network.state().lost = 0;
-    for host in hosts.iter_mut().filter(|host| host.on.is_none()) {
+    network.state().blocked.clear();
+    network.state().loss_percent = 0;
+    for host in hosts.iter_mut().filter(|host| host.running.is_none()) {
         host.start(network).await;
     }
 }
@@ -327,11 +330,11 @@ fn run(seed: u64) -> Result<(usize, u64), String> {
 }
 
 #[test]
-fn acknowledged_writes_are_never_lost_and_members_agree() {
+fn acknowledged_writes_survive_faults_and_members_converge() {
     let seeds = std::env::var("SEEDS").map_or(SEEDS, |text| text.parse().unwrap());
     let changes = |seed| {
         let (written, changes) = run(seed).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
-        assert!(written > ENOUGH, "seed {seed}: only {written} writes");
+        assert!(written > MIN_WRITES, "seed {seed}: only {written} writes");
         changes
     };
     // Split the seeds between two threads.
@@ -344,13 +347,13 @@ fn acknowledged_writes_are_never_lost_and_members_agree() {
 }
 
 /// Starts a group on a fault-free network. Returns the network, the hosts and the leader.
-async fn calm(count: u64, spares: u64) -> (Network, Vec<Host>, OpenRaft) {
+async fn start_healthy_group(count: u64, spares: u64) -> (Network, Vec<Host>, OpenRaft) {
     let network = Network::new(1);
-    network.state().lost = 0;
-    network.state().slow = 0;
-    let hosts = form(&network, count, spares).await.unwrap();
+    network.state().loss_percent = 0;
+    network.state().slow_percent = 0;
+    let hosts = start_group(&network, count, spares).await.unwrap();
     loop {
-        Runtime::sleep(LOOK).await;
+        Runtime::sleep(POLL_INTERVAL).await;
         if let Some(leader) = leader(&network)
             && write(&leader, bootstrap()).await
         {
@@ -359,35 +362,35 @@ async fn calm(count: u64, spares: u64) -> (Network, Vec<Host>, OpenRaft) {
     }
 }
 
-fn cut_off(network: &Network, id: u64) {
-    network.state().cut.extend((1..=3).flat_map(|other| [(id, other), (other, id)]));
+fn isolate(network: &Network, id: u64) {
+    network.state().blocked.extend((1..=3).flat_map(|other| [(id, other), (other, id)]));
 }
 
 /// A partitioned leader still considers itself the leader, so reads from it would be stale.
 #[test]
-fn a_leader_that_is_cut_off_is_not_confirmed() {
+fn partitioned_leader_fails_leadership_confirmation() {
     Runtime::with_seed(1).block_on(async {
-        let (network, _hosts, first) = calm(3, 0).await;
-        assert!(first.get_read_linearizer(member::confirmation()).await.is_ok());
-        cut_off(&network, *first.node_id());
+        let (network, _hosts, first) = start_healthy_group(3, 0).await;
+        assert!(first.get_read_linearizer(node::linearizer_options()).await.is_ok());
+        isolate(&network, *first.node_id());
         Runtime::sleep(Duration::from_secs(1)).await;
         assert!(first.is_leader(), "the partitioned leader stepped down unexpectedly");
-        assert!(first.get_read_linearizer(member::confirmation()).await.is_err());
+        assert!(first.get_read_linearizer(node::linearizer_options()).await.is_err());
     });
 }
 
 /// A partitioned member only sends pre-votes, so its term stays the same as that of the other members.
 #[test]
-fn a_member_that_was_cut_off_comes_back_without_an_election() {
+fn partitioned_member_rejoins_without_election() {
     Runtime::with_seed(1).block_on(async {
-        let (network, hosts, first) = calm(3, 0).await;
+        let (network, hosts, first) = start_healthy_group(3, 0).await;
         let term = first.metrics().borrow_watched().current_term;
-        cut_off(&network, *first.node_id() % 3 + 1);
+        isolate(&network, *first.node_id() % 3 + 1);
         Runtime::sleep(Duration::from_secs(10)).await;
-        network.state().cut.clear();
+        network.state().blocked.clear();
         Runtime::sleep(Duration::from_secs(5)).await;
         assert!(first.is_leader());
-        for (_, raft, _) in hosts.iter().filter_map(|host| host.on.as_ref()) {
+        for (_, raft, _) in hosts.iter().filter_map(|host| host.running.as_ref()) {
             assert_eq!(raft.metrics().borrow_watched().current_term, term);
         }
     });
@@ -395,28 +398,28 @@ fn a_member_that_was_cut_off_comes_back_without_an_election() {
 
 /// A leader transfers leadership before it shuts down or is demoted.
 #[test]
-fn the_next_leader_leads_before_an_election_could_begin() {
+fn leadership_transfer_completes_before_election_timeout() {
     Runtime::with_seed(1).block_on(async {
-        let (network, mut hosts, mut before) = calm(5, 0).await;
+        let (network, mut hosts, mut before) = start_healthy_group(5, 0).await;
         for ends in [false, true] {
             let id = *before.node_id();
             let handed_over = async {
-                assert!(group::hand_over(&before, &[1, 2, 3, 4, 5]).await);
+                assert!(membership::transfer_leadership(&before, &[1, 2, 3, 4, 5]).await);
                 if ends {
                     cut_power(hosts.iter_mut().filter(|host| host.id == id), &network).await;
                 }
                 let next = leader(&network).unwrap();
                 // The new leader accepts writes once a quorum has acknowledged it.
-                while !write(&next, config(0, id).1).await {
+                while !write(&next, create_config(0, id).1).await {
                     Runtime::sleep(Duration::from_millis(1)).await;
                 }
                 next
             };
-            let patience = Duration::from_millis(member::config().election_timeout_min);
-            let next = Runtime::timeout(patience, handed_over).await.unwrap();
+            let timeout = Duration::from_millis(node::config().election_timeout_min);
+            let next = Runtime::timeout(timeout, handed_over).await.unwrap();
             assert_ne!(*next.node_id(), id);
             if !ends {
-                group::remove(&next, id).await.unwrap();
+                membership::remove(&next, id).await.unwrap();
             }
             before = next;
         }
@@ -425,99 +428,99 @@ fn the_next_leader_leads_before_an_election_could_begin() {
 
 /// openraft keeps a removed leader in office briefly, and fails an assertion if that leader changes the membership.
 #[test]
-fn a_leader_that_is_out_of_the_group_changes_nothing() {
+fn removed_leader_cannot_change_membership() {
     Runtime::with_seed(1).block_on(async {
-        let (_network, _hosts, first) = calm(3, 0).await;
+        let (_network, _hosts, first) = start_healthy_group(3, 0).await;
         let itself = ChangeMembers::RemoveVoters([*first.node_id()].into());
         first.change_membership(itself, false).await.unwrap();
         assert!(first.is_leader());
-        assert!(matches!(group::add_learner(&first, 4, String::new()).await, Err(Error::NotLeader)));
+        assert!(matches!(membership::add_learner(&first, 4, String::new()).await, Err(Error::NotLeader)));
     });
 }
 
 /// A leader from an earlier release could leave a joint configuration behind if it crashed during a membership change.
 #[test]
-fn a_group_between_two_goes_on_as_the_later_one() {
+fn leftover_joint_config_resolves_to_new_voters() {
     Runtime::with_seed(1).block_on(async {
-        let (_network, _hosts, first) = calm(3, 0).await;
+        let (_network, _hosts, first) = start_healthy_group(3, 0).await;
         let (own, other) = (*first.node_id(), *first.node_id() % 3 + 1);
         let group = first.metrics().borrow_watched().membership_config.clone();
         let members: BTreeMap<u64, Address> = group.nodes().map(|(id, address)| (*id, address.clone())).collect();
         let voters = vec![BTreeSet::from([1, 2, 3]), BTreeSet::from([own])];
-        let between = Membership::new(voters, members).unwrap();
-        first.append_membership(between, Payload::Blank, []).await.unwrap();
-        let is_so = || first.voter_ids().eq(BTreeSet::from([own, other]));
-        let promoted = async { while group::promote(&first, other).await.is_err() || !is_so() {} };
-        Runtime::timeout(PATIENCE, promoted).await.unwrap();
+        let joint = Membership::new(voters, members).unwrap();
+        first.append_membership(joint, Payload::Blank, []).await.unwrap();
+        let has_expected_voters = || first.voter_ids().eq(BTreeSet::from([own, other]));
+        let promoted = async { while membership::promote(&first, other).await.is_err() || !has_expected_voters() {} };
+        Runtime::timeout(CONVERGENCE_TIMEOUT, promoted).await.unwrap();
     });
 }
 
 /// Sending the entry takes longer than the heartbeat timeout.
 #[test]
-fn a_large_entry_goes_over_a_slow_link() {
+fn large_entry_replicates_over_slow_link() {
     Runtime::with_seed(1).block_on(async {
-        let (network, _hosts, first) = calm(3, 0).await;
+        let (network, _hosts, first) = start_healthy_group(3, 0).await;
         // 40 Mbit/s.
-        network.state().speed = 5_000;
-        let (_, mut large) = config(0, 0);
+        network.state().bytes_per_ms = 5_000;
+        let (_, mut large) = create_config(0, 0);
         if let Command::CreateConfig { spec, .. } = &mut large {
-            spec.data = vec![1; ConfigSpec::LIMIT];
+            spec.data = vec![1; ConfigSpec::MAX_SIZE];
         }
         assert!(write(&first, large).await);
     });
 }
 
 #[test]
-fn a_raft_snapshot_may_take_long_but_not_stand_still() {
+fn snapshot_transfer_times_out_only_when_stalled() {
     Runtime::with_seed(1).block_on(async {
-        let (taken, left) = watch::channel(40);
-        let patience = Duration::from_secs(10);
-        let all_taken = async {
+        let (progress, remaining) = watch::channel(40);
+        let timeout = Duration::from_secs(10);
+        let all_sent = async {
             for _ in 0..40 {
-                Runtime::sleep(patience / 2).await;
-                taken.send_modify(|left| *left -= 1);
+                Runtime::sleep(timeout / 2).await;
+                progress.send_modify(|remaining| *remaining -= 1);
             }
         };
         tokio::select! {
             biased;
-            () = stands_still(left.clone(), patience) => panic!("the transfer timed out although it was making progress"),
-            () = all_taken => {}
+            () = wait_for_stall(remaining.clone(), timeout) => panic!("the transfer timed out although it was making progress"),
+            () = all_sent => {}
         }
-        taken.send_replace(1);
-        Runtime::timeout(2 * patience, stands_still(left, patience)).await.expect("a stalled transfer should time out");
+        progress.send_replace(1);
+        Runtime::timeout(2 * timeout, wait_for_stall(remaining, timeout)).await.expect("a stalled transfer should time out");
     });
 }
 
 /// An unreachable learner is not promoted, and a reachable voter is not removed if the quorum depends on it.
 #[test]
-fn no_change_of_members_costs_the_majority() {
+fn membership_changes_never_lose_quorum() {
     Runtime::with_seed(1).block_on(async {
-        let (network, mut hosts, first) = calm(2, 1).await;
+        let (network, mut hosts, first) = start_healthy_group(2, 1).await;
         let other = 3 - *first.node_id();
         cut_power(hosts.iter_mut().filter(|host| host.id == 3), &network).await;
-        group::add_learner(&first, 3, String::new()).await.unwrap();
-        assert!(matches!(group::promote(&first, 3).await, Err(Error::Unheard { manager: 3 })));
+        membership::add_learner(&first, 3, String::new()).await.unwrap();
+        assert!(matches!(membership::promote(&first, 3).await, Err(Error::Unreachable { manager: 3 })));
         hosts[2].start(&network).await;
-        let promoted = async { while group::promote(&first, 3).await.is_err() {} };
-        Runtime::timeout(PATIENCE, promoted).await.unwrap();
+        let promoted = async { while membership::promote(&first, 3).await.is_err() {} };
+        Runtime::timeout(CONVERGENCE_TIMEOUT, promoted).await.unwrap();
         cut_power(hosts.iter_mut().filter(|host| host.id == 3), &network).await;
         Runtime::sleep(Duration::from_secs(5)).await;
-        assert!(matches!(group::remove(&first, other).await, Err(Error::Needed { .. })));
+        assert!(matches!(membership::remove(&first, other).await, Err(Error::WouldLoseQuorum { .. })));
         for id in [3, other] {
-            group::remove(&first, id).await.unwrap();
+            membership::remove(&first, id).await.unwrap();
         }
-        assert!(write(&first, config(0, 0).1).await);
+        assert!(write(&first, create_config(0, 0).1).await);
     });
 }
 
 #[test]
-fn one_seed_is_one_run() {
+fn same_seed_gives_same_run() {
     assert_eq!(run(7), run(7));
 }
 
 /// Checks that the simulation is able to detect lost writes at all.
 #[test]
-fn a_log_that_acknowledges_before_it_has_written_is_noticed() {
-    HASTY.set(true);
+fn simulation_detects_ack_before_fsync() {
+    ACK_BEFORE_FSYNC.set(true);
     assert!((0..2 * SEEDS).any(|seed| run(seed).is_err()));
 }

@@ -9,28 +9,28 @@ use openraft::async_runtime::AsyncRuntime;
 use openraft::storage::IOFlushed;
 use tokio::sync::mpsc;
 
-use super::disk::{Disk, Write, finish};
 use super::runtime::Runtime;
+use super::storage::{Storage, Write, notify_waiters};
 use crate::error::Error;
 
 const FSYNC: Duration = Duration::from_micros(700);
 
 /// Extra delay between the early acknowledgement and the write in the deliberately broken writer.
-const LATE: Duration = Duration::from_millis(50);
+const EARLY_ACK_WRITE_DELAY: Duration = Duration::from_millis(50);
 
 thread_local! {
     /// Injects a bug: the writer acknowledges entries before they are on disk.
-    pub static HASTY: Cell<bool> = const { Cell::new(false) };
+    pub static ACK_BEFORE_FSYNC: Cell<bool> = const { Cell::new(false) };
 }
 
 /// A handle for queueing writes to the simulated log writer.
 pub struct Writer {
-    disk: Arc<Disk>,
+    disk: Arc<Storage>,
     queue: mpsc::UnboundedSender<Write>,
 }
 
 impl Writer {
-    pub fn start(disk: Arc<Disk>, flushed: impl Fn(u64) + Send + 'static) -> Result<Self, Error> {
+    pub fn start(disk: Arc<Storage>, flushed: impl Fn(u64) + Send + 'static) -> Result<Self, Error> {
         let (queue, writes) = mpsc::unbounded_channel();
         Runtime::spawn(run(disk.clone(), writes, flushed));
         Ok(Self { disk, queue })
@@ -46,19 +46,19 @@ impl Writer {
     }
 }
 
-async fn run(disk: Arc<Disk>, mut writes: mpsc::UnboundedReceiver<Write>, flushed: impl Fn(u64) + Send + 'static) {
+async fn run(disk: Arc<Storage>, mut writes: mpsc::UnboundedReceiver<Write>, flushed: impl Fn(u64) + Send + 'static) {
     while let Some(first) = writes.recv().await {
         let mut batch = vec![first];
-        if HASTY.get() {
+        if ACK_BEFORE_FSYNC.get() {
             batch.iter_mut().for_each(acknowledge);
-            Runtime::sleep(LATE).await;
+            Runtime::sleep(EARLY_ACK_WRITE_DELAY).await;
         }
         Runtime::sleep(FSYNC).await;
         while let Ok(write) = writes.try_recv() {
             batch.push(write);
         }
         let result = disk.write(&batch);
-        finish(batch.into_iter(), &result, &flushed);
+        notify_waiters(batch.into_iter(), &result, &flushed);
         if result.is_err() {
             return;
         }

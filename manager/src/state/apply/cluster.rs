@@ -3,25 +3,26 @@
 use std::time::Duration;
 
 use model::{
-    Access, Availability, Clients, Cluster, ClusterIdentity, ClusterSpec, FIREWALL_RULES, Firewall, FirewallRule,
-    ManagerMember, NextAuthority, Node, NodeDescription, NodeId, NodeRole, NodeSpec, NodeState, SecretData, Timestamp,
+    Availability, Cluster, ClusterSpec, Firewall, FirewallAction, FirewallMatch, FirewallRule, MAX_FIREWALL_RULES,
+    Node, NodeDescription, NodeId, NodeRole, NodeSpec, NodeState, RaftMember, RootCa, RootRotation, SecretData,
+    Timestamp,
 };
 
-use super::{Draft, Refusal, check_seen};
-use crate::state::{Event, OpenCluster, Refound};
+use super::{ApplyError, Draft, check_version};
+use crate::state::{Event, ForceNewCluster, InitSwarm};
 
 /// The version jump made when forcing a new cluster. It exceeds the number of changes that the old cluster can have
 /// made since the backup, or since the surviving manager lost contact.
-const LOST_VERSIONS: u64 = 1 << 32;
+const RECOVERY_VERSION_JUMP: u64 = 1 << 32;
 /// Imports may raise the number of firewall rules only up to this limit, so that a join token cannot use up the
 /// cluster's entire quota.
-const BROUGHT: usize = FIREWALL_RULES / 2;
+const IMPORT_RULES_MAX: usize = MAX_FIREWALL_RULES / 2;
 /// Maximum assumed clock skew between two managers. Certificates use the same bound.
-const CLOCKS: Duration = Duration::from_secs(2 * 24 * 3600);
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(2 * 24 * 3600);
 
 impl Draft<'_> {
-    fn cluster(&self) -> Result<Cluster, Refusal> {
-        self.state.cluster.as_deref().cloned().ok_or(Refusal::NotOpen)
+    fn cluster(&self) -> Result<Cluster, ApplyError> {
+        self.state.cluster.as_deref().cloned().ok_or(ApplyError::NotInSwarm)
     }
 
     fn put_cluster(&mut self, mut cluster: Cluster) {
@@ -31,74 +32,74 @@ impl Draft<'_> {
             let ClusterSpec { heartbeat, certificate_expiry, .. } = before.spec;
             if cluster.spec.heartbeat < heartbeat {
                 cluster.held.retain(|until, lease| *until > now && *lease > heartbeat);
-                cluster.held.insert(now.plus(heartbeat + CLOCKS), heartbeat);
+                cluster.held.insert(now.plus(heartbeat + MAX_CLOCK_SKEW), heartbeat);
             }
             if cluster.spec.certificate_expiry < certificate_expiry {
                 cluster.certified = cluster.certified.max(now.plus(certificate_expiry));
             }
         }
-        self.state.cluster = Some(Cluster { meta: self.touched(cluster.meta), ..cluster }.into());
+        self.state.cluster = Some(Cluster { meta: self.updated_meta(cluster.meta), ..cluster }.into());
         self.events.insert(Event::Cluster);
     }
 
-    fn node(&self, id: NodeId) -> Result<Node, Refusal> {
+    fn node(&self, id: NodeId) -> Result<Node, ApplyError> {
         let node = self.state.nodes.get(&id).cloned();
-        node.ok_or_else(|| Refusal::NotFound { kind: "node", name: id.to_string() })
+        node.ok_or_else(|| ApplyError::NotFound { kind: "node", name: id.to_string() })
     }
 
     fn put_node(&mut self, node: Node) {
         self.events.insert(Event::Node(node.id));
-        self.state.nodes.insert(node.id, Node { meta: self.touched(node.meta), ..node });
+        self.state.nodes.insert(node.id, Node { meta: self.updated_meta(node.meta), ..node });
     }
 
     /// Marks a node as ready and stores its description. In a swarm the node must have been admitted first. A
     /// standalone node is created on registration.
-    pub(super) fn register_node(&mut self, id: NodeId, description: &NodeDescription) -> Result<(), Refusal> {
-        self.check_mesh(id, description)?;
-        let is_open = self.state.cluster.as_ref().is_some_and(|cluster| cluster.identity.is_some());
+    pub(super) fn register_node(&mut self, id: NodeId, description: &NodeDescription) -> Result<(), ApplyError> {
+        self.check_mesh_key(id, description)?;
+        let is_swarm = self.state.cluster.as_ref().is_some_and(|cluster| cluster.identity.is_some());
         let is_new = self.state.nodes.get(&id).is_none_or(|node| node.state != NodeState::Ready);
         let node = match self.state.nodes.get(&id) {
             Some(node) => Node { description: description.clone(), state: NodeState::Ready, ..node.clone() },
-            None if is_open => return Err(Refusal::NotFound { kind: "node", name: id.to_string() }),
-            None => Node::new(id, self.born(), description.clone(), NodeState::Ready),
+            None if is_swarm => return Err(ApplyError::NotFound { kind: "node", name: id.to_string() }),
+            None => Node::new(id, self.new_meta(), description.clone(), NodeState::Ready),
         };
         self.put_node(node);
-        self.hear_claims(id, &description.claims);
+        self.update_claims(id, &description.claims);
         if is_new {
-            self.welcome_node();
+            self.trigger_auto_rebalance();
         }
         Ok(())
     }
 
-    pub(super) fn set_node_state(&mut self, id: NodeId, state: NodeState) -> Result<(), Refusal> {
+    pub(super) fn set_node_state(&mut self, id: NodeId, state: NodeState) -> Result<(), ApplyError> {
         let node = self.node(id)?;
         if node.state != state {
             self.put_node(Node { state, ..node });
             if state == NodeState::Ready {
-                self.welcome_node();
+                self.trigger_auto_rebalance();
             }
         }
         Ok(())
     }
 
-    pub(super) fn open_cluster(&mut self, open: &OpenCluster) -> Result<(), Refusal> {
+    pub(super) fn init_swarm(&mut self, init: &InitSwarm) -> Result<(), ApplyError> {
         let cluster = self.cluster()?;
         if cluster.identity.is_some() {
-            return Err(Refusal::Exists { kind: "cluster", name: cluster.id.to_string() });
+            return Err(ApplyError::AlreadyExists { kind: "cluster", name: cluster.id.to_string() });
         }
-        let OpenCluster { identity, spec, address_pools, node, key, manager, address, availability, data_path_port } =
-            open.clone();
+        let InitSwarm { identity, spec, address_pools, node, key, manager, address, availability, data_path_port } =
+            init.clone();
         let address_pools = if address_pools.is_empty() { cluster.address_pools } else { address_pools };
         self.put_cluster(Cluster { spec, identity: Some(identity), address_pools, data_path_port, ..cluster });
         let known = self.state.nodes.get(&node).cloned();
         let known =
-            known.unwrap_or_else(|| Node::new(node, self.born(), NodeDescription::default(), NodeState::Unknown));
+            known.unwrap_or_else(|| Node::new(node, self.new_meta(), NodeDescription::default(), NodeState::Unknown));
         let spec = NodeSpec { role: NodeRole::Manager, availability, ..known.spec.clone() };
         self.put_node(Node { spec, key, manager: Some(manager), address, ..known });
         Ok(())
     }
 
-    pub(super) fn update_cluster(&mut self, spec: ClusterSpec) -> Result<(), Refusal> {
+    pub(super) fn update_cluster(&mut self, spec: ClusterSpec) -> Result<(), ApplyError> {
         let cluster = self.cluster()?;
         if cluster.spec != spec {
             self.put_cluster(Cluster { spec, ..cluster });
@@ -106,7 +107,11 @@ impl Draft<'_> {
         Ok(())
     }
 
-    pub(super) fn set_firewall_rule(&mut self, clients: Clients, access: Option<Access>) -> Result<(), Refusal> {
+    pub(super) fn set_firewall_rule(
+        &mut self,
+        clients: FirewallMatch,
+        access: Option<FirewallAction>,
+    ) -> Result<(), ApplyError> {
         let cluster = self.cluster()?;
         if let Some(node) = clients.node.filter(|_| access.is_some()) {
             self.node(node)?;
@@ -117,10 +122,10 @@ impl Draft<'_> {
     }
 
     /// Imports the firewall rules of a formerly standalone node, restricted to that node's ports.
-    pub(super) fn import_firewall(&mut self, id: NodeId, own: &Firewall) -> Result<(), Refusal> {
+    pub(super) fn import_firewall(&mut self, id: NodeId, own: &Firewall) -> Result<(), ApplyError> {
         let cluster = self.cluster()?;
         let at_node = |rule: &FirewallRule| {
-            let clients = Clients { node: Some(id), ..rule.clients };
+            let clients = FirewallMatch { node: Some(id), ..rule.clients };
             FirewallRule { clients, ..*rule }
         };
         // If two rules become identical, the one with precedence is inserted last and wins.
@@ -128,19 +133,22 @@ impl Draft<'_> {
         let mut firewall = cluster.firewall.clone();
         for rule in own.rules() {
             if firewall.rules().iter().any(|known| known.clients == rule.clients && known.access != rule.access) {
-                return Err(Refusal::Exists { kind: "conflicting firewall rule for node", name: id.to_string() });
+                return Err(ApplyError::AlreadyExists {
+                    kind: "conflicting firewall rule for node",
+                    name: id.to_string(),
+                });
             }
             firewall.set(rule.clients, Some(rule.access));
         }
-        if firewall != cluster.firewall && firewall.rules().len() > BROUGHT {
-            return Err(Refusal::TooManyRules { limit: BROUGHT });
+        if firewall != cluster.firewall && firewall.rules().len() > IMPORT_RULES_MAX {
+            return Err(ApplyError::TooManyRules { limit: IMPORT_RULES_MAX });
         }
         self.put_firewall(cluster, firewall)
     }
 
-    fn put_firewall(&mut self, cluster: Cluster, firewall: Firewall) -> Result<(), Refusal> {
-        if firewall.rules().len() > FIREWALL_RULES {
-            return Err(Refusal::TooManyRules { limit: FIREWALL_RULES });
+    fn put_firewall(&mut self, cluster: Cluster, firewall: Firewall) -> Result<(), ApplyError> {
+        if firewall.rules().len() > MAX_FIREWALL_RULES {
+            return Err(ApplyError::TooManyRules { limit: MAX_FIREWALL_RULES });
         }
         if firewall != cluster.firewall {
             self.put_cluster(Cluster { firewall, ..cluster });
@@ -148,9 +156,9 @@ impl Draft<'_> {
         Ok(())
     }
 
-    pub(super) fn rotate_token(&mut self, role: NodeRole, secret: &SecretData) -> Result<(), Refusal> {
+    pub(super) fn rotate_token(&mut self, role: NodeRole, secret: &SecretData) -> Result<(), ApplyError> {
         let cluster = self.cluster()?;
-        let mut identity = cluster.identity.clone().ok_or(Refusal::NotOpen)?;
+        let mut identity = cluster.identity.clone().ok_or(ApplyError::NotInSwarm)?;
         match role {
             NodeRole::Worker => identity.worker_secret = secret.clone(),
             NodeRole::Manager => identity.manager_secret = secret.clone(),
@@ -159,40 +167,44 @@ impl Draft<'_> {
         Ok(())
     }
 
-    pub(super) fn set_unlock_key(&mut self, key: &SecretData) -> Result<(), Refusal> {
+    pub(super) fn set_unlock_key(&mut self, key: &SecretData) -> Result<(), ApplyError> {
         let cluster = self.cluster()?;
-        let identity = cluster.identity.clone().ok_or(Refusal::NotOpen)?;
-        let identity = ClusterIdentity { unlock_key: key.clone(), ..identity };
+        let identity = cluster.identity.clone().ok_or(ApplyError::NotInSwarm)?;
+        let identity = RootCa { unlock_key: key.clone(), ..identity };
         self.put_cluster(Cluster { identity: Some(identity), ..cluster });
         Ok(())
     }
 
-    pub(super) fn rotate_authority(&mut self, next: &NextAuthority) -> Result<(), Refusal> {
+    pub(super) fn rotate_ca(&mut self, next: &RootRotation) -> Result<(), ApplyError> {
         let cluster = self.cluster()?;
-        let identity = cluster.identity.clone().ok_or(Refusal::NotOpen)?;
+        let identity = cluster.identity.clone().ok_or(ApplyError::NotInSwarm)?;
         // A second rotation to a built-in CA is redundant while one is in progress. Any other rotation replaces the
         // pending one, which may never finish if an external CA has stopped responding. All nodes keep trusting the
         // current CA, which has cross-signed both.
-        let is_own = |next: &NextAuthority| next.signer.is_empty();
-        if identity.next.as_ref().is_some_and(|before| !self.state.is_at(1) || (is_own(before) && is_own(next))) {
-            return Err(Refusal::Exists { kind: "CA rotation for cluster", name: cluster.id.to_string() });
+        let is_builtin = |next: &RootRotation| next.signer.is_empty();
+        if identity
+            .next
+            .as_ref()
+            .is_some_and(|before| !self.state.has_feature_level(1) || (is_builtin(before) && is_builtin(next)))
+        {
+            return Err(ApplyError::AlreadyExists { kind: "CA rotation for cluster", name: cluster.id.to_string() });
         }
-        let identity = ClusterIdentity { next: Some(next.clone()), ..identity };
+        let identity = RootCa { next: Some(next.clone()), ..identity };
         self.put_cluster(Cluster { identity: Some(identity), ..cluster });
         Ok(())
     }
 
-    pub(super) fn finish_rotation(&mut self) -> Result<(), Refusal> {
+    pub(super) fn finish_rotation(&mut self) -> Result<(), ApplyError> {
         let cluster = self.cluster()?;
-        let identity = cluster.identity.clone().ok_or(Refusal::NotOpen)?;
-        if let Some(NextAuthority { ca, ca_key, cross: _, signer }) = identity.next.clone() {
-            let identity = ClusterIdentity { ca, ca_key, signer, next: None, ..identity };
+        let identity = cluster.identity.clone().ok_or(ApplyError::NotInSwarm)?;
+        if let Some(RootRotation { ca, ca_key, cross: _, signer }) = identity.next.clone() {
+            let identity = RootCa { ca, ca_key, signer, next: None, ..identity };
             self.put_cluster(Cluster { identity: Some(identity), ..cluster });
         }
         Ok(())
     }
 
-    pub(super) fn set_level(&mut self, level: u32) -> Result<(), Refusal> {
+    pub(super) fn set_level(&mut self, level: u32) -> Result<(), ApplyError> {
         let cluster = self.cluster()?;
         if level > cluster.level {
             self.put_cluster(Cluster { level, ..cluster });
@@ -200,7 +212,7 @@ impl Draft<'_> {
         Ok(())
     }
 
-    pub(super) fn set_agent_key(&mut self, id: NodeId, key: &[u8]) -> Result<(), Refusal> {
+    pub(super) fn set_agent_key(&mut self, id: NodeId, key: &[u8]) -> Result<(), ApplyError> {
         let node = self.node(id)?;
         self.put_node(Node { agent_key: key.to_vec(), ..node });
         Ok(())
@@ -213,22 +225,22 @@ impl Draft<'_> {
         role: NodeRole,
         address: &str,
         availability: Availability,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApplyError> {
         let cluster = self.cluster()?;
         if cluster.identity.is_none() {
-            return Err(Refusal::NotOpen);
+            return Err(ApplyError::NotInSwarm);
         }
         let (key, address) = (key.to_vec(), address.to_owned());
-        let gone = || Refusal::NotFound { kind: "node", name: id.to_string() };
+        let gone = || ApplyError::NotFound { kind: "node", name: id.to_string() };
         let node = match self.state.nodes.get(&id).cloned() {
             // An address change that was in flight must not bring back a node that has left or was removed.
             Some(node) if node.key.is_empty() => return Err(gone()),
             None if cluster.removed.contains_key(&id) => return Err(gone()),
             Some(node) if node.key == key => Node { address, ..node },
-            Some(_) => return Err(Refusal::OtherKey { node: id }),
+            Some(_) => return Err(ApplyError::KeyMismatch { node: id }),
             None => {
                 let spec = NodeSpec { role, availability, ..NodeSpec::default() };
-                let node = Node::new(id, self.born(), NodeDescription::default(), NodeState::Unknown);
+                let node = Node::new(id, self.new_meta(), NodeDescription::default(), NodeState::Unknown);
                 Node { key, address, spec, ..node }
             }
         };
@@ -241,36 +253,36 @@ impl Draft<'_> {
         !self.state.nodes.values().any(|node| is_other(&node))
     }
 
-    pub(super) fn update_node(&mut self, id: NodeId, spec: &NodeSpec, seen: u64) -> Result<(), Refusal> {
+    pub(super) fn update_node(&mut self, id: NodeId, spec: &NodeSpec, seen: u64) -> Result<(), ApplyError> {
         let node = self.node(id)?;
-        check_seen("node", id, node.meta, seen, self.version)?;
+        check_version("node", id, node.meta, seen, self.version)?;
         let is_demoted = node.spec.role == NodeRole::Manager && spec.role == NodeRole::Worker;
         if is_demoted && self.is_last_manager(id) {
-            return Err(Refusal::LastManager { node: id });
+            return Err(ApplyError::LastManager { node: id });
         }
-        let is_opened = node.spec.availability != Availability::Active && spec.availability == Availability::Active;
+        let is_activated = node.spec.availability != Availability::Active && spec.availability == Availability::Active;
         if node.spec != *spec {
             self.put_node(Node { spec: spec.clone(), ..node });
         }
-        if is_opened {
-            self.welcome_node();
+        if is_activated {
+            self.trigger_auto_rebalance();
         }
         Ok(())
     }
 
-    pub(super) fn remove_node(&mut self, id: NodeId, force: bool) -> Result<(), Refusal> {
+    pub(super) fn remove_node(&mut self, id: NodeId, force: bool) -> Result<(), ApplyError> {
         let node = self.node(id)?;
         if node.spec.role == NodeRole::Manager || node.manager.is_some() {
-            return Err(Refusal::IsManager { node: id });
+            return Err(ApplyError::IsManager { node: id });
         }
         if node.state != NodeState::Down && !force {
-            return Err(Refusal::NodeIsUp { node: id });
+            return Err(ApplyError::NodeIsUp { node: id });
         }
         let tasks: Vec<_> = self.state.tasks_on(id).filter(|task| !task.status.state.is_terminal()).cloned().collect();
-        if let Some(task) = tasks.iter().find(|task| task.fence.is_some() && !force) {
-            return Err(Refusal::MayStillRun { node: id, task: task.name.clone() });
+        if let Some(task) = tasks.iter().find(|task| task.fencing_token.is_some() && !force) {
+            return Err(ApplyError::MayStillRun { node: id, task: task.name.clone() });
         }
-        tasks.into_iter().for_each(|task| self.give_up(model::Task::clone(&task)));
+        tasks.into_iter().for_each(|task| self.mark_orphaned(model::Task::clone(&task)));
         let leased: Vec<_> = self
             .state
             .networks
@@ -288,8 +300,8 @@ impl Draft<'_> {
         let mut cluster = self.cluster()?;
         let (now, expiry) = (self.now, cluster.spec.certificate_expiry);
         // Another manager's clock may consider the certificate valid for longer.
-        let apart = if self.state.keeps_history() { CLOCKS } else { Duration::ZERO };
-        cluster.removed.retain(|_, until| until.plus(apart) > now);
+        let skew = if self.state.keeps_history() { MAX_CLOCK_SKEW } else { Duration::ZERO };
+        cluster.removed.retain(|_, until| until.plus(skew) > now);
         cluster.removed.insert(id, cluster.certified.max(now.plus(expiry)));
         let rules = cluster.firewall.rules().iter().filter(|rule| rule.clients.node != Some(id)).copied();
         cluster.firewall = rules.collect();
@@ -297,7 +309,7 @@ impl Draft<'_> {
         Ok(())
     }
 
-    pub(super) fn set_manager(&mut self, id: NodeId, manager: Option<&ManagerMember>) -> Result<(), Refusal> {
+    pub(super) fn set_manager(&mut self, id: NodeId, manager: Option<&RaftMember>) -> Result<(), ApplyError> {
         let node = self.node(id)?;
         if node.manager.as_ref() != manager {
             self.put_node(Node { manager: manager.cloned(), ..node });
@@ -307,10 +319,10 @@ impl Draft<'_> {
 
     /// Marks a node as having left. It stays in the node list, without a key, until an operator removes it. Its ID is
     /// never reused.
-    pub(super) fn node_left(&mut self, id: NodeId) -> Result<(), Refusal> {
+    pub(super) fn node_left(&mut self, id: NodeId) -> Result<(), ApplyError> {
         let node = self.node(id)?;
         if node.spec.role == NodeRole::Manager && self.is_last_manager(id) {
-            return Err(Refusal::LastManager { node: id });
+            return Err(ApplyError::LastManager { node: id });
         }
         let spec = NodeSpec { role: NodeRole::Worker, ..node.spec.clone() };
         self.put_node(Node { key: Vec::new(), agent_key: Vec::new(), state: NodeState::Down, spec, ..node });
@@ -319,13 +331,13 @@ impl Draft<'_> {
 
     /// Makes one node the only manager. The other managers may still be running, so they are removed and blocked from
     /// rejoining.
-    pub(super) fn refound(&mut self, refound: &Refound) -> Result<(), Refusal> {
-        let Refound { node: id, key, manager, address } = refound.clone();
+    pub(super) fn force_new_cluster(&mut self, command: &ForceNewCluster) -> Result<(), ApplyError> {
+        let ForceNewCluster { node: id, key, manager, address } = command.clone();
         if self.cluster()?.identity.is_none() {
-            return Err(Refusal::NotOpen);
+            return Err(ApplyError::NotInSwarm);
         }
         // Fencing tokens are state versions. Tokens issued after this state was saved must stay below all future ones.
-        self.version = self.version.saturating_add(LOST_VERSIONS);
+        self.version = self.version.saturating_add(RECOVERY_VERSION_JUMP);
         let is_manager = |node: &&Node| node.spec.role == NodeRole::Manager || node.manager.is_some();
         let others: Vec<Node> =
             self.state.nodes.values().filter(|node| node.id != id).filter(is_manager).cloned().collect();
@@ -343,7 +355,8 @@ impl Draft<'_> {
         cluster.removed.remove(&id);
         self.put_cluster(cluster);
         let known = self.state.nodes.get(&id).cloned();
-        let known = known.unwrap_or_else(|| Node::new(id, self.born(), NodeDescription::default(), NodeState::Unknown));
+        let known =
+            known.unwrap_or_else(|| Node::new(id, self.new_meta(), NodeDescription::default(), NodeState::Unknown));
         let spec = NodeSpec { role: NodeRole::Manager, ..known.spec.clone() };
         self.put_node(Node { spec, key, manager: Some(manager), address, ..known });
         Ok(())

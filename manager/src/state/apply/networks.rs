@@ -2,18 +2,18 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use model::{IpSubnet, LinkOptions, Network, NetworkId, NetworkMode, NetworkSpec, Node, Service};
+use model::{DriverOptions, IpSubnet, Network, NetworkId, NetworkMode, NetworkSpec, Node, Service};
 
 use super::objects::has_left;
-use super::stack::Changed;
-use super::{BRIDGE, Draft, Refusal};
+use super::stack::ChangedObjects;
+use super::{ApplyError, BRIDGE, Draft};
 use crate::state::{IdSource, Recreate};
 
 /// Network names with a special meaning on every node. `bridge` is also unavailable, because it always exists.
 pub(super) const RESERVED: [&str; 3] = ["default", "host", "none"];
 
 /// Addresses that no container network may contain: a route to them would break every node that has the network.
-const SPECIAL: [(IpAddr, &str); 6] = [
+const SPECIAL_ADDRESSES: [(IpAddr, &str); 6] = [
     (IpAddr::V4(Ipv4Addr::UNSPECIFIED), "unspecified"),
     (IpAddr::V4(Ipv4Addr::LOCALHOST), "loopback"),
     (IpAddr::V4(Ipv4Addr::new(224, 0, 0, 1)), "multicast"),
@@ -24,12 +24,12 @@ const SPECIAL: [(IpAddr, &str); 6] = [
 
 /// Validates the parts of a network spec that do not depend on other objects: the name, the driver options and the
 /// subnets.
-pub(super) fn check_network_spec(spec: &NetworkSpec) -> Result<(), Refusal> {
+pub(super) fn check_network_spec(spec: &NetworkSpec) -> Result<(), ApplyError> {
     model::check_object_name("network", &spec.name)?;
-    let invalid = |reason| Refusal::Invalid { kind: "network", name: spec.name.clone(), reason };
-    LinkOptions::parse(&spec.driver, &spec.options).map_err(|error| invalid(error.to_string()))?;
+    let invalid = |reason| ApplyError::Invalid { kind: "network", name: spec.name.clone(), reason };
+    DriverOptions::parse(&spec.driver, &spec.options).map_err(|error| invalid(error.to_string()))?;
     let special = |subnet: &IpSubnet| {
-        let (address, kind) = SPECIAL.iter().find(|(address, _)| subnet.contains(*address))?;
+        let (address, kind) = SPECIAL_ADDRESSES.iter().find(|(address, _)| subnet.contains(*address))?;
         Some(format!("subnet {subnet} contains the {kind} address {address}; choose a private subnet"))
     };
     spec.subnets.iter().find_map(special).map_or(Ok(()), |reason| Err(invalid(reason)))
@@ -38,33 +38,33 @@ pub(super) fn check_network_spec(spec: &NetworkSpec) -> Result<(), Refusal> {
 impl Draft<'_> {
     /// Creates a cluster-scoped network that any service can reference. Requires a swarm, because a standalone node
     /// uses local-scope networks instead.
-    pub(super) fn create_network(&mut self, spec: &NetworkSpec, mut ids: IdSource) -> Result<(), Refusal> {
+    pub(super) fn create_network(&mut self, spec: &NetworkSpec, mut ids: IdSource) -> Result<(), ApplyError> {
         let name = || spec.name.clone();
         if self.state.cluster.as_ref().is_none_or(|cluster| cluster.identity.is_none()) {
-            return Err(Refusal::NotOpen);
+            return Err(ApplyError::NotInSwarm);
         }
         if let Some(stack) = spec.stack.clone() {
-            return Err(Refusal::NotOfStack { kind: "network", name: name(), stack });
+            return Err(ApplyError::NotInStack { kind: "network", name: name(), stack });
         }
         if RESERVED.contains(&spec.name.as_str()) || self.state.network_named(&spec.name).is_some() {
-            return Err(Refusal::Exists { kind: "network", name: name() });
+            return Err(ApplyError::AlreadyExists { kind: "network", name: name() });
         }
         // Any node may attach to the network later, so check all of them.
-        self.check_nodes(spec, |_| true)?;
-        self.apply_network(spec, Recreate::Changed, &mut Changed::default(), &mut ids)
+        self.check_node_overlap(spec, |_| true)?;
+        self.apply_network(spec, Recreate::Changed, &mut ChangedObjects::default(), &mut ids)
     }
 
     /// Removes a network at a user's request. The network is deleted immediately, or the request fails if it is in use.
-    pub(super) fn withdraw_network(&mut self, id: NetworkId) -> Result<(), Refusal> {
+    pub(super) fn withdraw_network(&mut self, id: NetworkId) -> Result<(), ApplyError> {
         let network = self.state.networks.get(&id).filter(|network| network.spec.name != BRIDGE).cloned();
-        let network = network.ok_or_else(|| Refusal::NotFound { kind: "network", name: id.to_string() })?;
+        let network = network.ok_or_else(|| ApplyError::NotFound { kind: "network", name: id.to_string() })?;
         let name = network.spec.name.clone();
         if let Some(stack) = network.spec.stack {
-            return Err(Refusal::GoesWithStack { network: name, stack });
+            return Err(ApplyError::OwnedByStack { network: name, stack });
         }
         let users = self.users_of_network(&network);
         if !users.is_empty() {
-            return Err(Refusal::NetworkInUse { network: name, users: users.join(", ") });
+            return Err(ApplyError::NetworkInUse { network: name, users: users.join(", ") });
         }
         self.remove_network(id, network.meta.version)
     }

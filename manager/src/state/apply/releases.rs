@@ -5,57 +5,60 @@ use std::sync::Arc;
 
 use model::{Release, Service, ServiceId, ServiceSpec, TaskState, UpdateState, UpdateStatus};
 
-use super::stack::{Changed, check_owner, keep_replicas};
-use super::{Draft, Refusal};
+use super::stack::{ChangedObjects, check_owner, keep_replicas};
+use super::{ApplyError, Draft};
 use crate::state::{IdSource, Recreate};
 
 /// Number of releases retained per stack, including the current one.
-pub(super) const KEPT: usize = 10;
+pub(super) const MAX_RELEASES: usize = 10;
 
 impl Draft<'_> {
     /// Records the stack's current specs as a new release, unless they equal the last release. Projects created by
     /// `orca up` have no releases, because their files define them.
-    pub(super) fn keep_release(&mut self, stack: &str, again: u64, keep_replicas: &[String]) {
+    pub(super) fn record_release(&mut self, stack: &str, rollback_of: u64, keep_replicas: &[String]) {
         let members = self.state.services_of_stack(stack).filter(|service| !service.removing);
         let services: Vec<ServiceSpec> = members.map(|service| service.spec.clone()).collect();
-        let keep_replicas = if self.state.is_at(2) { keep_replicas } else { &[] };
-        if !self.state.keeps_history() || !services.iter().any(ServiceSpec::rolls) {
+        let keep_replicas = if self.state.has_feature_level(2) { keep_replicas } else { &[] };
+        if !self.state.keeps_history() || !services.iter().any(ServiceSpec::uses_rolling_updates) {
             return;
         }
         let networks = self.state.networks.values().map(|network| &network.spec);
         let networks = networks.filter(|spec| spec.stack.as_deref() == Some(stack)).cloned().collect();
         let mut releases = self.state.releases.get(stack).cloned().unwrap_or_default();
         let number = releases.back().map_or(1, |last| last.number + 1);
-        let (stack, at, by, keep_replicas) = (stack.to_owned(), self.now, self.by.to_owned(), keep_replicas.to_vec());
-        let release = Release { stack: stack.clone(), number, at, by, again, services, networks, keep_replicas };
-        let is_same = |last: &Arc<Release>| last.keep_replicas == release.keep_replicas && last.is_as(&release);
+        let (stack, at, actor, keep_replicas) =
+            (stack.to_owned(), self.now, self.actor.to_owned(), keep_replicas.to_vec());
+        let release =
+            Release { stack: stack.clone(), number, at, actor, rollback_of, services, networks, keep_replicas };
+        let is_same =
+            |last: &Arc<Release>| last.keep_replicas == release.keep_replicas && last.is_equivalent_to(&release);
         if releases.back().is_some_and(is_same) {
             return;
         }
         releases.push_back(Arc::new(release));
-        if releases.len() > KEPT {
+        if releases.len() > MAX_RELEASES {
             releases.pop_front();
         }
         self.state.releases.insert(stack, releases);
     }
 
     /// Deletes a stack's releases once it has no services left.
-    pub(super) fn forget_releases(&mut self, stack: &str) {
+    pub(super) fn delete_releases_if_empty(&mut self, stack: &str) {
         if self.state.services_of_stack(stack).next().is_none() {
             self.state.releases.remove(stack);
         }
     }
 
-    pub(super) fn rollback_stack(&mut self, stack: &str, release: u64, mut ids: IdSource) -> Result<(), Refusal> {
+    pub(super) fn rollback_stack(&mut self, stack: &str, release: u64, mut ids: IdSource) -> Result<(), ApplyError> {
         let releases = self.state.releases.get(stack).cloned().unwrap_or_default();
         let found = match release {
             0 => releases.iter().rev().nth(1),
             number => releases.iter().find(|found| found.number == number),
         };
-        let no_release = || Refusal::NoRelease { stack: stack.to_owned(), release };
+        let no_release = || ApplyError::NoRelease { stack: stack.to_owned(), release };
         let found = found.cloned().ok_or_else(no_release)?;
         let scaled = releases.back().map(|present| present.keep_replicas.clone()).unwrap_or_default();
-        let mut changed = Changed::default();
+        let mut changed = ChangedObjects::default();
         for network in &found.networks {
             self.apply_network(network, Recreate::Changed, &mut changed, &mut ids)?;
         }
@@ -70,34 +73,34 @@ impl Draft<'_> {
             self.put_service(Service { removing: true, ..service });
         }
         for spec in &found.services {
-            self.check_claims(&spec.name)?;
+            self.check_conflicts(&spec.name)?;
         }
         self.check_dependencies(stack)?;
         self.restart_dependents(stack, &recreated, &mut ids);
-        if self.state.is_at(2) {
+        if self.state.has_feature_level(2) {
             self.start_stopped(&found.services, &mut ids);
-            self.turn_back(stack);
+            self.mark_updates_as_rollback(stack);
         }
-        self.keep_release(stack, found.number, &scaled);
+        self.record_release(stack, found.number, &scaled);
         Ok(())
     }
 
     /// Marks the updates started by this entry as rollbacks.
-    fn turn_back(&mut self, stack: &str) {
+    fn mark_updates_as_rollback(&mut self, stack: &str) {
         let begins = |service: &&Service| {
-            let is_forth = service.update.as_ref().is_some_and(|update| update.state == UpdateState::Updating);
-            is_forth && service.meta.version == self.version
+            let is_updating = service.update.as_ref().is_some_and(|update| update.state == UpdateState::Updating);
+            is_updating && service.meta.version == self.version
         };
         for service in self.state.services_of_stack(stack).filter(begins).cloned().collect::<Vec<_>>() {
             let begun = service.update.as_ref().map(|update| update.started_at);
-            let update = begun.map(|at| UpdateStatus::begin(UpdateState::RollbackStarted, at));
+            let update = begun.map(|at| UpdateStatus::started(UpdateState::RollbackStarted, at));
             self.put_service(Service { update, ..service });
         }
     }
 
     /// Returns whether the service is a one-off (a job or a migration) that has completed. `pre_start` steps do not
     /// count, because they run for each version of their service.
-    fn is_done(&self, service: &Service) -> bool {
+    fn is_completed_one_off(&self, service: &Service) -> bool {
         let is_present = |task: &&model::Task| task.is_live() && task.spec_version == service.spec_version;
         let tasks: Vec<_> = self.state.tasks_of(service.id).filter(is_present).collect();
         let ends = service.spec.mode.is_job() || self.state.is_awaited(service) && service.spec.step_of.is_none();
@@ -112,9 +115,9 @@ impl Draft<'_> {
         &mut self,
         spec: &ServiceSpec,
         scaled: &[String],
-        changed: &Changed,
+        changed: &ChangedObjects,
         ids: &mut IdSource,
-    ) -> Result<Option<ServiceId>, Refusal> {
+    ) -> Result<Option<ServiceId>, ApplyError> {
         let mut spec = spec.clone();
         for file in &mut spec.container.secrets {
             if let Some(secret) = self.state.secret_named(&file.secret) {
@@ -127,18 +130,20 @@ impl Draft<'_> {
         self.check_service(spec)?;
         let Some(before) = before else {
             let is_taken = |bits| self.state.services.contains_key(&ServiceId::from_random(bits));
-            let id = ServiceId::from_random(ids.draw_fresh(is_taken));
-            self.put_service(Service::new(id, self.born(), spec.clone(), false));
+            let id = ServiceId::from_random(ids.next_unused(is_taken));
+            self.put_service(Service::new(id, self.new_meta(), spec.clone(), false));
             return Ok(None);
         };
         let owner = |spec: &ServiceSpec| spec.stack.as_ref().map(|member| member.stack.clone());
         check_owner("service", &spec.name, owner(&before.spec).as_deref(), owner(spec).as_deref())?;
         // Do not run an older migration after a newer one. It is not needed and could not read the newer schema.
-        let differs = before.spec.is_made_anew_by(spec) || changed.concerns(spec);
-        let (id, recreate) = (before.id, differs && !(self.state.is_at(2) && self.is_done(&before)));
-        let is_paused = self.state.is_at(2) && before.update.as_ref().is_some_and(|update| update.state.is_paused());
+        let differs = before.spec.needs_recreate(spec) || changed.affects(spec);
+        let (id, recreate) =
+            (before.id, differs && !(self.state.has_feature_level(2) && self.is_completed_one_off(&before)));
+        let is_paused =
+            self.state.has_feature_level(2) && before.update.as_ref().is_some_and(|update| update.state.is_paused());
         if recreate || before.removing || before.spec != *spec || is_paused {
-            let after = self.renewed(before, spec.clone(), recreate);
+            let after = self.with_new_spec(before, spec.clone(), recreate);
             self.put_service(Service { removing: false, ..after });
         }
         Ok(recreate.then_some(id))

@@ -3,23 +3,23 @@
 
 use model::ServiceSpec;
 
-use super::{Draft, Refusal};
+use super::{ApplyError, Draft};
 
 /// Maximum replicas of one service, or completions of one job.
 const SERVICE_MAX: u32 = 100_000;
 /// Maximum replicas of all services together: the size of the largest simulated cluster.
 const CLUSTER_MAX: u64 = 1_000_000;
 /// Commands that declare at most this many replicas skip the cluster-wide count, which visits every service.
-const UNCOUNTED: u64 = 100;
+const SKIP_COUNT_MAX: u64 = 100;
 
 fn sum<'a>(specs: impl Iterator<Item = &'a ServiceSpec>) -> u64 {
     specs.map(|spec| u64::from(spec.mode.slots().unwrap_or(0))).sum()
 }
 
-pub(super) fn check_replicas(spec: &ServiceSpec) -> Result<(), Refusal> {
+pub(super) fn check_replicas(spec: &ServiceSpec) -> Result<(), ApplyError> {
     match spec.mode.slots().filter(|replicas| *replicas > SERVICE_MAX) {
         None => Ok(()),
-        Some(replicas) => Err(Refusal::TooManyReplicas { service: spec.name.clone(), replicas, limit: SERVICE_MAX }),
+        Some(replicas) => Err(ApplyError::TooManyReplicas { service: spec.name.clone(), replicas, limit: SERVICE_MAX }),
     }
 }
 
@@ -28,15 +28,19 @@ impl Draft<'_> {
     pub(super) fn within_cluster_limit<'a>(
         &mut self,
         specs: impl IntoIterator<Item = &'a ServiceSpec>,
-        change: impl FnOnce(&mut Self) -> Result<(), Refusal>,
-    ) -> Result<(), Refusal> {
-        if sum(specs.into_iter()) <= UNCOUNTED {
+        change: impl FnOnce(&mut Self) -> Result<(), ApplyError>,
+    ) -> Result<(), ApplyError> {
+        if sum(specs.into_iter()) <= SKIP_COUNT_MAX {
             return change(self);
         }
         let before = self.total_replicas();
         change(self)?;
         let total = self.total_replicas();
-        if total > CLUSTER_MAX.max(before) { Err(Refusal::ClusterFull { total, limit: CLUSTER_MAX }) } else { Ok(()) }
+        if total > CLUSTER_MAX.max(before) {
+            Err(ApplyError::ClusterFull { total, limit: CLUSTER_MAX })
+        } else {
+            Ok(())
+        }
     }
 
     fn total_replicas(&self) -> u64 {
@@ -50,27 +54,29 @@ mod tests {
 
     use super::*;
     use crate::state::{Command, IdSource};
-    use crate::world::{World, replicas, service, stack};
+    use crate::test_fixture::{TestCluster, replicas, service, stack};
 
     fn scaled(key: &str, mode: ServiceMode) -> ServiceSpec {
         ServiceSpec { mode, ..service(key) }
     }
 
-    fn update(world: &mut World, key: &str, mode: ServiceMode) -> Result<(), Refusal> {
-        let (service, seen) = (world.service(key).id, world.service(key).meta.version);
-        world.entry([Command::UpdateService { service, spec: Box::new(scaled(key, mode)), seen }]).map(drop)
+    fn update(world: &mut TestCluster, key: &str, mode: ServiceMode) -> Result<(), ApplyError> {
+        let (service, expected_version) = (world.service(key).id, world.service(key).meta.version);
+        world
+            .try_apply([Command::UpdateService { service, spec: Box::new(scaled(key, mode)), expected_version }])
+            .map(drop)
     }
 
     #[test]
-    fn every_command_refuses_too_many_replicas() {
-        let mut world = World::new(1);
+    fn every_command_rejects_too_many_replicas() {
+        let mut world = TestCluster::new(1);
         world.up(stack([scaled("web", replicas(SERVICE_MAX))])).unwrap();
         let job = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: u32::MAX };
         for mode in [replicas(SERVICE_MAX + 1), replicas(u32::MAX), job] {
             let spec = Box::new(ServiceSpec { stack: None, ..scaled("other", mode) });
-            let created = world.entry([Command::CreateService { spec, ids: IdSource::new(1) }]);
-            assert!(matches!(created, Err(Refusal::TooManyReplicas { .. })), "{created:?}");
-            assert!(matches!(world.up(stack([scaled("other", mode)])), Err(Refusal::TooManyReplicas { .. })));
+            let created = world.try_apply([Command::CreateService { spec, ids: IdSource::new(1) }]);
+            assert!(matches!(created, Err(ApplyError::TooManyReplicas { .. })), "{created:?}");
+            assert!(matches!(world.up(stack([scaled("other", mode)])), Err(ApplyError::TooManyReplicas { .. })));
         }
         assert_eq!(
             update(&mut world, "web", replicas(u32::MAX)).unwrap_err().to_string(),
@@ -79,13 +85,13 @@ mod tests {
     }
 
     #[test]
-    fn replicas_of_all_services_are_limited_together() {
+    fn total_replicas_are_limited_cluster_wide() {
         let large = |count| stack((0..count).map(|number| scaled(&format!("s{number}"), replicas(SERVICE_MAX))));
-        let mut world = World::new(1);
-        assert_eq!(world.up(large(11)), Err(Refusal::ClusterFull { total: 1_100_000, limit: CLUSTER_MAX }));
+        let mut world = TestCluster::new(1);
+        assert_eq!(world.up(large(11)), Err(ApplyError::ClusterFull { total: 1_100_000, limit: CLUSTER_MAX }));
         world.up(large(10)).unwrap();
         world.up(stack([scaled("small", replicas(50))])).unwrap();
-        assert!(matches!(update(&mut world, "small", replicas(500)), Err(Refusal::ClusterFull { .. })));
+        assert!(matches!(update(&mut world, "small", replicas(500)), Err(ApplyError::ClusterFull { .. })));
         // Scaling down works even while the cluster stays above the limit.
         update(&mut world, "s0", replicas(SERVICE_MAX - 1)).unwrap();
     }

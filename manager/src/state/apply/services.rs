@@ -4,69 +4,75 @@ use std::time::Duration;
 
 use model::{PreviousSpec, Service, ServiceId, ServiceSpec, UpdateState, UpdateStatus};
 
-use super::{Draft, Refusal};
+use super::{ApplyError, Draft};
 use crate::state::IdSource;
 
 impl Draft<'_> {
-    pub(super) fn create_service(&mut self, spec: &ServiceSpec, mut ids: IdSource) -> Result<(), Refusal> {
+    pub(super) fn create_service(&mut self, spec: &ServiceSpec, mut ids: IdSource) -> Result<(), ApplyError> {
         model::check_object_name("service", &spec.name)?;
         if self.state.service_named(&spec.name).is_some() {
-            return Err(Refusal::Exists { kind: "service", name: spec.name.clone() });
+            return Err(ApplyError::AlreadyExists { kind: "service", name: spec.name.clone() });
         }
         if let Some(member) = &spec.stack {
             let (name, stack) = (spec.name.clone(), member.stack.clone());
-            return Err(Refusal::NotOfStack { kind: "service", name, stack });
+            return Err(ApplyError::NotInStack { kind: "service", name, stack });
         }
         let mut spec = spec.clone();
-        self.pin_contents(&mut spec)?;
+        self.pin_secrets_and_configs(&mut spec)?;
         self.check_service(&spec)?;
         let is_taken = |bits| self.state.services.contains_key(&ServiceId::from_random(bits));
-        let id = ServiceId::from_random(ids.draw_fresh(is_taken));
+        let id = ServiceId::from_random(ids.next_unused(is_taken));
         let name = spec.name.clone();
-        self.put_service(Service::new(id, self.born(), spec, false));
-        self.check_claims(&name)
+        self.put_service(Service::new(id, self.new_meta(), spec, false));
+        self.check_conflicts(&name)
     }
 
-    pub(super) fn update_service(&mut self, id: ServiceId, spec: &ServiceSpec, seen: u64) -> Result<(), Refusal> {
-        let before = self.seen_service(id, seen)?;
-        let fixed = |what| Refusal::Fixed { service: before.spec.name.clone(), what };
+    pub(super) fn update_service(
+        &mut self,
+        id: ServiceId,
+        spec: &ServiceSpec,
+        expected_version: u64,
+    ) -> Result<(), ApplyError> {
+        let before = self.service_at_version(id, expected_version)?;
+        let immutable = |what| ApplyError::Immutable { service: before.spec.name.clone(), what };
         if before.removing {
-            return Err(Refusal::NotFound { kind: "service", name: before.spec.name });
+            return Err(ApplyError::NotFound { kind: "service", name: before.spec.name });
         }
         if spec.name != before.spec.name || spec.stack != before.spec.stack {
-            return Err(fixed("name and stack"));
+            return Err(immutable("name and stack"));
         }
-        if spec.mode.word() != before.spec.mode.word() {
-            return Err(fixed("mode"));
+        if spec.mode.as_str() != before.spec.mode.as_str() {
+            return Err(immutable("mode"));
         }
         let mut spec = spec.clone();
-        self.pin_contents(&mut spec)?;
+        self.pin_secrets_and_configs(&mut spec)?;
         self.check_service(&spec)?;
-        let (name, recreate) = (spec.name.clone(), before.spec.is_made_anew_by(&spec));
-        let after = self.renewed(before, spec, recreate);
+        let (name, recreate) = (spec.name.clone(), before.spec.needs_recreate(&spec));
+        let after = self.with_new_spec(before, spec, recreate);
         self.put_service(after);
-        self.check_claims(&name)
+        self.check_conflicts(&name)
     }
 
     /// Returns the service with a new spec. If `recreate` is set, the spec version is incremented so that its tasks are
     /// replaced.
-    pub(super) fn renewed(&self, before: Service, spec: ServiceSpec, recreate: bool) -> Service {
+    pub(super) fn with_new_spec(&self, before: Service, spec: ServiceSpec, recreate: bool) -> Service {
         // The new version must be higher than that of every existing task, even after rollbacks.
         let newest = self.state.tasks_of(before.id).map(|task| task.spec_version).max().unwrap_or_default();
         let newest = newest.max(before.newest_version());
         let spec_version = if recreate { newest + 1 } else { before.spec_version };
-        if !spec.rolls() {
+        if !spec.uses_rolling_updates() {
             return Service { spec, spec_version, previous: None, update: None, ..before };
         }
         // Any change to the service resumes a paused update.
         let begins = recreate || before.update.as_ref().is_some_and(|update| update.state.is_paused());
-        let update = if begins { Some(self.begin(before.id, UpdateState::Updating)) } else { before.update.clone() };
+        let update =
+            if begins { Some(self.start_update(before.id, UpdateState::Updating)) } else { before.update.clone() };
         let update = update.filter(|_| !spec.mode.is_job());
         // A spec whose update is unfinished or has failed must not become the rollback target.
         let unproven = matches!(&before.update, Some(update) if matches!(update.state, UpdateState::Updating | UpdateState::Paused));
         let is_kept = unproven && before.previous.is_some() || before.spec == spec && !recreate;
         // Scaling during an update also applies to the rollback target, so that a rollback does not undo it.
-        let is_scaled = is_kept && !recreate && before.spec.mode != spec.mode && self.state.is_at(2);
+        let is_scaled = is_kept && !recreate && before.spec.mode != spec.mode && self.state.has_feature_level(2);
         let mut previous = match is_kept {
             true => before.previous,
             false => Some(Box::new(PreviousSpec { spec: before.spec, spec_version: before.spec_version })),
@@ -79,21 +85,27 @@ impl Draft<'_> {
 
     /// Returns the status of an update that starts now. The start time is later than the creation time of every task of
     /// the service, regardless of clock skew between managers.
-    fn begin(&self, service: ServiceId, state: UpdateState) -> UpdateStatus {
-        let made = self.state.tasks_of(service).map(|task| task.meta.created_at).filter(|_| self.state.is_at(1));
-        let newest = made.max().map_or(self.now, |newest| newest.plus(Duration::from_nanos(1)));
-        UpdateStatus::begin(state, self.now.max(newest))
+    fn start_update(&self, service: ServiceId, state: UpdateState) -> UpdateStatus {
+        let created =
+            self.state.tasks_of(service).map(|task| task.meta.created_at).filter(|_| self.state.has_feature_level(1));
+        let newest = created.max().map_or(self.now, |newest| newest.plus(Duration::from_nanos(1)));
+        UpdateStatus::started(state, self.now.max(newest))
     }
 
-    pub(super) fn rollback_service(&mut self, id: ServiceId, failed: Option<&str>, seen: u64) -> Result<(), Refusal> {
-        let before = self.seen_service(id, seen)?;
+    pub(super) fn rollback_service(
+        &mut self,
+        id: ServiceId,
+        failed: Option<&str>,
+        expected_version: u64,
+    ) -> Result<(), ApplyError> {
+        let before = self.service_at_version(id, expected_version)?;
         let name = before.spec.name.clone();
         let Some(previous) = before.previous.clone().filter(|_| !before.removing) else {
-            return Err(Refusal::NoPrevious { service: name });
+            return Err(ApplyError::NoPreviousSpec { service: name });
         };
         let backup = self.state.clone();
         let left = PreviousSpec { spec: before.spec.clone(), spec_version: before.spec_version };
-        let mut update = self.begin(id, UpdateState::RollbackStarted);
+        let mut update = self.start_update(id, UpdateState::RollbackStarted);
         if let Some(reason) = failed {
             update.message = format!("rollback in progress: {reason}");
         }
@@ -106,15 +118,15 @@ impl Draft<'_> {
             update: Some(update).filter(|_| !before.spec.mode.is_job()),
             ..before.clone()
         });
-        match (checked.and_then(|()| self.check_claims(&name)), failed) {
+        match (checked.and_then(|()| self.check_conflicts(&name)), failed) {
             (Ok(()), _) => Ok(()),
-            (Err(refusal), None) => Err(refusal),
+            (Err(error), None) => Err(error),
             // An automatic rollback has no caller to return the error to. Pause the update and record the reason.
-            (Err(refusal), Some(reason)) => {
+            (Err(error), Some(reason)) => {
                 self.state = backup;
-                let message = format!("{reason}; the service cannot be rolled back: {refusal}");
+                let message = format!("{reason}; the service cannot be rolled back: {error}");
                 let begun = before.update.clone();
-                let begun = begun.unwrap_or_else(|| UpdateStatus::begin(UpdateState::Updating, self.now));
+                let begun = begun.unwrap_or_else(|| UpdateStatus::started(UpdateState::Updating, self.now));
                 let update = Some(UpdateStatus { state: UpdateState::Paused, message, ..begun });
                 self.put_service(Service { update, ..before });
                 Ok(())
@@ -122,26 +134,31 @@ impl Draft<'_> {
         }
     }
 
-    pub(super) fn withdraw_service(&mut self, id: ServiceId, seen: u64) -> Result<(), Refusal> {
-        let service = self.seen_service(id, seen)?;
+    pub(super) fn withdraw_service(&mut self, id: ServiceId, expected_version: u64) -> Result<(), ApplyError> {
+        let service = self.service_at_version(id, expected_version)?;
         if !service.removing {
             self.put_service(Service { removing: true, ..service });
         }
         Ok(())
     }
 
-    pub(super) fn set_update(&mut self, id: ServiceId, status: &UpdateStatus, seen: u64) -> Result<(), Refusal> {
-        let service = self.seen_service(id, seen)?;
+    pub(super) fn set_update(
+        &mut self,
+        id: ServiceId,
+        status: &UpdateStatus,
+        expected_version: u64,
+    ) -> Result<(), ApplyError> {
+        let service = self.service_at_version(id, expected_version)?;
         if service.update.as_ref() != Some(status) {
             self.put_service(Service { update: Some(status.clone()), ..service });
         }
         Ok(())
     }
 
-    pub(super) fn set_rebalance(&mut self, id: ServiceId, on: bool, seen: u64) -> Result<(), Refusal> {
-        let service = self.seen_service(id, seen)?;
-        if let Some(reason) = service.spec.stays().filter(|_| on) {
-            return Err(Refusal::Stays { service: service.spec.name, reason });
+    pub(super) fn set_rebalance(&mut self, id: ServiceId, on: bool, expected_version: u64) -> Result<(), ApplyError> {
+        let service = self.service_at_version(id, expected_version)?;
+        if let Some(reason) = service.spec.rebalance_blocker().filter(|_| on) {
+            return Err(ApplyError::CannotRebalance { service: service.spec.name, reason });
         }
         if service.rebalances != on {
             self.put_service(Service { rebalances: on, ..service });
@@ -151,11 +168,11 @@ impl Draft<'_> {
 
     /// Starts rebalancing all movable services because a node has become available, if the cluster has automatic
     /// rebalancing enabled.
-    pub(super) fn welcome_node(&mut self) {
+    pub(super) fn trigger_auto_rebalance(&mut self) {
         if !self.state.cluster.as_ref().is_some_and(|cluster| cluster.spec.rebalance) {
             return;
         }
-        let may_move = |service: &&Service| !service.rebalances && service.spec.stays().is_none();
+        let may_move = |service: &&Service| !service.rebalances && service.spec.rebalance_blocker().is_none();
         let services: Vec<Service> = self.state.services.values().filter(may_move).cloned().collect();
         services.into_iter().for_each(|service| self.put_service(Service { rebalances: true, ..service }));
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use model::{Network, NetworkId, NetworkMode, NetworkSpec, Service, ServiceId, ServiceSpec, Stack, Task, TaskState};
 
-use super::{Draft, Refusal};
+use super::{ApplyError, Draft};
 use crate::state::{ApplyStack, IdSource, IntentAction, Recreate, State};
 
 /// The effect of deploying a stack on its services, as lists of service keys.
@@ -45,21 +45,21 @@ fn is_same(old: &Service, new: &Service) -> bool {
 }
 
 impl Draft<'_> {
-    pub(super) fn apply_stack(&mut self, apply: &ApplyStack) -> Result<(), Refusal> {
+    pub(super) fn apply_stack(&mut self, apply: &ApplyStack) -> Result<(), ApplyError> {
         let mut ids = apply.ids;
         model::check_project_name(&apply.stack.name)?;
-        super::declaration::check_members(&apply.stack)?;
-        if let Some(seen) = apply.seen {
-            self.check_unchanged(&apply.stack, seen)?;
+        super::validate_stack::check_members(&apply.stack)?;
+        if let Some(expected_version) = apply.expected_version {
+            self.check_unchanged(&apply.stack, expected_version)?;
         }
-        let mut changed = Changed::default();
+        let mut changed = ChangedObjects::default();
         for network in &apply.stack.networks {
-            self.check_surroundings(network, &apply.stack.services)?;
+            self.check_host_subnets(network, &apply.stack.services)?;
             self.apply_network(network, apply.recreate, &mut changed, &mut ids)?;
         }
         for name in &apply.stack.external_networks {
             if self.state.network_named(name).is_none() {
-                return Err(Refusal::NotFound { kind: "external network", name: name.clone() });
+                return Err(ApplyError::NotFound { kind: "external network", name: name.clone() });
             }
         }
         for secret in &apply.stack.secrets {
@@ -83,19 +83,19 @@ impl Draft<'_> {
             self.remove_orphans(&apply.stack);
         }
         for spec in &apply.stack.services {
-            self.check_claims(&spec.name)?;
+            self.check_conflicts(&spec.name)?;
         }
         self.check_dependencies(&apply.stack.name)?;
         self.restart_dependents(&apply.stack.name, &recreated, &mut ids);
         if apply.start_stopped {
             self.start_stopped(&apply.stack.services, &mut ids);
         }
-        self.keep_release(&apply.stack.name, 0, &apply.keep_replicas);
+        self.record_release(&apply.stack.name, 0, &apply.keep_replicas);
         Ok(())
     }
 
     /// Rejects the deployment if any object of the stack has changed since state version `expected_version`.
-    fn check_unchanged(&self, stack: &Stack, seen: u64) -> Result<(), Refusal> {
+    fn check_unchanged(&self, stack: &Stack, expected_version: u64) -> Result<(), ApplyError> {
         let is_own = |owner: &Option<String>| owner.as_ref() == Some(&stack.name);
         let services = self.state.services_of_stack(&stack.name).map(|found| ("service", &found.spec.name, found.meta));
         let networks = self.state.networks.values().filter(|found| is_own(&found.spec.stack));
@@ -105,9 +105,11 @@ impl Draft<'_> {
         let configs = self.state.configs.values().filter(|found| is_own(&found.spec.stack));
         let configs = configs.map(|found| ("config", &found.spec.name, found.meta));
         let mut all = services.chain(networks).chain(secrets).chain(configs);
-        match all.find(|(_, _, meta)| meta.version > seen) {
+        match all.find(|(_, _, meta)| meta.version > expected_version) {
             None => Ok(()),
-            Some((kind, name, meta)) => Err(Refusal::Stale { kind, id: name.clone(), seen, now: meta.version }),
+            Some((kind, name, meta)) => {
+                Err(ApplyError::Stale { kind, id: name.clone(), expected_version, current_version: meta.version })
+            }
         }
     }
 
@@ -115,17 +117,17 @@ impl Draft<'_> {
         &mut self,
         spec: &NetworkSpec,
         recreate: Recreate,
-        changed: &mut Changed,
+        changed: &mut ChangedObjects,
         ids: &mut IdSource,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApplyError> {
         super::networks::check_network_spec(spec)?;
         self.check_subnets(&spec.name, &spec.subnets)?;
         let Some(network) = self.state.network_named(&spec.name).cloned() else {
             let is_taken = |bits| self.state.networks.contains_key(&NetworkId::from_random(bits));
-            let id = NetworkId::from_random(ids.draw_fresh(is_taken));
+            let id = NetworkId::from_random(ids.next_unused(is_taken));
             let network = Network {
                 id,
-                meta: self.born(),
+                meta: self.new_meta(),
                 spec: spec.clone(),
                 subnets: spec.subnets.clone(),
                 leases: Default::default(),
@@ -149,7 +151,7 @@ impl Draft<'_> {
         if network.spec == spec {
             return Ok(());
         }
-        let of = |spec: &NetworkSpec| (spec.subnets.clone(), spec.ipam.clone(), spec.is_link());
+        let of = |spec: &NetworkSpec| (spec.subnets.clone(), spec.ipam.clone(), spec.is_shared_link());
         let moved = of(&network.spec) != of(&spec);
         if moved || network.spec.internal != spec.internal || network.spec.options != spec.options {
             changed.networks.insert(spec.name.clone());
@@ -159,7 +161,7 @@ impl Draft<'_> {
             network.subnets.clone_from(&spec.subnets);
             network.leases.clear();
             network.claims.clear();
-            self.withdraw_vips(network.id);
+            self.release_vips(network.id);
         }
         self.put_network(network);
         Ok(())
@@ -170,9 +172,9 @@ impl Draft<'_> {
         &mut self,
         spec: &ServiceSpec,
         apply: &ApplyStack,
-        changed: &Changed,
+        changed: &ChangedObjects,
         ids: &mut IdSource,
-    ) -> Result<Option<ServiceId>, Refusal> {
+    ) -> Result<Option<ServiceId>, ApplyError> {
         model::check_object_name("service", &spec.name)?;
         let mut spec = spec.clone();
         let before = self.state.service_named(&spec.name).cloned();
@@ -181,21 +183,21 @@ impl Draft<'_> {
             keep_containers(&mut spec, &before.spec);
         }
         if apply.recreate != Recreate::Never || before.is_none() {
-            self.pin_contents(&mut spec)?;
+            self.pin_secrets_and_configs(&mut spec)?;
         }
         self.check_service(&spec)?;
         let Some(before) = before else {
             let is_taken = |bits| self.state.services.contains_key(&ServiceId::from_random(bits));
-            let id = ServiceId::from_random(ids.draw_fresh(is_taken));
-            self.put_service(Service::new(id, self.born(), spec, apply.no_start));
+            let id = ServiceId::from_random(ids.next_unused(is_taken));
+            self.put_service(Service::new(id, self.new_meta(), spec, apply.no_start));
             return Ok(None);
         };
         let owner = |spec: &ServiceSpec| spec.stack.as_ref().map(|member| member.stack.clone());
         check_owner("service", &spec.name, owner(&before.spec).as_deref(), owner(&spec).as_deref())?;
-        if before.spec.rolls() && !spec.rolls() {
-            return Err(Refusal::Fixed { service: spec.name, what: "update strategy" });
+        if before.spec.uses_rolling_updates() && !spec.uses_rolling_updates() {
+            return Err(ApplyError::Immutable { service: spec.name, what: "update strategy" });
         }
-        let differs = before.spec.is_made_anew_by(&spec) || changed.concerns(&spec);
+        let differs = before.spec.needs_recreate(&spec) || changed.affects(&spec);
         let recreate = match apply.recreate {
             Recreate::Changed => differs || apply.force.iter().any(|key| key == spec.key()),
             Recreate::Force => true,
@@ -205,7 +207,7 @@ impl Draft<'_> {
         let held = apply.no_start || before.held && !apply.start_stopped;
         let is_paused = before.update.as_ref().is_some_and(|update| update.state.is_paused());
         if recreate || before.removing || before.held != held || before.spec != spec || is_paused {
-            let after = self.renewed(before, spec, recreate);
+            let after = self.with_new_spec(before, spec, recreate);
             let renews = recreate && apply.renew_volumes;
             let volumes_since = if renews { after.spec_version } else { after.volumes_since };
             self.put_service(Service { volumes_since, removing: false, held, ..after });
@@ -218,20 +220,20 @@ impl Draft<'_> {
     fn roll_other_users(
         &mut self,
         apply: &ApplyStack,
-        changed: &Changed,
+        changed: &ChangedObjects,
         recreated: &mut BTreeSet<ServiceId>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApplyError> {
         if apply.recreate == Recreate::Never {
             return Ok(());
         }
         let declared: BTreeSet<&str> = apply.stack.services.iter().map(|spec| spec.name.as_str()).collect();
         let concerned =
-            |service: &&Service| !declared.contains(service.spec.name.as_str()) && changed.concerns(&service.spec);
+            |service: &&Service| !declared.contains(service.spec.name.as_str()) && changed.affects(&service.spec);
         for service in self.state.services.values().filter(concerned).cloned().collect::<Vec<_>>() {
             recreated.insert(service.id);
             let mut spec = service.spec.clone();
-            self.pin_contents(&mut spec)?;
-            let after = self.renewed(service, spec, true);
+            self.pin_secrets_and_configs(&mut spec)?;
+            let after = self.with_new_spec(service, spec, true);
             self.put_service(after);
         }
         Ok(())
@@ -255,18 +257,21 @@ impl Draft<'_> {
             !recreated.contains(&service.id) && restarting.any(|(key, _)| keys.contains(key) && !shares(key))
         };
         let rolls = |service: &Service| {
-            self.state.is_at(1) && service.spec.rolls() && !service.spec.mode.is_job() && !service.removing
+            self.state.has_feature_level(1)
+                && service.spec.uses_rolling_updates()
+                && !service.spec.mode.is_job()
+                && !service.removing
         };
         let dependents = self.state.services_of_stack(stack).filter(depends).cloned();
         let (rolling, others): (Vec<Service>, Vec<Service>) = dependents.partition(rolls);
         for service in rolling {
             let spec = service.spec.clone();
-            let after = self.renewed(service, spec, true);
+            let after = self.with_new_spec(service, spec, true);
             self.put_service(after);
         }
         let others = others.iter().map(|service| service.id).collect();
         for task in self.live_tasks(others).filter(|task| !task.status.state.is_terminal()).collect::<Vec<_>>() {
-            self.intend(task, IntentAction::Restart, ids);
+            self.set_run_request(task, IntentAction::Restart, ids);
         }
     }
 
@@ -274,14 +279,14 @@ impl Draft<'_> {
     pub(super) fn start_stopped(&mut self, specs: &[ServiceSpec], ids: &mut IdSource) {
         let service = |spec: &ServiceSpec| self.state.service_named(&spec.name);
         let services: Vec<ServiceId> = specs.iter().filter_map(service).map(|service| service.id).collect();
-        let rests = |task: &Task| task.intent.stopped || task.status.state.is_terminal();
-        for task in self.live_tasks(services).filter(rests).collect::<Vec<_>>() {
+        let is_stopped = |task: &Task| task.intent.stopped || task.status.state.is_terminal();
+        for task in self.live_tasks(services).filter(is_stopped).collect::<Vec<_>>() {
             let Some(service) = self.state.services.get(&task.service) else { continue };
             // A completed `pre_start` step or deployment task runs only once per spec version.
-            let once = service.spec.step_of.is_some() || service.spec.rolls();
+            let once = service.spec.step_of.is_some() || service.spec.uses_rolling_updates();
             let passed = once && task.status.state == TaskState::Complete;
             if service.spec_version == task.spec_version && !passed {
-                self.intend(task, IntentAction::Start, ids);
+                self.set_run_request(task, IntentAction::Start, ids);
             }
         }
     }
@@ -315,10 +320,10 @@ impl Draft<'_> {
         }
     }
 
-    pub(super) fn remove_stack(&mut self, stack: &str, keys: &[String]) -> Result<(), Refusal> {
+    pub(super) fn remove_stack(&mut self, stack: &str, keys: &[String]) -> Result<(), ApplyError> {
         let found: Vec<Service> = self.state.services_of_stack(stack).cloned().collect();
         if let Some(unknown) = keys.iter().find(|key| !found.iter().any(|service| service.spec.key() == key.as_str())) {
-            return Err(Refusal::NotFound { kind: "service", name: format!("{stack}/{unknown}") });
+            return Err(ApplyError::NotFound { kind: "service", name: format!("{stack}/{unknown}") });
         }
         let of = |service: &Service, key: &String| key == service.spec.key() || key == service.spec.owner();
         let named = |service: &Service| keys.is_empty() || keys.iter().any(|key| of(service, key));
@@ -331,15 +336,15 @@ impl Draft<'_> {
 
 /// Names of the networks, secrets and configs that a deployment has changed.
 #[derive(Debug, Default)]
-pub(super) struct Changed {
+pub(super) struct ChangedObjects {
     networks: BTreeSet<String>,
     secrets: BTreeSet<String>,
     configs: BTreeSet<String>,
 }
 
-impl Changed {
+impl ChangedObjects {
     /// Returns whether the service's containers use any of the changed objects.
-    pub(super) fn concerns(&self, spec: &ServiceSpec) -> bool {
+    pub(super) fn affects(&self, spec: &ServiceSpec) -> bool {
         spec.network.attachments().iter().any(|attachment| self.networks.contains(&attachment.network))
             || spec.container.secrets.iter().any(|file| self.secrets.contains(&file.secret))
             || spec.container.configs.iter().any(|file| self.configs.contains(&file.config))
@@ -349,7 +354,7 @@ impl Changed {
 /// Keeps the current replica count if the service is listed in `keys`, so that manual scaling survives a deployment.
 pub(super) fn keep_replicas(spec: &mut ServiceSpec, before: Option<&Service>, keys: &[String]) {
     let keeps = keys.iter().any(|key| key == spec.key());
-    if let Some(before) = before.filter(|before| keeps && before.spec.mode.word() == spec.mode.word()) {
+    if let Some(before) = before.filter(|before| keeps && before.spec.mode.as_str() == spec.mode.as_str()) {
         spec.mode = before.spec.mode;
     }
 }
@@ -367,11 +372,11 @@ pub(super) fn check_owner(
     kind: &'static str,
     name: &str,
     owner: Option<&str>,
-    asker: Option<&str>,
-) -> Result<(), Refusal> {
-    if owner == asker {
+    requester: Option<&str>,
+) -> Result<(), ApplyError> {
+    if owner == requester {
         return Ok(());
     }
     let owner = owner.map_or_else(|| "no stack".to_owned(), |stack| format!("stack {stack}"));
-    Err(Refusal::Owned { kind, name: name.to_owned(), owner })
+    Err(ApplyError::NameConflict { kind, name: name.to_owned(), owner })
 }

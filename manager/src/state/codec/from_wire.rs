@@ -8,14 +8,14 @@ use api::{control, log as wire, types};
 use model::{Availability, FirewallRule, NodeRole, SecretData, TaskState};
 
 use super::{CodecError, FORMAT};
-use crate::state::{ApplyStack, Command, IdSource, IntentAction, OpenCluster, Recreate, Refound, State};
+use crate::state::{ApplyStack, Command, ForceNewCluster, IdSource, InitSwarm, IntentAction, Recreate, State};
 
-fn text<T: FromStr>(text: String) -> Result<T, CodecError> {
-    text.parse().map_err(|_| CodecError::Text(text.chars().take(100).collect()))
+fn parse<T: FromStr>(text: String) -> Result<T, CodecError> {
+    text.parse().map_err(|_| CodecError::InvalidValue(text.chars().take(100).collect()))
 }
 
-fn texts<T: FromStr>(items: Vec<String>) -> Result<Vec<T>, CodecError> {
-    items.into_iter().map(text).collect()
+fn parse_all<T: FromStr>(items: Vec<String>) -> Result<Vec<T>, CodecError> {
+    items.into_iter().map(parse).collect()
 }
 
 fn ids(bytes: Vec<u8>) -> Result<IdSource, CodecError> {
@@ -24,15 +24,15 @@ fn ids(bytes: Vec<u8>) -> Result<IdSource, CodecError> {
 }
 
 fn object<T: FromStr>(object: wire::Object) -> Result<(T, u64), CodecError> {
-    let wire::Object { id, seen } = object;
-    Ok((text(id)?, seen))
+    let wire::Object { id, expected_version } = object;
+    Ok((parse(id)?, expected_version))
 }
 
 fn required<W, M: TryFrom<W, Error = api::Error>>(part: Option<W>, name: &'static str) -> Result<M, CodecError> {
     Ok(part.ok_or(api::Error::Missing(name))?.try_into()?)
 }
 
-fn part<W>(part: Option<W>, name: &'static str) -> Result<W, CodecError> {
+fn required_field<W>(part: Option<W>, name: &'static str) -> Result<W, CodecError> {
     Ok(part.ok_or(api::Error::Missing(name))?)
 }
 
@@ -41,20 +41,21 @@ pub(super) fn check_format(found: u32) -> Result<(), CodecError> {
 }
 
 fn role(number: i32) -> Result<NodeRole, CodecError> {
-    let role = types::NodeRole::try_from(number).map_err(|_| CodecError::Text(number.to_string()))?;
+    let role = types::NodeRole::try_from(number).map_err(|_| CodecError::InvalidValue(number.to_string()))?;
     Ok(role.into())
 }
 
 fn availability(number: i32) -> Result<Availability, CodecError> {
-    let availability = types::Availability::try_from(number).map_err(|_| CodecError::Text(number.to_string()))?;
+    let availability =
+        types::Availability::try_from(number).map_err(|_| CodecError::InvalidValue(number.to_string()))?;
     Ok(availability.into())
 }
 
-impl TryFrom<wire::OpenCluster> for OpenCluster {
+impl TryFrom<wire::InitSwarm> for InitSwarm {
     type Error = CodecError;
 
-    fn try_from(open: wire::OpenCluster) -> Result<Self, CodecError> {
-        let wire::OpenCluster {
+    fn try_from(open: wire::InitSwarm) -> Result<Self, CodecError> {
+        let wire::InitSwarm {
             identity,
             spec,
             address_pools,
@@ -71,12 +72,12 @@ impl TryFrom<wire::OpenCluster> for OpenCluster {
             identity: required(identity, "identity")?,
             spec: required(spec, "spec")?,
             address_pools: pools?,
-            node: text(node)?,
+            node: parse(node)?,
             key,
             manager: required(manager, "manager")?,
             address,
             availability: availability(number)?,
-            data_path_port: u16::try_from(port).map_err(|_| CodecError::Text(port.to_string()))?,
+            data_path_port: u16::try_from(port).map_err(|_| CodecError::InvalidValue(port.to_string()))?,
         })
     }
 }
@@ -86,97 +87,108 @@ impl TryFrom<wire::Command> for Command {
 
     fn try_from(wire::Command { command }: wire::Command) -> Result<Self, CodecError> {
         use wire::command::Command as Wire;
-        Ok(match part(command, "command")? {
+        Ok(match required_field(command, "command")? {
             Wire::Bootstrap(wire::Bootstrap { cluster, bridge }) => {
-                Self::Bootstrap { cluster: text(cluster)?, bridge: text(bridge)? }
+                Self::Bootstrap { cluster: parse(cluster)?, bridge: parse(bridge)? }
             }
             Wire::RegisterNode(wire::RegisterNode { node, description }) => {
-                Self::RegisterNode { node: text(node)?, description: required(description, "description")? }
+                Self::RegisterNode { node: parse(node)?, description: required(description, "description")? }
             }
             Wire::SetNodeState(wire::SetNodeState { node, state }) => {
-                let state = types::NodeState::try_from(state).map_err(|_| CodecError::Text(state.to_string()))?;
-                Self::SetNodeState { node: text(node)?, state: state.into() }
+                let state =
+                    types::NodeState::try_from(state).map_err(|_| CodecError::InvalidValue(state.to_string()))?;
+                Self::SetNodeState { node: parse(node)?, state: state.into() }
             }
             Wire::ApplyStack(apply) => Self::ApplyStack(Box::new(apply.try_into()?)),
             Wire::RemoveStack(wire::RemoveStack { stack, services }) => Self::RemoveStack { stack, services },
             Wire::SetIntent(wire::SetIntent { tasks, action, ids: source }) => {
-                let action =
-                    control::IntentAction::try_from(action).map_err(|_| CodecError::Text(action.to_string()))?;
-                Self::SetIntent { tasks: texts(tasks)?, action: action.into(), ids: ids(source)? }
+                let action = control::IntentAction::try_from(action)
+                    .map_err(|_| CodecError::InvalidValue(action.to_string()))?;
+                Self::SetIntent { tasks: parse_all(tasks)?, action: action.into(), ids: ids(source)? }
             }
             Wire::ReportStatuses(wire::ReportStatuses { node, reports }) => {
                 let report =
-                    |wire::Report { task, status }: wire::Report| Ok((text(task)?, required(status, "status")?));
+                    |wire::Report { task, status }: wire::Report| Ok((parse(task)?, required(status, "status")?));
                 let reports: Result<Vec<_>, CodecError> = reports.into_iter().map(report).collect();
-                Self::ReportStatuses { node: text(node)?, reports: reports? }
+                Self::ReportStatuses { node: parse(node)?, reports: reports? }
             }
             Wire::RollbackStack(wire::RollbackStack { stack, release, ids: source }) => {
                 Self::RollbackStack { stack, release, ids: ids(source)? }
             }
-            Wire::CreateTask(wire::CreateTask { task, seen }) => {
-                Self::CreateTask { task: Box::new(required(task, "task")?), seen }
+            Wire::CreateTask(wire::CreateTask { task, expected_version }) => {
+                Self::CreateTask { task: Box::new(required(task, "task")?), expected_version }
             }
             Wire::SetDesired(wire::SetDesired { task, desired }) => {
-                let (task, seen) = object(part(task, "task")?)?;
+                let (task, expected_version) = object(required_field(task, "task")?)?;
                 let state = u16::try_from(desired).ok().and_then(TaskState::from_number);
-                Self::SetDesired { task, desired: state.ok_or_else(|| CodecError::Text(desired.to_string()))?, seen }
+                Self::SetDesired {
+                    task,
+                    desired: state.ok_or_else(|| CodecError::InvalidValue(desired.to_string()))?,
+                    expected_version,
+                }
             }
             Wire::AssignTask(wire::AssignTask { task, node }) => {
-                let (task, seen) = object(part(task, "task")?)?;
-                Self::AssignTask { task, node: text(node)?, seen }
+                let (task, expected_version) = object(required_field(task, "task")?)?;
+                Self::AssignTask { task, node: parse(node)?, expected_version }
             }
             Wire::OrphanTask(task) => {
-                let (task, seen) = object(task)?;
-                Self::OrphanTask { task, seen }
+                let (task, expected_version) = object(task)?;
+                Self::OrphanTask { task, expected_version }
             }
             Wire::DeleteTask(task) => {
-                let (task, seen) = object(task)?;
-                Self::DeleteTask { task, seen }
+                let (task, expected_version) = object(task)?;
+                Self::DeleteTask { task, expected_version }
             }
             Wire::SetSubnets(wire::SetSubnets { network, subnets }) => {
-                let (network, seen) = object(part(network, "network")?)?;
-                Self::SetSubnets { network, subnets: texts(subnets)?, seen }
+                let (network, expected_version) = object(required_field(network, "network")?)?;
+                Self::SetSubnets { network, subnets: parse_all(subnets)?, expected_version }
             }
             Wire::SetLease(wire::SetLease { network, node, blocks }) => {
-                let (network, seen) = object(part(network, "network")?)?;
-                Self::SetLease { network, node: text(node)?, blocks: texts(blocks)?, seen }
+                let (network, expected_version) = object(required_field(network, "network")?)?;
+                Self::SetLease { network, node: parse(node)?, blocks: parse_all(blocks)?, expected_version }
             }
             Wire::SetEndpoint(wire::SetEndpoint { service, endpoint }) => {
-                let (service, seen) = object(part(service, "service")?)?;
-                Self::SetEndpoint { service, endpoint: required(endpoint, "endpoint")?, seen }
+                let (service, expected_version) = object(required_field(service, "service")?)?;
+                Self::SetEndpoint { service, endpoint: required(endpoint, "endpoint")?, expected_version }
             }
             Wire::RemoveService(service) => {
-                let (service, seen) = object(service)?;
-                Self::RemoveService { service, seen }
+                let (service, expected_version) = object(service)?;
+                Self::RemoveService { service, expected_version }
             }
             Wire::RemoveNetwork(network) => {
-                let (network, seen) = object(network)?;
-                Self::RemoveNetwork { network, seen }
+                let (network, expected_version) = object(network)?;
+                Self::RemoveNetwork { network, expected_version }
             }
             Wire::RemoveSecret(secret) => {
-                let (secret, seen) = object(secret)?;
-                Self::RemoveSecret { secret, seen }
+                let (secret, expected_version) = object(secret)?;
+                Self::RemoveSecret { secret, expected_version }
             }
             Wire::RemoveConfig(config) => {
-                let (config, seen) = object(config)?;
-                Self::RemoveConfig { config, seen }
+                let (config, expected_version) = object(config)?;
+                Self::RemoveConfig { config, expected_version }
             }
-            Wire::OpenCluster(open) => Self::OpenCluster(Box::new(open.try_into()?)),
+            Wire::InitSwarm(open) => Self::InitSwarm(Box::new(open.try_into()?)),
             Wire::UpdateCluster(wire::UpdateCluster { spec }) => Self::UpdateCluster { spec: required(spec, "spec")? },
             Wire::RotateToken(wire::RotateToken { role: number, secret }) => {
                 Self::RotateToken { role: role(number)?, secret: SecretData::new(secret) }
             }
-            Wire::AdmitNode(wire::AdmitNode { node, key, role: number, address, availability: word }) => {
-                let (role, availability) = (role(number)?, availability(word)?);
-                Self::AdmitNode { node: text(node)?, key, role, address, availability }
+            Wire::AdmitNode(wire::AdmitNode {
+                node,
+                key,
+                role: number,
+                address,
+                availability: availability_number,
+            }) => {
+                let (role, availability) = (role(number)?, availability(availability_number)?);
+                Self::AdmitNode { node: parse(node)?, key, role, address, availability }
             }
             Wire::UpdateNode(wire::UpdateNode { node, spec }) => {
-                let (node, seen) = object(part(node, "node")?)?;
-                Self::UpdateNode { node, spec: required(spec, "spec")?, seen }
+                let (node, expected_version) = object(required_field(node, "node")?)?;
+                Self::UpdateNode { node, spec: required(spec, "spec")?, expected_version }
             }
-            Wire::RemoveNode(wire::RemoveNode { node, force }) => Self::RemoveNode { node: text(node)?, force },
+            Wire::RemoveNode(wire::RemoveNode { node, force }) => Self::RemoveNode { node: parse(node)?, force },
             Wire::SetManager(wire::SetManager { node, manager }) => {
-                Self::SetManager { node: text(node)?, manager: manager.map(TryInto::try_into).transpose()? }
+                Self::SetManager { node: parse(node)?, manager: manager.map(TryInto::try_into).transpose()? }
             }
             Wire::CreateSecret(wire::CreateSecret { spec, ids: source }) => {
                 Self::CreateSecret { spec: Box::new(required(spec, "spec")?), ids: ids(source)? }
@@ -185,59 +197,59 @@ impl TryFrom<wire::Command> for Command {
                 Self::CreateConfig { spec: Box::new(required(spec, "spec")?), ids: ids(source)? }
             }
             Wire::WithdrawSecret(secret) => {
-                let (secret, seen) = object(secret)?;
-                Self::WithdrawSecret { secret, seen }
+                let (secret, expected_version) = object(secret)?;
+                Self::WithdrawSecret { secret, expected_version }
             }
             Wire::WithdrawConfig(config) => {
-                let (config, seen) = object(config)?;
-                Self::WithdrawConfig { config, seen }
+                let (config, expected_version) = object(config)?;
+                Self::WithdrawConfig { config, expected_version }
             }
             Wire::CreateNetwork(wire::CreateNetwork { spec, ids: source }) => {
                 Self::CreateNetwork { spec: Box::new(required(spec, "spec")?), ids: ids(source)? }
             }
-            Wire::WithdrawNetwork(network) => Self::WithdrawNetwork { network: text(network)? },
+            Wire::WithdrawNetwork(network) => Self::WithdrawNetwork { network: parse(network)? },
             Wire::CreateService(wire::CreateService { spec, ids: source }) => {
                 Self::CreateService { spec: Box::new(required(spec, "spec")?), ids: ids(source)? }
             }
             Wire::UpdateService(wire::UpdateService { service, spec }) => {
-                let (service, seen) = object(part(service, "service")?)?;
-                Self::UpdateService { service, spec: Box::new(required(spec, "spec")?), seen }
+                let (service, expected_version) = object(required_field(service, "service")?)?;
+                Self::UpdateService { service, spec: Box::new(required(spec, "spec")?), expected_version }
             }
             Wire::RollbackService(wire::RollbackService { service, automatic, reason }) => {
-                let (service, seen) = object(part(service, "service")?)?;
-                Self::RollbackService { service, failed: automatic.then_some(reason), seen }
+                let (service, expected_version) = object(required_field(service, "service")?)?;
+                Self::RollbackService { service, failed: automatic.then_some(reason), expected_version }
             }
             Wire::WithdrawService(service) => {
-                let (service, seen) = object(service)?;
-                Self::WithdrawService { service, seen }
+                let (service, expected_version) = object(service)?;
+                Self::WithdrawService { service, expected_version }
             }
             Wire::SetUpdate(wire::SetUpdate { service, status }) => {
-                let (service, seen) = object(part(service, "service")?)?;
-                Self::SetUpdate { service, status: required(status, "status")?, seen }
+                let (service, expected_version) = object(required_field(service, "service")?)?;
+                Self::SetUpdate { service, status: required(status, "status")?, expected_version }
             }
             Wire::SetRebalance(wire::SetRebalance { service, on }) => {
-                let (service, seen) = object(part(service, "service")?)?;
-                Self::SetRebalance { service, on, seen }
+                let (service, expected_version) = object(required_field(service, "service")?)?;
+                Self::SetRebalance { service, on, expected_version }
             }
-            Wire::NodeLeft(node) => Self::NodeLeft { node: text(node)? },
+            Wire::NodeLeft(node) => Self::NodeLeft { node: parse(node)? },
             Wire::SetFirewallRule(wire::SetFirewallRule { rule, remove }) => {
                 let FirewallRule { clients, access } = required(rule, "rule")?;
                 Self::SetFirewallRule { clients, access: (!remove).then_some(access) }
             }
-            Wire::RotateAuthority(next) => Self::RotateAuthority(next.into()),
+            Wire::RotateCa(next) => Self::RotateCa(next.into()),
             Wire::FinishRotation(_) => Self::FinishRotation,
             Wire::SetLevel(level) => Self::SetLevel { level },
-            Wire::SetAgentKey(wire::SetAgentKey { node, key }) => Self::SetAgentKey { node: text(node)?, key },
+            Wire::SetAgentKey(wire::SetAgentKey { node, key }) => Self::SetAgentKey { node: parse(node)?, key },
             Wire::SetImportApproval(wire::SetImportApproval { id, approved }) => {
                 Self::SetImportApproval { id, approved }
             }
             Wire::ImportProjects(wire::ImportProjects { node, projects }) => {
-                Self::ImportProjects { node: text(node)?, projects: Box::new(required(projects, "projects")?) }
+                Self::ImportProjects { node: parse(node)?, projects: Box::new(required(projects, "projects")?) }
             }
             Wire::SetUnlockKey(key) => Self::SetUnlockKey { key: SecretData::new(key) },
-            Wire::Refound(wire::Refound { node, key, manager, address }) => {
+            Wire::ForceNewCluster(wire::ForceNewCluster { node, key, manager, address }) => {
                 let manager = required(manager, "manager")?;
-                Self::Refound(Box::new(Refound { node: text(node)?, key, manager, address }))
+                Self::ForceNewCluster(Box::new(ForceNewCluster { node: parse(node)?, key, manager, address }))
             }
         })
     }
@@ -257,9 +269,10 @@ impl TryFrom<wire::ApplyStack> for ApplyStack {
             no_start,
             renew_volumes,
             force,
-            seen,
+            expected_version,
         } = apply;
-        let recreate = control::Recreate::try_from(recreate).map_err(|_| CodecError::Text(recreate.to_string()))?;
+        let recreate =
+            control::Recreate::try_from(recreate).map_err(|_| CodecError::InvalidValue(recreate.to_string()))?;
         Ok(Self {
             stack: required(stack, "stack")?,
             recreate: recreate.into(),
@@ -269,7 +282,7 @@ impl TryFrom<wire::ApplyStack> for ApplyStack {
             renew_volumes,
             force,
             keep_replicas,
-            seen: Some(seen).filter(|seen| *seen > 0),
+            expected_version: Some(expected_version).filter(|expected_version| *expected_version > 0),
             ids: ids(source)?,
         })
     }
@@ -309,7 +322,7 @@ impl TryFrom<wire::State> for State {
             networks,
             secrets,
             configs,
-            journal,
+            audit_log,
             releases,
             requests,
             import_approvals,
@@ -336,15 +349,15 @@ impl TryFrom<wire::State> for State {
         for config in configs {
             state.put_config(config.try_into()?);
         }
-        for note in journal {
-            state.journal.add(note.try_into()?);
+        for note in audit_log {
+            state.audit_log.add(note.try_into()?);
         }
         for release in releases {
             let release = model::Release::try_from(release)?;
             state.releases.entry(release.stack.clone()).or_default().push_back(Arc::new(release));
         }
         for wire::ImportApproval { id, expires_at, unused, imported_by } in import_approvals {
-            let imported_by = if imported_by.is_empty() { None } else { Some(text(imported_by)?) };
+            let imported_by = if imported_by.is_empty() { None } else { Some(parse(imported_by)?) };
             let expires_at = model::Timestamp(expires_at);
             state.import_approvals.insert(id, crate::state::ImportApproval { expires_at, unused, imported_by });
         }

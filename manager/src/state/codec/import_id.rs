@@ -1,6 +1,6 @@
 //! The digest that binds a manager's approval to the content of an import.
 
-use model::{Clients, FirewallRule, Meta, NodeId, Projects};
+use model::{FirewallMatch, FirewallRule, LocalState, Meta, NodeId};
 use prost::Message;
 
 /// Number of SHA-256 bytes in an import ID. A node chooses its own content, so the ID must be collision-resistant.
@@ -10,9 +10,9 @@ const ID_BYTES: usize = 20;
 ///
 /// The ID omits whatever changes between two join attempts: node IDs, timestamps, tasks, address blocks and update
 /// progress. `apply` derives or bounds those values instead.
-pub fn import_id(address: &str, projects: &Projects) -> String {
-    let mut declared = Projects { tasks: Vec::new(), ..projects.clone() };
-    let Projects { networks, secrets, configs, services, tasks: _, firewall, releases } = &mut declared;
+pub fn import_id(address: &str, projects: &LocalState) -> String {
+    let mut declared = LocalState { tasks: Vec::new(), ..projects.clone() };
+    let LocalState { networks, secrets, configs, services, tasks: _, firewall, releases } = &mut declared;
     for network in networks {
         network.meta = Meta::default();
         network.leases.clear();
@@ -27,7 +27,7 @@ pub fn import_id(address: &str, projects: &Projects) -> String {
     releases.iter_mut().flat_map(|release| &mut release.services).for_each(|spec| spec.placement.node = None);
     let anonymous = |rule: &FirewallRule| {
         let node = rule.clients.node.map(|_| NodeId::from_random(0));
-        FirewallRule { clients: Clients { node, ..rule.clients }, ..*rule }
+        FirewallRule { clients: FirewallMatch { node, ..rule.clients }, ..*rule }
     };
     *firewall = firewall.rules().iter().map(anonymous).collect();
     // This message has the two fields that are needed, and protobuf delimits them unambiguously.

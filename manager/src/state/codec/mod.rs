@@ -7,7 +7,7 @@ mod import_id;
 mod tests;
 mod to_wire;
 
-use api::levels::{self, ENTRY, LEVEL, STATE};
+use api::feature_level::{self, ENTRY, LEVEL, STATE};
 use api::log as wire;
 use model::Timestamp;
 use prost::Message;
@@ -30,7 +30,7 @@ pub enum CodecError {
     Format { found: u32 },
     /// The record contains a field from a newer version.
     #[error("the record contains {what}, which this version of Orca does not support: run the version that wrote it")]
-    Unknown {
+    UnknownField {
         /// A description of the unsupported field.
         what: String,
     },
@@ -39,7 +39,7 @@ pub enum CodecError {
     Field(#[from] api::Error),
     /// An ID, address or enum value cannot be parsed.
     #[error("the record contains an invalid ID or address: {0:?}")]
-    Text(String),
+    InvalidValue(String),
 }
 
 /// A [`wire::Entry`] whose commands are still encoded. A decoded command takes kilobytes and an entry can have
@@ -61,9 +61,9 @@ struct Envelope {
 
 /// Encodes a log entry.
 pub fn encode_entry(entry: &Entry) -> Vec<u8> {
-    let Entry { now, by, request, commands } = entry;
+    let Entry { now, actor, request_id, commands } = entry;
     let commands = commands.iter().map(|command| wire::Command::from(command.clone()).encode_to_vec()).collect();
-    Envelope { format: FORMAT, now: now.0, commands, by: by.clone(), request: *request }.encode_to_vec()
+    Envelope { format: FORMAT, now: now.0, commands, by: actor.clone(), request: *request_id }.encode_to_vec()
 }
 
 /// Decodes a log entry.
@@ -72,47 +72,48 @@ pub fn encode_entry(entry: &Entry) -> Vec<u8> {
 /// Fails if the bytes are malformed or use an unsupported format or field.
 pub fn decode_entry(bytes: &[u8]) -> Result<Entry, CodecError> {
     let envelope = Envelope::decode(bytes)?;
-    let mut is_whole = envelope.encoded_len() == bytes.len();
-    let Envelope { format, now, commands: encoded, by, request } = envelope;
+    let mut is_complete = envelope.encoded_len() == bytes.len();
+    let Envelope { format, now, commands: encoded, by: actor, request: request_id } = envelope;
     from_wire::check_format(format)?;
     let commands = encoded.iter().try_fold(Vec::new(), |mut commands, encoded| {
         let command = wire::Command::decode(encoded.as_slice())?;
-        is_whole &= command.encoded_len() == encoded.len();
-        commands.push(Command::try_from(command)?.sharing(commands.last()));
+        is_complete &= command.encoded_len() == encoded.len();
+        commands.push(Command::try_from(command)?.share_spec_with(commands.last()));
         Ok::<_, CodecError>(commands)
     });
     // A command may have failed to decode because a newer release wrote it. That is the more useful error.
-    if !is_whole || commands.is_err() {
+    if !is_complete || commands.is_err() {
         check_known(LEVEL, ENTRY, bytes)?;
     }
-    Ok(Entry { now: Timestamp(now), by, request, commands: commands? })
+    Ok(Entry { now: Timestamp(now), actor, request_id, commands: commands? })
 }
 
 /// Rejects a message with fields that `level` does not support. If re-encoding gives the original length, decoding
 /// dropped no fields, so the current level needs no scan.
-fn check(level: u32, message: &str, bytes: &[u8], understood: usize) -> Result<(), CodecError> {
-    if understood == bytes.len() && level >= LEVEL {
+fn check(level: u32, message: &str, bytes: &[u8], reencoded_len: usize) -> Result<(), CodecError> {
+    if reencoded_len == bytes.len() && level >= LEVEL {
         return Ok(());
     }
     check_known(level, message, bytes)
 }
 
 fn check_known(level: u32, message: &str, bytes: &[u8]) -> Result<(), CodecError> {
-    levels::unknown(level, message, bytes)?.map_or(Ok(()), |what| Err(CodecError::Unknown { what }))
+    feature_level::first_unknown_field(level, message, bytes)?
+        .map_or(Ok(()), |what| Err(CodecError::UnknownField { what }))
 }
 
 /// Returns the encoded entry without the fields that feature level `level` does not support.
 ///
 /// # Errors
 /// Fails if the bytes are not a valid entry.
-pub fn known_entry(level: u32, bytes: &[u8]) -> Result<Vec<u8>, CodecError> {
-    Ok(levels::without_unknown(level, ENTRY, bytes)?)
+pub fn strip_unsupported_fields(level: u32, bytes: &[u8]) -> Result<Vec<u8>, CodecError> {
+    Ok(feature_level::without_unknown(level, ENTRY, bytes)?)
 }
 
 /// Checks that feature level `level` supports every field of an encoded entry.
 ///
 /// # Errors
-/// Returns [`CodecError::Unknown`] with the first unsupported field.
+/// Returns [`CodecError::UnknownField`] with the first unsupported field.
 pub fn check_entry(level: u32, bytes: &[u8]) -> Result<(), CodecError> {
     check(level, ENTRY, bytes, bytes.len())
 }
@@ -120,7 +121,7 @@ pub fn check_entry(level: u32, bytes: &[u8]) -> Result<(), CodecError> {
 /// Checks that feature level `level` supports every field of an encoded state.
 ///
 /// # Errors
-/// Returns [`CodecError::Unknown`] with the first unsupported field.
+/// Returns [`CodecError::UnknownField`] with the first unsupported field.
 pub fn check_state(level: u32, bytes: &[u8]) -> Result<(), CodecError> {
     check(level, STATE, bytes, bytes.len())
 }

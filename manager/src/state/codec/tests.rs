@@ -18,7 +18,7 @@ fn field(number: u8, content: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn every_command_comes_back() {
+fn base_commands_round_trip() {
     for command in samples::commands() {
         let entry = Entry::new(Timestamp(7), vec![command]);
         assert_eq!(decode_entry(&encode_entry(&entry)).unwrap(), entry);
@@ -26,7 +26,7 @@ fn every_command_comes_back() {
 }
 
 #[test]
-fn every_command_of_the_protocol_has_a_sample() {
+fn base_samples_cover_commands_1_to_19() {
     let numbers: Vec<u32> = samples::commands().into_iter().map(number_of).collect();
     assert_eq!(numbers, (1..=19).collect::<Vec<_>>());
 }
@@ -38,7 +38,7 @@ fn number_of(command: crate::state::Command) -> u32 {
 }
 
 #[test]
-fn a_state_comes_back_with_its_indexes_and_its_digest() {
+fn state_round_trips_with_indexes_and_digest() {
     let state = samples::state();
     let read = decode_state(&encode_state(&state)).unwrap();
     assert_eq!(read, state);
@@ -48,20 +48,22 @@ fn a_state_comes_back_with_its_indexes_and_its_digest() {
 }
 
 #[test]
-fn a_command_of_a_newer_version_is_named_wherever_it_stands() {
+fn unknown_field_is_named_in_the_error() {
     let entry = Entry::new(Timestamp(1), samples::commands());
     // Append an empty command 15, which is known, and command 31, which is not.
     let bytes = [encode_entry(&entry), field(3, &field(15, &[])), field(3, &[31 << 3 | 2, 0x01, 0])].concat();
     match decode_entry(&bytes) {
-        Err(CodecError::Unknown { what }) => assert_eq!(what, "field 31 of log.v1.Command"),
+        Err(CodecError::UnknownField { what }) => assert_eq!(what, "field 31 of log.v1.Command"),
         other => panic!("{other:?}"),
     }
     let state = [encode_state(&samples::state()), field(12, b"x")].concat();
-    assert!(matches!(decode_state(&state), Err(CodecError::Unknown { what }) if what == "field 12 of log.v1.State"));
+    assert!(
+        matches!(decode_state(&state), Err(CodecError::UnknownField { what }) if what == "field 12 of log.v1.State")
+    );
 }
 
 #[test]
-fn another_format_and_broken_records_are_refused() {
+fn unsupported_formats_and_corrupt_records_are_rejected() {
     let entry = wire::Entry { format: FORMAT + 1, now: 1, commands: Vec::new(), ..wire::Entry::default() };
     assert!(matches!(decode_entry(&entry.encode_to_vec()), Err(CodecError::Format { found: 2 })));
     let state = wire::State { format: 0, ..wire::State::default() };
@@ -73,18 +75,18 @@ fn another_format_and_broken_records_are_refused() {
     let node = wire::RegisterNode { node: "nobody".into(), description: Some(Default::default()) };
     let command = wire::Command { command: Some(wire::command::Command::RegisterNode(node)) };
     let entry = wire::Entry { format: FORMAT, now: 1, commands: vec![command], ..wire::Entry::default() };
-    assert!(matches!(decode_entry(&entry.encode_to_vec()), Err(CodecError::Text(text)) if text == "nobody"));
+    assert!(matches!(decode_entry(&entry.encode_to_vec()), Err(CodecError::InvalidValue(text)) if text == "nobody"));
 }
 
 proptest! {
     #[test]
-    fn no_bytes_panic(bytes: Vec<u8>) {
+    fn decoding_arbitrary_bytes_never_panics(bytes: Vec<u8>) {
         let _ = decode_entry(&bytes);
         let _ = decode_state(&bytes);
     }
 
     #[test]
-    fn no_damage_panics(at: prop::sample::Index, byte: u8) {
+    fn decoding_corrupted_records_never_panics(at: prop::sample::Index, byte: u8) {
         let mut bytes = encode_state(&samples::state());
         let at = at.index(bytes.len());
         bytes[at] = byte;
@@ -97,11 +99,11 @@ proptest! {
 }
 
 #[test]
-fn an_entry_is_written_as_its_message_is() {
+fn envelope_encoding_matches_protobuf_entry() {
     let command = crate::state::Command::FinishRotation;
     let commands = vec![command.clone().into(); 2];
-    let message = wire::Entry { format: FORMAT, now: 7, commands, by: "ann".into(), request: 9 };
-    let entry = Entry { now: model::Timestamp(7), by: "ann".into(), request: 9, commands: vec![command; 2] };
+    let message = wire::Entry { format: FORMAT, now: 7, commands, actor: "ann".into(), request: 9 };
+    let entry = Entry { now: model::Timestamp(7), actor: "ann".into(), request_id: 9, commands: vec![command; 2] };
     assert_eq!(encode_entry(&entry), message.encode_to_vec());
     assert_eq!(decode_entry(&message.encode_to_vec()).unwrap(), entry);
 }

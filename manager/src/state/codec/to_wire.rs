@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use api::{control, log as wire, types};
-use model::{Access, FirewallRule, Task};
+use model::{FirewallAction, FirewallRule, Task};
 
 use super::FORMAT;
-use crate::state::{ApplyStack, Command, IdSource, IntentAction, OpenCluster, Recreate, Refound, State};
+use crate::state::{ApplyStack, Command, ForceNewCluster, IdSource, InitSwarm, IntentAction, Recreate, State};
 
 fn strings<T: ToString>(items: impl IntoIterator<Item = T>) -> Vec<String> {
     items.into_iter().map(|item| item.to_string()).collect()
@@ -16,8 +16,8 @@ fn ids(source: IdSource) -> Vec<u8> {
     source.position().to_be_bytes().to_vec()
 }
 
-fn object(id: impl ToString, seen: u64) -> wire::Object {
-    wire::Object { id: id.to_string(), seen }
+fn object(id: impl ToString, expected_version: u64) -> wire::Object {
+    wire::Object { id: id.to_string(), expected_version }
 }
 
 impl From<Command> for wire::Command {
@@ -52,35 +52,41 @@ impl From<Command> for wire::Command {
                 let reports = reports.into_iter().map(report).collect();
                 Wire::ReportStatuses(wire::ReportStatuses { node: node.to_string(), reports })
             }
-            Command::CreateTask { task, seen } => {
-                Wire::CreateTask(wire::CreateTask { task: Some((*task).into()), seen })
+            Command::CreateTask { task, expected_version } => {
+                Wire::CreateTask(wire::CreateTask { task: Some((*task).into()), expected_version })
             }
-            Command::SetDesired { task, desired, seen } => Wire::SetDesired(wire::SetDesired {
-                task: Some(object(task, seen)),
+            Command::SetDesired { task, desired, expected_version } => Wire::SetDesired(wire::SetDesired {
+                task: Some(object(task, expected_version)),
                 desired: u32::from(desired as u16),
             }),
-            Command::AssignTask { task, node, seen } => {
-                Wire::AssignTask(wire::AssignTask { task: Some(object(task, seen)), node: node.to_string() })
-            }
-            Command::OrphanTask { task, seen } => Wire::OrphanTask(object(task, seen)),
-            Command::DeleteTask { task, seen } => Wire::DeleteTask(object(task, seen)),
-            Command::SetSubnets { network, subnets, seen } => {
-                Wire::SetSubnets(wire::SetSubnets { network: Some(object(network, seen)), subnets: strings(subnets) })
-            }
-            Command::SetLease { network, node, blocks, seen } => Wire::SetLease(wire::SetLease {
-                network: Some(object(network, seen)),
+            Command::AssignTask { task, node, expected_version } => Wire::AssignTask(wire::AssignTask {
+                task: Some(object(task, expected_version)),
+                node: node.to_string(),
+            }),
+            Command::OrphanTask { task, expected_version } => Wire::OrphanTask(object(task, expected_version)),
+            Command::DeleteTask { task, expected_version } => Wire::DeleteTask(object(task, expected_version)),
+            Command::SetSubnets { network, subnets, expected_version } => Wire::SetSubnets(wire::SetSubnets {
+                network: Some(object(network, expected_version)),
+                subnets: strings(subnets),
+            }),
+            Command::SetLease { network, node, blocks, expected_version } => Wire::SetLease(wire::SetLease {
+                network: Some(object(network, expected_version)),
                 node: node.to_string(),
                 blocks: strings(blocks),
             }),
-            Command::SetEndpoint { service, endpoint, seen } => Wire::SetEndpoint(wire::SetEndpoint {
-                service: Some(object(service, seen)),
+            Command::SetEndpoint { service, endpoint, expected_version } => Wire::SetEndpoint(wire::SetEndpoint {
+                service: Some(object(service, expected_version)),
                 endpoint: Some(endpoint.into()),
             }),
-            Command::RemoveService { service, seen } => Wire::RemoveService(object(service, seen)),
-            Command::RemoveNetwork { network, seen } => Wire::RemoveNetwork(object(network, seen)),
-            Command::RemoveSecret { secret, seen } => Wire::RemoveSecret(object(secret, seen)),
-            Command::RemoveConfig { config, seen } => Wire::RemoveConfig(object(config, seen)),
-            Command::OpenCluster(open) => Wire::OpenCluster((*open).into()),
+            Command::RemoveService { service, expected_version } => {
+                Wire::RemoveService(object(service, expected_version))
+            }
+            Command::RemoveNetwork { network, expected_version } => {
+                Wire::RemoveNetwork(object(network, expected_version))
+            }
+            Command::RemoveSecret { secret, expected_version } => Wire::RemoveSecret(object(secret, expected_version)),
+            Command::RemoveConfig { config, expected_version } => Wire::RemoveConfig(object(config, expected_version)),
+            Command::InitSwarm(open) => Wire::InitSwarm((*open).into()),
             Command::UpdateCluster { spec } => Wire::UpdateCluster(wire::UpdateCluster { spec: Some(spec.into()) }),
             Command::RotateToken { role, secret } => {
                 let role = types::NodeRole::from(role).into();
@@ -93,9 +99,10 @@ impl From<Command> for wire::Command {
                 address,
                 availability: types::Availability::from(availability).into(),
             }),
-            Command::UpdateNode { node, spec, seen } => {
-                Wire::UpdateNode(wire::UpdateNode { node: Some(object(node, seen)), spec: Some(spec.into()) })
-            }
+            Command::UpdateNode { node, spec, expected_version } => Wire::UpdateNode(wire::UpdateNode {
+                node: Some(object(node, expected_version)),
+                spec: Some(spec.into()),
+            }),
             Command::RemoveNode { node, force } => Wire::RemoveNode(wire::RemoveNode { node: node.to_string(), force }),
             Command::SetManager { node, manager } => {
                 Wire::SetManager(wire::SetManager { node: node.to_string(), manager: manager.map(Into::into) })
@@ -106,8 +113,12 @@ impl From<Command> for wire::Command {
             Command::CreateConfig { spec, ids: source } => {
                 Wire::CreateConfig(wire::CreateConfig { spec: Some((*spec).into()), ids: ids(source) })
             }
-            Command::WithdrawSecret { secret, seen } => Wire::WithdrawSecret(object(secret, seen)),
-            Command::WithdrawConfig { config, seen } => Wire::WithdrawConfig(object(config, seen)),
+            Command::WithdrawSecret { secret, expected_version } => {
+                Wire::WithdrawSecret(object(secret, expected_version))
+            }
+            Command::WithdrawConfig { config, expected_version } => {
+                Wire::WithdrawConfig(object(config, expected_version))
+            }
             Command::CreateNetwork { spec, ids: source } => {
                 Wire::CreateNetwork(wire::CreateNetwork { spec: Some((*spec).into()), ids: ids(source) })
             }
@@ -115,29 +126,34 @@ impl From<Command> for wire::Command {
             Command::CreateService { spec, ids: source } => {
                 Wire::CreateService(wire::CreateService { spec: Some((*spec).into()), ids: ids(source) })
             }
-            Command::UpdateService { service, spec, seen } => Wire::UpdateService(wire::UpdateService {
-                service: Some(object(service, seen)),
+            Command::UpdateService { service, spec, expected_version } => Wire::UpdateService(wire::UpdateService {
+                service: Some(object(service, expected_version)),
                 spec: Some((*spec).into()),
             }),
-            Command::RollbackService { service, failed, seen } => Wire::RollbackService(wire::RollbackService {
-                service: Some(object(service, seen)),
-                automatic: failed.is_some(),
-                reason: failed.unwrap_or_default(),
-            }),
-            Command::WithdrawService { service, seen } => Wire::WithdrawService(object(service, seen)),
-            Command::SetUpdate { service, status, seen } => {
-                Wire::SetUpdate(wire::SetUpdate { service: Some(object(service, seen)), status: Some(status.into()) })
+            Command::RollbackService { service, failed, expected_version } => {
+                Wire::RollbackService(wire::RollbackService {
+                    service: Some(object(service, expected_version)),
+                    automatic: failed.is_some(),
+                    reason: failed.unwrap_or_default(),
+                })
             }
-            Command::SetRebalance { service, on, seen } => {
-                Wire::SetRebalance(wire::SetRebalance { service: Some(object(service, seen)), on })
+            Command::WithdrawService { service, expected_version } => {
+                Wire::WithdrawService(object(service, expected_version))
+            }
+            Command::SetUpdate { service, status, expected_version } => Wire::SetUpdate(wire::SetUpdate {
+                service: Some(object(service, expected_version)),
+                status: Some(status.into()),
+            }),
+            Command::SetRebalance { service, on, expected_version } => {
+                Wire::SetRebalance(wire::SetRebalance { service: Some(object(service, expected_version)), on })
             }
             Command::NodeLeft { node } => Wire::NodeLeft(node.to_string()),
-            Command::Refound(refound) => Wire::Refound((*refound).into()),
+            Command::ForceNewCluster(refound) => Wire::ForceNewCluster((*refound).into()),
             Command::SetFirewallRule { clients, access } => {
-                let rule = FirewallRule { clients, access: access.unwrap_or(Access::Deny) };
+                let rule = FirewallRule { clients, access: access.unwrap_or(FirewallAction::Deny) };
                 Wire::SetFirewallRule(wire::SetFirewallRule { rule: Some(rule.into()), remove: access.is_none() })
             }
-            Command::RotateAuthority(next) => Wire::RotateAuthority(next.into()),
+            Command::RotateCa(next) => Wire::RotateCa(next.into()),
             Command::FinishRotation => Wire::FinishRotation(true),
             Command::SetLevel { level } => Wire::SetLevel(level),
             Command::SetAgentKey { node, key } => Wire::SetAgentKey(wire::SetAgentKey { node: node.to_string(), key }),
@@ -154,15 +170,15 @@ impl From<Command> for wire::Command {
     }
 }
 
-impl From<Refound> for wire::Refound {
-    fn from(Refound { node, key, manager, address }: Refound) -> Self {
+impl From<ForceNewCluster> for wire::ForceNewCluster {
+    fn from(ForceNewCluster { node, key, manager, address }: ForceNewCluster) -> Self {
         Self { node: node.to_string(), key, manager: Some(manager.into()), address }
     }
 }
 
-impl From<OpenCluster> for wire::OpenCluster {
-    fn from(open: OpenCluster) -> Self {
-        let OpenCluster { identity, spec, address_pools, node, key, manager, address, availability, data_path_port } =
+impl From<InitSwarm> for wire::InitSwarm {
+    fn from(open: InitSwarm) -> Self {
+        let InitSwarm { identity, spec, address_pools, node, key, manager, address, availability, data_path_port } =
             open;
         Self {
             identity: Some(identity.into()),
@@ -189,7 +205,7 @@ impl From<ApplyStack> for wire::ApplyStack {
             renew_volumes,
             force,
             keep_replicas,
-            seen,
+            expected_version,
             ids: source,
         } = apply;
         Self {
@@ -202,7 +218,7 @@ impl From<ApplyStack> for wire::ApplyStack {
             force,
             keep_replicas,
             ids: ids(source),
-            seen: seen.unwrap_or_default(),
+            expected_version: expected_version.unwrap_or_default(),
         }
     }
 }
@@ -239,7 +255,7 @@ impl From<State> for wire::State {
             networks,
             secrets,
             configs,
-            journal,
+            audit_log,
             releases,
             requests,
             import_approvals,
@@ -262,9 +278,9 @@ impl From<State> for wire::State {
             networks: networks.into_iter().map(|(_, network)| network.into()).collect(),
             secrets: secrets.into_iter().map(|(_, secret)| Arc::unwrap_or_clone(secret).into()).collect(),
             configs: configs.into_iter().map(|(_, config)| Arc::unwrap_or_clone(config).into()).collect(),
-            journal: journal.notes().cloned().map(Into::into).collect(),
+            audit_log: audit_log.events().cloned().map(Into::into).collect(),
             releases: releases.map(|release| (*release).clone().into()).collect(),
-            requests: requests.numbers().collect(),
+            requests: requests.ids().collect(),
             import_approvals: import_approvals.into_iter().map(approval).collect(),
         }
     }

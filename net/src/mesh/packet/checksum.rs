@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn no_carry_is_lost_in_the_longest_packet() {
+    fn no_carry_is_lost_at_maximum_packet_size() {
         let bytes = [0xff; 65_535];
         for sum in [sum, sum_words] {
             assert_eq!(u16::from_be_bytes(finish(sum(&bytes, 0), false)), reference(&bytes));
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn every_length_is_summed_whole() {
+    fn checksum_matches_reference_for_every_length() {
         let bytes: Vec<u8> = (1..=255).rev().cycle().take(1500).collect();
         for length in 0..=bytes.len() {
             let bytes = &bytes[..length];
@@ -112,7 +112,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_the_sum_of_the_rfc(first in proptest::collection::vec(any::<u8>(), 0..200), second: Vec<u8>) {
+        fn chunked_checksum_matches_reference(first in proptest::collection::vec(any::<u8>(), 0..200), second: Vec<u8>) {
             let first = &first[..first.len() / 2 * 2];
             let whole = [first, &second].concat();
             let stored = finish(sum(&second, sum(first, 0)), false);

@@ -2,14 +2,14 @@
 //!
 //! With segmentation offload, the kernel exchanges many packets of a flow as one large packet, preceded by a header
 //! that says how to segment it (`struct virtio_net_hdr`, `linux/virtio_net.h`). A tunnel datagram holds a single
-//! packet. [`split`](split::split) segments large packets and [`Coalescer`] merges small ones. Both handle the
-//! checksums that the kernel offloads to hardware.
+//! packet. [`gso`](split::split) segments large packets and [`Coalescer`] merges small ones. Both handle the checksums
+//! that the kernel offloads to hardware.
 
 pub(crate) mod checksum;
 pub mod coalesce;
-pub mod frame;
-pub mod sign;
-pub mod split;
+pub mod ethernet;
+pub mod gso;
+pub mod probe;
 pub mod vxlan;
 
 use std::net::IpAddr;
@@ -17,13 +17,13 @@ use std::net::IpAddr;
 pub use coalesce::Coalescer;
 
 /// Length of `struct virtio_net_hdr` in bytes.
-pub const HEADER: usize = 10;
+pub const VNET_HEADER_LEN: usize = 10;
 /// Number of spare bytes that a buffer needs after the largest packet, for padding.
-pub const SLACK: usize = 16;
+pub const PADDING: usize = 16;
 /// Maximum size of an IP packet in bytes.
-pub const LONGEST: usize = 65_535;
+pub const MAX_PACKET_LEN: usize = 65_535;
 /// Maximum combined length in bytes of the IP and transport headers of a packet that is segmented or coalesced.
-const HEADERS: usize = 256;
+const MAX_HEADERS_LEN: usize = 256;
 
 const NEEDS_CHECKSUM: u8 = 1;
 const GSO_TCP4: u8 = 1;
@@ -57,16 +57,16 @@ struct Offload {
 
 impl Offload {
     fn read(bytes: &[u8]) -> Option<Self> {
-        let [flags, kind, h0, h1, s0, s1, c0, c1, o0, o1] = *bytes.first_chunk::<HEADER>()?;
+        let [flags, kind, h0, h1, s0, s1, c0, c1, o0, o1] = *bytes.first_chunk::<VNET_HEADER_LEN>()?;
         let number = u16::from_ne_bytes;
         let (header_length, size) = (number([h0, h1]), number([s0, s1]));
         let (checksum_start, checksum_offset) = (number([c0, c1]), number([o0, o1]));
         Some(Self { flags, kind: kind & !GSO_ECN, header_length, size, checksum_start, checksum_offset })
     }
 
-    fn write(self) -> [u8; HEADER] {
+    fn write(self) -> [u8; VNET_HEADER_LEN] {
         let Self { flags, kind, header_length, size, checksum_start, checksum_offset } = self;
-        let mut bytes = [0; HEADER];
+        let mut bytes = [0; VNET_HEADER_LEN];
         (bytes[0], bytes[1]) = (flags, kind);
         for (at, number) in (2..).step_by(2).zip([header_length, size, checksum_start, checksum_offset]) {
             bytes[at..at + 2].copy_from_slice(&number.to_ne_bytes());
@@ -77,18 +77,18 @@ impl Offload {
 
 /// Returns the source and destination addresses of an IP packet.
 pub fn addresses(packet: &[u8]) -> Option<(IpAddr, IpAddr)> {
-    let four = |at: usize| Some(IpAddr::from(<[u8; 4]>::try_from(packet.get(at..at + 4)?).ok()?));
-    let six = |at: usize| Some(IpAddr::from(<[u8; 16]>::try_from(packet.get(at..at + 16)?).ok()?));
+    let v4 = |at: usize| Some(IpAddr::from(<[u8; 4]>::try_from(packet.get(at..at + 4)?).ok()?));
+    let v6 = |at: usize| Some(IpAddr::from(<[u8; 16]>::try_from(packet.get(at..at + 16)?).ok()?));
     match packet.first()? >> 4 {
-        4 => Some((four(12)?, four(16)?)),
-        6 => Some((six(8)?, six(24)?)),
+        4 => Some((v4(12)?, v4(16)?)),
+        6 => Some((v6(8)?, v6(24)?)),
         _ => None,
     }
 }
 
 /// Returns the byte range of the source and destination addresses in an IP header.
-const fn address_range(six: bool) -> std::ops::Range<usize> {
-    if six { 8..40 } else { 12..20 }
+const fn address_range(v6: bool) -> std::ops::Range<usize> {
+    if v6 { 8..40 } else { 12..20 }
 }
 
 fn big_endian(bytes: &[u8], at: usize) -> Option<u16> {
@@ -96,8 +96,8 @@ fn big_endian(bytes: &[u8], at: usize) -> Option<u16> {
 }
 
 /// Writes the packet length into an IP header and, for IPv4, updates the header checksum.
-fn set_length(headers: &mut [u8], six: bool, transport: usize, length: usize) {
-    if six {
+fn set_length(headers: &mut [u8], v6: bool, transport: usize, length: usize) {
+    if v6 {
         headers[4..6].copy_from_slice(&((length - 40) as u16).to_be_bytes());
         return;
     }

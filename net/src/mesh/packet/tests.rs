@@ -2,16 +2,16 @@
 
 use proptest::prelude::*;
 
-use super::split::split;
+use super::gso::split;
 use super::*;
 
 /// Builds a TCP or UDP packet with valid checksums.
-fn packet(six: bool, udp: bool, sequence: u32, flags: u8, payload: &[u8]) -> Vec<u8> {
-    let transport = if six { 40 } else { 20 };
+fn packet(is_ipv6: bool, udp: bool, sequence: u32, flags: u8, payload: &[u8]) -> Vec<u8> {
+    let transport = if is_ipv6 { 40 } else { 20 };
     let header = if udp { UDP_HEADER } else { 32 };
     let length = transport + header + payload.len();
     let mut packet = vec![0; transport + header];
-    if six {
+    if is_ipv6 {
         packet[0] = 0x60;
         (packet[6], packet[7]) = (if udp { UDP } else { TCP }, 64);
         packet[8..40].copy_from_slice(&std::array::from_fn::<u8, 32, _>(|index| index as u8));
@@ -21,7 +21,7 @@ fn packet(six: bool, udp: bool, sequence: u32, flags: u8, payload: &[u8]) -> Vec
         (packet[8], packet[9]) = (64, if udp { UDP } else { TCP });
         packet[12..20].copy_from_slice(&[10, 0, 0, 1, 10, 0, 0, 65]);
     }
-    set_length(&mut packet, six, transport, length);
+    set_length(&mut packet, is_ipv6, transport, length);
     packet[transport..transport + 4].copy_from_slice(&[0x9c, 0x40, 0, 80]);
     if udp {
         packet[transport + 4..transport + 6].copy_from_slice(&((length - transport) as u16).to_be_bytes());
@@ -33,14 +33,14 @@ fn packet(six: bool, udp: bool, sequence: u32, flags: u8, payload: &[u8]) -> Vec
     packet.extend(payload);
     let offset = transport + if udp { UDP_CHECKSUM } else { TCP_CHECKSUM };
     let protocol = if udp { UDP } else { TCP };
-    let pseudo = checksum::pseudo_header(&packet[address_range(six)], protocol, length - transport);
+    let pseudo = checksum::pseudo_header(&packet[address_range(is_ipv6)], protocol, length - transport);
     let sum = checksum::finish(checksum::sum(&packet[transport..], pseudo), udp);
     packet[offset..offset + 2].copy_from_slice(&sum);
     packet
 }
 
 /// Coalesces `packets` and returns the bytes of each resulting write.
-fn joined(packets: &[Vec<u8>]) -> Vec<Vec<u8>> {
+fn coalesced(packets: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let buffer = packets.concat();
     let mut coalescer = Coalescer::new(true);
     let mut at = 0;
@@ -57,31 +57,31 @@ fn joined(packets: &[Vec<u8>]) -> Vec<Vec<u8>> {
 }
 
 /// Segments a coalesced packet and returns the segments without padding.
-fn cut(written: &[u8], mtu: usize) -> Result<Vec<Vec<u8>>, Malformed> {
+fn segments(written: &[u8], mtu: usize) -> Result<Vec<Vec<u8>>, Malformed> {
     let mut buffer = written.to_vec();
-    buffer.resize(written.len() + SLACK, 0xaa);
+    buffer.resize(written.len() + PADDING, 0xaa);
     let mut packets = Vec::new();
     split(&mut buffer, written.len(), mtu, |packet| {
         let length = match packet[0] >> 4 {
             6 => 40 + usize::from(big_endian(packet, 4).unwrap()),
             _ => big_endian(packet, 2).unwrap().into(),
         };
-        assert!(packet.len() - length < SLACK && packet[length..].iter().all(|byte| *byte == 0));
+        assert!(packet.len() - length < PADDING && packet[length..].iter().all(|byte| *byte == 0));
         packets.push(packet[..length].to_vec());
     })?;
     Ok(packets)
 }
 
 /// Builds consecutive packets of one flow.
-fn stream(six: bool, udp: bool, size: usize, payload: &[u8]) -> Vec<Vec<u8>> {
+fn stream(is_ipv6: bool, udp: bool, size: usize, payload: &[u8]) -> Vec<Vec<u8>> {
     let last = payload.len().div_ceil(size);
     let each = |(index, part): (usize, &[u8])| {
         let flags = if index + 1 == last { 0x18 } else { 0x10 };
-        packet(six, udp, (u32::MAX - 1000).wrapping_add((index * size) as u32), flags, part)
+        packet(is_ipv6, udp, (u32::MAX - 1000).wrapping_add((index * size) as u32), flags, part)
     };
     let wrapping = |(index, part): (usize, &[u8])| {
         let mut packet = each((index, part));
-        if !six && !udp {
+        if !is_ipv6 && !udp {
             packet[4..6].copy_from_slice(&(index as u16).to_be_bytes());
             set_length(&mut packet, false, 20, 52 + part.len());
         }
@@ -92,44 +92,44 @@ fn stream(six: bool, udp: bool, size: usize, payload: &[u8]) -> Vec<Vec<u8>> {
 
 proptest! {
     #[test]
-    fn what_is_joined_is_cut_into_the_same(
-        six: bool,
+    fn coalescing_then_segmenting_restores_packets(
+        is_ipv6: bool,
         udp: bool,
         size in 1usize..1400,
         payload in proptest::collection::vec(any::<u8>(), 1..20_000),
     ) {
         let payload = &payload[..payload.len().min(size * 40)];
-        let mut packets = stream(six, udp, size, payload);
-        if !six && udp {
+        let mut packets = stream(is_ipv6, udp, size, payload);
+        if !is_ipv6 && udp {
             for (index, packet) in packets.iter_mut().enumerate() {
                 packet[4..6].copy_from_slice(&(index as u16).to_be_bytes());
                 let length = packet.len();
                 set_length(packet, false, 20, length);
             }
         }
-        let writes = joined(&packets);
+        let writes = coalesced(&packets);
         prop_assert_eq!(writes.len(), 1);
-        let cut = cut(&writes[0], 1420).unwrap();
-        prop_assert_eq!(cut, packets);
+        let segmented = segments(&writes[0], 1420).unwrap();
+        prop_assert_eq!(segmented, packets);
     }
 
     #[test]
-    fn any_bytes_from_the_device_do_no_harm(bytes in proptest::collection::vec(any::<u8>(), 0..200), kind in 0u8..8) {
+    fn segmenting_arbitrary_bytes_does_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200), kind in 0u8..8) {
         let mut buffer = bytes.clone();
         if let [flags, gso, ..] = buffer.as_mut_slice() {
             (*flags, *gso) = (*flags & 1, kind);
         }
-        let _ = cut_unread(&buffer);
+        let _ = count_segments(&buffer);
     }
 
     #[test]
-    fn headers_that_lie_do_no_harm(six: bool, udp: bool, at in 0usize..100, byte: u8, payload: Vec<u8>) {
-        let packets = stream(six, udp, 50, &payload);
-        for write in joined(&packets) {
+    fn corrupted_headers_do_not_panic(is_ipv6: bool, udp: bool, at in 0usize..100, byte: u8, payload: Vec<u8>) {
+        let packets = stream(is_ipv6, udp, 50, &payload);
+        for write in coalesced(&packets) {
             let mut write = write;
             let at = at % write.len();
             write[at] = byte;
-            let _ = cut_unread(&write);
+            let _ = count_segments(&write);
         }
         let mut packets = packets;
         for packet in &mut packets {
@@ -138,23 +138,23 @@ proptest! {
         }
         // Whatever the headers contain, the output is never larger than the input.
         let total: usize = packets.iter().map(Vec::len).sum();
-        let written: usize = joined(&packets).iter().map(|write| write.len() - HEADER).sum();
+        let written: usize = coalesced(&packets).iter().map(|write| write.len() - VNET_HEADER_LEN).sum();
         prop_assert!(written <= total);
     }
 }
 
-fn cut_unread(written: &[u8]) -> Result<usize, Malformed> {
+fn count_segments(written: &[u8]) -> Result<usize, Malformed> {
     let mut buffer = written.to_vec();
-    buffer.resize(written.len() + SLACK, 0);
+    buffer.resize(written.len() + PADDING, 0);
     let mut count = 0;
     split(&mut buffer, written.len(), 1420, |_| count += 1)?;
     Ok(count)
 }
 
 #[test]
-fn what_does_not_belong_together_stays_apart() {
+fn incompatible_packets_are_not_coalesced() {
     let at = |sequence, flags| packet(false, false, sequence, flags, &[7; 100]);
-    let count = |packets: &[Vec<u8>]| joined(packets).len();
+    let count = |packets: &[Vec<u8>]| coalesced(packets).len();
     assert_eq!(count(&[at(0, 0x10), at(100, 0x10)]), 1);
     assert_eq!(count(&[at(0, 0x10), at(101, 0x10)]), 2, "gap in the sequence numbers");
     assert_eq!(count(&[at(0, 0x18), at(100, 0x10)]), 2, "the first packet has PSH set");
@@ -173,23 +173,23 @@ fn what_does_not_belong_together_stays_apart() {
 }
 
 #[test]
-fn checksums_that_were_only_begun_are_made() {
+fn partial_checksums_are_completed() {
     for udp in [false, true] {
-        let whole = packet(false, udp, 9, 0x10, b"hello");
+        let expected = packet(false, udp, 9, 0x10, b"hello");
         let offset = if udp { UDP_CHECKSUM } else { TCP_CHECKSUM };
-        let mut begun = whole.clone();
+        let mut partial = expected.clone();
         let protocol = if udp { UDP } else { TCP };
-        let pseudo = checksum::fold(checksum::pseudo_header(&whole[12..20], protocol, whole.len() - 20));
-        begun[20 + offset..22 + offset].copy_from_slice(&pseudo.to_ne_bytes());
+        let pseudo = checksum::fold(checksum::pseudo_header(&expected[12..20], protocol, expected.len() - 20));
+        partial[20 + offset..22 + offset].copy_from_slice(&pseudo.to_ne_bytes());
         let (checksum_start, checksum_offset) = (20, offset as u16);
         let offload = Offload { flags: NEEDS_CHECKSUM, checksum_start, checksum_offset, ..Offload::default() };
-        let written = [&offload.write()[..], &begun].concat();
-        assert_eq!(cut(&written, 1420).unwrap(), [whole]);
+        let written = [&offload.write()[..], &partial].concat();
+        assert_eq!(segments(&written, 1420).unwrap(), [expected]);
     }
 }
 
 #[test]
-fn what_is_kept_does_not_grow_with_what_has_passed() {
+fn coalescer_memory_does_not_grow_across_batches() {
     let datagram = packet(false, true, 0, 0, b"one");
     let (length, buffer) = (datagram.len(), datagram.repeat(2));
     let mut coalescer = Coalescer::new(true);
@@ -197,5 +197,5 @@ fn what_is_kept_does_not_grow_with_what_has_passed() {
         (0..together).for_each(|at| coalescer.push(&buffer, at * length..(at + 1) * length));
         coalescer.finish(&buffer, |_, parts| assert_eq!(parts.len(), together));
     }
-    assert_eq!(coalescer.kept(), 1);
+    assert_eq!(coalescer.spare_count(), 1);
 }

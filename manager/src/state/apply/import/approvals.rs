@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{NodeId, Note, Projects, ServiceSpec};
+use model::{AuditEvent, LocalState, NodeId, ServiceSpec};
 
-use crate::state::apply::{Draft, Refusal};
+use crate::state::apply::{ApplyError, Draft};
 use crate::state::{Event, ImportApproval};
 
 impl Draft<'_> {
-    pub(in crate::state::apply) fn set_import_approval(&mut self, id: &str, approved: bool) -> Result<(), Refusal> {
+    pub(in crate::state::apply) fn set_import_approval(&mut self, id: &str, approved: bool) -> Result<(), ApplyError> {
         let now = self.now;
         let before = self.state.import_approvals.get(id).copied();
         let imported_by = before.and_then(|before| before.imported_by);
@@ -23,10 +23,10 @@ impl Draft<'_> {
         self.state.import_approvals = current.map(|(id, approval)| (id.clone(), *approval)).collect();
         self.state.import_approvals.insert(id.to_owned(), approval);
         self.events.insert(Event::Cluster);
-        self.state.journal.add(Note {
+        self.state.audit_log.add(AuditEvent {
             version: self.version,
             at: now,
-            by: self.by.to_owned(),
+            actor: self.actor.to_owned(),
             kind: "import".into(),
             action: if approved { "approve" } else { "revoke" }.into(),
             id: id.to_owned(),
@@ -37,9 +37,9 @@ impl Draft<'_> {
     }
 
     /// Consumes the approval. Returns the node that previously imported the same content, if any.
-    pub(super) fn use_import_approval(&mut self, id: String, node: NodeId) -> Result<Option<NodeId>, Refusal> {
+    pub(super) fn use_import_approval(&mut self, id: String, node: NodeId) -> Result<Option<NodeId>, ApplyError> {
         let approval = self.state.import_approvals.get(&id).filter(|approval| approval.is_usable(self.now));
-        let Some(&approval) = approval else { return Err(Refusal::ImportNotApproved { id }) };
+        let Some(&approval) = approval else { return Err(ApplyError::ImportNotApproved { id }) };
         self.state.import_approvals.insert(id, ImportApproval { unused: false, imported_by: Some(node), ..approval });
         self.events.insert(Event::Cluster);
         Ok(approval.imported_by)
@@ -48,7 +48,7 @@ impl Draft<'_> {
     /// Removes the objects imported by `earlier` if that node never connected. Its join was interrupted after the
     /// import, and the same machine is now joining as a new node. Objects that other services have started to use are
     /// kept, which makes the new import fail.
-    pub(super) fn undo_interrupted_import(&mut self, earlier: NodeId, projects: &Projects) {
+    pub(super) fn undo_interrupted_import(&mut self, earlier: NodeId, projects: &LocalState) {
         if self.state.nodes.get(&earlier).is_some_and(model::Node::has_connected) {
             return;
         }
@@ -62,14 +62,14 @@ impl Draft<'_> {
                 self.state.drop_service(id);
             }
         }
-        projects.stacks().into_iter().for_each(|stack| self.forget_releases(stack));
+        projects.stacks().into_iter().for_each(|stack| self.delete_releases_if_empty(stack));
         let names = |spec: &ServiceSpec| {
             let networks = spec.network.attachments().iter().map(|on| ("network", on.network.clone()));
             let secrets = spec.container.secrets.iter().map(|file| ("secret", file.secret.clone()));
             let configs = spec.container.configs.iter().map(|file| ("config", file.config.clone()));
             networks.chain(secrets).chain(configs).collect::<Vec<_>>()
         };
-        let used: BTreeSet<(&str, String)> = self.state.declared().flat_map(names).collect();
+        let used: BTreeSet<(&str, String)> = self.state.service_specs().flat_map(names).collect();
         // The import adds each of these objects again and emits the event for it.
         for network in projects.networks.iter().filter(|it| !used.contains(&("network", it.spec.name.clone()))) {
             if self.state.networks.get(&network.id).is_some_and(|known| known.spec == network.spec) {

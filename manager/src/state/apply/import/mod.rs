@@ -13,21 +13,21 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use model::{Config, ConfigSpec, Meta, NodeId, NodeState, Projects, Secret, SecretSpec};
+use model::{Config, ConfigSpec, LocalState, Meta, NodeId, NodeState, Secret, SecretSpec};
 
-use super::contents::check_content;
-use super::{Draft, Refusal};
+use super::secrets::check_content;
+use super::{ApplyError, Draft};
 
-fn taken<T>(kind: &'static str, name: &str) -> Result<T, Refusal> {
-    Err(Refusal::Exists { kind, name: name.to_owned() })
+fn already_exists<T>(kind: &'static str, name: &str) -> Result<T, ApplyError> {
+    Err(ApplyError::AlreadyExists { kind, name: name.to_owned() })
 }
 
-fn invalid<T>(kind: &'static str, name: &str, reason: impl Into<String>) -> Result<T, Refusal> {
-    Err(Refusal::Invalid { kind, name: name.to_owned(), reason: reason.into() })
+fn invalid<T>(kind: &'static str, name: &str, reason: impl Into<String>) -> Result<T, ApplyError> {
+    Err(ApplyError::Invalid { kind, name: name.to_owned(), reason: reason.into() })
 }
 
 /// Rejects counters that are large enough to overflow when managers increment them.
-fn check_counters(kind: &'static str, name: &str, counters: &[u64]) -> Result<(), Refusal> {
+fn check_counters(kind: &'static str, name: &str, counters: &[u64]) -> Result<(), ApplyError> {
     match counters.iter().find(|counter| **counter > u64::from(u32::MAX)) {
         None => Ok(()),
         Some(counter) => invalid(kind, name, format!("the counter {counter} is out of range")),
@@ -35,9 +35,9 @@ fn check_counters(kind: &'static str, name: &str, counters: &[u64]) -> Result<()
 }
 
 impl Draft<'_> {
-    pub(super) fn import_projects(&mut self, node: NodeId, projects: &Projects) -> Result<(), Refusal> {
+    pub(super) fn import_projects(&mut self, node: NodeId, projects: &LocalState) -> Result<(), ApplyError> {
         let Some(joining) = self.state.nodes.get(&node).filter(|node| node.state != NodeState::Ready) else {
-            return Err(Refusal::NotFound { kind: "newly joined node", name: node.to_string() });
+            return Err(ApplyError::NotFound { kind: "newly joined node", name: node.to_string() });
         };
         let id = crate::state::codec::import_id(&joining.address, projects);
         if self.state.import_approvals.get(&id).is_some_and(|approval| approval.was_used_by(node)) {
@@ -53,7 +53,7 @@ impl Draft<'_> {
                 renumbered.insert(network.spec.name.as_str());
             }
         }
-        self.import_contents(projects)?;
+        self.import_secrets_and_configs(projects)?;
         self.import_services(node, projects)?;
         self.import_firewall(node, &projects.firewall)?;
         self.import_tasks(node, projects, &renumbered)
@@ -61,7 +61,7 @@ impl Draft<'_> {
 
     /// Checks that every imported stack is new, and that no object claims a stack that is not imported. Such an object
     /// would be adopted by that stack's first deploy, which would then update the object's users.
-    fn check_imported_stacks(&self, projects: &Projects) -> Result<(), Refusal> {
+    fn check_imported_stacks(&self, projects: &LocalState) -> Result<(), ApplyError> {
         let stacks = projects.stacks();
         for stack in &stacks {
             model::check_project_name(stack)?;
@@ -84,25 +84,25 @@ impl Draft<'_> {
                 .chain(state.networks.values().filter_map(|it| it.spec.stack.as_ref()))
                 .chain(state.secrets.values().filter_map(|it| it.spec.stack.as_ref()))
                 .chain(state.configs.values().filter_map(|it| it.spec.stack.as_ref()));
-        existing.find(|stack| stacks.contains(stack.as_str())).map_or(Ok(()), |stack| taken("project", stack))
+        existing.find(|stack| stacks.contains(stack.as_str())).map_or(Ok(()), |stack| already_exists("project", stack))
     }
 
-    fn import_contents(&mut self, projects: &Projects) -> Result<(), Refusal> {
+    fn import_secrets_and_configs(&mut self, projects: &LocalState) -> Result<(), ApplyError> {
         // Import superseded versions first, so that any object that already has their name must belong to the cluster.
         for superseded in [true, false] {
             for secret in projects.secrets.iter().filter(|secret| secret.superseded == superseded) {
                 let name = &secret.spec.name;
-                check_content("secret", name, secret.spec.size(), SecretSpec::LIMIT)?;
+                check_content("secret", name, secret.spec.size(), SecretSpec::MAX_SIZE)?;
                 if self.state.secret_named(name).or(self.state.secret(secret.id)).is_some() {
-                    return taken("secret", name);
+                    return already_exists("secret", name);
                 }
                 self.put_secret(Secret { meta: self.imported_meta(secret.meta), ..secret.clone() });
             }
             for config in projects.configs.iter().filter(|config| config.superseded == superseded) {
                 let name = &config.spec.name;
-                check_content("config", name, config.spec.size(), ConfigSpec::LIMIT)?;
+                check_content("config", name, config.spec.size(), ConfigSpec::MAX_SIZE)?;
                 if self.state.config_named(name).or(self.state.config(config.id)).is_some() {
-                    return taken("config", name);
+                    return already_exists("config", name);
                 }
                 self.put_config(Config { meta: self.imported_meta(config.meta), ..config.clone() });
             }
@@ -113,7 +113,7 @@ impl Draft<'_> {
     /// Builds the metadata for an imported object. The reported creation time is kept, but clamped to between 1970 and
     /// now.
     fn imported_meta(&self, meta: Meta) -> Meta {
-        Meta { created_at: self.imported_time(meta.created_at), ..self.born() }
+        Meta { created_at: self.imported_time(meta.created_at), ..self.new_meta() }
     }
 
     fn imported_time(&self, time: model::Timestamp) -> model::Timestamp {

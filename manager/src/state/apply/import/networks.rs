@@ -4,21 +4,21 @@ use std::net::IpAddr;
 
 use model::{IpSubnet, Network, NetworkSpec, NodeId};
 
-use super::{invalid, taken};
+use super::{already_exists, invalid};
 use crate::state::apply::networks::{RESERVED, check_network_spec};
 use crate::state::apply::objects::has_left;
-use crate::state::apply::{Draft, Refusal};
+use crate::state::apply::{ApplyError, Draft};
 
 /// Shortest prefix of an imported subnet that overlaps an address pool, unless the pool's own subnets are larger.
 const POOL_PREFIX_MIN: u8 = 16;
 
 impl Draft<'_> {
     /// Imports a network. Returns whether its automatically allocated subnets were dropped because of a conflict.
-    pub(super) fn import_network(&mut self, node: NodeId, network: &Network) -> Result<bool, Refusal> {
+    pub(super) fn import_network(&mut self, node: NodeId, network: &Network) -> Result<bool, ApplyError> {
         let spec = &network.spec;
         self.check_imported_network(spec)?;
         if self.state.network_named(&spec.name).or(self.state.networks.get(&network.id)).is_some() {
-            return taken("network", &spec.name);
+            return already_exists("network", &spec.name);
         }
         if let Some(subnet) = spec.subnets.iter().find(|subnet| !network.subnets.contains(subnet)) {
             return invalid("network", &spec.name, format!("it declares subnet {subnet}, but does not have it"));
@@ -47,13 +47,13 @@ impl Draft<'_> {
     }
 
     /// Runs the checks of a deploy, and rejects settings whose effect on other nodes is not evident from an approval.
-    pub(super) fn check_imported_network(&self, spec: &NetworkSpec) -> Result<(), Refusal> {
+    pub(super) fn check_imported_network(&self, spec: &NetworkSpec) -> Result<(), ApplyError> {
         check_network_spec(spec)?;
         let refuse = |reason: String| invalid("network", &spec.name, reason);
         if spec.stack.is_none() || RESERVED.contains(&spec.name.as_str()) {
             return refuse("only a project's own networks can be imported".into());
         }
-        if spec.attachable && spec.is_link() {
+        if spec.attachable && spec.is_shared_link() {
             let reason =
                 "an attachable macvlan, ipvlan or l2 network creates devices on every node; remove `attachable`";
             return refuse(reason.into());
@@ -77,21 +77,21 @@ impl Draft<'_> {
     }
 
     /// Rejects subnets that overlap other networks or addresses that nodes need to reach.
-    fn check_free(&self, spec: &NetworkSpec) -> Result<(), Refusal> {
+    fn check_free(&self, spec: &NetworkSpec) -> Result<(), ApplyError> {
         self.check_subnets(&spec.name, &spec.subnets)?;
         // A macvlan or ipvlan network is part of its parent's subnet, and no node routes it.
-        if spec.is_elsewhere() {
+        if spec.bypasses_host() {
             return Ok(());
         }
         // Every node routes an attachable network.
-        self.check_nodes(spec, |_| spec.attachable)?;
+        self.check_node_overlap(spec, |_| spec.attachable)?;
         for node in self.state.nodes.values().filter(|node| !has_left(node)) {
             let Ok(address) = node.address.parse::<IpAddr>() else { continue };
             let subnet = spec.subnets.iter().find(|subnet| subnet.contains(address));
             let host = IpSubnet::new(address, if address.is_ipv4() { 32 } else { 128 });
             if let Some((&subnet, other)) = subnet.zip(host) {
                 let (network, node, holder) = (spec.name.clone(), node.name(), "its address".to_owned());
-                return Err(Refusal::SubnetOfNode { network, subnet, node, other, holder });
+                return Err(ApplyError::NodeSubnetOverlap { network, subnet, node, other, holder });
             }
         }
         Ok(())

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::{ConfigId, NodeId, PortSpec, Projects, Release, SecretId, Service, ServiceSpec};
+use model::{ConfigId, LocalState, NodeId, PortSpec, Release, SecretId, Service, ServiceSpec};
 
-use super::{check_counters, invalid, taken};
-use crate::state::apply::releases::KEPT;
+use super::{already_exists, check_counters, invalid};
+use crate::state::apply::releases::MAX_RELEASES;
 use crate::state::apply::replicas::check_replicas;
-use crate::state::apply::{BRIDGE, Draft, Refusal};
+use crate::state::apply::{ApplyError, BRIDGE, Draft};
 
 /// The objects that imported services may refer to.
 struct Imported<'a> {
@@ -18,7 +18,7 @@ struct Imported<'a> {
 }
 
 impl Draft<'_> {
-    pub(super) fn import_services(&mut self, node: NodeId, projects: &Projects) -> Result<(), Refusal> {
+    pub(super) fn import_services(&mut self, node: NodeId, projects: &LocalState) -> Result<(), ApplyError> {
         let imported = Imported {
             networks: projects.networks.iter().map(|network| network.spec.name.as_str()).collect(),
             secrets: projects.secrets.iter().map(|secret| secret.id).collect(),
@@ -28,7 +28,7 @@ impl Draft<'_> {
             self.import_service(node, service, &imported)?;
         }
         for service in &projects.services {
-            self.check_claims(&service.spec.name)?;
+            self.check_conflicts(&service.spec.name)?;
         }
         let stacks = projects.stacks();
         for stack in &stacks {
@@ -40,13 +40,13 @@ impl Draft<'_> {
         Ok(())
     }
 
-    fn import_service(&mut self, node: NodeId, service: &Service, imported: &Imported) -> Result<(), Refusal> {
+    fn import_service(&mut self, node: NodeId, service: &Service, imported: &Imported) -> Result<(), ApplyError> {
         let name = &service.spec.name;
         let mut own = Service { meta: self.imported_meta(service.meta), rebalances: false, ..service.clone() };
         self.adopt_spec(node, &mut own.spec, imported)?;
         self.check_service(&own.spec)?;
         if self.state.service_named(name).or(self.state.services.get(&service.id)).is_some() {
-            return taken("service", name);
+            return already_exists("service", name);
         }
         if own.removing {
             return invalid("service", name, "it is being removed");
@@ -60,12 +60,13 @@ impl Draft<'_> {
         }
         if let Some(update) = &mut own.update {
             update.started_at = self.imported_time(update.started_at);
-            update.message = super::tasks::bounded(&update.message);
+            update.message = super::tasks::sanitize_text(&update.message);
         }
-        let asked: BTreeSet<&PortSpec> = service.spec.ports.iter().collect();
-        let is_asked =
-            |given: &PortSpec| asked.contains(given) || asked.contains(&PortSpec { published: None, ..given.clone() });
-        own.endpoint.ports.retain(is_asked);
+        let requested: BTreeSet<&PortSpec> = service.spec.ports.iter().collect();
+        let is_requested = |allocated: &PortSpec| {
+            requested.contains(allocated) || requested.contains(&PortSpec { published: None, ..allocated.clone() })
+        };
+        own.endpoint.ports.retain(is_requested);
         // The allocator replaces the addresses that a renumbered network has lost.
         own.endpoint.vips.retain(|vip| {
             self.state.networks.get(&vip.network).is_some_and(|network| {
@@ -78,11 +79,14 @@ impl Draft<'_> {
         Ok(())
     }
 
-    fn import_release(&mut self, node: NodeId, release: &Release, imported: &Imported) -> Result<(), Refusal> {
+    fn import_release(&mut self, node: NodeId, release: &Release, imported: &Imported) -> Result<(), ApplyError> {
         let stack = &release.stack;
-        check_counters("release of project", stack, &[release.number, release.again])?;
-        let mut own =
-            Release { at: self.imported_time(release.at), by: super::tasks::bounded(&release.by), ..release.clone() };
+        check_counters("release of project", stack, &[release.number, release.rollback_of])?;
+        let mut own = Release {
+            at: self.imported_time(release.at),
+            actor: super::tasks::sanitize_text(&release.actor),
+            ..release.clone()
+        };
         let services = release.services.iter().map(|spec| spec.stack.as_ref().map(|member| &member.stack));
         if services.chain(release.networks.iter().map(|spec| spec.stack.as_ref())).any(|owner| owner != Some(stack)) {
             return invalid("release of project", stack, "it contains objects of another project");
@@ -95,14 +99,14 @@ impl Draft<'_> {
         }
         let kept = self.state.releases.entry(stack.clone()).or_default();
         kept.push_back(Arc::new(own));
-        if kept.len() > KEPT {
+        if kept.len() > MAX_RELEASES {
             kept.pop_front();
         }
         Ok(())
     }
 
     /// Validates a current or earlier spec, pins it to the node, and binds it to imported secrets and configs.
-    fn adopt_spec(&self, node: NodeId, spec: &mut ServiceSpec, imported: &Imported) -> Result<(), Refusal> {
+    fn adopt_spec(&self, node: NodeId, spec: &mut ServiceSpec, imported: &Imported) -> Result<(), ApplyError> {
         let name = spec.name.clone();
         model::check_object_name("service", &name)?;
         model::check_object_name("container", &spec.container_name_of(1))?;

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use model::{NetworkId, NodeId, Projects, Service, ServiceId, ServiceSpec, Task, TaskSpec, TaskStatus};
+use model::{LocalState, NetworkId, NodeId, Service, ServiceId, ServiceSpec, Task, TaskSpec, TaskStatus};
 
-use super::{check_counters, invalid, taken};
+use super::{already_exists, check_counters, invalid};
 use crate::state::apply::tasks::check_desired;
-use crate::state::apply::{Draft, Refusal};
+use crate::state::apply::{ApplyError, Draft};
 
 /// Maximum number of characters in a status message or user name.
 const TEXT_MAX: usize = 1024;
@@ -16,7 +16,7 @@ const TEXT_MAX: usize = 1024;
 const ATTACHMENTS_MAX: usize = 64;
 
 /// Truncates free text from the node, and replaces control characters.
-pub(super) fn bounded(text: &str) -> String {
+pub(super) fn sanitize_text(text: &str) -> String {
     text.chars().take(TEXT_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
@@ -30,12 +30,12 @@ fn spec_of<'a>(service: &'a Service, task: &Task) -> Option<&'a ServiceSpec> {
 }
 
 /// Returns whether the orchestrator could have given the task its name. `exec` and `logs` find tasks by name.
-fn has_own_name(spec: &ServiceSpec, task: &Task) -> bool {
+fn has_valid_name(spec: &ServiceSpec, task: &Task) -> bool {
     let is_generated = || {
         task.name.strip_prefix(&spec.name).is_some_and(|rest| rest.matches('.').count() == 2 && rest.starts_with('.'))
     };
     task.name == spec.container_name_of(task.slot)
-        || spec.rolls() && is_generated() && model::check_object_name("task", &task.name).is_ok()
+        || spec.uses_rolling_updates() && is_generated() && model::check_object_name("task", &task.name).is_ok()
 }
 
 impl Draft<'_> {
@@ -43,49 +43,52 @@ impl Draft<'_> {
     pub(super) fn import_tasks(
         &mut self,
         node: NodeId,
-        projects: &Projects,
+        projects: &LocalState,
         renumbered: &BTreeSet<&str>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApplyError> {
         let services: BTreeSet<ServiceId> = projects.services.iter().map(|service| service.id).collect();
         let networks: BTreeSet<NetworkId> = projects.networks.iter().map(|network| network.id).collect();
         let mut specs: BTreeMap<(ServiceId, u64), Arc<TaskSpec>> = BTreeMap::new();
         let mut live = BTreeMap::new();
         let container_id = |task: &Task| task.status.container.as_ref().map(|container| container.id);
-        let elsewhere: BTreeSet<_> = self.state.tasks.values().filter_map(|task| container_id(task)).collect();
+        let existing_containers: BTreeSet<_> =
+            self.state.tasks.values().filter_map(|task| container_id(task)).collect();
         for task in projects.tasks.iter().filter(|task| services.contains(&task.service)) {
             if self.state.tasks.contains_key(&task.id) {
-                return taken("task", &task.id.to_string());
+                return already_exists("task", &task.id.to_string());
             }
             let Some(service) = self.state.services.get(&task.service) else { continue };
-            let Some(spec) = spec_of(service, task).filter(|spec| has_own_name(spec, task)) else { continue };
+            let Some(spec) = spec_of(service, task).filter(|spec| has_valid_name(spec, task)) else { continue };
             // Keep terminated tasks even if their network was renumbered, so that a job does not run twice.
             let is_moved = spec.network.attachments().iter().any(|on| renumbered.contains(on.network.as_str()));
             if is_moved && !task.status.state.is_terminal() {
                 continue;
             }
-            if container_id(task).is_some_and(|id| elsewhere.contains(&id)) {
-                return taken("container of task", &task.name);
+            if container_id(task).is_some_and(|id| existing_containers.contains(&id)) {
+                return already_exists("container of task", &task.name);
             }
             check_desired(task.id, task.desired)?;
             check_counters("task", &task.name, &[task.intent.restarts])?;
             let derived = specs.entry((task.service, task.spec_version)).or_insert_with(|| {
                 let mut container = spec.container.clone();
-                container.restart.ends_unhealthy = spec.rolls();
+                container.restart.ends_unhealthy = spec.uses_rolling_updates();
                 Arc::new(TaskSpec { container, network: spec.network.clone() })
             });
             let own = Task {
                 meta: self.imported_meta(task.meta),
                 spec: derived.clone(),
                 node: Some(node),
-                bound: spec.mode.is_global().then_some(node),
-                continues: task.continues.filter(|id| self.state.tasks.get(id).is_none_or(|it| it.node == Some(node))),
-                fence: None,
+                pinned_node: spec.mode.is_global().then_some(node),
+                predecessor: task
+                    .predecessor
+                    .filter(|id| self.state.tasks.get(id).is_none_or(|it| it.node == Some(node))),
+                fencing_token: None,
                 status: self.imported_status(&task.status, &networks),
                 ..task.clone()
             };
-            let count: &mut usize = live.entry((own.service, own.place())).or_default();
+            let count: &mut usize = live.entry((own.service, own.slot_key())).or_default();
             *count += usize::from(own.is_live());
-            if *count > 1 + usize::from(service.spec.rolls()) {
+            if *count > 1 + usize::from(service.spec.uses_rolling_updates()) {
                 return invalid("service", &spec.name, format!("it has too many tasks in slot {}", own.slot));
             }
             self.put_task(own);
@@ -95,7 +98,7 @@ impl Draft<'_> {
 
     /// Limits the size of a status, and removes addresses on networks that were not imported.
     fn imported_status(&self, status: &TaskStatus, imported: &BTreeSet<NetworkId>) -> TaskStatus {
-        let (message, error) = (bounded(&status.message), status.error.as_deref().map(bounded));
+        let (message, error) = (sanitize_text(&status.message), status.error.as_deref().map(sanitize_text));
         let mut status = TaskStatus { message, error, at: self.imported_time(status.at), ..status.clone() };
         // Leave room for the higher revision that managers need to orphan the task.
         status.revision = status.revision.min(u64::MAX / 2);

@@ -1,13 +1,13 @@
 //! Tests of what each command changes and what it rejects.
 
 mod addresses;
-mod claims;
-mod contents;
+mod conflicts;
+mod force_new_cluster;
 mod levels;
 mod networks;
 mod objects;
 mod random;
-mod refound;
 mod releases;
+mod secrets;
 mod stack;
 mod tasks;

@@ -1,21 +1,21 @@
 //! Tests of networks that belong to no stack.
 
-use model::{Attached, ClusterIdentity, NetworkId, NetworkMode, NetworkSpec, SecretData, ServiceSpec, Stack};
+use model::{NetworkId, NetworkMode, NetworkSpec, RootCa, SecretData, ServiceSpec, Stack, StandaloneEndpoint};
 
-use crate::state::{Command, Refusal};
-use crate::world::{NET, STACK, World, description, network, node, on, rolling, service, stack};
+use crate::state::{ApplyError, Command};
+use crate::test_fixture::{NET, STACK, TestCluster, description, network, node, on, rolling, service, stack};
 
 /// Returns a swarm of two nodes.
-fn cluster() -> World {
+fn cluster() -> TestCluster {
     cluster_of(2)
 }
 
-pub(super) fn cluster_of(nodes: u128) -> World {
-    let mut world = World::new(nodes);
+pub(super) fn cluster_of(nodes: u128) -> TestCluster {
+    let mut world = TestCluster::new(nodes);
     let none = SecretData::default;
     let (ca_key, worker_secret, manager_secret, unlock_key) = (none(), none(), none(), none());
     let (ca, signer) = ("ca".into(), String::new());
-    let identity = ClusterIdentity { ca, ca_key, signer, worker_secret, manager_secret, unlock_key, next: None };
+    let identity = RootCa { ca, ca_key, signer, worker_secret, manager_secret, unlock_key, next: None };
     world.state.cluster_mut().identity = Some(identity);
     world
 }
@@ -24,16 +24,16 @@ pub(super) fn shared(name: &str, subnets: &[&str]) -> NetworkSpec {
     NetworkSpec { stack: None, attachable: true, driver: "overlay".into(), ..network(name, subnets) }
 }
 
-pub(super) fn create(world: &mut World, spec: NetworkSpec) -> Result<NetworkId, Refusal> {
-    let (name, ids) = (spec.name.clone(), crate::state::IdSource::new(world.ids.draw()));
-    world.entry([Command::CreateNetwork { spec: Box::new(spec), ids }])?;
+pub(super) fn create(world: &mut TestCluster, spec: NetworkSpec) -> Result<NetworkId, ApplyError> {
+    let (name, ids) = (spec.name.clone(), crate::state::IdSource::new(world.ids.next_id()));
+    world.try_apply([Command::CreateNetwork { spec: Box::new(spec), ids }])?;
     Ok(world.state.network_named(&name).unwrap().id)
 }
 
 #[test]
-fn a_cluster_has_networks_of_no_stack_and_a_lone_node_has_none() {
-    let mut alone = World::new(1);
-    assert_eq!(create(&mut alone, shared("front", &[])), Err(Refusal::NotOpen));
+fn network_create_requires_swarm_and_unique_name_and_subnet() {
+    let mut alone = TestCluster::new(1);
+    assert_eq!(create(&mut alone, shared("front", &[])), Err(ApplyError::NotInSwarm));
     let mut world = cluster();
     let front = create(&mut world, shared("front", &["10.7.0.0/24"])).unwrap();
     let back = create(&mut world, shared("back", &[])).unwrap();
@@ -48,20 +48,20 @@ fn a_cluster_has_networks_of_no_stack_and_a_lone_node_has_none() {
     let refused = create(&mut world, shared("other", &["10.7.0.128/25"])).unwrap_err().to_string();
     assert_eq!(refused, "network other: subnet 10.7.0.128/25 overlaps with 10.7.0.0/24 of network front");
     let refused = create(&mut world, network("shop_x", &[])).unwrap_err();
-    assert!(matches!(refused, Refusal::NotOfStack { .. }));
+    assert!(matches!(refused, ApplyError::NotInStack { .. }));
     let subnets = [("10.8.0.0/16".parse().unwrap(), "device eth0".to_owned())].into();
     let description = model::NodeDescription { hostname: "host2".into(), subnets, ..description() };
-    world.take([Command::RegisterNode { node: node(2), description }]);
+    world.apply([Command::RegisterNode { node: node(2), description }]);
     let refused = create(&mut world, shared("other", &["10.8.7.0/24"])).unwrap_err().to_string();
     assert!(refused.contains("which is in use on node host2 (device eth0)"), "{refused}");
 }
 
 #[test]
-fn it_stays_with_all_that_is_on_it() {
+fn network_in_use_cannot_be_removed() {
     let mut world = cluster();
     let front = create(&mut world, shared("front", &[])).unwrap();
-    let withdraw = |world: &mut World, network| world.entry([Command::WithdrawNetwork { network }]).map(drop);
-    let in_use = |by: &str| Err(Refusal::NetworkInUse { network: "front".into(), users: by.into() });
+    let withdraw = |world: &mut TestCluster, network| world.try_apply([Command::WithdrawNetwork { network }]).map(drop);
+    let in_use = |by: &str| Err(ApplyError::NetworkInUse { network: "front".into(), users: by.into() });
     // One service in a stack and one standalone service.
     let web = ServiceSpec { network: NetworkMode::Networks(vec![on(NET), on("front")]), ..rolling("web", |_| ()) };
     world.up(Stack { external_networks: vec!["front".into()], ..stack([web]) }).unwrap();
@@ -71,16 +71,16 @@ fn it_stays_with_all_that_is_on_it() {
         network: NetworkMode::Networks(vec![on("front")]),
         ..service("alone")
     };
-    let ids = crate::state::IdSource::new(world.ids.draw());
-    world.take([Command::CreateService { spec: Box::new(alone), ids }]);
+    let ids = crate::state::IdSource::new(world.ids.next_id());
+    world.apply([Command::CreateService { spec: Box::new(alone), ids }]);
     world.converge();
     let mut services =
         [(world.service("web").id, "shop-web"), (world.state.service_named("alone").unwrap().id, "alone")];
     services.sort_unstable();
     assert_eq!(withdraw(&mut world, front), in_use(&services.map(|(_, name)| format!("service {name}")).join(", ")));
     let service = world.state.service_named("alone").unwrap();
-    let (service, seen) = (service.id, service.meta.version);
-    world.take([Command::WithdrawService { service, seen }]);
+    let (service, expected_version) = (service.id, service.meta.version);
+    world.apply([Command::WithdrawService { service, expected_version }]);
     // A service's rollback target also keeps the network in use.
     world.update("web", |spec| spec.network = NetworkMode::Networks(vec![on(NET)]));
     world.finish();
@@ -89,18 +89,19 @@ fn it_stays_with_all_that_is_on_it() {
     let net = world.state.network_named(NET).unwrap().id;
     let refused = withdraw(&mut world, net).unwrap_err().to_string();
     assert!(refused.starts_with("network shop_default belongs to stack shop: use `orca down`"), "{refused}");
-    world.take([Command::RemoveStack { stack: STACK.into(), services: Vec::new() }]);
+    world.apply([Command::RemoveStack { stack: STACK.into(), services: Vec::new() }]);
     world.converge();
-    let attached = |network| Attached { network, names: vec!["db".into(), "abc".into()], addresses: Vec::new() };
-    let say = |attached| {
+    let attached =
+        |network| StandaloneEndpoint { network, names: vec!["db".into(), "abc".into()], addresses: Vec::new() };
+    let register = |attached| {
         let description = model::NodeDescription { hostname: "host2".into(), attached, ..description() };
         Command::RegisterNode { node: node(2), description }
     };
-    world.take([say(vec![attached(front)])]);
+    world.apply([register(vec![attached(front)])]);
     assert_eq!(withdraw(&mut world, front), in_use("container db on node host2"));
-    world.take([say(Vec::new())]);
+    world.apply([register(Vec::new())]);
     assert_eq!(withdraw(&mut world, front), Ok(()));
-    assert!(matches!(withdraw(&mut world, front), Err(Refusal::NotFound { .. })));
+    assert!(matches!(withdraw(&mut world, front), Err(ApplyError::NotFound { .. })));
     let bridge = world.state.network_named("bridge").unwrap().id;
-    assert!(matches!(withdraw(&mut world, bridge), Err(Refusal::NotFound { .. })));
+    assert!(matches!(withdraw(&mut world, bridge), Err(ApplyError::NotFound { .. })));
 }

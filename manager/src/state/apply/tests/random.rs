@@ -1,25 +1,25 @@
 //! Property test with random actions by users, agents, and leaders that plan from stale state. Whether commands are
-//! applied or rejected, the invariants hold (`World::entry` checks them), nothing panics, and the cluster converges at
-//! the end. After every step, each node's incremental assignments match its full assignments.
+//! applied or rejected, the invariants hold (`TestCluster::try_apply` checks them), nothing panics, and the cluster
+//! converges at the end. After every step, each node's incremental assignments match its full assignments.
 
 use std::collections::BTreeMap;
 
 use model::{AttachmentSpec, NetworkMode, NodeId, NodeState, ServiceSpec, Stack, TaskState};
 use proptest::prelude::*;
 
-use crate::assignment::{Audience, Changes, Told, assignments};
+use crate::assignment::{AffectedNodes, AssignmentTracker, Changes, assignments};
 use crate::state::{Command, IdSource, IntentAction, Recreate, State};
-use crate::world::{
-    NET, STACK, World, description, network, node, on, port, replicas, secret, secret_file, service, stack,
+use crate::test_fixture::{
+    NET, STACK, TestCluster, description, network, node, on, port, replicas, secret, secret_file, service, stack,
 };
 
 /// One step of a random walk. Numbers are indexes into the available choices.
 #[derive(Debug, Clone)]
 enum Step {
     Up {
-        services: Vec<Shape>,
+        services: Vec<ServiceParams>,
         subnet: usize,
-        word: u8,
+        secret_value: u8,
         recreate: usize,
         orphans: bool,
         start: bool,
@@ -37,7 +37,7 @@ enum Step {
     Agents,
     Plan,
     /// Applies a plan that was computed from an earlier state.
-    OldPlan,
+    StalePlan,
     Orphan(usize),
     Node {
         node: u128,
@@ -47,7 +47,7 @@ enum Step {
 
 /// The randomized parameters of one service in a stack.
 #[derive(Debug, Clone)]
-struct Shape {
+struct ServiceParams {
     key: usize,
     replicas: u32,
     image: u8,
@@ -60,30 +60,32 @@ const KEYS: [&str; 3] = ["web", "db", "job"];
 const SUBNETS: [&[&str]; 5] =
     [&[], &["10.1.0.0/24"], &["10.1.0.0/25"], &["10.1.0.0/29"], &["10.1.0.0/16", "10.9.0.0/28"]];
 
-fn shape() -> impl Strategy<Value = Shape> {
+fn service_params() -> impl Strategy<Value = ServiceParams> {
     let port = proptest::option::of(proptest::option::of(30_000u16..30_003));
-    (0usize..3, 0u32..4, 0u8..2, any::<bool>(), any::<bool>(), port)
-        .prop_map(|(key, replicas, image, fixed, secret, port)| Shape { key, replicas, image, fixed, secret, port })
+    (0usize..3, 0u32..4, 0u8..2, any::<bool>(), any::<bool>(), port).prop_map(
+        |(key, replicas, image, fixed, secret, port)| ServiceParams { key, replicas, image, fixed, secret, port },
+    )
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let up = (proptest::collection::vec(shape(), 0..4), 0usize..5, 0u8..2, 0usize..3, any::<bool>(), any::<bool>());
+    let up =
+        (proptest::collection::vec(service_params(), 0..4), 0usize..5, 0u8..2, 0usize..3, any::<bool>(), any::<bool>());
     prop_oneof![
-        4 => up.prop_map(|(services, subnet, word, recreate, orphans, start)| {
-            Step::Up { services, subnet, word, recreate, orphans, start }
+        4 => up.prop_map(|(services, subnet, secret_value, recreate, orphans, start)| {
+            Step::Up { services, subnet, secret_value, recreate, orphans, start }
         }),
         1 => proptest::collection::vec(0usize..3, 0..2).prop_map(Step::Remove),
         2 => (0usize..9, 0usize..3).prop_map(|(task, action)| Step::Intent { task, action }),
         3 => (0usize..9, 0usize..14, any::<bool>()).prop_map(|(task, state, stale)| Step::Report { task, state, stale }),
         3 => Just(Step::Agents),
         4 => Just(Step::Plan),
-        2 => Just(Step::OldPlan),
+        2 => Just(Step::StalePlan),
         1 => (0usize..9).prop_map(Step::Orphan),
         1 => (1u128..4, any::<bool>()).prop_map(|(node, down)| Step::Node { node, down }),
     ]
 }
 
-impl Shape {
+impl ServiceParams {
     fn spec(&self) -> ServiceSpec {
         let mut spec = ServiceSpec { mode: replicas(self.replicas), ..service(KEYS[self.key]) };
         spec.container.image = format!("image-{}", self.image);
@@ -97,37 +99,37 @@ impl Shape {
     }
 }
 
-fn app(services: &[Shape], subnet: usize, word: u8) -> Stack {
+fn app(services: &[ServiceParams], subnet: usize, secret_value: u8) -> Stack {
     let mut specs: Vec<ServiceSpec> = Vec::new();
-    for spec in services.iter().map(Shape::spec) {
+    for spec in services.iter().map(ServiceParams::spec) {
         if !specs.iter().any(|other| other.name == spec.name) {
             specs.push(spec);
         }
     }
-    let secrets = vec![secret("shop_key", &word.to_string())];
+    let secrets = vec![secret("shop_key", &secret_value.to_string())];
     Stack { networks: vec![network(NET, SUBNETS[subnet])], secrets, ..stack(specs) }
 }
 
-fn walk(world: &mut World, old: &mut World, step: Step) {
+fn walk(world: &mut TestCluster, old: &mut TestCluster, step: Step) {
     let tasks: Vec<_> = world.state.tasks.values().cloned().collect();
     let chosen = |index: usize| (!tasks.is_empty()).then(|| tasks[index % tasks.len()].clone());
     match step {
-        Step::Up { services, subnet, word, recreate, orphans, start } => {
+        Step::Up { services, subnet, secret_value, recreate, orphans, start } => {
             let recreate = [Recreate::Changed, Recreate::Force, Recreate::Never][recreate];
-            let _ = world.up_with(app(&services, subnet, word), |apply| {
+            let _ = world.up_with(app(&services, subnet, secret_value), |apply| {
                 (apply.recreate, apply.remove_orphans, apply.start_stopped) = (recreate, orphans, start);
                 apply.no_start = !start && !orphans;
             });
         }
         Step::Remove(keys) => {
             let services = keys.into_iter().map(|key| KEYS[key].to_owned()).collect();
-            let _ = world.entry([Command::RemoveStack { stack: STACK.into(), services }]);
+            let _ = world.try_apply([Command::RemoveStack { stack: STACK.into(), services }]);
         }
         Step::Intent { task, action } => {
             let action = [IntentAction::Stop, IntentAction::Start, IntentAction::Restart][action];
-            let ids = IdSource::new(world.ids.draw());
+            let ids = IdSource::new(world.ids.next_id());
             let tasks = chosen(task).map(|task| task.id).into_iter().collect();
-            let _ = world.entry([Command::SetIntent { tasks, action, ids }]);
+            let _ = world.try_apply([Command::SetIntent { tasks, action, ids }]);
         }
         Step::Report { task, state, stale } => {
             let Some(task) = chosen(task).filter(|task| task.node.is_some()) else { return };
@@ -135,32 +137,32 @@ fn walk(world: &mut World, old: &mut World, step: Step) {
             world.report(&task, state, |status| status.revision -= u64::from(stale && status.revision > 1));
         }
         Step::Agents => world.run_agents(),
-        Step::Plan => world.settle(),
-        Step::OldPlan => {
+        Step::Plan => world.reconcile(),
+        Step::StalePlan => {
             let plan = crate::leader::plan::plan(&old.state, world.now, &mut world.ids).plan;
-            let _ = world.entry(plan.commands);
+            let _ = world.try_apply(plan.commands);
             *old = world.clone();
         }
         Step::Orphan(task) => {
             let Some(task) = chosen(task) else { return };
-            let _ = world.entry([Command::OrphanTask { task: task.id, seen: task.meta.version }]);
+            let _ = world.try_apply([Command::OrphanTask { task: task.id, expected_version: task.meta.version }]);
         }
         Step::Node { node: id, down } => {
             let state = if down { NodeState::Down } else { NodeState::Ready };
-            let _ = world.entry([Command::SetNodeState { node: node(id), state }]);
+            let _ = world.try_apply([Command::SetNodeState { node: node(id), state }]);
         }
     }
 }
 
-fn tell(before: &State, after: &State, nodes: &mut BTreeMap<NodeId, Told>) {
-    let audience = Audience::between(before, after);
-    for (node, told) in nodes {
-        if audience.has(*node) {
+fn sync_assignments(before: &State, after: &State, nodes: &mut BTreeMap<NodeId, AssignmentTracker>) {
+    let affected = AffectedNodes::between(before, after);
+    for (node, tracker) in nodes {
+        if affected.contains(*node) {
             let mut due = Changes::default();
-            due.join(&audience, *node);
-            told.renew(after, *node, &due, |_| ());
+            due.merge(&affected, *node);
+            tracker.update(after, *node, &due, |_| ());
         }
-        let unknown = told.all().diff(&assignments(after, *node));
+        let unknown = tracker.current().diff(&assignments(after, *node));
         assert!(unknown.is_empty(), "node {node} is missing assignment changes: {unknown:?}");
     }
 }
@@ -169,23 +171,23 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 500, ..ProptestConfig::default() })]
 
     #[test]
-    fn whatever_happens_the_invariants_hold_and_the_world_comes_to_rest(steps in proptest::collection::vec(step(), 1..40)) {
-        let mut world = World::new(2);
+    fn random_commands_keep_invariants_and_converge(steps in proptest::collection::vec(step(), 1..40)) {
+        let mut world = TestCluster::new(2);
         let mut old = world.clone();
-        let mut nodes: BTreeMap<NodeId, Told> = (1..=2).map(|id| (node(id), Told::default())).collect();
-        tell(&State::default(), &world.state, &mut nodes);
+        let mut nodes: BTreeMap<NodeId, AssignmentTracker> = (1..=2).map(|id| (node(id), AssignmentTracker::default())).collect();
+        sync_assignments(&State::default(), &world.state, &mut nodes);
         for step in steps {
             let before = world.state.clone();
             walk(&mut world, &mut old, step);
-            tell(&before, &world.state, &mut nodes);
+            sync_assignments(&before, &world.state, &mut nodes);
         }
         for id in 1..=2 {
-            world.take([Command::RegisterNode { node: node(id), description: description() }]);
+            world.apply([Command::RegisterNode { node: node(id), description: description() }]);
         }
         world.converge();
         let bytes = crate::state::codec::encode_state(&world.state);
         prop_assert_eq!(&crate::state::codec::decode_state(&bytes).unwrap(), &world.state);
-        world.take([Command::RemoveStack { stack: STACK.into(), services: Vec::new() }]);
+        world.apply([Command::RemoveStack { stack: STACK.into(), services: Vec::new() }]);
         world.converge();
         prop_assert!(world.state.services.is_empty() && world.state.tasks.is_empty() && world.state.secrets.is_empty());
         prop_assert_eq!(world.state.networks.len(), 1);

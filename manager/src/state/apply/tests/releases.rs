@@ -2,30 +2,30 @@
 
 use model::{DependencyCondition, RestartCondition, ServiceMode, ServiceSpec, Stack, TaskState, UpdateState};
 
-use crate::state::{Command, Entry, IdSource, Refusal, apply};
-use crate::world::{
-    NET, STACK, World, config, config_file, dependency, replicas, rolling, secret, secret_file, service, stack,
+use crate::state::{ApplyError, Command, Entry, IdSource, apply};
+use crate::test_fixture::{
+    NET, STACK, TestCluster, config, config_file, dependency, replicas, rolling, secret, secret_file, service, stack,
 };
 
 /// Returns a stack whose image, config and secret all have the value `version`.
-fn app(word: &str) -> Stack {
+fn app(version: &str) -> Stack {
     let mut web = ServiceSpec { mode: replicas(2), ..rolling("web", |_| ()) };
-    web.container.image = word.into();
+    web.container.image = version.into();
     web.container.configs = vec![config_file("shop_conf")];
     web.container.secrets = vec![secret_file("shop_key")];
-    let (configs, secrets) = (vec![config("shop_conf", word)], vec![secret("shop_key", word)]);
+    let (configs, secrets) = (vec![config("shop_conf", version)], vec![secret("shop_key", version)]);
     Stack { configs, secrets, ..stack([web]) }
 }
 
-fn back(world: &mut World, release: u64) -> Result<(), Refusal> {
-    let ids = IdSource::new(world.ids.draw());
-    world.entry([Command::RollbackStack { stack: STACK.into(), release, ids }])?;
+fn rollback(world: &mut TestCluster, release: u64) -> Result<(), ApplyError> {
+    let ids = IdSource::new(world.ids.next_id());
+    world.try_apply([Command::RollbackStack { stack: STACK.into(), release, ids }])?;
     world.finish();
     Ok(())
 }
 
 /// Returns the image, config data and secret data of the running `web` task.
-fn runs(world: &World) -> (String, String, String) {
+fn running_values(world: &TestCluster) -> (String, String, String) {
     let task = world.live("web").remove(0);
     let spec = &task.spec.container;
     let config = &world.state.configs[&spec.configs[0].id.unwrap()].spec.data;
@@ -34,63 +34,64 @@ fn runs(world: &World) -> (String, String, String) {
     (spec.image.clone(), text(config), text(secret))
 }
 
-fn numbers(world: &World) -> Vec<(u64, u64)> {
-    world.state.releases[STACK].iter().map(|release| (release.number, release.again)).collect()
+fn numbers(world: &TestCluster) -> Vec<(u64, u64)> {
+    world.state.releases[STACK].iter().map(|release| (release.number, release.rollback_of)).collect()
 }
 
 #[test]
-fn a_stack_is_again_what_it_was() {
-    let mut world = World::new(2);
-    for word in ["one", "one", "two", "three"] {
-        world.up(app(word)).unwrap();
+fn rollback_restores_earlier_release() {
+    let mut world = TestCluster::new(2);
+    for version in ["one", "one", "two", "three"] {
+        world.up(app(version)).unwrap();
         world.finish();
     }
     assert_eq!(numbers(&world), [(1, 0), (2, 0), (3, 0)], "an identical deploy creates no release");
-    back(&mut world, 1).unwrap();
+    rollback(&mut world, 1).unwrap();
     let now = |image: &str, config: &str| (image.to_owned(), config.to_owned(), "three".to_owned());
-    assert_eq!(runs(&world), now("one", "one"), "a rollback does not undo a secret rotation");
+    assert_eq!(running_values(&world), now("one", "one"), "a rollback does not undo a secret rotation");
     assert_eq!(numbers(&world).last(), Some(&(4, 1)));
     // Release 0 means the previous release, so repeating it toggles between two.
-    back(&mut world, 0).unwrap();
-    assert_eq!(runs(&world), now("three", "three"));
-    back(&mut world, 0).unwrap();
-    assert_eq!(runs(&world), now("one", "one"));
-    assert!(back(&mut world, 99).unwrap_err().to_string().contains("has no release 99"));
+    rollback(&mut world, 0).unwrap();
+    assert_eq!(running_values(&world), now("three", "three"));
+    rollback(&mut world, 0).unwrap();
+    assert_eq!(running_values(&world), now("one", "one"));
+    assert!(rollback(&mut world, 99).unwrap_err().to_string().contains("has no release 99"));
 }
 
 #[test]
-fn a_request_that_is_asked_again_goes_back_once() {
-    let mut world = World::new(1);
-    for word in ["good", "bad"] {
-        world.up(app(word)).unwrap();
+fn retried_rollback_request_applies_once() {
+    let mut world = TestCluster::new(1);
+    for version in ["good", "bad"] {
+        world.up(app(version)).unwrap();
         world.finish();
     }
-    for request in [5, 5] {
-        let rollback = Command::RollbackStack { stack: STACK.into(), release: 0, ids: IdSource::new(world.ids.draw()) };
-        apply(&mut world.state, &Entry { request, ..Entry::new(world.now, vec![rollback]) }).unwrap();
+    for request_id in [5, 5] {
+        let rollback =
+            Command::RollbackStack { stack: STACK.into(), release: 0, ids: IdSource::new(world.ids.next_id()) };
+        apply(&mut world.state, &Entry { request_id, ..Entry::new(world.now, vec![rollback]) }).unwrap();
     }
     world.finish();
-    assert_eq!(runs(&world).0, "good");
+    assert_eq!(running_values(&world).0, "good");
 }
 
 #[test]
-fn the_way_back_runs_no_older_migration_and_leaves_a_number_to_who_scales() {
-    let mut world = World::new(1);
-    for word in ["one", "two"] {
+fn rollback_skips_old_migration_and_keeps_manual_scale() {
+    let mut world = TestCluster::new(1);
+    for version in ["one", "two"] {
         let [mut migrate, mut web] = ["migrate", "web"].map(|key| rolling(key, |_| ()));
         migrate.container.restart.condition = RestartCondition::No;
         let done = dependency(DependencyCondition::ServiceCompletedSuccessfully);
         web.depends_on.insert("migrate".into(), done);
-        (migrate.container.image, web.container.image) = (word.into(), word.into());
+        (migrate.container.image, web.container.image) = (version.into(), version.into());
         world.up_with(stack([migrate, web]), |apply| apply.keep_replicas = vec!["web".into()]).unwrap();
         world.converge();
-        world.end(&world.live("migrate")[0], TaskState::Complete, 0);
+        world.exit(&world.live("migrate")[0], TaskState::Complete, 0);
         world.finish();
     }
     world.update("web", |spec| spec.mode = replicas(4));
     world.finish();
     let ran = world.tasks("migrate").len();
-    back(&mut world, 1).unwrap();
+    rollback(&mut world, 1).unwrap();
     let images: Vec<String> = world.live("web").iter().map(|task| task.spec.container.image.clone()).collect();
     assert_eq!((images, world.tasks("migrate").len()), (vec!["one".to_owned(); 4], ran));
     assert_eq!(world.service("web").update.as_ref().unwrap().state, UpdateState::RollbackCompleted);
@@ -102,10 +103,10 @@ fn the_way_back_runs_no_older_migration_and_leaves_a_number_to_who_scales() {
 }
 
 #[test]
-fn what_had_failed_in_a_release_is_tried_anew_with_it() {
+fn rollback_retries_failed_tasks() {
     let job = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
     for mode in [replicas(1), job] {
-        let mut world = World::new(1);
+        let mut world = TestCluster::new(1);
         for (first, web) in [("one", "one"), ("two", "one"), ("two", "two")] {
             let mut specs = [("first", first), ("web", web)].map(|(key, image)| {
                 let mut spec = rolling(key, |_| ());
@@ -115,22 +116,22 @@ fn what_had_failed_in_a_release_is_tried_anew_with_it() {
             specs[0].mode = mode;
             specs[0].container.restart.condition = RestartCondition::OnFailure;
             world.up(stack(specs)).unwrap();
-            world.settle();
+            world.reconcile();
             let task = world.live("first").into_iter().find(|task| task.spec.container.image == first).unwrap();
             if first == "two" && task.status.state != TaskState::Failed {
                 world.report(&task, TaskState::Failed, |_| ());
             }
             world.finish();
         }
-        back(&mut world, 2).unwrap();
+        rollback(&mut world, 2).unwrap();
         let states: Vec<TaskState> = world.live("first").iter().map(|task| task.status.state).collect();
         assert_eq!(states, [TaskState::Running], "{mode:?}");
     }
 }
 
 #[test]
-fn services_and_networks_that_went_come_back_and_others_go() {
-    let mut world = World::new(1);
+fn rollback_restores_removed_objects_and_removes_new_ones() {
+    let mut world = TestCluster::new(1);
     world.up(stack([rolling("db", |_| ()), rolling("web", |_| ())])).unwrap();
     world.finish();
     let alone = ServiceSpec { network: model::NetworkMode::None, ..rolling("cache", |_| ()) };
@@ -139,22 +140,22 @@ fn services_and_networks_that_went_come_back_and_others_go() {
     for _ in 0..3 {
         world.finish();
     }
-    back(&mut world, 1).unwrap();
+    rollback(&mut world, 1).unwrap();
     let keys: Vec<&str> = world.state.services_of_stack(STACK).map(|service| service.spec.key()).collect();
     assert_eq!(keys, ["db", "web"]);
     assert!(world.state.network_named(NET).is_some());
 }
 
 #[test]
-fn they_are_bounded_and_go_with_the_stack() {
-    let mut world = World::new(1);
+fn releases_are_bounded_and_deleted_with_the_stack() {
+    let mut world = TestCluster::new(1);
     for number in 0..12 {
         world.up(app(&number.to_string())).unwrap();
         world.finish();
     }
     assert_eq!(numbers(&world), (3..=12).map(|number| (number, 0)).collect::<Vec<_>>());
     assert_eq!(world.state.configs.len(), 10);
-    world.take([Command::RemoveStack { stack: STACK.into(), services: Vec::new() }]);
+    world.apply([Command::RemoveStack { stack: STACK.into(), services: Vec::new() }]);
     world.finish();
     assert!(world.state.releases.is_empty() && world.state.configs.is_empty() && world.state.secrets.is_empty());
     // Projects created by `orca up` have no releases.

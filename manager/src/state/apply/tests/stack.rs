@@ -3,18 +3,18 @@
 use model::{DependencyCondition, ServiceSpec, Stack, TaskState};
 
 use crate::state::{ApplyStack, Command, IntentAction, Recreate, StackChanges, changed_services};
-use crate::world::{
-    STACK, World, config, config_file, dependency, network, port, replicas, rolling, secret, secret_file, service,
-    stack,
+use crate::test_fixture::{
+    STACK, TestCluster, config, config_file, dependency, network, port, replicas, rolling, secret, secret_file,
+    service, stack,
 };
 
-fn version(world: &World, key: &str) -> u64 {
+fn version(world: &TestCluster, key: &str) -> u64 {
     world.service(key).spec_version
 }
 
 /// Deploys `before` and then `after`. Returns the resulting `spec_version` of `web`.
 fn version_after(before: Stack, after: Stack, change: impl FnOnce(&mut ApplyStack)) -> u64 {
-    let mut world = World::new(1);
+    let mut world = TestCluster::new(1);
     world.up(before).unwrap();
     world.converge();
     world.up_with(after, change).unwrap();
@@ -28,8 +28,8 @@ fn web(change: impl FnOnce(&mut ServiceSpec)) -> Stack {
 }
 
 #[test]
-fn a_new_stack_makes_its_objects_and_the_same_one_again_changes_nothing() {
-    let mut world = World::new(1);
+fn deploy_creates_objects_and_is_idempotent() {
+    let mut world = TestCluster::new(1);
     world.up(web(|_| ())).unwrap();
     assert_eq!(version(&world, "web"), 1);
     assert!(world.state.network_named("shop_default").is_some());
@@ -39,14 +39,14 @@ fn a_new_stack_makes_its_objects_and_the_same_one_again_changes_nothing() {
 }
 
 #[test]
-fn only_what_containers_are_made_from_makes_them_anew() {
+fn only_container_changes_bump_spec_version() {
     let usual = |_: &mut ApplyStack| ();
     let changed = |change: fn(&mut ServiceSpec)| version_after(web(|_| ()), web(change), usual);
     assert_eq!(changed(|_| ()), 1);
     assert_eq!(changed(|spec| spec.container.image = "other".into()), 2);
     assert_eq!(changed(|spec| spec.container_name = Some("shopfront".into())), 2);
     assert_eq!(changed(|spec| spec.network = model::NetworkMode::Host), 2);
-    assert_eq!(changed(|spec| spec.placement.node = Some(crate::world::node(1))), 2);
+    assert_eq!(changed(|spec| spec.placement.node = Some(crate::test_fixture::node(1))), 2);
     assert_eq!(changed(|spec| spec.ports = vec![port(Some(8080))]), 1);
     assert_eq!(changed(|spec| spec.mode = replicas(3)), 1);
     assert_eq!(changed(|spec| drop(spec.labels.insert("a".into(), "b".into()))), 1);
@@ -59,15 +59,15 @@ fn only_what_containers_are_made_from_makes_them_anew() {
 }
 
 #[test]
-fn force_makes_all_anew_and_never_none() {
+fn force_always_recreates_and_never_does_not() {
     let image = |spec: &mut ServiceSpec| spec.container.image = "other".into();
     assert_eq!(version_after(web(|_| ()), web(|_| ()), |apply| apply.recreate = Recreate::Force), 2);
     assert_eq!(version_after(web(|_| ()), web(image), |apply| apply.recreate = Recreate::Never), 1);
 }
 
 #[test]
-fn a_change_that_was_not_to_make_containers_anew_does_so_the_next_time() {
-    let mut world = World::new(1);
+fn change_skipped_by_no_recreate_applies_on_next_deploy() {
+    let mut world = TestCluster::new(1);
     let other = || web(|spec| spec.container.image = "other".into());
     world.up(web(|_| ())).unwrap();
     world.up_with(other(), |apply| apply.recreate = Recreate::Never).unwrap();
@@ -77,18 +77,18 @@ fn a_change_that_was_not_to_make_containers_anew_does_so_the_next_time() {
 }
 
 #[test]
-fn a_changed_secret_or_config_rolls_those_that_use_it() {
-    let app = |word: &str| {
+fn changed_secret_or_config_recreates_its_users() {
+    let app = |value: &str| {
         let (mut web, mut api) = (service("web"), service("api"));
         web.container.secrets = vec![secret_file("shop_key")];
         api.container.configs = vec![config_file("shop_conf")];
         Stack {
-            secrets: vec![secret("shop_key", word)],
+            secrets: vec![secret("shop_key", value)],
             configs: vec![config("shop_conf", "same")],
             ..stack([web, api, service("db")])
         }
     };
-    let mut world = World::new(1);
+    let mut world = TestCluster::new(1);
     world.up(app("one")).unwrap();
     world.up(app("two")).unwrap();
     assert_eq!((version(&world, "web"), version(&world, "api"), version(&world, "db")), (2, 1, 1));
@@ -99,8 +99,8 @@ fn a_changed_secret_or_config_rolls_those_that_use_it() {
 }
 
 #[test]
-fn a_moved_network_rolls_all_of_its_services_even_those_that_are_not_declared() {
-    let mut world = World::new(1);
+fn subnet_change_recreates_undeclared_services_too() {
+    let mut world = TestCluster::new(1);
     let app = |subnet, services: Vec<ServiceSpec>| Stack {
         networks: vec![network("shop_default", &[subnet])],
         ..stack(services)
@@ -115,14 +115,14 @@ fn a_moved_network_rolls_all_of_its_services_even_those_that_are_not_declared() 
 }
 
 #[test]
-fn orphans_go_only_when_asked() {
-    let mut world = World::new(1);
+fn orphans_are_removed_only_with_remove_orphans() {
+    let mut world = TestCluster::new(1);
     world.up(stack([service("web"), service("old")])).unwrap();
     world.up(stack([service("web")])).unwrap();
     assert!(!world.service("old").removing);
     let before = world.state.clone();
     let command = world.apply_command(stack([service("web")]), |apply| apply.remove_orphans = true);
-    world.take([command.clone()]);
+    world.apply([command.clone()]);
     assert!(world.service("old").removing && !world.service("web").removing);
     let Command::ApplyStack(apply) = command else { unreachable!() };
     let removed =
@@ -132,8 +132,8 @@ fn orphans_go_only_when_asked() {
 }
 
 #[test]
-fn a_number_of_replicas_that_was_set_by_hand_may_stay() {
-    let mut world = World::new(1);
+fn keep_replicas_preserves_manual_scaling() {
+    let mut world = TestCluster::new(1);
     world.up(web(|spec| spec.mode = replicas(3))).unwrap();
     world.up_with(web(|_| ()), |apply| apply.keep_replicas = vec!["web".into()]).unwrap();
     assert_eq!(world.service("web").spec.mode, replicas(3));
@@ -142,37 +142,37 @@ fn a_number_of_replicas_that_was_set_by_hand_may_stay() {
 }
 
 #[test]
-fn stopped_and_ended_tasks_run_again_when_asked() {
-    let mut world = World::new(1);
+fn start_stopped_restarts_stopped_and_exited_tasks() {
+    let mut world = TestCluster::new(1);
     world.up(stack([service("web"), service("job")])).unwrap();
     world.converge();
     let (web, job) = (world.task("web"), world.task("job"));
     let ids = world.ids;
-    world.take([Command::SetIntent { tasks: vec![web.id], action: IntentAction::Stop, ids }]);
-    world.end(&job, TaskState::Complete, 0);
+    world.apply([Command::SetIntent { tasks: vec![web.id], action: IntentAction::Stop, ids }]);
+    world.exit(&job, TaskState::Complete, 0);
     world.up(stack([service("web"), service("job")])).unwrap();
     assert!(world.task("web").intent.stopped && world.task("job").status.state == TaskState::Complete);
     world.up_with(stack([service("web"), service("job")]), |apply| apply.start_stopped = true).unwrap();
     assert!(!world.task("web").intent.stopped);
-    assert_eq!((world.task("web").id, world.task("job").continues), (web.id, Some(job.id)));
+    assert_eq!((world.task("web").id, world.task("job").predecessor), (web.id, Some(job.id)));
 }
 
 #[test]
-fn steps_pass_once_and_go_with_their_service() {
+fn pre_start_steps_run_once_and_are_removed_with_service() {
     let step = || model::ServiceSpec { step_of: Some("web".into()), ..service("web-pre_start-0") };
-    let up = |world: &mut World, services: Vec<model::ServiceSpec>| {
+    let up = |world: &mut TestCluster, services: Vec<model::ServiceSpec>| {
         world.up_with(stack(services), |apply| apply.start_stopped = true).unwrap();
     };
-    let mut world = World::new(1);
+    let mut world = TestCluster::new(1);
     up(&mut world, vec![service("web"), step()]);
     world.converge();
     let failed = world.task("web-pre_start-0");
-    world.end(&failed, TaskState::Failed, 3);
+    world.exit(&failed, TaskState::Failed, 3);
     up(&mut world, vec![service("web"), step()]);
-    assert_eq!(world.task("web-pre_start-0").continues, Some(failed.id), "a failed step is retried");
+    assert_eq!(world.task("web-pre_start-0").predecessor, Some(failed.id), "a failed step is retried");
     world.converge();
     let passed = world.task("web-pre_start-0");
-    world.end(&passed, TaskState::Complete, 0);
+    world.exit(&passed, TaskState::Complete, 0);
     up(&mut world, vec![service("web"), step()]);
     assert_eq!(world.task("web-pre_start-0").id, passed.id, "a completed step does not run again");
     up(&mut world, vec![service("db")]);
@@ -181,21 +181,21 @@ fn steps_pass_once_and_go_with_their_service() {
     assert!(world.service("web-pre_start-0").removing, "the service no longer declares the step");
     up(&mut world, vec![service("web"), step()]);
     let keys = vec!["web".to_owned()];
-    world.take([Command::RemoveStack { stack: "shop".into(), services: keys }]);
+    world.apply([Command::RemoveStack { stack: "shop".into(), services: keys }]);
     assert!(world.service("web-pre_start-0").removing && !world.service("db").removing);
 }
 
 #[test]
-fn dependents_restart_with_what_is_made_anew_when_they_ask_for_it() {
-    let app = |made: fn(&str) -> ServiceSpec, image: &str| {
-        let (mut db, mut web, mut api) = (made("db"), made("web"), made("api"));
+fn dependents_with_restart_flag_restart_when_dependency_is_recreated() {
+    let app = |make_spec: fn(&str) -> ServiceSpec, image: &str| {
+        let (mut db, mut web, mut api) = (make_spec("db"), make_spec("web"), make_spec("api"));
         db.container.image = image.into();
         let started = dependency(DependencyCondition::ServiceStarted);
         web.depends_on.insert("db".into(), model::Dependency { restart: true, ..started });
         api.depends_on.insert("db".into(), started);
         stack([db, web, api])
     };
-    let mut world = World::new(1);
+    let mut world = TestCluster::new(1);
     world.up(app(service, "one")).unwrap();
     world.converge();
     world.up(app(service, "two")).unwrap();
@@ -204,31 +204,31 @@ fn dependents_restart_with_what_is_made_anew_when_they_ask_for_it() {
     // With rolling updates, dependents are replaced one at a time and only after their dependency is available. The
     // same applies to a rollback.
     let several = |key: &str| ServiceSpec { mode: replicas(3), ..rolling(key, |_| ()) };
-    let mut world = World::new(1);
+    let mut world = TestCluster::new(1);
     world.up(app(several, "one")).unwrap();
     world.finish();
     world.up(app(several, "two")).unwrap();
     roll(&mut world, 2);
     let ids = world.ids;
-    world.take([Command::RollbackStack { stack: STACK.into(), release: 0, ids }]);
+    world.apply([Command::RollbackStack { stack: STACK.into(), release: 0, ids }]);
     roll(&mut world, 3);
 }
 
 /// Drives `db` and `web` to spec version `next`, checking that `web` stays available and waits for `db`.
-fn roll(world: &mut World, next: u64) {
+fn roll(world: &mut TestCluster, next: u64) {
     assert_eq!((version(world, "db"), version(world, "web"), version(world, "api")), (next, next, 1));
-    let serving = |world: &World, key: &str, versions: std::ops::RangeInclusive<u64>| {
+    let serving = |world: &TestCluster, key: &str, versions: std::ops::RangeInclusive<u64>| {
         let tasks = world.live(key).into_iter().filter(|task| versions.contains(&task.spec_version));
-        tasks.filter(|task| task.status.serves()).count()
+        tasks.filter(|task| task.status.is_serving()).count()
     };
     for _ in 0..200 {
         let before = world.state.version;
-        world.settle();
+        world.reconcile();
         assert!(serving(world, "web", 1..=next) >= 2, "web tasks must be replaced one at a time");
         let waits = serving(world, "web", 1..=next - 1) == 3;
         assert!(waits || serving(world, "db", next..=next) == 3, "web was updated before db was ready");
         world.run_agents();
-        if world.state.version == before && !world.wait() {
+        if world.state.version == before && !world.advance_to_deadline() {
             break;
         }
     }
@@ -236,27 +236,28 @@ fn roll(world: &mut World, next: u64) {
 }
 
 #[test]
-fn a_stack_or_some_of_its_services_are_marked_for_removal() {
-    let mut world = World::new(1);
+fn remove_stack_marks_all_or_named_services() {
+    let mut world = TestCluster::new(1);
     world.up(stack([service("web"), service("db")])).unwrap();
-    let unknown = world.entry([Command::RemoveStack { stack: STACK.into(), services: vec!["web".into(), "x".into()] }]);
+    let unknown =
+        world.try_apply([Command::RemoveStack { stack: STACK.into(), services: vec!["web".into(), "x".into()] }]);
     assert_eq!(unknown.unwrap_err().to_string(), "no such service: shop/x");
-    world.take([Command::RemoveStack { stack: STACK.into(), services: vec!["web".into()] }]);
+    world.apply([Command::RemoveStack { stack: STACK.into(), services: vec!["web".into()] }]);
     assert!(world.service("web").removing && !world.service("db").removing);
-    world.take([Command::RemoveStack { stack: STACK.into(), services: Vec::new() }]);
+    world.apply([Command::RemoveStack { stack: STACK.into(), services: Vec::new() }]);
     assert!(world.service("db").removing);
-    assert_eq!(world.take([Command::RemoveStack { stack: "unknown".into(), services: Vec::new() }]), []);
+    assert_eq!(world.apply([Command::RemoveStack { stack: "unknown".into(), services: Vec::new() }]), []);
 }
 
 #[test]
-fn a_service_that_was_to_go_may_stay_after_all() {
-    let mut world = World::new(1);
+fn redeploy_cancels_pending_service_removal() {
+    let mut world = TestCluster::new(1);
     world.up(stack([service("web")])).unwrap();
     world.converge();
-    world.take([Command::RemoveStack { stack: STACK.into(), services: Vec::new() }]);
+    world.apply([Command::RemoveStack { stack: STACK.into(), services: Vec::new() }]);
     let before = world.state.clone();
     let command = world.apply_command(stack([service("web")]), |_| ());
-    world.take([command.clone()]);
+    world.apply([command.clone()]);
     let Command::ApplyStack(apply) = command else { unreachable!() };
     assert_eq!(changed_services(&before, &world.state, &apply).updated, ["web"]);
     assert!(!world.service("web").removing);
@@ -265,14 +266,14 @@ fn a_service_that_was_to_go_may_stay_after_all() {
 }
 
 #[test]
-fn what_an_application_does_is_told_by_key() {
-    let mut world = World::new(1);
+fn stack_changes_are_reported_by_service_key() {
+    let mut world = TestCluster::new(1);
     world.up(stack([service("web"), service("db")])).unwrap();
     let before = world.state.clone();
     let mut web = service("web");
     web.container.image = "other".into();
     let command = world.apply_command(stack([web, service("db"), service("new")]), |_| ());
-    world.take([command.clone()]);
+    world.apply([command.clone()]);
     let Command::ApplyStack(apply) = command else { unreachable!() };
     let expected = StackChanges {
         created: vec!["new".into()],
@@ -284,19 +285,19 @@ fn what_an_application_does_is_told_by_key() {
 }
 
 #[test]
-fn what_containers_are_connected_to_and_have_as_files_stays_with_them() {
-    let app = |word: &str, subnet: &str| {
+fn no_recreate_keeps_networks_secrets_and_configs() {
+    let app = |value: &str, subnet: &str| {
         let mut web = service("web");
         web.container.secrets = vec![secret_file("shop_key")];
         web.container.configs = vec![config_file("shop_conf")];
         Stack {
             networks: vec![network("shop_default", &[subnet])],
-            secrets: vec![secret("shop_key", word)],
-            configs: vec![config("shop_conf", word)],
+            secrets: vec![secret("shop_key", value)],
+            configs: vec![config("shop_conf", value)],
             ..stack([web])
         }
     };
-    let mut world = World::new(1);
+    let mut world = TestCluster::new(1);
     world.up(app("one", "10.1.0.0/24")).unwrap();
     world.converge();
     let before = world.state.clone();
@@ -310,7 +311,7 @@ fn what_containers_are_connected_to_and_have_as_files_stays_with_them() {
 }
 
 #[test]
-fn what_is_not_to_start_waits_for_its_user() {
+fn no_start_creates_tasks_stopped_until_started() {
     let app = |image: &str| {
         let (mut web, mut db) = (service("web"), service("db"));
         db.container.image = image.into();
@@ -318,14 +319,14 @@ fn what_is_not_to_start_waits_for_its_user() {
         web.ports = vec![port(Some(8080))];
         stack([web, db])
     };
-    let mut world = World::new(1);
+    let mut world = TestCluster::new(1);
     world.up_with(app("one"), |apply| apply.no_start = true).unwrap();
-    world.settle();
+    world.reconcile();
     assert!(world.task("web").intent.stopped && world.task("db").intent.stopped);
     assert_eq!(world.service("web").endpoint.ports, [], "ports are not published before the service starts");
     let (ids, web) = (world.ids, world.task("web"));
-    world.take([Command::SetIntent { tasks: vec![web.id], action: IntentAction::Start, ids }]);
-    world.settle();
+    world.apply([Command::SetIntent { tasks: vec![web.id], action: IntentAction::Start, ids }]);
+    world.reconcile();
     assert!(!world.service("web").held && world.service("db").held, "each service is started separately");
     assert_eq!(world.task("web").desired, TaskState::Ready, "web still waits for db");
     assert_eq!(world.service("web").endpoint.ports.len(), 1);
@@ -341,17 +342,17 @@ fn what_is_not_to_start_waits_for_its_user() {
 }
 
 #[test]
-fn forced_services_are_made_anew_and_volumes_are_renewed_from_then_on() {
-    let mut world = World::new(1);
+fn force_recreates_named_services_and_renews_anonymous_volumes() {
+    let mut world = TestCluster::new(1);
     let pinned = |key: &str| {
         let mut spec = service(key);
-        spec.placement.node = Some(crate::world::node(1));
+        spec.placement.node = Some(crate::test_fixture::node(1));
         spec
     };
     let shop = || stack([pinned("web"), pinned("db"), service("free")]);
     world.up(shop()).unwrap();
     world.converge();
-    let since = |world: &World, key: &str| world.task(key).volumes_since;
+    let since = |world: &TestCluster, key: &str| world.task(key).volumes_since;
     assert_eq!(
         (since(&world, "web"), since(&world, "free")),
         (Some(0), None),

@@ -2,30 +2,30 @@
 
 use model::{TaskId, TaskState};
 
-use crate::state::{Command, Event, IdSource, IntentAction, Refusal};
-use crate::world::{STACK, World, node, service, stack};
+use crate::state::{ApplyError, Command, Event, IdSource, IntentAction};
+use crate::test_fixture::{STACK, TestCluster, node, service, stack};
 
-fn running() -> World {
-    let mut world = World::new(2);
+fn running() -> TestCluster {
+    let mut world = TestCluster::new(2);
     world.up(stack([service("web")])).unwrap();
     world.converge();
     world
 }
 
-fn intend(world: &mut World, action: IntentAction) {
-    let (task, ids) = (world.task("web").id, IdSource::new(world.ids.draw()));
-    world.take([Command::SetIntent { tasks: vec![task], action, ids }]);
+fn request_action(world: &mut TestCluster, action: IntentAction) {
+    let (task, ids) = (world.task("web").id, IdSource::new(world.ids.next_id()));
+    world.apply([Command::SetIntent { tasks: vec![task], action, ids }]);
 }
 
 #[test]
-fn intents_change_a_live_task() {
+fn stop_start_and_restart_update_live_task() {
     let mut world = running();
     let id = world.task("web").id;
     let mut seen = Vec::new();
     for action in
         [IntentAction::Stop, IntentAction::Restart, IntentAction::Restart, IntentAction::Stop, IntentAction::Start]
     {
-        intend(&mut world, action);
+        request_action(&mut world, action);
         let intent = world.task("web").intent;
         seen.push((intent.stopped, intent.restarts));
     }
@@ -34,16 +34,16 @@ fn intents_change_a_live_task() {
 }
 
 #[test]
-fn an_ended_task_runs_again_as_another_that_keeps_its_container() {
+fn restarting_terminated_task_reuses_its_container() {
     for action in [IntentAction::Start, IntentAction::Restart] {
         let mut world = running();
         let ended = world.task("web");
-        world.end(&ended, TaskState::Failed, 3);
-        intend(&mut world, IntentAction::Stop);
+        world.exit(&ended, TaskState::Failed, 3);
+        request_action(&mut world, IntentAction::Stop);
         assert_eq!(world.task("web").id, ended.id, "there is nothing to stop");
-        intend(&mut world, action);
+        request_action(&mut world, action);
         let next = world.task("web");
-        assert_eq!((next.continues, next.node, next.slot), (Some(ended.id), ended.node, ended.slot));
+        assert_eq!((next.predecessor, next.node, next.slot), (Some(ended.id), ended.node, ended.slot));
         assert_eq!((next.desired, next.status.state), (TaskState::Running, TaskState::Assigned));
         world.converge();
         assert_eq!(world.task("web").status.state, TaskState::Running);
@@ -51,28 +51,32 @@ fn an_ended_task_runs_again_as_another_that_keeps_its_container() {
 }
 
 #[test]
-fn what_never_had_a_container_is_tried_anew() {
+fn restarting_task_without_container_starts_from_scratch() {
     let mut world = running();
     let task = world.task("web");
     world.report(&task, TaskState::Rejected, |status| status.container = None);
-    intend(&mut world, IntentAction::Start);
-    assert_eq!(world.task("web").continues, None);
+    request_action(&mut world, IntentAction::Start);
+    assert_eq!(world.task("web").predecessor, None);
 }
 
 #[test]
-fn a_task_that_is_to_go_takes_no_intent_and_an_unknown_one_is_refused() {
+fn stop_ignores_removed_task_and_rejects_unknown_task() {
     let mut world = running();
     let task = world.task("web");
-    world.take([Command::SetDesired { task: task.id, desired: TaskState::Remove, seen: task.meta.version }]);
-    intend(&mut world, IntentAction::Stop);
+    world.apply([Command::SetDesired {
+        task: task.id,
+        desired: TaskState::Remove,
+        expected_version: task.meta.version,
+    }]);
+    request_action(&mut world, IntentAction::Stop);
     assert!(!world.task("web").intent.stopped);
     let unknown =
         Command::SetIntent { tasks: vec![TaskId::from_random(9)], action: IntentAction::Stop, ids: world.ids };
-    assert!(matches!(world.entry([unknown]), Err(Refusal::NotFound { kind: "task", .. })));
+    assert!(matches!(world.try_apply([unknown]), Err(ApplyError::NotFound { kind: "task", .. })));
 }
 
 #[test]
-fn reports_only_go_forward_and_come_from_the_tasks_node() {
+fn outdated_or_foreign_status_reports_are_ignored() {
     let mut world = running();
     let task = world.task("web");
     let other = if task.node == Some(node(1)) { node(2) } else { node(1) };
@@ -83,71 +87,79 @@ fn reports_only_go_forward_and_come_from_the_tasks_node() {
     let mut next = task.status.clone();
     (next.state, next.revision) = (TaskState::Failed, next.revision + 5);
     let report = |node, status| Command::ReportStatuses { node, reports: vec![(task.id, status)] };
-    assert_eq!(world.take([report(task.node.unwrap(), old)]), [], "the same revision");
-    assert_eq!(world.take([report(task.node.unwrap(), back.clone())]), [], "an earlier state");
-    assert_eq!(world.take([report(other, next.clone())]), [], "another node");
-    assert_eq!(world.take([report(task.node.unwrap(), next)]), [Event::Task(task.id)]);
+    assert_eq!(world.apply([report(task.node.unwrap(), old)]), [], "the same revision");
+    assert_eq!(world.apply([report(task.node.unwrap(), back.clone())]), [], "an earlier state");
+    assert_eq!(world.apply([report(other, next.clone())]), [], "another node");
+    assert_eq!(world.apply([report(task.node.unwrap(), next)]), [Event::Task(task.id)]);
     back.revision += 1;
-    assert_eq!(world.take([report(task.node.unwrap(), back.clone())]), [], "a terminal state is final");
+    assert_eq!(world.apply([report(task.node.unwrap(), back.clone())]), [], "a terminal state is final");
     let gone = Command::ReportStatuses { node: node(1), reports: vec![(TaskId::from_random(9), back)] };
-    assert_eq!(world.take([gone]), [], "a deleted task");
+    assert_eq!(world.apply([gone]), [], "a deleted task");
 }
 
 #[test]
-fn decisions_on_what_has_changed_meanwhile_are_refused() {
+fn stale_commands_are_rejected() {
     let mut world = running();
     let task = world.task("web");
     world.report(&task, TaskState::Running, |_| ());
-    let seen = task.meta.version;
+    let expected_version = task.meta.version;
     let stale = [
-        Command::SetDesired { task: task.id, desired: TaskState::Remove, seen },
-        Command::DeleteTask { task: task.id, seen },
-        Command::OrphanTask { task: task.id, seen },
-        Command::AssignTask { task: task.id, node: node(1), seen },
+        Command::SetDesired { task: task.id, desired: TaskState::Remove, expected_version },
+        Command::DeleteTask { task: task.id, expected_version },
+        Command::OrphanTask { task: task.id, expected_version },
+        Command::AssignTask { task: task.id, node: node(1), expected_version },
     ];
     for command in stale {
-        let refused = world.entry([command]).unwrap_err();
+        let refused = world.try_apply([command]).unwrap_err();
         let now = world.task("web").meta.version;
-        let words =
-            format!("task {} was modified concurrently (expected version {seen}, current version {now})", task.id);
-        assert_eq!(refused.to_string(), words);
+        let message = format!(
+            "task {} was modified concurrently (expected version {expected_version}, current version {now})",
+            task.id
+        );
+        assert_eq!(refused.to_string(), message);
     }
 }
 
 #[test]
-fn an_entry_is_applied_as_a_whole_or_not_at_all() {
+fn entry_is_applied_atomically() {
     let mut world = running();
     let before = world.state.clone();
     let task = world.task("web");
-    let first = Command::SetDesired { task: task.id, desired: TaskState::Remove, seen: task.meta.version };
-    let second = Command::DeleteTask { task: TaskId::from_random(9), seen: 1 };
-    assert!(world.entry([first.clone(), second]).is_err());
+    let first = Command::SetDesired { task: task.id, desired: TaskState::Remove, expected_version: task.meta.version };
+    let second = Command::DeleteTask { task: TaskId::from_random(9), expected_version: 1 };
+    assert!(world.try_apply([first.clone(), second]).is_err());
     assert_eq!(world.state, before);
     // Two commands on one object: a change made by the same entry does not make the second command stale.
-    world.take([first, Command::DeleteTask { task: task.id, seen: task.meta.version }]);
+    world.apply([first, Command::DeleteTask { task: task.id, expected_version: task.meta.version }]);
     assert!(world.tasks("web").is_empty());
 }
 
 #[test]
-fn desired_states_only_go_forward_and_a_slot_has_one_live_task() {
+fn desired_state_is_monotonic_and_slot_has_one_live_task() {
     let mut world = running();
     let task = world.task("web");
-    let seen = task.meta.version;
-    assert_eq!(world.take([Command::SetDesired { task: task.id, desired: TaskState::Ready, seen }]), []);
+    let expected_version = task.meta.version;
+    assert_eq!(world.apply([Command::SetDesired { task: task.id, desired: TaskState::Ready, expected_version }]), []);
     let twin = model::Task { id: TaskId::from_random(9), ..task.clone() };
-    let seen = world.service("web").meta.version;
-    assert!(matches!(world.entry([Command::CreateTask { task: Box::new(twin), seen }]), Err(Refusal::Exists { .. })));
-    let again = Command::CreateTask { task: Box::new(task), seen };
-    assert!(matches!(world.entry([again]), Err(Refusal::Exists { kind: "task", .. })));
+    let expected_version = world.service("web").meta.version;
+    assert!(matches!(
+        world.try_apply([Command::CreateTask { task: Box::new(twin), expected_version }]),
+        Err(ApplyError::AlreadyExists { .. })
+    ));
+    let again = Command::CreateTask { task: Box::new(task), expected_version };
+    assert!(matches!(world.try_apply([again]), Err(ApplyError::AlreadyExists { kind: "task", .. })));
     let service = world.service("web").id;
-    assert!(matches!(world.entry([Command::RemoveService { service, seen }]), Err(Refusal::Exists { .. })));
+    assert!(matches!(
+        world.try_apply([Command::RemoveService { service, expected_version }]),
+        Err(ApplyError::AlreadyExists { .. })
+    ));
 }
 
 #[test]
-fn a_task_of_a_lost_node_is_orphaned_and_stays_so() {
+fn orphaned_task_ignores_later_reports() {
     let mut world = running();
     let task = world.task("web");
-    world.take([Command::OrphanTask { task: task.id, seen: task.meta.version }]);
+    world.apply([Command::OrphanTask { task: task.id, expected_version: task.meta.version }]);
     assert_eq!(world.task("web").status.state, TaskState::Orphaned);
     world.report(&task, TaskState::Running, |_| ());
     assert_eq!(world.task("web").status.state, TaskState::Orphaned);

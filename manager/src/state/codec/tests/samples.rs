@@ -3,15 +3,16 @@
 //! of specs.
 
 use model::{
-    Access, AddressPool, AttachmentSpec, Availability, Clients, Cluster, ClusterId, ClusterIdentity, ClusterSpec,
-    Config, ConfigId, ConfigSpec, ContainerSpec, Endpoint, FailureAction, FirewallRule, IpSubnet, ManagerMember,
-    MeshEnd, MeshKey, Meta, Network, NetworkId, NetworkMode, NetworkSpec, NextAuthority, Node, NodeDescription, NodeId,
-    NodeRole, NodeSpec, NodeState, Placement, PortSpec, PreviousSpec, Protocol, PublishMode, RunIntent, Secret,
+    AddressPool, AttachmentSpec, Availability, Cluster, ClusterId, ClusterSpec, Config, ConfigId, ConfigSpec,
+    ContainerSpec, Endpoint, FailureAction, FirewallAction, FirewallMatch, FirewallRule, IpSubnet, MeshKey, Meta,
+    Network, NetworkId, NetworkMode, NetworkSpec, Node, NodeDescription, NodeId, NodeRole, NodeSpec, NodeState,
+    Placement, PortSpec, PreviousSpec, Protocol, PublishMode, RaftMember, RootCa, RootRotation, RunRequest, Secret,
     SecretData, SecretId, SecretSpec, Service, ServiceId, ServiceMode, ServiceSpec, Stack, StackMember, Task, TaskId,
     TaskSpec, TaskState, TaskStatus, Timestamp, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus, Vip,
+    WireGuardEndpoint,
 };
 
-use crate::state::{ApplyStack, Command, IdSource, IntentAction, OpenCluster, Recreate, Refound, State};
+use crate::state::{ApplyStack, Command, ForceNewCluster, IdSource, InitSwarm, IntentAction, Recreate, State};
 
 const NODE: NodeId = NodeId::from_random(1);
 const SERVICE: ServiceId = ServiceId::from_random(2);
@@ -137,12 +138,12 @@ fn task() -> Task {
         spec_version: 14,
         node: Some(NODE),
         desired: TaskState::Running,
-        intent: RunIntent { stopped: true, restarts: 15 },
-        continues: Some(TaskId::from_random(16)),
+        intent: RunRequest { stopped: true, restarts: 15 },
+        predecessor: Some(TaskId::from_random(16)),
         volumes_since: None,
-        tries: 17,
-        bound: None,
-        fence: None,
+        failed_attempts: 17,
+        pinned_node: None,
+        fencing_token: None,
         status: status(),
     }
 }
@@ -164,14 +165,14 @@ fn apply_stack() -> ApplyStack {
         force: Vec::new(),
         renew_volumes: false,
         keep_replicas: vec!["web".into()],
-        seen: None,
+        expected_version: None,
         ids: IDS,
     }
 }
 
 /// Returns the commands of the first golden file, ordered by field number.
 pub fn commands() -> Vec<Command> {
-    let seen = 20;
+    let expected_version = 20;
     vec![
         Command::Bootstrap { cluster: CLUSTER, bridge: NETWORK },
         Command::RegisterNode { node: NODE, description: description() },
@@ -180,18 +181,18 @@ pub fn commands() -> Vec<Command> {
         Command::RemoveStack { stack: "shop".into(), services: vec!["web".into()] },
         Command::SetIntent { tasks: vec![TASK], action: IntentAction::Restart, ids: IDS },
         Command::ReportStatuses { node: NODE, reports: vec![(TASK, status())] },
-        Command::CreateTask { task: Box::new(task()), seen },
-        Command::SetDesired { task: TASK, desired: TaskState::Remove, seen },
-        Command::AssignTask { task: TASK, node: NODE, seen },
-        Command::OrphanTask { task: TASK, seen },
-        Command::DeleteTask { task: TASK, seen },
-        Command::SetSubnets { network: NETWORK, subnets: vec![subnet("10.4.0.0/24")], seen },
-        Command::SetLease { network: NETWORK, node: NODE, blocks: vec![subnet("10.4.0.64/26")], seen },
-        Command::SetEndpoint { service: SERVICE, endpoint: endpoint(), seen },
-        Command::RemoveService { service: SERVICE, seen },
-        Command::RemoveNetwork { network: NETWORK, seen },
-        Command::RemoveSecret { secret: SECRET, seen },
-        Command::RemoveConfig { config: CONFIG, seen },
+        Command::CreateTask { task: Box::new(task()), expected_version },
+        Command::SetDesired { task: TASK, desired: TaskState::Remove, expected_version },
+        Command::AssignTask { task: TASK, node: NODE, expected_version },
+        Command::OrphanTask { task: TASK, expected_version },
+        Command::DeleteTask { task: TASK, expected_version },
+        Command::SetSubnets { network: NETWORK, subnets: vec![subnet("10.4.0.0/24")], expected_version },
+        Command::SetLease { network: NETWORK, node: NODE, blocks: vec![subnet("10.4.0.64/26")], expected_version },
+        Command::SetEndpoint { service: SERVICE, endpoint: endpoint(), expected_version },
+        Command::RemoveService { service: SERVICE, expected_version },
+        Command::RemoveNetwork { network: NETWORK, expected_version },
+        Command::RemoveSecret { secret: SECRET, expected_version },
+        Command::RemoveConfig { config: CONFIG, expected_version },
     ]
 }
 
@@ -225,9 +226,9 @@ pub fn state() -> State {
     state
 }
 
-fn identity() -> ClusterIdentity {
+fn identity() -> RootCa {
     let data = |text: &str| SecretData::new(text.as_bytes().to_vec());
-    ClusterIdentity {
+    RootCa {
         ca: "ca".into(),
         ca_key: data("key"),
         signer: String::new(),
@@ -247,14 +248,14 @@ fn node_spec() -> NodeSpec {
     NodeSpec { role: NodeRole::Manager, availability: Availability::Drain, labels: labels() }
 }
 
-fn member() -> ManagerMember {
-    ManagerMember { raft: 99, address: "10.0.0.1:2377".into() }
+fn member() -> RaftMember {
+    RaftMember { raft: 99, address: "10.0.0.1:2377".into() }
 }
 
 /// Returns the commands for multi-node clusters.
 pub fn cluster_commands() -> Vec<Command> {
     let pool = AddressPool { base: subnet("10.128.0.0/9"), prefix: 20 };
-    let open = OpenCluster {
+    let open = InitSwarm {
         identity: identity(),
         spec: cluster_spec(),
         address_pools: vec![pool],
@@ -267,11 +268,11 @@ pub fn cluster_commands() -> Vec<Command> {
     };
     let (role, availability) = (NodeRole::Manager, Availability::Drain);
     vec![
-        Command::OpenCluster(Box::new(open)),
+        Command::InitSwarm(Box::new(open)),
         Command::UpdateCluster { spec: cluster_spec() },
         Command::RotateToken { role, secret: SecretData::new(vec![1, 2]) },
         Command::AdmitNode { node: NODE, key: vec![4, 5], role, address: "10.0.0.2".into(), availability },
-        Command::UpdateNode { node: NODE, spec: node_spec(), seen: 20 },
+        Command::UpdateNode { node: NODE, spec: node_spec(), expected_version: 20 },
         Command::RemoveNode { node: NODE, force: true },
         Command::SetManager { node: NODE, manager: Some(member()) },
         Command::NodeLeft { node: NODE },
@@ -280,33 +281,33 @@ pub fn cluster_commands() -> Vec<Command> {
 
 /// Returns the commands for forcing a new cluster.
 pub fn recovery_commands() -> Vec<Command> {
-    let refound = Refound { node: NODE, key: vec![4, 5, 6], manager: member(), address: "10.0.0.1".into() };
-    vec![Command::Refound(Box::new(refound))]
+    let command = ForceNewCluster { node: NODE, key: vec![4, 5, 6], manager: member(), address: "10.0.0.1".into() };
+    vec![Command::ForceNewCluster(Box::new(command))]
 }
 
 /// Returns the commands for CA rotation.
 pub fn rotation_commands() -> Vec<Command> {
     let (ca_key, signer) = (SecretData::new(b"key".to_vec()), String::new());
-    let next = NextAuthority { ca: "ca".into(), ca_key, cross: "crossed".into(), signer };
+    let next = RootRotation { ca: "ca".into(), ca_key, cross: "crossed".into(), signer };
     let description = NodeDescription { authority: vec![7; 32], ..description() };
-    vec![Command::RotateAuthority(next), Command::RegisterNode { node: NODE, description }, Command::FinishRotation]
+    vec![Command::RotateCa(next), Command::RegisterNode { node: NODE, description }, Command::FinishRotation]
 }
 
 /// Returns the commands for rebalancing.
-pub fn moving_commands() -> Vec<Command> {
+pub fn rebalance_commands() -> Vec<Command> {
     let spec = ClusterSpec { rebalance: true, ..cluster_spec() };
-    vec![Command::SetRebalance { service: SERVICE, on: true, seen: 9 }, Command::UpdateCluster { spec }]
+    vec![Command::SetRebalance { service: SERVICE, on: true, expected_version: 9 }, Command::UpdateCluster { spec }]
 }
 
 /// Returns a state with the rebalancing and lease fields: a rebalancing singleton service, a fencing token and a node's
 /// volumes.
-pub fn moving_state() -> State {
+pub fn rebalance_state() -> State {
     let mut state = service_state();
     let service = state.services.get(&SERVICE).cloned().unwrap();
     let mut spec = ServiceSpec { singleton: true, ..service.spec.clone() };
     spec.placement.platforms = vec!["linux/amd64".into()];
     state.put_service(Service { spec, rebalances: true, ..service });
-    state.put_task(Task { fence: Some(17), ..task() });
+    state.put_task(Task { fencing_token: Some(17), ..task() });
     if let Some(node) = state.nodes.get_mut(&NODE) {
         node.description.volumes = ["data".to_owned()].into();
     }
@@ -314,7 +315,7 @@ pub fn moving_state() -> State {
 }
 
 /// Returns the state of a cluster whose heartbeat period was shortened.
-pub fn held_state() -> State {
+pub fn shortened_heartbeat_state() -> State {
     let mut state = cluster_state();
     let held = [(Timestamp(12), std::time::Duration::from_secs(60))].into();
     state.cluster_mut().held = held;
@@ -356,7 +357,7 @@ pub fn cluster_state() -> State {
 
 /// Returns commands with the mesh fields: a node's WireGuard endpoint and a custom data path port.
 pub fn mesh_commands() -> Vec<Command> {
-    let end = MeshEnd {
+    let end = WireGuardEndpoint {
         key: MeshKey::new([9; 32]),
         address: "192.0.2.9".parse().unwrap(),
         port: 7_000,
@@ -366,7 +367,7 @@ pub fn mesh_commands() -> Vec<Command> {
     let description = NodeDescription { mesh: Some(end), ..description() };
     let mut commands = cluster_commands();
     commands.truncate(1);
-    if let Some(Command::OpenCluster(open)) = commands.first_mut() {
+    if let Some(Command::InitSwarm(open)) = commands.first_mut() {
         open.data_path_port = 7_000;
     }
     commands.push(Command::RegisterNode { node: NODE, description });
@@ -377,7 +378,7 @@ pub fn mesh_commands() -> Vec<Command> {
 pub fn mesh_state() -> State {
     let mut state = cluster_state();
     state.cluster_mut().data_path_port = 7_000;
-    let end = MeshEnd {
+    let end = WireGuardEndpoint {
         key: MeshKey::new([9; 32]),
         address: "2001:db8::9".parse().unwrap(),
         port: 7_000,
@@ -428,34 +429,34 @@ fn update_status() -> UpdateStatus {
 
 /// Returns the commands for standalone services.
 pub fn service_commands() -> Vec<Command> {
-    let (spec, seen) = (rolling_spec(), 20);
+    let (spec, expected_version) = (rolling_spec(), 20);
     let global = ServiceSpec { mode: ServiceMode::Global, ..spec.clone() };
     let failed = Some("it ended with code 1".to_owned());
     vec![
         Command::CreateService { spec: Box::new(spec), ids: IDS },
-        Command::UpdateService { service: SERVICE, spec: Box::new(global), seen },
-        Command::RollbackService { service: SERVICE, failed, seen },
-        Command::RollbackService { service: SERVICE, failed: None, seen },
-        Command::WithdrawService { service: SERVICE, seen },
-        Command::SetUpdate { service: SERVICE, status: update_status(), seen },
+        Command::UpdateService { service: SERVICE, spec: Box::new(global), expected_version },
+        Command::RollbackService { service: SERVICE, failed, expected_version },
+        Command::RollbackService { service: SERVICE, failed: None, expected_version },
+        Command::WithdrawService { service: SERVICE, expected_version },
+        Command::SetUpdate { service: SERVICE, status: update_status(), expected_version },
     ]
 }
 
 /// Returns the commands for standalone secrets and configs.
-pub fn contents_commands() -> Vec<Command> {
-    let seen = 27;
+pub fn secret_commands() -> Vec<Command> {
+    let expected_version = 27;
     let secret = SecretSpec { stack: None, template: true, ..secret_spec() };
     let config = ConfigSpec { stack: None, template: true, ..config_spec() };
     vec![
         Command::CreateSecret { spec: Box::new(secret), ids: IDS },
         Command::CreateConfig { spec: Box::new(config), ids: IDS },
-        Command::WithdrawSecret { secret: SECRET, seen },
-        Command::WithdrawConfig { config: CONFIG, seen },
+        Command::WithdrawSecret { secret: SECRET, expected_version },
+        Command::WithdrawConfig { config: CONFIG, expected_version },
     ]
 }
 
 /// Returns a state with superseded and templated secrets and configs.
-pub fn contents_state() -> State {
+pub fn secret_state() -> State {
     let mut state = state();
     let secret = state.secret(SECRET).cloned().unwrap();
     let spec = SecretSpec { template: true, ..secret.spec.clone() };
@@ -477,7 +478,7 @@ pub fn service_state() -> State {
     let service = state.services.get(&SERVICE).cloned().unwrap();
     let (previous, update) = (Some(Box::new(previous)), Some(update_status()));
     state.put_service(Service { spec, previous, update, ..service });
-    state.put_task(Task { bound: Some(NODE), ..task() });
+    state.put_task(Task { pinned_node: Some(NODE), ..task() });
     if let Some(node) = state.nodes.get_mut(&NODE) {
         node.description.labels = labels();
         node.description.generic = [("gpu".to_owned(), 2)].into();
@@ -510,27 +511,27 @@ pub fn release_commands() -> Vec<Command> {
 }
 
 /// Returns a state with audit log events and a release.
-pub fn journal_state() -> State {
+pub fn audit_log_state() -> State {
     let mut state = State { version: 30, ..State::default() };
     let attributes = [("image.new".to_owned(), "web:2".to_owned())].into();
-    let note = |by: &str| model::Note {
+    let note = |by: &str| model::AuditEvent {
         version: 29,
         at: Timestamp(28),
-        by: by.into(),
+        actor: by.into(),
         kind: "service".into(),
         action: "update".into(),
         id: SERVICE.to_string(),
         name: "shop_web".into(),
         attributes: std::collections::BTreeMap::clone(&attributes),
     };
-    state.journal.add(note("root@host1"));
-    state.journal.add(note(""));
+    state.audit_log.add(note("root@host1"));
+    state.audit_log.add(note(""));
     let release = model::Release {
         stack: "shop".into(),
         number: 2,
         at: Timestamp(27),
-        by: "root@host1".into(),
-        again: 1,
+        actor: "root@host1".into(),
+        rollback_of: 1,
         services: vec![rolling_spec()],
         networks: vec![model::NetworkSpec { name: "shop_default".into(), ..Default::default() }],
         keep_replicas: Vec::new(),
@@ -542,10 +543,10 @@ pub fn journal_state() -> State {
 /// Returns the commands that set and remove firewall rules for published ports.
 pub fn firewall_commands() -> Vec<Command> {
     let source = "203.0.113.0/24".parse().ok();
-    let clients = Clients { source, port: Some((Protocol::Udp, 53)), node: Some(NODE) };
+    let clients = FirewallMatch { source, port: Some((Protocol::Udp, 53)), node: Some(NODE) };
     vec![
-        Command::SetFirewallRule { clients, access: Some(Access::Allow) },
-        Command::SetFirewallRule { clients: Clients::default(), access: Some(Access::Deny) },
+        Command::SetFirewallRule { clients, access: Some(FirewallAction::Allow) },
+        Command::SetFirewallRule { clients: FirewallMatch::default(), access: Some(FirewallAction::Deny) },
         Command::SetFirewallRule { clients, access: None },
     ]
 }
@@ -563,7 +564,7 @@ pub fn firewall_state() -> State {
 
 /// Returns an import command with firewall rules and a release.
 pub fn import_commands() -> Vec<Command> {
-    let state = State { cluster: firewall_state().cluster, ..journal_state() };
+    let state = State { cluster: firewall_state().cluster, ..audit_log_state() };
     vec![Command::ImportProjects { node: NODE, projects: Box::new(state.projects()) }]
 }
 
@@ -571,7 +572,8 @@ pub fn import_commands() -> Vec<Command> {
 pub fn network_commands() -> Vec<Command> {
     let spec = NetworkSpec { stack: None, ..network_spec() };
     let addresses = vec!["10.4.0.70".parse().unwrap()];
-    let attached = vec![model::Attached { network: NETWORK, names: vec!["db".into(), "store".into()], addresses }];
+    let attached =
+        vec![model::StandaloneEndpoint { network: NETWORK, names: vec!["db".into(), "store".into()], addresses }];
     vec![
         Command::CreateNetwork { spec: Box::new(spec), ids: IDS },
         Command::WithdrawNetwork { network: NETWORK },

@@ -1,0 +1,22 @@
+//! Access to a container's files for `cp`, `diff`, `export` and `commit`.
+//!
+//! All work happens in a helper process, `orca files`. A hostile container or a hung filesystem therefore cannot
+//! consume the daemon's memory or threads, and no work outlives its client. The helper opens the container's root
+//! directory and resolves all paths below it ([`image::tree`]).
+//!
+//! - [`ArchiveRequest`], [`RootfsSource`], [`Report`]: the request, its target and its result
+//! - [`main`]: the helper's entry point
+//! - [`path`]: path handling for `cp` (pure)
+//! - [`HelperProcess`]: the daemon's handle to the helper
+
+mod client;
+mod helper;
+pub mod path;
+mod protocol;
+mod rootfs;
+
+pub use client::{HelperProcess, Output};
+pub use helper::main;
+pub use protocol::{
+    ArchiveRequest, ArchiveResponse, FileOperation, HelperError, Report, RootfsSource, Stat, StoppedMount,
+};

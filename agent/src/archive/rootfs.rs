@@ -1,0 +1,286 @@
+//! Opens a container's root directory in the file helper.
+
+use std::io;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::path::{Path, PathBuf};
+
+use image::fs_archive::{IdMap, Owner, Root};
+use nix::mount::{MsFlags, mount};
+use nix::sched::{CloneFlags, setns, unshare};
+use rustix::fs::{FileType, FlockOperation, Mode, OFlags, ResolveFlags, openat, openat2};
+use rustix::io::Errno;
+use rustix::mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
+
+use super::protocol::{HelperError, RootfsSource, StoppedMount};
+
+/// The maximum number of bytes to read from a file in `/proc/<PID>`.
+const PROC_MAX: usize = 64 << 10;
+
+/// An opened container root filesystem, with its ID mappings.
+pub struct Rootfs {
+    root: Option<Root>,
+    /// The container's UID and GID mappings.
+    pub ids: IdMap,
+    /// The host UID and GID of the container's root user.
+    root_ids: (u32, u32),
+    /// The container's user namespace, if it differs from the host's.
+    users: Option<OwnedFd>,
+    /// The shim's lock, held until the helper exits.
+    _lock: Option<OwnedFd>,
+}
+
+impl Rootfs {
+    /// Returns the container's root directory.
+    pub fn root(&self) -> Result<&Root, HelperError> {
+        self.root.as_ref().ok_or_else(|| failed("open", Path::new("/"), io::ErrorKind::InvalidInput.into()))
+    }
+
+    /// Enters the container's user namespace, if it has one, and becomes root in it.
+    ///
+    /// This is required to create files, because the container's layers are idmapped mounts. The helper is
+    /// single-threaded, as setns(2) requires.
+    pub fn enter_userns(&mut self) -> Result<(), HelperError> {
+        let Some(users) = self.users.take() else { return Ok(()) };
+        let path = Path::new("/proc/PID/ns/user");
+        let fault = |action: &'static str| move |errno: nix::Error| failed(action, path, errno.into());
+        setns(&users, CloneFlags::CLONE_NEWUSER).map_err(fault("enter"))?;
+        nix::unistd::setgroups(&[]).map_err(fault("clear the supplementary groups in"))?;
+        let (uid, gid) = (nix::unistd::Uid::from_raw(0), nix::unistd::Gid::from_raw(0));
+        nix::unistd::setresgid(gid, gid, gid).map_err(fault("become root in"))?;
+        nix::unistd::setresuid(uid, uid, uid).map_err(fault("become root in"))?;
+        (self.ids, self.root_ids) = (IdMap::default(), (0, 0));
+        Ok(())
+    }
+
+    /// Returns the container's root user, which owns extracted files by default.
+    pub fn superuser(&self) -> Owner {
+        Owner::Fixed(self.root_ids.0, self.root_ids.1)
+    }
+}
+
+fn failed(action: &str, path: &Path, error: io::Error) -> HelperError {
+    HelperError { not_found: false, invalid: false, message: format!("cannot {action} {}: {error}", path.display()) }
+}
+
+/// Opens the container filesystem that `source` describes.
+pub fn open(source: &RootfsSource) -> Result<Rootfs, HelperError> {
+    match source {
+        RootfsSource::Running { pid, container } => {
+            let process = Process::find(*pid, container)?;
+            let root = process.open("root", OFlags::PATH | OFlags::DIRECTORY)?;
+            rootfs_of_process(Some(Root::new(root)), &process)
+        }
+        RootfsSource::Own { pid, container, rootfs } => {
+            let process = Process::find(*pid, container)?;
+            let shim = process.parent()?;
+            let inside = rootfs.strip_prefix("/").unwrap_or(rootfs);
+            let root = shim.open(&format!("root/{}", inside.display()), OFlags::PATH | OFlags::DIRECTORY)?;
+            rootfs_of_process(Some(Root::new(root)), &process)
+        }
+        RootfsSource::Stopped { lower, upper, work, rootfs, lock, mounts, read_only } => {
+            let lock = work.as_ref().map(|_| take_shim_lock(lock)).transpose()?;
+            unshare_mounts()?;
+            overlay(lower, upper, work.as_deref(), rootfs)?;
+            let root = Root::open(rootfs)?;
+            mounts.iter().try_for_each(|mount| attach(rootfs, mount))?;
+            if *read_only {
+                let flags = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY;
+                mount(None::<&str>, rootfs, None::<&str>, flags, None::<&str>)
+                    .map_err(|errno| failed("make read-only", rootfs, errno.into()))?;
+            }
+            Ok(Rootfs { root: Some(root), ids: IdMap::default(), root_ids: (0, 0), users: None, _lock: lock })
+        }
+        RootfsSource::Layers { .. } => {
+            Ok(Rootfs { root: None, ids: IdMap::default(), root_ids: (0, 0), users: None, _lock: None })
+        }
+    }
+}
+
+fn rootfs_of_process(root: Option<Root>, process: &Process) -> Result<Rootfs, HelperError> {
+    let (uids, gids) = (process.text("uid_map")?, process.text("gid_map")?);
+    let bad = |error| failed("read the id map of", &process.path, error);
+    let ids = IdMap::parse(&uids, &gids).map_err(bad)?;
+    let root_ids = ids.root().ok_or_else(|| bad(io::ErrorKind::InvalidData.into()))?;
+    let users = (ids != IdMap::default()).then(|| process.open("ns/user", OFlags::RDONLY)).transpose()?;
+    Ok(Rootfs { root, ids, root_ids, users, _lock: None })
+}
+
+/// A handle to a process's `/proc` directory. Files opened through it belong to this exact process, and opening fails
+/// after it exits, even if its PID is reused.
+struct Process {
+    dir: OwnedFd,
+    path: PathBuf,
+}
+
+impl Process {
+    fn open_dir(pid: u32) -> Result<Self, HelperError> {
+        let path = PathBuf::from(format!("/proc/{pid}"));
+        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        let dir = rustix::fs::open(&path, flags, Mode::empty());
+        Ok(Self { dir: dir.map_err(|errno| failed("open", &path, errno.into()))?, path })
+    }
+
+    /// Opens process `pid` and checks that its cgroup belongs to `container`.
+    fn find(pid: u32, container: &str) -> Result<Self, HelperError> {
+        let process = Self::open_dir(pid)?;
+        if process.text("cgroup")?.contains(container) {
+            return Ok(process);
+        }
+        Err(HelperError {
+            not_found: false,
+            invalid: false,
+            message: "the container has just exited: try again".into(),
+        })
+    }
+
+    /// Opens the parent process, which is the shim. The parent PID is read before and after opening, which proves that
+    /// the parent did not exit in between.
+    fn parent(&self) -> Result<Self, HelperError> {
+        let parent = |status: &str| -> Option<u32> {
+            status.lines().find_map(|line| line.strip_prefix("PPid:"))?.trim().parse().ok()
+        };
+        let before = parent(&self.text("status")?);
+        let found = Self::open_dir(before.unwrap_or(0))?;
+        if before.is_some() && parent(&self.text("status")?) == before {
+            return Ok(found);
+        }
+        Err(failed("find the parent of", &self.path, io::ErrorKind::NotFound.into()))
+    }
+
+    fn open(&self, name: &str, flags: OFlags) -> Result<OwnedFd, HelperError> {
+        let fd = openat(&self.dir, name, flags | OFlags::CLOEXEC, Mode::empty());
+        fd.map_err(|errno| failed("open", &self.path.join(name), errno.into()))
+    }
+
+    fn text(&self, name: &str) -> Result<String, HelperError> {
+        use std::io::Read;
+        let mut bytes = Vec::new();
+        let read = std::fs::File::from(self.open(name, OFlags::RDONLY)?).take(PROC_MAX as u64).read_to_end(&mut bytes);
+        read.map_err(|error| failed("read", &self.path.join(name), error))?;
+        Ok(String::from_utf8_lossy(&bytes).into_owned())
+    }
+}
+
+/// Takes the shim's lock, which prevents the container from starting.
+fn take_shim_lock(path: &Path) -> Result<OwnedFd, HelperError> {
+    let flags = OFlags::RDWR | OFlags::CREATE | OFlags::CLOEXEC;
+    let fd = rustix::fs::open(path, flags, Mode::RUSR | Mode::WUSR);
+    let fd = fd.map_err(|errno| failed("open", path, errno.into()))?;
+    match rustix::fs::fcntl_lock(&fd, FlockOperation::NonBlockingLockExclusive) {
+        Ok(()) => Ok(fd),
+        Err(_) => {
+            let message = "the container is starting, or another copy into it is in progress: try again".into();
+            Err(HelperError { not_found: false, invalid: false, message })
+        }
+    }
+}
+
+/// Enters a new mount namespace that ends with this process and still receives the host's mount events.
+fn unshare_mounts() -> Result<(), HelperError> {
+    let root = Path::new("/");
+    unshare(CloneFlags::CLONE_NEWNS).map_err(|errno| failed("unshare the mount namespace of", root, errno.into()))?;
+    mount(None::<&str>, root, None::<&str>, MsFlags::MS_REC | MsFlags::MS_SLAVE, None::<&str>)
+        .map_err(|errno| failed("set slave mount propagation on", root, errno.into()))
+}
+
+/// Mounts the layers as an overlay at `target`.
+///
+/// Layers are named by file descriptor, because mount(2) accepts only one page of options. Without `work`, the
+/// container's writable layer becomes the topmost lower layer, and writes (only mount points) go to a tmpfs.
+fn overlay(lower: &[PathBuf], upper: &Path, work: Option<&Path>, target: &Path) -> Result<(), HelperError> {
+    let mut layers = lower.iter().map(|path| directory(path)).collect::<Result<Vec<_>, _>>()?;
+    let (upper, work) = match work {
+        Some(work) => {
+            // A run with a volatile overlay leaves this marker. overlayfs refuses to mount the layer until the marker
+            // is removed.
+            let _ = std::fs::remove_dir_all(work.join("work/incompat/volatile"));
+            (directory(upper)?, directory(work)?)
+        }
+        None => {
+            layers.insert(0, directory(upper)?);
+            scratch(target)?
+        }
+    };
+    let target_fd = directory(target)?;
+    let number = |fd: &OwnedFd| fd.as_raw_fd().to_string();
+    let layers: Vec<String> = layers.iter().map(number).collect();
+    let options = format!(
+        "lowerdir={},upperdir={},workdir={},redirect_dir=off,metacopy=off,index=off",
+        layers.join(":"),
+        number(&upper),
+        number(&work)
+    );
+    let enter = |path: &str| std::env::set_current_dir(path).map_err(|error| failed("enter", Path::new(path), error));
+    enter("/proc/self/fd")?;
+    let at = number(&target_fd);
+    let mounted = mount(Some("overlay"), at.as_str(), Some("overlay"), MsFlags::empty(), Some(options.as_str()));
+    enter("/")?;
+    mounted.map_err(|errno| failed("mount the layers at", target, errno.into()))
+}
+
+fn directory(path: &Path) -> Result<OwnedFd, HelperError> {
+    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    rustix::fs::open(path, flags, Mode::empty()).map_err(|errno| failed("open", path, errno.into()))
+}
+
+/// Mounts a tmpfs at `target` and creates an upper and a work directory in it. The overlay is later mounted on top.
+fn scratch(target: &Path) -> Result<(OwnedFd, OwnedFd), HelperError> {
+    mount(Some("tmpfs"), target, Some("tmpfs"), MsFlags::empty(), Some("size=4m,mode=0755"))
+        .map_err(|errno| failed("mount a tmpfs on", target, errno.into()))?;
+    let make = |name: &str| {
+        let path = target.join(name);
+        std::fs::create_dir(&path).map_err(|error| failed("create", &path, error))?;
+        std::fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o755))
+            .map_err(|error| failed("create", &path, error))?;
+        directory(&path)
+    };
+    Ok((make("upper")?, make("work")?))
+}
+
+/// Mounts a volume or bind mount at its target. The target is resolved within the container's root, because a running
+/// container that shares a mount could change the path concurrently.
+fn attach(rootfs: &Path, point: &StoppedMount) -> Result<(), HelperError> {
+    let error = |action| move |errno: Errno| failed(action, Path::new(&point.target), errno.into());
+    let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_RECURSIVE;
+    let source = open_tree(rustix::fs::CWD, &point.source, flags)
+        .map_err(|errno| failed("open", &point.source, errno.into()))?;
+    let target = mount_point(&directory(rootfs)?, &source, &point.target).map_err(error("open"))?;
+    let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_EMPTY_PATH;
+    move_mount(&source, "", &target, "", flags).map_err(error("mount on"))?;
+    if point.read_only {
+        let path = format!("/proc/self/fd/{}", source.as_raw_fd());
+        let flags = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY;
+        mount(None::<&str>, path.as_str(), None::<&str>, flags, None::<&str>)
+            .map_err(|errno| failed("make read-only", Path::new(&point.target), errno.into()))?;
+    }
+    Ok(())
+}
+
+fn open_in_root(root: &OwnedFd, path: &str) -> Result<OwnedFd, Errno> {
+    let rules = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
+    openat2(root, if path.is_empty() { "." } else { path }, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), rules)
+}
+
+/// Opens the mount point for `target`. If the container has never run, creates the mount point as the runtime would.
+fn mount_point(root: &OwnedFd, source: &OwnedFd, target: &str) -> Result<OwnedFd, Errno> {
+    match open_in_root(root, target) {
+        Err(Errno::NOENT) => {}
+        found => return found,
+    }
+    let is_dir = FileType::from_raw_mode(rustix::fs::fstat(source)?.st_mode) == FileType::Directory;
+    let names: Vec<&str> = target.split('/').filter(|name| !name.is_empty() && *name != ".").collect();
+    for (index, name) in names.iter().enumerate() {
+        let above = open_in_root(root, &names[..index].join("/"))?;
+        let made = if index + 1 == names.len() && !is_dir {
+            let flags = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::CLOEXEC;
+            openat(&above, *name, flags, Mode::from_raw_mode(0o644)).map(drop)
+        } else {
+            rustix::fs::mkdirat(&above, *name, Mode::from_raw_mode(0o755))
+        };
+        match made {
+            Ok(()) | Err(Errno::EXIST) => {}
+            Err(errno) => return Err(errno),
+        }
+    }
+    open_in_root(root, target)
+}

@@ -1,0 +1,153 @@
+//! Mounts, masked paths and read-only paths.
+
+use std::path::PathBuf;
+
+use model::IpcMode;
+use oci_spec::runtime::{Mount, MountBuilder};
+
+use super::BundleInput;
+use crate::Result;
+
+const DEV_DIR: &str = "/dev";
+/// Docker's default size of `/dev/shm`, in bytes.
+const SHM_SIZE: u64 = 64 << 20;
+
+/// A mount whose source has been prepared on the host.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MountPoint {
+    /// The absolute path in the container.
+    pub target: String,
+    /// The mount type: `bind` or `tmpfs`.
+    pub kind: &'static str,
+    /// The path on the host, or `tmpfs`.
+    pub source: PathBuf,
+    /// Mount options, as in mount(8).
+    pub options: Vec<String>,
+}
+
+/// Returns the masked paths and the read-only paths. Both lists are empty if `visible` is true.
+pub fn masked_and_readonly_paths(visible: bool) -> (Vec<String>, Vec<String>) {
+    if visible {
+        return (Vec::new(), Vec::new());
+    }
+    let owned = |paths: &[&str]| paths.iter().map(ToString::to_string).collect();
+    (owned(&model::MASKED_PATHS), owned(&model::READ_ONLY_PATHS))
+}
+
+/// Returns whether the mount uses shared or slave propagation, in which case the container's root must not be a private
+/// mount.
+pub fn needs_propagation(point: &MountPoint) -> bool {
+    point.options.iter().any(|option| matches!(option.as_str(), "shared" | "rshared" | "slave" | "rslave"))
+}
+
+/// Returns all mounts: the kernel filesystems first, then the container's own, with parents before children. A user's
+/// mount replaces a kernel mount with the same target.
+pub fn mounts(input: &BundleInput<'_>) -> Result<Vec<Mount>> {
+    let mut own: Vec<&MountPoint> = input.mounts.iter().collect();
+    own.sort_by_key(|mount| mount.target.split('/').filter(|part| !part.is_empty()).count());
+    let is_at = |point: &MountPoint, target: &str| point.target.trim_end_matches('/') == target;
+    let of = |point: &MountPoint| mount(&point.target, point.kind, point.source.clone(), point.options.clone());
+    // A user's `/dev` mount must come before `/dev/pts` and `/dev/shm`, which are mounted inside it.
+    let devices = own.iter().position(|point| is_at(point, DEV_DIR)).map(|index| own.remove(index));
+    let replaced = |target: &str| own.iter().any(|point| is_at(point, target));
+    let mut mounts = Vec::new();
+    for (target, kind, source, options) in kernel_mounts(input) {
+        match devices {
+            Some(point) if target == DEV_DIR => mounts.push(of(point)?),
+            _ if replaced(target) => {}
+            _ => mounts.push(mount(target, kind, source, options)?),
+        }
+    }
+    if !replaced(CGROUP_DIR) {
+        for (target, kind, source, options) in cgroup_mounts(input) {
+            mounts.push(mount(&target, kind, source, options)?);
+        }
+    }
+    if input.users.is_some() {
+        let options = || ["bind", "nosuid", "noexec"].map(String::from).to_vec();
+        for device in input.devices {
+            mounts.push(mount(&device.target, "bind", device.source.clone().into(), options())?);
+        }
+    }
+    for point in own {
+        mounts.push(of(point)?);
+    }
+    Ok(mounts)
+}
+
+fn mount(target: &str, kind: &str, source: PathBuf, options: Vec<String>) -> Result<Mount> {
+    Ok(MountBuilder::default().destination(target).typ(kind).source(source).options(options).build()?)
+}
+
+type KernelMount = (&'static str, &'static str, PathBuf, Vec<String>);
+
+fn kernel_mounts(input: &BundleInput<'_>) -> Vec<KernelMount> {
+    let access = if input.spec.privileged { "rw" } else { "ro" };
+    let mut mounts = vec![
+        kernel_mount("/proc", "proc", "proc", "nosuid,noexec,nodev"),
+        kernel_mount(DEV_DIR, "tmpfs", "tmpfs", "nosuid,strictatime,mode=755,size=65536k"),
+        kernel_mount("/dev/pts", "devpts", "devpts", "nosuid,noexec,newinstance,ptmxmode=0666,mode=0620,gid=5"),
+        kernel_mount("/sys", "sysfs", "sysfs", &format!("nosuid,noexec,nodev,{access}")),
+    ];
+    mounts.extend(ipc_mounts(input));
+    mounts
+}
+
+/// The path at which processes in the container read their cgroup limits.
+const CGROUP_DIR: &str = "/sys/fs/cgroup";
+
+/// Returns the mounts that expose the container's cgroups.
+///
+/// A fresh mount of a v1 hierarchy would be writable regardless of its options, so on v1 the container's own cgroup
+/// directories are bind-mounted instead. Those directories are created with the container, too late to be staged. A
+/// container with a user namespace therefore sees no v1 cgroups.
+fn cgroup_mounts(input: &BundleInput<'_>) -> Vec<(String, &'static str, PathBuf, Vec<String>)> {
+    let access = if input.spec.privileged || input.spec.security.writable_cgroups { "rw" } else { "ro" };
+    let options = |text: String| text.split(',').map(String::from).collect();
+    let safe = "nosuid,noexec,nodev";
+    if input.host.unified_cgroups {
+        return vec![(CGROUP_DIR.into(), "cgroup", "cgroup".into(), options(format!("{safe},relatime,{access}")))];
+    }
+    let hierarchies = input.host.cgroup_hierarchies.iter().filter(|_| input.users.is_none());
+    let below = input.cgroup.strip_prefix("/").unwrap_or(input.cgroup);
+    let bind = |(name, point): (&String, &PathBuf)| {
+        (format!("{CGROUP_DIR}/{name}"), "bind", point.join(below), options(format!("bind,{safe},{access}")))
+    };
+    let binds: Vec<_> = hierarchies.map(bind).collect();
+    if binds.is_empty() {
+        return binds;
+    }
+    // The tmpfs must stay writable until everything is mounted. Limit its inodes so that nothing else can be created in
+    // it.
+    let directory = options(format!("{safe},mode=755,size=4k,nr_inodes={}", binds.len() + 1));
+    [(CGROUP_DIR.into(), "tmpfs", "tmpfs".into(), directory)].into_iter().chain(binds).collect()
+}
+
+fn kernel_mount(target: &'static str, kind: &'static str, source: &str, options: &str) -> KernelMount {
+    (target, kind, source.into(), options.split(',').map(String::from).collect())
+}
+
+/// Returns the mounts for `/dev/mqueue` and `/dev/shm`. `/dev/shm` is a separate filesystem, so sharing the IPC
+/// namespace does not share it automatically.
+fn ipc_mounts(input: &BundleInput<'_>) -> Vec<KernelMount> {
+    let queues = || kernel_mount("/dev/mqueue", "mqueue", "mqueue", "nosuid,noexec,nodev");
+    match input.spec.ipc {
+        IpcMode::None => vec![queues()],
+        IpcMode::Private | IpcMode::Shareable => {
+            let size = input.spec.shm_size.unwrap_or(SHM_SIZE);
+            let options = format!("nosuid,noexec,nodev,mode=1777,size={size}");
+            vec![queues(), kernel_mount("/dev/shm", "tmpfs", "shm", &options)]
+        }
+        IpcMode::Host => vec![
+            // A new mqueue mount shows the queues of the IPC namespace, regardless of what the host has at
+            // `/dev/mqueue`.
+            queues(),
+            kernel_mount("/dev/shm", "bind", "/dev/shm", "rbind,nosuid,noexec,nodev"),
+        ],
+        IpcMode::Container(_) => {
+            let mut shm = kernel_mount("/dev/shm", "bind", "", "rbind,nosuid,noexec,nodev");
+            shm.2 = input.shm.into();
+            vec![queues(), shm]
+        }
+    }
+}

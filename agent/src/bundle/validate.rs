@@ -1,0 +1,226 @@
+//! Validates a container spec before anything is created. Errors name the option and its value. Unlike Docker, Orca
+//! never silently ignores an unsupported option.
+
+use std::collections::BTreeSet;
+
+use model::{CgroupnsMode, ContainerSpec, IpcMode, NamespaceMode, NetworkMode, PidMode, SeccompProfile};
+
+use super::{HostInfo, block_io, capabilities, devices, logging, resources, seccomp, userns};
+use crate::{Error, Result};
+
+/// The tmpfs options that libcontainer parses but ignores.
+const IGNORED_TMPFS_OPTIONS: [&str; 4] = ["sync", "dirsync", "mand", "lazytime"];
+
+pub(super) fn invalid_spec(key: &'static str, value: impl ToString, reason: impl Into<String>) -> Error {
+    Error::Spec { key, value: value.to_string(), reason: reason.into() }
+}
+
+/// Validates a container spec against the host before anything is created.
+///
+/// # Errors
+/// Returns an error that names the invalid option and its value.
+pub fn check(spec: &ContainerSpec, network: &NetworkMode, host: &HostInfo) -> Result<()> {
+    capabilities::resolve(spec, &host.capabilities)?;
+    resources::rlimits(spec)?;
+    resources::resources(spec, &[], host, &block_io::placeholder_numbers(spec))?;
+    oom_score(spec, host)?;
+    logging::check(&spec.log)?;
+    namespaces(spec)?;
+    userns::check(spec, network, host)?;
+    sysctls(spec, network)?;
+    security(spec, host)?;
+    for rule in &spec.device_cgroup_rules {
+        devices::parse_rule(rule)?;
+    }
+    if let Some(parent) = &spec.cgroup_parent {
+        cgroup_parent(parent)?;
+    }
+    if let Some(runtime) = &spec.runtime {
+        self::runtime(runtime, host)?;
+    }
+    if let Some(signal) = &spec.stop_signal {
+        crate::signal::parse(signal)?;
+    }
+    for mount in &spec.mounts {
+        let inherits = matches!(mount.source, model::MountSource::VolumesOf { .. });
+        if !mount.target.starts_with('/') && !inherits {
+            return Err(invalid_spec("mount target", &mount.target, "it must be an absolute path"));
+        }
+        if let model::MountSource::Tmpfs { options, .. } = &mount.source
+            && let Some(option) = options.iter().find(|option| IGNORED_TMPFS_OPTIONS.contains(&option.as_str()))
+            && matches!(spec.runtime.as_deref(), None | Some(super::BUILT_IN_RUNTIME))
+        {
+            let reason =
+                "the built-in runtime does not support this option: use a volume with type=tmpfs, or another runtime";
+            return Err(invalid_spec("tmpfs option", option, reason));
+        }
+    }
+    Ok(())
+}
+
+pub fn oom_score(spec: &ContainerSpec, host: &HostInfo) -> Result<()> {
+    match spec.oom_score_adj {
+        Some(wanted) if wanted < host.oom_score_adj && !host.capabilities.contains("SYS_RESOURCE") => {
+            Err(Error::OomScore { wanted, current: host.oom_score_adj })
+        }
+        Some(wanted) if !(-1000..=1000).contains(&wanted) => {
+            Err(invalid_spec("oom_score_adj", wanted, "expected a value from -1000 to 1000"))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn namespaces(spec: &ContainerSpec) -> Result<()> {
+    if spec.uts == NamespaceMode::Host {
+        for (key, value) in [("hostname", &spec.hostname), ("domainname", &spec.domainname)] {
+            if let Some(value) = value {
+                return Err(invalid_spec(key, value, "this option cannot be combined with the host's UTS namespace"));
+            }
+        }
+    }
+    let own_shm = matches!(spec.ipc, IpcMode::Private | IpcMode::Shareable);
+    match spec.shm_size {
+        Some(size) if !own_shm => {
+            Err(invalid_spec("shm_size", size, format!("a container with ipc {} has no private /dev/shm", spec.ipc)))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The sysctls that belong to the IPC namespace. Sysctls outside any namespace would affect the host. The UTS sysctl
+/// `kernel.domainname` is set with the `domainname` option instead.
+const IPC_SYSCTLS: [&str; 8] = [
+    "kernel.msgmax",
+    "kernel.msgmnb",
+    "kernel.msgmni",
+    "kernel.sem",
+    "kernel.shmall",
+    "kernel.shmmax",
+    "kernel.shmmni",
+    "kernel.shm_rmid_forced",
+];
+
+fn sysctls(spec: &ContainerSpec, network: &NetworkMode) -> Result<()> {
+    for name in spec.sysctls.keys() {
+        let dotted = name.replace('/', ".");
+        let is_ipc = IPC_SYSCTLS.contains(&dotted.as_str()) || dotted.starts_with("fs.mqueue.");
+        let is_net = dotted.starts_with("net.");
+        if is_ipc && !matches!(spec.ipc, IpcMode::Private | IpcMode::None | IpcMode::Shareable) {
+            return Err(invalid_spec(
+                "sysctl",
+                name,
+                format!("with ipc {} it would change a shared IPC namespace", spec.ipc),
+            ));
+        }
+        if is_net && *network == NetworkMode::Host {
+            return Err(invalid_spec("sysctl", name, "with host networking it would change the host's setting"));
+        }
+        if dotted == "kernel.domainname" {
+            return Err(invalid_spec("sysctl", name, "use the domainname option instead"));
+        }
+        if !is_ipc && !is_net {
+            return Err(invalid_spec("sysctl", name, "it is not namespaced and would affect the whole host"));
+        }
+    }
+    Ok(())
+}
+
+fn security(spec: &ContainerSpec, host: &HostInfo) -> Result<()> {
+    let security = &spec.security;
+    if let Some(profile) = &security.apparmor
+        && profile != super::UNCONFINED
+        && !host.apparmor
+    {
+        return Err(invalid_spec("apparmor profile", profile, "AppArmor is not active on this node"));
+    }
+    for label in security.labels.iter().filter(|label| *label != "disable") {
+        if !host.selinux {
+            return Err(invalid_spec("label", label, "SELinux is not active on this node"));
+        }
+        // The label is embedded in mount options, so restrict its characters.
+        if let Some(odd) = label.chars().find(|c| !c.is_ascii_alphanumeric() && !":._,-".contains(*c)) {
+            return Err(invalid_spec("label", label, format!("{odd:?} is not allowed in an SELinux label")));
+        }
+        if spec.privileged {
+            let reason =
+                "a privileged container is not confined by SELinux: remove either the label or privileged mode";
+            return Err(invalid_spec("label", label, reason));
+        }
+    }
+    if security.writable_cgroups {
+        let reason = match () {
+            () if !host.unified_cgroups => {
+                "this node uses cgroup v1, where the container could modify other containers' cgroups"
+            }
+            () if spec.cgroupns == CgroupnsMode::Host => {
+                "in the host's cgroup namespace, the container could modify the host's cgroups"
+            }
+            () if userns::id_map(spec, host).is_some() => {
+                "the remapped root user cannot write to the cgroup: run the container with --userns host"
+            }
+            () => "",
+        };
+        if !reason.is_empty() {
+            return Err(invalid_spec("writable-cgroups", true, reason));
+        }
+    }
+    if let SeccompProfile::Custom(profile) = &security.seccomp {
+        let capabilities = capabilities::resolve(spec, &host.capabilities)?;
+        let target =
+            seccomp::Target { capabilities: &capabilities, architecture: &host.architecture, kernel: host.kernel };
+        seccomp::filter(profile, target)?;
+    }
+    Ok(())
+}
+
+/// Checks that `parent` is not empty, is not a hierarchy root, and has no `.` or `..` components.
+fn cgroup_parent(parent: &str) -> Result<()> {
+    let mut parts = parent.split('/').filter(|part| !part.is_empty()).peekable();
+    if parts.peek().is_none() || parts.any(|part| matches!(part, "." | "..")) {
+        return Err(invalid_spec(
+            "cgroup_parent",
+            parent,
+            "expected a cgroup path below the hierarchy root, without . or .. components",
+        ));
+    }
+    Ok(())
+}
+
+fn runtime(name: &str, host: &HostInfo) -> Result<()> {
+    if name == super::BUILT_IN_RUNTIME || host.runtimes.contains(name) {
+        return Ok(());
+    }
+    let known: BTreeSet<&str> = host.runtimes.iter().map(String::as_str).chain([super::BUILT_IN_RUNTIME]).collect();
+    let known: Vec<&str> = known.into_iter().collect();
+    let reason =
+        format!("available runtimes: {}; register others with orca daemon --add-runtime NAME=PATH", known.join(", "));
+    Err(invalid_spec("runtime", name, reason))
+}
+
+/// Checks that the IPC namespace of container `name`, whose IPC mode is `owner_mode`, can be joined.
+pub fn check_ipc_shareable(name: &str, owner_mode: &IpcMode) -> Result<()> {
+    match owner_mode {
+        IpcMode::Shareable | IpcMode::Host => Ok(()),
+        _ => Err(invalid_spec(
+            "ipc",
+            format!("container:{name}"),
+            "that container's IPC namespace is not shareable: run it with --ipc shareable",
+        )),
+    }
+}
+
+/// Returns the name of the container whose PID namespace `mode` joins, if any.
+pub fn pid_namespace_owner(mode: &PidMode) -> Option<&str> {
+    match mode {
+        PidMode::Container(name) => Some(name),
+        PidMode::Private | PidMode::Host => None,
+    }
+}
+
+/// Returns the name of the container whose IPC namespace `mode` joins, if any.
+pub fn ipc_namespace_owner(mode: &IpcMode) -> Option<&str> {
+    match mode {
+        IpcMode::Container(name) => Some(name),
+        IpcMode::Private | IpcMode::None | IpcMode::Shareable | IpcMode::Host => None,
+    }
+}

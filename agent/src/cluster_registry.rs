@@ -1,0 +1,258 @@
+//! The built-in cluster registry, `registry.orca`. The managers store its images and serve them to all nodes.
+//!
+//! A push makes every manager replicate the image from any node that has it. Removing a tag on one manager removes it
+//! on all of them. A pull asks the managers which digest the tag refers to. A manager that was offline or newly
+//! promoted catches up with the others.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::{Method, StatusCode, Uri};
+use image::catalog::{ImageUsers, TagRecord, missed_updates};
+use image::reference::CLUSTER_DOMAIN;
+use image::registry::server::peer::CallerRole;
+use image::registry::server::route::{self, Route, TagOrDigest};
+use image::registry::server::{HttpResponse, response};
+use image::registry::{
+    DIGEST_PARAM, Error, Event, NAMESPACE_PARAM, PullRequest, PushRequest, Reporter, Result, SINCE_PARAM,
+    TransferResult,
+};
+use image::store::TagInfo;
+use image::{Digest, Reference, Store, Unpacker};
+
+use crate::containers::ContainerManager;
+use crate::executor::blocking;
+use crate::peer_images::ImageSources;
+
+/// Interval at which a manager checks the other managers for missed tag changes.
+const SYNC_INTERVAL: Duration = Duration::from_secs(60);
+/// Retry interval used if this node is not a manager, or if not all managers responded.
+const SYNC_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Returns whether `name` refers to the cluster registry.
+pub fn is_cluster_image(name: &Reference) -> bool {
+    name.domain() == CLUSTER_DOMAIN
+}
+
+fn invalid_reference(name: &Reference, reason: &'static str) -> Error {
+    Error::InvalidSetting { text: name.familiar(), reason }
+}
+
+fn now() -> i64 {
+    crate::clock::wall().0.div_euclid(1_000_000_000)
+}
+
+async fn resolve_locally(store: &Arc<Store>, name: &Reference) -> Option<TagInfo> {
+    let (store, name) = (store.clone(), name.clone());
+    blocking("looking up an image", move || Ok(store.resolve_tag(&name))).await.ok().flatten()
+}
+
+impl ImageSources {
+    /// Resolves `name` on all managers, including this node if it is one, and returns the newest result.
+    pub async fn resolve_cluster_tag(&self, store: &Arc<Store>, name: &Reference) -> Option<TagInfo> {
+        let own = if self.peers().is_manager() { resolve_locally(store, name).await } else { None };
+        let others = self.resolve_on_managers(name).await;
+        own.into_iter().chain(others).max_by_key(|known| (known.tagged_at, known.digest))
+    }
+
+    /// Pushes a local image, with all its platforms, to the other managers under its name.
+    ///
+    /// # Errors
+    /// Fails if this node is not a cluster manager, the reference has a digest, or the image is missing. Managers that
+    /// fail to replicate the image are reported as progress messages, not as errors.
+    pub async fn push_to_cluster(&self, store: &Arc<Store>, request: PushRequest, reporter: &Reporter) -> Result<()> {
+        let PushRequest { reference, all_tags: _, platform, images, credentials: _ } = request;
+        let name = reference.with_default_tag();
+        if !self.is_cluster_manager() {
+            return Err(invalid_reference(
+                &name,
+                "registry.orca images are stored on the cluster's managers: push from a manager",
+            ));
+        }
+        if name.digest().is_some() {
+            return Err(invalid_reference(&name, "cannot push a digest reference: specify a tag"));
+        }
+        let (own, wanted) = (store.clone(), name.clone());
+        let lookup = move || {
+            if !images.is_empty() {
+                own.create_index(&wanted, &images, now())?;
+            }
+            let known = own.resolve_tag(&wanted).ok_or_else(|| Error::NoLocalImage(wanted.familiar()))?;
+            let text = wanted.to_string();
+            platform.map_or(Ok(()), |platform| own.check_platform(&text, &platform))?;
+            let size = own.served_manifest(&known.digest).map_or(0, |manifest| manifest.len() as u64);
+            Ok::<_, Error>((known.digest, own.get(&text)?.id, size))
+        };
+        let lookup_result = blocking("looking up an image", move || Ok(lookup())).await;
+        let (digest, id, size) = lookup_result.map_err(|_| Error::Internal("looking up an image"))??;
+        let managers = self.peers().managers();
+        let record = TagRecord { since: self.next_timestamp(store, &name).await, digest: Some(digest) };
+        store.tag(&name.to_string(), &name, record.since)?;
+        let mut replicas = 1;
+        for (address, result) in self.registries().replicate_tag(&name, &record, &managers).await {
+            match result {
+                Ok(()) => replicas += 1,
+                Err(error) => {
+                    reporter
+                        .emit(Event::Message(format!(
+                            "Failed to replicate the image to the manager at {address}: {error}"
+                        )))
+                        .await;
+                }
+            }
+        }
+        reporter.emit(Event::Message(format!("{replicas} of {} managers have the image", managers.len() + 1))).await;
+        reporter
+            .emit(Event::Done(TransferResult { reference: name.to_string(), digest, changed: true, id, size }))
+            .await;
+        Ok(())
+    }
+
+    /// Returns whether this node is a cluster manager, and so accepts pushes to the cluster registry.
+    fn is_cluster_manager(&self) -> bool {
+        self.peers().is_manager() && self.peers().is_in_cluster()
+    }
+
+    /// Returns a timestamp later than any manager's record for `name`, regardless of clock skew.
+    async fn next_timestamp(&self, store: &Arc<Store>, name: &Reference) -> i64 {
+        let (own, others) = (store.clone(), self.registries().fetch_cluster_tags(&self.peers().managers()).await);
+        let own = blocking("listing images", move || Ok(own.published())).await.unwrap_or_default();
+        let known = others.iter().chain([&own]).filter_map(|known| known.get(&name.to_string()));
+        known.map(|known| known.since + 1).fold(now(), i64::max)
+    }
+
+    /// Removes a tag on the other managers after it was removed on this one. Offline managers catch up later.
+    pub async fn remove_cluster_tag(&self, store: &Arc<Store>, name: &Reference) {
+        if !self.is_cluster_manager() || name.tag().is_none() || name.digest().is_some() {
+            return;
+        }
+        let record = TagRecord { since: self.next_timestamp(store, name).await, digest: None };
+        let (own, removed) = (store.clone(), name.clone());
+        let stored = blocking("removing an image", move || {
+            Ok(own.remove_cluster_tag(&removed, record.since, ImageUsers::new)?)
+        })
+        .await;
+        if let Err(error) = stored {
+            tracing::warn!(%name, %error, "failed to record the removal of a tag");
+        }
+        for (address, result) in self.registries().replicate_tag(name, &record, &self.peers().managers()).await {
+            if let Err(error) = result {
+                tracing::info!(%name, %address, %error, "failed to remove the tag on another manager; it will catch up later");
+            }
+        }
+    }
+
+    /// Pulls an image from the cluster registry and tags it locally.
+    ///
+    /// # Errors
+    /// Fails if no manager has the tag or the image cannot be fetched.
+    pub async fn pull_from_cluster(
+        &self,
+        store: &Arc<Store>,
+        unpacker: &Unpacker,
+        request: PullRequest,
+        reporter: &Reporter,
+    ) -> Result<()> {
+        let name = request.reference.clone().with_default_tag();
+        // Keep the tag's original timestamp, so that a later push takes precedence.
+        let (known, named_at) = match name.digest() {
+            Some(digest) => (*digest, request.now),
+            None => {
+                let message = "no manager has this image".to_owned();
+                let unknown = || Error::ManifestUnknown { reference: name.familiar(), message };
+                let known = self.resolve_cluster_tag(store, &name).await.ok_or_else(unknown)?;
+                (known.digest, known.tagged_at)
+            }
+        };
+        let own = format!("{}@{known}", name.name());
+        if store.get(&own).is_err() {
+            let request = PullRequest { reference: own.parse()?, ..request };
+            self.registries().fetch(store, unpacker, request, &self.peers().all(), reporter).await?;
+        }
+        if name.digest().is_none() {
+            store.tag(&own, &name, named_at)?;
+        }
+        Ok(())
+    }
+}
+
+/// Handles a replication request from another manager. `PUT
+/// …/manifests/TAG?ns=registry.orca&digest=DIGEST&since=SECONDS` replicates the image, and `DELETE` removes the tag.
+/// Returns `None` for other requests.
+pub async fn handle_replication(
+    containers: &ContainerManager,
+    caller: CallerRole,
+    method: &Method,
+    uri: &Uri,
+) -> Option<HttpResponse> {
+    let is_removal = method == Method::DELETE;
+    if (method != Method::PUT && !is_removal)
+        || route::query_param(uri.query(), NAMESPACE_PARAM) != Some(CLUSTER_DOMAIN)
+    {
+        return None;
+    }
+    if caller != CallerRole::Manager {
+        return Some(response::error(StatusCode::FORBIDDEN, "DENIED", "only managers publish images"));
+    }
+    let digest =
+        route::query_param(uri.query(), DIGEST_PARAM).and_then(|text| text.replace("%3A", ":").parse::<Digest>().ok());
+    let (Ok(Route::Manifest { name, reference: TagOrDigest::Tag(tag) }), true) =
+        (route::parse(uri.path()), digest.is_none() == is_removal)
+    else {
+        return Some(response::error(StatusCode::BAD_REQUEST, "UNSUPPORTED", "a tag and a digest are needed"));
+    };
+    // Managers of the previous version do not send a timestamp.
+    let since = route::query_param(uri.query(), SINCE_PARAM).and_then(|since| since.parse().ok()).unwrap_or_else(now);
+    Some(
+        match apply_tag_record(containers, &format!("{CLUSTER_DOMAIN}/{name}:{tag}"), TagRecord { since, digest }).await
+        {
+            Ok(()) => response::from_status(if is_removal { StatusCode::ACCEPTED } else { StatusCode::CREATED }),
+            Err(error) => response::error(StatusCode::BAD_GATEWAY, "UNKNOWN", &error.to_string()),
+        },
+    )
+}
+
+/// Applies another manager's record for a tag: fetches and tags the image, or removes the tag.
+async fn apply_tag_record(containers: &ContainerManager, name: &str, record: TagRecord) -> crate::Result<()> {
+    let (store, name) = (containers.images().clone(), name.parse::<Reference>()?);
+    let Some(digest) = record.digest else {
+        let containers = containers.clone();
+        let removing = move || Ok(store.remove_cluster_tag(&name, record.since, || containers.image_users())?);
+        return blocking("removing an image", removing).await.map(drop);
+    };
+    let peers = containers.sources().peers().all();
+    let leases = containers.sources().registries().fetch_all_platforms(&store, &name.at_digest(digest), &peers).await?;
+    blocking("tagging an image", move || {
+        store.tag_manifest(&name, digest, record.since)?;
+        drop(leases);
+        Ok(())
+    })
+    .await
+}
+
+/// Periodically synchronizes cluster registry tags with the other managers while this node is a manager. This is how a
+/// new manager gets all images, and how a manager that was offline gets the pushes and removals it missed.
+pub async fn run_tag_sync(containers: ContainerManager) {
+    loop {
+        let is_complete = containers.sources().is_cluster_manager() && sync_tags(&containers).await;
+        tokio::time::sleep(if is_complete { SYNC_INTERVAL } else { SYNC_RETRY_INTERVAL }).await;
+    }
+}
+
+/// Synchronizes tags once. Returns whether all other managers responded.
+async fn sync_tags(containers: &ContainerManager) -> bool {
+    let (sources, store) = (containers.sources(), containers.images().clone());
+    let managers = sources.peers().managers();
+    let responses = sources.registries().fetch_cluster_tags(&managers).await;
+    let is_complete = responses.len() == managers.len() && !managers.is_empty();
+    let Ok(own) = blocking("listing images", move || Ok(store.published())).await else { return false };
+    for (name, record) in missed_updates(&own, responses) {
+        match apply_tag_record(containers, &name, record).await {
+            Ok(()) => tracing::info!(name, "synchronized a cluster registry tag from another manager"),
+            Err(error) => {
+                tracing::info!(name, %error, "failed to synchronize a cluster registry tag from another manager")
+            }
+        }
+    }
+    is_complete
+}

@@ -1,0 +1,464 @@
+//! Dispatches events to container state machines and executes the resulting actions.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::{ContainerId, PortSpec};
+
+use super::create::{BUILD_LABEL, complete_record, policy, volumes_pending_removal};
+use super::state::{Entry, State};
+use super::{ContainerEvent, ContainerManager, ContainerManagerInner, ContainerRecord, volumes_from};
+use crate::events::EventType;
+use crate::events::transitions::{self, StateSnapshot};
+use crate::executor::{Recovered, StartFailure, StartedRun};
+use crate::shim_client::ShimClientError;
+use crate::task::{Action, ContainerState, DesiredState, Event, StateMachine};
+use crate::{Error, Result, clock};
+
+/// The maximum time that the timer sleeps.
+const MAX_SLEEP: Duration = Duration::from_secs(3600);
+
+/// How long a start waits for the previous run to release its ports.
+const PORT_RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+
+fn has_dynamic_ports(record: &ContainerRecord) -> bool {
+    record.ports.iter().any(|port| port.choose_from.is_some())
+}
+
+impl ContainerManagerInner {
+    /// Applies an event to a container's state machine and spawns the resulting actions.
+    pub fn dispatch(self: &Arc<Self>, id: ContainerId, event: Event) {
+        let outcome = {
+            let mut state = self.state();
+            let Some(entry) = state.entries.get_mut(&id) else { return };
+            let before = StateSnapshot::capture(&entry.machine);
+            let outcome = entry.step(event, clock::now());
+            for (action, attributes) in transitions::events_between(before, StateSnapshot::capture(&entry.machine)) {
+                self.event_log.record_container(&entry.record, action, &attributes);
+            }
+            if outcome.removed {
+                self.event_log.record_container(&entry.record, "destroy", &[]);
+                if let Some(entry) = state.entries.remove(&id)
+                    && let Some(owner) = entry.record.task
+                {
+                    state.reports.insert(owner.task, entry.record.status);
+                }
+                self.db.delete_container(id);
+            } else if let Some(record) = &outcome.save {
+                self.db.save_container(record);
+            }
+            outcome
+        };
+        self.notify_changed(id, outcome.removed);
+        for action in outcome.actions {
+            self.spawn(self.clone().perform(id, action));
+        }
+    }
+
+    /// Emits the action `network` for each of the container's networks, and the action `volume` for each of its
+    /// volumes.
+    fn emit_resource_events(&self, record: &ContainerRecord, network: &str, volume: &str) {
+        if record.labels.contains_key(BUILD_LABEL) {
+            return;
+        }
+        let id = record.id.to_string();
+        for attachment in &record.attachments {
+            let name = self.executor.networks().network_plan(attachment.network).map(|network| network.name);
+            let name = name.unwrap_or_else(|| attachment.network.to_string());
+            let attributes = [("container", id.clone()), ("name", name), ("type", "bridge".into())];
+            self.event_log.record(EventType::Network, network, attachment.network.to_string(), &attributes);
+        }
+        for used in &record.volumes {
+            let attributes =
+                [("container", id.clone()), ("destination", used.target.clone()), ("driver", "local".into())];
+            self.event_log.record(EventType::Volume, volume, &used.name, &attributes);
+        }
+    }
+
+    /// Emits a volume event, such as `create` or `destroy`, for each volume in `names`.
+    pub fn emit_volume_events(&self, action: &str, names: &[String]) {
+        for name in names {
+            self.event_log.record(EventType::Volume, action, name, &[("driver", "local".into())]);
+        }
+    }
+
+    /// Emits a container event.
+    pub fn emit_event(&self, id: ContainerId, action: &str, attributes: &[(&str, String)]) {
+        if let Some(record) = self.record(id) {
+            self.event_log.record_container(&record, action, attributes);
+        }
+    }
+
+    /// Notifies subscribers, watchers and the timer that a container has changed.
+    pub fn notify_changed(&self, id: ContainerId, removed: bool) {
+        // It is fine if there are no subscribers.
+        let _ = self.events.send(ContainerEvent { id, removed });
+        self.changes.send_modify(|count| *count += 1);
+        self.wake.notify_one();
+    }
+
+    /// Marks a container as paused without emitting an event, because it was paused under the previous daemon.
+    fn adopt_pause(&self, id: ContainerId) {
+        if let Some(entry) = self.state().entries.get_mut(&id) {
+            entry.step(Event::Paused(true), clock::now());
+        }
+    }
+
+    pub fn record(&self, id: ContainerId) -> Option<ContainerRecord> {
+        self.state().entries.get(&id).map(|entry| entry.record.clone())
+    }
+
+    async fn perform(self: Arc<Self>, id: ContainerId, action: Action) {
+        match action {
+            Action::Prepare => {
+                let event = match self.prepare(id).await {
+                    Ok(()) => Event::Prepared,
+                    Err(error) => Event::PrepareFailed(error.to_string()),
+                };
+                self.dispatch(id, event);
+            }
+            Action::Start { generation } => self.run(id, generation).await,
+            Action::Signal(signal) => match self.executor.signal(id, signal).await {
+                Ok(()) => self.emit_event(id, "kill", &[("signal", signal.to_string())]),
+                // The container has already exited.
+                Err(crate::Error::ShimClient(ShimClientError::NotRunning { .. } | ShimClientError::Refused(_))) => {}
+                Err(error) => {
+                    tracing::warn!(container = %id.short(), signal, %error, "failed to deliver the stop signal");
+                }
+            },
+            Action::Kill => {
+                self.emit_event(id, "kill", &[("signal", crate::signal::KILL.to_string())]);
+                self.executor.kill(id).await;
+            }
+            Action::Resume => {
+                // A failure is harmless, because `SIGKILL` also unpauses the container.
+                if let Err(error) = self.executor.set_paused(id, false).await {
+                    tracing::debug!(container = %id.short(), %error, "failed to unpause the container");
+                }
+            }
+            Action::Probe(check) => {
+                let probe = self.executor.probe(id, check).await;
+                self.dispatch(id, Event::Probed(probe));
+            }
+            Action::Hook { phase, index, thaw } => self.hook(id, phase, index, thaw).await,
+            Action::Remove { volumes } => self.remove(id, volumes).await,
+        }
+    }
+
+    async fn prepare(&self, id: ContainerId) -> Result<()> {
+        let Some(record) = self.record(id) else { return Ok(()) };
+        let reference = if record.image_id.is_empty() { &record.spec.image } else { &record.image_id };
+        let image = match record.task {
+            Some(_) => {
+                let on_pulled = |name: &image::Reference| self.event_log.record_image_transfer("pull", name);
+                self.executor.get_or_pull_image(reference, on_pulled).await?
+            }
+            None => self.executor.image(reference).await?,
+        };
+        let (mut mounts, _) = volumes_from::mounts(&self.state(), &record)?;
+        self.resolve_image_mounts(&mut mounts).await?;
+        for warning in volumes_from::warnings(&mounts, crate::mounts::has_selinux()) {
+            tracing::warn!(container = %record.name, "{warning}");
+        }
+        let record = {
+            let mut state = self.state();
+            let (held, pending_removal) = (state.entries.held_addresses(id), volumes_pending_removal(&state));
+            let Some(entry) = state.entries.get_mut(&id) else { return Ok(()) };
+            entry.record.spec.mounts = mounts;
+            let (policy, created) =
+                complete_record(&mut entry.record, &image, self.executor.volumes(), &pending_removal)?;
+            self.emit_volume_events("create", &created);
+            entry.machine.set_policy(policy);
+            entry.record.attachments = self.executor.networks().allocate_addresses(&entry.record, &held)?;
+            entry.record.clone()
+        };
+        self.db.save_with_volumes(&record, &self.executor.volumes().for_container(&record));
+        self.executor.prepare(&record, image).await
+    }
+
+    /// Assigns free host ports to the container's dynamically published ports.
+    pub(super) fn choose_ports(&self, state: &State, id: ContainerId, ports: &mut [PortSpec]) -> Result<()> {
+        let others = state.entries.values().filter(|entry| entry.record.id != id);
+        let of = |runs| others.clone().filter(move |it| it.has_addresses() == runs).flat_map(|it| &it.record.ports);
+        self.executor.networks().choose_ports(ports, of(true), of(false))
+    }
+
+    /// Waits until the previous run has released its dynamic ports. Otherwise they would appear to be in use by another
+    /// process.
+    async fn await_port_release(&self, id: ContainerId, generation: u64) {
+        if generation > 1 && self.state().entries.get(&id).is_some_and(|entry| has_dynamic_ports(&entry.record)) {
+            drop(self.executor.networks().lock(id).lock().await);
+            self.executor.networks().wait_attempted(PORT_RELEASE_TIMEOUT).await;
+        }
+    }
+
+    /// Refreshes a container's addresses and dynamic ports before a start, and returns the updated record. Since the
+    /// last run, a network may have been recreated or a port taken.
+    fn refresh_addresses(&self, id: ContainerId) -> Option<Result<ContainerRecord>> {
+        let mut state = self.state();
+        let held = state.entries.held_addresses(id);
+        let entry = state.entries.get_mut(&id)?;
+        let attachments = match self.executor.networks().allocate_addresses(&entry.record, &held) {
+            Ok(attachments) => attachments,
+            Err(error) => return Some(Err(error)),
+        };
+        let mut record = entry.record.clone();
+        if has_dynamic_ports(&record)
+            && let Err(error) = self.choose_ports(&state, id, &mut record.ports)
+        {
+            return Some(Err(error));
+        }
+        if record.network.is_shared() {
+            match state.netns_owner(&record, self.executor.paths()) {
+                Ok(netns_owner) => self.executor.networks().set_netns_owner(id, netns_owner),
+                Err(error) => return Some(Err(error)),
+            }
+        }
+        let entry = state.entries.get_mut(&id)?;
+        entry.addressed_generation = entry.machine.generation();
+        if attachments != entry.record.attachments || record.ports != entry.record.ports {
+            (entry.record.attachments, entry.record.ports) = (attachments, record.ports);
+            self.db.save_container(&entry.record);
+        }
+        Some(Ok(entry.record.clone()))
+    }
+
+    /// Starts a container and supervises the run until it exits.
+    async fn run(self: Arc<Self>, id: ContainerId, generation: u64) {
+        self.await_payloads(id).await;
+        self.await_owners(id).await;
+        self.await_port_release(id, generation).await;
+        let addressed = match self.await_addresses(id).await {
+            Ok(()) => self.refresh_addresses(id),
+            Err(error) => Some(Err(error)),
+        };
+        let record = match addressed {
+            None => return,
+            Some(Ok(record)) => record,
+            Some(Err(error)) => {
+                self.hooks().remove(&id);
+                let StartFailure { code, message } = error.into();
+                return self.dispatch(id, Event::StartFailed { generation, code, error: message });
+            }
+        };
+        let attach = self.hooks().remove(&id);
+        let started = match self.namespace_owners(&record) {
+            Ok(peers) => self.executor.start(&record, peers, generation, attach).await,
+            Err(error) => Err(error.into()),
+        };
+        match started {
+            Ok(StartedRun { pid, started_at, child }) => {
+                self.emit_resource_events(&record, "connect", "mount");
+                self.dispatch(id, Event::Started { generation, pid, started_at });
+                self.restart_sharers();
+                self.supervise(id, generation, child).await;
+            }
+            Err(failure) => {
+                self.hold_without_lease(&record);
+                self.executor.release_mounts(id).await;
+                let event = Event::StartFailed { generation, code: failure.code, error: failure.message };
+                self.dispatch(id, event);
+            }
+        }
+    }
+
+    /// Puts a container on hold if it failed to start or exited because the node has no lease. This is not a failure:
+    /// the container resumes with the next lease.
+    fn hold_without_lease(self: &Arc<Self>, record: &ContainerRecord) {
+        let runs = || {
+            self.state().entries.get(&record.id).is_some_and(|entry| entry.machine.desired_state() == DesiredState::Run)
+        };
+        if record.needs_lease() && !self.lease.is_held() && runs() {
+            self.dispatch(record.id, Event::SetDesiredState(DesiredState::AwaitLease));
+        }
+    }
+
+    /// Waits for a run to exit, reports the exit, and tears down the run's network. The next run's network setup waits
+    /// for the teardown.
+    async fn supervise(self: Arc<Self>, id: ContainerId, generation: u64, child: Option<tokio::process::Child>) {
+        let exit = self.executor.watch(id, generation, child).await;
+        self.wait_for_delivery(id, generation).await;
+        let lock = self.executor.networks().lock(id);
+        let _removing = lock.lock().await;
+        let record = self.record(id);
+        // Release the mounts before the container can restart, because the next run holds its mounts under the same
+        // name.
+        self.executor.release_mounts(id).await;
+        if let Some(record) = &record {
+            self.hold_without_lease(record);
+        }
+        self.dispatch(id, Event::Exited { generation, exit });
+        // A replacement container may have started before this container exited.
+        self.restart_sharers();
+        self.executor.networks().remove_sandbox(id, generation).await;
+        if let Some(record) = record {
+            self.emit_resource_events(&record, "disconnect", "unmount");
+        }
+    }
+
+    async fn remove(self: &Arc<Self>, id: ContainerId, volumes: bool) {
+        let Some(record) = self.record(id) else { return };
+        let removed = async {
+            self.executor.remove(&record).await?;
+            for volume in record.volumes.iter().filter(|volume| volumes && volume.anonymous) {
+                match self.remove_volume(&volume.name, Some(id)).await {
+                    Ok(()) => self.emit_volume_events("destroy", std::slice::from_ref(&volume.name)),
+                    // Keep a volume that another container has inherited.
+                    Err(Error::NoSuchVolume(_) | Error::VolumeInUse { .. }) => {}
+                    done => done?,
+                }
+            }
+            Ok::<(), Error>(())
+        };
+        let event = match removed.await {
+            Ok(()) => Event::Removed,
+            Err(error) => Event::RemoveFailed(error.to_string()),
+        };
+        self.dispatch(id, event);
+    }
+
+    /// Removes an unused volume. If `except` is given, that container and any others that are being removed do not
+    /// count as users.
+    ///
+    /// The check and the removal of the name happen under the container state lock. Containers are registered and
+    /// inherit volumes under the same lock, so none can start using the volume in between.
+    ///
+    /// # Errors
+    /// Returns [`Error::VolumeInUse`], [`Error::NoSuchVolume`] or [`Error::Io`].
+    pub async fn remove_volume(&self, name: &str, except: Option<ContainerId>) -> Result<()> {
+        let volumes = self.executor.volumes();
+        let detached = {
+            let state = self.state();
+            let is_leaving = |id| {
+                except.is_some() && state.get(id).is_ok_and(|entry| entry.machine.state() == ContainerState::Removing)
+            };
+            let users: Vec<_> =
+                state.users_of_volume(name).filter(|user| Some(*user) != except && !is_leaving(*user)).collect();
+            if !users.is_empty() {
+                let containers = users.iter().map(ContainerId::short).collect();
+                return Err(Error::VolumeInUse { name: name.into(), containers });
+            }
+            let detached = volumes.detach(name)?;
+            // Queue the deletion before any write for a new volume with the same name.
+            self.db.delete_volume(name);
+            detached
+        };
+        let discarded = volumes.discard(detached).await;
+        if discarded.is_err()
+            && let Some(record) = volumes.get(name)
+        {
+            self.db.save_volume(&record);
+        }
+        discarded
+    }
+}
+
+impl ContainerManager {
+    /// Loads the previous daemon's container records, determines the actual state of each container, and resumes
+    /// managing it.
+    pub(crate) async fn recover(&self, records: Vec<ContainerRecord>) {
+        let shared = &self.shared;
+        for record in records {
+            let image = match record.image_id.as_str() {
+                "" => None,
+                id => shared.executor.image(id).await.ok(),
+            };
+            let created =
+                policy(&record, image.as_ref().map(|image| &image.config.config)).or_else(|_| policy(&record, None));
+            match created {
+                Ok(policy) => {
+                    let mut record = record;
+                    // Skip past the revisions of any reports that the previous daemon sent but did not save.
+                    record.status.revision += 1 << 20;
+                    if record.needs_lease()
+                        && record.lifecycle.desired_state == DesiredState::Run
+                        && !shared.lease.is_held()
+                    {
+                        record.lifecycle.desired_state = DesiredState::AwaitLease;
+                    }
+                    let machine = StateMachine::resume(policy, record.lifecycle.clone());
+                    shared.state().entries.insert(record.id, Entry::new(record, machine));
+                }
+                Err(error) => tracing::error!(container = %record.name, %error, "ignoring an invalid container record"),
+            }
+        }
+        let ids: Vec<ContainerId> = shared.state().entries.keys().copied().collect();
+        futures::future::join_all(ids.into_iter().map(|id| self.recover_one(id))).await;
+        shared.executor.unmount_unused().await;
+        shared.restart_sharers();
+        self.remove_orphaned_dirs();
+    }
+
+    async fn recover_one(&self, id: ContainerId) {
+        let shared = &self.shared;
+        let Some(record) = shared.record(id) else { return };
+        match shared.executor.recover(id).await {
+            Recovered::NeverStarted => {}
+            Recovered::Running { generation, pid, started_at, paused } => {
+                let paused = paused && !self.undo_temporary_pause(id).await;
+                shared.executor.adopt_mounts(&record);
+                shared.executor.networks().adopt(&record, generation);
+                shared.executor.networks().remove_stale_interfaces(&record, generation).await;
+                shared.dispatch(id, Event::Started { generation, pid, started_at });
+                if paused {
+                    shared.adopt_pause(id);
+                }
+                shared.spawn(shared.clone().supervise(id, generation, None));
+            }
+            Recovered::Exited { generation, exit } => {
+                shared.executor.release_network(id, generation).await;
+                shared.dispatch(id, Event::Exited { generation, exit });
+            }
+            Recovered::Failed { generation } => shared.executor.release_network(id, generation).await,
+        }
+        let again = {
+            let state = shared.state();
+            let Some(entry) = state.entries.get(&id) else { return };
+            entry.record.task.is_none()
+                && entry.machine.is_stopped()
+                && entry.machine.policy().starts_with_daemon()
+                && !entry.machine.is_active()
+        };
+        shared.dispatch(id, if again { Event::Run } else { Event::Tick });
+    }
+
+    /// Removes container directories that have no record. They remain if a creation was never acknowledged or a removal
+    /// was interrupted.
+    fn remove_orphaned_dirs(&self) {
+        let root = self.shared.executor.paths().containers();
+        let Ok(entries) = std::fs::read_dir(&root) else { return };
+        for entry in entries.flatten() {
+            let id = entry.file_name().to_str().and_then(|name| name.parse::<ContainerId>().ok());
+            let Some(id) = id.filter(|id| !self.shared.state().entries.contains_key(id)) else { continue };
+            let shared = self.shared.clone();
+            self.shared.spawn(async move {
+                tracing::warn!(container = %id.short(), "removing leftover files of a container that has no record");
+                shared.executor.remove_orphan(id).await;
+            });
+        }
+    }
+
+    /// Sends ticks to state machines when their deadlines are due. Runs until the agent shuts down.
+    pub(crate) async fn run_timer(self) {
+        loop {
+            let now = clock::now();
+            let (due, next) = {
+                let state = self.shared.state();
+                (state.entries.due(now.monotonic), state.entries.deadline())
+            };
+            for id in due {
+                self.shared.dispatch(id, Event::Tick);
+            }
+            let next = match next {
+                // The tick that was just sent has moved this deadline, so check again shortly.
+                Some(at) if at <= now.monotonic => Duration::from_millis(1),
+                Some(at) => (at - now.monotonic).min(MAX_SLEEP),
+                None => MAX_SLEEP,
+            };
+            tokio::select! {
+                () = tokio::time::sleep(next) => {}
+                () = self.shared.wake.notified() => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! Container operations: kill, pause, unpause, rename and top.
+
+use std::time::Duration;
+
+use model::{ContainerId, NetworkMode, check_object_name};
+
+use super::create::BUILD_LABEL;
+use super::state::Entry;
+use super::{ContainerManager, wait};
+use crate::cgroup::Cgroup;
+use crate::task::{ContainerState, Event, StopOptions};
+use crate::{Error, Result, signal, top};
+
+/// How long to wait for a killed container to exit, as in Docker.
+const KILL_TIMEOUT: Duration = Duration::from_secs(12);
+
+fn ensure_running(entry: &Entry) -> Result<()> {
+    match entry.machine.state() {
+        ContainerState::Running { .. } => Ok(()),
+        _ => Err(Error::NotRunning { name: entry.record.name.clone() }),
+    }
+}
+
+impl ContainerManager {
+    /// Records a signal that an attached client forwarded to a container. The restart policy treats it like a signal
+    /// from [`kill`](Self::kill).
+    pub fn record_signal(&self, id: ContainerId, signal: &str) {
+        let Ok(signal) = signal::parse(signal) else { return };
+        let terminates =
+            self.shared.state().get(id).is_ok_and(|entry| entry.machine.policy().is_termination_signal(signal));
+        if terminates {
+            self.shared.dispatch(id, Event::UserSignaled);
+        }
+    }
+
+    /// Sends a signal to a container's init process. For `SIGKILL`, waits until the container has exited.
+    ///
+    /// After a terminating signal, the restart policy does not restart the container. As in Docker, a paused container
+    /// is unpaused when it receives its stop signal.
+    ///
+    /// # Errors
+    /// Returns [`Error::NotRunning`] or [`Error::Signal`], or fails if the shim rejects the request.
+    pub async fn kill(&self, id: ContainerId, signal: &str) -> Result<()> {
+        let signal = signal::parse(signal)?;
+        let (terminates, waits, thaws, progress, before) = {
+            let state = self.shared.state();
+            let entry = state.get(id)?;
+            let policy = entry.machine.policy();
+            let terminates = policy.is_termination_signal(signal);
+            let waits = terminates
+                && policy.stops_on_user_signal()
+                && matches!(entry.machine.state(), ContainerState::Waiting { .. });
+            // A container that is starting is killed as soon as it has a process.
+            let begins = signal == signal::KILL && matches!(entry.machine.state(), ContainerState::Starting);
+            if !waits && !begins {
+                ensure_running(entry)?;
+            }
+            let thaws = entry.machine.is_paused() && signal == policy.stop_signal;
+            let before = entry.progress.borrow().exits;
+            (terminates, waits, thaws, entry.progress.subscribe(), before)
+        };
+        // The state may have changed since the check above. The state machine handles that.
+        if signal == signal::KILL {
+            self.shared.dispatch(id, Event::Stop(StopOptions::KILL));
+            let ended = tokio::time::timeout(KILL_TIMEOUT, wait::exited(progress, before)).await;
+            return ended.map_err(|_| Error::Unkillable { id: id.short(), limit: KILL_TIMEOUT });
+        }
+        if terminates {
+            self.shared.dispatch(id, Event::UserSignaled);
+        }
+        if waits {
+            return Ok(());
+        }
+        self.shared.executor.signal(id, signal).await?;
+        self.shared.emit_event(id, "kill", &[("signal", signal.to_string())]);
+        if thaws { self.unpause(id).await } else { Ok(()) }
+    }
+
+    /// Pauses all processes in a container.
+    ///
+    /// # Errors
+    /// Returns [`Error::NotRunning`] or [`Error::AlreadyPaused`], or fails if the shim rejects the request.
+    pub async fn pause(&self, id: ContainerId) -> Result<()> {
+        {
+            let state = self.shared.state();
+            let entry = state.get(id)?;
+            ensure_running(entry)?;
+            if entry.machine.is_paused() {
+                return Err(Error::AlreadyPaused { name: entry.record.name.clone() });
+            }
+        }
+        self.shared.executor.set_paused(id, true).await?;
+        self.shared.dispatch(id, Event::Paused(true));
+        Ok(())
+    }
+
+    /// Unpauses all processes in a container.
+    ///
+    /// # Errors
+    /// Returns [`Error::NotRunning`] or [`Error::NotPaused`], or fails if the shim rejects the request.
+    pub async fn unpause(&self, id: ContainerId) -> Result<()> {
+        {
+            let state = self.shared.state();
+            let entry = state.get(id)?;
+            ensure_running(entry)?;
+            if !entry.machine.is_paused() {
+                return Err(Error::NotPaused { name: entry.record.name.clone() });
+            }
+        }
+        self.shared.executor.set_paused(id, false).await?;
+        self.shared.dispatch(id, Event::Paused(false));
+        Ok(())
+    }
+
+    /// Renames a standalone container. The new name resolves on its networks when this returns.
+    ///
+    /// # Errors
+    /// Returns [`Error::NameInUse`], [`Error::Name`] or [`Error::NamedByService`].
+    pub async fn rename(&self, id: ContainerId, name: &str) -> Result<()> {
+        let name = name.strip_prefix('/').unwrap_or(name);
+        check_object_name("container", name)?;
+        let old = {
+            let mut state = self.shared.state();
+            let holder = state.by_name(name);
+            let entry = state.get_mut(id)?;
+            let current = entry.record.name.clone();
+            match holder {
+                _ if entry.record.task.is_some() => return Err(Error::NamedByService { name: current }),
+                Some(holder) if holder == id => return Err(Error::SameName { name: current }),
+                Some(holder) => return Err(Error::NameInUse { name: name.into(), holder: holder.short() }),
+                None => entry.record.name = name.into(),
+            }
+            self.shared.db.save_container(&entry.record);
+            current
+        };
+        self.shared.emit_event(id, "rename", &[("oldName", format!("/{old}"))]);
+        self.shared.executor.networks().rename(id, name).await?;
+        self.shared.notify_changed(id, false);
+        self.shared.db.flush().await
+    }
+
+    /// Emits a container event that is not a state transition, such as `exec_start: …`, `attach` or `top`.
+    pub fn emit_event(&self, id: ContainerId, action: &str, attributes: &[(&str, String)]) {
+        self.shared.emit_event(id, action, attributes);
+    }
+
+    /// Returns the IDs of the running containers, or of all containers if `all` is true. Build containers are excluded.
+    pub fn ids(&self, all: bool) -> Vec<ContainerId> {
+        let state = self.shared.state();
+        let own = state.entries.iter().filter(|(_, entry)| !entry.record.labels.contains_key(BUILD_LABEL));
+        let wanted = own.filter(|(_, entry)| all || ensure_running(entry).is_ok());
+        wanted.map(|(id, _)| *id).collect()
+    }
+
+    /// Returns the data needed to read a container's statistics: its name, init PID (if running), cgroup and network
+    /// mode.
+    pub(crate) fn stats_target(&self, id: ContainerId) -> Option<(String, Option<u32>, Cgroup, NetworkMode)> {
+        let state = self.shared.state();
+        let entry = state.entries.get(&id)?;
+        let pid = match entry.machine.state() {
+            ContainerState::Running { pid, .. } => Some(pid),
+            _ => None,
+        };
+        let record = &entry.record;
+        Some((record.name.clone(), pid, self.shared.executor.cgroup(record), record.network.clone()))
+    }
+
+    /// Lists a container's processes, with the columns selected by the ps(1) arguments in `args`.
+    ///
+    /// # Errors
+    /// Returns [`Error::NotRunning`] or [`Error::PsOption`].
+    pub fn top(&self, id: ContainerId, args: &[String]) -> Result<top::Listing> {
+        let columns = top::columns(args)?;
+        let cgroup = {
+            let state = self.shared.state();
+            let entry = state.get(id)?;
+            ensure_running(entry)?;
+            self.shared.executor.cgroup(&entry.record)
+        };
+        Ok(top::list(&columns, &cgroup.processes()))
+    }
+}

@@ -1,0 +1,166 @@
+//! Containers that join another container's network, IPC or PID namespace.
+
+use std::fs;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::{ContainerId, Timestamp};
+
+use super::index::IndexKey;
+use super::record::ContainerRecord;
+use super::state::Entry;
+use super::{ContainerManagerInner, State};
+use crate::bundle::{self, NamespaceOwner, NamespaceOwners};
+use crate::task::{ContainerState, Event, StopOptions};
+use crate::{Error, Result};
+
+/// How long a task's container waits for the containers whose namespaces it joins.
+const OWNER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Identifies one run of a container by its init PID and start time.
+pub type RunId = (u32, Timestamp);
+
+/// A running container that has joined another container's namespace.
+#[derive(Debug, PartialEq, Eq)]
+struct NamespaceSharer {
+    id: ContainerId,
+    /// The namespace's name in `/proc/<PID>/ns`: `net` or `ipc`.
+    namespace: &'static str,
+    run: RunId,
+    /// The current runs of the containers that may own the namespace.
+    owners: Vec<RunId>,
+}
+
+impl ContainerManagerInner {
+    /// Returns the init processes of the containers whose PID and IPC namespaces `record` joins. Fails if one of them
+    /// is not running.
+    pub(super) fn namespace_owners(&self, record: &ContainerRecord) -> Result<NamespaceOwners> {
+        let state = self.state();
+        let ipc = match bundle::ipc_namespace_owner(&record.spec.ipc) {
+            None => None,
+            Some(name) => {
+                let (ipc_owner, peer) = running_owner(&state, record, name)?;
+                bundle::check_ipc_shareable(name, &ipc_owner.spec.ipc)?;
+                Some(peer)
+            }
+        };
+        let pid = bundle::pid_namespace_owner(&record.spec.pid)
+            .map(|name| running_owner(&state, record, name))
+            .transpose()?;
+        Ok(NamespaceOwners { pid: pid.map(|(_, peer)| peer), ipc })
+    }
+
+    /// Waits, with a timeout, until the containers whose namespaces a task's container joins are running. Their project
+    /// may be restarting or replacing them.
+    pub(super) async fn await_owners(&self, id: ContainerId) {
+        let mut changes = self.changes.subscribe();
+        let deadline = tokio::time::Instant::now() + OWNER_TIMEOUT;
+        while self.state().lacks_owner(id) {
+            match tokio::time::timeout_at(deadline, changes.changed()).await {
+                Ok(Ok(())) => {}
+                Ok(Err(_)) | Err(_) => return,
+            }
+        }
+    }
+
+    /// Restarts containers whose shared network or IPC namespace is stale.
+    ///
+    /// A restarted container gets new namespaces, which would leave the containers that joined it stranded in the old
+    /// ones. PID namespaces need no handling, because their processes exit with the owner.
+    pub(super) fn restart_sharers(self: &Arc<Self>) {
+        let sharers = self.state().sharers();
+        let stale: Vec<NamespaceSharer> = sharers.into_iter().filter(NamespaceSharer::is_stale).collect();
+        for NamespaceSharer { id, namespace, owners, .. } in stale {
+            // Restart at most once per run of the owners, to avoid an endless restart loop.
+            match self.state().entries.get_mut(&id) {
+                Some(entry) if entry.restarted_for != owners => entry.restarted_for = owners,
+                _ => continue,
+            }
+            tracing::info!(container = %id.short(), namespace, "restarting the container because the owner of its shared namespace has a new namespace");
+            self.dispatch(id, Event::Restart { count: None, options: StopOptions::default() });
+        }
+    }
+}
+
+impl NamespaceSharer {
+    /// Returns whether at least one owner is running and no owner is in this container's namespace.
+    fn is_stale(&self) -> bool {
+        let (pid, _) = self.run;
+        let of = |pid: u32| fs::read_link(PathBuf::from(format!("/proc/{pid}/ns/{}", self.namespace))).ok();
+        let Some(own) = of(pid) else { return false };
+        !self.owners.is_empty() && !self.owners.iter().any(|(owner, _)| of(*owner).is_none_or(|other| other == own))
+    }
+}
+
+impl State {
+    /// Returns the running containers that join other containers' namespaces, with the owners. Skips one-off and
+    /// auto-remove containers, whose command must not run twice.
+    fn sharers(&self) -> Vec<NamespaceSharer> {
+        let mut found = Vec::new();
+        // Do not restart a container that was asked to stop.
+        let keeps_running = |entry: &Entry| !entry.machine.is_stopping() && !entry.machine.is_stopped();
+        let stays = |entry: &Entry| keeps_running(entry) && !entry.record.is_one_off() && !entry.record.auto_remove;
+        for entry in self.entries.with_key(&IndexKey::SharesNamespace).filter(|entry| stays(entry)) {
+            let Some(run) = current_run(entry) else { continue };
+            let record = &entry.record;
+            let mut add = |namespace, owners: Vec<&Entry>| {
+                // A container that is being stopped and replaced no longer counts as an owner.
+                let remains = |owner: &&Entry| owner.record.id != record.id && !owner.machine.is_stopping();
+                let owners = owners.into_iter().filter(remains).filter_map(current_run).collect();
+                found.push(NamespaceSharer { id: record.id, namespace, run, owners });
+            };
+            if record.network.is_shared() {
+                add("net", self.network_owners(record).unwrap_or_default());
+            }
+            if let Some(name) = bundle::ipc_namespace_owner(&record.spec.ipc) {
+                add("ipc", self.named(name));
+            }
+        }
+        found
+    }
+
+    /// Returns whether a task's container needs the namespace of a container that is not running.
+    fn lacks_owner(&self, id: ContainerId) -> bool {
+        // Stop waiting if the container itself should no longer run.
+        let waits = |entry: &&Entry| entry.record.task.is_some() && entry.machine.should_run();
+        let Some(record) = self.entries.get(&id).filter(waits).map(|entry| &entry.record) else {
+            return false;
+        };
+        // A stopping owner does not count, because its namespaces are about to disappear.
+        let stays = |owner: &Entry| current_run(owner).is_some() && !owner.machine.is_stopping();
+        let none_running = |owners: Vec<&Entry>| !owners.into_iter().any(stays);
+        let network = record.network.is_shared() && none_running(self.network_owners(record).unwrap_or_default());
+        let owner_names =
+            [bundle::ipc_namespace_owner(&record.spec.ipc), bundle::pid_namespace_owner(&record.spec.pid)];
+        network || owner_names.into_iter().flatten().any(|name| none_running(self.named(name)))
+    }
+
+    fn named(&self, name: &str) -> Vec<&Entry> {
+        self.resolve(name).ok().and_then(|id| self.entries.get(&id)).into_iter().collect()
+    }
+}
+
+fn current_run(entry: &Entry) -> Option<RunId> {
+    match entry.machine.state() {
+        ContainerState::Running { pid, started_at } => Some((pid, started_at)),
+        _ => None,
+    }
+}
+
+fn running_owner<'a>(
+    state: &'a State,
+    record: &ContainerRecord,
+    name: &str,
+) -> Result<(&'a ContainerRecord, NamespaceOwner)> {
+    let id = state.resolve(name)?;
+    if id == record.id {
+        let reason = "a container cannot share a namespace with itself".into();
+        return Err(Error::Spec { key: "container", value: name.into(), reason });
+    }
+    let entry = state.get(id)?;
+    match entry.machine.state() {
+        ContainerState::Running { pid, .. } => Ok((&entry.record, NamespaceOwner { process: pid, container: id })),
+        _ => Err(Error::NotRunning { name: entry.record.name.clone() }),
+    }
+}

@@ -1,0 +1,184 @@
+//! Static IP reservations. A standalone container can use an address outside its node's address blocks only after the
+//! managers grant a claim for it (ADR 40).
+
+use std::net::IpAddr;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use model::{AddressClaim, AttachmentSpec, ContainerId, NetworkId, ReservationStatus};
+use tokio::time::{Instant, timeout_at};
+
+use super::index::IndexKey;
+use super::{ContainerManager, ContainerManagerInner, ContainerRecord, State};
+use crate::network::claims::{needs_claim, responses, status};
+use crate::{Error, Result, clock};
+
+/// How long to wait for the managers to decide on a claim. This is longer than a leader election takes.
+const GRANT_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The static addresses that this node claims.
+#[derive(Debug, Default)]
+pub struct Claims {
+    /// The claims as last reported to the managers. A claim that is dropped and added again gets a new ticket.
+    reported: Vec<AddressClaim>,
+    /// The prospective records of containers that are being connected to a network.
+    connecting: Vec<Weak<ContainerRecord>>,
+}
+
+/// Keeps addresses claimed while a container is being connected, until its record has them or the attempt fails.
+pub struct ClaimGuard<'a> {
+    shared: &'a ContainerManagerInner,
+    record: Option<Arc<ContainerRecord>>,
+}
+
+impl Drop for ClaimGuard<'_> {
+    fn drop(&mut self) {
+        drop(self.record.take());
+        self.shared.notify_claims_changed();
+    }
+}
+
+impl ContainerManager {
+    /// Returns this node's claims, followed by its responses to other nodes' claims.
+    pub(crate) async fn claims(&self) -> Vec<AddressClaim> {
+        let networks = self.shared.executor.networks();
+        let (mut claims, answers) = {
+            // Addresses are allocated under this lock, so any later allocation sees the claims that are answered here.
+            let mut state = self.shared.state();
+            self.shared.renew_claims(&mut state);
+            let holder = |network, address| holder(&state, network, address);
+            (state.claims.reported.clone(), responses(&networks.assignments(), networks.node(), holder))
+        };
+        // Flush before responding, so that a restarted daemon also knows about these claims.
+        if !answers.is_empty() && self.shared.db.flush().await.is_ok() {
+            claims.extend(answers);
+        }
+        claims
+    }
+
+    /// Wakes the tasks that wait on claims. Call this when the managers send a claim update.
+    pub(crate) fn on_claims_updated(&self) {
+        self.shared.notify_claims_changed();
+    }
+}
+
+impl ContainerManagerInner {
+    /// Wakes the task that reports claims to the managers, and the tasks that wait for a decision.
+    fn notify_claims_changed(&self) {
+        self.changes.send_modify(|count| *count += 1);
+    }
+
+    /// Returns the container's static addresses that require a claim. A service's addresses are already reserved.
+    fn addresses_to_claim(&self, record: &ContainerRecord) -> Vec<(NetworkId, IpAddr)> {
+        let networks = self.executor.networks();
+        let mut needed = Vec::new();
+        for spec in record.network.attachments().iter().filter(|_| record.task.is_none() && !record.is_one_off()) {
+            for address in spec.ipv4_address.into_iter().chain(spec.ipv6_address) {
+                let network = networks.get_by_name(&spec.network, true);
+                let network = network.filter(|network| needs_claim(&networks.assignments(), network, address));
+                needed.extend(network.map(|network| (network.id, address)));
+            }
+        }
+        needed
+    }
+
+    /// Updates the claims to match the needs of containers that are running or about to run.
+    fn renew_claims(&self, state: &mut State) {
+        let State { entries, claims: Claims { reported, connecting }, .. } = state;
+        connecting.retain(|record| record.strong_count() > 0);
+        let connecting: Vec<Arc<ContainerRecord>> = connecting.iter().filter_map(Weak::upgrade).collect();
+        let active =
+            entries.with_key(&IndexKey::StaticIp).filter(|entry| entry.machine.is_active()).map(|entry| &entry.record);
+        let (before, node) = (std::mem::take(reported), self.executor.networks().node());
+        for record in active.chain(connecting.iter().map(Arc::as_ref)) {
+            for (network, address) in self.addresses_to_claim(record) {
+                let is_it = |claim: &AddressClaim| (claim.network, claim.address) == (network, address);
+                if !reported.iter().any(is_it) {
+                    let known = before.iter().find(|claim| is_it(claim));
+                    let ticket = known.map_or_else(|| clock::wall().0.unsigned_abs(), |claim| claim.ticket);
+                    reported.push(AddressClaim::new(network, address, node, record.name.clone(), ticket));
+                }
+            }
+        }
+    }
+
+    /// Claims the static addresses in `spec` and waits until they are granted.
+    pub(super) async fn claim_for(&self, id: ContainerId, spec: &AttachmentSpec) -> Result<ClaimGuard<'_>> {
+        let networks = self.executor.networks();
+        let mut record = self.state().get(id)?.record.clone();
+        let network = networks.find(&spec.network)?.network.name;
+        record.network = model::NetworkMode::Networks(vec![AttachmentSpec { network, ..spec.clone() }]);
+        let mut connecting = ClaimGuard { shared: self, record: None };
+        let record = connecting.record.insert(Arc::new(record));
+        self.state().claims.connecting.push(Arc::downgrade(record));
+        self.await_grants(record, false).await?;
+        Ok(connecting)
+    }
+
+    /// Waits until the static addresses of a starting container are granted.
+    pub(super) async fn await_addresses(&self, id: ContainerId) -> Result<()> {
+        let (record, wait_indefinitely) = {
+            let state = self.state();
+            let entry = state.entries.get(&id).filter(|entry| !self.addresses_to_claim(&entry.record).is_empty());
+            let Some(entry) = entry else { return Ok(()) };
+            // After a reboot, a container may restart long before the managers are up. Keep waiting, because nothing
+            // would start it again.
+            let auto_restarts = entry.record.spec.restart.condition != model::RestartCondition::No;
+            (entry.record.clone(), auto_restarts && entry.machine.generation() > 1)
+        };
+        self.await_grants(&record, wait_indefinitely).await
+    }
+
+    async fn await_grants(&self, record: &ContainerRecord, wait_indefinitely: bool) -> Result<()> {
+        let networks = self.executor.networks();
+        let (mut changes, mut deadline) = (self.changes.subscribe(), Instant::now() + GRANT_TIMEOUT);
+        let is_wanted = || self.state().entries.get(&record.id).is_some_and(|entry| entry.machine.should_run());
+        self.notify_claims_changed();
+        while let Some((claim, verdict)) = self.first_ungranted_claim(record) {
+            // Managers never decide on claims for a network that is not attachable, so fail early.
+            networks.resolve(&record.network, true)?;
+            let is_taken = matches!(verdict, Some(ReservationStatus::Taken(_)));
+            if !is_taken && timeout_at(deadline, changes.changed()).await.is_ok() {
+                continue;
+            }
+            if !is_taken && wait_indefinitely && is_wanted() {
+                deadline = Instant::now() + Duration::from_secs(1);
+                continue;
+            }
+            // Drop the claim, so that a retry gets a new ticket and a fresh decision.
+            self.state().claims.reported.retain(|reported| *reported != claim);
+            let detail = match verdict {
+                Some(ReservationStatus::Taken(holder)) => format!("belongs to {holder}: choose another address"),
+                Some(_) => {
+                    "is in the address block of a node that is not responding or runs an older version: choose another address"
+                        .into()
+                }
+                None => {
+                    "must be granted by the managers, but they are not responding or one of them runs an older version".into()
+                }
+            };
+            let network = networks.get_by_id(claim.network).map(|network| network.name).unwrap_or_default();
+            return Err(Error::NoAddress { network, reason: format!("address {} {detail}", claim.address) });
+        }
+        Ok(())
+    }
+
+    /// Returns the container's first claim that is not granted, with the managers' decision if there is one.
+    fn first_ungranted_claim(&self, record: &ContainerRecord) -> Option<(AddressClaim, Option<ReservationStatus>)> {
+        let mut state = self.state();
+        self.renew_claims(&mut state);
+        let (needed, assigned) = (self.addresses_to_claim(record), self.executor.networks().assignments());
+        let own = state.claims.reported.iter().filter(|claim| needed.contains(&(claim.network, claim.address)));
+        let mut verdicts = own.map(|claim| (claim.clone(), status(&assigned, claim).cloned()));
+        verdicts.find(|(_, verdict)| *verdict != Some(ReservationStatus::Granted))
+    }
+}
+
+/// Returns the name of the container on this node that holds `address`.
+fn holder(state: &State, network: NetworkId, address: IpAddr) -> Option<String> {
+    let mut records = state.entries.values().filter(|entry| entry.has_addresses()).map(|entry| &entry.record);
+    let has_it = |of: &&ContainerRecord| {
+        of.attachments.iter().any(|on| on.network == network && on.addresses.contains(&address))
+    };
+    records.find(has_it).map(|record| record.name.clone())
+}

@@ -1,0 +1,135 @@
+//! Stores the latest assignments, so that the node can run its tasks without a manager, even after a power failure.
+//!
+//! Each task has one row, which is written when the task changes. One encrypted row holds all secrets and configs.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use api::agent::AssignmentRecord;
+use model::{Assignments, AssignmentsDiff, Meta, Task, TaskId, TaskStatus};
+use redb::{Database, TableDefinition};
+
+use super::codec::{self, AssignedRow};
+use super::rows;
+use super::secret_store::SecretStore;
+use super::writer::{Change, Key};
+use crate::Result;
+
+/// The table of assignments. Databases from the first releases do not have it.
+pub(crate) const ASSIGNED: TableDefinition<'static, &str, &[u8]> = TableDefinition::new("assigned");
+/// The key of the row that marks the set of tasks as complete.
+const COMPLETE: &str = "complete";
+/// The key of the row that holds the secrets and configs.
+const CONTENTS: &str = "contents";
+
+/// The stored assignments, used to compute which rows must change.
+#[derive(Debug)]
+pub struct StoredAssignments {
+    secret_store: SecretStore,
+    /// The assignments that are on disk, or `None` before the first assignments arrive.
+    stored: Option<Assignments>,
+}
+
+impl StoredAssignments {
+    /// Reads the table. Secrets and configs that cannot be decrypted are skipped, because managers send them again.
+    ///
+    /// # Errors
+    /// Fails if a row or the key file is corrupt or cannot be read.
+    pub fn read(database: &Database, path: &Path) -> Result<Self> {
+        let secret_store = SecretStore::load(path)?;
+        let (mut stored, mut is_complete) = (Assignments::default(), false);
+        for (name, row) in rows(database, path, ASSIGNED, codec::read_assigned)? {
+            match row {
+                AssignedRow::Complete => is_complete = true,
+                AssignedRow::Task(task) => drop(stored.tasks.insert(task.id, Arc::new(*task))),
+                AssignedRow::Contents(encrypted) => match secret_store.decrypt(&name, &encrypted) {
+                    Ok(plain) => {
+                        let contents = codec::read_contents(&plain)
+                            .map_err(|decode_error| decode_error.into_error(path, &name))?;
+                        (stored.secrets, stored.configs) = (contents.secrets, contents.configs);
+                    }
+                    Err(error) => {
+                        tracing::warn!(%error, "failed to decrypt stored secrets and configs; waiting for a manager to send them")
+                    }
+                },
+            }
+        }
+        Ok(Self { secret_store, stored: is_complete.then_some(stored) })
+    }
+
+    /// Returns the stored tasks, secrets and configs. The tasks have no status.
+    pub fn stored(&self) -> Option<&Assignments> {
+        self.stored.as_ref()
+    }
+
+    /// Records `now` as the current assignments and returns the row changes to write. Secrets and configs are stored
+    /// only if `with_contents` is true.
+    pub fn change(&mut self, now: &Assignments, with_contents: bool) -> Vec<Change> {
+        let tasks = now.tasks.iter().map(|(id, task)| (*id, Arc::new(without_status(task)))).collect();
+        let mut next = Assignments { tasks, ..Assignments::default() };
+        if with_contents {
+            (next.secrets, next.configs) = (now.secrets.clone(), now.configs.clone());
+        }
+        let mut changes = Vec::new();
+        if self.stored.is_none() {
+            changes.push((Key::assigned(COMPLETE), Some(codec::assigned(AssignmentRecord::default()))));
+        }
+        let before = self.stored.take().unwrap_or_default();
+        if (&before.secrets, &before.configs) != (&next.secrets, &next.configs)
+            || !with_contents && self.secret_store.has_key()
+        {
+            let stored = self.encrypted_row(&next);
+            if stored.is_none() {
+                (next.secrets, next.configs) = Default::default();
+            }
+            changes.push((Key::assigned(CONTENTS), stored));
+        }
+        let AssignmentsDiff { upserts, removed_tasks, .. } = before.diff(&next);
+        changes.extend(removed_tasks.iter().map(|id| (task_key(id), None)));
+        let record = |task: Arc<Task>| {
+            codec::assigned(AssignmentRecord { task: Some(Task::clone(&task).into()), ..Default::default() })
+        };
+        changes.extend(upserts.tasks.into_iter().map(|(id, task)| (task_key(&id), Some(record(task)))));
+        self.stored = Some(next);
+        changes
+    }
+
+    /// Returns the encrypted row of secrets and configs.
+    ///
+    /// Returns `None` and deletes the key if there is nothing to store. Also returns `None` if encryption fails, for
+    /// example on a full disk. The next assignments then trigger a retry.
+    fn encrypted_row(&mut self, next: &Assignments) -> Option<Vec<u8>> {
+        let encrypted = match next.secrets.is_empty() && next.configs.is_empty() {
+            true => self.secret_store.delete_key().map(|()| None),
+            false => self.secret_store.encrypt(CONTENTS, &codec::contents(next)).map(Some),
+        };
+        match encrypted {
+            Ok(encrypted) => encrypted
+                .map(|encrypted| codec::assigned(AssignmentRecord { contents: encrypted, ..Default::default() })),
+            Err(error) => {
+                tracing::error!(%error, "failed to store secrets and configs; tasks that need them cannot start without a manager");
+                None
+            }
+        }
+    }
+}
+
+fn task_key(task: &TaskId) -> Key {
+    Key::assigned(&task.to_string())
+}
+
+/// Returns the task without the fields that change with every status report.
+fn without_status(task: &Task) -> Task {
+    Task { status: TaskStatus::default(), meta: Meta::default(), ..task.clone() }
+}
+
+/// Returns the assignments without the tasks whose secrets or configs are missing, and which therefore cannot start.
+pub fn startable_assignments(assigned: &Assignments) -> Assignments {
+    let mut startable = assigned.clone();
+    startable.tasks.retain(|_, task| {
+        let spec = &task.spec.container;
+        spec.secrets.iter().all(|file| file.id.is_none_or(|id| assigned.secrets.contains_key(&id)))
+            && spec.configs.iter().all(|file| file.id.is_none_or(|id| assigned.configs.contains_key(&id)))
+    });
+    startable
+}

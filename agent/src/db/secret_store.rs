@@ -1,0 +1,111 @@
+//! Encrypts secrets and configs at rest.
+//!
+//! The key is stored in a separate file with mode 0600, like a manager's key. No secret is written to disk in
+//! plaintext, and deleting the key file makes all stored payloads unreadable.
+
+use std::path::{Path, PathBuf};
+
+use api::aead::{AeadError, KEY_LEN, RecordCipher};
+use ring::rand::{SecureRandom, SystemRandom};
+
+use crate::identity::write_durably;
+use crate::{Error, Result};
+
+/// The name of the key file, which is in the same directory as the database.
+const KEY_FILE: &str = "contents.key";
+const KEY_FILE_HEADER: &str = "orca-contents-key 1";
+
+/// Encrypts and decrypts secret and config payloads. The key is created on first use.
+pub struct SecretStore {
+    path: PathBuf,
+    cipher: Option<RecordCipher>,
+}
+
+impl std::fmt::Debug for SecretStore {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SecretStore").field("path", &self.path).finish_non_exhaustive()
+    }
+}
+
+impl SecretStore {
+    /// Loads the key file next to `database`, if it exists.
+    ///
+    /// # Errors
+    /// Returns [`Error::Damaged`] if the key file is invalid, or [`Error::Io`] if it cannot be read.
+    pub fn load(database: &Path) -> Result<Self> {
+        let path = database.with_file_name(KEY_FILE);
+        let cipher = match std::fs::read_to_string(&path) {
+            Ok(text) => Some(parse(&text).ok_or_else(|| Error::Damaged {
+                path: path.clone(),
+                reason:
+                    "invalid or unsupported key file; remove it, and the managers will send the secrets again".into(),
+            })?),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
+            Err(error) => return Err(Error::io("read", &path)(error)),
+        };
+        Ok(Self { path, cipher })
+    }
+
+    /// Returns whether a key exists, which means that encrypted data may be stored.
+    pub fn has_key(&self) -> bool {
+        self.cipher.is_some()
+    }
+
+    /// Encrypts `content` for the row named `row`, creating the key if necessary.
+    ///
+    /// # Errors
+    /// Fails if there is no key and the key file cannot be written.
+    pub fn encrypt(&mut self, row: &str, content: &[u8]) -> Result<Vec<u8>> {
+        let cipher = match &mut self.cipher {
+            Some(cipher) => cipher,
+            none => none.insert(generate_key(&self.path)?),
+        };
+        cipher.encrypt(row.as_bytes(), content).map_err(|cause| crypto_error(&self.path, cause))
+    }
+
+    /// Decrypts the contents of the row named `row`.
+    ///
+    /// # Errors
+    /// Fails if the key is missing, or if the data is corrupt or belongs to another row.
+    pub fn decrypt(&self, row: &str, ciphertext: &[u8]) -> Result<Vec<u8>> {
+        let opened =
+            self.cipher.as_ref().ok_or(AeadError::Key).and_then(|cipher| cipher.decrypt(row.as_bytes(), ciphertext));
+        opened.map_err(|cause| crypto_error(&self.path, cause))
+    }
+
+    /// Deletes the key, which makes any remaining encrypted rows unreadable.
+    ///
+    /// # Errors
+    /// Returns [`Error::Io`] if the key file cannot be removed.
+    pub fn delete_key(&mut self) -> Result<()> {
+        self.cipher = None;
+        match std::fs::remove_file(&self.path) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(Error::io("remove", &self.path)(error)),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn crypto_error(path: &Path, cause: AeadError) -> Error {
+    Error::Damaged { path: path.into(), reason: format!("cannot encrypt or decrypt a secret or config: {cause}") }
+}
+
+fn generate_key(path: &Path) -> Result<RecordCipher> {
+    let mut key = [0; KEY_LEN];
+    SystemRandom::new().fill(&mut key).map_err(|_| crypto_error(path, AeadError::Random))?;
+    let hex: String = key.iter().map(|byte| format!("{byte:02x}")).collect();
+    write_durably(path, 0o600, format!("{KEY_FILE_HEADER}\n{hex}\n").as_bytes()).map_err(Error::io("write", path))?;
+    RecordCipher::new(&key).map_err(|cause| crypto_error(path, cause))
+}
+
+fn parse(text: &str) -> Option<RecordCipher> {
+    let hex = text.strip_prefix(KEY_FILE_HEADER)?.trim().as_bytes();
+    let mut key = [0; KEY_LEN];
+    if hex.len() != 2 * KEY_LEN {
+        return None;
+    }
+    for (byte, digits) in key.iter_mut().zip(hex.chunks(2)) {
+        *byte = u8::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()?;
+    }
+    RecordCipher::new(&key).ok()
+}

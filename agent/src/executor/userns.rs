@@ -1,0 +1,149 @@
+//! Sets up user namespaces for containers (`--userns-remap`).
+
+use std::fs;
+use std::io::Write;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use model::shim::{IdMap, SPEC_FILE, ShimSpec};
+use model::{ContainerId, MountSource};
+use net::plan::NodeKey;
+
+use super::Executor;
+use crate::bundle::NamespaceOwners;
+use crate::bundle::userns::{IdFiles, Ownership, id_map, remap, reservation, staged_root};
+use crate::containers::ContainerRecord;
+use crate::network::OwningUserns;
+use crate::{Error, Result, UsernsConfig};
+
+/// The first kernel version in which overlayfs supports idmapped layers.
+const IDMAPPED_LAYERS: (u32, u32) = (5, 19);
+
+/// Returns the staging directory for containers with a user namespace.
+///
+/// Each shim mounts there, in its own mount namespace, the paths that the container's init process must reach. Unlike
+/// the node's own directories, this directory and its ancestors are accessible to all users.
+pub fn staging_dir(key: &NodeKey) -> PathBuf {
+    PathBuf::from(format!("/run/orca-{key}"))
+}
+
+/// Returns the ID mappings for `--userns-remap`, after checking that this node supports idmapped mounts.
+///
+/// # Errors
+/// Fails if the subordinate IDs are not configured, or if the kernel or filesystem lacks support.
+pub fn load_id_map(users: &UsernsConfig, data: &Path, kernel: (u32, u32)) -> Result<IdMap> {
+    let wanted = users.remap.as_str();
+    let invalid = |reason: String| Error::Spec { key: "--userns-remap", value: wanted.into(), reason };
+    if wanted == "default" {
+        reserve(&users.databases.join("subuid"))?;
+        reserve(&users.databases.join("subgid"))?;
+    }
+    let read = |name: &str| read_database(&users.databases.join(name));
+    let (passwd, group) = (read("passwd")?, read("group")?);
+    let (subuid, subgid) = (read("subuid")?, read("subgid")?);
+    let map = remap(wanted, IdFiles { passwd: &passwd, group: &group, subuid: &subuid, subgid: &subgid })?;
+    if kernel < IDMAPPED_LAYERS {
+        let (major, minor) = kernel;
+        return Err(invalid(format!(
+            "image layers need idmapped mounts, which overlayfs supports since Linux 5.19, but this kernel is {major}.{minor}"
+        )));
+    }
+    let probe = net::netlink::userns::try_idmapped(data, &map);
+    probe.map_err(|error| {
+        let data = data.display();
+        invalid(format!(
+            "cannot create an idmapped mount of {data}: {error}; the kernel must allow user namespaces (user.max_user_namespaces), and the file system must support idmapped mounts (ext4, xfs, btrfs and f2fs do)"
+        ))
+    })?;
+    Ok(map)
+}
+
+/// Reads a file such as `/etc/subuid`, treating a missing file as empty.
+fn read_database(path: &Path) -> Result<String> {
+    match fs::read_to_string(path) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(Error::io("read", path)(error)),
+        text => Ok(text.unwrap_or_default()),
+    }
+}
+
+/// Reserves subordinate IDs for the default remap user, as useradd(8) would. No account is created, because that user
+/// never logs in.
+fn reserve(path: &Path) -> Result<()> {
+    if let Some(line) = reservation(&read_database(path)?) {
+        // A single short append is atomic, even if other processes append at the same time.
+        let mut file = fs::OpenOptions::new().append(true).create(true).open(path).map_err(Error::io("open", path))?;
+        file.write_all(line.as_bytes()).map_err(Error::io("write", path))?;
+        tracing::info!(path = %path.display(), line = line.trim(), "reserved subordinate IDs for containers");
+    }
+    Ok(())
+}
+
+/// Returns the inode number that identifies the user namespace at `path`, which is in `/proc` or the run directory.
+fn namespace_inode(path: &Path) -> Result<u64> {
+    fs::metadata(path).map(|found| found.ino()).map_err(Error::io("inspect", path))
+}
+
+impl Executor {
+    /// Returns the user namespace that must own a run's network namespace, or `None` for the host's. A container that
+    /// joins other containers' namespaces also joins the user namespace that owns them.
+    pub(super) fn network_owner(
+        &self,
+        record: &ContainerRecord,
+        peers: NamespaceOwners,
+    ) -> Result<Option<OwningUserns>> {
+        let Some(map) = id_map(&record.spec, &self.host) else { return Ok(None) };
+        let of_process = |pid: u32| PathBuf::from(format!("/proc/{pid}/ns/user"));
+        let mut owners: Vec<PathBuf> =
+            [peers.pid, peers.ipc].into_iter().flatten().map(|peer| of_process(peer.process)).collect();
+        if let Some(netns_owner) = self.networks.netns_owner(record.id).filter(|_| record.network.is_shared()) {
+            let users = self.paths.userns(&netns_owner.netns);
+            owners.push(if users.exists() { users } else { of_process(std::process::id()) });
+        }
+        let Some(first) = owners.first() else { return Ok(Some(OwningUserns::New(map.clone()))) };
+        let number = namespace_inode(first)?;
+        let invalid = |reason: &str| Error::Spec { key: "userns", value: "private".into(), reason: reason.into() };
+        if number == namespace_inode(&of_process(std::process::id()))? {
+            return Err(invalid(
+                "the container whose namespace is shared uses the host's user namespace: run this container with --userns host too",
+            ));
+        }
+        for owner in &owners {
+            if namespace_inode(owner)? != number {
+                return Err(invalid("the containers whose namespaces are shared are in different user namespaces"));
+            }
+        }
+        Ok(Some(OwningUserns::Existing(first.clone())))
+    }
+
+    /// Returns the ID space of the files at the mount source `source`.
+    ///
+    /// Files in volumes have container IDs, like files in layers. Files in bind mounts have them only if idmapped binds
+    /// are enabled. A volume that points to a host path has host IDs.
+    pub(super) fn source_ownership(&self, record: &ContainerRecord, source: &Path) -> Ownership {
+        let is_bind = |mount: &model::Mount| match &mount.source {
+            MountSource::Bind { path, .. } => Path::new(path) == source,
+            _ => false,
+        };
+        if self.host.idmapped_binds && record.spec.mounts.iter().any(is_bind) {
+            return Ownership::Bind;
+        }
+        let held = self.volumes.mounts();
+        let part = |index: usize| held.subpath_point(record.id, index) == source;
+        let part =
+            record.spec.mounts.iter().enumerate().find(|(index, _)| part(*index)).map(|(_, mount)| &mount.target);
+        let of_volume = record.volumes.iter().any(|volume| {
+            let is_in_volume =
+                source.starts_with(self.volumes.mountpoint(&volume.name)) || part == Some(&volume.target);
+            is_in_volume && !self.volumes.is_host_path(&volume.name)
+        });
+        if of_volume { Ownership::Volume } else { Ownership::Host }
+    }
+
+    /// Returns the path at which the shim of a running container has mounted its root filesystem.
+    pub fn mounted_root(&self, id: ContainerId) -> PathBuf {
+        let spec = fs::read(self.paths.bundle(id).join(SPEC_FILE)).ok();
+        let spec: Option<ShimSpec> = spec.and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let staged = spec.and_then(|spec| spec.users).map(|users| staged_root(&users.stage));
+        staged.unwrap_or_else(|| self.paths.rootfs(id))
+    }
+}

@@ -1,0 +1,396 @@
+//! Prepares all mounts of one container on the host.
+
+use std::fs;
+use std::io::{self, Read, Write};
+use std::net::{IpAddr, Ipv4Addr};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, chown};
+use std::path::{Path, PathBuf};
+
+use image::MergedRoot;
+use model::shim::IdMap;
+use model::user::UserDatabase;
+use model::{Assignments, FileTarget, NetworkMode, Propagation};
+use rustix::fs::Mode;
+
+use super::secrets::{SecretPayloads, fix_ownership, write_payload};
+use super::{Volumes, etc_files, relabel, spec_mounts, templated, user_database};
+use crate::bundle::{MountPoint, selinux};
+use crate::containers::{ContainerRecord, VolumeUse};
+use crate::paths::Paths;
+use crate::templating::TemplateContext;
+use crate::{Error, Result};
+
+/// The largest `hosts` or `hostname` file that is read back, in bytes. The container can write to both.
+const MAX_ETC_FILE_BYTES: u64 = 16 << 20;
+
+/// The network settings that go into a container's `/etc` files.
+#[derive(Debug, Clone)]
+pub struct EtcFileInput {
+    pub hostname: String,
+    /// The container's IP addresses.
+    pub addresses: Vec<IpAddr>,
+    /// The node's address as seen from the container, used for `host-gateway`.
+    pub gateway: Option<IpAddr>,
+    /// The directory with the `/etc` files of the container whose network is shared, if any.
+    pub shared_dir: Option<PathBuf>,
+}
+
+/// The node resources and settings that are needed to prepare a container's mounts.
+pub struct MountContext<'a> {
+    /// The node's directories.
+    pub paths: &'a Paths,
+    /// The node's volumes.
+    pub volumes: &'a Volumes,
+    /// The container's current root filesystem: its writable layer on top of the image layers.
+    pub root: &'a MergedRoot,
+    /// The node's images.
+    pub images: Images<'a>,
+    /// The assignments that contain the secret and config payloads.
+    pub contents: &'a Assignments,
+    /// The kernel's major and minor version.
+    pub kernel: (u32, u32),
+    /// The node's hostname.
+    pub hostname: &'a str,
+    /// The CPU architecture: `x86_64` or `aarch64`.
+    pub architecture: &'a str,
+    /// The holder on whose behalf filesystems are mounted.
+    pub holder: &'a str,
+    /// The container's ID mappings, or `None` if it uses the host's user namespace.
+    pub map: Option<&'a IdMap>,
+}
+
+/// Access to the images that image mounts refer to.
+#[derive(Clone, Copy)]
+pub struct Images<'a> {
+    pub store: &'a image::Store,
+    pub unpacker: &'a image::Unpacker,
+}
+
+impl MountContext<'_> {
+    /// Returns whether the mounts are for running the container, as opposed to only accessing its files.
+    pub(super) fn for_run(&self, record: &ContainerRecord) -> bool {
+        self.holder == record.id.to_string()
+    }
+
+    /// Returns the root filesystem and path from which to populate `volume` if it is empty.
+    ///
+    /// Returns `None` for a host directory when the container has a user namespace, because that directory uses host
+    /// IDs rather than container IDs.
+    pub(super) fn populate_from<'s>(&'s self, volume: &'s VolumeUse) -> Option<(&'s MergedRoot, &'s str)> {
+        let is_hosts = self.map.is_some() && self.volumes.is_host_path(&volume.name);
+        (!is_hosts).then_some((self.root, volume.target.as_str()))
+    }
+
+    /// Maps a container UID and GID to host IDs.
+    fn to_host_ids(&self, (uid, gid): (u32, u32)) -> Result<(u32, u32)> {
+        let Some(map) = self.map else { return Ok((uid, gid)) };
+        map.uid(uid).zip(map.gid(gid)).ok_or_else(|| Error::Spec {
+            key: "owner",
+            value: format!("{uid}:{gid}"),
+            reason: "the container's user namespace has no such user or group".into(),
+        })
+    }
+}
+
+/// Prepares all mounts of a container.
+///
+/// # Errors
+/// Fails if a mount source is missing, a user is unknown, or no manager has sent a secret or config.
+pub fn prepare_all(
+    record: &ContainerRecord,
+    names: &EtcFileInput,
+    context: &MountContext<'_>,
+) -> Result<Vec<MountPoint>> {
+    let mut points = etc_file_mounts(record, names, context)?;
+    points.extend(secrets(record, context)?);
+    points.extend(configs(record, context)?);
+    label(record, names, &points)?;
+    points.splice(ETC_FILE_COUNT..ETC_FILE_COUNT, declared_mounts(record, context)?);
+    // A user's mount overrides a generated `/etc` file with the same target.
+    let targets: Vec<_> = record.spec.mounts.iter().map(|mount| mount.target.clone()).collect();
+    let mut index = 0;
+    points.retain(|point| {
+        index += 1;
+        index > ETC_FILE_COUNT || !targets.contains(&point.target)
+    });
+    Ok(points)
+}
+
+/// Prepares only the mounts whose contents outlive a run: volumes and bind mounts.
+///
+/// # Errors
+/// Fails if a mount source is missing.
+pub fn prepare_persistent(record: &ContainerRecord, context: &MountContext<'_>) -> Result<Vec<MountPoint>> {
+    Ok(declared_mounts(record, context)?.into_iter().filter(|point| point.kind == "bind").collect())
+}
+
+/// Prepares the mounts that the spec and the image declare.
+fn declared_mounts(record: &ContainerRecord, context: &MountContext<'_>) -> Result<Vec<MountPoint>> {
+    let mounts = &record.spec.mounts;
+    let mut points = Vec::new();
+    for (index, mount) in mounts.iter().enumerate() {
+        points.push(spec_mounts::prepare_mount(record, index, mount, context)?);
+    }
+    for volume in &record.volumes {
+        if !mounts.iter().any(|mount| mount.target == volume.target) {
+            let source = context.volumes.source(&volume.name, context.populate_from(volume), context.holder)?;
+            relabel_shared(record, &source, context)?;
+            points.push(bind(&volume.target, source, false, Propagation::Rprivate));
+        }
+    }
+    Ok(points)
+}
+
+/// Gives a volume the SELinux label that all containers may access, if SELinux confines this container. This matches
+/// Docker, which mounts volumes with `z`.
+pub(super) fn relabel_shared(record: &ContainerRecord, source: &Path, context: &MountContext<'_>) -> Result<()> {
+    match relabel::labels(record).filter(|_| context.for_run(record)) {
+        Some(labels) => relabel::set_once(source, &selinux::shared_label(&labels.mount)),
+        None => Ok(()),
+    }
+}
+
+/// Labels the generated files, secrets and configs, so that a container confined by SELinux can read them.
+fn label(record: &ContainerRecord, names: &EtcFileInput, own: &[MountPoint]) -> Result<()> {
+    let Some(labels) = relabel::labels(record) else { return Ok(()) };
+    let shared = selinux::shared_label(&labels.mount);
+    for (index, point) in own.iter().enumerate() {
+        // With a shared network, the `/etc` files also belong to another container.
+        let is_shared = index < ETC_FILE_COUNT && names.shared_dir.is_some();
+        relabel::set(&point.source, if is_shared { &shared } else { &labels.mount })?;
+    }
+    Ok(())
+}
+
+/// The number of generated `/etc` files: `hosts`, `hostname` and `resolv.conf`.
+const ETC_FILE_COUNT: usize = 3;
+
+pub(super) fn bind(target: &str, source: PathBuf, read_only: bool, propagation: Propagation) -> MountPoint {
+    let access = if read_only { "ro" } else { "rw" };
+    let options = ["rbind", access, propagation.as_str()].map(String::from).to_vec();
+    MountPoint { target: target.into(), kind: "bind", source, options }
+}
+
+fn etc_file_mounts(
+    record: &ContainerRecord,
+    names: &EtcFileInput,
+    context: &MountContext<'_>,
+) -> Result<Vec<MountPoint>> {
+    if let Some(dir) = &names.shared_dir {
+        let shared = |name| bind(&format!("/etc/{name}"), dir.join(name), record.spec.read_only, Propagation::Rprivate);
+        return Ok(["hosts", "hostname", "resolv.conf"].map(shared).to_vec());
+    }
+    let dir = context.paths.files(record.id);
+    fs::DirBuilder::new().recursive(true).mode(0o755).create(&dir).map_err(Error::io("create", &dir))?;
+    let spec = &record.spec;
+    let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
+    let shares_host = record.network == NetworkMode::Host;
+    let host_hosts = shares_host.then(|| read("/etc/hosts"));
+    let gateway = names.gateway.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
+    let hosts = etc_files::hosts(spec, &names.hostname, &names.addresses, gateway, host_hosts.as_deref());
+    let resolv = match record.network {
+        NetworkMode::Networks(_) => etc_files::resolv_conf(spec, &read("/etc/resolv.conf")),
+        _ => etc_files::host_resolv_conf(spec, &read("/etc/resolv.conf")),
+    };
+    let files = [("hosts", hosts), ("hostname", format!("{}\n", names.hostname)), ("resolv.conf", resolv)];
+    let write = |(name, content): (&str, String)| {
+        let path = dir.join(name);
+        // Write in place, because a restarting container may still have the file open.
+        fs::write(&path, content).map_err(Error::io("write", &path))?;
+        rustix::fs::chmod(&path, Mode::from_raw_mode(0o644)).map_err(Error::io("set the mode of", &path))?;
+        let (uid, gid) = context.to_host_ids((0, 0))?;
+        chown(&path, Some(uid), Some(gid)).map_err(Error::io("set the owner of", &path))?;
+        Ok(bind(&format!("/etc/{name}"), path, record.spec.read_only, Propagation::Rprivate))
+    };
+    files.into_iter().map(write).collect()
+}
+
+/// Reads a container's hostname from the `hostname` file in `dir`.
+///
+/// # Errors
+/// Fails if the file cannot be read.
+pub fn hostname(dir: &Path) -> Result<String> {
+    Ok(read_etc_file(&dir.join("hostname"))?.trim().to_owned())
+}
+
+/// Returns open options with `O_NONBLOCK`. A container can hold a lease on its files in `/etc`, which would otherwise
+/// block open(2) for 45 seconds (fcntl(2), "Leases").
+fn nonblocking_options() -> fs::OpenOptions {
+    let mut options = fs::OpenOptions::new();
+    options.custom_flags(libc::O_NONBLOCK);
+    options
+}
+
+fn write_etc_file(path: &Path, text: &str) -> Result<()> {
+    let file = nonblocking_options().write(true).create(true).truncate(true).open(path);
+    file.and_then(|mut file| file.write_all(text.as_bytes())).map_err(Error::io("write", path))
+}
+
+fn read_etc_file(path: &Path) -> Result<String> {
+    let read = || {
+        let mut text = String::new();
+        if nonblocking_options().read(true).open(path)?.take(MAX_ETC_FILE_BYTES + 1).read_to_string(&mut text)? as u64
+            > MAX_ETC_FILE_BYTES
+        {
+            return Err(io::Error::other(format!("the container has made it larger than {MAX_ETC_FILE_BYTES} bytes")));
+        }
+        Ok(text)
+    };
+    read().map_err(Error::io("read", path))
+}
+
+/// Updates a running container's `hosts` and `resolv.conf` from the networks in `before` to those in `after`.
+///
+/// # Errors
+/// Fails if a file cannot be read or written.
+pub fn update_network_files(
+    dir: &Path,
+    hostname: &str,
+    before: &ContainerRecord,
+    after: &ContainerRecord,
+) -> Result<()> {
+    let addresses = |record: &ContainerRecord| -> Vec<IpAddr> {
+        record.attachments.iter().flat_map(|attachment| attachment.addresses.clone()).collect()
+    };
+    let path = dir.join("hosts");
+    let hosts = read_etc_file(&path)?;
+    let hosts = etc_files::update_hosts(&hosts, &after.spec, hostname, &addresses(before), &addresses(after));
+    write_etc_file(&path, &hosts)?;
+    if before.attachments.is_empty() != after.attachments.is_empty() {
+        let host_file = fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
+        let path = dir.join("resolv.conf");
+        let text = match after.network {
+            NetworkMode::Networks(_) => etc_files::resolv_conf(&after.spec, &host_file),
+            _ => etc_files::host_resolv_conf(&after.spec, &host_file),
+        };
+        write_etc_file(&path, &text)?;
+    }
+    Ok(())
+}
+
+/// Resolves the owner of a secret or config file to a host UID and GID.
+fn owner(target: &FileTarget, context: &MountContext<'_>) -> Result<(u32, u32)> {
+    let or_root = |text: &str| if text.is_empty() { "0".to_owned() } else { text.to_owned() };
+    let spec = format!("{}:{}", or_root(&target.uid), or_root(&target.gid));
+    // Numeric IDs resolve without reading the container's user database.
+    let user = match UserDatabase::default().resolve(&spec) {
+        Ok(user) => user,
+        Err(_) => user_database(context.root)?.resolve(&spec)?,
+    };
+    context.to_host_ids((user.uid, user.gid))
+}
+
+/// Stores the secret and config payloads of a new container. They are readable only by root until the container starts
+/// and their owners are known.
+///
+/// # Errors
+/// Fails if a file cannot be written.
+pub fn store_payloads(paths: &Paths, record: &ContainerRecord, contents: &SecretPayloads) -> Result<()> {
+    let keep = |dir: &Path, index: usize, content: &[u8], target: &FileTarget| {
+        let target = FileTarget { mode: 0o400, ..target.clone() };
+        write_payload(dir, &index.to_string(), content, &target, (0, 0)).map(drop)
+    };
+    let dir = paths.secrets().join(record.id.to_string());
+    for (index, (file, content)) in record.spec.secrets.iter().zip(&contents.secrets).enumerate() {
+        keep(&dir, index, content.reveal(), &file.file)?;
+    }
+    let dir = paths.files(record.id).join("configs");
+    for (index, (file, content)) in record.spec.configs.iter().zip(&contents.configs).enumerate() {
+        keep(&dir, index, content, &file.file)?;
+    }
+    Ok(())
+}
+
+/// Returns the payload of the container's secret at `index`, if a manager has sent it.
+fn secret_content<'a>(record: &ContainerRecord, index: usize, contents: &'a Assignments) -> Option<&'a [u8]> {
+    let id = record.spec.secrets.get(index)?.id?;
+    contents.secrets.get(&id).map(model::SecretData::reveal)
+}
+
+fn config_content<'a>(record: &ContainerRecord, index: usize, contents: &'a Assignments) -> Option<&'a [u8]> {
+    let id = record.spec.configs.get(index)?.id?;
+    contents.configs.get(&id).map(Vec::as_slice)
+}
+
+/// Renders a templated secret or config for the container.
+fn render_template(
+    kind: &'static str,
+    name: &str,
+    text: &[u8],
+    record: &ContainerRecord,
+    context: &MountContext<'_>,
+) -> Result<Vec<u8>> {
+    let contents = context.contents;
+    let task = record.task.and_then(|task| contents.tasks.get(&task.task));
+    let service = task.and_then(|task| contents.endpoints.get(&task.service));
+    let names = task.map(|task| TemplateContext::new(task, service, context.hostname)).unwrap_or_default();
+    let secret = |index| secret_content(record, index, contents);
+    let config = |index| config_content(record, index, contents);
+    let (spec, architecture) = (&record.spec, context.architecture);
+    templated::render(
+        kind,
+        name,
+        text,
+        &templated::RenderContext { spec, names: &names, architecture, secret: &secret, config: &config },
+    )
+}
+
+/// Returns the directory and file name for the container's secret at `index`. The directory is on a tmpfs.
+fn secret_location(paths: &Paths, record: &ContainerRecord, index: usize) -> (PathBuf, String) {
+    (paths.secrets().join(record.id.to_string()), index.to_string())
+}
+
+/// Returns the directory and file name for the container's config at `index`. Templated configs are stored on the
+/// tmpfs, because they may include secrets.
+fn config_location(paths: &Paths, record: &ContainerRecord, index: usize) -> (PathBuf, String) {
+    match record.spec.configs.get(index).is_some_and(|file| file.template) {
+        true => (paths.secrets().join(record.id.to_string()), format!("config-{index}")),
+        false => (paths.files(record.id).join("configs"), index.to_string()),
+    }
+}
+
+/// Returns whether the files for all of a container's secrets and configs still exist from an earlier run.
+pub fn payloads_exist(paths: &Paths, record: &ContainerRecord) -> bool {
+    let exists = |(dir, name): (PathBuf, String)| dir.join(name).exists();
+    (0..record.spec.secrets.len()).all(|index| exists(secret_location(paths, record, index)))
+        && (0..record.spec.configs.len()).all(|index| exists(config_location(paths, record, index)))
+}
+
+fn secrets(record: &ContainerRecord, context: &MountContext<'_>) -> Result<Vec<MountPoint>> {
+    let prepare_one = |(index, file): (usize, &model::SecretFile)| {
+        let (dir, name) = secret_location(context.paths, record, index);
+        let path = match secret_content(record, index, context.contents) {
+            Some(content) if file.template => {
+                let content = render_template("secret", &file.secret, content, record, context)?;
+                write_payload(&dir, &name, &content, &file.file, owner(&file.file, context)?)?
+            }
+            Some(content) => write_payload(&dir, &name, content, &file.file, owner(&file.file, context)?)?,
+            // The file from an earlier run is still on the tmpfs, so no manager is needed.
+            None if dir.join(&name).exists() => {
+                fix_ownership(&dir.join(&name), &file.file, owner(&file.file, context)?)?
+            }
+            None => return Err(Error::PayloadMissing { kind: "secret", name: file.secret.clone() }),
+        };
+        Ok(bind(&file.file.path, path, true, Propagation::Rprivate))
+    };
+    record.spec.secrets.iter().enumerate().map(prepare_one).collect()
+}
+
+fn configs(record: &ContainerRecord, context: &MountContext<'_>) -> Result<Vec<MountPoint>> {
+    let prepare_one = |(index, file): (usize, &model::ConfigFile)| {
+        let (dir, name) = config_location(context.paths, record, index);
+        let path = match config_content(record, index, context.contents) {
+            Some(content) if file.template => {
+                let content = render_template("config", &file.config, content, record, context)?;
+                write_payload(&dir, &name, &content, &file.file, owner(&file.file, context)?)?
+            }
+            Some(content) => write_payload(&dir, &name, content, &file.file, owner(&file.file, context)?)?,
+            None if dir.join(&name).exists() => {
+                fix_ownership(&dir.join(&name), &file.file, owner(&file.file, context)?)?
+            }
+            None => return Err(Error::PayloadMissing { kind: "config", name: file.config.clone() }),
+        };
+        Ok(bind(&file.file.path, path, true, Propagation::Rprivate))
+    };
+    record.spec.configs.iter().enumerate().map(prepare_one).collect()
+}

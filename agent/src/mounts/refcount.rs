@@ -1,0 +1,234 @@
+//! Reference-counted mounts on the host: volumes backed by filesystems, images, and subpaths.
+//!
+//! Each is mounted when the first container needs it and unmounted when the last one exits. The references can be
+//! rebuilt from the running containers, so a killed daemon leaks nothing. The next daemon registers the mounts of
+//! running containers and unmounts the rest.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use model::ContainerId;
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use rustix::mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
+
+use crate::keyed_lock::KeyedLocks;
+use crate::{Error, Result};
+
+/// A set of host mounts, each with the holders that use it.
+#[derive(Debug)]
+pub struct RefCountedMounts {
+    root: PathBuf,
+    /// The holders of each mount point. Never locked during a mount, so an unresponsive file server blocks only the
+    /// callers that need that server.
+    holders: Mutex<BTreeMap<PathBuf, BTreeSet<String>>>,
+    /// Per-mount-point locks, held while mounting or unmounting. The keys are paths as they appear in the mount table.
+    mount_locks: KeyedLocks<PathBuf, Mutex<()>>,
+}
+
+impl RefCountedMounts {
+    /// Creates an empty set. Image and subpath mount points are created in `root`.
+    pub fn new(root: PathBuf) -> Self {
+        Self { root, holders: Mutex::default(), mount_locks: KeyedLocks::default() }
+    }
+
+    fn holders(&self) -> MutexGuard<'_, BTreeMap<PathBuf, BTreeSet<String>>> {
+        self.holders.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the mount point for an image.
+    pub fn image_point(&self, id: &str) -> PathBuf {
+        self.root.join(format!("image-{}", id.trim_start_matches("sha256:")))
+    }
+
+    /// Returns the mount point for a volume or image subpath. `index` is the mount's position in the container's spec.
+    pub fn subpath_point(&self, container: ContainerId, index: usize) -> PathBuf {
+        self.root.join(format!("{container}-{index}"))
+    }
+
+    /// Adds `holder` as a user of `point`, first calling `make` to mount it if it is not mounted.
+    ///
+    /// # Errors
+    /// Returns any error from `make`, in which case `holder` is not added.
+    pub fn acquire(&self, point: &Path, holder: &str, make: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
+        let lock = self.mount_locks.get(mount_table_path(point));
+        let _alone = lock.lock().unwrap_or_else(PoisonError::into_inner);
+        // Do not access a path that is already mounted, because its file server may be unresponsive.
+        if !is_mounted(point)? {
+            // Remove a leftover file that was the mount point of a subpath.
+            if fs::symlink_metadata(point).is_ok_and(|left| left.is_file()) {
+                fs::remove_file(point).map_err(Error::io("remove", point))?;
+            }
+            let made = fs::DirBuilder::new().recursive(true).mode(0o755).create(point);
+            made.map_err(Error::io("create", point))?;
+            make(point)?;
+        }
+        self.adopt(point, holder);
+        Ok(())
+    }
+
+    /// Adds `holder` as a user of `point` without mounting it, for example for a container that the previous daemon
+    /// started.
+    pub fn adopt(&self, point: &Path, holder: &str) {
+        self.holders().entry(point.to_path_buf()).or_default().insert(holder.to_owned());
+    }
+
+    /// Releases all mounts of `holder`, and unmounts those that have no other holder.
+    pub fn release(&self, holder: &str) {
+        let of_holder = |(point, users): (&PathBuf, &BTreeSet<String>)| users.contains(holder).then(|| point.clone());
+        let points: Vec<PathBuf> = self.holders().iter().filter_map(of_holder).collect();
+        for point in points {
+            let lock = self.mount_locks.get(mount_table_path(&point));
+            let _alone = lock.lock().unwrap_or_else(PoisonError::into_inner);
+            if self.remove_holder(&point, holder) {
+                self.unmount(&point);
+            }
+        }
+    }
+
+    /// Removes `holder` from `point`, and returns whether it was the last holder.
+    fn remove_holder(&self, point: &Path, holder: &str) -> bool {
+        let mut holders = self.holders();
+        let Some(users) = holders.get_mut(point) else { return false };
+        users.remove(holder);
+        let last = users.is_empty();
+        if last {
+            holders.remove(point);
+        }
+        last
+    }
+
+    /// Unmounts everything below the mount root or `volumes` that has no holder, such as mounts left by the previous
+    /// daemon.
+    pub fn unmount_unused(&self, volumes: &Path) {
+        for root in [self.root.as_path(), volumes] {
+            for point in
+                mounted_at(root).unwrap_or_default().into_iter().rev().filter(|point| *point != canonical(root))
+            {
+                let lock = self.mount_locks.get(point.clone());
+                // Skip a point that is being mounted, because it is about to get a holder.
+                let Ok(_alone) = lock.try_lock() else { continue };
+                if !self.holders().keys().any(|held| mount_table_path(held) == point) {
+                    self.unmount(&point);
+                }
+            }
+        }
+    }
+
+    fn unmount(&self, point: &Path) {
+        // Containers have their own copies of the mount. A lazy unmount removes the host's copy even if the filesystem
+        // is busy.
+        if let Err(errno) = umount2(point, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW) {
+            tracing::warn!(point = %point.display(), %errno, "failed to unmount a volume's file system");
+            return;
+        }
+        if point.starts_with(canonical(&self.root)) || point.starts_with(&self.root) {
+            // Never remove recursively, in case something is still mounted here.
+            let _ = fs::remove_dir(point).or_else(|_| fs::remove_file(point));
+        }
+    }
+}
+
+/// Unmounts everything at or below `dir`.
+///
+/// # Errors
+/// Fails if a mount remains. Removing the directory would then delete that mount's files.
+pub fn unmount_all(dir: &Path) -> Result<()> {
+    for point in mounted_at(dir)?.into_iter().rev() {
+        umount2(&point, MntFlags::MNT_DETACH).map_err(Error::io("unmount", &point))?;
+    }
+    match mounted_at(dir)?.first() {
+        None => Ok(()),
+        Some(point) => Err(Error::io("unmount", point)(std::io::Error::from(std::io::ErrorKind::ResourceBusy))),
+    }
+}
+
+/// Returns the mount points at or below `dir`, in mount order.
+fn mounted_at(dir: &Path) -> Result<Vec<PathBuf>> {
+    let dir = canonical(dir);
+    Ok(mount_points()?.into_iter().filter(|point| point.starts_with(&dir)).collect())
+}
+
+/// Returns whether `point` itself is a mount point.
+pub fn is_mounted(point: &Path) -> Result<bool> {
+    let point = mount_table_path(point);
+    Ok(mount_points()?.contains(&point))
+}
+
+/// Returns all mount points in mount order (proc_pid_mountinfo(5)).
+fn mount_points() -> Result<Vec<PathBuf>> {
+    let path = Path::new("/proc/self/mountinfo");
+    let text = fs::read_to_string(path).map_err(Error::io("read", path))?;
+    Ok(text.lines().filter_map(|line| line.split(' ').nth(4)).map(unescape).collect())
+}
+
+/// Returns `point` as it appears in the mount table. Only its parent is canonicalized, because the mount itself may
+/// belong to an unresponsive file server.
+fn mount_table_path(point: &Path) -> PathBuf {
+    match (point.parent(), point.file_name()) {
+        (Some(parent), Some(name)) => canonical(parent).join(name),
+        _ => point.to_path_buf(),
+    }
+}
+
+/// Canonicalizes a directory that is not itself one of the managed mount points. Returns the path unchanged on error.
+fn canonical(path: &Path) -> PathBuf {
+    fs::canonicalize(path).unwrap_or_else(|_| path.to_path_buf())
+}
+
+/// Decodes mountinfo's octal escapes for space, tab, newline and backslash.
+fn unescape(field: &str) -> PathBuf {
+    let mut text = field.to_owned();
+    for (escape, plain) in [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")] {
+        text = text.replace(escape, plain);
+    }
+    text.into()
+}
+
+/// Mounts an image's layers read-only at `point`. `layers` is ordered topmost first.
+///
+/// # Errors
+/// Fails if the kernel rejects the mount, for example because the layer list exceeds one page of options.
+pub fn mount_layers(layers: &[PathBuf], point: &Path) -> Result<()> {
+    let open = |path: &PathBuf| -> Result<OwnedFd> {
+        let flags = rustix::fs::OFlags::PATH | rustix::fs::OFlags::DIRECTORY | rustix::fs::OFlags::CLOEXEC;
+        rustix::fs::open(path, flags, rustix::fs::Mode::empty()).map_err(Error::io("open", path))
+    };
+    let fds = layers.iter().map(open).collect::<Result<Vec<_>>>()?;
+    let failed = Error::io("mount the image at", point);
+    if let [only] = fds.as_slice() {
+        bind_fd(only, point)?;
+        let flags = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY;
+        return mount(None::<&str>, point, None::<&str>, flags, None::<&str>).map_err(failed);
+    }
+    let names: Vec<String> = fds.iter().map(|fd| format!("/proc/self/fd/{}", fd.as_raw_fd())).collect();
+    let options = format!("lowerdir={}", names.join(":"));
+    mount(Some("overlay"), point, Some("overlay"), MsFlags::MS_RDONLY, Some(options.as_str())).map_err(failed)
+}
+
+/// Bind-mounts the open file or directory `found` at `point`, regardless of what its path now resolves to.
+///
+/// # Errors
+/// Fails if the kernel rejects the mount.
+pub fn bind_fd(found: &OwnedFd, point: &Path) -> Result<()> {
+    let flags = OpenTreeFlags::OPEN_TREE_CLONE
+        | OpenTreeFlags::OPEN_TREE_CLOEXEC
+        | OpenTreeFlags::AT_RECURSIVE
+        | OpenTreeFlags::AT_EMPTY_PATH;
+    let tree = open_tree(found, "", flags).map_err(Error::io("clone the mount for", point))?;
+    move_mount(&tree, "", rustix::fs::CWD, point, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)
+        .map_err(Error::io("mount on", point))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mountinfo_escapes_are_decoded() {
+        assert_eq!(unescape("/a\\040b\\134c"), Path::new("/a b\\c"));
+    }
+}

@@ -1,0 +1,189 @@
+//! Prepares the mounts that a container spec declares.
+
+use std::fs;
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
+
+use model::{Mount, MountSource, Propagation, Recursive};
+use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
+
+use super::prepare::{MountContext, bind, relabel_shared};
+use super::refcount::{bind_fd, mount_layers};
+use super::relabel::has_selinux;
+use crate::bundle::MountPoint;
+use crate::containers::ContainerRecord;
+use crate::{Error, Result};
+
+/// The first kernel version that supports recursive read-only mounts (mount_setattr(2)).
+const RECURSIVE_READ_ONLY: (u32, u32) = (5, 12);
+
+/// Prepares `mount`, which is entry `index` of the container's spec.
+pub fn prepare_mount(
+    record: &ContainerRecord,
+    index: usize,
+    mount: &Mount,
+    sources: &MountContext<'_>,
+) -> Result<MountPoint> {
+    match &mount.source {
+        MountSource::Volume { no_copy, subpath, .. } => {
+            let volume = record.volumes.iter().find(|volume| volume.target == mount.target);
+            let volume = volume.ok_or_else(|| Error::NoSuchVolume(mount.target.clone()))?;
+            let fill = sources.populate_from(volume).filter(|_| !no_copy && subpath.is_none());
+            let source = sources.volumes.source(&volume.name, fill, sources.holder)?;
+            relabel_shared(record, &source, sources)?;
+            let source = match subpath {
+                Some(subpath) => mount_subpath(record, index, &source, subpath, &volume.name, sources)?,
+                None => source,
+            };
+            Ok(bind(&mount.target, source, mount.read_only, Propagation::Rprivate))
+        }
+        MountSource::Image { image, id, subpath } => {
+            let source = mount_image(image, id.as_deref(), sources)?;
+            let source = match subpath {
+                Some(subpath) => mount_subpath(record, index, &source, subpath, image, sources)?,
+                None => source,
+            };
+            Ok(bind(&mount.target, source, true, Propagation::Rprivate))
+        }
+        MountSource::Bind { path, create, propagation, recursive, relabel } => {
+            let source = host_path(path, *create)?;
+            // Relabeling has no effect without SELinux. The user gets a warning when the container is created.
+            if let Some(label) = relabel.filter(|_| has_selinux() && sources.for_run(record)) {
+                super::relabel::relabel(&source, label, record)?;
+            }
+            let propagation = effective_propagation(sources.paths.data(), &source, *propagation);
+            let mut point = bind(&mount.target, source, mount.read_only, propagation);
+            point.options[0] = if *recursive == Recursive::Disabled { "bind" } else { "rbind" }.into();
+            if mount.read_only {
+                point.options[1] = read_only(path, *recursive, sources.kernel)?.into();
+            }
+            Ok(point)
+        }
+        MountSource::Tmpfs { size, mode, options } => Ok(tmpfs(mount, *size, *mode, options)),
+        MountSource::VolumesOf { container } => {
+            let reason = "the other container's mounts were not resolved when this container was created".into();
+            Err(Error::Spec { key: "volumes_from", value: container.clone(), reason })
+        }
+    }
+}
+
+/// Changes `rprivate` to `rslave` if `source` overlaps the data directory, as Docker does. A private copy of the node's
+/// volume and image mounts would keep their filesystems busy.
+fn effective_propagation(data_dir: &Path, source: &Path, propagation: Propagation) -> Propagation {
+    match propagation {
+        Propagation::Rprivate if data_dir.starts_with(source) || source.starts_with(data_dir) => Propagation::Rslave,
+        other => other,
+    }
+}
+
+fn host_path(path: &str, create: bool) -> Result<PathBuf> {
+    let source = Path::new(path);
+    if !source.is_absolute() {
+        let reason = "it must be an absolute path on this node".into();
+        return Err(Error::Spec { key: "bind source", value: path.into(), reason });
+    }
+    if create && !source.exists() {
+        fs::create_dir_all(source).map_err(Error::io("create", source))?;
+    }
+    if !source.exists() {
+        return Err(Error::BindSource { path: source.into() });
+    }
+    Ok(source.into())
+}
+
+fn read_only(path: &str, recursive: Recursive, kernel: (u32, u32)) -> Result<&'static str> {
+    match recursive {
+        Recursive::Disabled | Recursive::Writable => Ok("ro"),
+        _ if kernel >= RECURSIVE_READ_ONLY => Ok("rro"),
+        Recursive::Enabled => Ok("ro"),
+        Recursive::Readonly => {
+            let reason = "bind-recursive=readonly needs Linux 5.12 or later".into();
+            Err(Error::Spec { key: "bind source", value: path.into(), reason })
+        }
+    }
+}
+
+fn tmpfs(mount: &Mount, size: Option<u64>, mode: Option<u32>, options: &[String]) -> MountPoint {
+    let has_option = |name: &str| options.iter().any(|option| option == name);
+    let mut all: Vec<String> = Vec::new();
+    for (set, lift) in [("nosuid", "suid"), ("nodev", "dev"), ("noexec", "exec")] {
+        if !has_option(lift) {
+            all.push(set.into());
+        }
+    }
+    all.push(format!("mode={:o}", mode.unwrap_or(0o1777)));
+    all.extend(size.map(|size| format!("size={size}")));
+    all.extend(options.iter().filter(|option| !matches!(option.as_str(), "ro" | "rw")).cloned());
+    all.push(if mount.read_only { "ro".into() } else { "rw".into() });
+    MountPoint { target: mount.target.clone(), kind: "tmpfs", source: "tmpfs".into(), options: all }
+}
+
+/// Mounts an image's files on behalf of the current holder, and returns the mount point.
+fn mount_image(image: &str, id: Option<&str>, sources: &MountContext<'_>) -> Result<PathBuf> {
+    let found = sources.images.store.get(id.unwrap_or(image))?;
+    let layers = sources.images.store.prepare(&found, sources.images.unpacker)?;
+    let held = sources.volumes.mounts();
+    let point = held.image_point(&found.id.to_string());
+    held.acquire(
+        &point,
+        sources.holder,
+        |point| if layers.is_empty() { Ok(()) } else { mount_layers(&layers, point) },
+    )?;
+    Ok(point)
+}
+
+/// Mounts a subpath of a volume or image, and returns the mount point.
+///
+/// The kernel resolves the subpath and follows only symlinks that stay inside the volume or image. The result gets a
+/// dedicated mount point, because the path could resolve differently by the time the container is created.
+fn mount_subpath(
+    record: &ContainerRecord,
+    index: usize,
+    base: &Path,
+    subpath: &str,
+    name: &str,
+    sources: &MountContext<'_>,
+) -> Result<PathBuf> {
+    let subpath_error =
+        |errno| Error::Volume { name: name.into(), reason: format!("cannot open subpath {subpath:?}: {errno}") };
+    let root = rustix::fs::open(base, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
+        .map_err(Error::io("open", base))?;
+    let rules = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
+    let found: OwnedFd =
+        openat2(&root, subpath, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), rules).map_err(subpath_error)?;
+    let is_file = match rustix::fs::fstat(&found).map_err(subpath_error)?.st_mode & libc::S_IFMT {
+        libc::S_IFDIR => false,
+        libc::S_IFREG => true,
+        _ => return Err(subpath_error(rustix::io::Errno::NOTDIR)),
+    };
+    let held = sources.volumes.mounts();
+    // File operations on a stopped container use a separate mount point.
+    let point = match sources.for_run(record) {
+        true => held.subpath_point(record.id, index),
+        false => held.image_point(&format!("{}-{index}", sources.holder)),
+    };
+    let mount = |point: &Path| {
+        if is_file {
+            // A file can only be mounted on a file.
+            fs::remove_dir(point).and_then(|()| fs::File::create(point)).map_err(Error::io("create", point))?;
+        }
+        bind_fd(&found, point)
+    };
+    held.acquire(&point, sources.holder, mount)?;
+    Ok(point)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn binds_overlapping_data_dir_become_rslave() {
+        let of = |source: &str, wanted| effective_propagation(Path::new("/var/lib/orca"), Path::new(source), wanted);
+        for source in ["/", "/var/lib", "/var/lib/orca/volumes/a"] {
+            assert_eq!(of(source, Propagation::Rprivate), Propagation::Rslave, "{source}");
+            assert_eq!(of(source, Propagation::Rshared), Propagation::Rshared, "{source}");
+        }
+        assert_eq!(of("/var/lib/orca2", Propagation::Rprivate), Propagation::Rprivate);
+    }
+}

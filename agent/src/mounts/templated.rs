@@ -1,0 +1,162 @@
+//! Renders templated secrets and configs for one container. Pure.
+//!
+//! As in Docker, templates can use fields such as `{{.Service.Name}}`, `{{.Node.Hostname}}` and `{{.Task.Slot}}`. The
+//! functions `env`, `secret` and `config` return the container's environment variables and the contents of its other
+//! secrets and configs.
+
+use model::{ContainerSpec, FileTarget};
+use serde_json::json;
+use template::{FunctionMode, MissingField, Template, Value};
+
+use crate::templating::TemplateContext;
+use crate::{Error, Result};
+
+/// The data that a container's templates can refer to.
+pub struct RenderContext<'a> {
+    pub spec: &'a ContainerSpec,
+    /// The task, service and node fields.
+    pub names: &'a TemplateContext,
+    /// The CPU architecture: `x86_64` or `aarch64`.
+    pub architecture: &'a str,
+    /// Returns the payload of the container's secret at an index.
+    pub secret: &'a dyn Fn(usize) -> Option<&'a [u8]>,
+    /// Returns the payload of the container's config at an index.
+    pub config: &'a dyn Fn(usize) -> Option<&'a [u8]>,
+}
+
+/// Renders a template. Secrets and configs that it includes are inserted verbatim, even if they are templates
+/// themselves.
+///
+/// # Errors
+/// Returns [`Error::Template`], which names the file and never includes secret data.
+pub fn render(kind: &'static str, name: &str, text: &[u8], context: &RenderContext<'_>) -> Result<Vec<u8>> {
+    let failed = |reason: String| Error::Template { kind, name: name.to_owned(), reason };
+    let text = std::str::from_utf8(text).map_err(|_| failed("it is not text (invalid UTF-8)".into()))?;
+    let template = Template::parse_with(text, &["env", "secret", "config"]);
+    let template = template.map_err(|error| failed(error.to_string()))?;
+    let find = |function: &str, wanted: &str| find(function, wanted, context);
+    let rendered = template.execute(&data(context), MissingField::Key, FunctionMode::Lookup(&find));
+    rendered.map(String::into_bytes).map_err(|error| failed(error.to_string()))
+}
+
+fn data(context: &RenderContext<'_>) -> Value {
+    let TemplateContext {
+        node_id,
+        node_hostname,
+        service_id,
+        service_name,
+        service_labels,
+        task_id,
+        task_name,
+        task_slot,
+    } = context.names;
+    Value::from(&json!({
+        "Service": { "ID": service_id, "Name": service_name, "Labels": service_labels },
+        "Node": { "ID": node_id, "Hostname": node_hostname, "Platform": { "Architecture": context.architecture, "OS": "linux" } },
+        "Task": { "ID": task_id, "Name": task_name, "Slot": task_slot },
+    }))
+}
+
+fn find(function: &str, wanted: &str, context: &RenderContext<'_>) -> Result<String, String> {
+    let spec = context.spec;
+    let content = match function {
+        // As in Docker, an unset variable expands to an empty string.
+        "env" => return Ok(spec.env.get(wanted).cloned().unwrap_or_default()),
+        "secret" => {
+            let index = spec.secrets.iter().position(|file| matches_target(&file.file, &file.secret, wanted));
+            index.and_then(|index| (context.secret)(index))
+        }
+        _ => {
+            let index = spec.configs.iter().position(|file| matches_target(&file.file, &file.config, wanted));
+            index.and_then(|index| (context.config)(index))
+        }
+    };
+    let content = content.ok_or_else(|| format!("{function} target {wanted} not found"))?;
+    String::from_utf8(content.to_vec()).map_err(|_| format!("{function} target {wanted} is not text"))
+}
+
+/// Returns whether `wanted` refers to this secret or config. It can be the absolute target path, the path relative to
+/// the default directory, or the object's name.
+fn matches_target(file: &FileTarget, name: &str, wanted: &str) -> bool {
+    let short = file.path.strip_prefix("/run/secrets/").unwrap_or_else(|| file.path.trim_start_matches('/'));
+    file.path == wanted || short == wanted || name == wanted
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{ConfigFile, SecretFile};
+
+    use super::*;
+
+    fn spec() -> ContainerSpec {
+        let file = |path: &str| FileTarget { path: path.into(), uid: "0".into(), gid: "0".into(), mode: 0o400 };
+        ContainerSpec {
+            env: [("MODE".to_owned(), "fast".to_owned())].into(),
+            secrets: vec![SecretFile {
+                secret: "shop_key".into(),
+                id: None,
+                template: false,
+                file: file("/run/secrets/key"),
+            }],
+            configs: vec![ConfigFile {
+                config: "shop_conf".into(),
+                id: None,
+                template: true,
+                file: file("/etc/app.conf"),
+            }],
+            ..ContainerSpec::default()
+        }
+    }
+
+    fn render_text(text: &str) -> Result<String, String> {
+        let names = TemplateContext {
+            node_hostname: "one".into(),
+            service_name: "shop_web".into(),
+            service_labels: [("tier".to_owned(), "front".to_owned())].into(),
+            task_slot: "3".into(),
+            ..TemplateContext::default()
+        };
+        let (secret, config) = (|_: usize| Some(&b"hunter2"[..]), |_: usize| Some(&b"{{ raw }}"[..]));
+        let context =
+            RenderContext { spec: &spec(), names: &names, architecture: "x86_64", secret: &secret, config: &config };
+        let bytes = render("config", "shop_conf", text.as_bytes(), &context).map_err(|error| error.to_string())?;
+        Ok(String::from_utf8(bytes).unwrap())
+    }
+
+    #[test]
+    fn supports_docker_template_fields_and_functions() {
+        let text =
+            "{{.Service.Name}}.{{.Task.Slot}}@{{.Node.Hostname}} {{.Node.Platform.OS}}/{{.Node.Platform.Architecture}}";
+        assert_eq!(render_text(text).unwrap(), "shop_web.3@one linux/x86_64");
+        assert_eq!(
+            render_text(r#"{{index .Service.Labels "tier"}} {{.Service.Labels}}"#).unwrap(),
+            "front map[tier:front]"
+        );
+        assert_eq!(render_text(r#"{{env "MODE"}}{{env "NONE"}}!"#).unwrap(), "fast!");
+        assert_eq!(
+            render_text(r#"pass={{secret "key"}} {{secret "/run/secrets/key" | upper}}"#).unwrap(),
+            "pass=hunter2 HUNTER2"
+        );
+        assert_eq!(render_text(r#"{{config "etc/app.conf"}} {{config "shop_conf"}}"#).unwrap(), "{{ raw }} {{ raw }}");
+        assert_eq!(render_text(r#"{{if eq .Task.Slot "3"}}third{{end}}"#).unwrap(), "third");
+    }
+
+    #[test]
+    fn template_errors_do_not_leak_secrets() {
+        for (text, reason) in [
+            (r#"{{secret "other"}}"#, "secret target other not found"),
+            ("{{.Service.Nme}}", "Nme"),
+            ("{{", "template"),
+            (r#"{{secret "key" | len | secret}}"#, "expected string"),
+        ] {
+            let error = render_text(text).unwrap_err();
+            assert!(error.contains(reason) && error.contains("config shop_conf"), "{text}: {error}");
+            assert!(!error.contains("hunter2"), "{error}");
+        }
+        let context = TemplateContext::default();
+        let none = |_: usize| None;
+        let context =
+            RenderContext { spec: &spec(), names: &context, architecture: "", secret: &none, config: &none };
+        assert!(render("config", "c", &[0xff], &context).unwrap_err().to_string().contains("not text"));
+    }
+}

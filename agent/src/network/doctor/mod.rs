@@ -1,0 +1,236 @@
+//! The per-node part of `orca network doctor`. Inspects the kernel, the mesh and the containers, and runs probes from
+//! inside containers. It changes nothing.
+
+mod finding;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use model::{Backend, EndpointNetwork, Health, PortSpec, Protocol, ServiceEndpoint, ServiceId, TaskId};
+use net::netlink::{self, netns};
+use net::plan::{Family, NodePlan};
+use net::probe::{self, Echo};
+use net::resolve::{self, LookupResult, QueryType, Tables};
+
+use super::NetworkController;
+use super::plan::{self, Sandbox};
+use crate::Result;
+use crate::containers::ContainerView;
+use crate::executor::blocking;
+
+pub use finding::Finding;
+pub(super) use finding::check_conntrack;
+use finding::{
+    ContainerNetworkState, ProbeResult, check_assignments, check_container, check_kernel, check_mesh, check_probe,
+};
+
+/// Timeout for each probe.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Size in bytes of a probe packet that fits any MTU.
+const SMALL_PACKET_BYTES: u32 = 64;
+/// Maximum number of services probed concurrently. Each unreachable service takes the full timeout.
+const MAX_CONCURRENT_PROBES: usize = 16;
+/// Maximum number of tasks probed per service.
+const MAX_PROBED_TASKS: usize = 64;
+
+/// The results of the network checks on one node.
+#[derive(Debug, Default)]
+pub struct Diagnosis {
+    /// The findings, in the order in which a packet passes the checked components.
+    pub findings: Vec<Finding>,
+    /// For each service known to this node, the tasks that it routes traffic to.
+    pub serving: BTreeMap<ServiceId, Vec<TaskId>>,
+}
+
+/// A connectivity probe to run from inside a container's network namespace.
+struct ServiceProbe {
+    netns: PathBuf,
+    name: String,
+    family: Family,
+    result: ProbeResult,
+}
+
+impl NetworkController {
+    /// Checks every hop between containers for `services`, or for all services if the set is empty. `views` lists the
+    /// node's containers.
+    ///
+    /// # Errors
+    /// Fails if the kernel cannot be queried.
+    pub async fn diagnose(&self, views: Vec<ContainerView>, services: BTreeSet<ServiceId>) -> Result<Diagnosis> {
+        let assigned = self.assignments();
+        let active = self.state().sandboxes.clone();
+        let (node_plan, tables) = self.with_inputs(|inputs| (plan::plan(inputs), plan::dns_tables(inputs)));
+        let differences = {
+            let _nothing_is_applied_meanwhile = self.applying.lock().await;
+            let (kernel, node_plan) = (self.kernel.clone(), node_plan.clone());
+            blocking("comparing kernel state with the network plan", move || Ok(kernel.find_drift(&node_plan)?)).await?
+        };
+        let mut findings = check_kernel(&differences, &self.connectivity_warnings(), self.port_warning());
+        findings.extend(check_assignments(&self.assignment_warnings()));
+        findings.extend(net::nft::conntrack_usage().and_then(|(used, most)| check_conntrack(used, most)));
+        if assigned.data_path_port.is_some() && !assigned.peers.is_empty() {
+            let states = match net::netd::Client::connect(self.paths.run()).await {
+                Ok(mut client) => client.peers().await,
+                Err(error) => Err(error),
+            };
+            findings.extend(check_mesh(&assigned.peers, &states.map_err(|error| error.to_string())));
+        }
+        let is_selected =
+            |service: Option<ServiceId>| services.is_empty() || service.is_some_and(|id| services.contains(&id));
+        let node = self.node();
+        let endpoints: Vec<ServiceEndpoint> =
+            assigned.endpoints.values().filter(|endpoint| is_selected(Some(endpoint.service))).cloned().collect();
+        let views: Vec<ContainerView> =
+            views.into_iter().filter(|view| is_selected(view.task.map(|owner| owner.service))).collect();
+        findings.extend(
+            blocking("probing connectivity between containers", move || {
+                let members = views
+                    .iter()
+                    .filter_map(|view| inspect_container(view, active.get(&view.id)?, &node_plan, &endpoints));
+                let mut findings: Vec<Finding> = members.flat_map(|member| check_container(&member)).collect();
+                let service_networks =
+                    endpoints.iter().flat_map(|endpoint| endpoint.networks.iter().map(move |on| (endpoint, on)));
+                let plans = service_networks
+                    .filter_map(|(endpoint, on)| prepare_probe(endpoint, on, node, &active, &node_plan, &tables));
+                findings.extend(run_probes(plans.collect()).iter().flat_map(check_probe));
+                Ok(findings)
+            })
+            .await?,
+        );
+        // Read the backends last. The caller compares them with the managers' view, so this gives the node the most
+        // time to catch up.
+        let serving = |endpoint: &ServiceEndpoint| {
+            endpoint.backends.iter().filter(|task| task.serves).map(|task| task.task).collect()
+        };
+        let known = self.assignments();
+        let known = known.endpoints.values().filter(|endpoint| is_selected(Some(endpoint.service)));
+        let serving = known.map(|endpoint| (endpoint.service, serving(endpoint))).collect();
+        Ok(Diagnosis { findings, serving })
+    }
+}
+
+fn inspect_container(
+    view: &ContainerView,
+    active: &Sandbox,
+    plan: &NodePlan,
+    endpoints: &[ServiceEndpoint],
+) -> Option<ContainerNetworkState> {
+    let own = plan.attachments.iter().filter(|on| on.container == view.id);
+    let attachments: Vec<_> = own
+        .map(|on| {
+            (on.clone(), plan.network(on.network).is_some_and(|network| !network.internal && network.is_host_routed()))
+        })
+        .collect();
+    if attachments.is_empty() {
+        return None;
+    }
+    let service = endpoints.iter().find(|endpoint| Some(endpoint.service) == active.service);
+    let published = service.map_or(&active.ports, |endpoint| &endpoint.ports);
+    Some(ContainerNetworkState {
+        name: view.name.clone(),
+        attachments,
+        observed: netns::within(&active.netns, netlink::read_netns_state).map_err(|error| error.to_string()),
+        ports: published.iter().map(|port: &PortSpec| (port.protocol, port.target)).collect(),
+        is_unhealthy: view.status.health == Health::Unhealthy,
+    })
+}
+
+/// Prepares a probe of a service on one network from a local container. Returns `None` if no local container has a
+/// usable address on that network.
+fn prepare_probe(
+    endpoint: &ServiceEndpoint,
+    on: &EndpointNetwork,
+    node: model::NodeId,
+    active: &plan::Sandboxes,
+    plan: &NodePlan,
+    tables: &Tables,
+) -> Option<ServiceProbe> {
+    let network = plan.network(on.network)?;
+    let family = Family::ALL.into_iter().find(|family| network.subnet(*family).is_some())?;
+    let address = |client: &Sandbox| {
+        let here = client.attachments.iter().find(|attachment| attachment.network == on.network)?;
+        here.addresses.iter().copied().find(|address| Family::of(*address) == family)
+    };
+    // Prefer a client that is not a task of the probed service.
+    let clients = || active.iter().filter(|(_, client)| client.ready && address(client).is_some());
+    let (id, client) =
+        clients().find(|(_, client)| client.service != Some(endpoint.service)).or_else(|| clients().next())?;
+    let own = address(client);
+    let serving: Vec<&Backend> = endpoint.backends.iter().filter(|backend| backend.serves).collect();
+    let at = |backend: &Backend| {
+        let here = backend.attachments.iter().find(|attachment| attachment.network == on.network)?;
+        here.addresses.iter().copied().find(|address| Family::of(*address) == family)
+    };
+    let reachable = |backend: &&&Backend| !network.apart && at(backend) != own;
+    let mut sent: BTreeSet<Echo> = BTreeSet::new();
+    let mut tasks = BTreeMap::new();
+    for backend in serving.iter().filter(reachable).take(MAX_PROBED_TASKS) {
+        let Some(address) = at(backend) else { continue };
+        tasks.insert(address, backend.name.clone());
+        sent.insert((address, SMALL_PACKET_BYTES));
+        sent.extend(network.mtu.filter(|_| backend.node != node).map(|mtu| (address, mtu)));
+    }
+    let key = endpoint.stack.as_ref().map_or(&endpoint.name, |member| &member.key);
+    let kind = if family == Family::V4 { QueryType::A } else { QueryType::Aaaa };
+    let expected = match resolve::lookup(tables, *id, key, kind, 0) {
+        LookupResult::Addresses(addresses) => addresses.into_iter().collect(),
+        _ => BTreeSet::new(),
+    };
+    let service_addr: Option<IpAddr> = expected.iter().next().copied();
+    let tcp = endpoint.ports.iter().filter(|port| port.protocol == Protocol::Tcp).map(|port| port.target);
+    let service_addrs = service_addr
+        .into_iter()
+        .flat_map(|service_addr| tcp.clone().map(move |port| SocketAddr::new(service_addr, port)));
+    let connections =
+        service_addrs.collect::<BTreeSet<_>>().into_iter().map(|service_addr| (service_addr, None)).collect();
+    let result = ProbeResult {
+        client: client.name.clone(),
+        service: endpoint.name.clone(),
+        serving: serving.len(),
+        expected,
+        resolved: Ok(BTreeSet::new()),
+        tasks,
+        sent,
+        answered: BTreeSet::new(),
+        connections,
+    };
+    Some(ServiceProbe { netns: client.netns.clone(), name: key.clone(), family, result })
+}
+
+fn run_probes(plans: Vec<ServiceProbe>) -> Vec<ProbeResult> {
+    let mut plans = plans.into_iter();
+    let mut trials = Vec::with_capacity(plans.len());
+    while plans.len() > 0 {
+        let batch: Vec<ServiceProbe> = plans.by_ref().take(MAX_CONCURRENT_PROBES).collect();
+        std::thread::scope(|scope| {
+            let threads: Vec<_> = batch.into_iter().map(|plan| scope.spawn(|| plan.run())).collect();
+            trials.extend(threads.into_iter().filter_map(|thread| thread.join().ok()));
+        });
+    }
+    trials
+}
+
+impl ServiceProbe {
+    fn run(self) -> ProbeResult {
+        let Self { netns, name, family, mut result } = self;
+        let tried = netns::within(&netns, || {
+            let resolved = probe::resolve(resolve::ADDRESS.into(), &name, family, PROBE_TIMEOUT);
+            result.resolved =
+                resolved.map(|resolved| resolved.into_iter().collect()).map_err(|error| error.to_string());
+            if result.serving > 0 {
+                result.answered = probe::echo(&result.sent, PROBE_TIMEOUT).unwrap_or_default();
+                for (service_addr, failed) in &mut result.connections {
+                    *failed =
+                        TcpStream::connect_timeout(service_addr, PROBE_TIMEOUT).err().map(|error| error.to_string());
+                }
+            }
+            Ok(())
+        });
+        if let Err(error) = tried {
+            result.resolved = Err(error.to_string());
+        }
+        result
+    }
+}

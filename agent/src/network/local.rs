@@ -1,0 +1,284 @@
+//! Local-scope networks, and connecting or disconnecting running containers.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use model::{AddressRange, DriverOptions, IpSubnet, LocalNetwork, NetworkDriver, NetworkId, NodeId};
+use net::plan::{Family, NodeKey};
+
+use super::ipam::{self, UsedSubnet};
+use super::{BRIDGE, NetworkController, predefined_id};
+use crate::containers::ContainerRecord;
+use crate::db::LoadedState;
+use crate::{Error, Result, clock, random};
+
+/// A request to create a network.
+#[derive(Debug, Clone, Default)]
+pub struct CreateNetwork {
+    pub name: String,
+    /// `bridge` (the default if empty), `macvlan` or `ipvlan`.
+    pub driver: String,
+    /// Driver-specific options.
+    pub options: BTreeMap<String, String>,
+    pub labels: BTreeMap<String, String>,
+    /// Whether the network has no external access.
+    pub internal: bool,
+    /// Informational for local networks, which standalone containers can always join.
+    pub attachable: bool,
+    /// The enabled IP address families.
+    pub families: Vec<Family>,
+    /// The requested subnets, ranges and gateways.
+    pub ipam: ipam::IpamRequest,
+}
+
+/// A network as shown by `network ls`.
+#[derive(Debug, Clone)]
+pub struct NetworkView {
+    /// The network's configuration. For swarm networks the labels and creation time are unset, since only the managers
+    /// have them.
+    pub network: LocalNetwork,
+    /// The driver name, as Docker reports it.
+    pub driver: &'static str,
+    /// Whether this is a swarm network assigned by the managers.
+    pub assigned: bool,
+}
+
+impl NetworkView {
+    /// Returns whether this is one of the predefined networks `bridge`, `host` and `none`.
+    pub fn is_predefined(&self) -> bool {
+        PREDEFINED.iter().any(|(name, _)| *name == self.network.name) && !self.assigned
+    }
+}
+
+/// Drivers whose networks use a host interface as their parent.
+const PARENT_DRIVERS: [&str; 2] = ["macvlan", "ipvlan"];
+
+/// Length of a node's IPv6 ULA prefix, enough for 65,536 subnets.
+const ULA_PREFIX: u8 = 48;
+
+/// Names and drivers of the networks that exist on every node.
+const PREDEFINED: [(&str, &str); 3] = [(BRIDGE, "bridge"), ("host", "host"), ("none", "null")];
+
+impl NetworkController {
+    /// Lists all networks available to containers on this node.
+    pub fn list(&self) -> Vec<NetworkView> {
+        let (own, assigned) = {
+            let state = self.state();
+            (state.local.clone(), state.assigned.clone())
+        };
+        let predefined = PREDEFINED.map(|(name, driver)| {
+            let pools = if name == BRIDGE { self.address_pools(self.bridge.id) } else { Vec::new() };
+            let network = minimal_network(predefined_id(name, self.local_id), name, pools);
+            NetworkView { network, driver, assigned: false }
+        });
+        let own = own.values().map(|network| NetworkView {
+            network: network.clone(),
+            driver: driver(&network.driver),
+            assigned: false,
+        });
+        // Skip the managers' cluster-wide `bridge`: on a node, that name refers to the local network.
+        let is_predefined = |name: &str| PREDEFINED.iter().any(|(known, _)| *known == name);
+        let assigned = assigned.networks.values().filter(|network| !is_predefined(&network.name)).map(|network| {
+            let mut view = minimal_network(network.id, &network.name, self.address_pools(network.id));
+            (view.internal, view.attachable) = (network.internal, network.attachable);
+            view.options.clone_from(&network.options);
+            NetworkView { network: view, driver: driver(&network.driver), assigned: true }
+        });
+        predefined.into_iter().chain(own).chain(assigned).collect()
+    }
+
+    fn address_pools(&self, id: NetworkId) -> Vec<AddressRange> {
+        let Some(served) = self.get_by_id(id) else { return Vec::new() };
+        let pool = |subnet: &model::IpSubnet| {
+            let gateway = *served.gateways.iter().find(|gateway| subnet.contains(**gateway))?;
+            Some(AddressRange { subnet: *subnet, range: None, gateway, auxiliary: BTreeMap::new() })
+        };
+        served.subnets.iter().filter_map(pool).collect()
+    }
+
+    /// Finds a network by name or full ID, or else by ID prefix.
+    ///
+    /// # Errors
+    /// Returns [`Error::NoSuchNetwork`] if nothing matches, or [`Error::AmbiguousNetwork`] if the prefix matches
+    /// several networks.
+    pub fn find(&self, text: &str) -> Result<NetworkView> {
+        let list = self.list();
+        let exact = |view: &&NetworkView| view.network.name == text || view.network.id.to_string() == text;
+        if let Some(view) = list.iter().find(exact) {
+            return Ok(view.clone());
+        }
+        let has_prefix = |view: &&NetworkView| !text.is_empty() && view.network.id.to_string().starts_with(text);
+        let mut matches = list.iter().filter(has_prefix);
+        match (matches.next(), matches.count()) {
+            (Some(view), 0) => Ok(view.clone()),
+            (Some(_), more) => Err(Error::AmbiguousNetwork { prefix: text.into(), count: more + 1 }),
+            (None, _) => Err(Error::NoSuchNetwork(text.chars().take(300).collect())),
+        }
+    }
+
+    /// Creates a local network. The caller must persist it.
+    ///
+    /// # Errors
+    /// Returns [`Error::NetworkExists`] if the name is taken, or [`Error::Network`] if the options are invalid or the
+    /// subnet overlaps another.
+    pub fn create(&self, request: CreateNetwork) -> Result<LocalNetwork> {
+        let CreateNetwork { name, driver, options, labels, internal, attachable, families, ipam } = request;
+        model::check_object_name("network", &name)?;
+        let invalid = |reason: String| Error::Network { name: name.clone(), reason };
+        check_driver(&driver).map_err(|reason| invalid(reason.into()))?;
+        if families.contains(&Family::V6) && !net::netlink::has_ipv6() {
+            return Err(invalid(net::Error::NoIpv6.to_string()));
+        }
+        let driver = if PARENT_DRIVERS.contains(&driver.as_str()) { driver } else { String::new() };
+        let link = DriverOptions::parse(&driver, &options).map_err(|error| invalid(error.to_string()))?.link;
+        // A macvlan or ipvlan network uses the subnet of the host's network, so that overlap is expected.
+        let foreign = if link.parent().is_some() { Vec::new() } else { net::netlink::host_subnets(&self.key)? };
+        let id = NetworkId::from_random(random::bits128()?);
+        let _one_at_a_time = self.creating.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let list = self.list();
+        if list.iter().any(|view| view.network.name == name) || name == "default" {
+            return Err(Error::NetworkExists(name));
+        }
+        let pools = ipam::pools(&families, &ipam, &used_subnets(&list, foreign), ula_prefix(self.local_id))
+            .map_err(|refusal| invalid(refusal.to_string()))?;
+        self.check_link(&link).map_err(invalid)?;
+        let created_at = clock::wall();
+        let network = LocalNetwork { id, name, created_at, labels, driver, options, internal, attachable, pools };
+        self.update_local(|own| own.insert(id, network.clone()));
+        Ok(network)
+    }
+
+    /// Checks that a parent interface exists and that a custom bridge name is not already in use.
+    fn check_link(&self, link: &NetworkDriver) -> std::result::Result<(), String> {
+        let unknown = |error: net::Error| error.to_string();
+        match link {
+            NetworkDriver::Macvlan { parent, .. } | NetworkDriver::Ipvlan { parent, .. } => {
+                let created = net::netlink::ensure_parent(&self.key, parent);
+                // Invalidate the cached kernel state so that no VLAN interface is left behind if the network is
+                // rejected or removed immediately.
+                self.kernel.invalidate();
+                created.and_then(|_| net::netlink::try_ipvlan(parent, link)).map_err(|error| {
+                    format!("cannot use {parent} as the parent interface (-o parent=DEVICE[.VLAN]): {error}")
+                })
+            }
+            NetworkDriver::Bridge { name: Some(name) } if net::netlink::has_device(name).map_err(unknown)? => {
+                Err(format!("interface {name} already exists and is not managed by Orca: choose a different name"))
+            }
+            NetworkDriver::Bridge { .. } | NetworkDriver::Routed => Ok(()),
+        }
+    }
+
+    /// Removes a local network from the plan.
+    pub fn remove_local(&self, id: NetworkId) {
+        self.update_local(|own| own.remove(&id));
+    }
+
+    fn update_local<T>(&self, change: impl FnOnce(&mut BTreeMap<NetworkId, LocalNetwork>) -> T) {
+        change(Arc::make_mut(&mut self.state().local));
+        self.request_apply();
+    }
+
+    /// Updates a running container's attachments to match its record. The change is rolled back on failure.
+    ///
+    /// # Errors
+    /// Returns the error reported by the kernel or netd.
+    pub async fn reconnect(&self, record: &ContainerRecord) -> Result<()> {
+        let Some(generation) = self.state().sandboxes.get(&record.id).map(|active| active.generation) else {
+            return Ok(());
+        };
+        let mut wanted = self.build_sandbox(record, generation);
+        let before = {
+            let mut state = self.state();
+            let Some(active) = state.sandboxes.get_mut(&record.id) else { return Ok(()) };
+            wanted.ready = active.ready;
+            std::mem::replace(active, wanted.into())
+        };
+        let applied = self.apply_now().await;
+        let done = applied.check_container(record.id, &self.published_ports(record));
+        if done.is_err() {
+            if let Some(active) = self.state().sandboxes.get_mut(&record.id) {
+                *active = before;
+            }
+            self.request_apply();
+        }
+        done
+    }
+
+    /// Returns the container's current interface names, in the order of its attachments.
+    pub fn interface_names(&self, record: &ContainerRecord) -> Vec<String> {
+        let active = self.build_sandbox(record, 0);
+        active.attachments.into_iter().map(|on| on.interface).collect()
+    }
+}
+
+/// Chooses the subnet of the default `bridge` network at daemon startup.
+pub fn bridge_subnet(node: NodeId, default: IpSubnet, contents: &LoadedState) -> IpSubnet {
+    let id = predefined_id(BRIDGE, node);
+    let attachments = contents.containers.iter().flat_map(|record| &record.attachments);
+    // Containers on the network keep their addresses. After a reboot there are none, and containers get new addresses
+    // when they start.
+    let observed = net::netlink::observe(&NodeKey::from_node_id(node)).ok();
+    let is_configured = |address: &IpAddr| {
+        observed.as_ref().is_none_or(|found| found.subnets.keys().any(|subnet| subnet.contains(*address)))
+    };
+    let held = attachments.filter(|on| on.network == id).flat_map(|on| &on.addresses).copied();
+    let mut held = held.filter(is_configured);
+    let assigned = contents.networks.networks.values().filter(|network| network.name != BRIDGE);
+    let own = contents.local_networks.values().flat_map(|network| network.pools.iter().map(|pool| pool.subnet));
+    // If the kernel cannot be queried, any overlap is reported when the first container joins the network.
+    let host = net::netlink::host_subnets(&NodeKey::from_node_id(node)).unwrap_or_default();
+    let host = host.into_iter().map(|(subnet, _)| subnet);
+    let taken: Vec<IpSubnet> =
+        assigned.flat_map(|network| network.subnets.iter().copied()).chain(own).chain(host).collect();
+    ipam::choose_bridge_subnet(default, held.find(IpAddr::is_ipv4), &taken)
+}
+
+/// Derives the node's unique local address prefix (RFC 4193), from which its IPv6 subnets are chosen.
+fn ula_prefix(node: NodeId) -> Option<IpSubnet> {
+    let digest = ring::digest::digest(&ring::digest::SHA256, format!("ula {node}").as_bytes());
+    let mut octets = [0; 16];
+    octets[0] = 0xfd;
+    octets[1..6].copy_from_slice(digest.as_ref().get(..5).unwrap_or(&[0; 5]));
+    IpSubnet::new(octets.into(), ULA_PREFIX)
+}
+
+fn minimal_network(id: NetworkId, name: &str, pools: Vec<AddressRange>) -> LocalNetwork {
+    LocalNetwork {
+        id,
+        name: name.into(),
+        created_at: model::Timestamp(0),
+        labels: BTreeMap::new(),
+        driver: String::new(),
+        options: BTreeMap::new(),
+        internal: false,
+        attachable: false,
+        pools,
+    }
+}
+
+fn used_subnets(list: &[NetworkView], foreign: Vec<(model::IpSubnet, String)>) -> Vec<UsedSubnet> {
+    let networks = list.iter().flat_map(|view| {
+        let by = format!("network {}", view.network.name);
+        view.network.pools.iter().map(move |pool| UsedSubnet { owner: by.clone(), subnet: pool.subnet })
+    });
+    let routes = foreign
+        .into_iter()
+        .map(|(subnet, device)| UsedSubnet { owner: format!("the route on interface {device}"), subnet });
+    networks.chain(routes).collect()
+}
+
+/// Returns the driver name as Docker reports it.
+fn driver(name: &str) -> &'static str {
+    PARENT_DRIVERS.into_iter().chain(["overlay"]).find(|known| *known == name).unwrap_or("bridge")
+}
+
+fn check_driver(driver: &str) -> Result<(), &'static str> {
+    Err(match driver {
+        "" | "bridge" | "default" | "macvlan" | "ipvlan" => return Ok(()),
+        "host" => "only one network can use the host driver, and it already exists: use --network host",
+        "none" | "null" => "only one network can use the null driver, and it already exists: use --network none",
+        "overlay" => "the overlay driver is only for swarm networks, which the managers create",
+        _ => "driver plugins are not supported: use bridge, macvlan or ipvlan",
+    })
+}

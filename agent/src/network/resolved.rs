@@ -1,0 +1,113 @@
+//! A uniform view of local and swarm networks as containers on this node use them. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use model::{DriverOptions, IpSubnet, LocalNetwork, NetworkAssignment, NetworkId};
+use net::plan::{Family, NetworkPlan, SubnetPlan};
+
+use crate::ip_allocator;
+
+/// A local or swarm network that containers on this node can join.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ResolvedNetwork {
+    pub id: NetworkId,
+    pub name: String,
+    pub subnets: Vec<IpSubnet>,
+    /// The address blocks from which this node allocates.
+    pub blocks: Vec<IpSubnet>,
+    /// The node's gateway address in each subnet.
+    pub gateways: Vec<IpAddr>,
+    /// Addresses that are never allocated.
+    pub reserved: BTreeSet<IpAddr>,
+    /// Static addresses claimed by services or nodes, which are allocated only to their owners.
+    pub fixed: Vec<IpAddr>,
+    /// Whether the network has no external access.
+    pub internal: bool,
+    /// Whether standalone containers may join.
+    pub attachable: bool,
+    /// The driver and its options.
+    pub link: DriverOptions,
+}
+
+impl From<&NetworkAssignment> for ResolvedNetwork {
+    fn from(network: &NetworkAssignment) -> Self {
+        let NetworkAssignment {
+            id,
+            name,
+            subnets,
+            blocks,
+            internal,
+            attachable,
+            fixed,
+            driver,
+            options,
+            gateways: given,
+            reserved,
+            foreign: _,
+            claims: _,
+        } = network.clone();
+        let mut reserved: BTreeSet<IpAddr> = reserved.into_iter().collect();
+        let gateway = |subnet: &IpSubnet| {
+            let given = given.iter().copied().find(|gateway| subnet.contains(*gateway));
+            given.or_else(|| ip_allocator::gateway(*subnet, &blocks, &reserved))
+        };
+        let gateways: Vec<_> = subnets.iter().filter_map(gateway).collect();
+        reserved.extend(gateways.iter().copied());
+        let link = link_options(&driver, &options);
+        Self { id, name, subnets, blocks, gateways, reserved, fixed, internal, attachable, link }
+    }
+}
+
+impl From<&LocalNetwork> for ResolvedNetwork {
+    fn from(network: &LocalNetwork) -> Self {
+        let LocalNetwork { id, name, driver, options, internal, pools, .. } = network;
+        let taken =
+            |pool: &model::AddressRange| pool.auxiliary.values().copied().chain([pool.gateway]).collect::<Vec<_>>();
+        Self {
+            id: *id,
+            name: name.clone(),
+            subnets: pools.iter().map(|pool| pool.subnet).collect(),
+            blocks: pools.iter().map(|pool| pool.range.unwrap_or(pool.subnet)).collect(),
+            gateways: pools.iter().map(|pool| pool.gateway).collect(),
+            reserved: pools.iter().flat_map(taken).collect(),
+            fixed: Vec::new(),
+            internal: *internal,
+            attachable: true,
+            link: link_options(driver, options),
+        }
+    }
+}
+
+/// Parses driver options, falling back to the defaults. They were validated at creation, but a newer release may have
+/// written options that this one does not support.
+fn link_options(driver: &str, options: &BTreeMap<String, String>) -> DriverOptions {
+    DriverOptions::parse(driver, options).unwrap_or_default()
+}
+
+impl ResolvedNetwork {
+    /// Returns the network's subnet of `family` and the node's address blocks in it.
+    pub fn subnet_and_blocks(&self, family: Family) -> Option<(IpSubnet, Vec<IpSubnet>)> {
+        let subnet = *self.subnets.iter().find(|subnet| family.matches(subnet))?;
+        Some((subnet, self.blocks.iter().filter(|block| subnet.contains(block.network())).copied().collect()))
+    }
+
+    /// Converts the network to its plan. Returns `None` if it has no subnet, or no address block for this node.
+    pub fn plan(&self) -> Option<NetworkPlan> {
+        let subnet_plan = |subnet: &IpSubnet| {
+            let gateway = *self.gateways.iter().find(|gateway| subnet.contains(**gateway))?;
+            Some(SubnetPlan { subnet: *subnet, gateway })
+        };
+        let subnets: Vec<_> = self.subnets.iter().filter_map(subnet_plan).collect();
+        (!subnets.is_empty()).then(|| NetworkPlan {
+            id: self.id,
+            name: self.name.clone(),
+            subnets,
+            internal: self.internal,
+            mtu: self.link.mtu,
+            link: self.link.link.clone(),
+            apart: self.link.disable_icc,
+            own_source: self.link.disable_masquerade,
+        })
+    }
+}

@@ -1,0 +1,204 @@
+//! Peer-to-peer image distribution: finds the other nodes in the cluster, serves images to them, and pulls images from
+//! them.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use api::listener::Caller;
+use http::{Request, StatusCode};
+use image::manifest::Platform;
+use image::registry::server::peer::CallerRole;
+use image::registry::server::{HttpResponse, PeerServer, response};
+use image::registry::{Peer, PullRequest, Registries, Settings};
+use image::store::TagInfo;
+use image::{Reference, Store, Unpacker};
+use model::{NodeId, NodeRole, WireGuardEndpoint};
+use tokio::sync::watch;
+
+use crate::cluster_registry::handle_replication;
+use crate::containers::ContainerManager;
+use crate::network::NetworkController;
+use crate::pull_progress::ActivePulls;
+use crate::session::ManagerEndpoints;
+use crate::{Result, clock};
+
+/// The other nodes in the cluster, as reported by the managers.
+#[derive(Clone)]
+pub struct ImagePeers {
+    managers: watch::Receiver<ManagerEndpoints>,
+    networks: Arc<NetworkController>,
+}
+
+impl ImagePeers {
+    /// Creates the view of the other nodes from the manager list and the node's assignments.
+    pub fn new(managers: watch::Receiver<ManagerEndpoints>, networks: Arc<NetworkController>) -> Self {
+        Self { managers, networks }
+    }
+
+    /// Returns whether this node is a manager.
+    pub fn is_manager(&self) -> bool {
+        self.managers.borrow().socket.is_some()
+    }
+
+    /// Returns whether this node is in a cluster, and may therefore have peers.
+    pub fn is_in_cluster(&self) -> bool {
+        self.managers.borrow().identity.is_some()
+    }
+
+    /// Returns the other managers, which are the only nodes that are trusted to resolve image names.
+    ///
+    /// None of this data comes from a worker: the addresses come from the managers, and the role from the certificate.
+    pub fn managers(&self) -> Vec<Peer> {
+        let ManagerEndpoints { identity, addresses, image_addr: own, .. } = self.managers.borrow().clone();
+        let Some(identity) = identity else { return Vec::new() };
+        let config = identity.client_for_manager();
+        let config = config.inspect_err(|error| tracing::warn!(%error, "failed to create the TLS configuration for requesting images from managers"));
+        let Ok(config) = config.map(Arc::new) else { return Vec::new() };
+        let peer = |address| Peer { address, config: Arc::clone(&config), is_ahead: false, is_manager: true };
+        addresses.into_iter().filter(|address| Some(*address) != own).map(peer).collect()
+    }
+
+    fn is_manager_address(&self, address: SocketAddr) -> bool {
+        self.managers.borrow().addresses.contains(&address)
+    }
+
+    /// Returns the address and TLS configuration of each node that serves images.
+    pub fn all(&self) -> Vec<Peer> {
+        let Some(identity) = self.managers.borrow().identity.clone() else { return Vec::new() };
+        let (own, known) = (self.networks.node(), self.networks.assignments());
+        let peer = |(node, endpoint): (&NodeId, &WireGuardEndpoint)| {
+            let config = identity.client_for_node(*node);
+            let config = config.inspect_err(|error| tracing::warn!(%error, "failed to create the TLS configuration for requesting images from another node"));
+            let (address, config) = (endpoint.images?, Arc::new(config.ok()?));
+            Some(Peer { address, config, is_ahead: *node < own, is_manager: self.is_manager_address(address) })
+        };
+        rotate_from(&known.peers, own).filter_map(peer).collect()
+    }
+
+    /// Authorizes a caller and returns its role. The error message is meant for the caller.
+    fn authorize(&self, caller: &Caller) -> Result<CallerRole, &'static str> {
+        let certificate = caller.certificate.as_ref().ok_or("a cluster node certificate is required")?;
+        let peer = api::identity::peer(certificate).ok_or("the certificate does not identify a cluster node")?;
+        // The certificate was issued by this cluster's CA, but only the managers know whether the node is still a
+        // member.
+        let endpoint = self.networks.assignments().peers.get(&peer.node).copied();
+        let endpoint = endpoint.ok_or("the managers do not list this node as a cluster member")?;
+        // A demoted manager's certificate stays valid until it expires, but its address is no longer listed.
+        let is_listed = endpoint.images.is_some_and(|address| self.is_manager_address(address));
+        Ok(if peer.role == NodeRole::Manager && is_listed { CallerRole::Manager } else { CallerRole::Worker })
+    }
+}
+
+/// Iterates over `map` from `key` on and wraps around, so that different nodes start with different peers.
+fn rotate_from<V>(map: &BTreeMap<NodeId, V>, key: NodeId) -> impl Iterator<Item = (&NodeId, &V)> {
+    map.range(key..).chain(map.range(..key))
+}
+
+/// The sources from which images are pulled: other nodes and registries.
+pub struct ImageSources {
+    registries: Registries,
+    peers: ImagePeers,
+    pulls: ActivePulls,
+}
+
+impl ImageSources {
+    /// Creates the image sources. Other nodes are tried before the registries.
+    pub fn new(registries: Settings, peers: ImagePeers) -> Self {
+        Self { registries: Registries::new(registries), peers, pulls: ActivePulls::default() }
+    }
+
+    /// Returns the registry clients.
+    pub fn registries(&self) -> &Registries {
+        &self.registries
+    }
+
+    /// Returns the other nodes in the cluster.
+    pub fn peers(&self) -> &ImagePeers {
+        &self.peers
+    }
+
+    /// Returns the pulls that tasks are waiting for.
+    pub(crate) fn pulls(&self) -> &ActivePulls {
+        &self.pulls
+    }
+
+    /// Pulls the image for a task. `reference` must include a digest.
+    ///
+    /// # Errors
+    /// Fails if neither another node nor the registry can provide the image.
+    pub async fn fetch(&self, store: &Arc<Store>, unpacker: &Unpacker, reference: Reference) -> Result<()> {
+        let (request, peers) = (request(reference.clone()), self.peers.all());
+        let fetching = self.pulls.track(&reference, |reporter| async move {
+            self.registries.fetch(store, unpacker, request, &peers, &reporter).await
+        });
+        Ok(fetching.await?)
+    }
+
+    /// Returns the number of bytes that [`fetch`](Self::bring) would download.
+    ///
+    /// # Errors
+    /// Fails if neither another node nor the registry provides that information.
+    pub async fn missing_bytes(&self, store: &Arc<Store>, reference: Reference) -> Result<u64> {
+        Ok(self.registries.missing_bytes(store, &request(reference), &self.peers.all()).await?)
+    }
+
+    /// Resolves the tag of `name` on the other managers. Workers are never queried (ADR 18).
+    pub async fn resolve_on_managers(&self, name: &Reference) -> Option<TagInfo> {
+        self.registries.resolve_on_managers(name, &self.peers.managers()).await
+    }
+
+    /// Resolves a reference with a digest to an image ID by querying other nodes.
+    pub async fn resolve_on_peers(&self, name: &Reference) -> Option<image::Digest> {
+        self.registries.image_id_from_peers(name, &self.peers.all()).await
+    }
+}
+
+fn request(reference: Reference) -> PullRequest {
+    let now = clock::wall().0.div_euclid(1_000_000_000);
+    PullRequest { reference, all_tags: false, platform: Platform::host(), credentials: None, now }
+}
+
+/// Serves this node's images to other nodes.
+pub struct PeerImageServer {
+    containers: ContainerManager,
+    images: PeerServer,
+}
+
+impl PeerImageServer {
+    /// Creates a server for this node's images.
+    pub fn new(containers: ContainerManager) -> Self {
+        let images = PeerServer::new(Arc::clone(containers.images()));
+        Self { containers, images }
+    }
+
+    /// Handles a registry API request from `caller`.
+    pub async fn handle<B>(&self, caller: &Caller, request: Request<B>) -> HttpResponse {
+        let (parts, _) = request.into_parts();
+        match self.containers.sources().peers().authorize(caller) {
+            Ok(role) => {
+                if let Some(response) = handle_replication(&self.containers, role, &parts.method, &parts.uri).await {
+                    return response;
+                }
+                let (path, query) = (parts.uri.path(), parts.uri.query());
+                self.images.handle(role, parts.method, path, query, parts.headers).await
+            }
+            Err(reason) => response::error(StatusCode::FORBIDDEN, "DENIED", reason),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn peer_order_starts_after_own_id() {
+        let id = NodeId::from_random;
+        let map: BTreeMap<NodeId, ()> = [1, 2, 4].map(|number| (id(number), ())).into();
+        let order = |key| rotate_from(&map, id(key)).map(|(node, ())| *node).collect::<Vec<_>>();
+        assert_eq!(order(3), [id(4), id(1), id(2)]);
+        assert_eq!(order(0), [id(1), id(2), id(4)]);
+        assert_eq!(order(9), [id(1), id(2), id(4)]);
+    }
+}

@@ -1,0 +1,27 @@
+//! Measures the disk usage of containers.
+
+use api::node as wire;
+use image::fs_archive::dir_size;
+use tonic::Status;
+
+use super::{NodeService, blocking};
+
+/// Fills in each container's writable layer size and its total size including the image.
+pub async fn measure(
+    service: &NodeService,
+    mut containers: Vec<wire::Container>,
+) -> Result<Vec<wire::Container>, Status> {
+    let all = service.containers().clone();
+    let measured = blocking("measuring containers", move || {
+        let images = all.images();
+        for container in &mut containers {
+            let Ok(id) = container.id.parse() else { continue };
+            let written = dir_size(&all.upper(id));
+            let image = images.inspect(&container.image_id).map_or(0, |image| image.size);
+            container.size_rw = Some(written);
+            container.size_root_fs = Some(written + image);
+        }
+        Ok(containers)
+    });
+    Ok(measured.await?)
+}

@@ -1,0 +1,207 @@
+//! Copies standard I/O between a client's gRPC stream and a shim session, with bounded buffering in both directions.
+
+use api::node as wire;
+use api::node::stream_output::Output;
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+use tonic::{Status, Streaming};
+
+use super::terminal_size;
+use crate::shim_client::{Event, SessionInput, SessionOutput};
+use crate::{Error, signal};
+
+/// The sender for output messages to the client.
+pub type OutputSender = mpsc::Sender<Result<wire::StreamOutput, Status>>;
+
+/// A client message after the initial start message.
+#[derive(Debug)]
+pub enum Input {
+    /// Bytes for standard input.
+    Stdin(bytes::Bytes),
+    /// End of standard input.
+    CloseStdin,
+    /// A new terminal size.
+    Resize(wire::TerminalSize),
+    /// A signal to send to the process, by name.
+    Signal(String),
+}
+
+/// The reason a session's output ended.
+#[derive(Debug)]
+pub enum OutputEnd {
+    /// The process exited with this code, and all its output was delivered.
+    Exited(u8),
+    /// The shim closed the connection.
+    Closed,
+    /// The client disconnected.
+    ClientGone,
+    /// The stream failed with this status.
+    Failed(Status),
+}
+
+/// Wraps output in a stream message.
+pub fn output(output: Output) -> wire::StreamOutput {
+    wire::StreamOutput { output: Some(output) }
+}
+
+/// Forwards output to the client until it ends. A slow client applies backpressure to the process.
+pub async fn pump_output(session: &mut SessionOutput, sender: &OutputSender) -> OutputEnd {
+    loop {
+        let event = tokio::select! {
+            event = session.next() => event,
+            () = sender.closed() => return OutputEnd::ClientGone,
+        };
+        let message = match event {
+            Ok(Some(Event::Stdout(bytes))) => output(Output::Stdout(bytes)),
+            Ok(Some(Event::Stderr(bytes))) => output(Output::Stderr(bytes)),
+            Ok(Some(Event::Exit { code, .. })) => return OutputEnd::Exited(code),
+            Ok(Some(Event::Dropped { reason })) => {
+                let message = format!(
+                    "the client read too slowly and was disconnected: {reason}; use `orca logs` to see the full output"
+                );
+                return OutputEnd::Failed(Status::data_loss(message));
+            }
+            // A resize or signal arrived too late, or there is no terminal. As in Docker, this does not end the stream.
+            Ok(Some(Event::Refused(failure))) => {
+                tracing::debug!(reason = failure.message, "the shim rejected a stream input");
+                continue;
+            }
+            Ok(None) => return OutputEnd::Closed,
+            Err(error) => return OutputEnd::Failed(Error::from(error).into()),
+        };
+        if sender.send(Ok(message)).await.is_err() {
+            return OutputEnd::ClientGone;
+        }
+    }
+}
+
+/// Forwards a client's input to the process until the client closes its stream or the process exits.
+///
+/// # Errors
+/// Fails if the stream breaks or a message is invalid.
+pub async fn pump_input<T>(
+    mut client: Streaming<T>,
+    session: &mut SessionInput,
+    read: impl Fn(T) -> Option<Input>,
+) -> Result<(), Status> {
+    while let Some(message) = client.message().await? {
+        let input = read(message)
+            .ok_or_else(|| Status::invalid_argument("only the first message of a stream may be a start message"))?;
+        let sent = match input {
+            Input::Stdin(bytes) => session.stdin(&bytes).await,
+            Input::CloseStdin => session.close_stdin().await,
+            Input::Resize(size) => session.resize(terminal_size(size)?).await,
+            Input::Signal(name) => session.kill(signal::parse(&name)?).await,
+        };
+        if sent.is_err() {
+            // The process has exited. Its exit code arrives on the output stream.
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Spawns a task that forwards a client's input to the process. Invalid input ends the stream with an error. The task
+/// returns the session's input half when the client's stream ends.
+pub fn spawn_input<T: Send + 'static>(
+    client: Streaming<T>,
+    mut session: SessionInput,
+    read: impl Fn(T) -> Option<Input> + Send + 'static,
+    sender: OutputSender,
+) -> JoinHandle<SessionInput> {
+    let forward = async move {
+        match pump_input(client, &mut session, read).await {
+            // `Cancelled` means that the client disconnected, which the output side handles.
+            Ok(()) => {}
+            Err(status) if status.code() == tonic::Code::Cancelled => {}
+            Err(status) => drop(sender.send(Err(status)).await),
+        }
+        session
+    };
+    tokio::spawn(forward)
+}
+
+#[cfg(test)]
+mod tests {
+    use model::shim::frame::{self, Kind};
+    use model::shim::{Reply, SOCKET_FILE};
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::{UnixListener, UnixStream};
+
+    use super::*;
+    use crate::shim_client::{self, Session};
+
+    /// Opens a session with a fake shim. `play` acts as the shim and receives the stream once the client has attached.
+    async fn session<F: Future<Output = ()> + Send + 'static>(
+        play: impl FnOnce(UnixStream) -> F + Send + 'static,
+    ) -> (tempfile::TempDir, Session) {
+        let dir = tempfile::tempdir().unwrap();
+        let listener = UnixListener::bind(dir.path().join(SOCKET_FILE)).unwrap();
+        tokio::spawn(async move {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            let hello = Reply::Hello { version: 1, container_id: "c".into(), run_generation: 1 };
+            for reply in [hello, Reply::Attached] {
+                let mut request = vec![0; stream.read_u32().await.unwrap() as usize];
+                stream.read_exact(&mut request).await.unwrap();
+                send_reply(&mut stream, &reply).await;
+            }
+            play(stream).await;
+        });
+        let session = shim_client::attach(dir.path(), true).await.unwrap();
+        (dir, session)
+    }
+
+    async fn send_reply(stream: &mut UnixStream, reply: &Reply) {
+        send(stream, Kind::Control, &serde_json::to_vec(reply).unwrap()).await;
+    }
+
+    async fn send(stream: &mut UnixStream, kind: Kind, payload: &[u8]) {
+        let mut bytes = Vec::new();
+        frame::encode(kind, payload, &mut bytes).unwrap();
+        // Some tests disconnect the client on purpose.
+        let _ = stream.write_all(&bytes).await;
+    }
+
+    #[tokio::test]
+    async fn slow_client_gets_ordered_output_then_exit_code() {
+        let (_dir, mut session) = session(|mut stream| async move {
+            for number in 0..100u8 {
+                send(&mut stream, Kind::Stdout, &[number]).await;
+            }
+            send_reply(&mut stream, &Reply::ExecExit { exit_code: 9 }).await;
+        })
+        .await;
+        let (sender, mut receiver) = mpsc::channel(1);
+        let pump = tokio::spawn(async move { pump_output(&mut session.output, &sender).await });
+        for number in 0..100u8 {
+            tokio::task::yield_now().await;
+            assert_eq!(receiver.recv().await.unwrap().unwrap(), output(Output::Stdout(vec![number].into())));
+        }
+        assert!(matches!(pump.await.unwrap(), OutputEnd::Exited(9)));
+    }
+
+    #[tokio::test]
+    async fn client_disconnect_ends_idle_session() {
+        let (_dir, mut session) = session(|mut stream| async move {
+            let _ = stream.read_u8().await;
+        })
+        .await;
+        let (sender, receiver) = mpsc::channel(1);
+        drop(receiver);
+        assert!(matches!(pump_output(&mut session.output, &sender).await, OutputEnd::ClientGone));
+    }
+
+    #[tokio::test]
+    async fn dropped_client_gets_data_loss_error() {
+        let (_dir, mut session) = session(|mut stream| async move {
+            send_reply(&mut stream, &Reply::Dropped { reason: "too far behind".into() }).await;
+        })
+        .await;
+        let (sender, _receiver) = mpsc::channel(1);
+        let OutputEnd::Failed(status) = pump_output(&mut session.output, &sender).await else {
+            panic!("expected a failure")
+        };
+        assert_eq!(status.code(), tonic::Code::DataLoss);
+        assert!(status.message().contains("too far behind"));
+    }
+}

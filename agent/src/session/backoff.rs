@@ -1,0 +1,66 @@
+//! Backoff and timeouts for reconnecting to managers. Pure.
+
+use std::time::Duration;
+
+/// Initial delay before reconnecting. It doubles up to [`BACKOFF_MAX`].
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+const BACKOFF_MAX: Duration = Duration::from_secs(2);
+/// Maximum timeout for connecting to a remote manager.
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The connect timeout as a multiple of the current backoff. It starts short, so that one hung manager does not use up
+/// the time after which this node is marked down.
+const CONNECT_FACTOR: u32 = 10;
+
+/// The backoff state of the attempts to connect to a manager.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Backoff {
+    /// The number of attempts that failed or whose sessions ended.
+    pub(super) failures: usize,
+    delay: Duration,
+}
+
+impl Default for Backoff {
+    fn default() -> Self {
+        Self { failures: 0, delay: BACKOFF_MIN }
+    }
+}
+
+impl Backoff {
+    /// Returns the timeout for the next connection attempt.
+    pub(super) fn connect_timeout(self) -> Duration {
+        (self.delay * CONNECT_FACTOR).min(CONNECT_TIMEOUT)
+    }
+
+    /// Resets the delay after a manager has accepted the session.
+    pub(super) fn succeeded(&mut self) {
+        self.delay = BACKOFF_MIN;
+    }
+
+    /// Records a failed attempt or an ended session, and returns the delay before the next attempt. The delay doubles
+    /// only after each of the `managers` has been tried.
+    pub(super) fn failed(&mut self, managers: usize) -> Duration {
+        self.failures += 1;
+        if self.failures.is_multiple_of(managers.max(1)) {
+            self.delay = (self.delay * 2).min(BACKOFF_MAX);
+        }
+        self.delay
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `docs/OPERATIONS.md` promises this for a partitioned node.
+    #[test]
+    fn retries_within_five_seconds_after_long_partition() {
+        let (mut attempts, mut elapsed) = (Backoff::default(), Duration::ZERO);
+        while elapsed < Duration::from_secs(3600) {
+            let took = attempts.connect_timeout() + attempts.failed(3);
+            assert!(took <= Duration::from_secs(5), "{attempts:?}");
+            elapsed += took;
+        }
+        attempts.succeeded();
+        assert_eq!(attempts.connect_timeout(), Duration::from_millis(500));
+    }
+}

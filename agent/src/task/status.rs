@@ -1,0 +1,155 @@
+//! Accessors for the status of the container state machine.
+
+use std::time::Duration;
+
+use model::{ContainerPhase, Health, TaskState};
+
+use super::{ContainerState, DesiredState, Exit, HookPhase, Policy, StateMachine};
+use crate::health::Monitor;
+
+impl StateMachine {
+    /// Returns the monotonic time at which the next [`Event::Tick`] should be sent.
+    pub fn deadline(&self) -> Option<Duration> {
+        match self.state {
+            ContainerState::Waiting { until } => Some(until),
+            ContainerState::Running { .. } => match self.stopping {
+                Some(ending) => Some(ending.kill_at),
+                None if self.must_stop_unhealthy() => self.pre_stop_deadline,
+                // No health probes run in these states.
+                None if self.paused || matches!(self.hook, Some((HookPhase::PreStop, _))) => None,
+                None => self.monitor.as_ref().and_then(Monitor::deadline),
+            },
+            _ => self.remove_retry_at,
+        }
+    }
+
+    /// Returns whether the current run must be stopped because it is unhealthy. A user's stop or restart request takes
+    /// precedence.
+    pub fn must_stop_unhealthy(&self) -> bool {
+        let health = self.monitor.as_ref().map_or(self.restored_health, Monitor::health);
+        self.policy.restart.ends_unhealthy && health == Health::Unhealthy && self.should_run() && !self.rerun
+    }
+
+    /// Returns whether the current run is being stopped.
+    pub fn is_stopping(&self) -> bool {
+        self.stopping.is_some() || self.pre_stop_finished > 0 || matches!(self.hook, Some((HookPhase::PreStop, _)))
+    }
+
+    /// Returns the phase and zero-based index of the running hook.
+    pub fn hook(&self) -> Option<(HookPhase, u32)> {
+        self.hook
+    }
+
+    /// Returns whether the container should be running.
+    pub fn should_run(&self) -> bool {
+        matches!(self.desired_state, DesiredState::Run) && !self.stopped
+    }
+
+    /// Returns the task's state, which only moves forward.
+    pub fn task_state(&self) -> TaskState {
+        self.task_state
+    }
+
+    /// Returns the container's current state.
+    pub fn state(&self) -> ContainerState {
+        self.state
+    }
+
+    /// Returns the container's desired state.
+    pub fn desired_state(&self) -> DesiredState {
+        self.desired_state
+    }
+
+    /// Returns whether a user has stopped the container.
+    pub fn is_stopped(&self) -> bool {
+        self.stopped
+    }
+
+    /// Returns whether the container is paused.
+    pub fn is_paused(&self) -> bool {
+        self.paused
+    }
+
+    /// Returns whether a user is killing the container with `SIGKILL` instead of stopping it.
+    pub fn is_killed(&self) -> bool {
+        (self.stopped || self.rerun) && self.options.is_kill()
+    }
+
+    /// Returns whether a user has sent a termination signal to the current run.
+    pub fn is_user_signaled(&self) -> bool {
+        self.user_signaled
+    }
+
+    /// Returns whether the container is running or about to run, and so holds its addresses, ports and volumes.
+    pub fn is_active(&self) -> bool {
+        matches!(self.state, ContainerState::Starting | ContainerState::Running { .. } | ContainerState::Waiting { .. })
+    }
+
+    /// Returns the container's status as Docker reports it.
+    pub fn phase(&self) -> ContainerPhase {
+        match self.state {
+            ContainerState::New | ContainerState::Preparing | ContainerState::Prepared | ContainerState::Rejected => {
+                ContainerPhase::Created
+            }
+            ContainerState::Starting if self.generation > 1 => ContainerPhase::Restarting,
+            ContainerState::Starting => ContainerPhase::Created,
+            ContainerState::Running { .. } if self.paused => ContainerPhase::Paused,
+            ContainerState::Running { .. } => ContainerPhase::Running,
+            ContainerState::Waiting { .. } => ContainerPhase::Restarting,
+            ContainerState::Exited if self.remove_retry_at.is_some() => ContainerPhase::Dead,
+            ContainerState::Exited if !self.ever_ran() => ContainerPhase::Created,
+            ContainerState::Exited => ContainerPhase::Exited,
+            ContainerState::Removing | ContainerState::Removed => ContainerPhase::Removing,
+        }
+    }
+
+    fn ever_ran(&self) -> bool {
+        self.last_exit.is_none_or(|exit| exit.started_at.is_set()) || self.generation > 1
+    }
+
+    /// Returns the health of the current run, or `Unhealthy` if the last run was stopped for failing its health check.
+    pub fn health(&self) -> Health {
+        let last = if self.stopped_unhealthy { Health::Unhealthy } else { Health::None };
+        self.monitor.as_ref().map_or(last, Monitor::health)
+    }
+
+    /// Returns the health monitor of the current run.
+    pub fn monitor(&self) -> Option<&Monitor> {
+        self.monitor.as_ref()
+    }
+
+    /// Returns the number of the current or last run, or 0 before the first.
+    pub fn generation(&self) -> u64 {
+        self.generation
+    }
+
+    /// Returns how many times the restart policy has restarted the container.
+    pub fn restart_count(&self) -> u32 {
+        self.restart_count
+    }
+
+    /// Returns the number of user-requested restarts that have been performed.
+    pub fn restarts_done(&self) -> u64 {
+        self.restarts_done
+    }
+
+    /// Returns the exit status of the last run.
+    pub fn last_exit(&self) -> Option<Exit> {
+        self.last_exit
+    }
+
+    /// Returns the most recent error.
+    pub fn error(&self) -> Option<&str> {
+        self.error.as_deref()
+    }
+
+    /// Replaces the policy with that of another task. It applies from the next step.
+    pub fn set_policy(&mut self, policy: Policy) {
+        self.policy = policy;
+    }
+
+    /// Returns the container's restart, stop and health check settings.
+    pub fn policy(&self) -> &Policy {
+        &self.policy
+    }
+}

@@ -1,0 +1,167 @@
+//! Expands templates such as `{{.Task.Name}}` in a task's container spec, as `docker service create` does. Pure.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use model::{ContainerSpec, MountSource, ServiceEndpoint, Task};
+use serde_json::json;
+use template::{FunctionMode, MissingField, Template, Value};
+
+/// The values of the template placeholders for one task.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct TemplateContext {
+    /// The value of `{{.Node.ID}}`.
+    pub node_id: String,
+    /// The value of `{{.Node.Hostname}}`.
+    pub node_hostname: String,
+    /// The value of `{{.Service.ID}}`.
+    pub service_id: String,
+    /// The value of `{{.Service.Name}}`.
+    pub service_name: String,
+    /// The value of `{{.Service.Labels}}`, also used by `{{index .Service.Labels "tier"}}`.
+    pub service_labels: BTreeMap<String, String>,
+    /// The value of `{{.Task.ID}}`.
+    pub task_id: String,
+    /// The value of `{{.Task.Name}}`.
+    pub task_name: String,
+    /// The value of `{{.Task.Slot}}`.
+    pub task_slot: String,
+}
+
+impl TemplateContext {
+    /// Creates the context for a task of `service` on the node named `hostname`.
+    pub fn new(task: &Task, service: Option<&ServiceEndpoint>, hostname: &str) -> Self {
+        Self {
+            node_id: task.node.map(|node| node.to_string()).unwrap_or_default(),
+            node_hostname: hostname.to_owned(),
+            service_id: task.service.to_string(),
+            service_name: service.map(|service| service.name.clone()).unwrap_or_default(),
+            service_labels: service.map(|service| service.labels.clone()).unwrap_or_default(),
+            task_id: task.id.to_string(),
+            task_name: task.name.clone(),
+            task_slot: task.slot.to_string(),
+        }
+    }
+
+    /// Expands templates in the fields that support them: environment variables, the hostname and mounts.
+    pub fn expand_spec(&self, container: &mut ContainerSpec) {
+        let fill = |text: &mut String| {
+            if text.contains("{{") {
+                *text = self.expand(text);
+            }
+        };
+        container.env.values_mut().chain(&mut container.hostname).for_each(fill);
+        for mount in &mut container.mounts {
+            fill(&mut mount.target);
+            match &mut mount.source {
+                MountSource::Volume { name, spec, .. } => {
+                    name.iter_mut().chain(spec.labels.values_mut()).chain(spec.driver_opts.values_mut()).for_each(fill);
+                }
+                MountSource::Bind { path, .. } => fill(path),
+                MountSource::Tmpfs { .. } | MountSource::Image { .. } | MountSource::VolumesOf { .. } => {}
+            }
+        }
+    }
+
+    /// Replaces known placeholders. Other text in braces is left unchanged, because applications may use their own
+    /// templates.
+    pub fn expand(&self, text: &str) -> String {
+        let mut expanded = String::with_capacity(text.len());
+        let mut rest = text;
+        while let Some(begin) = rest.find("{{") {
+            expanded.push_str(&rest[..begin]);
+            rest = &rest[begin..];
+            let known = rest.find("}}").and_then(|end| Some((end + 2, self.value(rest[2..end].trim())?)));
+            // Advance by one brace, because the next brace may start a template.
+            let (length, value) = known.unwrap_or((1, Cow::Borrowed("{")));
+            expanded.push_str(&value);
+            rest = &rest[length..];
+        }
+        expanded + rest
+    }
+
+    fn value(&self, name: &str) -> Option<Cow<'_, str>> {
+        let text = match name {
+            ".Node.ID" => &self.node_id,
+            ".Node.Hostname" => &self.node_hostname,
+            ".Service.ID" => &self.service_id,
+            ".Service.Name" => &self.service_name,
+            ".Task.ID" => &self.task_id,
+            ".Task.Name" => &self.task_name,
+            ".Task.Slot" => &self.task_slot,
+            _ if name.contains(".Service.Labels") => return self.expand_labels(name).map(Cow::Owned),
+            _ => return None,
+        };
+        Some(Cow::Borrowed(text))
+    }
+
+    /// Evaluates a Go template action on the service's labels.
+    fn expand_labels(&self, action: &str) -> Option<String> {
+        let data = Value::from(&json!({ "Service": { "Labels": self.service_labels } }));
+        let template = Template::parse(&format!("{{{{{action}}}}}")).ok()?;
+        template.execute(&data, MissingField::Key, FunctionMode::Standard).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::{Mount, VolumeSpec};
+    use proptest::prelude::*;
+
+    #[test]
+    fn known_templates_are_replaced() {
+        let names = TemplateContext { task_name: "web-1".into(), task_slot: "1".into(), ..TemplateContext::default() };
+        assert_eq!(names.expand("a {{.Task.Name}} b {{ .Task.Slot }}"), "a web-1 b 1");
+        assert_eq!(names.expand("{{ $labels.x }} {{{.Task.Slot}}} {{"), "{{ $labels.x }} {1} {{");
+    }
+
+    #[test]
+    fn labels_expand_as_in_go_templates() {
+        let labels = [("tier", "front"), ("com.example.team", "a")].map(|(key, value)| (key.into(), value.into()));
+        let names = TemplateContext { service_labels: labels.into(), ..TemplateContext::default() };
+        for (text, expected) in [
+            ("{{.Service.Labels}}", "map[com.example.team:a tier:front]"),
+            ("{{ .Service.Labels.tier }}-1", "front-1"),
+            (r#"{{index .Service.Labels "com.example.team"}}"#, "a"),
+            ("{{.Service.Labels | nothing}}", "{{.Service.Labels | nothing}}"),
+        ] {
+            assert_eq!(names.expand(text), expected);
+        }
+    }
+
+    #[test]
+    fn env_hostname_and_mounts_are_expanded() {
+        let names = TemplateContext { task_slot: "2".into(), ..TemplateContext::default() };
+        let text = |text: &str| text.to_owned();
+        let mount = |source| Mount { target: text("/{{.Task.Slot}}"), read_only: false, source };
+        let spec = VolumeSpec { labels: [(text("slot"), text("{{.Task.Slot}}"))].into(), ..VolumeSpec::default() };
+        let volume =
+            MountSource::Volume { name: Some(text("data-{{.Task.Slot}}")), no_copy: false, subpath: None, spec };
+        let mut container = ContainerSpec {
+            image: text("{{.Task.Slot}}"),
+            hostname: Some(text("web-{{.Task.Slot}}")),
+            env: [(text("SLOT"), text("{{.Task.Slot}}"))].into(),
+            mounts: vec![mount(volume)],
+            ..ContainerSpec::default()
+        };
+        names.expand_spec(&mut container);
+        assert_eq!((container.hostname.as_deref(), container.env["SLOT"].as_str()), (Some("web-2"), "2"));
+        assert_eq!(container.mounts[0].target, "/2");
+        let MountSource::Volume { name, spec, .. } = &container.mounts[0].source else { panic!("expected a volume") };
+        assert_eq!((name.as_deref(), spec.labels["slot"].as_str()), (Some("data-2"), "2"));
+        assert_eq!(container.image, "{{.Task.Slot}}", "the image is not templated, as in Docker");
+    }
+
+    proptest! {
+        #[test]
+        fn text_without_templates_is_unchanged(text in "[^{]*\\{?[^{]*") {
+            prop_assert_eq!(TemplateContext::default().expand(&text), text);
+        }
+
+        #[test]
+        fn expand_never_panics(text: String) {
+            TemplateContext::default().expand(&text);
+        }
+    }
+}

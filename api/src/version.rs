@@ -1,0 +1,78 @@
+//! Protocol version negotiation between releases. Pure.
+//!
+//! A release that changes the meaning of messages also supports the previous version, until no cluster has a release
+//! that needs it. Each side sends its lowest version in the field where older releases sent their only version, and its
+//! highest version in a separate field.
+
+/// The supported versions of the session protocol between an agent and the managers.
+pub const SESSION: Versions = Versions { lowest: 1, highest: 1 };
+
+/// The largest message that managers accept from an agent, in bytes.
+///
+/// Far below the limit for commands, because a message can take a hundred times its size in memory once it is decoded.
+pub const AGENT_MESSAGE_MAX: usize = 2 << 20;
+
+/// The inclusive range of protocol versions that one side supports.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Versions {
+    pub lowest: u32,
+    pub highest: u32,
+}
+
+impl Versions {
+    /// Creates the range that a peer advertised. A `highest` of 0 means that the peer supports only `lowest`.
+    pub fn advertised(lowest: u32, highest: u32) -> Self {
+        Self { lowest, highest: highest.max(lowest) }
+    }
+
+    /// Returns whether `version` is in the range.
+    pub fn contains(self, version: u32) -> bool {
+        (self.lowest..=self.highest).contains(&version)
+    }
+
+    /// Returns the newest version that both sides support. `own` and `name` describe the two sides in the error
+    /// message.
+    ///
+    /// # Errors
+    /// If there is no common version, returns a message that lists both ranges and names the side to upgrade.
+    pub fn negotiate(self, own: &str, (name, other): (&str, Self)) -> Result<u32, String> {
+        let version = self.highest.min(other.highest);
+        if self.contains(version) && other.contains(version) {
+            return Ok(version);
+        }
+        let older = if self.highest < other.lowest { own } else { name };
+        Err(format!("{name} supports protocol {other}, but {own} supports {self}: upgrade {older}"))
+    }
+}
+
+impl std::fmt::Display for Versions {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { lowest, highest } = self;
+        if lowest == highest { write!(f, "version {lowest}") } else { write!(f, "versions {lowest} to {highest}") }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn newest_common_version_is_negotiated() {
+        let negotiate = |own: (u32, u32), other: (u32, u32)| {
+            Versions::advertised(own.0, own.1)
+                .negotiate("this manager", ("the agent", Versions::advertised(other.0, other.1)))
+        };
+        // Older releases send no highest version.
+        for (own, other, version) in
+            [((1, 1), (1, 0), 1), ((1, 2), (1, 0), 1), ((1, 2), (1, 5), 2), ((2, 3), (1, 2), 2)]
+        {
+            assert_eq!((negotiate(own, other), negotiate(other, own)), (Ok(version), Ok(version)), "{own:?} {other:?}");
+        }
+        let error = negotiate((2, 3), (1, 0)).unwrap_err();
+        assert_eq!(
+            error,
+            "the agent supports protocol version 1, but this manager supports versions 2 to 3: upgrade the agent"
+        );
+        assert!(negotiate((1, 1), (2, 3)).unwrap_err().ends_with("upgrade this manager"));
+    }
+}

@@ -1,0 +1,217 @@
+//! Convergence checks for after all faults are healed: the cluster matches the declared state, and no manager or agent
+//! has work left.
+
+use agent::worker;
+use manager::assignment::assignments;
+use manager::leader::plan::plan;
+use manager::orchestrator::dependencies;
+use manager::state::invariants;
+use model::{Health, Node, RestartCondition, Service, SlotKey, Task, TaskState};
+
+use crate::event::short_id;
+use crate::invariants::{placement, ports, reservations, volumes};
+use crate::stacks::Behaviour;
+use crate::world::{ContainerRecord, Shim, World};
+
+impl World {
+    /// Returns the first reason why the cluster has not converged, or `None` if it has.
+    pub fn divergence(&self) -> Option<String> {
+        let busy = self.nodes.iter().position(|node| !node.alive || node.daemon.session.is_none());
+        busy.map(|node| format!("node {node} has no session"))
+            .or_else(|| self.state().services.values().find_map(|service| self.service_divergence(service)))
+            .or_else(|| self.pending_command())
+            .or_else(|| (0..self.nodes.len()).find_map(|node| self.node_divergence(node)))
+            .or_else(|| invariants::check(self.state()).err())
+    }
+
+    /// Describes any objects that remain after all stacks have been removed.
+    pub fn leftover_objects(&self) -> Option<String> {
+        let state = self.state();
+        let networks = state.networks.values().filter(|network| network.spec.stack.is_some()).count();
+        let kinds = [
+            ("services", state.services.len()),
+            ("tasks", state.tasks.len()),
+            ("networks", networks),
+            ("secrets", state.secrets.len()),
+            ("containers", self.nodes.iter().map(|node| node.containers.len()).sum()),
+            ("shims", self.nodes.iter().map(|node| node.shims.len()).sum()),
+            ("reports", self.nodes.iter().map(|node| node.daemon.reports.len()).sum()),
+        ];
+        kinds.iter().find(|(_, count)| *count > 0).map(|(kind, count)| format!("{count} {kind} remain"))
+    }
+
+    /// Describes the first command that a fresh plan would issue, or returns `None` if the plan is empty.
+    pub(crate) fn pending_command(&self) -> Option<String> {
+        let mut ids = self.manager.ids;
+        let commands = plan(self.state(), self.leader_wall_time(), &mut ids).plan.commands;
+        commands.first().map(|command| format!("the leader still plans {command:?}"))
+    }
+
+    fn service_divergence(&self, service: &Service) -> Option<String> {
+        let name = &service.spec.name;
+        if service.removing {
+            return Some(format!("service {name} is still being removed"));
+        }
+        // An unschedulable task stays pending, and so does the replacement of the old tasks.
+        let waits = |task: &Task| task.is_live() && task.node.is_none() && !self.is_schedulable(task);
+        if service.spec.uses_rolling_updates() && self.state().tasks_of(service.id).any(waits) {
+            return None;
+        }
+        // An update whose dependency is never met stays in progress forever.
+        let readiness = dependencies::evaluate(self.state(), service);
+        if readiness.is_met() && service.update.as_ref().is_some_and(|update| update.state.is_in_progress()) {
+            return Some(format!("service {name} is still being updated: {}", self.describe_tasks(service)));
+        }
+        // A service with rolling updates keeps a task history, which is ignored here.
+        let is_current = |task: &&Task| !service.spec.uses_rolling_updates() || task.is_live();
+        // A job's task on a node stays even if the node no longer matches the constraints.
+        let is_eligible = |node: &Node| service.spec.placement.unmet(node).is_none();
+        let is_past = |task: &&Task| {
+            let node = task.pinned_node.and_then(|node| self.state().nodes.get(&node));
+            service.spec.mode.is_job() && node.is_some_and(|node| !is_eligible(node))
+        };
+        let current = self.state().tasks_of(service.id).filter(is_current).filter(|task| !is_past(task));
+        let mut actual: Vec<SlotKey> = current.map(|task| task.slot_key()).collect();
+        actual.sort_unstable();
+        let desired: Vec<SlotKey> = match service.spec.mode.slots() {
+            Some(slots) => (1..=slots).map(SlotKey::Slot).collect(),
+            None => self
+                .state()
+                .nodes
+                .values()
+                .filter(|node| is_eligible(node))
+                .map(|node| SlotKey::Node(node.id))
+                .collect(),
+        };
+        // An old task stays while its replacement is held back, and a job that a user has stopped never completes.
+        let stopped = self.state().tasks_of(service.id).any(|task| task.is_live() && task.intent.stopped);
+        if service.spec.uses_rolling_updates() && (!readiness.is_met() || service.spec.mode.is_job() && stopped) {
+            return None;
+        }
+        if actual != desired {
+            let tasks = self.describe_tasks(service);
+            return Some(format!("service {name} has tasks in slots {actual:?} instead of {desired:?}: {tasks}"));
+        }
+        self.state().tasks_of(service.id).filter(is_current).find_map(|task| {
+            let what = self.task_divergence(service, task)?;
+            let (id, others) = (short_id(&task.id), self.describe_tasks(service));
+            Some(format!("task {id} ({}, {}): {what}; {others}", task.name, task.status.state))
+        })
+    }
+
+    fn describe_tasks(&self, service: &Service) -> String {
+        let describe = |task: &Task| {
+            let (slot, version, status) = (task.slot_key(), task.spec_version, &task.status);
+            let container = status.container.as_ref().map(|container| (container.phase, container.health));
+            format!("{slot:?} v{version} {} {} {container:?}", task.desired, status.state)
+        };
+        let tasks: Vec<String> = self.state().tasks_of(service.id).map(describe).collect();
+        format!("current spec v{}: {}", service.spec_version, tasks.join(", "))
+    }
+
+    fn task_divergence(&self, service: &Service, task: &Task) -> Option<String> {
+        if task.spec_version != service.spec_version || task.desired > TaskState::Running {
+            return Some("has an outdated spec or is shutting down".into());
+        }
+        let Some(node) = task.node.and_then(|node| self.node(node)) else {
+            return self.is_schedulable(task).then(|| "is unassigned although a node could run it".into());
+        };
+        if task.status.state == TaskState::Orphaned {
+            let may_stay = task.spec.container.restart.condition == RestartCondition::No;
+            let may_stay = may_stay && !service.spec.uses_rolling_updates();
+            return (!may_stay).then(|| "is orphaned and has not been replaced".into());
+        }
+        let Some(reported) = node.statuses().find(|(id, _)| *id == task.id).map(|(_, status)| status) else {
+            return Some("is unknown to its node".into());
+        };
+        if *reported != task.status {
+            return Some(format!("its node reports {} #{}", reported.state, reported.revision));
+        }
+        let found = node.containers.iter().find(|(_, record)| record.task == task.id);
+        let Some((id, record)) = found else { return Some("has no container".into()) };
+        let runs = node.shims.get(id).is_some_and(Shim::is_running);
+        if task.desired == TaskState::Ready {
+            let met = dependencies::evaluate(self.state(), service).is_met();
+            return (met || runs).then(|| "is held back although it is running or its dependencies are met".into());
+        }
+        state_mismatch(task, record, runs)
+    }
+
+    /// Returns whether any node could run `task`, according to the simulator's independent checks.
+    fn is_schedulable(&self, task: &Task) -> bool {
+        let state = self.state();
+        state.nodes.values().any(|node| {
+            placement::ineligibility(state, node, task).is_none()
+                && reservations::missing_resource(state, node, task).is_none()
+                && !ports::has_conflict(state, node, task)
+                && !volumes::lacks_volume(state, node, task)
+        })
+    }
+
+    fn node_divergence(&self, index: usize) -> Option<String> {
+        let node = &self.nodes[index];
+        let desired = assignments(self.state(), node.id);
+        if node.daemon.assignments.as_ref().is_none_or(|readiness| !readiness.diff(&desired).is_empty()) {
+            return Some(format!("the assignments of node {index} differ from the manager's"));
+        }
+        let action = worker::reconcile(&desired, &node.observed(self.now())).into_iter().next();
+        if let Some(action) = action {
+            return Some(format!("node {index} still has a pending action: {action:?}"));
+        }
+        let stray = node.containers.values().find(|record| !desired.tasks.contains_key(&record.task));
+        stray.map(|record| format!("node {index} still has {}", record.name))
+    }
+}
+
+/// Checks that the state of a task that should run is consistent with its process and restart policy. Returns the
+/// mismatch, if any.
+fn state_mismatch(task: &Task, record: &ContainerRecord, runs: bool) -> Option<String> {
+    let state = task.status.state;
+    let policy = &record.spec.restart;
+    let stops_restarting = match policy.condition {
+        RestartCondition::No => true,
+        RestartCondition::OnFailure => policy.max_attempts.is_some(),
+        RestartCondition::Always | RestartCondition::UnlessStopped => false,
+    };
+    if task.intent.stopped {
+        return runs.then(|| "is running although a user stopped it".into());
+    }
+    let behaviour = Behaviour::from_spec(&record.spec);
+    // A task that a fault stopped or kept from starting stays down if its restart policy allows that.
+    let ended = match state {
+        TaskState::Complete => !matches!(policy.condition, RestartCondition::Always | RestartCondition::UnlessStopped),
+        // As in Docker, a failed start is never retried, regardless of the policy. The same applies to a failed hook.
+        TaskState::Failed => {
+            let started = record.status.container.as_ref().is_some_and(|c| c.started_at.is_set());
+            stops_restarting || !started || record.status.error.is_some()
+        }
+        TaskState::Rejected => policy.condition == RestartCondition::No,
+        _ => false,
+    };
+    if ended {
+        return runs.then(|| "is running although its task has terminated".into());
+    }
+    if state != TaskState::Running {
+        return Some("has not reached the running state".into());
+    }
+    let health = task.status.container.as_ref().map_or(Health::None, |container| container.health);
+    match behaviour {
+        Behaviour::Serves | Behaviour::IgnoresStopSignal if !runs => {
+            Some("is reported as running but has no process".into())
+        }
+        Behaviour::Serves | Behaviour::IgnoresStopSignal
+            if record.spec.healthcheck.is_some() && health != Health::Healthy =>
+        {
+            Some(format!("its health is {health:?}"))
+        }
+        // A container that is stopped for being unhealthy is treated like one that failed.
+        Behaviour::Unhealthy if policy.ends_unhealthy => stops_restarting.then(|| "should have terminated".into()),
+        Behaviour::Unhealthy if !runs || health != Health::Unhealthy => {
+            Some(format!("should be running and unhealthy, but its health is {health:?}"))
+        }
+        // These containers exit and restart forever, unless their restart policy stops them.
+        Behaviour::Finishes if policy.condition == RestartCondition::OnFailure => Some("should have completed".into()),
+        Behaviour::Finishes | Behaviour::Fails if stops_restarting => Some("should have terminated".into()),
+        _ => None,
+    }
+}

@@ -1,0 +1,54 @@
+//! Durability: an acknowledged change persists until a user makes another one. No leader loses or modifies a declared
+//! spec.
+
+use std::collections::BTreeMap;
+
+use manager::state::{Command, State};
+use model::ServiceSpec;
+
+use super::{Invariant, Observation};
+use crate::event::Author;
+use crate::world::World;
+
+/// The service specs of each stack, as recorded right after the last user change.
+#[derive(Debug, Default)]
+pub struct Durability(BTreeMap<String, Vec<ServiceSpec>>);
+
+impl Invariant for Durability {
+    fn check(&mut self, world: &World, observation: &Observation<'_>) -> Result<(), String> {
+        let state = world.state();
+        let is_due = match observation {
+            Observation::Entry { .. } => world.is_full_check_due(),
+            Observation::Converged => true,
+            _ => return Ok(()),
+        };
+        if let Observation::Entry { entry, author: Author::User, .. } = observation {
+            for command in &entry.commands {
+                match command {
+                    Command::ApplyStack(apply) => {
+                        let name = &apply.stack.name;
+                        self.0.insert(name.clone(), declared(state, name).cloned().collect());
+                    }
+                    Command::RollbackStack { stack, .. } => {
+                        self.0.insert(stack.clone(), declared(state, stack).cloned().collect());
+                    }
+                    Command::RemoveStack { stack, .. } => drop(self.0.remove(stack)),
+                    _ => {}
+                }
+            }
+        }
+        if !is_due {
+            return Ok(());
+        }
+        let lost =
+            |(name, specs): (&String, &Vec<ServiceSpec>)| (!declared(state, name).eq(specs)).then(|| name.clone());
+        match self.0.iter().find_map(lost) {
+            Some(name) => Err(format!("stack {name} differs from the last acknowledged change")),
+            None => Ok(()),
+        }
+    }
+}
+
+fn declared<'a>(state: &'a State, stack: &str) -> impl Iterator<Item = &'a ServiceSpec> {
+    state.services_of_stack(stack).filter(|service| !service.removing).map(|service| &service.spec)
+}

@@ -1,0 +1,73 @@
+//! Healthy tasks are left alone: a leader change restarts nothing, and the tasks of a reachable node are not orphaned.
+
+use std::time::Duration;
+
+use manager::state::{Event, State};
+use model::{Availability, Health, SlotKey, Task, TaskState};
+
+use super::{Invariant, Observation};
+use crate::event::{Author, short_id};
+use crate::world::World;
+
+/// Twice the heartbeat timeout. A node that is reachable for this long must get a heartbeat through, despite elections
+/// and broken streams.
+const HEARTBEAT_GRACE: Duration = Duration::from_secs(10);
+
+#[derive(Debug)]
+pub struct NoSpuriousRestart;
+
+impl Invariant for NoSpuriousRestart {
+    fn check(&mut self, world: &World, observation: &Observation<'_>) -> Result<(), String> {
+        let Observation::Entry { before, base_state, author: Author::Leader, touched, .. } = observation else {
+            return Ok(());
+        };
+        for event in *touched {
+            let Event::Task(id) = event else { continue };
+            let Some(old) = before.tasks.get(id) else { continue };
+            let now = world.state().tasks.get(id);
+            let is_orphaned = old.status.state != TaskState::Orphaned
+                && now.is_some_and(|task| task.status.state == TaskState::Orphaned);
+            if is_orphaned && is_node_reachable(world, old) {
+                return Err(format!(
+                    "task {} ({}) was orphaned although its node is reachable",
+                    short_id(id),
+                    old.name
+                ));
+            }
+            let is_stopping = now.is_none_or(|task| !task.is_live());
+            let known = base_state.tasks.get(id).filter(|known| **known == *old);
+            if is_stopping && known.is_some_and(|task| should_keep_running(base_state, task)) {
+                return Err(format!("task {} ({}) was stopped for no reason", short_id(id), old.name));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn is_node_reachable(world: &World, task: &Task) -> bool {
+    let since = task.node.and_then(|node| world.node(node)?.reachable_since);
+    since.is_some_and(|since| world.now().saturating_sub(since) > HEARTBEAT_GRACE)
+}
+
+/// Returns whether `task` is running with the current spec, is not unhealthy, is on an eligible node and is alone in
+/// its slot.
+fn should_keep_running(state: &State, task: &Task) -> bool {
+    let Some(service) = state.services.get(&task.service) else { return false };
+    let Some(node) = task.node.and_then(|node| state.nodes.get(&node)) else { return false };
+    let key = task.slot_key();
+    let is_desired = match key {
+        SlotKey::Slot(slot) => service.spec.mode.slots().is_some_and(|slots| slot <= slots),
+        SlotKey::Node(_) => service.spec.mode.slots().is_none(),
+    };
+    let may_stay = node.spec.availability != Availability::Drain && service.spec.placement.unmet(node).is_none();
+    let is_alone = || state.tasks_of(service.id).all(|other| other.id == task.id || other.slot_key() != key);
+    let health = task.status.container.as_ref().map_or(Health::None, |container| container.health);
+    task.is_live()
+        && task.status.state == TaskState::Running
+        && health != Health::Unhealthy
+        && task.spec_version == service.spec_version
+        && !service.removing
+        && is_desired
+        && may_stay
+        && is_alone()
+}

@@ -1,0 +1,47 @@
+//! No task is assigned to a node that was ineligible according to the state that the leader saw.
+
+use manager::state::State;
+use model::{Availability, Node, NodeState, Task};
+
+use super::{Invariant, Observation};
+use crate::event::short_id;
+use crate::world::World;
+
+#[derive(Debug)]
+pub struct Placement;
+
+impl Invariant for Placement {
+    fn check(&mut self, world: &World, observation: &Observation<'_>) -> Result<(), String> {
+        let Observation::Entry { base_state, .. } = observation else { return Ok(()) };
+        for (task, node) in observation.assigned_tasks(world) {
+            if let Some(reason) = ineligibility(base_state, node, task) {
+                return Err(format!(
+                    "task {} ({}) was assigned to a node that is {reason}",
+                    short_id(&task.id),
+                    task.name
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns why `task` must not be placed on `node`, or `None` if the node is eligible.
+pub fn ineligibility(state: &State, node: &Node, task: &Task) -> Option<String> {
+    if node.spec.availability != Availability::Active || node.state != NodeState::Ready {
+        return Some(format!("{:?} and {:?}", node.spec.availability, node.state));
+    }
+    let placement = &state.services.get(&task.service)?.spec.placement;
+    if placement.node.is_some_and(|pinned| pinned != node.id) || task.pinned_node.is_some_and(|bound| bound != node.id)
+    {
+        return Some("not the node that the task is pinned to".into());
+    }
+    if let Some(constraint) = placement.unmet(node) {
+        return Some(format!("not matched by the constraint {constraint}"));
+    }
+    let is_other = |other: &&Task| other.node == Some(node.id) && !other.status.state.is_terminal();
+    let others = state.tasks_of(task.service).filter(is_other).count();
+    let max_replicas = placement.max_replicas as usize;
+    (max_replicas > 0 && others >= max_replicas && task.pinned_node.is_none())
+        .then(|| format!("already running {others} tasks of the service"))
+}

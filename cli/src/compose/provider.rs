@@ -1,0 +1,340 @@
+//! Runs the external programs that provide services (`provider:`) and run models (`models:`).
+//!
+//! This follows Docker Compose's protocol: the program is run as `PROGRAM compose --project-name=NAME up|down|stop
+//! [--OPTION=VALUE]… SERVICE` and writes one JSON message per line.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+
+use compose_spec::{Project, Provider, ServiceVariables};
+use serde_json::Value;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::process::{ChildStdin, Command};
+
+use super::dry_run::{self, DryRunStep};
+use super::lifecycle;
+use super::project::{LoadedProject, ProjectArgs};
+use crate::client::Client;
+use crate::docker_config;
+use crate::error::{Error, Result};
+use crate::output::table::printable;
+
+/// The maximum size of a message from a provider, in bytes.
+const MESSAGE_MAX: u64 = 1 << 20;
+
+/// The system-wide directories for Docker CLI plugins.
+const PLUGIN_DIRS: [&str; 4] = [
+    "/usr/local/lib/docker/cli-plugins",
+    "/usr/local/libexec/docker/cli-plugins",
+    "/usr/lib/docker/cli-plugins",
+    "/usr/libexec/docker/cli-plugins",
+];
+
+/// The action that a provider is asked to perform.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ProviderAction {
+    /// Creates and starts the service.
+    Up,
+    /// Removes the service.
+    Down,
+    /// Stops the service.
+    Stop,
+}
+
+impl ProviderAction {
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::Up => "up",
+            Self::Down => "down",
+            Self::Stop => "stop",
+        }
+    }
+}
+
+/// The environment variables that a provider has set.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ProviderEnv {
+    /// Variables that dependents receive with the service name as a prefix (`setenv`).
+    prefixed: BTreeMap<String, String>,
+    /// Variables that dependents receive unchanged (`rawsetenv`).
+    raw: BTreeMap<String, String>,
+}
+
+/// Finds the executable for a provider type: `orca-KIND` in `PATH`, then the Docker plugin `docker-KIND`, then `KIND`
+/// in `PATH`.
+pub fn find(kind: &str) -> Option<PathBuf> {
+    let is_name = kind.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b)) && kind != "compose";
+    if kind.is_empty() || kind.starts_with('.') || !is_name {
+        return None;
+    }
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let in_path = |name: String| std::env::split_paths(&path).map(move |dir| dir.join(&name)).collect::<Vec<_>>();
+    let plugins =
+        docker_config::directory().map(|dir| dir.join("cli-plugins")).into_iter().chain(PLUGIN_DIRS.map(PathBuf::from));
+    let plugins = plugins.map(|dir| dir.join(format!("docker-{kind}")));
+    let candidates = in_path(format!("orca-{kind}"))
+        .into_iter()
+        .chain(plugins)
+        .chain(in_path(format!("docker-{kind}")))
+        .chain(in_path(kind.to_owned()));
+    candidates.into_iter().find(|path| is_executable(path))
+}
+
+/// Returns a command that runs `program` with the project's environment. The process is killed when its handle is
+/// dropped.
+pub fn command(program: &Path, project: &Project) -> Command {
+    let mut command = Command::new(program);
+    command.envs(&project.environment).kill_on_drop(true);
+    command
+}
+
+fn is_executable(path: &Path) -> bool {
+    rustix::fs::access(path, rustix::fs::Access::EXEC_OK).is_ok() && path.is_file()
+}
+
+/// Runs a provider action and returns the variables that the provider set.
+pub async fn run(project: &Project, provider: &Provider, action: ProviderAction) -> Result<ProviderEnv> {
+    let failed = |reason: String| Error::NotConverged(format!("service {}: {reason}", provider.service));
+    let kind = &provider.kind;
+    let program = find(kind).ok_or_else(|| {
+        failed(format!("provider {kind:?} not found: there is no orca-{kind}, docker-{kind} or {kind} in PATH"))
+    })?;
+    let metadata = metadata(&program, project).await;
+    if action == ProviderAction::Stop && metadata.get("stop").is_none() {
+        return Ok(ProviderEnv::default());
+    }
+    let options = options(provider, &metadata, action).map_err(failed)?;
+    let mut command = self::command(&program, project);
+    command.arg("compose").arg(format!("--project-name={}", project.name)).arg(action.as_str());
+    command.args(options).arg(&provider.service).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let spawned = command.spawn();
+    let mut child = spawned.map_err(|source| Error::File { action: "run", path: program.clone(), source })?;
+    let (Some(stdin), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
+        return Err(failed("cannot open the provider's standard input and output".into()));
+    };
+    let provided = handle_messages(project, provider, stdin, BufReader::new(stdout)).await.map_err(failed)?;
+    let status = child.wait().await.map_err(|source| Error::File { action: "wait for", path: program, source })?;
+    if status.success() { Ok(provided) } else { Err(failed(format!("provider {kind:?} failed with {status}"))) }
+}
+
+/// Handles the provider's messages until it closes its output. Responses are written by a separate task to avoid a
+/// deadlock.
+async fn handle_messages(
+    project: &Project,
+    provider: &Provider,
+    stdin: ChildStdin,
+    mut stdout: impl tokio::io::AsyncBufRead + Unpin,
+) -> Result<ProviderEnv, String> {
+    let (responses, mut pending) = tokio::sync::mpsc::unbounded_channel::<String>();
+    let mut stdin = stdin;
+    let writer = tokio::spawn(async move {
+        while let Some(response) = pending.recv().await {
+            // The provider has closed its input, so stop sending responses.
+            if stdin.write_all(response.as_bytes()).await.is_err() {
+                return;
+            }
+        }
+    });
+    let mut provided = ProviderEnv::default();
+    let result = loop {
+        let mut line = String::new();
+        match (&mut stdout).take(MESSAGE_MAX).read_line(&mut line).await {
+            Ok(0) => break Ok(provided),
+            Ok(_) if line.trim().is_empty() => continue,
+            Ok(_) => {}
+            Err(error) => break Err(format!("cannot read from the provider: {error}")),
+        }
+        match parse_message(&line).and_then(|message| handle_message(message, provider, &mut provided)) {
+            Ok(false) => {}
+            Ok(true) => {
+                let config = project.config_json()["services"][&provider.service].to_string();
+                let _ = responses.send(config + "\n");
+            }
+            Err(reason) => break Err(reason),
+        }
+    };
+    drop(responses);
+    if result.is_err() {
+        writer.abort();
+    }
+    let _ = writer.await;
+    result
+}
+
+/// Parses a message into its type and text.
+fn parse_message(line: &str) -> Result<(String, String), String> {
+    let invalid = || format!("invalid message from the provider: {}", printable(line.trim()));
+    let value: Value = serde_json::from_str(line).map_err(|_| invalid())?;
+    let kind = value["type"].as_str().ok_or_else(invalid)?.to_owned();
+    Ok((kind, value["message"].as_str().unwrap_or_default().to_owned()))
+}
+
+/// Handles one message. Returns whether it requests the service's configuration.
+fn handle_message(
+    (kind, text): (String, String),
+    provider: &Provider,
+    provided: &mut ProviderEnv,
+) -> Result<bool, String> {
+    let pair = || {
+        let pair = text.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned()));
+        pair.filter(|(key, _)| !key.is_empty())
+            .ok_or_else(|| format!("invalid variable {text:?} from the provider: expected KEY=VALUE"))
+    };
+    match kind.as_str() {
+        "error" => return Err(printable(&text)),
+        "info" => eprintln!(" {}  {}", provider.service, printable(text.lines().next().unwrap_or_default())),
+        "debug" => tracing::debug!(service = provider.service, "{text}"),
+        "setenv" => drop(pair().map(|(key, value)| provided.prefixed.insert(key, value))?),
+        "rawsetenv" => drop(pair().map(|(key, value)| provided.raw.insert(key, value))?),
+        "get-service-config" => return Ok(true),
+        other => return Err(format!("unknown message type {other:?} from the provider")),
+    }
+    Ok(false)
+}
+
+/// Returns the output of the provider's `compose metadata` command, or an empty object if it has none.
+async fn metadata(program: &Path, project: &Project) -> Value {
+    let mut command = command(program, project);
+    command.args(["compose", "metadata"]).stdin(Stdio::null()).stderr(Stdio::null());
+    let output = command.output().await;
+    let text = output.ok().filter(|output| output.status.success()).map(|output| output.stdout).unwrap_or_default();
+    serde_json::from_slice(&text).ok().filter(Value::is_object).unwrap_or_else(|| Value::Object(Default::default()))
+}
+
+/// Formats the options that the provider's metadata lists as `--OPTION=VALUE`. Without metadata, all options are
+/// passed.
+fn options(provider: &Provider, metadata: &Value, action: ProviderAction) -> Result<Vec<String>, String> {
+    let no_metadata = ["description", "up", "down"].iter().all(|key| metadata.get(key).is_none());
+    let known = metadata[action.as_str()]["parameters"].as_array().cloned().unwrap_or_default();
+    let named = |parameter: &Value, name: &str| parameter["name"].as_str() == Some(name);
+    let required = known.iter().filter(|parameter| parameter["required"].as_bool() == Some(true));
+    for name in required.filter_map(|parameter| parameter["name"].as_str()) {
+        if !provider.options.iter().any(|(key, _)| key == name) {
+            return Err(format!("provider {:?} requires the option {name:?}", provider.kind));
+        }
+    }
+    let given =
+        provider.options.iter().filter(|(key, _)| no_metadata || known.iter().any(|parameter| named(parameter, key)));
+    Ok(given.flat_map(|(key, values)| values.iter().map(move |value| format!("--{key}={value}"))).collect())
+}
+
+/// Splits the given services, or all services if none are given, into provider services and container services.
+pub fn split(project: &ProjectArgs, services: &[String]) -> Result<ServiceSplit> {
+    let container_services = || services.to_vec();
+    // Without a Compose file, no providers are known.
+    let Ok(loaded) = project.load_all_profiles() else {
+        return Ok(ServiceSplit { providers: None, container_services: container_services(), only_providers: false });
+    };
+    let named = |provider: &Provider| services.is_empty() || services.contains(&provider.service);
+    let providers: Vec<Provider> = loaded.providers()?.into_iter().filter(named).collect();
+    // Stopping a provider service runs the program that the file names, so remote files need confirmation.
+    if !providers.is_empty() {
+        loaded.confirm()?;
+    }
+    let mut container_services = container_services();
+    container_services.retain(|service| !providers.iter().any(|provider| provider.service == *service));
+    let only_providers = !services.is_empty() && container_services.is_empty();
+    Ok(ServiceSplit { providers: Some((loaded, providers)), container_services, only_providers })
+}
+
+/// A selection of services, split into provider services and container services.
+#[derive(Debug)]
+pub struct ServiceSplit {
+    providers: Option<(LoadedProject, Vec<Provider>)>,
+    /// The selected services that have containers. Empty means all, unless only providers were named.
+    pub container_services: Vec<String>,
+    /// Whether only provider services were named.
+    pub only_providers: bool,
+}
+
+impl ServiceSplit {
+    /// Stops or removes the providers that depend on containers, while those containers still run. Each provider's
+    /// dependents are stopped first.
+    pub async fn shut_down_dependent_providers(&mut self, client: &mut Client, action: ProviderAction) -> Result<()> {
+        let Some((loaded, providers)) = &mut self.providers else { return Ok(()) };
+        let (early, late) = std::mem::take(providers).into_iter().partition(|provider| !provider.depends_on.is_empty());
+        *providers = late;
+        for provider in Vec::<Provider>::into_iter(early).rev() {
+            let dependents = compose_spec::all_dependents(&loaded.project, &provider.service);
+            lifecycle::stop_in_order(client, &loaded.project.name, &dependents, None).await?;
+            run(&loaded.project, &provider, action).await?;
+        }
+        Ok(())
+    }
+
+    /// Stops or removes the remaining providers, dependents first. With `dry_run`, only prints the steps.
+    pub async fn shut_down_providers(&self, action: ProviderAction, dry_run: bool) -> Result<()> {
+        let Some((loaded, providers)) = &self.providers else { return Ok(()) };
+        for provider in providers.iter().rev() {
+            if dry_run {
+                let status = if action == ProviderAction::Down { "Removed" } else { "Stopped" };
+                dry_run::print([DryRunStep::new("Service", provider.service.clone(), status)]);
+            } else {
+                run(&loaded.project, provider, action).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Adds a provider's variables to the environment of the services that depend on it.
+pub fn inject_env(project: &Project, provider: &Provider, provided: &ProviderEnv, variables: &mut ServiceVariables) {
+    let prefix = provider.service.to_uppercase();
+    for dependent in compose_spec::dependents(project, &provider.service) {
+        let env = variables.entry(dependent.to_owned()).or_default();
+        env.extend(provided.prefixed.iter().map(|(key, value)| (format!("{prefix}_{key}"), value.clone())));
+        env.extend(provided.raw.clone());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn provider() -> Provider {
+        let options = vec![("type".into(), vec!["small".into()]), ("tag".into(), vec!["a".into(), "b".into()])];
+        Provider { service: "db".into(), kind: "cloud".into(), options, depends_on: Vec::new() }
+    }
+
+    #[test]
+    fn valid_messages_are_handled_and_invalid_ones_rejected() {
+        let mut provided = ProviderEnv::default();
+        let mut handle =
+            |line: &str| parse_message(line).and_then(|message| handle_message(message, &provider(), &mut provided));
+        assert_eq!(handle(r#"{"type":"setenv","message":"URL=https://x?a=b"}"#), Ok(false));
+        assert_eq!(handle(r#"{"type":"rawsetenv","message":"PLAIN=1"}"#), Ok(false));
+        assert_eq!(handle(r#"{"type":"get-service-config"}"#), Ok(true));
+        assert_eq!(handle(r#"{"type":"error","message":"no quota"}"#), Err("no quota".into()));
+        for bad in [
+            "hello",
+            "{}",
+            r#"{"type":"setenv","message":"x"}"#,
+            r#"{"type":"other"}"#,
+            r#"{"type":"setenv","message":"=x"}"#,
+        ] {
+            assert!(handle(bad).is_err(), "{bad}");
+        }
+        assert_eq!(provided.prefixed["URL"], "https://x?a=b");
+        assert_eq!(provided.raw["PLAIN"], "1");
+    }
+
+    #[test]
+    fn options_are_filtered_by_provider_metadata() {
+        let all = ["--type=small", "--tag=a", "--tag=b"];
+        assert_eq!(options(&provider(), &serde_json::json!({}), ProviderAction::Up).unwrap(), all);
+        let metadata = serde_json::json!({"up": {"parameters": [{"name": "type", "required": true}]}, "down": {}});
+        assert_eq!(options(&provider(), &metadata, ProviderAction::Up).unwrap(), ["--type=small"]);
+        assert!(options(&provider(), &metadata, ProviderAction::Down).unwrap().is_empty());
+        let metadata = serde_json::json!({"up": {"parameters": [{"name": "region", "required": true}]}});
+        assert!(options(&provider(), &metadata, ProviderAction::Up).unwrap_err().contains("region"));
+    }
+
+    #[test]
+    fn find_rejects_invalid_provider_types() {
+        for bad in ["", "compose", "../x", "/bin/sh", ".hidden", "a b"] {
+            assert_eq!(find(bad), None, "{bad}");
+        }
+        assert!(find("true").is_some());
+    }
+}

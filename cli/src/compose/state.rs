@@ -1,0 +1,168 @@
+//! Snapshots of a project's state as reported by the manager, converted to model types.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use api::client::PolicyChannel;
+use api::control::control_client::ControlClient;
+use api::control::{StackState, WatchStackRequest};
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use model::{DependencyCondition, Service, SlotKey, Task, TaskId};
+use tonic::{Status, Streaming};
+
+use crate::client::Client;
+use crate::error::{Error, Result};
+use crate::retry::{RETRY_TIMEOUT, RetryWindow};
+
+/// A snapshot of a project's services and tasks.
+#[derive(Debug, Clone, Default)]
+pub struct ProjectState {
+    pub services: Vec<Service>,
+    pub tasks: Vec<Task>,
+    /// The number of networks that the project still has.
+    pub networks: usize,
+    /// The reason why each waiting task has not started yet.
+    pub waiting: BTreeMap<TaskId, String>,
+    /// The tasks that wait for a condition that will not be met without user action.
+    pub blocked: BTreeSet<TaskId>,
+    /// The version of the cluster state in which the snapshot was taken.
+    pub version: u64,
+}
+
+impl TryFrom<StackState> for ProjectState {
+    type Error = Error;
+
+    fn try_from(state: StackState) -> Result<Self> {
+        let services: Result<Vec<Service>, api::Error> = state.services.into_iter().map(Service::try_from).collect();
+        let tasks: Result<Vec<Task>, api::Error> = state.tasks.into_iter().map(Task::try_from).collect();
+        let waiting = state.waiting.into_iter().filter_map(|(id, why)| Some((id.parse().ok()?, why)));
+        Ok(Self {
+            services: services?,
+            tasks: tasks?,
+            networks: state.networks.len(),
+            waiting: waiting.collect(),
+            blocked: state.blocked.iter().filter_map(|id| id.parse().ok()).collect(),
+            version: state.version,
+        })
+    }
+}
+
+impl ProjectState {
+    /// Returns the service with the given key.
+    pub fn service(&self, key: &str) -> Option<&Service> {
+        self.services.iter().find(|service| service.spec.key() == key)
+    }
+
+    /// Returns the tasks of a service, ordered by slot.
+    pub fn tasks_of(&self, service: &Service) -> Vec<&Task> {
+        let mut tasks: Vec<&Task> = self.tasks.iter().filter(|task| task.service == service.id).collect();
+        tasks.sort_by_key(|task| (task.slot, task.meta.created_at, task.id));
+        tasks
+    }
+
+    /// Returns the current task of each slot: the newest task whose desired state is at most `Running`, or else the
+    /// newest finished one.
+    pub fn current_tasks(&self, service: &Service) -> Vec<&Task> {
+        let mut newest: BTreeMap<SlotKey, &Task> = BTreeMap::new();
+        for task in self.tasks_of(service) {
+            let kept = newest.get(&task.slot_key()).is_some_and(|kept| kept.is_live() && !task.is_live());
+            if !kept && (task.is_live() || task.status.state.is_terminal()) {
+                newest.insert(task.slot_key(), task);
+            }
+        }
+        newest.into_values().collect()
+    }
+
+    /// Returns whether each of these services has a live, up-to-date task for every replica. Tasks that are being
+    /// replaced do not count.
+    pub fn has_all_tasks(&self, keys: &[String]) -> bool {
+        let is_complete = |service: &Service| {
+            let is_current = |task: &&&Task| task.is_live() && task.spec_version == service.spec_version;
+            let wanted = service.spec.mode.slots().unwrap_or(1) as usize;
+            service.removing || self.tasks_of(service).iter().filter(is_current).count() >= wanted
+        };
+        keys.iter().filter_map(|key| self.service(key)).all(is_complete)
+    }
+
+    /// Returns whether another service depends on this one with `service_completed_successfully`, so that its exit is
+    /// expected.
+    pub fn is_awaited_to_complete(&self, service: &Service) -> bool {
+        let waits = |other: &Service| {
+            let dependency = other.spec.depends_on.get(service.spec.key());
+            dependency.is_some_and(|on| on.condition == DependencyCondition::ServiceCompletedSuccessfully)
+        };
+        self.services.iter().any(waits)
+    }
+}
+
+/// A stream of snapshots of a project or a set of services, starting with the current state. It reconnects after a
+/// leader change or a daemon restart.
+pub struct StateWatch(BoxStream<'static, Result<ProjectState>>);
+
+impl StateWatch {
+    /// Starts watching a project.
+    pub async fn open(client: &mut Client, stack: &str) -> Result<Self> {
+        Self::start(client, WatchStackRequest { stack: stack.into(), services: Vec::new() }, RETRY_TIMEOUT).await
+    }
+
+    /// Starts watching the services with the given IDs.
+    pub async fn services(client: &mut Client, services: Vec<String>) -> Result<Self> {
+        Self::start(client, WatchStackRequest { stack: String::new(), services }, RETRY_TIMEOUT).await
+    }
+
+    /// Starts watching a project for a command that also streams container logs. The log streams end when the daemon
+    /// exits, so this watch does not wait for the daemon to return either.
+    pub async fn open_for_logs(client: &mut Client, stack: &str) -> Result<Self> {
+        Self::start(client, WatchStackRequest { stack: stack.into(), services: Vec::new() }, Duration::ZERO).await
+    }
+
+    async fn start(client: &mut Client, request: WatchStackRequest, timeout: Duration) -> Result<Self> {
+        let retry = RetryWindow::new(timeout);
+        let mut watcher = Watcher { control: client.control.clone(), request, states: None, retry };
+        let first = watcher.next().await?;
+        let rest = stream::try_unfold(watcher, |mut watcher| async move {
+            let next = watcher.next().await?;
+            Ok::<_, Error>(Some((next, watcher)))
+        });
+        Ok(Self(stream::iter([Ok(first)]).chain(rest).boxed()))
+    }
+
+    /// Waits for the next snapshot.
+    pub async fn next(&mut self) -> Result<ProjectState> {
+        let next = self.0.try_next().await?;
+        next.ok_or_else(|| Error::NotConverged("the watch on the managers has ended".into()))
+    }
+}
+
+/// Receives state updates, and reopens the stream when it breaks.
+struct Watcher {
+    control: ControlClient<PolicyChannel>,
+    request: WatchStackRequest,
+    states: Option<Streaming<StackState>>,
+    retry: RetryWindow,
+}
+
+impl Watcher {
+    async fn next(&mut self) -> Result<ProjectState> {
+        loop {
+            let failure = match self.receive().await {
+                Ok(Some(state)) => {
+                    self.retry.reset();
+                    return ProjectState::try_from(state);
+                }
+                Ok(None) => Status::unavailable("the manager closed the watch stream"),
+                Err(status) => status,
+            };
+            self.states = None;
+            self.retry.wait_to_retry(failure).await?;
+        }
+    }
+
+    async fn receive(&mut self) -> Result<Option<StackState>, Status> {
+        let states = match &mut self.states {
+            Some(states) => states,
+            none => none.insert(self.control.watch_stack(self.request.clone()).await?.into_inner()),
+        };
+        states.message().await
+    }
+}

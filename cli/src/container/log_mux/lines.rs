@@ -1,0 +1,182 @@
+//! Splits a container's log into lines and tracks the read position. Pure.
+
+use api::node::LogRun;
+
+/// The maximum number of bytes buffered for an unterminated line before it is emitted as a line.
+const MAX_LINE_BYTES: usize = 1 << 20;
+
+/// A log line with its timestamp.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Line {
+    /// Whether the line was written to stderr.
+    pub stderr: bool,
+    /// The line as `TIME TEXT`, including the newline.
+    bytes: Vec<u8>,
+}
+
+impl Line {
+    /// Returns the timestamp in RFC 3339 format with nine fractional digits. Such timestamps sort bytewise in
+    /// chronological order.
+    pub fn time(&self) -> &[u8] {
+        split_timestamp(&self.bytes).0
+    }
+
+    /// Returns the text of the line, including the newline.
+    pub fn text(&self) -> &[u8] {
+        split_timestamp(&self.bytes).1
+    }
+
+    /// Returns the timestamp and the text, separated by a space.
+    pub fn with_timestamp(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+fn split_timestamp(bytes: &[u8]) -> (&[u8], &[u8]) {
+    match bytes.iter().position(|byte| *byte == b' ') {
+        Some(at) => (&bytes[..at], &bytes[at + 1..]),
+        None => (&[], bytes),
+    }
+}
+
+/// A splitter that turns timestamped output into lines. It buffers one partial line each for stdout and stderr.
+#[derive(Debug, Default)]
+pub struct LineSplitter([Vec<u8>; 2]);
+
+impl LineSplitter {
+    /// Consumes a chunk of output and returns the lines that it completes.
+    pub fn split(&mut self, run: &LogRun) -> Vec<Line> {
+        let partial = &mut self.0[usize::from(run.stderr)];
+        let mut lines = Vec::new();
+        for chunk in run.text.split_inclusive(|byte| *byte == b'\n') {
+            partial.extend_from_slice(chunk);
+            let mut rest = Vec::new();
+            if !partial.ends_with(b"\n") {
+                if partial.len() < MAX_LINE_BYTES {
+                    continue;
+                }
+                // The remainder of the line keeps the same timestamp.
+                rest = [split_timestamp(partial).0, b" "].concat();
+                partial.push(b'\n');
+            }
+            lines.push(Line { stderr: run.stderr, bytes: std::mem::replace(partial, rest) });
+        }
+        lines
+    }
+
+    /// Returns the buffered partial lines, each with a newline appended.
+    pub fn finish(self) -> Vec<Line> {
+        let partial = self.0.into_iter().zip([false, true]).filter(|(bytes, _)| !split_timestamp(bytes).1.is_empty());
+        partial.map(|(bytes, stderr)| Line { stderr, bytes: [&bytes[..], b"\n"].concat() }).collect()
+    }
+}
+
+/// The read position in a container's log.
+#[derive(Debug, Clone, Default)]
+pub struct LogCursor {
+    /// The timestamp of the last line read, or empty if no line has been read.
+    time: Vec<u8>,
+    /// The number of lines read with that timestamp. All lines of one write share a timestamp.
+    lines: usize,
+    /// The number of already read lines to skip after resuming from that timestamp.
+    to_skip: usize,
+    /// Whether all existing lines have been read.
+    caught_up: bool,
+}
+
+impl LogCursor {
+    /// Prepares to resume reading. Returns the timestamp to resume from and whether to exclude lines with exactly that
+    /// timestamp, or `None` if nothing has been read.
+    pub fn resume(&mut self) -> Option<(&str, bool)> {
+        self.to_skip = if self.caught_up { 0 } else { self.lines };
+        let time = std::str::from_utf8(&self.time).ok().filter(|time| !time.is_empty())?;
+        Some((time, self.caught_up))
+    }
+
+    /// Advances the cursor past `line`. Returns `false` if the line has already been read.
+    pub fn advance(&mut self, line: &Line) -> bool {
+        if line.time() != self.time {
+            self.time.clear();
+            self.time.extend_from_slice(line.time());
+            (self.lines, self.to_skip) = (0, 0);
+        }
+        if self.to_skip > 0 {
+            self.to_skip -= 1;
+            return false;
+        }
+        (self.lines, self.caught_up) = (self.lines + 1, false);
+        true
+    }
+
+    /// Advances the cursor past all `lines` and returns the last `count` of them.
+    pub fn advance_and_tail(&mut self, mut lines: Vec<Line>, count: usize) -> Vec<Line> {
+        for line in &lines {
+            self.advance(line);
+        }
+        lines.split_off(lines.len().saturating_sub(count))
+    }
+
+    /// Records that all existing lines have been read.
+    pub fn set_caught_up(&mut self) {
+        self.caught_up = true;
+    }
+}
+
+#[cfg(test)]
+pub mod tests {
+    use super::*;
+
+    /// Parses `text` into stdout lines, each in the form `TIME TEXT`.
+    pub fn lines(text: &str) -> Vec<Line> {
+        LineSplitter::default().split(&LogRun { stderr: false, text: text.into() })
+    }
+
+    #[test]
+    fn splits_lines_across_chunks() {
+        let mut splitter = LineSplitter::default();
+        let mut cut = |stderr, text: &str| {
+            let lines = splitter.split(&LogRun { stderr, text: text.into() });
+            let texts = lines.iter().map(|line| (line.stderr, String::from_utf8_lossy(line.text()).into_owned()));
+            texts.collect::<Vec<_>>()
+        };
+        assert_eq!(cut(false, "1 one\n2 t"), [(false, "one\n".into())]);
+        assert_eq!(cut(true, "3 \n"), [(true, "\n".into())]);
+        assert_eq!(cut(false, "w o\n4 three"), [(false, "tw o\n".into())]);
+        // An overlong line is emitted in chunks, each with the timestamp.
+        let long = cut(true, &format!("5 {}", "x".repeat(MAX_LINE_BYTES)));
+        assert_eq!(long[0].1.len(), MAX_LINE_BYTES + 1);
+        assert_eq!(cut(true, "end\n"), [(true, "end\n".into())]);
+        let rest = splitter.finish();
+        assert_eq!((rest.len(), rest[0].with_timestamp()), (1, &b"4 three\n"[..]));
+    }
+
+    #[test]
+    fn cursor_skips_lines_already_read() {
+        let mut cursor = LogCursor::default();
+        assert_eq!(cursor.resume(), None);
+        let new = |cursor: &mut LogCursor, text| lines(text).iter().filter(|line| cursor.advance(line)).count();
+        assert_eq!(new(&mut cursor, "1 a\n2 b\n2 c\n"), 3);
+        // The stream broke off in the middle of a write.
+        assert_eq!(cursor.resume(), Some(("2", false)));
+        assert_eq!(new(&mut cursor, "2 b\n2 c\n2 d\n3 e\n"), 2);
+        // The lines at the resume timestamp are no longer in the log.
+        cursor.resume();
+        assert_eq!(new(&mut cursor, "4 f\n4 g\n"), 2);
+        cursor.set_caught_up();
+        assert_eq!(cursor.resume(), Some(("4", true)));
+        assert_eq!(new(&mut cursor, "5 h\n"), 1);
+        assert_eq!(cursor.resume(), Some(("5", false)));
+    }
+
+    #[test]
+    fn resuming_after_tail_loses_no_same_timestamp_lines() {
+        let mut cursor = LogCursor::default();
+        assert_eq!(cursor.advance_and_tail(lines("1 a\n2 b\n2 c\n"), 1), lines("2 c\n"));
+        assert_eq!(cursor.resume(), Some(("2", false)));
+        let mut more = lines("2 b\n2 c\n2 d\n3 e\n");
+        more.retain(|line| cursor.advance(line));
+        assert_eq!(more, lines("2 d\n3 e\n"));
+        assert_eq!(cursor.advance_and_tail(lines("4 f\n"), 0), []);
+        assert_eq!(cursor.resume(), Some(("4", false)));
+    }
+}

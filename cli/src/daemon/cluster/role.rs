@@ -1,0 +1,397 @@
+//! Role transitions between standalone node, worker and manager. Each change is persisted before it takes effect, so a
+//! daemon that is killed between two steps resumes from there.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use agent::session::SessionStatus;
+use api::swarm::{InitRequest, InitResponse, JoinRequest, JoinResponse, LeaveRequest};
+use manager::raft::Leadership;
+use manager::state::InitSwarm;
+use manager::{Manager, control};
+use model::{AddressPool, Availability, ClusterSpec, JoinToken, LocalState, NodeRole, RaftMember, UnlockKey};
+use tonic::{Code, Status};
+
+use super::address::AddressFlags;
+use super::state_file::MembershipState;
+use super::{ClusterNode, Components, address, bind, certificate};
+
+/// The time allowed for a newly joined node to open its first session, and for a new manager to join the Raft group.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
+/// An upper bound on the time that connected managers need to elect a leader.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) fn internal(error: impl std::fmt::Display) -> Status {
+    Status::internal(error.to_string())
+}
+
+fn availability(number: i32) -> Result<Availability, Status> {
+    let availability = api::types::Availability::try_from(number);
+    availability.map(Into::into).map_err(|_| Status::invalid_argument(format!("unknown availability {number}")))
+}
+
+/// Validates a data path port against Docker's range. 0 selects the default port.
+fn data_path_port(number: u32) -> Result<u16, Status> {
+    if number == 0 {
+        return Ok(model::MESH_PORT);
+    }
+    let port = u16::try_from(number).ok().filter(|port| (1024..=49_151).contains(port));
+    port.ok_or_else(|| {
+        Status::invalid_argument(format!("invalid value {number} for --data-path-port: expected 1024 to 49151"))
+    })
+}
+
+/// Returns the state that exists only in this node's manager while the node is standalone.
+fn local_state(running: &Components) -> LocalState {
+    running.manager.as_ref().map(|manager| manager.store().snapshot().projects()).unwrap_or_default()
+}
+
+/// Returns a summary, in parentheses, of the state that is lost if the last manager leaves. Empty for any other
+/// manager.
+fn last_manager_summary(running: &Components) -> String {
+    let is_last = running.manager.as_ref().is_some_and(|manager| is_last_manager(manager));
+    let state = if is_last { local_state(running).summary() } else { String::new() };
+    if state.is_empty() { state } else { format!(" ({state})") }
+}
+
+fn is_last_manager(manager: &Manager) -> bool {
+    manager.store().raft().members().len() == 1
+}
+
+/// Returns whether the manager learns of a leader within the election timeout.
+async fn finds_leader(manager: &Manager) -> bool {
+    let mut leadership = manager.store().leadership();
+    let leader = leadership.wait_for(|now| !matches!(now, Leadership::Follower { leader: None }));
+    tokio::time::timeout(ELECTION_TIMEOUT, leader).await.is_ok()
+}
+
+/// Returns a warning that lists the manual cleanup needed when a node leaves without notifying the managers.
+fn unnotified_leave_warning(membership: &MembershipState, reason: &str) -> String {
+    let todo = match membership.role {
+        NodeRole::Manager => {
+            "it still counts toward the quorum until you run `orca node demote` and `orca node rm` on a manager, or `orca swarm init --force-new-cluster` if the quorum is lost"
+        }
+        NodeRole::Worker => "it remains in the node list until you run `orca node rm` on a manager",
+    };
+    format!("failed to notify the managers that this node is leaving ({reason}): {todo}")
+}
+
+impl ClusterNode {
+    pub(super) fn require_standalone(&self) -> Result<(), Status> {
+        match self.membership() {
+            None => Ok(()),
+            Some(_) => Err(Status::failed_precondition(
+                "this node is already part of a cluster: use `orca swarm leave` to leave it first",
+            )),
+        }
+    }
+
+    /// Handles `swarm init`: makes this standalone node the first manager of a new cluster.
+    pub(super) async fn init(&self, request: InitRequest) -> Result<InitResponse, Status> {
+        if request.force_new_cluster {
+            return self.force_new(request).await;
+        }
+        let mut running = self.running.lock().await;
+        self.require_standalone()?;
+        let manager = running.manager.clone().ok_or_else(|| internal("this node has no manager"))?;
+        let address_flags =
+            AddressFlags::new(request.listen_address, request.advertise_address, request.data_path_address);
+        let address_flags = address_flags.merge_daemon_flags(&self.flags)?;
+        let addresses = address_flags.resolve(&[], None)?;
+        let advertised = addresses.advertised;
+        let spec = request.spec.map(ClusterSpec::try_from).transpose()?.unwrap_or_default();
+        control::validate_cluster_spec(&spec)?;
+        let pools: Result<Vec<AddressPool>, api::Error> =
+            request.address_pools.into_iter().map(AddressPool::try_from).collect();
+        let (address_pools, availability) = (pools?, availability(request.availability)?);
+        let data_path_port = data_path_port(request.data_path_port)?;
+        let listener = bind(addresses.listen).await?;
+        let key = self.key().map_err(internal)?;
+        let (identity, issued) =
+            manager.prepare_swarm(spec, &key.public).map_err(|error| control::to_status(&error))?;
+        let token = control::token(&identity, NodeRole::Worker).map_err(|error| control::to_status(&error))?;
+        let mut membership = MembershipState::new(manager.store().cluster(), address_flags, addresses);
+        (membership.role, membership.ca, membership.certificate) =
+            (NodeRole::Manager, identity.ca.clone(), issued.chain);
+        (membership.issued_at, membership.expires_at) = (crate::clock::now(), issued.expires_at);
+        membership.managers = vec![advertised.to_string()];
+        let open = InitSwarm {
+            identity,
+            spec,
+            address_pools,
+            node: self.node_id(),
+            key: issued.key,
+            manager: RaftMember { raft: manager.store().raft().id(), address: advertised.to_string() },
+            address: advertised.ip().to_string(),
+            availability,
+            data_path_port,
+        };
+        // All validation is done. From here on, only the state machine can reject the request.
+        self.files.save(&membership).map_err(internal)?;
+        let opened = match self.activate(&membership) {
+            Ok(()) => manager.init_swarm(open).await.map_err(|error| control::to_status(&error)),
+            Err(error) => Err(internal(error)),
+        };
+        if let Err(error) = opened {
+            self.delete_identity().map_err(internal)?;
+            self.clear_membership();
+            return Err(error);
+        }
+        self.listen(&mut running, listener, &membership, &key).map_err(internal)?;
+        let (node, address) = (self.node_id().to_string(), advertised.to_string());
+        Ok(InitResponse { node, worker_token: token.to_string(), address })
+    }
+
+    /// Fails if the node has local state that would be lost, unless `discard` is set.
+    pub(super) fn check_discard(running: &Components, discard: bool, instead: &str) -> Result<(), Status> {
+        match local_state(running).summary() {
+            own if own.is_empty() || discard => Ok(()),
+            own => Err(Status::failed_precondition(format!(
+                "this node has local state that is not part of the cluster: {own}. Remove it first, or use {instead}--discard to remove it along with its containers (volumes are kept)"
+            ))),
+        }
+    }
+
+    /// Reconnects to this node's cluster at new manager addresses. Needed when all managers moved while the node was
+    /// disconnected.
+    async fn rejoin_at(&self, current: &MembershipState, managers: &[SocketAddr]) -> Result<JoinResponse, Status> {
+        let mut updated = current.clone();
+        updated.managers = managers.iter().map(ToString::to_string).collect();
+        // The managers are reachable, but report that this node is no longer a member.
+        if let Err(error) = self.renew(&updated).await
+            && error.code() == Code::PermissionDenied
+        {
+            return Err(error);
+        }
+        self.update_managers(updated.managers).await;
+        let mut status = self.status.subscribe();
+        let connected = tokio::time::timeout(JOIN_TIMEOUT, status.wait_for(|status| status.error.is_none())).await;
+        if connected.is_err() {
+            let reason = self.status.borrow().error.clone().unwrap_or_default();
+            return Err(Status::unavailable(format!(
+                "no manager of this node's cluster responded at the given addresses: {reason}"
+            )));
+        }
+        Ok(JoinResponse { node: self.node_id().to_string(), role: api::types::NodeRole::from(current.role).into() })
+    }
+
+    /// Handles `swarm join`: joins a cluster as a worker or manager.
+    pub(super) async fn join(&self, request: JoinRequest) -> Result<JoinResponse, Status> {
+        let token: JoinToken = request
+            .token
+            .parse()
+            .map_err(|error: model::TokenError| Status::invalid_argument(format!("invalid join token: {error}")))?;
+        let managers: Result<Vec<SocketAddr>, Status> =
+            request.managers.iter().map(|manager| address::parse_manager(manager)).collect();
+        let managers = managers?;
+        let is_disconnected_member = |current: &MembershipState| {
+            !self.has_session() && api::identity::digest_of_pem(&current.ca).is_ok_and(|digest| digest == token.digest)
+        };
+        if let Some(current) = self.membership().filter(|current| is_disconnected_member(current)) {
+            return self.rejoin_at(&current, &managers).await;
+        }
+        let mut running = self.running.lock().await;
+        self.require_standalone()?;
+        let address_flags =
+            AddressFlags::new(request.listen_address, request.advertise_address, request.data_path_address);
+        let address_flags = address_flags.merge_daemon_flags(&self.flags)?;
+        let addresses = address_flags.resolve(&managers, None)?;
+        let imported = if request.import { local_state(&running) } else { LocalState::default() };
+        Self::check_discard(&running, request.discard || request.import, "--import to move it into the cluster, or ")?;
+        let listener = bind(addresses.listen).await?;
+        let key = self.key().map_err(internal)?;
+        let cluster = running.manager.as_ref().map(|manager| manager.store().cluster());
+        let membership = MembershipState::new(cluster.ok_or_else(|| internal("no manager"))?, address_flags, addresses);
+        let candidate = (membership, availability(request.availability)?);
+        let membership = certificate::join_with_token(&token, &managers, &key, candidate).await?;
+        if !imported.summary().is_empty() {
+            certificate::import_local_state(&membership, &key, imported).await?;
+        }
+        self.files.save(&membership).map_err(internal)?;
+        self.remove_manager(&mut running).await.map_err(internal)?;
+        self.status.send_replace(SessionStatus::default());
+        self.activate(&membership).map_err(internal)?;
+        if membership.role == NodeRole::Manager {
+            // The port was bound only to check that it was free before making any changes.
+            drop(listener);
+            self.ensure_manager(&mut running, &membership).await?;
+        } else {
+            self.listen(&mut running, listener, &membership, &key).map_err(internal)?;
+        }
+        drop(running);
+        self.wait_for_session(membership.role).await?;
+        let role = api::types::NodeRole::from(membership.role).into();
+        Ok(JoinResponse { node: self.node_id().to_string(), role })
+    }
+
+    /// Starts the manager and the cluster listener if they are not running. Does nothing while the manager is locked.
+    pub(super) async fn ensure_manager(
+        &self,
+        running: &mut Components,
+        membership: &MembershipState,
+    ) -> Result<(), Status> {
+        if *self.locked.borrow() {
+            return Ok(());
+        }
+        if running.manager.is_none() {
+            self.run_manager(running, Some(membership)).await.map_err(internal)?;
+        }
+        self.ensure_listener(running, membership).await
+    }
+
+    /// Opens the cluster port if it is not open yet.
+    async fn ensure_listener(&self, running: &mut Components, membership: &MembershipState) -> Result<(), Status> {
+        if running.listener.is_none() {
+            let key = self.key().map_err(internal)?;
+            let listener = bind(membership.listen).await?;
+            self.listen(running, listener, membership, &key).map_err(internal)?;
+        }
+        Ok(())
+    }
+
+    /// Opens the cluster port on a worker so that other nodes can fetch images from it. A failure is only logged,
+    /// because nothing else depends on the port.
+    pub(super) async fn ensure_worker_listener(&self, membership: &MembershipState) {
+        let mut running = self.running.lock().await;
+        // The membership may have changed in the meantime.
+        if self.membership().is_none_or(|current| *current != *membership) {
+            return;
+        }
+        if let Err(error) = self.ensure_listener(&mut running, membership).await {
+            tracing::warn!(
+                reason = error.message(),
+                "failed to open the cluster port, so other nodes cannot fetch images from this node; retrying"
+            );
+        }
+    }
+
+    /// Handles `swarm unlock`: decrypts the node key and starts the manager.
+    pub(super) async fn unlock(&self, key: &str) -> Result<(), Status> {
+        let key: UnlockKey = key
+            .parse()
+            .map_err(|error: model::UnlockKeyError| Status::invalid_argument(format!("invalid unlock key: {error}")))?;
+        let mut running = self.running.lock().await;
+        let membership = self.membership().filter(|_| *self.locked.borrow());
+        let membership = membership.ok_or_else(|| Status::failed_precondition("swarm is not locked"))?;
+        self.decrypt_key(Some(&key)).map_err(|error| control::to_status(&error))?;
+        let membership = self.renew_after_unlock((*membership).clone()).await;
+        // Switch to the manager's identity now, because a connection keeps the identity that it was opened with.
+        self.locked.send_replace(false);
+        self.activate(&membership).map_err(internal)?;
+        match self.start_manager(Some(key), Some(&membership)).await {
+            Ok(manager) => self.install_manager(&mut running, manager),
+            Err(error) => {
+                self.locked.send_replace(true);
+                self.activate(&membership).map_err(internal)?;
+                return Err(control::to_status(&error));
+            }
+        }
+        self.ensure_manager(&mut running, &membership).await
+    }
+
+    /// Waits until the node has its first session with a manager.
+    pub(super) async fn wait_for_session(&self, role: NodeRole) -> Result<(), Status> {
+        let mut status = self.status.subscribe();
+        let has_view = status.wait_for(|status| status.view.is_some());
+        let waited = tokio::time::timeout(JOIN_TIMEOUT, has_view).await.is_ok();
+        if waited {
+            return Ok(());
+        }
+        let reason = self.status.borrow().error.clone().unwrap_or_else(|| "no manager has responded".into());
+        Err(Status::new(
+            Code::DeadlineExceeded,
+            format!(
+                "this node has joined as a {role}, but has no session with a manager yet ({reason}); it will keep retrying"
+            ),
+        ))
+    }
+
+    /// Handles `swarm leave`. Returns a warning if the managers could not remove this node, or an empty string.
+    pub(super) async fn leave(&self, request: LeaveRequest) -> Result<String, Status> {
+        let mut running = self.running.lock().await;
+        let membership =
+            self.membership().ok_or_else(|| Status::failed_precondition("this node is not part of a cluster"))?;
+        if membership.role == NodeRole::Manager && !request.force {
+            return Err(Status::failed_precondition(format!(
+                "this node is a manager: leaving removes its vote from the quorum, and if it is the last manager, the cluster state is lost{}. Demote it first with `orca node demote`, or use --force",
+                last_manager_summary(&running)
+            )));
+        }
+        let notified = match running.manager.as_ref().filter(|_| request.force) {
+            Some(manager) if is_last_manager(manager) => Ok(String::new()),
+            Some(manager) if !finds_leader(manager).await => Err(Status::unavailable("the cluster has no leader")),
+            _ => self.notify_leave(&membership, request.force).await,
+        };
+        let lost = match notified {
+            Ok(projects) if projects.is_empty() => String::new(),
+            Ok(projects) => {
+                return Err(Status::failed_precondition(format!(
+                    "the containers of {projects} run on this node only, and would be removed (volumes are kept). Take them down first, or use --force"
+                )));
+            }
+            // A node that was already removed does not need to notify the managers.
+            Err(error) if error.code() == Code::PermissionDenied => String::new(),
+            Err(error) if !request.force => {
+                return Err(Status::unavailable(format!(
+                    "failed to notify a manager ({}); use --force to leave anyway",
+                    error.message()
+                )));
+            }
+            Err(error) if error.code() == Code::FailedPrecondition => error.message().to_owned(),
+            Err(error) => unnotified_leave_warning(&membership, error.message()),
+        };
+        if !lost.is_empty() {
+            tracing::warn!(reason = lost, "leaving although the managers have not removed this node");
+        }
+        self.become_standalone(&mut running).await?;
+        Ok(lost)
+    }
+
+    async fn become_standalone(&self, running: &mut Components) -> Result<(), Status> {
+        // Delete the membership last. Otherwise, a daemon killed in between would mistake the cluster's state for
+        // standalone state.
+        self.wipe_manager(running).await.map_err(internal)?;
+        self.delete_identity().map_err(internal)?;
+        self.status.send_replace(SessionStatus::default());
+        // Clear this before the manager starts, so that the manager and the agent both use the local ID.
+        self.clear_membership();
+        self.run_manager(running, None).await.map_err(internal)
+    }
+
+    /// Saves and activates a membership with the same role, for example after an address change.
+    pub(super) async fn update_membership(&self, membership: &MembershipState) -> Result<(), Status> {
+        let mut running = self.running.lock().await;
+        let Some(before) = self.membership() else { return Ok(()) };
+        self.files.save(membership).map_err(internal)?;
+        if before.listen != membership.listen {
+            // The reconcile loop reopens the listener on the new address.
+            running.listener = None;
+        }
+        self.activate(membership).map_err(internal)
+    }
+
+    /// Switches to a new certificate, and promotes or demotes the node to match the role in it.
+    pub(super) async fn apply_certificate(&self, membership: MembershipState) -> Result<(), Status> {
+        let mut running = self.running.lock().await;
+        let Some(before) = self.membership() else { return Ok(()) };
+        let key = self.key().map_err(internal)?;
+        let is_demoted = before.role == NodeRole::Manager && membership.role == NodeRole::Worker;
+        if is_demoted {
+            self.store_key_unencrypted().map_err(internal)?;
+        }
+        self.files.save(&membership).map_err(internal)?;
+        if is_demoted {
+            self.remove_manager(&mut running).await.map_err(internal)?;
+        }
+        self.activate(&membership).map_err(internal)?;
+        if before.role == NodeRole::Worker && membership.role == NodeRole::Manager {
+            self.ensure_manager(&mut running, &membership).await?;
+        }
+        if let Some(listener) = &running.listener {
+            let identity = membership.identity(&key);
+            let config = identity.server(api::tls::ClientAuth::Optional).map_err(internal)?;
+            listener.config.send_replace(std::sync::Arc::new(config));
+        }
+        Ok(())
+    }
+}

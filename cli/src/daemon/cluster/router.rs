@@ -1,0 +1,100 @@
+//! Routes gRPC requests to this node's manager, if it has one, or to the node's other services.
+
+use std::convert::Infallible;
+use std::future::Future;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use http::{Request, Response};
+use manager::middleware::{self, Actor, AuthProxyLayer};
+use tokio::sync::watch;
+use tonic::Status;
+use tonic::body::Body;
+use tonic::service::Routes;
+use tower_service::Service;
+
+use super::caller::UserNameCache;
+
+/// The error that a worker returns for cluster management requests.
+const NOT_A_MANAGER: &str = "this node is not a manager: worker nodes can't be used to view or modify cluster state. Run this command on a manager (`orca info` lists them), select one with --context or --host, or promote this node from a manager";
+
+/// The error for a request forwarded by a manager that still considers this node the leader. That manager then looks
+/// for the new leader.
+const MANAGER_UNAVAILABLE: &str =
+    "the node is not running a manager: its daemon is stopping or starting, or it was demoted";
+
+/// Returns whether a gRPC path belongs to a manager service.
+fn is_manager_path(path: &str) -> bool {
+    const SERVICES: [&str; 4] = [
+        "/orca.control.v1.Control/",
+        "/orca.dispatcher.v1.Dispatcher/",
+        "/orca.swarm.v1.Membership/",
+        "/orca.swarm.v1.Raft/",
+    ];
+    SERVICES.iter().any(|service| path.starts_with(service))
+}
+
+/// A service that routes manager requests to the local manager, and all other requests to the node's services.
+#[derive(Clone)]
+pub struct Router {
+    manager: watch::Receiver<Option<AuthProxyLayer>>,
+    locked: watch::Receiver<bool>,
+    node_services: Option<Routes>,
+    names: UserNameCache,
+}
+
+impl Router {
+    /// Creates a router that serves only the manager's API, for agents and other managers.
+    pub fn manager_only(manager: watch::Receiver<Option<AuthProxyLayer>>, locked: watch::Receiver<bool>) -> Self {
+        Self { manager, locked, node_services: None, names: UserNameCache::default() }
+    }
+
+    /// Creates a router that serves the manager's API and `services`, for CLI clients.
+    pub fn with_services(
+        manager: watch::Receiver<Option<AuthProxyLayer>>,
+        locked: watch::Receiver<bool>,
+        services: Routes,
+    ) -> Self {
+        Self { manager, locked, node_services: Some(services), names: UserNameCache::default() }
+    }
+}
+
+impl Service<Request<Body>> for Router {
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        if self.node_services.is_some() {
+            if is_manager_path(request.uri().path()) {
+                let actor = self.names.caller_name(request.extensions());
+                request.extensions_mut().insert(Actor(actor));
+            }
+            // A client on the local socket or the TLS port has root access to this node. Its certificate was not issued
+            // by the cluster CA.
+            request.extensions_mut().remove::<api::listener::Caller>();
+        }
+        // Requests addressed to another node are also proxied through the manager.
+        let for_manager =
+            is_manager_path(request.uri().path()) || request.headers().contains_key(api::tunnel::NODE_HEADER);
+        let (gate, node_services) = (self.manager.borrow().clone(), self.node_services.clone());
+        let is_locked = *self.locked.borrow();
+        let is_forwarded = node_services.is_none() && middleware::is_forwarded(request.headers());
+        Box::pin(async move {
+            match (for_manager, gate, node_services) {
+                (true, Some(mut gate), _) => gate.call(request).await,
+                (true, None, _) if is_forwarded => Ok(Status::unavailable(MANAGER_UNAVAILABLE).into_http()),
+                (true, None, _) if is_locked => {
+                    Ok(Status::failed_precondition(manager::Error::Locked.to_string()).into_http())
+                }
+                (true, None, _) => Ok(Status::failed_precondition(NOT_A_MANAGER).into_http()),
+                (false, _, Some(mut services)) => services.call(request).await,
+                (false, _, None) => Ok(Status::unimplemented("this port serves only cluster nodes").into_http()),
+            }
+        })
+    }
+}

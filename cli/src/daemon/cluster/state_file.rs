@@ -1,0 +1,330 @@
+//! A node's persisted cluster membership: one file that is replaced atomically, and the node's private key. Both are
+//! readable only by root.
+
+use std::fs;
+use std::io::{self, Write};
+use std::net::{IpAddr, SocketAddr};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use api::identity::NodeKey;
+use api::tls::Identity;
+use model::{ClusterId, NodeId, NodeRole, Timestamp};
+use serde::{Deserialize, Serialize};
+
+use super::address::{AddressFlags, Addresses};
+use crate::error::{Error, Result};
+
+const DIR: &str = "swarm";
+const FILE: &str = "node.json";
+const KEY: &str = "key.pem";
+/// The node key while autolock is enabled, encrypted with the key of the manager's state.
+const ENCRYPTED_KEY: &str = "key.sealed";
+/// The key that the agent uses while its manager is locked.
+const AGENT_KEY: &str = "agent.pem";
+/// The version of the membership file format.
+pub const FORMAT: u32 = 1;
+
+/// A certificate for the agent key, separate from the node's main certificate.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AgentCertificate {
+    /// The certificate followed by the CA certificate, in PEM format.
+    pub chain: String,
+    pub issued_at: Timestamp,
+    pub expires_at: Timestamp,
+}
+
+/// A node's cluster membership: identity, role and addresses.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MembershipState {
+    format: u32,
+    pub cluster: ClusterId,
+    /// The ID that the managers assigned when the node joined. A node that created or restored the cluster uses its
+    /// local ID.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<NodeId>,
+    /// The role that the node's certificate grants.
+    pub role: NodeRole,
+    /// The CA certificate in PEM format. Contains both CA certificates during a root rotation.
+    pub ca: String,
+    /// The SHA-256 digest of the CA certificate that issued the node's certificate. Empty means the only certificate in
+    /// `ca`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub authority: Vec<u8>,
+    /// The node's certificate followed by the CA certificate, in PEM format.
+    pub certificate: String,
+    /// The time when the node's certificate was issued.
+    pub issued_at: Timestamp,
+    /// The time when the node's certificate expires.
+    pub expires_at: Timestamp,
+    /// The address that the node listens on for other nodes.
+    pub listen: SocketAddr,
+    /// The address advertised to other nodes.
+    pub address: SocketAddr,
+    /// The addresses of the managers.
+    pub managers: Vec<String>,
+    /// The address for container traffic from other nodes, if it differs from the advertised address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data_path: Option<IpAddr>,
+    /// The address flags as the user specified them. Files written by the first releases contain only the resolved
+    /// addresses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    said: Option<AddressFlags>,
+    /// The address that the managers have on record for this node. Absent in files written by the first releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub told: Option<IpAddr>,
+    /// A worker certificate that the agent uses while the manager is locked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub for_agent: Option<AgentCertificate>,
+}
+
+impl MembershipState {
+    /// Creates a worker membership in the current file format, without a certificate.
+    pub fn new(cluster: ClusterId, flags: AddressFlags, addresses: Addresses) -> Self {
+        let Addresses { listen, advertised: address, data_path } = addresses;
+        let (ca, certificate, managers) = (String::new(), String::new(), Vec::new());
+        let (issued_at, expires_at) = (Timestamp::default(), Timestamp::default());
+        Self {
+            format: FORMAT,
+            cluster,
+            node: None,
+            role: NodeRole::Worker,
+            ca,
+            authority: Vec::new(),
+            certificate,
+            issued_at,
+            expires_at,
+            listen,
+            address,
+            managers,
+            data_path,
+            said: Some(flags),
+            told: None,
+            for_agent: None,
+        }
+    }
+
+    /// Returns the address flags that the user specified, or the resolved addresses if the file has no flags.
+    pub fn address_flags(&self) -> AddressFlags {
+        self.said.clone().unwrap_or_else(|| AddressFlags {
+            listen: self.listen.to_string(),
+            advertise: self.address.to_string(),
+            data_path: self.data_path.map(|ip| ip.to_string()).unwrap_or_default(),
+        })
+    }
+
+    /// Returns a copy of this membership with new addresses.
+    pub fn with_addresses(&self, flags: AddressFlags, addresses: Addresses) -> Self {
+        let Addresses { listen, advertised: address, data_path } = addresses;
+        let (before, now) = (self.address.to_string(), address.to_string());
+        let managers = self.managers.iter().map(|manager| if *manager == before { &now } else { manager }.clone());
+        // The first manager never joined, so it has no recorded address yet. Record the old address so that the change
+        // is reported.
+        let told = if address.ip() == self.address.ip() { self.told } else { self.told.or(Some(self.address.ip())) };
+        Self { listen, address, data_path, managers: managers.collect(), said: Some(flags), told, ..self.clone() }
+    }
+
+    /// Returns the TLS identity that the node presents to other nodes.
+    pub fn identity(&self, key: &NodeKey) -> Identity {
+        Identity { ca: self.ca.clone(), cert: self.certificate.clone(), key: key.pem.clone() }
+    }
+
+    /// Returns a copy that uses the agent's certificate, for use while the manager is locked. Keeps the node's
+    /// certificate if there is no agent certificate.
+    pub fn with_agent_certificate(&self) -> Self {
+        match self.for_agent.clone() {
+            None => self.clone(),
+            Some(AgentCertificate { chain, issued_at, expires_at }) => {
+                Self { certificate: chain, issued_at, expires_at, ..self.clone() }
+            }
+        }
+    }
+
+    /// Returns the digest of the CA certificate that issued the node's certificate.
+    pub fn issuer_digest(&self) -> Result<Vec<u8>> {
+        match self.authority.is_empty() {
+            true => Ok(api::identity::digest_of_pem(&self.ca)?.to_vec()),
+            false => Ok(self.authority.clone()),
+        }
+    }
+
+    /// Returns the manager addresses, skipping those that do not parse as socket addresses.
+    pub fn manager_addresses(&self) -> Vec<SocketAddr> {
+        self.managers.iter().filter_map(|address| address.parse().ok()).collect()
+    }
+}
+
+/// The directory that holds the membership file and the keys.
+#[derive(Debug, Clone)]
+pub struct StateFiles {
+    dir: PathBuf,
+}
+
+fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
+    move |source| Error::File { action, path: path.into(), source }
+}
+
+fn read(path: &Path) -> Result<Option<String>> {
+    match fs::read_to_string(path) {
+        Ok(text) => Ok(Some(text)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(failed("read", path)(error)),
+    }
+}
+
+fn remove(path: &Path) -> Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed("remove", path)(error)),
+        _ => Ok(()),
+    }
+}
+
+impl StateFiles {
+    /// Returns the state files under `data_dir`.
+    pub fn new(data_dir: &Path) -> Self {
+        Self { dir: data_dir.join(DIR) }
+    }
+
+    /// Loads the membership, or returns `None` for a standalone node.
+    pub fn load(&self) -> Result<Option<MembershipState>> {
+        let path = self.dir.join(FILE);
+        let Some(text) = read(&path)? else { return Ok(None) };
+        let damaged = |reason: String| Error::Start { action: "load its cluster membership", reason };
+        let membership: MembershipState = serde_json::from_str(&text)
+            .map_err(|error| damaged(format!("{} is damaged ({error}); restore it from a backup", path.display())))?;
+        if membership.format != FORMAT {
+            let found = membership.format;
+            return Err(damaged(format!(
+                "{} has format version {found}; run the release that wrote it",
+                path.display()
+            )));
+        }
+        Ok(Some(membership))
+    }
+
+    /// Loads the node's private key, generating it on first use. The key is retained while the node is joining or is a
+    /// member of a cluster.
+    ///
+    /// # Errors
+    /// Fails on an I/O error, and while the key is encrypted.
+    pub fn key(&self) -> Result<NodeKey> {
+        if self.encrypted_key()?.is_some() {
+            return Err(Error::Start { action: "load its private key", reason: manager::Error::Locked.to_string() });
+        }
+        self.load_or_generate_key(KEY)
+    }
+
+    /// Loads the key that the agent uses while the manager is locked, generating it on first use.
+    pub fn agent_key(&self) -> Result<NodeKey> {
+        self.load_or_generate_key(AGENT_KEY)
+    }
+
+    fn load_or_generate_key(&self, name: &str) -> Result<NodeKey> {
+        if let Some(text) = read(&self.dir.join(name))? {
+            return Ok(NodeKey::from_pem(&text)?);
+        }
+        let key = NodeKey::generate()?;
+        self.write(name, key.pem.as_bytes())?;
+        Ok(key)
+    }
+
+    /// Returns the encrypted node key written by [`save_encrypted_key`](Self::seal_key), if there is one.
+    pub fn encrypted_key(&self) -> Result<Option<Vec<u8>>> {
+        let path = self.dir.join(ENCRYPTED_KEY);
+        match fs::read(&path) {
+            Ok(encrypted) => Ok(Some(encrypted)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(failed("read", &path)(error)),
+        }
+    }
+
+    /// Stores the encrypted node key and deletes the plaintext key.
+    pub fn save_encrypted_key(&self, encrypted: &[u8]) -> Result<()> {
+        self.write(ENCRYPTED_KEY, encrypted)?;
+        remove(&self.dir.join(KEY))
+    }
+
+    /// Stores the node key in plaintext, and deletes the encrypted key and the agent key.
+    pub fn save_plaintext_key(&self, key: &NodeKey) -> Result<()> {
+        self.write(KEY, key.pem.as_bytes())?;
+        remove(&self.dir.join(ENCRYPTED_KEY))?;
+        remove(&self.dir.join(AGENT_KEY))
+    }
+
+    /// Saves the membership atomically.
+    pub fn save(&self, membership: &MembershipState) -> Result<()> {
+        let text = serde_json::to_string_pretty(membership)
+            .map_err(|error| Error::Start { action: "save its cluster membership", reason: error.to_string() })?;
+        self.write(FILE, text.as_bytes())
+    }
+
+    /// Deletes the membership file, then the keys.
+    pub fn delete_all(&self) -> Result<()> {
+        [FILE, KEY, ENCRYPTED_KEY, AGENT_KEY].into_iter().try_for_each(|name| remove(&self.dir.join(name)))
+    }
+
+    fn write(&self, name: &str, content: &[u8]) -> Result<()> {
+        let path = self.dir.join(name);
+        let staged = self.dir.join(format!(".{name}.new"));
+        let write = || -> io::Result<()> {
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
+            // Remove a temporary file left by an earlier crash.
+            match fs::remove_file(&staged) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => {}
+            }
+            let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&staged)?;
+            file.write_all(content)?;
+            file.sync_all()?;
+            fs::rename(&staged, &path)?;
+            fs::File::open(&self.dir)?.sync_all()
+        };
+        write().map_err(failed("write", &path))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn reads_membership_file_of_first_release() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join(DIR)).unwrap();
+        let text = r#"{"format": 1, "cluster": "0000000000000000000000001", "role": "manager", "ca": "CA", "certificate": "OWN",
+            "issued_at": 1, "expires_at": 2, "listen": "0.0.0.0:2377", "address": "10.0.0.1:2377", "managers": ["10.0.0.1:2377"]}"#;
+        fs::write(dir.path().join(DIR).join(FILE), text).unwrap();
+        let membership = StateFiles::new(dir.path()).load().unwrap().unwrap();
+        assert_eq!((membership.role, membership.cluster), (NodeRole::Manager, ClusterId::from_random(1)));
+        assert_eq!((membership.address_flags().advertise.as_str(), membership.told), ("10.0.0.1:2377", None));
+    }
+
+    #[test]
+    fn state_files_are_private_and_can_be_deleted() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = StateFiles::new(dir.path());
+        assert!(files.load().unwrap().is_none());
+        let key = files.key().unwrap();
+        let flags = AddressFlags { listen: "10.0.0.1".into(), ..AddressFlags::default() };
+        let found = flags.resolve(&[], None).unwrap();
+        let membership = MembershipState::new(ClusterId::from_random(1), flags, found);
+        files.save(&membership).unwrap();
+        assert!(files.load().unwrap() == Some(membership));
+        assert_eq!(files.key().unwrap().public, key.public);
+        for name in [FILE, KEY] {
+            let mode = fs::metadata(dir.path().join(DIR).join(name)).unwrap().permissions().mode();
+            assert_eq!(mode & 0o777, 0o600, "{name}");
+        }
+        files.save_encrypted_key(b"sealed").unwrap();
+        assert!(files.key().is_err() && files.encrypted_key().unwrap().unwrap() == b"sealed");
+        assert_ne!(files.agent_key().unwrap().public, key.public);
+        files.save_plaintext_key(&key).unwrap();
+        assert_eq!(files.key().unwrap().public, key.public);
+        files.delete_all().unwrap();
+        assert!(files.load().unwrap().is_none() && files.key().unwrap().public != key.public);
+        fs::write(dir.path().join(DIR).join(FILE), "{").unwrap();
+        assert!(files.load().is_err());
+    }
+}

@@ -1,0 +1,52 @@
+//! Commands that re-execute this binary as helper processes, such as the shims and netd, which outlive the daemon.
+
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use shim::SealedBinary;
+
+/// A factory for the commands that start helper processes.
+pub struct SelfExec {
+    /// Shims run from a sealed in-memory copy of the binary, so a container that escapes its namespaces finds no file
+    /// to overwrite.
+    sealed: SealedBinary,
+}
+
+impl SelfExec {
+    /// Creates the factory from a sealed copy of this binary.
+    pub fn new(sealed: SealedBinary) -> Self {
+        Self { sealed }
+    }
+}
+
+impl agent::Reexec for SelfExec {
+    fn shim(&self, bundle: &Path) -> Command {
+        let mut command = self.sealed.shim(bundle);
+        command.stdin(Stdio::null()).stdout(Stdio::piped());
+        command
+    }
+
+    fn cleanup(&self, bundle: &Path) -> Command {
+        let mut command = self.sealed.cleanup(bundle);
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
+        command
+    }
+
+    fn files(&self) -> Command {
+        let mut command = self.sealed.subcommand("files");
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command
+    }
+
+    fn netd(&self, run_dir: &Path) -> Command {
+        // Run this daemon's own binary even if the file has been replaced. The netd of an upgraded daemon takes over
+        // from it.
+        let mut command = Command::new("/proc/self/exe");
+        std::os::unix::process::CommandExt::arg0(&mut command, "orca");
+        command.arg("netd").arg("--run-dir").arg(run_dir);
+        command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null());
+        let log = image::permissions::open_private_log(&run_dir.join("netd.log"));
+        command.stderr(log.map_or_else(|_| Stdio::null(), Stdio::from));
+        command
+    }
+}

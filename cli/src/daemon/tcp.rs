@@ -1,0 +1,148 @@
+//! The TCP listener for remote clients: `orca daemon -H tcp://HOST:TLS_PORT --tlsverify`. A connected client has root
+//! access to this machine, so every client must present a certificate from the daemon's CA.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use api::client::TLS_PORT;
+use api::listener::{Client, Stage};
+use api::tls::{ClientAuth, ServerConfig};
+use clap::Args;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::{Stream, StreamExt};
+
+use crate::client::read_pem;
+use crate::error::{Error, Result};
+
+/// TCP listener and TLS options of the daemon
+#[derive(Debug, Args)]
+pub struct TcpArgs {
+    /// Also listen for remote clients on tcp://ADDRESS[:TLS_PORT] (requires --tlsverify)
+    #[arg(short = 'H', long = "host", id = "listen", value_name = "tcp://ADDRESS[:TLS_PORT]")]
+    listen: Vec<String>,
+    /// Accept only clients with a certificate signed by the CA (required with -H)
+    #[arg(long)]
+    tlsverify: bool,
+    /// Trust client certificates signed only by this CA
+    #[arg(long, value_name = "FILE", default_value = "/etc/orca/tls/ca.pem")]
+    tlscacert: PathBuf,
+    /// Path to the daemon's TLS certificate file
+    #[arg(long, value_name = "FILE", default_value = "/etc/orca/tls/cert.pem")]
+    tlscert: PathBuf,
+    /// Path to the daemon's TLS key file
+    #[arg(long, value_name = "FILE", default_value = "/etc/orca/tls/key.pem")]
+    tlskey: PathBuf,
+}
+
+/// The TCP addresses to listen on, and their TLS configuration.
+pub struct TcpConfig {
+    addresses: Vec<SocketAddr>,
+    config: Arc<ServerConfig>,
+}
+
+impl TcpArgs {
+    /// Validates the flags and loads the certificates. Returns `None` if no TCP address was given.
+    pub fn config(&self) -> Result<Option<TcpConfig>> {
+        let addresses = self.listen.iter().map(|text| address(text)).collect::<Result<Vec<_>>>()?;
+        let Some(first) = self.listen.first() else { return Ok(None) };
+        if !self.tlsverify {
+            let reason =
+                "anyone who can reach the port would have root access to this machine: specify --tlsverify, --tlscacert, --tlscert and --tlskey; listening without TLS is not supported"
+                    .into();
+            return Err(Error::Flag { flag: "--host", value: first.clone(), reason });
+        }
+        let identity = api::tls::Identity {
+            ca: read_pem(&self.tlscacert)?,
+            cert: read_pem(&self.tlscert)?,
+            key: read_pem(&self.tlskey)?,
+        };
+        Ok(Some(TcpConfig { addresses, config: Arc::new(identity.server(ClientAuth::Required)?) }))
+    }
+
+    /// Returns the non-default settings as command-line arguments for the systemd unit.
+    pub fn to_args(&self) -> Vec<String> {
+        let mut args: Vec<String> = self.listen.iter().map(|address| format!("--host={address}")).collect();
+        if self.tlsverify {
+            args.push("--tlsverify".into());
+            let files = [("--tlscacert", &self.tlscacert), ("--tlscert", &self.tlscert), ("--tlskey", &self.tlskey)];
+            args.extend(files.map(|(flag, path)| format!("{flag}={}", super::absolute(path))));
+        }
+        args
+    }
+}
+
+fn address(text: &str) -> Result<SocketAddr> {
+    let invalid = |reason: &str| Error::Flag { flag: "--host", value: text.into(), reason: reason.into() };
+    let authority = match text.split_once("://") {
+        Some(("tcp", authority)) => authority,
+        Some(("unix", _)) => return Err(invalid("the daemon's Unix socket is always orca.sock in --run-dir")),
+        _ => return Err(invalid("expected tcp://ADDRESS[:TLS_PORT]")),
+    };
+    let authority = authority.trim_end_matches('/');
+    let authority =
+        authority.strip_prefix("localhost").map_or_else(|| authority.to_owned(), |port| format!("127.0.0.1{port}"));
+    let authority =
+        if authority.is_empty() || authority.starts_with(':') { format!("0.0.0.0{authority}") } else { authority };
+    let bare = || authority.trim_matches(['[', ']']).parse().map(|ip| SocketAddr::new(ip, TLS_PORT));
+    authority
+        .parse()
+        .or_else(|_| bare())
+        .map_err(|_| invalid("expected an address of this machine, such as tcp://0.0.0.0:2376"))
+}
+
+impl TcpConfig {
+    /// Binds the ports without accepting connections yet. Called before the rest of the daemon starts.
+    pub async fn bind(self) -> Result<BoundListeners> {
+        let mut listeners = Vec::new();
+        for address in self.addresses {
+            let listener = TcpListener::bind(address).await.map_err(|error| Error::Start {
+                action: "listen",
+                reason: format!(
+                    "tcp://{address}: {error}; choose another port with -H, or stop the process that is using it"
+                ),
+            })?;
+            listeners.push(listener);
+        }
+        Ok(BoundListeners { listeners, config: self.config })
+    }
+}
+
+/// TCP ports that are bound but not yet accepting connections.
+pub struct BoundListeners {
+    listeners: Vec<TcpListener>,
+    config: Arc<ServerConfig>,
+}
+
+impl BoundListeners {
+    /// Starts accepting connections. The stream yields only authenticated clients.
+    pub fn accept(self) -> impl Stream<Item = io::Result<Client>> {
+        for listener in &self.listeners {
+            tracing::info!(address = ?listener.local_addr().ok(), "listening for remote clients");
+        }
+        let (_, config) = watch::channel(self.config);
+        // The handshake fails unless the client presents a certificate from the CA.
+        ReceiverStream::new(api::listener::accept("tcp://", self.listeners, config, |_| Stage::Trusted)).map(Ok)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_tcp_addresses_and_rejects_others() {
+        let shown = |text: &str| address(text).map(|address| address.to_string());
+        assert_eq!(shown("tcp://10.0.0.1:99").unwrap(), "10.0.0.1:99");
+        assert_eq!(shown("tcp://0.0.0.0").unwrap(), "0.0.0.0:2376");
+        assert_eq!(shown("tcp://:2376").unwrap(), "0.0.0.0:2376");
+        assert_eq!(shown("tcp://localhost:1").unwrap(), "127.0.0.1:1");
+        assert_eq!(shown("tcp://[::1]").unwrap(), "[::1]:2376");
+        for bad in ["unix:///a", "fd://", "10.0.0.1:1", "tcp://host:1", "tcp://1.2.3.4:x"] {
+            assert!(shown(bad).is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,23 @@
+//! The `orca tag` command.
+
+use api::image::TagRequest;
+use clap::Args;
+
+use crate::client::{Client, DaemonTarget};
+use crate::error::Result;
+
+/// Arguments of `orca tag`.
+#[derive(Debug, Args)]
+pub struct TagArgs {
+    /// Source image name or ID
+    source: String,
+    /// New name for the image: NAME[:TAG]
+    target: String,
+}
+
+/// Adds a tag that refers to an existing image.
+pub async fn tag(host: &DaemonTarget, args: TagArgs) -> Result<()> {
+    let mut client = Client::connect(host).await?;
+    client.images.tag(TagRequest { source: args.source, target: args.target }).await?;
+    Ok(())
+}

@@ -1,0 +1,39 @@
+//! Warns about service settings that are dropped while any manager runs the previous version. The CLI must print the
+//! warning, because a leader on that version does not see the settings at all.
+
+use api::control::{ApplyStackRequest, GetClusterRequest};
+use api::types::ServiceSpec;
+
+use crate::client::Client;
+use crate::error::Result;
+use crate::output::options;
+
+/// The first feature level that supports unsetting an image's environment variables.
+const UNSET_ENV_LEVEL: u32 = 2;
+
+/// Warns about settings of a stack's services that the cluster does not support yet.
+pub async fn warn_for_stack(client: &mut Client, request: &ApplyStackRequest) -> Result<()> {
+    let Some(stack) = &request.stack else { return Ok(()) };
+    warn_for_services(client, &stack.services).await
+}
+
+/// Warns about settings of `services` that the cluster does not support yet.
+pub async fn warn_for_services(client: &mut Client, services: &[ServiceSpec]) -> Result<()> {
+    let warnings: Vec<String> = services.iter().filter_map(warning).collect();
+    if warnings.is_empty() {
+        return Ok(());
+    }
+    let cluster = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().cluster;
+    if cluster.is_some_and(|cluster| cluster.level < UNSET_ENV_LEVEL) {
+        warnings.iter().for_each(|warning| options::warn(warning));
+    }
+    Ok(())
+}
+
+fn warning(service: &ServiceSpec) -> Option<String> {
+    let container = service.container.as_ref().filter(|container| !container.unset_env.is_empty())?;
+    let (name, variables) = (&service.name, container.unset_env.join(", "));
+    Some(format!(
+        "service {name} keeps the image's value of {variables}: not all managers support unsetting a variable yet. Set a value, or upgrade the managers and then change the service in its file or recreate it"
+    ))
+}

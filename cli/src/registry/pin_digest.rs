@@ -1,0 +1,166 @@
+//! Pins the images of services to digests, so that every node of the cluster runs the same image.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::control::GetClusterRequest;
+use api::image::{ResolveRequest, ResolveResponse};
+use api::node::MissingImagesRequest;
+use clap::ValueEnum;
+use futures::{StreamExt, TryStreamExt};
+use image::Reference;
+use model::ServiceSpec;
+
+use super::{credentials, pull_image};
+use crate::client::Client;
+use crate::error::{Error, Result};
+
+/// Maximum number of image names to resolve concurrently.
+const MAX_CONCURRENT: usize = 8;
+
+/// When to resolve the image of a service to its current digest.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
+pub enum ResolveImage {
+    /// Resolve the image on every deployment
+    #[default]
+    Always,
+    /// Resolve the image only when its name has changed
+    Changed,
+    /// Do not resolve the image; each node uses its local image of that name
+    Never,
+}
+
+/// Pins the images of `services` to digests, so that all nodes run the same image. `before` holds the specs that are
+/// currently deployed.
+pub async fn pin_images(
+    client: &mut Client,
+    services: &mut [ServiceSpec],
+    before: &[ServiceSpec],
+    when: ResolveImage,
+) -> Result<()> {
+    if when == ResolveImage::Never {
+        return Ok(());
+    }
+    let before: BTreeMap<&str, &ServiceSpec> =
+        before.iter().map(|deployed| (deployed.name.as_str(), deployed)).collect();
+    let deployed = |service: &ServiceSpec| {
+        let deployed = before.get(service.name.as_str()).copied();
+        deployed.filter(|deployed| is_pinned_form_of(&deployed.container.image, &service.container.image))
+    };
+    let unchanged = |service: &ServiceSpec| deployed(service).filter(|_| when == ResolveImage::Changed);
+    // The lookup key: the image name, and the digest that the service is currently pinned to.
+    let lookup_key = |service: &ServiceSpec| {
+        let current = deployed(service).and_then(|deployed| deployed.container.image.split_once('@'));
+        (service.container.image.clone(), current.map(|(_, digest)| digest.to_owned()))
+    };
+    let others: BTreeSet<_> = services.iter().filter(|service| unchanged(service).is_none()).map(lookup_key).collect();
+    let resolve = |lookup_key: (String, Option<String>)| {
+        let mut client = client.clone();
+        async move { pin(&mut client, &lookup_key.0, lookup_key.1.clone()).await.map(|pinned| (lookup_key, pinned)) }
+    };
+    let results = futures::stream::iter(others).map(resolve).buffered(MAX_CONCURRENT);
+    let pinned: BTreeMap<_, PinnedImage> = results.try_collect().await?;
+    for service in services {
+        match (unchanged(service), pinned.get(&lookup_key(service))) {
+            (Some(deployed), _) => {
+                service.container.image.clone_from(&deployed.container.image);
+                service.placement.platforms.clone_from(&deployed.placement.platforms);
+            }
+            (None, Some(pinned)) => pinned.clone().apply_to(service),
+            (None, None) => {}
+        }
+    }
+    Ok(())
+}
+
+/// An image reference resolved for the whole cluster.
+#[derive(Clone)]
+struct PinnedImage {
+    /// The image reference, with a digest if it can have one.
+    image: String,
+    /// The platforms that the image supports.
+    platforms: Vec<String>,
+}
+
+impl PinnedImage {
+    fn apply_to(self, service: &mut ServiceSpec) {
+        service.container.image = self.image;
+        service.placement.platforms = self.platforms;
+    }
+}
+
+/// Pins the image of a service to a digest and records the platforms that it supports. An image ID has no digest and is
+/// left unchanged.
+pub async fn pin_image(client: &mut Client, service: &mut ServiceSpec) -> Result<()> {
+    pin(client, &service.container.image, None).await?.apply_to(service);
+    Ok(())
+}
+
+/// Pulls private images to the connected node with the user's credentials. An image counts as private if the node can
+/// get it neither from another node nor anonymously from its registry. The other nodes then fetch it from this node.
+pub async fn pull_private(client: &mut Client, images: BTreeSet<String>, quiet: bool) -> Result<()> {
+    let request = MissingImagesRequest { images: images.into_iter().collect() };
+    let missing = client.node.missing_images(request).await?.into_inner().images;
+    let private: Vec<String> =
+        missing.into_iter().filter(|found| found.error.is_some()).map(|found| found.image).collect();
+    if private.is_empty() {
+        return Ok(());
+    }
+    let nodes = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().nodes;
+    let architectures = nodes.into_iter().filter_map(|node| Some(node.description?.architecture));
+    if architectures.collect::<BTreeSet<String>>().len() > 1 {
+        return Err(Error::Unsupported {
+            what: "--with-registry-auth in a cluster with mixed architectures".into(),
+            instead: format!("run `orca login` and `orca pull {}` on the nodes that need the image", private.join(" ")),
+        });
+    }
+    for image in private {
+        pull_image(client, &image, None, quiet).await?;
+    }
+    Ok(())
+}
+
+async fn pin(client: &mut Client, image: &str, current: Option<String>) -> Result<PinnedImage> {
+    let Ok(name) = image.parse::<Reference>() else {
+        return Ok(PinnedImage { image: image.to_owned(), platforms: Vec::new() });
+    };
+    let credentials = if name.digest().is_some() { None } else { credentials(&name)? };
+    let request = ResolveRequest { reference: image.to_owned(), credentials, cluster: true, current };
+    let ResolveResponse { digest, platforms } = client.images.resolve(request).await?.into_inner();
+    if name.digest().is_some() {
+        return Ok(PinnedImage { image: image.to_owned(), platforms });
+    }
+    let digest = digest.parse().map_err(|error: image::Error| Error::Registry(error.to_string()))?;
+    let image = format!("{}@{}", name.with_default_tag().familiar(), image::Digest::to_string(&digest));
+    Ok(PinnedImage { image, platforms })
+}
+
+/// Returns whether `pinned` is the reference `written` with a digest appended.
+fn is_pinned_form_of(pinned: &str, written: &str) -> bool {
+    let name = |text: &str| text.parse::<Reference>().map(|name| name.with_default_tag().to_string());
+    let (Some((before, _)), Ok(written)) = (pinned.split_once('@'), name(written)) else { return false };
+    name(before).is_ok_and(|before| before == written)
+}
+
+/// Returns an image reference for display. The digest is omitted if the reference has a tag.
+pub fn display_name(image: &str) -> &str {
+    match image.split_once('@') {
+        Some((name, _)) if name.rsplit('/').next().is_some_and(|last| last.contains(':')) => name,
+        _ => image,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pinned_references_compare_and_display_without_digest() {
+        let pinned = format!("shop:latest@sha256:{}", "a".repeat(64));
+        assert!(is_pinned_form_of(&pinned, "shop") && is_pinned_form_of(&pinned, "docker.io/library/shop:latest"));
+        assert!(!is_pinned_form_of(&pinned, "shop:2") && !is_pinned_form_of("shop:latest", "shop"));
+        assert_eq!(
+            (display_name(&pinned), display_name("shop"), display_name("r:5000/shop@x")),
+            ("shop:latest", "shop", "r:5000/shop@x")
+        );
+    }
+}

@@ -1,0 +1,114 @@
+//! Implements `--pull`: pulls the image of a container or service according to the pull policy.
+
+use api::node::{CreateContainerRequest, CreateContainerResponse, InspectImageRequest};
+use clap::{Args, ValueEnum};
+use tonic::Code;
+
+use super::pull_image;
+use crate::client::Client;
+use crate::error::{Error, Result};
+
+/// When to pull an image.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
+pub enum PullPolicy {
+    /// Always pull the image
+    Always,
+    /// Pull the image if it is not present on the node
+    #[default]
+    Missing,
+    /// Never pull the image
+    Never,
+}
+
+/// The pull-related flags of `run` and `create`.
+#[derive(Debug, Clone, Args)]
+pub struct PullFlags {
+    /// Pull image before creating the container: always, missing, never
+    #[arg(long = "pull", value_enum, default_value_t, value_name = "POLICY", hide_possible_values = true)]
+    policy: PullPolicy,
+    /// Set platform if the image is multi-platform, such as linux/arm64
+    #[arg(long, env = "DOCKER_DEFAULT_PLATFORM")]
+    platform: Option<String>,
+    /// Suppress the pull output
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+/// The prefix of the daemon's error message for a missing image.
+const NO_SUCH_IMAGE: &str = "No such image: ";
+
+/// Creates a container, pulling its image first if the flags require it.
+pub async fn create_container(
+    client: &mut Client,
+    request: CreateContainerRequest,
+    flags: &PullFlags,
+) -> Result<CreateContainerResponse> {
+    let image = request.spec.as_ref().map(|spec| spec.image.clone()).unwrap_or_default();
+    let platform = flags.platform.as_deref();
+    if flags.policy == PullPolicy::Always || !has_platform(client, &image, flags).await? {
+        pull_image(client, &image, platform, flags.quiet).await?;
+        return Ok(client.node.create_container(request).await?.into_inner());
+    }
+    match client.node.create_container(request.clone()).await {
+        Ok(reply) => Ok(reply.into_inner()),
+        Err(status) if flags.policy == PullPolicy::Missing && lacks_image(&status) && could_be_pulled(&image) => {
+            if !flags.quiet {
+                eprintln!("Unable to find image '{}' locally", familiar(&image));
+            }
+            pull_image(client, &image, platform, flags.quiet).await?;
+            Ok(client.node.create_container(request).await?.into_inner())
+        }
+        Err(status) if lacks_image(&status) => Err(invalid_reference(&image).unwrap_or_else(|| status.into())),
+        Err(status) => Err(status.into()),
+    }
+}
+
+/// Returns the parse error if `image` is neither a valid reference nor an image ID.
+fn invalid_reference(image: &str) -> Option<Error> {
+    let id = image.strip_prefix("sha256:").unwrap_or(image);
+    let is_id = !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let error = image.parse::<image::Reference>().err().filter(|_| !is_id)?;
+    Some(Error::Registry(error.to_string()))
+}
+
+/// Returns `false` if the image exists locally but for a different platform than `--platform` requests. With `--pull
+/// never`, that is an error.
+async fn has_platform(client: &mut Client, image: &str, flags: &PullFlags) -> Result<bool> {
+    let Some(text) = &flags.platform else { return Ok(true) };
+    let wanted: image::manifest::Platform = text.parse().map_err(|error: image::Error| Error::Flag {
+        flag: "--platform",
+        value: text.clone(),
+        reason: error.to_string(),
+    })?;
+    let Some(found) = find_image(client, image).await? else { return Ok(true) };
+    if wanted.os == found.os && wanted.architecture == found.architecture {
+        return Ok(true);
+    }
+    if flags.policy == PullPolicy::Never {
+        let (os, architecture) = (found.os, found.architecture);
+        return Err(Error::Registry(format!("image {image} is for {os}/{architecture}, not for {wanted}")));
+    }
+    Ok(false)
+}
+
+/// Looks up an image on the node. Returns `None` if it is not present.
+pub async fn find_image(client: &mut Client, image: &str) -> Result<Option<api::node::Image>> {
+    match client.node.inspect_image(InspectImageRequest { image: image.to_owned() }).await {
+        Ok(reply) => Ok(Some(reply.into_inner())),
+        Err(status) if lacks_image(&status) => Ok(None),
+        Err(status) => Err(status.into()),
+    }
+}
+
+fn lacks_image(status: &tonic::Status) -> bool {
+    status.code() == Code::NotFound && status.message().starts_with(NO_SUCH_IMAGE)
+}
+
+/// Returns whether `image` is a reference. An image ID cannot be pulled.
+fn could_be_pulled(image: &str) -> bool {
+    image.parse::<image::Reference>().is_ok()
+}
+
+fn familiar(image: &str) -> String {
+    image.parse::<image::Reference>().map_or_else(|_| image.to_owned(), |name| name.with_default_tag().familiar())
+}

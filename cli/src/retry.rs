@@ -1,0 +1,95 @@
+//! Retries requests while the managers are temporarily unavailable, such as during a leader election or a daemon
+//! restart.
+
+use std::time::{Duration, Instant};
+
+use tonic::{Code, Status};
+
+use crate::error::{Error, Result};
+use crate::output::progress;
+
+/// How long to keep retrying. Leader elections and daemon restarts both finish within seconds.
+pub const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+/// The delay between retries.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Tracks how long the managers have been unavailable, to limit retries.
+#[derive(Debug)]
+pub struct RetryWindow {
+    timeout: Duration,
+    since: Option<Instant>,
+    reported: bool,
+}
+
+impl RetryWindow {
+    /// Creates a window that allows retries for up to `timeout`.
+    pub fn new(timeout: Duration) -> Self {
+        Self { timeout, since: None, reported: false }
+    }
+
+    /// Waits until the failed request may be retried: immediately after the first failure, and after a short delay
+    /// otherwise.
+    ///
+    /// # Errors
+    /// Returns `status` as an error if it is not transient or the timeout has expired.
+    pub async fn wait_to_retry(&mut self, status: Status) -> Result<()> {
+        if !is_transient(&status) {
+            return Err(status.into());
+        }
+        let Some(since) = self.since else {
+            self.since = Some(Instant::now());
+            return Ok(());
+        };
+        if since.elapsed() >= self.timeout {
+            return Err(Error::Connect(status.into()));
+        }
+        if !std::mem::replace(&mut self.reported, true) {
+            progress::report("Connection", "to the managers", "Lost, retrying", false);
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+        Ok(())
+    }
+
+    /// Resets the window after a successful response.
+    pub fn reset(&mut self) {
+        self.since = None;
+        if std::mem::take(&mut self.reported) {
+            progress::done("Connection", "to the managers", "Restored");
+        }
+    }
+}
+
+/// Returns whether a retry may succeed. That is the case if there is no leader, if the response ended without a status
+/// (`Unknown` in tonic), or if the connection broke (the status then has a source error).
+pub fn is_transient(status: &Status) -> bool {
+    matches!(status.code(), Code::Unavailable | Code::Unknown) || std::error::Error::source(status).is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn broken_pipe() -> Status {
+        Status::from_error(Box::new(std::io::Error::from(std::io::ErrorKind::BrokenPipe)))
+    }
+
+    #[test]
+    fn only_connection_and_leader_errors_are_transient() {
+        assert!(is_transient(&broken_pipe()) && is_transient(&Status::unavailable("no leader")));
+        assert!(!is_transient(&Status::not_found("no such service")) && !is_transient(&Status::internal("a bug")));
+    }
+
+    #[tokio::test]
+    async fn retries_immediately_then_times_out() {
+        let mut window = RetryWindow::new(Duration::ZERO);
+        window.wait_to_retry(broken_pipe()).await.unwrap();
+        let error = window.wait_to_retry(broken_pipe()).await.unwrap_err();
+        assert!(matches!(error, Error::Connect(_)) && error.to_string().contains("lost the connection"), "{error}");
+        window.reset();
+        window.wait_to_retry(broken_pipe()).await.unwrap();
+        assert!(matches!(
+            window.wait_to_retry(Status::not_found("gone")).await,
+            Err(Error::Daemon { missing: true, .. })
+        ));
+    }
+}

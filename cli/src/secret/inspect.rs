@@ -1,0 +1,94 @@
+//! The `orca secret inspect` and `orca config inspect` commands.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value as Json, json};
+
+use super::{Kind, SecretOrConfig, combine_errors, list_all};
+use crate::client::{Client, DaemonTarget};
+use crate::error::Result;
+use crate::output::format;
+use crate::output::table::printable;
+
+/// Arguments of `orca secret inspect` and `orca config inspect`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Format output as json or with a Go template
+    #[arg(short, long)]
+    format: Option<String>,
+    /// Print the information in a human friendly format
+    #[arg(long, conflicts_with = "format")]
+    pretty: bool,
+    /// Names or IDs
+    #[arg(required = true)]
+    names: Vec<String>,
+}
+
+/// Prints detailed information on secrets or configs. The data of a secret is never shown.
+pub async fn inspect(host: &DaemonTarget, kind: Kind, args: Args) -> Result<()> {
+    format::validate_template(args.format.as_deref())?;
+    let mut client = Client::connect(host).await?;
+    let all = list_all(&mut client, kind).await?;
+    let (mut found, mut failed) = (Vec::new(), Vec::new());
+    for name in &args.names {
+        match super::find(kind, &all, name) {
+            Ok(content) => found.push(content),
+            Err(error) => failed.push(error.to_string()),
+        }
+    }
+    if args.pretty {
+        let texts: Vec<String> = found.iter().map(|content| pretty(kind, content)).collect();
+        format::write(&texts.join("\n"))?;
+    } else {
+        let objects: Vec<Json> = found.iter().map(|content| describe(content)).collect();
+        format::print_inspected(args.format.as_deref(), &objects)?;
+    }
+    combine_errors(failed)
+}
+
+/// Looks up a secret or config by name or ID and returns its Docker inspect object.
+pub async fn find(client: &mut Client, kind: Kind, name: &str) -> Result<Json> {
+    let all = list_all(client, kind).await?;
+    super::find(kind, &all, name).map(describe)
+}
+
+/// Builds Docker's inspect object for a secret or config.
+fn describe(content: &SecretOrConfig) -> Json {
+    let mut spec = json!({ "Name": content.name, "Labels": content.labels });
+    if let Some(data) = &content.data {
+        spec["Data"] = STANDARD.encode(data).into();
+    }
+    if content.template {
+        spec["Templating"] = json!({ "Name": "golang" });
+    }
+    json!({
+        "ID": content.id,
+        "Version": { "Index": content.meta.version },
+        "CreatedAt": content.meta.created_at.to_rfc3339(),
+        "UpdatedAt": content.meta.updated_at.to_rfc3339(),
+        "Spec": spec,
+    })
+}
+
+fn pretty(kind: Kind, content: &SecretOrConfig) -> String {
+    let SecretOrConfig { id, meta, name, labels, template, data } = content;
+    let mut text = format!("ID:\t\t\t{id}\nName:\t\t\t{name}\n");
+    text += if labels.is_empty() { "Labels:\n" } else { "Labels:\n - " };
+    text += &labels.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join("\n - ");
+    text += if labels.is_empty() { "" } else { "\n" };
+    if kind == Kind::Secret {
+        text += "Driver:\t\t\t\n";
+    }
+    if *template {
+        text += "Templating:\t\tgolang\n";
+    }
+    text +=
+        &format!("Created at:\t\t{}\nUpdated at:\t\t{}\n", meta.created_at.to_rfc3339(), meta.updated_at.to_rfc3339());
+    if let Some(data) = data {
+        // Sanitize control characters, which could move the terminal's cursor.
+        let shown = String::from_utf8_lossy(data);
+        let shown: Vec<String> = shown.lines().map(printable).collect();
+        text += &format!("Data:\n{}\n", shown.join("\n"));
+    }
+    text
+}

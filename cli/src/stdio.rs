@@ -1,0 +1,357 @@
+//! Proxies standard input, output, terminal size and signals between the CLI and a container.
+
+use std::fs::File;
+use std::io::Write;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+
+use agent::{blocking_io, exec_fastpath};
+use api::node::{StreamOutput, TerminalSize, stream_output::Output};
+use bytes::Bytes;
+use rustix::buffer::spare_capacity;
+use rustix::event::PollFlags;
+use rustix::io::read;
+use rustix::pipe::{fcntl_getpipe_size, fcntl_setpipe_size};
+use tokio::io::AsyncReadExt;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tonic::Streaming;
+
+use crate::detach_keys::DetachKeys;
+use crate::error::{Error, Result};
+use crate::terminal::{self, RawMode};
+
+/// A message from the CLI to the container.
+#[derive(Debug)]
+pub enum Input {
+    /// Data from standard input.
+    Stdin(Bytes),
+    /// Standard input has reached end of file.
+    CloseStdin,
+    /// The terminal was resized.
+    Resize(TerminalSize),
+    /// The number of a signal that the CLI received.
+    Signal(i32),
+}
+
+/// Options for attaching to a container.
+#[derive(Debug, Clone)]
+pub struct AttachOptions {
+    /// Whether to forward standard input.
+    pub stdin: bool,
+    /// Whether to print standard output.
+    pub stdout: bool,
+    /// Whether to print standard error.
+    pub stderr: bool,
+    /// Whether the container has a TTY. If so, the terminal is put into raw mode and resizes are forwarded.
+    pub tty: bool,
+    /// Whether to forward signals.
+    pub signals: bool,
+    /// The key sequence that detaches from the container.
+    pub detach: Option<DetachKeys>,
+}
+
+impl Default for AttachOptions {
+    fn default() -> Self {
+        Self { stdin: false, stdout: true, stderr: true, tty: false, signals: true, detach: None }
+    }
+}
+
+/// The way in which an attach session ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AttachEnd {
+    /// The process exited with this code.
+    Exited(i32),
+    /// The output ended without an exit code, so the caller has to query it.
+    OutputEnded,
+    /// The user typed the detach key sequence.
+    Detached,
+}
+
+/// The number of SIGINTs or SIGTERMs after which the CLI exits even though the container's process is still running.
+/// Same as in Docker.
+const FORCE_EXIT_SIGNALS: u8 = 3;
+/// Maximum size of one standard input message, in bytes.
+const CHUNK: usize = 256 * 1024;
+/// The capacity to request for an output pipe, which is the unprivileged maximum (pipe(7)). A large pipe matters
+/// because no input is forwarded while a write blocks on the reader.
+const PIPE_SIZE: usize = 1 << 20;
+
+/// Copies the container's output to standard output and standard error until it ends, and sends input to `inputs` in
+/// the meantime. If `pipes` is given, input and output use them to bypass the daemon.
+pub async fn attach<T: From<Input> + Send + 'static>(
+    outputs: Streaming<StreamOutput>,
+    inputs: mpsc::Sender<T>,
+    pipes: Option<(OwnedFd, exec_fastpath::Output)>,
+    options: AttachOptions,
+) -> Result<AttachEnd> {
+    let _raw =
+        if options.tty && options.stdin && terminal::stdin_is_terminal() { Some(RawMode::enter()?) } else { None };
+    retain_freed_buffers();
+    let (detach, mut detached) = mpsc::channel::<()>(1);
+    let mut feeders = Vec::new();
+    let (input, first) = pipes.unzip();
+    if let Some(pipe) = input.filter(|_| options.stdin) {
+        forward_stdin_to_pipe(inputs.downgrade(), pipe.into());
+    } else if options.stdin {
+        forward_stdin(inputs.downgrade(), options.detach.filter(|_| options.tty).zip(Some(detach.clone())));
+    }
+    if options.tty {
+        feeders.push(tokio::spawn(forward_resizes(inputs.clone())));
+    }
+    let (request, mut requests) = mpsc::channel::<()>(FORCE_EXIT_SIGNALS.into());
+    let _signals = options.signals.then(|| forward_signals(&inputs, &request, options.tty));
+    let mut signal_count = 0;
+    let mut shown = std::pin::pin!(Sink::open(options.stdout, options.stderr)?.copy_from(first, outputs));
+    // Keep the sender alive, so that the container's input is only closed when `forward_stdin` closes it.
+    let _inputs = inputs;
+    let end = loop {
+        tokio::select! {
+            end = &mut shown => break end?,
+            Some(()) = detached.recv() => break AttachEnd::Detached,
+            Some(()) = requests.recv() => {
+                signal_count += 1;
+                if signal_count == FORCE_EXIT_SIGNALS {
+                    eprintln!("\ngot {FORCE_EXIT_SIGNALS} SIGTERM/SIGINTs, forcefully exiting; the process in the container is still running");
+                    return Err(Error::Exit(1));
+                }
+            }
+        }
+    };
+    for feeder in feeders {
+        feeder.abort();
+    }
+    Ok(end)
+}
+
+/// Makes the allocator retain freed message buffers. If they were returned to the kernel, every page of the next
+/// message would cause a page fault.
+fn retain_freed_buffers() {
+    const THRESHOLD: libc::c_int = 16 << 20;
+    // SAFETY: mallopt(3) only takes integers, and sets them under the allocator's lock.
+    unsafe {
+        libc::mallopt(libc::M_MMAP_THRESHOLD, THRESHOLD);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, THRESHOLD);
+    }
+}
+
+/// The destinations of the container's output. They are written to directly, because any buffering layer would copy all
+/// data.
+struct Sink {
+    stdout: Option<File>,
+    stderr: Option<File>,
+}
+
+impl Sink {
+    fn open(stdout: bool, stderr: bool) -> Result<Self> {
+        let error = |source| Error::Terminal { action: "open the output", source };
+        let file = |fd: BorrowedFd<'_>| -> Result<File> {
+            let file = fd.try_clone_to_owned().map(File::from).map_err(error)?;
+            // Only pipes have a size. If enlarging one is not permitted, it keeps its current size.
+            if fcntl_getpipe_size(&file).is_ok_and(|size| size < PIPE_SIZE) {
+                let _ = fcntl_setpipe_size(&file, PIPE_SIZE);
+            }
+            Ok(file)
+        };
+        Ok(Self {
+            stdout: stdout.then(|| file(std::io::stdout().as_fd())).transpose()?,
+            stderr: stderr.then(|| file(std::io::stderr().as_fd())).transpose()?,
+        })
+    }
+
+    async fn copy_from(
+        self,
+        first: Option<exec_fastpath::Output>,
+        mut rest: Streaming<StreamOutput>,
+    ) -> Result<AttachEnd> {
+        let error = |source| Error::Terminal { action: "write the container's output", source };
+        let (stdout, stderr) = (self.stdout.as_ref(), self.stderr.as_ref());
+        let write = |file: Option<&File>, bytes: &[u8]| file.map_or(Ok(()), |file| blocking_io::write_all(file, bytes));
+        if let Some(first) = first {
+            first.copy_to(stdout, stderr).await.map_err(error)?;
+        }
+        while let Some(message) = rest.message().await? {
+            match message.output {
+                Some(Output::Stdout(bytes)) => write(stdout, &bytes).map_err(error)?,
+                Some(Output::Stderr(bytes)) => write(stderr, &bytes).map_err(error)?,
+                Some(Output::ExitCode(code)) => return Ok(AttachEnd::Exited(code)),
+                Some(Output::Started(_)) | None => {}
+            }
+        }
+        Ok(AttachEnd::OutputEnded)
+    }
+}
+
+/// Forwards standard input from a dedicated thread. A blocking terminal read cannot be cancelled and must not delay the
+/// runtime's shutdown. Input is only forwarded while the session is attached.
+fn forward_stdin<T: From<Input> + Send + 'static>(
+    inputs: mpsc::WeakSender<T>,
+    detach: Option<(DetachKeys, mpsc::Sender<()>)>,
+) {
+    let send = move |input: Input| inputs.upgrade().is_some_and(|inputs| inputs.blocking_send(input.into()).is_ok());
+    let (mut keys, detach) = detach.unzip();
+    std::thread::spawn(move || {
+        let Ok(stdin) = std::io::stdin().as_fd().try_clone_to_owned().map(File::from) else { return };
+        while let Some(chunk) = read_some(&stdin) {
+            let (chunk, found) = match &mut keys {
+                Some(keys) => {
+                    let (passed, found) = keys.feed(&chunk);
+                    (passed.into(), found)
+                }
+                None => (chunk, false),
+            };
+            if !chunk.is_empty() && !send(Input::Stdin(chunk)) {
+                return;
+            }
+            if let Some(detach) = detach.as_ref().filter(|_| found) {
+                let _ = detach.blocking_send(());
+                return;
+            }
+        }
+        send(Input::CloseStdin);
+    });
+}
+
+/// Like [`forward_stdin`], but writes directly to the process's stdin pipe. The data is copied, because splice(2) would
+/// share a file's pages and expose later writes to that file.
+fn forward_stdin_to_pipe<T: Send + 'static>(attached: mpsc::WeakSender<T>, mut pipe: File) {
+    std::thread::spawn(move || {
+        let Ok(stdin) = std::io::stdin().as_fd().try_clone_to_owned().map(File::from) else { return };
+        while let Some(chunk) = read_some(&stdin).filter(|_| attached.strong_count() > 0) {
+            if chunk.len() >= CHUNK / 4 {
+                // If resizing is not permitted, the pipe keeps its current size.
+                let _ = fcntl_setpipe_size(&pipe, CHUNK);
+            }
+            // Discard input that the process no longer reads, so that the writer is not blocked.
+            let _ = pipe.write_all(&chunk);
+        }
+    });
+}
+
+/// Reads the available data, up to [`CHUNK`] bytes. Returns `None` at end of file or on error.
+fn read_some(file: &File) -> Option<Bytes> {
+    // The buffer is not zeroed, because that would cost as much as the read.
+    let mut buffer = Vec::with_capacity(CHUNK);
+    blocking_io::retry_until_ready(file, PollFlags::IN, || read(file, spare_capacity(&mut buffer)))
+        .ok()
+        .filter(|length| *length > 0)?;
+    // Do not hold on to a large buffer for a small read such as a keystroke.
+    if buffer.len() < CHUNK / 4 {
+        buffer.shrink_to_fit();
+    }
+    Some(buffer.into())
+}
+
+async fn forward_resizes<T: From<Input>>(inputs: mpsc::Sender<T>) {
+    let Ok(mut changes) = signal(SignalKind::window_change()) else { return };
+    loop {
+        if let Some(size) = terminal::size()
+            && inputs.send(Input::Resize(size).into()).await.is_err()
+        {
+            return;
+        }
+        if changes.recv().await.is_none() {
+            return;
+        }
+    }
+}
+
+/// Signals that are not forwarded, because they concern only the CLI's own faults, limits, children, pipes and
+/// terminal. Docker forwards SIGWINCH, which makes some servers exit.
+const LOCAL_SIGNALS: [i32; 14] = [
+    libc::SIGTRAP,
+    libc::SIGABRT,
+    libc::SIGBUS,
+    libc::SIGSYS,
+    libc::SIGXCPU,
+    libc::SIGXFSZ,
+    libc::SIGCHLD,
+    libc::SIGPIPE,
+    libc::SIGURG,
+    libc::SIGWINCH,
+    libc::SIGCONT,
+    libc::SIGTSTP,
+    libc::SIGTTIN,
+    libc::SIGTTOU,
+];
+
+/// Returns the signals to forward, if they can be caught. With a TTY, SIGHUP is excluded, because closing the terminal
+/// should only detach from the container.
+fn forwarded_signals(tty: bool) -> impl Iterator<Item = i32> {
+    let all = (1..=libc::SIGSYS).chain(libc::SIGRTMIN()..=libc::SIGRTMAX());
+    all.filter(move |number| !LOCAL_SIGNALS.contains(number) && (!tty || *number != libc::SIGHUP))
+}
+
+/// Forwards signals until the returned set is dropped. Each SIGINT or SIGTERM is also reported on `request`.
+fn forward_signals<T: From<Input> + Send + 'static>(
+    inputs: &mpsc::Sender<T>,
+    request: &mpsc::Sender<()>,
+    tty: bool,
+) -> JoinSet<()> {
+    let mut tasks = JoinSet::new();
+    for number in forwarded_signals(tty) {
+        let Ok(mut signals) = signal(SignalKind::from_raw(number)) else { continue };
+        let (inputs, request) = (inputs.clone(), request.clone());
+        tasks.spawn(async move {
+            while signals.recv().await.is_some() {
+                if [libc::SIGINT, libc::SIGTERM].contains(&number) {
+                    // If the channel is full, it already holds enough signals to force an exit.
+                    let _ = request.try_send(());
+                }
+                if inputs.send(Input::Signal(number).into()).await.is_err() {
+                    return;
+                }
+            }
+        });
+    }
+    tasks
+}
+
+impl From<Input> for api::node::AttachInput {
+    fn from(input: Input) -> Self {
+        use api::node::attach_input::Input as Wire;
+        let input = match input {
+            Input::Stdin(bytes) => Wire::Stdin(bytes),
+            Input::CloseStdin => Wire::CloseStdin(true),
+            Input::Resize(size) => Wire::Resize(size),
+            Input::Signal(number) => Wire::Signal(number.to_string()),
+        };
+        Self { input: Some(input) }
+    }
+}
+
+impl From<Input> for api::node::ExecInput {
+    fn from(input: Input) -> Self {
+        use api::node::exec_input::Input as Wire;
+        let input = match input {
+            Input::Stdin(bytes) => Wire::Stdin(bytes),
+            Input::CloseStdin => Wire::CloseStdin(true),
+            Input::Resize(size) => Wire::Resize(size),
+            Input::Signal(number) => Wire::Signal(number.to_string()),
+        };
+        Self { input: Some(input) }
+    }
+}
+
+/// Reads the next chunk of an upload from a file or standard input. Returns `None` at end of file.
+pub async fn read_chunk(reader: &mut (dyn tokio::io::AsyncRead + Unpin + Send)) -> std::io::Result<Option<Vec<u8>>> {
+    let mut chunk = vec![0; 256 * 1024];
+    let length = reader.read(&mut chunk).await?;
+    chunk.truncate(length);
+    Ok((length > 0).then_some(chunk))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_external_signals_are_forwarded() {
+        let [piped, shown] = [false, true].map(|tty| forwarded_signals(tty).collect::<Vec<_>>());
+        for number in [libc::SIGINT, libc::SIGTERM, libc::SIGUSR1, libc::SIGALRM, libc::SIGRTMIN() + 3] {
+            assert!(piped.contains(&number) && shown.contains(&number), "{number}");
+        }
+        assert!(piped.contains(&libc::SIGHUP) && !shown.contains(&libc::SIGHUP));
+        assert!(!piped.contains(&libc::SIGCHLD) && !piped.contains(&libc::SIGWINCH));
+    }
+}

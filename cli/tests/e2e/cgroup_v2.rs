@@ -1,0 +1,102 @@
+//! Tests for cgroup v2, AppArmor and clock changes. Most machines have the first two, but the test machine may not.
+//!
+//! The binary therefore runs in User-Mode Linux (Debian's `user-mode-linux`), a kernel that runs as a process, with the
+//! host's file system mounted read-only.
+
+use crate::kernel;
+
+#[test]
+fn containers_work_on_cgroup_v2_and_survive_clock_changes() {
+    let scripts = [("init.sh", include_str!("cgroup_v2/init.sh")), ("clock.sh", include_str!("cgroup_v2/clock.sh"))];
+    let dir = kernel::guest_files("uml", &scripts);
+    // Start a manager with a correct clock as a peer for the guest, whose clock is changed.
+    let cluster = crate::cluster::start(1);
+    let first = cluster.host(1);
+    first.ok(&["swarm", "init", "--advertise-addr", "10.77.0.1", "--cert-expiry", "36h"]);
+    std::fs::write(dir.path().join("token"), first.ok(&["swarm", "join-token", "-q", "manager"])).unwrap();
+    crate::cluster::with_busybox(&cluster);
+    first.ok(&["node", "update", "--label-add", "before=yes", "host1"]);
+    let create = "service create -q --name steady --mode global --network none --no-resolve-image --update-monitor 0s \
+                  --stop-grace-period 0s busybox sleep 7777";
+    first.ok(&create.split_whitespace().collect::<Vec<_>>());
+    let process = || first.run(&["pgrep", "-xf", "sleep 7777"]);
+    let steady = process();
+    let guest = kernel::run_in_uml(dir.path(), &cluster);
+    let all_output = guest.to_string();
+    let section = |name: &str| guest.section(name);
+    let lines = |name: &str| guest.lines(name);
+    let assert_has = |name: &str, text: &str| guest.assert_contains(name, &[text]);
+
+    assert_eq!(lines("controllers"), ["cpu io memory pids"], "{all_output}");
+    // The container sees its own cgroup as the root. On v2, the swap limit excludes memory. 512 of 1024 CPU shares map
+    // to a weight of 59.
+    let (memory, low, swap) = ((64 << 20).to_string(), (32 << 20).to_string(), (64 << 20).to_string());
+    assert_eq!(lines("limits"), ["0::/", &memory, &low, &swap, "50000 100000", "59", "33"], "{all_output}");
+    assert_has("cgroup-is-read-only", "refused");
+    assert_has("cgroup-is-read-only", "alone");
+    assert_has("cgroup-is-read-only", "divided");
+    assert_eq!(lines("cgroup-divided"), ["0::/own"], "{all_output}");
+
+    for expected in ["null-writable", "1\n", "node-made", "kmsg-denied", "disk-denied"] {
+        assert_has("devices", expected);
+    }
+    assert_has("devices", "Operation not permitted");
+    assert_has("devices-granted", "DISK\n");
+    assert_has("devices-granted", "read-only-disk");
+    assert_eq!(lines("devices-privileged"), ["DISK"], "{all_output}");
+    assert_has("devices-exec", "kmsg-denied");
+
+    assert_eq!(lines("frozen"), ["frozen 1", "frozen 0"], "{all_output}");
+    let stats: serde_json::Value =
+        serde_json::from_str(section("stats").trim()).unwrap_or_else(|error| panic!("{error}: {all_output}"));
+    assert_eq!(stats["PIDs"], "1", "{all_output}");
+    assert!(
+        stats["MemUsage"].as_str().is_some_and(|usage| !usage.starts_with("0B") && usage.contains(" / ")),
+        "{all_output}"
+    );
+    assert_eq!(lines("removed"), ["nothing-more"], "{all_output}");
+    assert_has("out-of-memory", "code 137");
+    assert!(section("pids").trim().parse::<u32>().unwrap() > 0, "{all_output}");
+    for reason in ["invalid limit \"cpuset\"", "oom_kill_disable", "memory_swappiness", "cpu_rt", "blkio weight"] {
+        assert_has("refused", reason);
+    }
+    assert_eq!(section("refused").matches("code 125").count(), 5, "{all_output}");
+    assert_eq!(lines("io"), ["98:0 rbps=1048576 wbps=max riops=max wiops=40"], "{all_output}");
+
+    assert!(lines("apparmor-default").contains(&"docker-default (enforce)"), "{all_output}");
+    assert_eq!(lines("apparmor-default").last(), Some(&"no-mount"), "{all_output}");
+    assert_eq!(section("apparmor").matches("orca-test (enforce)").count(), 2, "{all_output}");
+    for expected in
+        ["can't open '/etc/passwd'", "unconfined", "apparmor profile", "absent", "apparmor_parser", "code 125"]
+    {
+        assert_has("apparmor", expected);
+    }
+    for expected in [&memory, "33", "kmsg-denied", "code 7", "code 127", "sleep"] {
+        assert_has("crun", expected);
+    }
+    assert_eq!(section("crun").matches("code 127").count(), 2, "{all_output}");
+    assert_eq!(lines("crun").last(), Some(&"nothing-more"), "{all_output}");
+    check_clock_change(&guest);
+    assert_eq!(process(), steady, "a leader whose clock is ahead has restarted a container: {all_output}");
+}
+
+/// Checks the results of setting the clock one day ahead and back. Neither running containers nor current or later
+/// operations may be affected.
+fn check_clock_change(guest: &kernel::GuestOutput) {
+    let assert_lines = |name: &str, lines: &[&str]| assert_eq!(guest.lines(name), lines, "{name}: {guest}");
+    // With the clock ahead: a job succeeds, and a release that fails during monitoring is rolled back.
+    assert_lines("clock-ahead", &["code 0", "code 123"]);
+    // With the clock set back: a job fails, and a release succeeds.
+    assert_lines("clock-back", &["code 7", "code 0"]);
+    // One container has started once, and the other as often as its restart policy allows.
+    let same = guest.lines("clock-same");
+    assert_eq!((&same[..4], same.last()), (&["begun"; 4][..], Some(&"tick")), "{guest}");
+    assert!(same.len() == 6 && same[4].starts_with("Up ") && same[4].ends_with("(healthy)"), "{guest}");
+    let apart = guest.lines("clock-apart").join(", ");
+    let (apart, renewals) = apart.rsplit_once(", ").unwrap();
+    assert_eq!(apart, "This node joined a swarm as a manager., code 0, Ready/, Ready/Leader", "{guest}");
+    assert!(renewals.parse::<u32>().unwrap() < 6, "certificates are renewed too often: {guest}");
+    // The writes accepted by both leaders are present, and each node still runs its original task.
+    let labels = r#"{"before":"yes","follows":"yes","leads":"yes"}"#;
+    assert_lines("clock-kept", &[labels, "Running", "Running", "same-process"]);
+}

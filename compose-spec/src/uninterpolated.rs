@@ -1,0 +1,39 @@
+//! A project model before variable interpolation.
+
+use crate::config;
+use crate::error::Warning;
+use crate::interpolate::variables::{self, Variable};
+use crate::node::Node;
+
+/// A canonical model in which `${NAME}` references have not been substituted.
+#[derive(Debug, Clone)]
+pub struct UninterpolatedModel {
+    pub(crate) model: Node,
+    /// Warnings in the order they were found.
+    pub warnings: Vec<Warning>,
+}
+
+impl UninterpolatedModel {
+    /// Returns the model as JSON with sorted keys.
+    pub fn config_json(&self) -> serde_json::Value {
+        config::json::to_value(&self.model)
+    }
+
+    /// Returns the model as YAML with sorted keys.
+    pub fn config_yaml(&self) -> String {
+        config::yaml::to_string(&self.config_json())
+    }
+
+    /// Returns the sorted service names.
+    pub fn service_names(&self) -> Vec<&str> {
+        let services = self.model.get("services").and_then(Node::as_map);
+        let mut names: Vec<&str> = services.into_iter().flat_map(|map| map.keys()).map(String::as_str).collect();
+        names.sort_unstable();
+        names
+    }
+
+    /// Returns the variables that the model references, sorted by name.
+    pub fn variables(&self) -> Vec<Variable> {
+        variables::extract(&self.model)
+    }
+}

@@ -1,0 +1,132 @@
+//! Tags of `registry.orca`, which all managers share: one manager's view of them, and the updates that it has missed.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::Catalog;
+use crate::digest::Digest;
+use crate::reference::{CLUSTER_DOMAIN, Reference};
+
+/// How long a removed tag is remembered, in seconds. A manager that is offline for longer would restore the tag.
+const TOMBSTONE_TTL_SECS: i64 = 90 * 86_400;
+
+/// The digest that a tag points to, and when it was set. If two records conflict, the greater (newer) record wins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct TagRecord {
+    /// When the tag was set or removed, in seconds since the Unix epoch.
+    pub since: i64,
+    /// Digest of the manifest or index. `None` if the tag was removed.
+    pub digest: Option<Digest>,
+}
+
+/// Tag records, keyed by canonical name.
+pub type ClusterTags = BTreeMap<String, TagRecord>;
+
+/// Returns the newest records in `others` that are missing from `local`, or that are newer and have a different digest.
+pub fn missed_updates(local: &ClusterTags, others: impl IntoIterator<Item = ClusterTags>) -> ClusterTags {
+    let mut newest = ClusterTags::new();
+    for (name, tag_record) in others.into_iter().flatten() {
+        let known = newest.entry(name).or_insert(tag_record);
+        *known = tag_record.max(*known);
+    }
+    newest.retain(|name, tag_record| {
+        local.get(name).is_none_or(|local| *tag_record > *local && tag_record.digest != local.digest)
+    });
+    newest
+}
+
+impl Catalog {
+    /// Returns the canonical `registry.orca` tags of the local images.
+    pub fn cluster_tags(&self) -> impl Iterator<Item = &String> {
+        let is_published = |name: &&String| name.strip_prefix(CLUSTER_DOMAIN).is_some_and(|rest| rest.starts_with('/'));
+        self.images.values().flat_map(|record| &record.tags).filter(is_published)
+    }
+
+    /// Returns the digest of the top-level manifest or index, covering all platforms, that is retained for a name. The
+    /// name may have a tag or a digest.
+    pub fn top_digest(&self, text: &str) -> Option<Digest> {
+        let name = text.parse::<Reference>().ok()?.with_default_tag();
+        let (tag, repository) = (name.to_string(), format!("{}:", name.name()));
+        let is_match = |(local, digest): &(&String, &Digest)| match name.digest() {
+            Some(wanted) => wanted == *digest && local.starts_with(&repository),
+            None => **local == tag,
+        };
+        self.images.values().flat_map(|record| &record.whole).find(is_match).map(|(_, digest)| *digest)
+    }
+
+    /// Records `digest` as the top-level manifest or index of the canonical `tag`, so that all its content is retained.
+    /// Does nothing if no image has the tag.
+    pub fn set_top_digest(&mut self, tag: &str, digest: Digest) {
+        for record in self.images.values_mut().filter(|record| record.tags.contains(tag)) {
+            record.whole.insert(tag.to_owned(), digest);
+        }
+    }
+
+    /// Returns the removed `registry.orca` tags with their removal times.
+    pub fn tombstones(&self) -> &BTreeMap<String, i64> {
+        &self.withdrawn
+    }
+
+    /// Records that the canonical tag `name` was removed at `since`.
+    pub fn add_tombstone(&mut self, name: String, since: i64) {
+        self.withdrawn.insert(name, since);
+        let newest = self.withdrawn.values().copied().max().unwrap_or_default();
+        self.withdrawn.retain(|_, since| newest - *since < TOMBSTONE_TTL_SECS);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::ImageUsers;
+    use crate::manifest::{Descriptor, MEDIA_MANIFEST};
+
+    fn published(records: &[(&str, i64, Option<u8>)]) -> ClusterTags {
+        let tag_record =
+            |since, digest: Option<u8>| TagRecord { since, digest: digest.map(|number| Digest::sha256(&[number])) };
+        records.iter().map(|(name, since, digest)| ((*name).to_owned(), tag_record(*since, *digest))).collect()
+    }
+
+    #[test]
+    fn newest_tag_record_wins_including_removals() {
+        let local = published(&[("a", 5, Some(1)), ("b", 5, Some(1)), ("c", 5, None), ("d", 5, Some(1))]);
+        let first =
+            published(&[("a", 6, Some(2)), ("b", 4, Some(2)), ("c", 4, Some(1)), ("d", 9, Some(1)), ("e", 1, None)]);
+        let second = published(&[("a", 7, None), ("b", 5, None), ("f", 1, Some(3))]);
+        // A newer record with the same digest is ignored. Removals on other managers are recorded locally too.
+        let expected = published(&[("a", 7, None), ("e", 1, None), ("f", 1, Some(3))]);
+        assert_eq!(missed_updates(&local, [first.clone(), second.clone()]), expected);
+        assert_eq!(missed_updates(&local, [second, first]), expected);
+        assert_eq!(missed_updates(&local, [local.clone()]), ClusterTags::new());
+    }
+
+    #[test]
+    fn tombstones_expire() {
+        let mut catalog = Catalog::default();
+        catalog.add_tombstone("registry.orca/a:1".into(), 1000);
+        catalog.add_tombstone("registry.orca/b:1".into(), 1000 + TOMBSTONE_TTL_SECS - 1);
+        assert_eq!(catalog.tombstones().len(), 2);
+        catalog.add_tombstone("registry.orca/c:1".into(), 1000 + TOMBSTONE_TTL_SECS);
+        assert_eq!(catalog.tombstones().len(), 2);
+    }
+
+    #[test]
+    fn each_tag_has_separate_top_digest() {
+        let (image, top) = (Digest::sha256(b"image"), [Digest::sha256(b"first"), Digest::sha256(b"second")]);
+        let name = |tag: &str| format!("registry.orca/app:{tag}").parse::<Reference>().unwrap();
+        let mut catalog = Catalog::default();
+        catalog.add(image, Descriptor::new(MEDIA_MANIFEST, Digest::sha256(b"manifest"), 1), vec![1], 0);
+        for (tag, digest) in ["latest", "b"].into_iter().zip(top) {
+            catalog.tag(&name(tag), &image, 0).unwrap();
+            catalog.set_top_digest(&name(tag).to_string(), digest);
+        }
+        assert_eq!(catalog.top_digest("registry.orca/app"), Some(top[0]));
+        assert_eq!(catalog.top_digest(&name("b").at_digest(top[1]).to_string()), Some(top[1]));
+        assert_eq!(catalog.top_digest(&format!("registry.orca/other@{}", top[1])), None);
+        // Retagging and removing both clear the top-level digest.
+        catalog.tag(&name("b"), &image, 1).unwrap();
+        catalog.remove("registry.orca/app", &ImageUsers::new(), false).unwrap();
+        assert_eq!((catalog.top_digest("registry.orca/app:b"), catalog.top_digest("registry.orca/app")), (None, None));
+    }
+}

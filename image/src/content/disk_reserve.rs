@@ -1,0 +1,55 @@
+//! Reserves free disk space, so that running containers can still write logs and state however large an incoming image
+//! is.
+
+use std::fs::File;
+use std::path::Path;
+
+use crate::error::{Error, Result};
+
+/// The reserve is the disk size divided by this number, up to `MAX_RESERVE` bytes.
+const RESERVE_DIVISOR: u64 = 50;
+const MAX_RESERVE: u64 = 1 << 30;
+/// Number of bytes written between two checks of the free space.
+const CHECK_INTERVAL_BYTES: u64 = 1 << 20;
+
+/// The number of bytes that may be written before the free space is checked again.
+#[derive(Default)]
+pub(crate) struct DiskBudget(u64);
+
+impl DiskBudget {
+    /// Accounts for writing `bytes` more to `file`, which is at `path`.
+    ///
+    /// # Errors
+    /// Returns [`Error::DiskFull`] if the free space is below the reserve, or [`Error::Io`].
+    pub(crate) fn consume(&mut self, file: &File, path: &Path, bytes: u64) -> Result<()> {
+        if self.0 < bytes {
+            let disk = rustix::fs::fstatvfs(file)
+                .map_err(|error| Error::io("check the free disk space of", path.display(), error))?;
+            let reserved = reserved_bytes(disk.f_blocks.saturating_mul(disk.f_frsize));
+            if disk.f_bfree.saturating_mul(disk.f_frsize) < reserved {
+                return Err(Error::DiskFull { path: path.to_owned(), reserved_mib: reserved >> 20 });
+            }
+            self.0 = bytes.max(CHECK_INTERVAL_BYTES);
+        }
+        self.0 -= bytes;
+        Ok(())
+    }
+}
+
+/// Returns the number of bytes to keep free on a disk of `size` bytes.
+fn reserved_bytes(size: u64) -> u64 {
+    (size / RESERVE_DIVISOR).min(MAX_RESERVE)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reserve_is_two_percent_up_to_one_gib() {
+        assert_eq!(reserved_bytes(100 << 20), 2 << 20);
+        assert_eq!(reserved_bytes(4 << 40), 1 << 30);
+        // A filesystem that reports no size is never considered full.
+        assert_eq!(reserved_bytes(0), 0);
+    }
+}

@@ -1,0 +1,69 @@
+//! Race-safe archiving of file trees that another process may modify concurrently, such as the files of a running
+//! container.
+//!
+//! The tree's owner may replace a directory with a symlink between any two steps. Therefore the kernel resolves every
+//! path under one directory that is opened once (`openat2` with `RESOLVE_IN_ROOT`), every file is opened without
+//! following symlinks and inspected before it is read, and all operations use descriptors rather than paths.
+//!
+//! - [`Root`]: a directory that paths cannot escape
+//! - [`pack`]: writes a tree to an archive
+//! - [`extract`]: extracts an archive into a tree
+//! - [`layer`]: converts an overlayfs upper directory to an image layer
+//! - [`changes`]: lists the differences from the lower layers
+//! - [`dir_size`]: computes the size of a directory
+
+mod changes;
+mod extract;
+mod idmap;
+mod layer;
+mod node;
+mod pack;
+mod remove;
+mod root;
+mod size;
+#[cfg(test)]
+mod tests;
+mod xattr;
+
+use std::fs::File;
+use std::os::fd::OwnedFd;
+
+use crate::archive::Entry;
+use crate::error::Result;
+
+pub use changes::{Change, ChangeKind, changes};
+pub use extract::{ExtractOptions, ExtractStats, OnConflict, Owner, ResolveMode, extract};
+pub use idmap::IdMap;
+pub use layer::{LayerOptions, PackStats, pack_layer};
+pub use pack::{pack, pack_each};
+pub use remove::{remove, remove_directory};
+pub use root::{PathStat, Root};
+pub use size::dir_size;
+
+/// Builds an archive entry named `path` for a descriptor opened with `O_PATH`. Returns `None` for a socket.
+pub(crate) fn entry_from_fd(fd: OwnedFd, path: &[u8]) -> Result<Option<Entry>> {
+    let failed = |error| pack::read_error(path, error);
+    let node = node::Node::new(fd).map_err(failed)?;
+    node.entry(path, &IdMap::default()).map_err(failed)
+}
+
+/// Reopens a regular file for reading, given its `O_PATH` descriptor.
+pub(crate) fn open_content(fd: OwnedFd, path: &[u8]) -> Result<File> {
+    let failed = |error| pack::read_error(path, error);
+    node::Node::new(fd).and_then(|node| node.content()).map_err(failed)
+}
+
+/// Mount points that the runtime creates in every container's writable layer. They do not count as changes.
+const MOUNT_POINTS: [&[u8]; 11] = [
+    b"dev",
+    b"dev/console",
+    b"dev/mqueue",
+    b"dev/pts",
+    b"dev/shm",
+    b"etc/hostname",
+    b"etc/hosts",
+    b"etc/resolv.conf",
+    b"proc",
+    b"sys",
+    b"sys/fs/cgroup",
+];

@@ -1,0 +1,131 @@
+//! Path lookups confined to a root directory that they cannot escape.
+
+use std::convert::Infallible;
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::Path;
+
+use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, ResolveFlags, Stat};
+use rustix::io::Errno;
+
+use crate::error::{Error, Result};
+use crate::symlink;
+
+/// Maximum number of attempts for a lookup that a concurrent rename anywhere on the host interrupts (openat2(2),
+/// `EAGAIN`).
+const ATTEMPTS: usize = 1000;
+
+/// An open directory that serves as the root for path lookups.
+#[derive(Debug)]
+pub struct Root(OwnedFd);
+
+/// The metadata of a path in a tree.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PathStat {
+    /// File size in bytes.
+    pub size: u64,
+    /// File type and permission bits, as in stat(2).
+    pub mode: u32,
+    /// Modification time, in nanoseconds since the Unix epoch.
+    pub modified: i64,
+    /// For a symlink, its final target as an absolute path in the tree, resolved as far as possible.
+    pub target: Option<Vec<u8>>,
+}
+
+impl Root {
+    /// Creates a root from an open directory descriptor.
+    pub fn new(dir: OwnedFd) -> Root {
+        Root(dir)
+    }
+
+    /// Opens the directory at `path` as a root.
+    ///
+    /// # Errors
+    /// Returns [`Error::Io`] if `path` is not a directory.
+    pub fn open(path: &Path) -> Result<Root> {
+        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        let fd = rustix::fs::openat(CWD, path, flags, Mode::empty());
+        fd.map(Root).map_err(|error| Error::io("open", path.display(), error))
+    }
+
+    /// Opens `path`, which may be absolute. Symlinks cannot escape this root.
+    pub(super) fn resolve(&self, path: &[u8], flags: OFlags) -> Result<OwnedFd, Errno> {
+        let within = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
+        resolve_at(&self.0, path, flags, within)
+    }
+
+    pub(super) fn fd(&self) -> &OwnedFd {
+        &self.0
+    }
+
+    /// Returns the metadata of `path`. A symlink in the last component is not followed, unless `path` ends with a slash
+    /// or a dot.
+    ///
+    /// # Errors
+    /// Returns [`Error::NoSuchPath`] or [`Error::Io`].
+    pub fn stat(&self, path: &[u8]) -> Result<PathStat> {
+        let node = self.node(path)?;
+        let stat = rustix::fs::fstat(&node).map_err(|error| failed("stat", path, error))?;
+        let is_link = FileType::from_raw_mode(stat.st_mode) == FileType::Symlink;
+        Ok(PathStat {
+            size: u64::try_from(stat.st_size).unwrap_or(0),
+            mode: stat.st_mode,
+            modified: stat.st_mtime.saturating_mul(1_000_000_000).saturating_add(stat.st_mtime_nsec as i64),
+            target: is_link.then(|| self.follow(path)),
+        })
+    }
+
+    /// Opens `path` with `O_PATH`, without following a symlink in the last component.
+    pub(super) fn node(&self, path: &[u8]) -> Result<OwnedFd> {
+        self.resolve(path, OFlags::PATH | OFlags::NOFOLLOW).map_err(|error| failed("open", path, error))
+    }
+
+    /// Resolves the symlinks in `path` and returns the resulting path. The result is only a hint that the caller
+    /// resolves again, because the tree may have changed by then.
+    fn follow(&self, path: &[u8]) -> Vec<u8> {
+        let link = |here: &[u8]| -> Result<Option<Vec<u8>>, Infallible> {
+            let node = self.resolve(here, OFlags::PATH | OFlags::NOFOLLOW);
+            Ok(node.and_then(|node| link_target(&node)).ok().flatten())
+        };
+        let resolved = symlink::follow(path, true, link);
+        let resolved = resolved.unwrap_or_else(|_| path.strip_prefix(b"/").unwrap_or(path).to_vec());
+        [b"/".to_vec(), resolved].concat()
+    }
+}
+
+/// Opens `path` under `root` with the given resolve flags, retrying on `EAGAIN` and `EINTR`.
+pub(super) fn resolve_at(root: impl AsFd, path: &[u8], flags: OFlags, rules: ResolveFlags) -> Result<OwnedFd, Errno> {
+    let path = if path.is_empty() { b"." } else { path };
+    for _ in 0..ATTEMPTS {
+        match rustix::fs::openat2(&root, path, flags | OFlags::CLOEXEC, Mode::empty(), rules) {
+            Err(Errno::AGAIN | Errno::INTR) => {}
+            done => return done,
+        }
+    }
+    Err(Errno::AGAIN)
+}
+
+/// Returns the target of a symlink opened with `O_PATH`, or `None` if the file is not a symlink.
+pub(super) fn link_target(node: &OwnedFd) -> Result<Option<Vec<u8>>, Errno> {
+    let stat: Stat = rustix::fs::fstat(node)?;
+    if FileType::from_raw_mode(stat.st_mode) != FileType::Symlink {
+        return Ok(None);
+    }
+    rustix::fs::readlinkat(node, c"", Vec::new()).map(|target| Some(target.into_bytes()))
+}
+
+/// Returns the `stat` of `name` in `dir` without following symlinks, or `None` if it does not exist.
+pub(super) fn stat_at(dir: &OwnedFd, name: &std::ffi::CStr) -> Result<Option<Stat>, Errno> {
+    match rustix::fs::statat(dir, name, AtFlags::SYMLINK_NOFOLLOW) {
+        Ok(stat) => Ok(Some(stat)),
+        Err(Errno::NOENT) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+fn failed(action: &'static str, path: &[u8], error: Errno) -> Error {
+    let text = String::from_utf8_lossy(path).into_owned();
+    match error {
+        Errno::NOENT => Error::NoSuchPath { path: text },
+        other => Error::io(action, text, other),
+    }
+}

@@ -1,0 +1,61 @@
+//! Reads extended attributes (xattrs), keeping only those that belong to the file itself.
+
+use std::os::fd::{AsRawFd, OwnedFd};
+
+use rustix::io::Errno;
+
+/// The Linux limit on the size of an xattr value or name list, in bytes.
+const VALUE_LIMIT: usize = 64 << 10;
+
+/// Returns whether an xattr belongs to the file itself, rather than to the host (labels, signatures) or to overlayfs.
+fn belongs_to_file(name: &[u8]) -> bool {
+    let starts = |prefix: &[u8]| name.starts_with(prefix);
+    name == b"security.capability"
+        || starts(b"system.posix_acl_")
+        || (starts(b"user.") && !starts(b"user.overlay."))
+        || (starts(b"trusted.") && !starts(b"trusted.overlay."))
+}
+
+/// An xattr's name and value.
+type Attribute = (Vec<u8>, Vec<u8>);
+
+/// Reads the xattrs of a file opened with `O_PATH`, sorted by name.
+pub(super) fn read(node: &OwnedFd) -> Result<Vec<Attribute>, Errno> {
+    // xattr calls do not work on an `O_PATH` descriptor, but its link in `/proc` refers to exactly the same file.
+    let path = format!("/proc/self/fd/{}", node.as_raw_fd());
+    let names = read_value(|buffer| rustix::fs::listxattr(path.as_str(), buffer))?.unwrap_or_default();
+    let mut names: Vec<&[u8]> = names.split(|&b| b == 0).filter(|name| belongs_to_file(name)).collect();
+    names.sort_unstable();
+    let mut found = Vec::with_capacity(names.len());
+    for name in names {
+        // The xattr may have been removed since it was listed.
+        if let Some(value) = read_value(|buffer| rustix::fs::getxattr(path.as_str(), name, buffer))? {
+            found.push((name.to_vec(), value));
+        }
+    }
+    Ok(found)
+}
+
+/// Returns whether a directory is opaque, so that overlayfs hides its contents in lower layers.
+pub(super) fn is_opaque(dir: &OwnedFd) -> Result<bool, Errno> {
+    let path = format!("/proc/self/fd/{}", dir.as_raw_fd());
+    let found = read_value(|buffer| rustix::fs::getxattr(path.as_str(), crate::rootfs::OPAQUE_XATTR, buffer))?;
+    Ok(found.as_deref() == Some(b"y"))
+}
+
+/// Reads an xattr value or name list. Returns `None` if it does not exist or the filesystem does not support xattrs.
+fn read_value(read: impl Fn(&mut [u8]) -> Result<usize, Errno>) -> Result<Option<Vec<u8>>, Errno> {
+    for size in [512, VALUE_LIMIT] {
+        let mut buffer = vec![0; size];
+        match read(&mut buffer) {
+            Ok(length) => {
+                buffer.truncate(length);
+                return Ok(Some(buffer));
+            }
+            Err(Errno::RANGE) => {}
+            Err(Errno::NOTSUP | Errno::NODATA) => return Ok(None),
+            Err(error) => return Err(error),
+        }
+    }
+    Err(Errno::RANGE)
+}

@@ -1,0 +1,174 @@
+//! Validates the paths of archive entries and opens their parent directories inside the snapshot's root.
+//!
+//! The kernel resolves symlinks in parent directories as if the root were `/` (`openat2` with `RESOLVE_IN_ROOT`), so
+//! neither symlinks nor absolute paths can escape. The last component is never followed.
+
+use std::ffi::CString;
+use std::os::fd::OwnedFd;
+use std::path::PathBuf;
+
+use rustix::fs::{AtFlags, Gid, Mode, OFlags, ResolveFlags, Timespec, Timestamps, UTIME_OMIT, Uid};
+use rustix::io::Errno;
+
+use crate::archive::{DEPTH_LIMIT, PATH_LIMIT};
+use crate::error::{Error, Result};
+use crate::rootfs::MergedRoot;
+
+/// Splits an entry's path into components. Empty components and `.` are dropped, so `/etc` becomes `etc` and the root
+/// has no components.
+///
+/// # Errors
+/// Returns [`Error::InvalidEntry`] if the path contains `..` or a NUL byte, or is too long or too deep.
+pub(crate) fn components(path: &[u8]) -> Result<Vec<&[u8]>> {
+    if path.len() > PATH_LIMIT || path.contains(&0) {
+        return Err(Error::entry(path, "the name is too long or contains a NUL byte"));
+    }
+    let parts: Vec<&[u8]> = path.split(|&b| b == b'/').filter(|part| !matches!(*part, b"" | b".")).collect();
+    if parts.contains(&&b".."[..]) {
+        return Err(Error::entry(path, "the name contains \"..\""));
+    }
+    if parts.len() > DEPTH_LIMIT {
+        return Err(Error::entry(path, format!("the name has more than {DEPTH_LIMIT} components")));
+    }
+    Ok(parts)
+}
+
+pub(crate) fn c_string(name: &[u8]) -> Result<CString> {
+    CString::new(name).map_err(|_| Error::entry(name, "the name contains a NUL byte"))
+}
+
+/// Opens parent directories under one root, and creates those that the archive omits.
+///
+/// Adding entries changes a directory's mtime, so the mtime is restored as soon as unpacking moves on to another
+/// directory. Deferring this to the end would let an archive use unbounded memory.
+pub(super) struct DirOpener {
+    root: OwnedFd,
+    lower: MergedRoot,
+    /// The most recently opened parent, cached because entries usually arrive grouped by directory.
+    current: Option<Parent>,
+}
+
+/// The directory that entries are currently being added to.
+struct Parent {
+    path: Vec<u8>,
+    fd: OwnedFd,
+    times: Timestamps,
+}
+
+impl DirOpener {
+    pub(super) fn new(root: OwnedFd, parents: &[PathBuf]) -> DirOpener {
+        DirOpener { root, lower: MergedRoot::new(parents.to_vec()), current: None }
+    }
+
+    pub(super) fn root(&self) -> &OwnedFd {
+        &self.root
+    }
+
+    /// Restores the mtime of the cached parent directory and closes it. Must be called at the end of the archive, and
+    /// whenever an existing entry is replaced, because the parent's path may then resolve to a different directory.
+    pub(super) fn close_parent(&mut self) -> Result<()> {
+        let Some(Parent { path, fd, times }) = self.current.take() else { return Ok(()) };
+        rustix::fs::futimens(&fd, &times).map_err(|error| mtime_error(&path, error))
+    }
+
+    /// Opens the directory `parts`, creating it and its ancestors if they are missing.
+    pub(super) fn parent(&mut self, entry: &[u8], parts: &[&[u8]]) -> Result<&OwnedFd> {
+        let path = parts.join(&b'/');
+        if self.current.as_ref().is_none_or(|current| current.path != path) {
+            self.close_parent()?;
+            let fd = match self.open(&path) {
+                Err(Errno::NOENT) => self.create_parents(entry, parts)?,
+                opened => opened.map_err(|error| parent_error(entry, error))?,
+            };
+            let times = times(&fd).map_err(|error| mtime_error(&path, error))?;
+            self.current = Some(Parent { path, fd, times });
+        }
+        Ok(self.current.as_ref().map_or(&self.root, |current| &current.fd))
+    }
+
+    /// Opens the existing directory `parts`, which contains the target of a hard link.
+    pub(super) fn open_existing(&self, entry: &[u8], parts: &[&[u8]]) -> Result<OwnedFd> {
+        self.open(&parts.join(&b'/')).map_err(|error| parent_error(entry, error))
+    }
+
+    fn open(&self, path: &[u8]) -> Result<OwnedFd, Errno> {
+        rustix::fs::openat2(
+            &self.root,
+            if path.is_empty() { &b"."[..] } else { path },
+            OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC,
+            Mode::empty(),
+            ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS,
+        )
+    }
+
+    fn create_parents(&self, entry: &[u8], parts: &[&[u8]]) -> Result<OwnedFd> {
+        let mut current = self.open(b"").map_err(|error| parent_error(entry, error))?;
+        for depth in 1..=parts.len() {
+            let path = parts[..depth].join(&b'/');
+            current = match self.open(&path) {
+                Err(Errno::NOENT) => {
+                    let name = c_string(parts[depth - 1])?;
+                    let before = times(&current).map_err(|error| mtime_error(&path, error))?;
+                    match rustix::fs::mkdirat(&current, &name, Mode::from_raw_mode(0o755)) {
+                        Ok(()) => {}
+                        Err(Errno::EXIST) => {
+                            return Err(Error::entry(entry, "a parent is a dangling symlink"));
+                        }
+                        Err(error) => {
+                            return Err(Error::io("create a parent of", String::from_utf8_lossy(entry), error));
+                        }
+                    }
+                    let created = self.open(&path).map_err(|error| parent_error(entry, error))?;
+                    self.copy_owner_and_mode(&path, &created)?;
+                    rustix::fs::futimens(&current, &before).map_err(|error| mtime_error(&path, error))?;
+                    created
+                }
+                opened => opened.map_err(|error| parent_error(entry, error))?,
+            };
+        }
+        Ok(current)
+    }
+
+    /// Gives an implicitly created directory the owner and mode that it has in the lower layers. overlayfs shows the
+    /// metadata of the topmost directory, and `/tmp` must stay 1777, for example.
+    fn copy_owner_and_mode(&self, path: &[u8], created: &OwnedFd) -> Result<()> {
+        let (mut mode, mut uid, mut gid) = (0o755, 0, 0);
+        if let Some(stat) = self.lower.stat_dir(path)? {
+            (mode, uid, gid) = (stat.st_mode & 0o7777, stat.st_uid, stat.st_gid);
+        }
+        rustix::fs::fchown(created, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))
+            .and_then(|()| rustix::fs::fchmod(created, Mode::from_raw_mode(mode)))
+            .map_err(|error| Error::io("set the owner of", String::from_utf8_lossy(path), error))
+    }
+}
+
+/// Returns the `stat` of `name` in `dir` without following symlinks, or `None` if it does not exist.
+pub(super) fn stat(dir: &OwnedFd, name: &CString) -> Result<Option<rustix::fs::Stat>, Errno> {
+    match rustix::fs::statat(dir, name, AtFlags::SYMLINK_NOFOLLOW) {
+        Ok(stat) => Ok(Some(stat)),
+        Err(Errno::NOENT) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Returns timestamps that restore a directory's current mtime and leave its atime unchanged.
+fn times(dir: &OwnedFd) -> Result<Timestamps, Errno> {
+    let stat = rustix::fs::fstat(dir)?;
+    let modified = Timespec { tv_sec: stat.st_mtime, tv_nsec: stat.st_mtime_nsec as i64 };
+    Ok(Timestamps { last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT }, last_modification: modified })
+}
+
+fn mtime_error(path: &[u8], error: Errno) -> Error {
+    Error::io("preserve the mtime of", String::from_utf8_lossy(path), error)
+}
+
+fn parent_error(entry: &[u8], error: Errno) -> Error {
+    let reason = match error {
+        Errno::NOTDIR => "a parent is not a directory".to_owned(),
+        Errno::LOOP => "its parent path contains a loop of symlinks".to_owned(),
+        Errno::XDEV => "its parent path escapes the image".to_owned(),
+        Errno::NOENT => "the directory of its link target is not in the layer".to_owned(),
+        other => format!("cannot open its parent directory: {other}"),
+    };
+    Error::entry(entry, reason)
+}

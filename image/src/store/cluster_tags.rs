@@ -1,0 +1,57 @@
+//! The tags of the cluster registry (`registry.orca`) on a manager, in the form that managers replicate to each other.
+
+use std::collections::BTreeSet;
+use std::sync::PoisonError;
+
+use super::Store;
+use crate::catalog::{ClusterTags, ImageUsers, Removal, TagRecord};
+use crate::error::Result;
+use crate::manifest::Index;
+use crate::reference::Reference;
+
+impl Store {
+    /// Returns this node's view of the cluster registry's tags, including removed ones. Omits tags for which the node
+    /// lacks some platforms, for example because it pulled only one.
+    pub fn published(&self) -> ClusterTags {
+        let (names, tombstones) = {
+            let catalog = self.lock_catalog();
+            (catalog.cluster_tags().cloned().collect::<Vec<_>>(), catalog.tombstones().clone())
+        };
+        let removed = tombstones.into_iter().map(|(name, since)| (name, TagRecord { since, digest: None }));
+        let known = names.into_iter().filter_map(|name| {
+            let known =
+                self.resolve_tag(&name.parse::<Reference>().ok()?).filter(|known| self.is_complete(&known.digest))?;
+            // Skip an index that the tag does not retain: its other platforms, left over from a build, are garbage.
+            let is_index = Index::parse("the index", &self.document(&known.digest)?).is_ok();
+            let is_retained = !is_index || self.lock_catalog().top_digest(&name).is_some();
+            is_retained.then_some((name, TagRecord { since: known.tagged_at, digest: Some(known.digest) }))
+        });
+        removed.chain(known).collect()
+    }
+
+    /// Removes the tag `name` cluster-wide by recording its removal at time `since`. Does nothing if the tag was set
+    /// after that time. The image is deleted if nothing else needs it.
+    pub fn remove_cluster_tag(
+        &self,
+        name: &Reference,
+        since: i64,
+        users: impl FnOnce() -> ImageUsers,
+    ) -> Result<Vec<Removal>> {
+        let trash = self.trash();
+        let _alone = self.gc_lock.write().unwrap_or_else(PoisonError::into_inner);
+        let (users, name) = (users(), name.to_string());
+        let removals = self.update_catalog(|catalog| {
+            let tagged_at = catalog.by_name(&name).and_then(|id| Some(catalog.get(&id)?.tagged_at(&name)));
+            if tagged_at.is_some_and(|tagged_at| tagged_at > since) {
+                return Ok(Vec::new());
+            }
+            let removals = tagged_at.map_or_else(|| Ok(Vec::new()), |_| catalog.remove(&name, &users, true))?;
+            catalog.add_tombstone(name.clone(), since);
+            Ok(removals)
+        })?;
+        if !removals.is_empty() {
+            self.sweep(&BTreeSet::new(), &trash)?;
+        }
+        Ok(removals)
+    }
+}

@@ -1,0 +1,43 @@
+//! Explains why tasks are not running yet. Pure.
+
+use std::collections::BTreeMap;
+
+use model::{Service, Task, TaskState};
+
+use crate::orchestrator::dependencies::{DependencyStatus, check_start};
+use crate::scheduler::schedule;
+use crate::state::State;
+
+/// The reasons why tasks are not running yet.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct PendingReasons {
+    /// The reason for each pending task, by task ID.
+    pub reasons: BTreeMap<String, String>,
+    /// IDs of the tasks that will stay pending until a user intervenes.
+    pub blocked: Vec<String>,
+}
+
+/// Explains why the pending tasks of `services` have not started.
+pub fn explain(state: &State, services: &[&Service]) -> PendingReasons {
+    let mut waiting = PendingReasons::default();
+    let refused = schedule(state).unschedulable;
+    for service in services {
+        let dependencies = check_start(state, service);
+        let not_started = |task: &&Task| task.desired <= TaskState::Running && task.status.state < TaskState::Starting;
+        for task in state.tasks_of(service.id).filter(not_started) {
+            let held = task.desired < TaskState::Running;
+            let reason = match &dependencies {
+                DependencyStatus::Waiting(why) if held => Some(why),
+                DependencyStatus::Failed(why) if held => {
+                    waiting.blocked.push(task.id.to_string());
+                    Some(why)
+                }
+                _ => refused.get(&task.id),
+            };
+            if let Some(reason) = reason {
+                waiting.reasons.insert(task.id.to_string(), reason.clone());
+            }
+        }
+    }
+    waiting
+}

@@ -1,0 +1,155 @@
+//! Saved plans, which a user can apply later or from another machine. A plan contains the whole stack definition
+//! including secrets, so it is encrypted with a key that only the managers have.
+
+use std::collections::BTreeSet;
+
+use api::control::{ApplyPlanResponse, ApplyStackRequest, PlanKind, PlanResponse, PlanStep, SavedPlan, ServicePlan};
+use model::RootCa;
+use prost::Message;
+use ring::hmac;
+use tonic::Status;
+
+use super::{ControlApi, plan, stacks, to_status};
+use crate::error::Error;
+use crate::raft::encryption::{ClusterCipher, RecordAad};
+use crate::state::{ApplyError, ApplyStack, Command, State};
+use crate::store::Store;
+
+/// The saved plan format that this release writes.
+const FORMAT: u32 = 1;
+/// How many times to recheck and retry a plan when the state changes concurrently.
+const MAX_RETRIES: u32 = 5;
+
+/// Returns a secret that only the cluster's managers share: the CA key or, with an external CA, the manager join
+/// secret.
+fn shared_secret(identity: &RootCa) -> &[u8] {
+    if identity.signer.is_empty() { identity.ca_key.reveal() } else { identity.manager_secret.reveal() }
+}
+
+/// Returns the cipher for saved plans. Before `swarm init`, its key is derived from the Raft log key.
+fn plan_cipher(store: &Store) -> Result<ClusterCipher, Status> {
+    let state = store.snapshot();
+    let identity = state.cluster.as_ref().and_then(|cluster| cluster.identity.as_ref());
+    let secret = identity.map_or_else(|| store.raft().secret(), shared_secret);
+    let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), b"orca saved plan");
+    let key = tag.as_ref().try_into().map_err(|_| Status::internal("the derived plan key has the wrong length"))?;
+    ClusterCipher::new(key, store.cluster()).map_err(|flaw| Status::internal(flaw.to_string()))
+}
+
+/// Encodes and encrypts a plan for the user to save.
+pub fn encrypt(store: &Store, request: ApplyStackRequest, reply: &PlanResponse) -> Result<Vec<u8>, Status> {
+    let saved = SavedPlan {
+        format: FORMAT,
+        request: Some(request),
+        services: reply.services.clone(),
+        objects: non_container_steps(&reply.steps),
+        version: reply.version,
+    };
+    plan_cipher(store)?
+        .encrypt(RecordAad::Plan, &saved.encode_to_vec())
+        .map_err(|flaw| Status::internal(flaw.to_string()))
+}
+
+fn decrypt(store: &Store, encrypted: &[u8]) -> Result<SavedPlan, Status> {
+    let plain = plan_cipher(store)?.decrypt(RecordAad::Plan, encrypted).map_err(|_| {
+        Status::failed_precondition(
+            "cannot decrypt the plan: it is corrupt, belongs to another cluster, or was created before `orca swarm init` or a CA rotation. Create a new plan",
+        )
+    })?;
+    let saved = SavedPlan::decode(plain.as_slice()).map_err(|error| Status::invalid_argument(error.to_string()))?;
+    match saved.format {
+        FORMAT => Ok(saved),
+        found => Err(Status::invalid_argument(format!(
+            "the plan has format {found}, but this version of Orca reads format {FORMAT}: create a new plan"
+        ))),
+    }
+}
+
+/// Returns the steps that affect objects other than containers.
+fn non_container_steps(steps: &[PlanStep]) -> Vec<PlanStep> {
+    steps.iter().filter(|step| step.kind() != PlanKind::Container).cloned().collect()
+}
+
+/// Applies a saved plan, provided that it would still have the same effects.
+pub async fn apply(api: &ControlApi, encrypted: &[u8]) -> Result<ApplyPlanResponse, Status> {
+    let saved = decrypt(&api.store, encrypted)?;
+    let request = saved.request.clone().ok_or_else(|| Status::invalid_argument("the plan has no stack"))?;
+    let declared = stacks::parse_apply_request(&api.store.snapshot(), request)?;
+    let stack = declared.stack.name.clone();
+    let names = declared.stack.services.iter().map(|service| service.name.clone()).collect();
+    if api.is_already_applied() {
+        let version = api.store.snapshot().version;
+        return Ok(ApplyPlanResponse { stack, services: saved.services, declared: names, version });
+    }
+    let mut tries = 0;
+    loop {
+        let state = api.store.snapshot();
+        let apply = ApplyStack { expected_version: Some(state.version), ..declared.clone() };
+        let command = Command::ApplyStack(Box::new(apply));
+        let now = plan::dry_run_reply(&state, &stack, command.clone())?;
+        let drift = describe_drift(&state, &saved, &now);
+        if !drift.is_empty() {
+            let drift = drift.join("; ");
+            return Err(Status::failed_precondition(format!(
+                "the plan was not applied because the cluster has changed since it was created: {drift}. Create a new plan"
+            )));
+        }
+        match api.store.propose_for(&api.request_meta, vec![command]).await {
+            Ok(applied) => {
+                let version = applied.after.version;
+                return Ok(ApplyPlanResponse { stack, services: saved.services, declared: names, version });
+            }
+            Err(Error::Rejected(ApplyError::Stale { .. })) if tries < MAX_RETRIES => tries += 1,
+            Err(error) => return Err(to_status(&error)),
+        }
+    }
+}
+
+/// Describes how the plan's effects now differ from the saved ones.
+fn describe_drift(state: &State, saved: &SavedPlan, now: &PlanResponse) -> Vec<String> {
+    let mut drift = Vec::new();
+    let names = |services: &[ServicePlan]| services.iter().map(|service| service.name.clone()).collect::<BTreeSet<_>>();
+    for name in names(&saved.services).union(&names(&now.services)) {
+        let of = |services: &[ServicePlan]| services.iter().find(|service| service.name == *name).cloned();
+        let (then, now) = (of(&saved.services), of(&now.services));
+        if then == now {
+            continue;
+        }
+        let is_other = match (&then, &now) {
+            (Some(then), Some(now)) => (then.action, &then.differences) != (now.action, &now.differences),
+            _ => true,
+        };
+        drift.push(match (is_other, state.service_named(name)) {
+            (true, None) => format!("service {name} no longer exists"),
+            (true, Some(service)) => {
+                format!("service {name} was modified at {}", service.meta.updated_at.to_rfc3339())
+            }
+            (false, _) => format!("the placement of service {name}'s tasks has changed"),
+        });
+    }
+    let objects = non_container_steps(&now.steps);
+    if drift.is_empty() && objects != saved.objects {
+        let differing = objects
+            .iter()
+            .chain(&saved.objects)
+            .filter(|step| !(objects.contains(step) && saved.objects.contains(step)));
+        let names: BTreeSet<&str> = differing.map(|step| step.name.as_str()).collect();
+        drift.push(format!("{} changed", names.into_iter().collect::<Vec<_>>().join(", ")));
+    }
+    drift
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{ClusterId, SECRET_LEN, SecretData};
+
+    use super::*;
+
+    #[test]
+    fn plan_key_uses_manager_secret_with_external_ca() {
+        let own = crate::ca::new_identity(ClusterId::from_random(1), crate::store::now()).unwrap();
+        assert_eq!(shared_secret(&own), own.ca_key.reveal());
+        let external = RootCa { ca_key: SecretData::default(), signer: "https://ca".into(), ..own };
+        assert_eq!(shared_secret(&external).len(), SECRET_LEN);
+    }
+}

@@ -1,0 +1,232 @@
+//! Tracks which objects need reconciling after a state change. Pure.
+//!
+//! The leader plans after every change, so the cost of a plan must depend on the size of the change, not of the
+//! cluster. The simulator checks that nothing is missed: whenever a simulated cluster has converged, a full plan must
+//! be empty.
+
+use std::collections::BTreeSet;
+
+use imbl::ordmap::DiffItem;
+use model::{Meta, Network, Node, NodeId, Service, ServiceId};
+
+use crate::state::State;
+
+fn new_value<'a, K, V>(item: DiffItem<'_, 'a, K, V>) -> Option<&'a V> {
+    match item {
+        DiffItem::Add(_, new) | DiffItem::Update { new: (_, new), .. } => Some(new),
+        DiffItem::Remove(..) => None,
+    }
+}
+
+/// The parts of the state that need reconciling.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct DirtySet {
+    /// Whether the entire state is dirty.
+    everything: bool,
+    services: BTreeSet<ServiceId>,
+    nodes: BTreeSet<NodeId>,
+    /// Whether a service's ports or addresses changed, which may create or resolve conflicts with other services.
+    claims_changed: bool,
+    /// Whether a network, secret or config may have lost its last user.
+    needs_gc: bool,
+}
+
+impl DirtySet {
+    /// Returns a set that covers the entire state.
+    pub fn everything() -> Self {
+        Self { everything: true, ..Self::default() }
+    }
+
+    /// Returns whether nothing needs reconciling.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Marks a service as dirty.
+    pub fn add(&mut self, service: ServiceId) {
+        self.services.insert(service);
+    }
+
+    /// Returns the dirty services.
+    pub fn services<'a>(&'a self, state: &'a State) -> Box<dyn Iterator<Item = &'a Service> + 'a> {
+        match self.everything {
+            true => Box::new(state.services.values()),
+            false => Box::new(self.services.iter().filter_map(|id| state.services.get(id))),
+        }
+    }
+
+    /// Returns the services whose addresses and ports may need reallocating.
+    pub fn services_to_allocate<'a>(&'a self, state: &'a State) -> Box<dyn Iterator<Item = &'a Service> + 'a> {
+        if self.claims_changed { Box::new(state.services.values()) } else { self.services(state) }
+    }
+
+    /// Returns the nodes whose address blocks may need to change.
+    pub fn nodes<'a>(&'a self, state: &'a State) -> Box<dyn Iterator<Item = NodeId> + 'a> {
+        match self.everything {
+            true => Box::new(state.nodes.keys().copied()),
+            false => Box::new(self.nodes.iter().copied().filter(|id| state.nodes.contains_key(id))),
+        }
+    }
+
+    /// Returns whether a network, secret or config may have lost its last user.
+    pub fn needs_gc(&self) -> bool {
+        self.everything || self.needs_gc
+    }
+
+    /// Records that unused networks, secrets and configs still need to be garbage-collected.
+    pub fn request_gc(&mut self) {
+        self.needs_gc = true;
+    }
+
+    /// Adds everything in `other` to this set.
+    pub fn merge(&mut self, other: Self) {
+        let Self { everything, services, nodes, claims_changed, needs_gc } = other;
+        self.everything |= everything;
+        self.services.extend(services);
+        self.nodes.extend(nodes);
+        self.claims_changed |= claims_changed;
+        self.needs_gc |= needs_gc;
+    }
+
+    /// Marks everything that the change from `before` to `after` may affect. The states share structure, so the cost is
+    /// proportional to their difference.
+    pub fn mark_changes(&mut self, before: &State, after: &State) {
+        if self.everything || before.cluster != after.cluster {
+            *self = Self::everything();
+            return;
+        }
+        let mut touched = BTreeSet::new();
+        self.mark_task_changes(before, after, &mut touched);
+        self.mark_service_changes(before, after, &mut touched);
+        self.mark_node_changes(before, after);
+        self.mark_network_changes(before, after);
+        // A current secret or config that belongs to no stack is kept even when unused.
+        let mut secrets = before.secrets.diff(&after.secrets).filter_map(new_value);
+        let mut configs = before.configs.diff(&after.configs).filter_map(new_value);
+        self.needs_gc |= secrets.any(|secret| secret.superseded || secret.spec.stack.is_some());
+        self.needs_gc |= configs.any(|config| config.superseded || config.spec.stack.is_some());
+        self.mark_dependencies(before, after, &touched);
+        self.services.extend(touched);
+    }
+
+    fn mark_task_changes(&mut self, before: &State, after: &State, touched: &mut BTreeSet<ServiceId>) {
+        for (old, new) in before.tasks.changes(&after.tasks) {
+            let Some(task) = new.or(old) else { continue };
+            touched.insert(task.service);
+            // A task counts towards its node's address usage from the moment it is assigned, regardless of its later
+            // status.
+            let is_new_on_node = old.is_none_or(|old| old.node != task.node || old.spec != task.spec);
+            if is_new_on_node && !task.spec.network.attachments().is_empty() {
+                self.nodes.extend(task.node);
+            }
+            // The node may lose its address blocks along with this task.
+            let left = old.filter(|old| old.needs_networks() && !old.spec.network.attachments().is_empty());
+            if is_new_on_node || !new.is_some_and(|new| new.needs_networks()) {
+                self.nodes.extend(left.and_then(|old| old.node));
+            }
+            // While the service still has the task's spec version, it references the same objects as the removed task.
+            let is_declared = |service: &Service| service.spec_version == task.spec_version;
+            if new.is_none() && !after.services.get(&task.service).is_some_and(is_declared) {
+                self.needs_gc = true;
+            }
+        }
+    }
+
+    fn mark_service_changes(&mut self, before: &State, after: &State, touched: &mut BTreeSet<ServiceId>) {
+        for item in before.services.diff(&after.services) {
+            let (old, new) = match item {
+                DiffItem::Add(_, new) => (None, Some(new)),
+                DiffItem::Update { old: (_, old), new: (_, new) } => (Some(old), Some(new)),
+                DiffItem::Remove(_, old) => (Some(old), None),
+            };
+            touched.extend(old.or(new).map(|service| service.id));
+            let claims = |service: &Service| (service.removing, service.held, service.spec_version);
+            let declares_the_same = match (old, new) {
+                (Some(old), Some(new)) => {
+                    claims(old) == claims(new) && old.spec == new.spec && old.previous == new.previous
+                }
+                _ => false,
+            };
+            self.claims_changed |= !declares_the_same;
+            // A service that is pinned to a node keeps that node's address blocks allocated.
+            self.nodes.extend(old.filter(|_| !declares_the_same).and_then(|old| old.spec.placement.node));
+            self.needs_gc |= old.is_some() && !declares_the_same;
+        }
+    }
+
+    /// Marks each changed node and the services that have tasks on it, are global, or are pinned to it.
+    fn mark_node_changes(&mut self, before: &State, after: &State) {
+        let without_meta = |node: &Node| Node { meta: Meta::default(), ..node.clone() };
+        let mut changed = BTreeSet::new();
+        for item in before.nodes.diff(&after.nodes) {
+            match item {
+                DiffItem::Update { old: (_, old), new: (_, new) } if without_meta(old) == without_meta(new) => {}
+                DiffItem::Add(id, _) | DiffItem::Update { new: (id, _), .. } | DiffItem::Remove(id, _) => {
+                    changed.insert(*id);
+                }
+            }
+        }
+        if changed.is_empty() {
+            return;
+        }
+        let is_concerned = |service: &&Service| {
+            let pinned = service.spec.placement.node;
+            service.spec.mode.slots().is_none() || pinned.is_some_and(|node| changed.contains(&node))
+        };
+        self.services.extend(after.services.values().filter(is_concerned).map(|service| service.id));
+        for node in &changed {
+            self.services.extend(after.tasks_on(*node).map(|task| task.service));
+        }
+        self.nodes.extend(changed);
+    }
+
+    /// A subnet change invalidates all addresses on a network. Granting address blocks to nodes affects nothing else,
+    /// but revoking blocks does.
+    fn mark_network_changes(&mut self, before: &State, after: &State) {
+        let has_all = |old: &Network, new: &Network| {
+            let mut blocks = old.leases.iter();
+            blocks
+                .all(|(node, blocks)| new.leases.get(node).is_some_and(|now| blocks.iter().all(|it| now.contains(it))))
+        };
+        for item in before.networks.diff(&after.networks) {
+            let new = match item {
+                DiffItem::Update { old: (_, old), new: (_, new) }
+                    if (&old.spec, &old.subnets, &old.claims) == (&new.spec, &new.subnets, &new.claims)
+                        && has_all(old, new) =>
+                {
+                    continue;
+                }
+                DiffItem::Add(_, new) | DiffItem::Update { new: (_, new), .. } => new,
+                DiffItem::Remove(..) => continue,
+            };
+            self.needs_gc = true;
+            self.claims_changed = true;
+            for service in after.services_on(&new.spec.name) {
+                self.services.insert(service.id);
+                self.nodes.extend(after.tasks_of(service.id).filter_map(|task| task.node));
+            }
+            if new.spec.attachable {
+                self.nodes.extend(after.nodes.keys());
+            }
+        }
+    }
+
+    /// Marks the dependents of each touched service, which may now start, and its dependencies, which may now stop.
+    fn mark_dependencies(&mut self, before: &State, after: &State, touched: &BTreeSet<ServiceId>) {
+        let service = |id: &ServiceId| after.services.get(id).or_else(|| before.services.get(id));
+        let members = touched.iter().filter_map(service).filter_map(|service| service.spec.stack.as_ref());
+        let stacks: BTreeSet<&str> = members.map(|member| member.stack.as_str()).collect();
+        // Include removed services, because their dependencies may now stop.
+        for (stack, state) in stacks.iter().flat_map(|stack| [(*stack, before), (*stack, after)]) {
+            for service in state.services_of_stack(stack) {
+                let keys = service.spec.depends_on.keys();
+                let needed: Vec<ServiceId> =
+                    keys.filter_map(|key| state.service_of_stack(stack, key)).map(|other| other.id).collect();
+                if touched.contains(&service.id) || needed.iter().any(|id| touched.contains(id)) {
+                    self.services.insert(service.id);
+                    self.services.extend(needed);
+                }
+            }
+        }
+    }
+}

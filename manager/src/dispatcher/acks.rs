@@ -1,0 +1,64 @@
+//! Tracks which state version each node has acknowledged, across all sessions of the current Raft term.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use model::{Assignments, NodeId};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::assignment::{AffectedNodes, DrainBarrier, Event};
+use crate::state::State;
+
+/// Thread-safe tracker of the agents' acknowledgements.
+pub struct AckTracker {
+    start: Instant,
+    term: Mutex<(u64, DrainBarrier)>,
+    /// Signaled when a node's acknowledged version may have advanced.
+    changes: watch::Sender<()>,
+}
+
+impl Default for AckTracker {
+    fn default() -> Self {
+        Self { start: Instant::now(), term: Mutex::default(), changes: watch::Sender::new(()) }
+    }
+}
+
+impl AckTracker {
+    /// Discards the acknowledgements of earlier terms.
+    pub fn start_term(&self, term: u64) {
+        let mut known = self.term.lock().unwrap_or_else(PoisonError::into_inner);
+        if known.0 != term {
+            *known = (term, DrainBarrier::default());
+        }
+    }
+
+    /// Records an event from a node's session.
+    pub fn record(&self, node: NodeId, session: u64, event: Event) {
+        let advanced = self.term.lock().unwrap_or_else(PoisonError::into_inner).1.step(node, session, event);
+        if advanced {
+            self.changes.send_replace(());
+        }
+    }
+
+    /// Records which nodes the change to `version` affects.
+    pub fn record_affected(&self, affected: &AffectedNodes, version: u64) {
+        self.term.lock().unwrap_or_else(PoisonError::into_inner).1.record_affected(affected, version);
+        self.changes.send_replace(());
+    }
+
+    /// Returns a receiver that is notified when a node's acknowledged version may have advanced.
+    pub fn watch(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
+    }
+
+    /// Delays task shutdowns in a node's assignments while load balancers may still route to those tasks. Returns the
+    /// latest time to check again, or `None` if nothing was delayed.
+    pub fn delay_shutdowns(&self, state: &State, assigned: &mut Assignments) -> Option<Instant> {
+        let now = self.start.elapsed();
+        let recheck_at =
+            self.term.lock().unwrap_or_else(PoisonError::into_inner).1.delay_shutdowns(state, assigned, now);
+        // Add a millisecond to be sure that the deadline has passed.
+        recheck_at.map(|at| self.start + at + Duration::from_millis(1))
+    }
+}

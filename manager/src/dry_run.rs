@@ -1,0 +1,389 @@
+//! Computes the effects of a change without applying it. Pure.
+//!
+//! The reconcilers run on a copy of the state, against simulated nodes that execute every task immediately and never
+//! fail, until the state converges.
+
+mod service_diff;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use model::{
+    ContainerId, ContainerPhase, ContainerStatus, DependencyCondition, Health, NodeId, ServiceId, Task, TaskId,
+    TaskState, TaskStatus, Timestamp, UpdateConfig,
+};
+
+use crate::leader::plan::WorkQueue;
+use crate::state::{ApplyError, Command, Entry, IdSource, State, apply};
+pub use service_diff::{ServiceDiff, TaskChange};
+
+/// Maximum number of simulation rounds. A stack needs a few rounds per update batch and per dependency level.
+const MAX_ROUNDS: u64 = 4000;
+/// The largest service whose update is simulated batch by batch. For larger services all tasks are replaced in one
+/// batch, so the predicted nodes may be wrong: a task's placement depends on the tasks replaced before it.
+const MAX_STEPWISE_TASKS: usize = 32;
+
+/// One predicted action on one object.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Step {
+    pub kind: ObjectKind,
+    pub name: String,
+    pub action: Action,
+}
+
+/// The kind of object that a [`Step`] applies to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ObjectKind {
+    Network,
+    Secret,
+    Config,
+    /// The container of a task.
+    Container,
+}
+
+/// The predicted effect on an object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Action {
+    Created,
+    /// The object's content or options change.
+    Updated,
+    /// The container's process starts.
+    Started,
+    Restarted,
+    /// A new task replaces the old one on the same node.
+    Replaced,
+    /// A new task replaces the old one on another node.
+    Moved,
+    /// The container passes its health check, which a dependent service waits for.
+    Healthy,
+    /// The container exits successfully, as a job or as a dependency that another service waits for.
+    Exited,
+    Stopped,
+    Removed,
+    Unchanged,
+}
+
+/// The predicted effects of a command.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct DryRunResult {
+    /// The actions on the stack's objects, in order.
+    pub steps: Vec<Step>,
+    /// The changes to each affected service, including services of other stacks, sorted by name.
+    pub services: Vec<ServiceDiff>,
+}
+
+/// Predicts the effects of `command` on a stack.
+///
+/// # Errors
+/// Returns the error that applying the command would return.
+pub fn dry_run(
+    state: &State,
+    stack: &str,
+    command: Command,
+    now: Timestamp,
+    ids: &mut IdSource,
+) -> Result<DryRunResult, ApplyError> {
+    let lists_unchanged = matches!(command, Command::ApplyStack(_));
+    let mut draft = state.clone();
+    let mut previous = state.clone();
+    let mut steps = Vec::new();
+    let events = apply(&mut draft, &Entry::new(now, vec![command]))?;
+    let declared = draft.clone();
+    let touched = service_diff::affected_services(&declared, &events);
+    skip_update_delays(&mut draft, &touched);
+    let mut queue = WorkQueue::default();
+    for round in 0..MAX_ROUNDS {
+        let version = draft.version;
+        // Advance the clock each round, because the newer of two tasks in a slot wins.
+        let now = now.plus(Duration::from_nanos(round));
+        let commands = queue.plan(&draft, now, ids).plan.commands;
+        if !commands.is_empty() {
+            apply(&mut draft, &Entry::new(now, commands))?;
+        }
+        let is_due = queue.mark_committed();
+        diff_objects(&previous, &draft, stack, &mut steps);
+        previous = draft.clone();
+        let commands = simulate_agents(&draft, stack, &mut steps);
+        if !commands.is_empty() {
+            apply(&mut draft, &Entry::new(now, commands))?;
+        }
+        if draft.version == version && !is_due {
+            break;
+        }
+    }
+    if lists_unchanged {
+        prepend_unchanged(&draft, stack, &mut steps);
+    }
+    Ok(DryRunResult { steps, services: service_diff::diff_services(state, &declared, &draft, &touched) })
+}
+
+/// Removes update delays and monitoring periods, because nothing fails on the simulated nodes.
+fn skip_update_delays(draft: &mut State, touched: &BTreeSet<ServiceId>) {
+    let nodes = draft.nodes.len();
+    for service in touched {
+        let Some(service) = draft.services.get_mut(service) else { continue };
+        let tasks = service.spec.mode.slots().map_or(nodes, |slots| slots as usize);
+        let without_delays = |config: UpdateConfig| UpdateConfig {
+            parallelism: if tasks > MAX_STEPWISE_TASKS { 0 } else { config.parallelism },
+            delay: Duration::ZERO,
+            monitor: Duration::ZERO,
+            ..config
+        };
+        service.spec.update = service.spec.update.map(without_delays);
+        service.spec.rollback = service.spec.rollback.map(without_delays);
+    }
+}
+
+/// Appends steps for the stack's objects that were created, updated or removed.
+fn diff_objects(before: &State, after: &State, stack: &str, steps: &mut Vec<Step>) {
+    let in_stack = |owner: &Option<String>| owner.as_deref() == Some(stack);
+    if !before.networks.ptr_eq(&after.networks) {
+        let networks = |state: &State| -> BTreeMap<String, _> {
+            let own = state.networks.values().filter(|network| in_stack(&network.spec.stack));
+            own.map(|network| (network.spec.name.clone(), network.spec.clone())).collect()
+        };
+        compare(ObjectKind::Network, &networks(before), &networks(after), steps);
+    }
+    if !before.secrets.ptr_eq(&after.secrets) {
+        let secrets = |state: &State| -> BTreeMap<String, _> {
+            let own = state.secrets.values().filter(|secret| !secret.superseded && in_stack(&secret.spec.stack));
+            own.map(|secret| (secret.spec.name.clone(), secret.spec.clone())).collect()
+        };
+        compare(ObjectKind::Secret, &secrets(before), &secrets(after), steps);
+    }
+    if !before.configs.ptr_eq(&after.configs) {
+        let configs = |state: &State| -> BTreeMap<String, _> {
+            let own = state.configs.values().filter(|config| !config.superseded && in_stack(&config.spec.stack));
+            own.map(|config| (config.spec.name.clone(), config.spec.clone())).collect()
+        };
+        compare(ObjectKind::Config, &configs(before), &configs(after), steps);
+    }
+    let continued: BTreeSet<TaskId> = after.tasks.values().filter_map(|task| task.predecessor).collect();
+    let is_removed = |task: &&Task| {
+        task.status.container.is_some() && !after.tasks.contains_key(&task.id) && !continued.contains(&task.id)
+    };
+    for service in before.services_of_stack(stack) {
+        let removed = before.tasks_of(service.id).filter(is_removed).map(|task| task.name.clone());
+        steps.extend(removed.map(|name| Step { kind: ObjectKind::Container, name, action: Action::Removed }));
+    }
+}
+
+fn compare<T: PartialEq>(
+    kind: ObjectKind,
+    before: &BTreeMap<String, T>,
+    after: &BTreeMap<String, T>,
+    steps: &mut Vec<Step>,
+) {
+    let mut push_step = |name: &String, action| steps.push(Step { kind, name: name.clone(), action });
+    for (name, object) in after {
+        match before.get(name) {
+            None => push_step(name, Action::Created),
+            Some(old) if old != object => push_step(name, Action::Updated),
+            Some(_) => {}
+        }
+    }
+    before.keys().filter(|name| !after.contains_key(*name)).for_each(|name| push_step(name, Action::Removed));
+}
+
+/// Simulates the agents: advances each task of the stack by one step and returns the resulting status reports.
+fn simulate_agents(state: &State, stack: &str, steps: &mut Vec<Step>) -> Vec<Command> {
+    let mut reports: BTreeMap<NodeId, Vec<(TaskId, TaskStatus)>> = BTreeMap::new();
+    let (mut health, mut end) = (BTreeSet::new(), BTreeSet::new());
+    for (key, dependency) in state.services_of_stack(stack).flat_map(|service| &service.spec.depends_on) {
+        match dependency.condition {
+            DependencyCondition::ServiceStarted => {}
+            DependencyCondition::ServiceHealthy => drop(health.insert(key.as_str())),
+            DependencyCondition::ServiceCompletedSuccessfully => drop(end.insert(key.as_str())),
+        }
+    }
+    for service in state.services_of_stack(stack) {
+        let key = service.spec.key();
+        let is_job = service.spec.uses_rolling_updates() && service.spec.mode.is_job();
+        let awaits = AwaitedConditions { health: health.contains(key), completion: end.contains(key) || is_job };
+        for task in state.tasks_of(service.id) {
+            let Some(node) = task.node else { continue };
+            let Some((status, actions)) = simulate_task(task, awaits) else { continue };
+            let step = |action| Step { kind: ObjectKind::Container, name: task.name.clone(), action };
+            steps.extend(actions.iter().copied().map(step));
+            reports.entry(node).or_default().push((task.id, status));
+        }
+    }
+    reports.into_iter().map(|(node, reports)| Command::ReportStatuses { node, reports }).collect()
+}
+
+/// The conditions of a service that other services wait for.
+#[derive(Debug, Clone, Copy)]
+struct AwaitedConditions {
+    health: bool,
+    completion: bool,
+}
+
+/// Returns the next status that a simulated node reports for `task`, and the actions that lead to it.
+fn simulate_task(task: &Task, awaits: AwaitedConditions) -> Option<(TaskStatus, Vec<Action>)> {
+    if task.status.state.is_terminal() {
+        return None;
+    }
+    let mut status = task.status.clone();
+    status.revision = status.revision.saturating_add(1);
+    let is_created = status.container.is_some() || task.predecessor.is_some();
+    let mut container = status.container.take().unwrap_or_else(|| created_container(task));
+    let up = matches!(container.phase, ContainerPhase::Running | ContainerPhase::Paused | ContainerPhase::Restarting);
+    let actions = match task.desired {
+        desired if desired > TaskState::Running => {
+            status.state = TaskState::Shutdown;
+            container.phase = ContainerPhase::Exited;
+            up.then_some(Action::Stopped).into_iter().collect()
+        }
+        _ if status.state < TaskState::Ready => {
+            status.state = TaskState::Ready;
+            if is_created { Vec::new() } else { vec![Action::Created] }
+        }
+        TaskState::Running if task.intent.stopped => {
+            if !up {
+                return None;
+            }
+            container.phase = ContainerPhase::Exited;
+            vec![Action::Stopped]
+        }
+        TaskState::Running if up && task.intent.restarts > container.restarts_done => {
+            container.restarts_done = task.intent.restarts;
+            vec![Action::Restarted]
+        }
+        TaskState::Running if !up => {
+            status.state = TaskState::Running;
+            container.restarts_done = task.intent.restarts;
+            (container.phase, container.health) = (ContainerPhase::Running, Health::Healthy);
+            let healthy = awaits.health.then_some(Action::Healthy);
+            std::iter::once(Action::Started).chain(healthy).collect()
+        }
+        TaskState::Running if awaits.completion && container.started_at.is_set() => {
+            status.state = TaskState::Complete;
+            (container.phase, container.exit_code) = (ContainerPhase::Exited, Some(0));
+            vec![Action::Exited]
+        }
+        _ => return None,
+    };
+    if matches!(actions.first(), Some(Action::Started)) {
+        container.started_at = Timestamp(1);
+    }
+    status.container = Some(container).filter(|_| is_created || status.state < TaskState::Shutdown);
+    Some((status, actions))
+}
+
+/// Returns the status of a newly created container. Its ID is a placeholder that is never read.
+fn created_container(task: &Task) -> ContainerStatus {
+    ContainerStatus {
+        id: ContainerId::from_random([0; 32]),
+        phase: ContainerPhase::Created,
+        pid: None,
+        exit_code: None,
+        oom_killed: false,
+        health: Health::None,
+        restart_count: 0,
+        restarts_done: task.intent.restarts,
+        started_at: Timestamp::NEVER,
+        finished_at: Timestamp::NEVER,
+        attachments: Vec::new(),
+    }
+}
+
+/// Prepends an `Unchanged` step for each running container that no other step affects.
+fn prepend_unchanged(state: &State, stack: &str, steps: &mut Vec<Step>) {
+    let tasks = state.services_of_stack(stack).flat_map(|service| state.tasks_of(service.id));
+    let runs = |task: &&Task| {
+        let phase = task.status.container.as_ref().map(|container| container.phase);
+        task.status.state == TaskState::Running && phase == Some(ContainerPhase::Running)
+    };
+    let busy: BTreeSet<&str> =
+        steps.iter().filter(|step| step.kind == ObjectKind::Container).map(|step| step.name.as_str()).collect();
+    let quiet = |task: &&Task| !busy.contains(task.name.as_str());
+    let stays = |task: &Task| Step { kind: ObjectKind::Container, name: task.name.clone(), action: Action::Unchanged };
+    let lists_unchanged: Vec<Step> = tasks.filter(runs).filter(quiet).map(stays).collect();
+    steps.splice(0..0, lists_unchanged);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::IntentAction;
+    use crate::test_fixture::{STACK, TestCluster, dependency, replicas, service, stack};
+    use model::{ServiceSpec, Stack};
+
+    fn shop() -> Stack {
+        let mut web = ServiceSpec { mode: replicas(2), ..service("web") };
+        web.depends_on.insert("db".into(), dependency(DependencyCondition::ServiceHealthy));
+        web.depends_on.insert("init".into(), dependency(DependencyCondition::ServiceCompletedSuccessfully));
+        stack([service("db"), service("init"), web])
+    }
+
+    fn planned_steps(world: &TestCluster, command: Command) -> Vec<String> {
+        let before = world.state.clone();
+        let steps = dry_run(&world.state, STACK, command, world.now, &mut IdSource::new(99)).unwrap();
+        assert_eq!(world.state, before);
+        steps.steps.into_iter().map(|step| format!("{} {:?}", step.name, step.action)).collect()
+    }
+
+    fn index_of(steps: &[String], step: &str) -> usize {
+        steps.iter().position(|found| found == step).unwrap_or_else(|| panic!("no {step} in {steps:?}"))
+    }
+
+    #[test]
+    fn new_stack_steps_follow_dependency_order() {
+        let mut world = TestCluster::new(1);
+        let command = world.apply_command(shop(), |_| ());
+        let steps = planned_steps(&world, command);
+        assert_eq!(index_of(&steps, "shop_default Created"), 0);
+        assert!(index_of(&steps, "shop-db-1 Created") < index_of(&steps, "shop-db-1 Started"));
+        assert!(index_of(&steps, "shop-db-1 Healthy") < index_of(&steps, "shop-web-1 Started"));
+        assert!(index_of(&steps, "shop-init-1 Exited") < index_of(&steps, "shop-web-2 Started"));
+        let create_only = world.apply_command(shop(), |apply| apply.no_start = true);
+        let steps = planned_steps(&world, create_only);
+        assert!(steps.iter().all(|step| step.ends_with("Created")) && steps.len() == 5, "{steps:?}");
+    }
+
+    #[test]
+    fn only_changed_services_are_recreated() {
+        let mut world = TestCluster::new(1);
+        world.up(stack([service("db"), service("web")])).unwrap();
+        world.converge();
+        let mut web = service("web");
+        web.container.image = "other".into();
+        let command = world.apply_command(stack([service("db"), web]), |_| ());
+        let expected = ["db-1 Unchanged", "web-1 Stopped", "web-1 Removed", "web-1 Created", "web-1 Started"];
+        assert_eq!(planned_steps(&world, command), expected.map(|step| format!("shop-{step}")));
+        let same = world.apply_command(stack([service("db"), service("web")]), |_| ());
+        assert_eq!(planned_steps(&world, same), ["shop-db-1 Unchanged", "shop-web-1 Unchanged"]);
+    }
+
+    #[test]
+    fn stop_restart_start_and_remove_are_predicted() {
+        let mut world = TestCluster::new(1);
+        world.up(stack([service("db"), service("web")])).unwrap();
+        world.converge();
+        let tasks = || world.state.tasks.in_order().map(|task| task.id).collect::<Vec<_>>();
+        let intent = |action| Command::SetIntent { tasks: tasks(), action, ids: IdSource::new(5) };
+        assert_eq!(planned_steps(&world, intent(IntentAction::Stop)), ["shop-db-1 Stopped", "shop-web-1 Stopped"]);
+        assert_eq!(
+            planned_steps(&world, intent(IntentAction::Restart)),
+            ["shop-db-1 Restarted", "shop-web-1 Restarted"]
+        );
+        let web = world.task("web");
+        world.exit(&web, TaskState::Failed, 1);
+        let start = Command::SetIntent { tasks: vec![web.id], action: IntentAction::Start, ids: IdSource::new(5) };
+        assert_eq!(planned_steps(&world, start), ["shop-web-1 Started"], "the existing container is reused");
+        let steps = planned_steps(&world, Command::RemoveStack { stack: STACK.into(), services: Vec::new() });
+        let expected = ["shop-db-1 Stopped", "shop-db-1 Removed", "shop-web-1 Removed", "shop_default Removed"];
+        assert!(expected.iter().all(|step| index_of(&steps, step) < 4) && steps.len() == 4, "{steps:?}");
+        assert!(
+            dry_run(
+                &world.state,
+                "none",
+                Command::RemoveStack { stack: "none".into(), services: vec!["x".into()] },
+                world.now,
+                &mut IdSource::new(1)
+            )
+            .is_err(),
+            "an invalid command also fails in a dry run"
+        );
+    }
+}

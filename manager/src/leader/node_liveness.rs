@@ -1,0 +1,279 @@
+//! Tracks node heartbeats. Deadlines are kept in memory, and the resulting node states are written to the cluster
+//! state.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use imbl::OrdMap;
+use model::{Node, NodeId, NodeState, TaskId, Timestamp};
+use tokio::sync::Notify;
+
+use super::backoff::Backoff;
+use super::hang_probe::{self, HangProbes};
+use crate::error::Error;
+use crate::liveness::{self, Down, Event, Liveness};
+use crate::orchestrator::orphaned::{self, DelayReason, OrphanDelay};
+use crate::state::{Command, Entry, State, apply};
+use crate::store::{self, Store};
+
+/// Tracks node heartbeats and decides when to orphan the tasks of down nodes. The dispatcher records heartbeats, and
+/// the leader acts on them.
+pub struct NodeMonitor {
+    start: Instant,
+    inner: Mutex<MonitorState>,
+    wake: Notify,
+}
+
+#[derive(Default)]
+struct MonitorState {
+    liveness: Liveness,
+    /// The nodes as of the last check.
+    nodes: OrdMap<NodeId, Node>,
+    /// Whether any node in `nodes` is down.
+    any_down: bool,
+    /// Nodes that sent a heartbeat but are not marked ready yet.
+    newly_alive: BTreeSet<NodeId>,
+    /// Nodes that missed their deadline but are not marked down yet.
+    down: BTreeSet<NodeId>,
+    /// The next time at which a task on a down node may be orphaned.
+    next_orphan_at: Option<Duration>,
+    /// Nodes whose tasks the last check decided to orphan. That decision may not be in the state yet.
+    orphaned_nodes: BTreeSet<NodeId>,
+}
+
+impl Default for NodeMonitor {
+    fn default() -> Self {
+        Self { start: Instant::now(), inner: Mutex::default(), wake: Notify::new() }
+    }
+}
+
+impl NodeMonitor {
+    /// Records that a node has opened a session or sent a message.
+    pub fn record_heartbeat(&self, node: NodeId) {
+        let mut inner = self.lock();
+        liveness::step(&mut inner.liveness, Event::Heartbeat(node), self.start.elapsed());
+        inner.down.remove(&node);
+        let is_ready = inner.nodes.get(&node).is_some_and(|node| node.state == NodeState::Ready);
+        if !is_ready && inner.newly_alive.insert(node) {
+            self.wake.notify_one();
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, MonitorState> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Marks nodes as ready or down for one leader term. All deadlines restart at the beginning of the term.
+    pub(super) async fn run(&self, store: &Store) {
+        self.start_term(&store.snapshot(), store::now());
+        let mut changes = store.watch();
+        let (mut backoff, mut probes) = (Backoff::default(), HangProbes::default());
+        loop {
+            changes.mark_unchanged();
+            if let Some(hung) = probes.probe(store).await {
+                self.lock().liveness.set_hung(hung);
+            }
+            if let Err(error) = self.reconcile(store).await {
+                backoff.wait("failed to update node states", &error).await;
+                if error.is_full_disk() {
+                    self.reset_missed_deadlines();
+                }
+                continue;
+            }
+            backoff.reset();
+            tokio::select! {
+                changed = changes.changed() => if changed.is_err() { return },
+                () = self.wake.notified() => {}
+                () = self.next_deadline() => {}
+            }
+        }
+    }
+
+    /// Resets the tracker for a new term, but allows for longer leases that the previous leader may have granted.
+    fn start_term(&self, state: &State, wall: Timestamp) {
+        let alive = std::mem::take(&mut *self.lock()).newly_alive;
+        if let Some(cluster) = &state.cluster {
+            self.lock().liveness.set_timeout(cluster.longest_lease(wall), self.start.elapsed());
+        }
+        for node in alive {
+            self.record_heartbeat(node);
+        }
+    }
+
+    /// Restarts the deadlines of nodes that missed them, because a full disk may also have blocked their heartbeats.
+    fn reset_missed_deadlines(&self) {
+        let now = self.start.elapsed();
+        let mut inner = self.lock();
+        for node in std::mem::take(&mut inner.down) {
+            liveness::step(&mut inner.liveness, Event::Heartbeat(node), now);
+        }
+    }
+
+    async fn reconcile(&self, store: &Store) -> Result<(), Error> {
+        let state = store.snapshot();
+        let commands = self.pending_commands(&state);
+        if commands.is_empty() {
+            return Ok(());
+        }
+        store.propose(commands).await.map(|_| ())
+    }
+
+    /// Returns the commands that bring node states in line with the deadlines and orphan lost tasks. If proposing them
+    /// fails, the next call returns them again.
+    fn pending_commands(&self, state: &State) -> Vec<Command> {
+        let now = self.start.elapsed();
+        let mut inner = self.lock();
+        if let Some(cluster) =
+            state.cluster.as_ref().filter(|cluster| cluster.spec.heartbeat != inner.liveness.timeout())
+        {
+            inner.liveness.set_timeout(cluster.spec.heartbeat, now);
+        }
+        if !inner.nodes.ptr_eq(&state.nodes) {
+            for node in state.nodes.values().filter(|node| node.state != NodeState::Unknown) {
+                liveness::step(&mut inner.liveness, Event::Known(node.id), now);
+            }
+            inner.any_down = state.nodes.values().any(|node| node.state == NodeState::Down);
+            inner.nodes = state.nodes.clone();
+        }
+        let late = liveness::step(&mut inner.liveness, Event::Tick, now);
+        inner.down.extend(late.into_iter().map(|Down(node)| node));
+        let is = |node: &NodeId, wanted: NodeState| state.nodes.get(node).is_none_or(|node| node.state == wanted);
+        let MonitorState { newly_alive, down, .. } = &mut *inner;
+        newly_alive.retain(|node| !is(node, NodeState::Ready));
+        down.retain(|node| !is(node, NodeState::Down));
+        let ready = newly_alive.iter().map(|node| Command::SetNodeState { node: *node, state: NodeState::Ready });
+        let lost = down.iter().map(|node| Command::SetNodeState { node: *node, state: NodeState::Down });
+        let mut commands: Vec<Command> = ready.chain(lost).collect();
+        if commands.is_empty() && !inner.any_down {
+            (inner.next_orphan_at, inner.orphaned_nodes) = Default::default();
+            return commands;
+        }
+        // Orphan tasks in the same log entry, so that they are rescheduled promptly. An error here is ignored because
+        // the real proposal returns it too.
+        let mut draft = state.clone();
+        let _ = apply(&mut draft, &Entry::new(Timestamp::NEVER, commands.clone()));
+        let lost = orphaned::orphan_tasks(&draft, &inner.liveness, now);
+        // Check again soon, because a machine with a hung daemon may then fail completely.
+        let left = |wait: &OrphanDelay| {
+            if wait.reason == DelayReason::HungDaemon {
+                wait.remaining.min(hang_probe::PROBE_INTERVAL)
+            } else {
+                wait.remaining
+            }
+        };
+        inner.next_orphan_at = lost.waiting.values().map(|wait| now + left(wait)).min();
+        inner.orphaned_nodes = lost.commands.iter().filter_map(|command| orphaned_task_node(&draft, command)).collect();
+        commands.extend(lost.commands);
+        commands
+    }
+
+    /// Returns whether a node that just sent a heartbeat may run singleton tasks. Its tasks may be about to move: a
+    /// leader that was stalled orphans the tasks of nodes whose heartbeats it has not read yet.
+    pub fn may_have_lease(&self, node: NodeId) -> bool {
+        !self.lock().orphaned_nodes.contains(&node)
+    }
+
+    /// Returns why each task on a down node has not been orphaned yet. Only the leader has this information.
+    pub fn orphan_delays(&self, state: &State) -> BTreeMap<TaskId, OrphanDelay> {
+        let inner = self.lock();
+        orphaned::orphan_tasks(state, &inner.liveness, self.start.elapsed()).waiting
+    }
+
+    async fn next_deadline(&self) {
+        let next = {
+            let inner = self.lock();
+            inner.liveness.next_deadline().into_iter().chain(inner.next_orphan_at).min()
+        };
+        match next {
+            // Add a millisecond to be sure that the deadline has passed.
+            Some(at) => tokio::time::sleep(at.saturating_sub(self.start.elapsed()) + Duration::from_millis(1)).await,
+            None => std::future::pending().await,
+        }
+    }
+}
+
+/// Returns the node of the task that `command` orphans.
+fn orphaned_task_node(state: &State, command: &Command) -> Option<NodeId> {
+    match command {
+        Command::OrphanTask { task, .. } => state.tasks.get(task)?.node,
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_fixture::{TestCluster, rolling, stack};
+    use model::{ClusterSpec, NodeDescription, ServiceSpec};
+
+    fn apply_commands(state: &mut State, commands: Vec<Command>) {
+        apply(state, &Entry::new(Timestamp(1), commands)).unwrap();
+    }
+
+    #[test]
+    fn node_goes_down_on_timeout_and_ready_on_heartbeat() {
+        let (mut state, node) = (State::default(), NodeId::from_random(1));
+        let mut watch = NodeMonitor::default();
+        apply_commands(&mut state, vec![Command::RegisterNode { node, description: NodeDescription::default() }]);
+        watch.record_heartbeat(node);
+        assert_eq!(watch.pending_commands(&state), []);
+        // Simulate that an hour has passed.
+        watch.start -= Duration::from_secs(3600);
+        let down = vec![Command::SetNodeState { node, state: NodeState::Down }];
+        assert_eq!(watch.pending_commands(&state), down);
+        assert_eq!(watch.pending_commands(&state), down, "the command is repeated until it is applied");
+        apply_commands(&mut state, down);
+        assert_eq!(watch.pending_commands(&state), []);
+        watch.record_heartbeat(node);
+        let ready = vec![Command::SetNodeState { node, state: NodeState::Ready }];
+        assert_eq!(watch.pending_commands(&state), ready);
+        apply_commands(&mut state, ready);
+        assert_eq!(watch.pending_commands(&state), []);
+    }
+
+    #[test]
+    fn deadlines_restart_after_full_disk() {
+        let (mut state, node) = (State::default(), NodeId::from_random(1));
+        apply_commands(&mut state, vec![Command::RegisterNode { node, description: NodeDescription::default() }]);
+        let mut watch = NodeMonitor::default();
+        assert_eq!(watch.pending_commands(&state), []);
+        for _ in 0..2 {
+            watch.start -= Duration::from_secs(3600);
+            assert_eq!(watch.pending_commands(&state).len(), 1);
+            watch.reset_missed_deadlines();
+            assert_eq!(watch.pending_commands(&state), []);
+        }
+    }
+
+    #[test]
+    fn new_leader_honors_leases_from_longer_heartbeat() {
+        let (mut world, seconds, day) = (TestCluster::new(2), Duration::from_secs, Duration::from_secs(86_400));
+        world.up(stack([ServiceSpec { singleton: true, ..rolling("web", |_| ()) }])).unwrap();
+        world.finish();
+        let task = world.task("web");
+        for heartbeat in [60, 20, 5].map(seconds) {
+            world.apply([Command::UpdateCluster { spec: ClusterSpec { heartbeat, ..ClusterSpec::default() } }]);
+        }
+        world.apply([Command::SetNodeState { node: task.node.unwrap(), state: NodeState::Down }]);
+        let wait = |wall| {
+            let watch = NodeMonitor::default();
+            watch.start_term(&world.state, wall);
+            watch.pending_commands(&world.state);
+            watch.orphan_delays(&world.state)[&task.id].remaining
+        };
+        // The new leader's clock may be off by a day.
+        assert!(wait(world.now) > seconds(60) && wait(world.now.plus(day)) > seconds(60));
+        assert!(wait(world.now.plus(3 * day)) < seconds(30), "the longer lease must eventually stop applying");
+    }
+
+    #[test]
+    fn new_leader_grants_full_deadline_to_unseen_nodes() {
+        let (mut state, node) = (State::default(), NodeId::from_random(1));
+        apply_commands(&mut state, vec![Command::RegisterNode { node, description: NodeDescription::default() }]);
+        let mut watch = NodeMonitor::default();
+        assert_eq!(watch.pending_commands(&state), []);
+        watch.start -= Duration::from_secs(3600);
+        assert_eq!(watch.pending_commands(&state).len(), 1);
+    }
+}

@@ -1,0 +1,91 @@
+//! The leader's main loop. It runs the reconcilers and proposes their commands after every state change and at the
+//! nearest deadline.
+
+use std::time::{Duration, Instant};
+
+use model::Timestamp;
+
+use super::backoff::Backoff;
+use super::plan::{PlanOutcome, WorkQueue};
+use crate::error::Error;
+use crate::state::ApplyError;
+use crate::store::{Store, id_source, now};
+
+/// Minimum interval between two plans. Changes within the interval are handled together.
+const COALESCE_INTERVAL: Duration = Duration::from_millis(5);
+/// Minimum sleep before a deadline. It prevents a busy loop if a plan returns a deadline that has already passed.
+const MIN_SLEEP: Duration = Duration::from_millis(20);
+
+/// The loop's next action after proposing a plan.
+enum Next {
+    /// Plan again immediately, because not all work fit into one log entry.
+    Continue,
+    /// Wait until the state changes or this time is reached.
+    Wait(Option<Timestamp>),
+}
+
+pub async fn run(store: &Store) {
+    let mut changes = store.watch();
+    let mut backoff = Backoff::default();
+    let (mut queue, loop_start) = (WorkQueue::default(), Instant::now());
+    catch_up(store, &mut backoff).await;
+    loop {
+        changes.mark_unchanged();
+        let round_start = tokio::time::Instant::now();
+        match reconcile_once(store, &mut queue, loop_start).await {
+            Ok(next) => {
+                backoff.reset();
+                if let Next::Wait(wake_at) = next {
+                    tokio::select! {
+                        changed = changes.changed() => if changed.is_err() { return },
+                        () = sleep_until(wake_at) => {}
+                    }
+                }
+                tokio::time::sleep_until(round_start + COALESCE_INTERVAL).await;
+            }
+            // The state changed concurrently. Plan again from the new state.
+            Err(Error::Rejected(refusal @ ApplyError::Stale { .. })) => {
+                tracing::debug!(%refusal, "plan is stale, replanning");
+                tokio::time::sleep(COALESCE_INTERVAL).await;
+            }
+            Err(Error::TooLarge { size, limit }) if queue.halve_limit() => {
+                tracing::debug!(size, limit, "plan is too large for one log entry, retrying with a smaller one");
+            }
+            Err(error) => {
+                backoff.wait("failed to propose a plan", &error).await;
+                catch_up(store, &mut backoff).await;
+            }
+        }
+    }
+}
+
+/// Waits until all earlier proposals, from this or a previous leader, are either applied or discarded. Planning before
+/// that could duplicate their work.
+async fn catch_up(store: &Store, backoff: &mut Backoff) {
+    while let Err(error) = store.propose(Vec::new()).await {
+        backoff.wait("failed to commit an empty entry before planning", &error).await;
+    }
+}
+
+/// Computes and proposes one plan.
+async fn reconcile_once(store: &Store, queue: &mut WorkQueue, loop_start: Instant) -> Result<Next, Error> {
+    let now = now();
+    queue.set_clock(now, loop_start.elapsed());
+    let PlanOutcome { plan, refused } = queue.plan(&store.snapshot(), now, &mut id_source()?);
+    store.proposals().record_plan(now);
+    if let Some(refusal) = refused {
+        tracing::error!(%refusal, "the state machine rejected a reconciler's commands");
+    }
+    if !plan.commands.is_empty() {
+        tracing::debug!(commands = plan.commands.len(), "proposing a plan");
+        store.propose(plan.commands).await?;
+    }
+    Ok(if queue.mark_committed() { Next::Continue } else { Next::Wait(plan.wake_at) })
+}
+
+async fn sleep_until(at: Option<Timestamp>) {
+    match at {
+        Some(at) => tokio::time::sleep(at.since(now()).max(MIN_SLEEP)).await,
+        None => std::future::pending().await,
+    }
+}

@@ -1,0 +1,58 @@
+//! Limits the number of requests that one worker has in progress, and so the memory that it can consume on a manager.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use model::{NodeId, NodeRole};
+use tonic::Status;
+
+use crate::authz::{self, Caller};
+
+type Key = (NodeId, String);
+
+/// Requests in progress, by worker and path.
+#[derive(Clone, Default)]
+pub struct InFlight(Arc<Mutex<BTreeMap<Key, usize>>>);
+
+/// Counts one request until it is dropped.
+pub struct Permit {
+    counts: InFlight,
+    key: Key,
+}
+
+impl InFlight {
+    /// Counts a worker's request to a `path` that it may call. Returns `None` for other callers.
+    ///
+    /// # Errors
+    /// Returns `RESOURCE_EXHAUSTED` if the worker has reached [`authz::concurrency_max`].
+    pub fn acquire(&self, caller: Caller, path: &str) -> Result<Option<Permit>, Status> {
+        let Caller::Node { node, role: NodeRole::Worker } = caller else { return Ok(None) };
+        let (key, limit) = ((node, path.to_owned()), authz::concurrency_max(path));
+        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let count = counts.entry(key.clone()).or_default();
+        if *count >= limit {
+            let reason = format!("node {node} already has {limit} requests to {path} in progress: retry later");
+            return Err(Status::resource_exhausted(reason));
+        }
+        *count += 1;
+        Ok(Some(Permit { counts: self.clone(), key }))
+    }
+}
+
+impl Permit {
+    /// Keeps the permit until the returned future, which never completes, is dropped.
+    pub async fn hold(self) -> Status {
+        let _permit = self;
+        std::future::pending().await
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let mut counts = self.counts.0.lock().unwrap_or_else(PoisonError::into_inner);
+        match counts.get_mut(&self.key) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => drop(counts.remove(&self.key)),
+        }
+    }
+}

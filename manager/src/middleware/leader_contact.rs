@@ -1,0 +1,40 @@
+//! Tracks contact with the leader. A manager relies on its state to identify other managers only while a leader keeps
+//! that state up to date.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use api::identity::Peer;
+use model::NodeRole;
+
+use crate::authz::{self, Caller};
+use crate::store::Store;
+
+/// After this long (four heartbeats) without contact from a known leader, this manager's state may be stale.
+const STALE_AFTER: Duration = Duration::from_secs(1);
+
+/// The time of the last message from a leader that is listed in the state.
+#[derive(Clone, Default)]
+pub struct LeaderContact(Arc<Mutex<Option<Instant>>>);
+
+impl LeaderContact {
+    /// Identifies a peer like [`authz::identify`]. If this manager's state may be stale, it trusts the manager role in
+    /// the peer's certificate for Raft calls.
+    pub fn identify(&self, store: &Store, peer: &Peer, path: &str) -> Result<Caller, String> {
+        let state = store.snapshot();
+        let (known, manager) =
+            (authz::identify(&state, peer, path), Caller::Node { node: peer.node, role: NodeRole::Manager });
+        let last_contact = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if known == Ok(manager) {
+            if authz::is_from_known_leader(&state, peer, path) {
+                *last_contact() = Some(Instant::now());
+            }
+            return known;
+        }
+        let is_up_to_date = || {
+            store.is_leader() && store.raft().is_confirmed()
+                || last_contact().is_some_and(|at| at.elapsed() < STALE_AFTER)
+        };
+        if authz::may_be_new_manager(&state, peer, path) && !is_up_to_date() { Ok(manager) } else { known }
+    }
+}

@@ -1,0 +1,40 @@
+//! Reconciles Compose-style services. Each slot has one task, and a replacement is created only after the old task is
+//! completely removed.
+
+use std::collections::BTreeMap;
+
+use model::{Service, SlotKey, Task, TaskState, Timestamp};
+
+use super::slots::DesiredSlots;
+use super::task::{create, must_evict, new_task, reconcile_task, remove};
+use super::{Plan, dependencies};
+use crate::state::{IdSource, State};
+
+/// Reconciles one service.
+pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {
+    let desired = DesiredSlots::new(state, service);
+    let mut slots: BTreeMap<SlotKey, Vec<&Task>> = desired.iter().map(|slot| (slot, Vec::new())).collect();
+    for task in state.tasks_of(service.id) {
+        slots.entry(task.slot_key()).or_default().push(task);
+    }
+    let may_stop = !service.removing || dependencies::dependents_are_removed(state, service);
+    for (slot, tasks) in slots {
+        if plan.is_full() {
+            return;
+        }
+        let current = tasks.iter().find(|task| task.is_live());
+        match current {
+            Some(task) if !desired.keeps(slot) => plan.commands.extend(may_stop.then(|| remove(task))),
+            Some(task) if task.spec_version != service.spec_version || must_evict(state, service, task) => {
+                plan.commands.push(remove(task));
+            }
+            Some(task) => reconcile_task(state, service, task, now, ids, plan),
+            // The old container must be gone before the new one takes its name, volumes and ports.
+            None if desired.contains(slot) && tasks.is_empty() => {
+                let task = new_task(state, service, slot, ids, now, TaskState::Running);
+                plan.commands.push(create(service, task));
+            }
+            None => {}
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! Determines which slots of a service should have a task.
+
+use std::collections::BTreeSet;
+
+use model::{Availability, Node, NodeState, Service, SlotKey};
+
+use crate::state::State;
+
+/// The slots of a service that should have a task.
+pub enum DesiredSlots {
+    /// This many numbered slots, starting at 1.
+    Numbered(u32),
+    /// One slot per eligible node, for a global service.
+    PerNode {
+        /// Nodes that should have a task.
+        active: BTreeSet<SlotKey>,
+        /// Paused or down nodes, which keep an existing task but get no new one.
+        keep_only: BTreeSet<SlotKey>,
+    },
+}
+
+impl DesiredSlots {
+    /// Computes the desired slots of `service`.
+    pub fn new(state: &State, service: &Service) -> Self {
+        if service.removing {
+            return Self::Numbered(0);
+        }
+        if let Some(slots) = service.spec.mode.slots() {
+            return Self::Numbered(slots);
+        }
+        let (mut active, mut keep_only) = (BTreeSet::new(), BTreeSet::new());
+        for node in state.nodes.values().filter(|node| is_eligible(service, node)) {
+            match (service.spec.placement.availability(node), node.state) {
+                (Availability::Drain, _) => false,
+                (Availability::Active, NodeState::Ready) => active.insert(SlotKey::Node(node.id)),
+                (Availability::Active | Availability::Pause, _) => keep_only.insert(SlotKey::Node(node.id)),
+            };
+        }
+        Self::PerNode { active, keep_only }
+    }
+
+    /// Returns the slots that should have a task.
+    pub fn iter(&self) -> Box<dyn Iterator<Item = SlotKey> + '_> {
+        match self {
+            Self::Numbered(count) => Box::new((1..=*count).map(SlotKey::Slot)),
+            Self::PerNode { active, .. } => Box::new(active.iter().copied()),
+        }
+    }
+
+    /// Returns whether the slot should have a task.
+    pub fn contains(&self, key: SlotKey) -> bool {
+        match self {
+            Self::Numbered(count) => matches!(key, SlotKey::Slot(slot) if (1..=*count).contains(&slot)),
+            Self::PerNode { active, .. } => active.contains(&key),
+        }
+    }
+
+    /// Returns whether the slot may keep an existing task.
+    pub fn keeps(&self, key: SlotKey) -> bool {
+        self.contains(key) || matches!(self, Self::PerNode { keep_only, .. } if keep_only.contains(&key))
+    }
+}
+
+fn is_eligible(service: &Service, node: &Node) -> bool {
+    let placement = &service.spec.placement;
+    placement.node.is_none_or(|pinned| pinned == node.id) && placement.unmet(node).is_none()
+}

@@ -1,0 +1,101 @@
+//! The addresses and feature levels of other managers. A manager is identified by its key, not its address. If it
+//! moves, the address that it reports is used even before the Raft membership is updated.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::watch;
+
+/// The address and feature level of each manager, by Raft ID.
+pub struct AddressBook {
+    /// The feature level that this manager supports.
+    pub level: u32,
+    entries: Mutex<BTreeMap<u64, Entry>>,
+    /// Incremented whenever a peer's feature level changes.
+    level_changes: watch::Sender<u64>,
+}
+
+#[derive(Default)]
+struct Entry {
+    /// The address in the Raft membership.
+    configured: String,
+    /// The address that the manager has reported since `listed` last changed.
+    reported: Option<SocketAddr>,
+    /// The manager's feature level, known once it has responded.
+    level: Option<u32>,
+}
+
+impl AddressBook {
+    /// Creates an empty address book for a manager that supports feature level `level`.
+    pub fn new(level: u32) -> Self {
+        Self { level, entries: Mutex::default(), level_changes: watch::channel(0).0 }
+    }
+
+    fn entries(&self) -> MutexGuard<'_, BTreeMap<u64, Entry>> {
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records the feature level from a manager's response.
+    pub fn set_level(&self, id: u64, level: u32) {
+        let before = self.entries().entry(id).or_default().level.replace(level);
+        if before != Some(level) {
+            self.level_changes.send_modify(|count| *count += 1);
+        }
+    }
+
+    /// Returns a manager's feature level, or `None` if it has not responded yet.
+    pub fn level_of(&self, id: u64) -> Option<u32> {
+        self.entries().get(&id)?.level
+    }
+
+    /// Returns a receiver that is notified when a peer's feature level changes.
+    pub fn watch_levels(&self) -> watch::Receiver<u64> {
+        self.level_changes.subscribe()
+    }
+
+    /// Records a manager's address from the Raft membership. A changed address replaces any address that the manager
+    /// reported itself.
+    pub fn set_configured_address(&self, id: u64, address: &str) {
+        let mut entries = self.entries();
+        let entry = entries.entry(id).or_default();
+        if entry.configured != address {
+            (entry.configured, entry.reported) = (address.to_owned(), None);
+        }
+    }
+
+    /// Records the address that a manager reports for itself. Ignores managers that are not Raft members.
+    pub fn update_address(&self, id: u64, address: &str) {
+        if let (Some(entry), Ok(address)) = (self.entries().get_mut(&id), address.parse()) {
+            entry.reported = Some(address);
+        }
+    }
+
+    /// Returns a manager's address, if known.
+    pub fn address(&self, id: u64) -> Option<SocketAddr> {
+        let entries = self.entries();
+        let entry = entries.get(&id)?;
+        entry.reported.or_else(|| entry.configured.parse().ok())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn latest_reported_or_configured_address_wins() {
+        let book = AddressBook::new(1);
+        let address = |id| book.address(id).map(|address| address.to_string());
+        book.update_address(1, "10.0.0.9:1");
+        assert_eq!(address(1), None, "non-members are ignored");
+        book.set_configured_address(1, "10.0.0.1:1");
+        assert_eq!(address(1).unwrap(), "10.0.0.1:1");
+        book.update_address(1, "10.0.0.2:1");
+        book.update_address(1, "nonsense");
+        book.set_configured_address(1, "10.0.0.1:1");
+        assert_eq!(address(1).unwrap(), "10.0.0.2:1");
+        book.set_configured_address(1, "10.0.0.3:1");
+        assert_eq!(address(1).unwrap(), "10.0.0.3:1");
+    }
+}

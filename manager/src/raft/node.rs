@@ -1,0 +1,451 @@
+//! The local Raft node: this manager's member of the Raft group.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use model::{ClusterId, NodeId, UnlockKey};
+use openraft::async_runtime::{Instant, WatchReceiver};
+use openraft::{Config, LinearizerOption, ServerState, SnapshotPolicy};
+use ring::rand::{SecureRandom, SystemRandom};
+use tokio::runtime::Runtime;
+use tokio::sync::watch;
+
+use super::address_book::AddressBook;
+use super::batcher::ProposalBatcher;
+use super::dek::RaftKey;
+use super::encryption::RecordAad;
+use super::leadership::{self, HEARTBEAT_MS, Leadership, is_sole_voter};
+use super::log::{self, Log};
+use super::membership;
+use super::network::{Network, PeerConfig};
+use super::record::MemberRecord;
+use super::snapshot::SnapshotStore;
+use super::state_machine::StateMachine;
+use super::types::{Address, Proposal, Types};
+use super::{PeerApi, Replica, Reply};
+use crate::error::{DecryptError, Error};
+use crate::metrics::RaftStatus;
+
+pub type OpenRaft = openraft::Raft<Types, StateMachine>;
+
+/// Maximum size of one log entry in bytes.
+pub const MAX_ENTRY_BYTES: usize = 16 << 20;
+/// Free disk space in bytes that proposals must leave. Raft's own writes (votes, positions, a new leader's first entry)
+/// then still succeed when other processes fill the disk.
+const DISK_RESERVE: u64 = 8 << 20;
+/// Free disk space in bytes above which the disk is assumed not to fill up between two checks.
+const AMPLE_SPACE: u64 = 1 << 30;
+/// How long a check that found ample free disk space stays valid.
+const SPACE_CHECK_TTL: Duration = Duration::from_millis(100);
+/// Maximum time for the Raft node to become ready at startup.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// A leader counts as confirmed if a quorum has acknowledged it within this time.
+const CONFIRMATION_WINDOW: Duration = Duration::from_secs(1);
+
+/// Settings for starting a Raft node.
+#[derive(Debug, Clone)]
+pub struct RaftConfig {
+    /// Directory for the log, the snapshots and the encryption key. Created if missing.
+    pub dir: PathBuf,
+    /// The ID of the local node.
+    pub node: NodeId,
+    /// Settings for connecting to other managers.
+    pub peers: PeerConfig,
+    /// The existing cluster to join; its managers add this node as a member. `None` creates a new cluster.
+    pub joins: Option<ClusterId>,
+    /// The unlock key, needed if the encryption key on disk is wrapped (autolock).
+    pub unlock: Option<UnlockKey>,
+}
+
+/// A manager's membership in the Raft group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Member {
+    /// The member's Raft ID.
+    pub raft_id: u64,
+    /// The member's listen address.
+    pub address: String,
+    /// Whether the member is a voter. A learner that is still catching up is not.
+    pub is_voter: bool,
+    /// Whether the member has responded to the leader recently. Only the leader tracks this; followers report `true`
+    /// for all members.
+    pub is_reachable: bool,
+}
+
+/// The local Raft node: this manager's member of the Raft group.
+pub struct Raft {
+    raft: OpenRaft,
+    batcher: ProposalBatcher,
+    log: Log,
+    snapshots: Arc<SnapshotStore>,
+    address_book: Arc<AddressBook>,
+    dir: PathBuf,
+    key: RaftKey,
+    leadership: watch::Receiver<Leadership>,
+    /// When a check last found ample free disk space.
+    ample_space_at: Mutex<Option<std::time::Instant>>,
+    runtime: Option<Runtime>,
+}
+
+impl Drop for Raft {
+    fn drop(&mut self) {
+        // Blocking on a runtime's shutdown is not allowed on another runtime's threads.
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+impl Raft {
+    /// Starts the Raft node and waits until `replica` has applied every acknowledged entry. On first start, creates a
+    /// single-member group unless the node is joining a cluster.
+    pub async fn start(config: RaftConfig, replica: Box<dyn Replica>) -> Result<Self, Error> {
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(1)
+            .max_blocking_threads(2)
+            .thread_name("raft")
+            .enable_all()
+            .build()
+            .map_err(|source| Error::Thread { name: "raft", source })?;
+        let started = runtime.spawn(start_node(config.clone(), replica)).await;
+        let result = started.unwrap_or_else(|error| Err(Error::Stopped { reason: format!("startup failed: {error}") }));
+        match result {
+            Ok((raft, log, snapshots, address_book, key, leadership)) => {
+                let (batcher, batcher_task) = ProposalBatcher::new(raft.clone());
+                runtime.spawn(batcher_task);
+                let (dir, ample_space_at, runtime) = (config.dir, Mutex::default(), Some(runtime));
+                Ok(Self { raft, batcher, log, snapshots, address_book, dir, key, leadership, ample_space_at, runtime })
+            }
+            Err(error) => {
+                runtime.shutdown_background();
+                Err(error)
+            }
+        }
+    }
+
+    /// Returns the ID of the cluster that the log belongs to.
+    pub fn cluster(&self) -> ClusterId {
+        self.key.cluster
+    }
+
+    /// Returns this manager's data encryption key, which no other node knows.
+    pub fn secret(&self) -> &[u8] {
+        self.key.secret()
+    }
+
+    /// Rewrites the encryption key file, wrapped with the given unlock key, or unwrapped if the key is `None`.
+    pub fn set_unlock_key(&self, unlock_key: Option<&UnlockKey>) -> Result<(), Error> {
+        self.key.save(&self.dir, unlock_key)
+    }
+
+    /// Encrypts this node's private key with the data encryption key, so that autolock protects both.
+    pub fn encrypt_node_key(&self, plain: &[u8]) -> Result<Vec<u8>, DecryptError> {
+        self.key.cipher()?.encrypt(RecordAad::NodeKey, plain)
+    }
+
+    /// Returns a watch of this manager's Raft role.
+    pub fn leadership(&self) -> watch::Receiver<Leadership> {
+        self.leadership.clone()
+    }
+
+    /// Returns this manager's Raft ID.
+    pub fn id(&self) -> u64 {
+        *self.raft.node_id()
+    }
+
+    /// Returns the gRPC service that handles Raft requests from other managers.
+    pub fn service(&self) -> PeerApi {
+        PeerApi::new(self.raft.clone(), self.address_book.clone(), self.snapshots.clone())
+    }
+
+    /// Returns the members of the Raft group.
+    pub fn members(&self) -> Vec<Member> {
+        membership::members(&self.raft.metrics().borrow_watched())
+    }
+
+    /// Returns the highest feature level that all members support, or `None` if some member has not reported its level
+    /// yet. Only the leader contacts every member.
+    pub fn common_feature_level(&self) -> Option<u32> {
+        let own = self.id();
+        let level = |id| if id == own { Some(self.address_book.level) } else { self.address_book.level_of(id) };
+        self.members().iter().try_fold(self.address_book.level, |least, member| Some(least.min(level(member.raft_id)?)))
+    }
+
+    /// Returns a watch that fires when a peer reports a new feature level. Membership changes do not trigger it.
+    pub fn watch_feature_levels(&self) -> watch::Receiver<u64> {
+        self.address_book.watch_levels()
+    }
+
+    /// Returns the Raft IDs of members that have not responded recently. Only the leader tracks this.
+    pub fn unreachable(&self) -> Vec<u64> {
+        self.members().iter().filter(|member| !member.is_reachable).map(|member| member.raft_id).collect()
+    }
+
+    /// Returns whether a quorum has recently confirmed this node as leader. A partitioned leader still considers itself
+    /// the leader for a while.
+    pub fn is_confirmed(&self) -> bool {
+        let metrics = self.raft.metrics();
+        let acknowledged = metrics.borrow_watched().last_quorum_acked;
+        is_sole_voter(&self.raft) || acknowledged.is_some_and(|at| at.elapsed() < CONFIRMATION_WINDOW)
+    }
+
+    /// Returns whether this node is certainly the leader, so that its state includes every acknowledged write. Regular
+    /// heartbeats normally provide the confirmation; otherwise this waits for a quorum to respond.
+    pub async fn confirm_leadership(&self) -> bool {
+        self.raft.get_read_linearizer(linearizer_options()).await.is_ok()
+    }
+
+    /// Returns the current Raft status, for metrics.
+    pub fn view(&self) -> RaftStatus {
+        let unreachable = self.unreachable().len();
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let index = |id: Option<openraft::type_config::alias::LogIdOf<Types>>| id.map_or(0, |id| id.index);
+        let membership = metrics.membership_config.membership();
+        RaftStatus {
+            is_leader: metrics.state == ServerState::Leader,
+            has_leader: metrics.current_leader.is_some(),
+            term: metrics.current_term,
+            last: metrics.last_log_index.unwrap_or(0),
+            applied: index(metrics.last_applied),
+            snapshot: index(metrics.snapshot),
+            voters: membership.voter_ids().count(),
+            learners: membership.learner_ids().count(),
+            unreachable,
+        }
+    }
+
+    /// Adds another manager to the group as a learner (a non-voting member).
+    pub async fn add_learner(&self, id: u64, address: String) -> Result<(), Error> {
+        membership::add_learner(&self.raft, id, address).await
+    }
+
+    /// Promotes a learner to a voter. Fails until the learner has caught up with the log.
+    pub async fn promote(&self, id: u64) -> Result<(), Error> {
+        membership::promote(&self.raft, id).await
+    }
+
+    /// Updates a member's listen address.
+    pub async fn set_address(&self, id: u64, address: String) -> Result<(), Error> {
+        membership::set_address(&self.raft, id, address).await
+    }
+
+    /// Removes a member from the Raft group.
+    pub async fn remove(&self, id: u64) -> Result<(), Error> {
+        membership::remove(&self.raft, id).await
+    }
+
+    /// Tries to transfer leadership to one of the members in `to`. Returns whether another member is now the leader.
+    pub async fn transfer_leadership(&self, to: &[u64]) -> bool {
+        membership::transfer_leadership(&self.raft, to).await
+    }
+
+    /// Replicates `entry` to all managers. Returns the local state machine's reply once a quorum has persisted the
+    /// entry.
+    pub async fn propose(&self, entry: Vec<u8>) -> Result<Reply, Error> {
+        if entry.len() > MAX_ENTRY_BYTES {
+            return Err(Error::TooLarge { size: entry.len(), limit: MAX_ENTRY_BYTES });
+        }
+        let needed = DISK_RESERVE + 2 * entry.len() as u64;
+        if !self.has_disk_space(needed)? {
+            return Err(self.handle_full_disk(needed).await);
+        }
+        let mut full = self.log.disk_full();
+        let written = tokio::select! {
+            // A proposal that Raft has accepted is processed even if the caller is cancelled.
+            written = self.batcher.propose(Proposal(entry.into())) => Some(written),
+            // The entry stays in memory until there is disk space and may still be committed. Failing now is better
+            // than hanging.
+            Ok(_) = full.wait_for(|full| *full) => None,
+        };
+        match written {
+            Some(Err(Error::Stopped { reason })) => Err(self.stopped_error(reason).await),
+            Some(written) => written,
+            None => Err(self.handle_full_disk(needed).await),
+        }
+    }
+
+    /// Returns an error with the fatal cause that stopped Raft, falling back to `reason`.
+    async fn stopped_error(&self, reason: String) -> Error {
+        let fatal = self.raft.is_initialized().await.err();
+        Error::Stopped { reason: fatal.map_or(reason, |fatal| fatal.to_string()) }
+    }
+
+    /// Returns whether at least `needed` bytes of disk space are free. `needed` must not exceed [`AMPLE_SPACE`].
+    fn has_disk_space(&self, needed: u64) -> Result<bool, Error> {
+        let mut ample_space_at = self.ample_space_at.lock().unwrap_or_else(PoisonError::into_inner);
+        if ample_space_at.is_some_and(|at| at.elapsed() < SPACE_CHECK_TTL) {
+            return Ok(true);
+        }
+        let free = free_bytes(&self.dir)?;
+        *ample_space_at = (free > AMPLE_SPACE).then(std::time::Instant::now);
+        Ok(free >= needed)
+    }
+
+    /// Handles a full disk by trying to transfer leadership, since another member may have space. Returns `NotLeader`
+    /// if the transfer succeeds and `DiskFull` otherwise.
+    async fn handle_full_disk(&self, needed: u64) -> Error {
+        if self.step_down().await {
+            tracing::warn!(path = %self.dir.display(), "disk is full; transferred leadership to another manager");
+            return Error::NotLeader;
+        }
+        Error::DiskFull { path: self.dir.clone(), free: free_bytes(&self.dir).unwrap_or(0), needed }
+    }
+
+    /// Tries to transfer leadership to any other member. Returns whether another member is now the leader.
+    async fn step_down(&self) -> bool {
+        let all: Vec<u64> = self.members().iter().map(|member| member.raft_id).collect();
+        self.transfer_leadership(&all).await
+    }
+
+    /// Steps down as leader, stops Raft and closes the log.
+    pub async fn shutdown(&self) {
+        self.step_down().await;
+        if let Err(error) = self.raft.shutdown().await {
+            tracing::warn!(%error, "failed to shut down raft cleanly");
+        }
+        self.log.close().await;
+    }
+
+    /// Proposes an entry without checking for free disk space.
+    #[cfg(test)]
+    pub async fn propose_unchecked(&self, entry: Vec<u8>) -> Result<Reply, Error> {
+        let written = self.raft.client_write(Proposal(entry.into())).await;
+        written.map(|response| response.data).map_err(membership::write_error)
+    }
+
+    /// Returns a watch that is `true` while writes are blocked by a full disk.
+    #[cfg(test)]
+    pub fn disk_full(&self) -> watch::Receiver<bool> {
+        self.log.disk_full()
+    }
+
+    /// Triggers a snapshot, waits for it and returns its last log index.
+    #[cfg(test)]
+    pub async fn snapshot_now(&self) -> Option<u64> {
+        self.raft.trigger().snapshot().await.unwrap();
+        let last = self.raft.metrics().borrow_watched().last_applied;
+        let wait = self.raft.wait(Some(Duration::from_secs(10)));
+        let metrics = wait.metrics(|metrics| metrics.snapshot >= last, "raft snapshot").await.unwrap();
+        metrics.snapshot.map(|id| id.index)
+    }
+}
+
+fn free_bytes(dir: &Path) -> Result<u64, Error> {
+    let stat = rustix::fs::statvfs(dir).map_err(|errno| Error::file("get the free space of", dir, errno.into()))?;
+    Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
+}
+
+pub(super) fn config() -> Config {
+    Config {
+        cluster_name: "orca".into(),
+        heartbeat_interval: HEARTBEAT_MS,
+        // A follower starts an election after the maximum timeout plus its own random timeout.
+        election_timeout_min: 400,
+        election_timeout_max: 700,
+        enable_pre_vote: Some(true),
+        // After a power failure, a leader may lack entries that it already sent to followers. If it resumed in the same
+        // term, it would reuse their indexes for different entries.
+        enable_leader_restore: Some(false),
+        // A member that returns with an older disk is caught up again instead of stopping the leader.
+        allow_log_reversion: Some(true),
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(5_000),
+        max_in_snapshot_log_to_keep: 1_000,
+        // Per MiB of snapshot.
+        install_snapshot_timeout: 10_000,
+        // Enabled later on nodes that may have to start an election.
+        enable_tick: false,
+        ..Config::default()
+    }
+}
+
+/// Returns the options for confirming leadership. A quorum must have responded so recently that it cannot have elected
+/// another leader since. Otherwise heartbeats are sent immediately.
+pub(super) fn linearizer_options() -> LinearizerOption {
+    LinearizerOption::new(None, true)
+}
+
+type Started = (OpenRaft, Log, Arc<SnapshotStore>, Arc<AddressBook>, RaftKey, watch::Receiver<Leadership>);
+
+async fn start_node(config: RaftConfig, replica: Box<dyn Replica>) -> Result<Started, Error> {
+    let RaftConfig { dir, node, peers, joins, unlock } = config;
+    create_dir(&dir)?;
+    let log_path = dir.join(log::FILE);
+    let key = RaftKey::load_or_create(&dir, log_path.exists(), joins, unlock.as_ref())?;
+    let flaw = |flaw: DecryptError| Error::Key { path: dir.join(super::dek::FILE), reason: flaw.to_string() };
+    let cipher = Arc::new(key.cipher().map_err(flaw)?);
+    let snapshots = Arc::new(SnapshotStore::new(&dir, cipher.clone())?);
+    // Report a corrupt snapshot before Raft starts.
+    snapshots.current()?;
+    let log = Log::open(&dir, cipher)?;
+    let id = member_id(&log, &log_path, node).await?;
+    let address_book = Arc::new(AddressBook::new(peers.level()));
+    let network = Network { id, peers, address_book: address_book.clone() };
+    let raft = match start_openraft(network, &log, StateMachine::new(replica, snapshots.clone()), joins.is_some()).await
+    {
+        Ok(raft) => raft,
+        Err(error) => {
+            log.close().await;
+            return Err(error);
+        }
+    };
+    let (sender, mut leadership) = watch::channel(Leadership::Follower { leader: None });
+    tokio::spawn(leadership::watch_leadership(raft.clone(), address_book.clone(), sender));
+    if is_sole_voter(&raft) {
+        let elected = leadership.wait_for(|now| !matches!(now, Leadership::Follower { .. }));
+        let waited = tokio::time::timeout(START_TIMEOUT, elected).await.map(|_| ());
+        waited.map_err(|_| Error::NotReady { seconds: START_TIMEOUT.as_secs() })?;
+    }
+    Ok((raft, log, snapshots, address_book, key, leadership))
+}
+
+pub(super) fn create_dir(dir: &Path) -> Result<(), Error> {
+    use std::os::unix::fs::DirBuilderExt;
+    let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
+    created.map_err(|source| Error::file("create", dir, source))
+}
+
+/// Returns this manager's Raft ID, generating a random one on first start. Reusing an ID with an empty log would let
+/// the manager vote twice in one term.
+pub(super) async fn member_id(log: &Log, path: &Path, node: NodeId) -> Result<u64, Error> {
+    if let Some(MemberRecord { id, node: found }) = log.member()? {
+        if found != node.to_string() {
+            return Err(Error::OtherNode { path: path.to_owned(), found, expected: node });
+        }
+        return Ok(id);
+    }
+    let mut bytes = [0; 8];
+    SystemRandom::new().fill(&mut bytes).map_err(|_| Error::Random)?;
+    let id = u64::from_le_bytes(bytes).max(1);
+    log.set_member(&MemberRecord { id, node: node.to_string() }).await?;
+    Ok(id)
+}
+
+async fn start_openraft(network: Network, log: &Log, machine: StateMachine, joins: bool) -> Result<OpenRaft, Error> {
+    let id = network.id;
+    let stopped = |error: &dyn std::fmt::Display| Error::Stopped { reason: error.to_string() };
+    let config = Arc::new(config().validate().map_err(|error| stopped(&error))?);
+    let raft = OpenRaft::new(id, config, network, log.clone(), machine).await.map_err(|error| stopped(&error))?;
+    let is_member = raft.is_initialized().await.map_err(|error| stopped(&error))?;
+    if joins && (!is_member || !is_sole_voter(&raft)) {
+        // The leader and the missing entries come from other managers, so there is nothing to wait for here.
+        raft.runtime_config().tick(true);
+        return Ok(raft);
+    }
+    if !is_member {
+        let members = BTreeMap::from([(id, Address::default())]);
+        raft.initialize(members).await.map_err(|error| stopped(&error))?;
+    } else if is_sole_voter(&raft) {
+        raft.trigger().elect(false).await.map_err(|error| stopped(&error))?;
+    } else {
+        raft.runtime_config().tick(true);
+    }
+    let recovered = raft.wait_for_recovery(Some(START_TIMEOUT)).await;
+    // If Raft has stopped, its fatal error is more useful than the timeout.
+    if let Err(fatal) = &raft.metrics().borrow_watched().running_state {
+        return Err(stopped(fatal));
+    }
+    recovered.map_err(|_| Error::NotReady { seconds: START_TIMEOUT.as_secs() })?;
+    Ok(raft)
+}

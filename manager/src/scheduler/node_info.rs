@@ -1,0 +1,81 @@
+//! Tracks the resources that are still available on a node.
+
+use std::net::IpAddr;
+
+use model::{Node, PortSpec, Protocol, PublishMode, Service, Task};
+
+use crate::state::{Load, State};
+
+/// The available resources of a node, updated as tasks are assigned to it.
+#[derive(Debug, Clone)]
+pub struct AvailableResources<'a> {
+    state: &'a State,
+    node: &'a Node,
+    /// The resources reserved by the node's tasks.
+    load: Load,
+    /// Tasks assigned in this scheduling pass, which are not in the state yet.
+    assigned: Vec<&'a Task>,
+}
+
+impl<'a> AvailableResources<'a> {
+    /// Computes the resources that the node's current tasks leave available.
+    pub fn new(state: &'a State, node: &'a Node) -> Self {
+        Self { state, node, load: state.load_of(node.id), assigned: Vec::new() }
+    }
+
+    /// Reserves resources for a newly assigned task.
+    pub fn reserve(&mut self, task: &'a Task) {
+        self.load = self.load.plus(Load::from_task(task));
+        self.assigned.push(task);
+    }
+
+    /// Returns the number of active tasks on the node.
+    pub fn tasks(&self) -> usize {
+        self.load.tasks
+    }
+
+    /// Returns the name of the first resource that is insufficient for the task's reservations.
+    pub fn insufficient_resource(&self, task: &Task) -> Option<String> {
+        let wanted = &task.spec.container.resources.reservations;
+        let described = &self.node.description;
+        if u128::from(wanted.nano_cpus) > u128::from(described.nano_cpus).saturating_sub(self.load.nano_cpus) {
+            return Some("CPU".into());
+        }
+        if u128::from(wanted.memory) > u128::from(described.memory).saturating_sub(self.load.memory) {
+            return Some("memory".into());
+        }
+        let has_too_few = |(kind, count): &(&String, &u64)| {
+            let taken =
+                self.active_tasks().filter_map(|task| task.spec.container.resources.reservations.generic.get(*kind));
+            let taken = taken.fold(0u64, |sum, count| sum.saturating_add(*count));
+            described.generic.get(*kind).copied().unwrap_or_default().saturating_sub(taken) < **count
+        };
+        wanted.generic.iter().find(has_too_few).map(|(kind, _)| kind.clone())
+    }
+
+    /// Returns a host-mode port of `service` that another task on the node already uses.
+    pub fn conflicting_port<'b>(&self, service: Option<&'b Service>) -> Option<&'b PortSpec> {
+        let clash = |port: &&PortSpec| {
+            let (protocol, number, address) = key(port);
+            let services = self.active_tasks().map(|task| self.state.services.get(&task.service));
+            let mut held = services.flat_map(host_ports).map(key);
+            held.any(|held| (held.0, held.1) == (protocol, number) && model::addresses_conflict(held.2, address))
+        };
+        host_ports(service).find(clash)
+    }
+
+    /// Returns the node's tasks that have not terminated.
+    fn active_tasks(&self) -> impl Iterator<Item = &Task> {
+        let known = self.state.tasks_on(self.node.id).map(AsRef::as_ref);
+        known.filter(|task: &&Task| !task.status.state.is_terminal()).chain(self.assigned.iter().copied())
+    }
+}
+
+fn host_ports(service: Option<&Service>) -> impl Iterator<Item = &PortSpec> {
+    let ports = service.into_iter().flat_map(|service| &service.spec.ports);
+    ports.filter(|port| port.mode == PublishMode::Host && port.published.is_some())
+}
+
+fn key(port: &PortSpec) -> (Protocol, Option<u16>, Option<IpAddr>) {
+    (port.protocol, port.published, port.host_ip)
+}

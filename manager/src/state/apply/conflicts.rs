@@ -1,0 +1,204 @@
+//! Reference and conflict checks for services. Referenced objects must exist, and published ports and static IP
+//! addresses must not be in use by anything else.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use model::{
+    NetworkMode, Node, NodeDescription, NodeId, PortSpec, Protocol, RestartCondition, Service, ServiceMode,
+    ServiceSpec, UpdateOrder,
+};
+
+use super::{ApplyError, Draft};
+
+/// Returns the reason why a singleton's spec would run two containers at the same time, if it would.
+fn singleton_violation(spec: &ServiceSpec) -> Option<&'static str> {
+    let starts_first =
+        |config: &Option<model::UpdateConfig>| config.is_some_and(|c| c.order == UpdateOrder::StartFirst);
+    match spec.mode {
+        _ if !spec.singleton => None,
+        ServiceMode::Replicated { replicas: 0 | 1 } if starts_first(&spec.update) || starts_first(&spec.rollback) => {
+            Some("it cannot use the start-first order; use stop-first")
+        }
+        ServiceMode::Replicated { replicas: 0 | 1 } => None,
+        ServiceMode::Replicated { .. } => Some("it can have one replica at most"),
+        _ => Some("it must be a replicated service"),
+    }
+}
+
+impl Draft<'_> {
+    /// Validates a service spec, including its references to networks, secrets and configs.
+    pub(super) fn check_service(&self, spec: &ServiceSpec) -> Result<(), ApplyError> {
+        super::replicas::check_replicas(spec)?;
+        let slots = spec.mode.slots();
+        let service = || spec.name.clone();
+        let many = |why| match slots {
+            Some(replicas) => ApplyError::CannotScale { service: service(), replicas, why },
+            None => ApplyError::CannotBeGlobal { service: service(), why },
+        };
+        let is_many = spec.placement.node.is_none() && slots.is_none() || slots.is_some_and(|slots| slots > 1);
+        let ends = matches!(spec.container.restart.condition, RestartCondition::No | RestartCondition::OnFailure);
+        if spec.mode.is_job() && !ends {
+            return Err(ApplyError::JobRestarts { service: service() });
+        }
+        if let Some(reason) = singleton_violation(spec) {
+            return Err(ApplyError::Singleton { service: service(), reason });
+        }
+        if let Some(name) = &spec.container_name {
+            model::check_object_name("container", name)?;
+            if is_many {
+                return Err(many("a container_name"));
+            }
+        }
+        let too_many = |error| ApplyError::TooManyPorts { service: spec.name.clone(), error };
+        model::check_port_count(spec.ports.len()).map_err(too_many)?;
+        self.check_attachments(spec)?;
+        self.check_ports_reachable(spec)?;
+        if fixed_addresses(&spec.network).next().is_some() && is_many {
+            return Err(many("a fixed address"));
+        }
+        self.check_secrets_and_configs(spec)
+    }
+
+    /// Rejects a WireGuard key that belongs to another node. The key identifies a node in the mesh, so a duplicate
+    /// would receive the other node's traffic.
+    pub(super) fn check_mesh_key(&self, id: NodeId, description: &NodeDescription) -> Result<(), ApplyError> {
+        // Managers below feature level 1 do not perform this check.
+        let Some(end) = description.mesh.filter(|_| self.state.keeps_history()) else { return Ok(()) };
+        let has_it = |node: &&Node| {
+            node.id != id && !node.key.is_empty() && node.description.mesh.is_some_and(|other| other.key == end.key)
+        };
+        let Some(holder) = self.state.nodes.values().find(has_it).map(Node::name) else { return Ok(()) };
+        let node = if description.hostname.is_empty() { id.to_string() } else { description.hostname.clone() };
+        Err(ApplyError::DuplicateMeshKey { node, holder })
+    }
+
+    fn check_attachments(&self, spec: &ServiceSpec) -> Result<(), ApplyError> {
+        // Node-local networks are known only to the node's agent.
+        for attachment in spec.network.attachments().iter().filter(|attachment| !attachment.local) {
+            let Some(network) = self.state.network_named(&attachment.network) else {
+                return Err(ApplyError::NotFound { kind: "network", name: attachment.network.clone() });
+            };
+            for address in attachment.ipv4_address.iter().chain(&attachment.ipv6_address) {
+                if !network.spec.subnets.iter().any(|subnet| subnet.contains(*address)) {
+                    let (service, network) = (spec.name.clone(), attachment.network.clone());
+                    return Err(ApplyError::AddressOutsideSubnet { service, address: *address, network });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Rejects published ports on a service whose networks all bypass the host (macvlan or ipvlan), because published
+    /// ports are forwarded by the host.
+    fn check_ports_reachable(&self, spec: &ServiceSpec) -> Result<(), ApplyError> {
+        let attachments = spec.network.attachments();
+        let known = |name: &str| self.state.network_named(name).is_some_and(|network| network.spec.bypasses_host());
+        let bypasses_host = attachments.iter().all(|attachment| !attachment.local && known(&attachment.network));
+        match attachments.first().filter(|_| !spec.ports.is_empty() && bypasses_host) {
+            None => Ok(()),
+            Some(first) => {
+                let (service, network) = (spec.name.clone(), first.network.clone());
+                Err(ApplyError::PortsBypassHost { service, network })
+            }
+        }
+    }
+
+    /// Checks a service's ports and static addresses for conflicts. Call this after the whole stack is in the draft, so
+    /// that services can swap ports in one deployment.
+    pub(super) fn check_conflicts(&self, name: &str) -> Result<(), ApplyError> {
+        let Some(service) = self.state.service_named(name) else { return Ok(()) };
+        self.check_ports(service)?;
+        let addresses: BTreeSet<IpAddr> = fixed_addresses(&service.spec.network).collect();
+        if addresses.is_empty() {
+            return Ok(());
+        }
+        for other in self.state.services.values().filter(|other| other.id != service.id && !other.removing) {
+            if let Some(address) = fixed_addresses(&other.spec.network).find(|address| addresses.contains(address)) {
+                let (service, holder) = (name.to_owned(), format!("service {}", other.spec.name));
+                return Err(ApplyError::AddressInUse { service, address, holder });
+            }
+        }
+        if let Some(claim) = self.state.claims().find(|claim| addresses.contains(&claim.address)) {
+            let (service, holder) = (name.to_owned(), self.describe_claimant(claim));
+            return Err(ApplyError::AddressInUse { service, address: claim.address, holder });
+        }
+        Ok(())
+    }
+
+    /// Checks that no other service publishes the same port. Two services may share a port if they bind different
+    /// addresses, are pinned to different nodes, or one has no containers.
+    fn check_ports(&self, service: &Service) -> Result<(), ApplyError> {
+        if !service.wants_containers() {
+            return Ok(());
+        }
+        // Below feature level 2, managers neither distinguish nodes nor treat 0.0.0.0 as all addresses.
+        let is_exact = self.state.has_feature_level(2);
+        let clash = |held: &PortSpec, port: &PortSpec| clash(held, port, is_exact);
+        // The current holder of each port. Ports are looked up by number, because each service may have thousands.
+        let ports = &service.spec.ports;
+        let mut holders: Vec<Option<&Service>> = vec![None; ports.len()];
+        let mut wanted: BTreeMap<(Protocol, u16), Vec<usize>> = BTreeMap::new();
+        for (index, port) in ports.iter().enumerate() {
+            let Some(number) = port.published else { continue };
+            let same = wanted.entry((port.protocol, number)).or_default();
+            holders[index] = same.iter().any(|before| clash(&ports[*before], port)).then_some(service);
+            same.push(index);
+        }
+        if wanted.is_empty() {
+            return Ok(());
+        }
+        let others = self.state.services.values().filter(|other| other.id != service.id && other.wants_containers());
+        for other in others.filter(|other| !is_exact || may_share_node(&service.spec, &other.spec)) {
+            for (held, is_allocated) in held_ports(other) {
+                let Some(number) = held.published else { continue };
+                for index in wanted.get(&(held.protocol, number)).into_iter().flatten() {
+                    let is_free = holders[*index].is_none();
+                    if is_free && clash(held, &ports[*index]) && (!is_allocated || requests_port(&other.spec, held)) {
+                        holders[*index] = Some(other);
+                    }
+                }
+            }
+        }
+        match ports.iter().zip(holders).find_map(|(port, holder)| Some((port, holder?))) {
+            None => Ok(()),
+            Some((port, holder)) => Err(ApplyError::PortInUse {
+                service: service.spec.name.clone(),
+                port: port.published.unwrap_or_default(),
+                protocol: port.protocol,
+                holder: holder.spec.name.clone(),
+            }),
+        }
+    }
+}
+
+pub(super) fn fixed_addresses(network: &NetworkMode) -> impl Iterator<Item = IpAddr> + '_ {
+    let attachments = network.attachments().iter();
+    attachments.flat_map(|attachment| attachment.ipv4_address.into_iter().chain(attachment.ipv6_address))
+}
+
+/// Returns the ports in the spec (`false`) and the allocated ports (`true`). An allocated port only counts while the
+/// spec still requests it.
+fn held_ports(service: &Service) -> impl Iterator<Item = (&PortSpec, bool)> {
+    let allocated = service.endpoint.ports.iter().map(|port| (port, true));
+    service.spec.ports.iter().map(|port| (port, false)).chain(allocated)
+}
+
+fn requests_port(spec: &ServiceSpec, allocated: &PortSpec) -> bool {
+    spec.ports.contains(&PortSpec { published: None, ..allocated.clone() })
+}
+
+/// Returns whether both services may publish ports on the same node. A pinned service, such as one created by `orca
+/// up`, publishes only on its node.
+fn may_share_node(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    let places = one.placement.node.zip(other.placement.node);
+    places.is_none_or(|(one, other)| one == other)
+}
+
+fn clash(held: &PortSpec, port: &PortSpec, is_exact: bool) -> bool {
+    let apart = match is_exact {
+        true => !model::addresses_conflict(held.host_ip, port.host_ip),
+        false => matches!((held.host_ip, port.host_ip), (Some(held), Some(port)) if held != port),
+    };
+    held.published.is_some() && held.published == port.published && held.protocol == port.protocol && !apart
+}

@@ -1,0 +1,199 @@
+//! Secrets and configs. Their data is immutable: new data creates a new object that takes over the name, and the old
+//! object stays for the tasks that were created with it.
+
+use model::{Config, ConfigFile, ConfigId, ConfigSpec, Secret, SecretFile, SecretId, SecretSpec, ServiceSpec};
+
+use super::stack::check_owner;
+use super::{ApplyError, Draft, check_version};
+use crate::state::{Event, IdSource, Recreate};
+
+/// Validates the name and size of a secret or config.
+pub(super) fn check_content(kind: &'static str, name: &str, size: usize, limit: usize) -> Result<(), ApplyError> {
+    model::check_object_name(kind, name)?;
+    if size > limit {
+        return Err(ApplyError::TooLarge { kind, name: name.to_owned(), size, limit });
+    }
+    Ok(())
+}
+
+/// Generates the command handlers that secrets and configs have in common.
+macro_rules! contents {
+    ($kind:literal, $field:ident, $object:ident, $spec:ident, $id:ident, $all:ident, $named:ident, $put:ident, $drop:ident,
+     $apply:ident, $create:ident, $withdraw:ident, $remove:ident, $users:ident, $file:ident, $by_id:literal) => {
+        impl Draft<'_> {
+            pub(super) fn $put(&mut self, object: $object) {
+                self.events.insert(Event::$object(object.id));
+                self.state.$put(object);
+            }
+
+            /// Creates or updates an object of a stack. Returns whether the name now refers to different data.
+            pub(super) fn $apply(
+                &mut self,
+                spec: &$spec,
+                recreate: Recreate,
+                ids: &mut IdSource,
+            ) -> Result<bool, ApplyError> {
+                check_content($kind, &spec.name, spec.size(), $spec::MAX_SIZE)?;
+                let mut changed = false;
+                if let Some(before) = self.state.$named(&spec.name).cloned() {
+                    check_owner($kind, &spec.name, before.spec.stack.as_deref(), spec.stack.as_deref())?;
+                    if before.spec == *spec || recreate == Recreate::Never {
+                        return Ok(false);
+                    }
+                    changed = before.spec.data != spec.data || before.spec.template != spec.template;
+                    if !changed {
+                        self.$put($object { meta: self.updated_meta(before.meta), spec: spec.clone(), ..before });
+                        return Ok(false);
+                    }
+                    self.$put($object { meta: self.updated_meta(before.meta), superseded: true, ..before });
+                }
+                let is_taken = |bits| self.state.$all.contains_key(&$id::from_random(bits));
+                let id = $id::from_random(ids.next_unused(is_taken));
+                self.$put($object { id, meta: self.new_meta(), spec: spec.clone(), superseded: false });
+                Ok(changed)
+            }
+
+            /// Creates an object that belongs to no stack.
+            pub(super) fn $create(&mut self, spec: &$spec, mut ids: IdSource) -> Result<(), ApplyError> {
+                let name = || spec.name.clone();
+                if let Some(stack) = spec.stack.clone() {
+                    return Err(ApplyError::NotInStack { kind: $kind, name: name(), stack });
+                }
+                if spec.size() == 0 {
+                    return Err(ApplyError::Empty { kind: $kind, name: name() });
+                }
+                if self.state.$named(&spec.name).is_some() {
+                    return Err(ApplyError::AlreadyExists { kind: $kind, name: name() });
+                }
+                self.$apply(spec, Recreate::Changed, &mut ids).map(|_| ())
+            }
+
+            /// Returns the names of the services that use the object, except services being removed.
+            fn $users(&self, object: &$object) -> Vec<String> {
+                let id = Some(object.id);
+                let uses = |spec: &ServiceSpec| {
+                    let mut files = spec.container.$all.iter();
+                    files.any(|file| file.id == id || file.id.is_none() && file.$field == object.spec.name)
+                };
+                let services = self.state.services.values();
+                let services = services.filter(|service| !service.removing && uses(&service.spec));
+                services.map(|service| service.spec.name.clone()).collect()
+            }
+
+            /// Removes the object at a user's request. It is marked as superseded, and deleted once no rollback can
+            /// need it.
+            pub(super) fn $withdraw(&mut self, id: $id, expected_version: u64) -> Result<(), ApplyError> {
+                let object = self.state.$all.get(&id).filter(|object| !object.superseded);
+                let object = object
+                    .map(|object| $object::clone(object))
+                    .ok_or_else(|| ApplyError::NotFound { kind: $kind, name: id.to_string() })?;
+                check_version($kind, id, object.meta, expected_version, self.version)?;
+                let users = self.$users(&object);
+                if !users.is_empty() {
+                    return Err(ApplyError::InUse { kind: $kind, name: object.spec.name, users: users.join(", ") });
+                }
+                self.$put($object { meta: self.updated_meta(object.meta), superseded: true, ..object });
+                Ok(())
+            }
+
+            pub(super) fn $remove(&mut self, id: $id, expected_version: u64) -> Result<(), ApplyError> {
+                let object = self.state.$all.get(&id);
+                let object = object.ok_or_else(|| ApplyError::NotFound { kind: $kind, name: id.to_string() })?;
+                check_version($kind, id, object.meta, expected_version, self.version)?;
+                let (named, id_of) = (object.spec.name.as_str(), Some(id));
+                let is_named = !object.superseded;
+                let uses = |spec: &ServiceSpec| {
+                    let mut files = spec.container.$all.iter();
+                    files.any(|file| file.id == id_of || file.id.is_none() && is_named && file.$field == named)
+                };
+                self.check_unused($kind, id, expected_version, uses)?;
+                // Releases refer to a config by ID and to a secret by name.
+                let is_meant = |file: &$file| if $by_id { file.id == id_of } else { is_named && file.$field == named };
+                if self.state.release_specs().any(|spec| spec.container.$all.iter().any(is_meant)) {
+                    return Err(ApplyError::Stale {
+                        kind: $kind,
+                        id: id.to_string(),
+                        expected_version,
+                        current_version: self.state.version,
+                    });
+                }
+                self.events.insert(Event::$object(id));
+                self.state.$drop(id);
+                Ok(())
+            }
+        }
+    };
+}
+
+contents!(
+    "secret",
+    secret,
+    Secret,
+    SecretSpec,
+    SecretId,
+    secrets,
+    secret_named,
+    put_secret,
+    drop_secret,
+    apply_secret,
+    create_secret,
+    withdraw_secret,
+    remove_secret,
+    users_of_secret,
+    SecretFile,
+    false
+);
+contents!(
+    "config",
+    config,
+    Config,
+    ConfigSpec,
+    ConfigId,
+    configs,
+    config_named,
+    put_config,
+    drop_config,
+    apply_config,
+    create_config,
+    withdraw_config,
+    remove_config,
+    users_of_config,
+    ConfigFile,
+    true
+);
+
+impl Draft<'_> {
+    /// Pins each secret and config reference in `spec` to the object that currently has that name. If no object has the
+    /// name, the reference keeps its ID, which must still exist.
+    pub(super) fn pin_secrets_and_configs(&self, spec: &mut ServiceSpec) -> Result<(), ApplyError> {
+        for file in &mut spec.container.secrets {
+            if let Some(secret) = self.state.secret_named(&file.secret) {
+                (file.id, file.template) = (Some(secret.id), secret.spec.template);
+            }
+        }
+        for file in &mut spec.container.configs {
+            if let Some(config) = self.state.config_named(&file.config) {
+                (file.id, file.template) = (Some(config.id), config.spec.template);
+            }
+        }
+        self.check_secrets_and_configs(spec)
+    }
+
+    /// Checks that every secret and config referenced by `spec` exists under the given name.
+    pub(super) fn check_secrets_and_configs(&self, spec: &ServiceSpec) -> Result<(), ApplyError> {
+        let missing = |kind, name: &str| Err(ApplyError::NotFound { kind, name: name.to_owned() });
+        for file in &spec.container.secrets {
+            let found = file.id.and_then(|id| self.state.secret(id)).or(self.state.secret_named(&file.secret));
+            if found.is_none_or(|secret| secret.spec.name != file.secret) {
+                return missing("secret", &file.secret);
+            }
+        }
+        for file in &spec.container.configs {
+            let found = file.id.and_then(|id| self.state.config(id)).or(self.state.config_named(&file.config));
+            if found.is_none_or(|config| config.spec.name != file.config) {
+                return missing("config", &file.config);
+            }
+        }
+        Ok(())
+    }
+}

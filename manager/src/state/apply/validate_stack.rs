@@ -1,0 +1,151 @@
+//! Stack validation: every object belongs to the stack and is declared once, and service dependencies have no cycles.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::{Service, Stack};
+
+use super::{ApplyError, Draft};
+
+/// Checks that every declared object belongs to the stack and is declared only once.
+pub(super) fn check_members(stack: &Stack) -> Result<(), ApplyError> {
+    let owned = |kind, name: &str, owner: Option<&str>| match owner {
+        Some(owner) if owner == stack.name => Ok(()),
+        _ => Err(ApplyError::NotInStack { kind, name: name.to_owned(), stack: stack.name.clone() }),
+    };
+    for network in &stack.networks {
+        owned("network", &network.name, network.stack.as_deref())?;
+    }
+    for secret in &stack.secrets {
+        owned("secret", &secret.name, secret.stack.as_deref())?;
+    }
+    for config in &stack.configs {
+        owned("config", &config.name, config.stack.as_deref())?;
+    }
+    for service in &stack.services {
+        owned("service", &service.name, service.stack.as_ref().map(|member| member.stack.as_str()))?;
+    }
+    check_unique("network", stack.networks.iter().map(|network| network.name.as_str()))?;
+    check_unique("secret", stack.secrets.iter().map(|secret| secret.name.as_str()))?;
+    check_unique("config", stack.configs.iter().map(|config| config.name.as_str()))?;
+    check_unique("service", stack.services.iter().map(|service| service.name.as_str()))?;
+    check_unique("service key", stack.services.iter().map(|service| service.key()))
+}
+
+fn check_unique<'a>(kind: &'static str, names: impl Iterator<Item = &'a str>) -> Result<(), ApplyError> {
+    let mut seen = BTreeSet::new();
+    for name in names {
+        if !seen.insert(name) {
+            return Err(ApplyError::Duplicate { kind, name: name.to_owned() });
+        }
+    }
+    Ok(())
+}
+
+impl Draft<'_> {
+    /// Rejects dependency cycles. Services in a cycle could neither start nor, on removal, stop.
+    pub(super) fn check_dependencies(&self, stack: &str) -> Result<(), ApplyError> {
+        let mut waiting: BTreeMap<&str, &Service> = BTreeMap::new();
+        // Do not use the index: it holds only one service per key and would hide duplicates.
+        let is_member = |service: &&Service| service.spec.stack.as_ref().is_some_and(|member| member.stack == stack);
+        for service in self.state.services.values().filter(is_member) {
+            let key = service.spec.key();
+            if waiting.insert(key, service).is_some() {
+                return Err(ApplyError::Duplicate { kind: "service key", name: key.to_owned() });
+            }
+        }
+        // Repeatedly drop the services with no remaining dependencies. Whatever is left contains a cycle.
+        loop {
+            let first_of = |service: &Service| {
+                service.spec.depends_on.keys().find(|key| waiting.contains_key(key.as_str())).cloned()
+            };
+            let blocked: BTreeMap<&str, String> =
+                waiting.iter().filter_map(|(key, service)| Some((*key, first_of(service)?))).collect();
+            if blocked.len() == waiting.len() {
+                let cycle = blocked.into_iter().next();
+                return cycle.map_or(Ok(()), |(service, through)| {
+                    Err(ApplyError::DependencyCycle { service: service.to_owned(), through })
+                });
+            }
+            waiting.retain(|key, _| blocked.contains_key(key));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{DependencyCondition, ServiceSpec, Stack, StackMember};
+
+    use crate::test_fixture::{TestCluster, config, dependency, network, secret, service, stack};
+
+    fn deploy_error(stack: Stack) -> String {
+        TestCluster::new(1).up(stack).unwrap_err().to_string()
+    }
+
+    fn depending_on(key: &str, others: &[&str]) -> ServiceSpec {
+        let mut spec = service(key);
+        let on = |other: &&str| ((*other).to_owned(), dependency(DependencyCondition::ServiceStarted));
+        spec.depends_on = others.iter().map(on).collect();
+        spec
+    }
+
+    #[test]
+    fn objects_must_belong_to_the_stack() {
+        let theirs = Some("blog".to_owned());
+        let network = model::NetworkSpec { stack: theirs.clone(), ..network("blog_default", &[]) };
+        let text = deploy_error(Stack { networks: vec![network], ..stack([]) });
+        assert_eq!(text, "network blog_default is declared in stack shop, but does not belong to it");
+        let secret = model::SecretSpec { stack: None, ..secret("key", "x") };
+        assert!(
+            deploy_error(Stack { secrets: vec![secret], ..stack([]) })
+                .starts_with("secret key is declared in stack shop")
+        );
+        let config = model::ConfigSpec { stack: theirs, ..config("conf", "x") };
+        assert!(
+            deploy_error(Stack { configs: vec![config], ..stack([]) })
+                .starts_with("config conf is declared in stack shop")
+        );
+        let service = ServiceSpec { stack: None, ..service("web") };
+        assert!(deploy_error(stack([service])).starts_with("service shop-web is declared in stack shop"));
+    }
+
+    #[test]
+    fn duplicate_declarations_are_rejected() {
+        assert_eq!(deploy_error(stack([service("web"), service("web")])), "service shop-web is declared twice");
+        let twin = ServiceSpec { name: "shop-twin".into(), ..service("web") };
+        assert_eq!(deploy_error(stack([service("web"), twin.clone()])), "service key web is declared twice");
+        let networks = vec![network("shop_a", &[]), network("shop_a", &["10.1.0.0/24"])];
+        assert_eq!(deploy_error(Stack { networks, ..stack([]) }), "network shop_a is declared twice");
+        let mut world = TestCluster::new(1);
+        world.up(stack([service("web")])).unwrap();
+        assert_eq!(world.up(stack([twin])).unwrap_err().to_string(), "service key web is declared twice");
+    }
+
+    #[test]
+    fn service_key_can_change() {
+        let mut world = TestCluster::new(1);
+        world.up(stack([service("web")])).unwrap();
+        let member = StackMember { stack: "shop".into(), key: "front".into() };
+        world.up(stack([ServiceSpec { stack: Some(member), ..service("web") }])).unwrap();
+        assert_eq!(world.service("front").spec.name, "shop-web");
+        assert!(world.state.service_of_stack("shop", "web").is_none());
+    }
+
+    #[test]
+    fn dependency_cycles_are_rejected_across_deploys() {
+        let text = "dependency cycle: service a depends on itself through b";
+        assert_eq!(
+            deploy_error(stack([
+                depending_on("a", &["b"]),
+                depending_on("b", &["c"]),
+                depending_on("c", &["a"]),
+                service("d")
+            ])),
+            text
+        );
+        assert!(deploy_error(stack([depending_on("a", &["a"])])).contains("through a"));
+        let mut world = TestCluster::new(1);
+        world.up(stack([depending_on("a", &["b"])])).unwrap();
+        assert_eq!(world.up(stack([depending_on("b", &["a"])])).unwrap_err().to_string(), text);
+        world.up(stack([depending_on("b", &["c"]), service("c"), depending_on("d", &["a", "b", "c"])])).unwrap();
+    }
+}

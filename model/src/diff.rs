@@ -1,0 +1,127 @@
+//! Compares two service specs and reports the changes by Compose key. A spec field without a key is a compile error.
+
+use crate::{ContainerSpec, LoadBalancingPolicy, NetworkMode, Placement, ServiceMode, ServiceSpec};
+
+macro_rules! changed_keys {
+    ($type:ident, $before:expr, $after:expr, $($field:ident: $word:literal),+ $(; $($rest:ident),+)?) => {{
+        let $type { $($field,)+ $($($rest: _,)+)? } = $before;
+        let mut words = Vec::new();
+        $(if *$field != $after.$field {
+            words.push($word);
+        })+
+        words
+    }};
+}
+
+/// A Compose key whose value differs between two service specs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FieldDiff {
+    /// The key as written in a Compose file.
+    pub key: &'static str,
+    /// The old and new value. Set only for the image and the replica count, because other values may be secret.
+    pub values: Option<(String, String)>,
+}
+
+impl FieldDiff {
+    /// Creates a diff that names the key but omits its values.
+    pub fn key_only(key: &'static str) -> Self {
+        Self { key, values: None }
+    }
+}
+
+impl ServiceSpec {
+    /// Returns the keys that differ between `self` and `after`, without duplicates.
+    pub fn differences(&self, after: &Self) -> Vec<FieldDiff> {
+        let mut words = changed_keys!(
+            ServiceSpec, self, after,
+            name: "name", labels: "deploy.labels", stack: "stack", mode: "deploy.replicas", container_name: "container_name",
+            container_prefix: "container_name", ports: "ports", endpoint_mode: "deploy.endpoint_mode",
+            depends_on: "depends_on", step_of: "pre_start", update: "deploy.update_config",
+            rollback: "deploy.rollback_config", force_update: "force", singleton: "x-orca-singleton";
+            container, network, placement, balancing
+        );
+        words.extend(container(&self.container, &after.container));
+        words.extend(network(&self.network, &after.network));
+        words.extend(placement(&self.placement, &after.placement));
+        words.extend(changed_keys!(
+            LoadBalancingPolicy, &self.balancing, &after.balancing,
+            affinity: "deploy.x-orca-affinity", local_first: "deploy.x-orca-prefer"
+        ));
+        let mut found: Vec<FieldDiff> = Vec::new();
+        for key in words {
+            let values = match key {
+                "image" => Some((self.container.image.clone(), after.container.image.clone())),
+                "deploy.replicas" => Some((self.mode.display_replicas(), after.mode.display_replicas())),
+                _ => None,
+            };
+            if !found.iter().any(|known| known.key == key) {
+                found.push(FieldDiff { key, values });
+            }
+        }
+        found
+    }
+}
+
+/// The prefix of Compose's bookkeeping labels. They change whenever anything else changes, so diffs ignore them.
+const COMPOSE_LABEL_PREFIX: &str = "com.docker.compose.";
+
+fn container(before: &ContainerSpec, after: &ContainerSpec) -> Vec<&'static str> {
+    let labels = |spec: &ContainerSpec| {
+        let labels = spec.labels.clone().into_iter();
+        labels.filter(|(key, _)| !key.starts_with(COMPOSE_LABEL_PREFIX)).collect::<std::collections::BTreeMap<_, _>>()
+    };
+    let mut words = changed_keys!(
+        ContainerSpec, before, after,
+        image: "image", entrypoint: "entrypoint", command: "command", env: "environment", unset_env: "environment",
+        working_dir: "working_dir", user: "user", group_add: "group_add", hostname: "hostname", domainname: "domainname",
+        annotations: "annotations", tty: "tty", open_stdin: "stdin_open", stop_signal: "stop_signal",
+        stop_grace_period: "stop_grace_period", read_only: "read_only", privileged: "privileged", cap_add: "cap_add",
+        cap_drop: "cap_drop", security: "security_opt", mounts: "volumes", secrets: "secrets", configs: "configs",
+        healthcheck: "healthcheck", extra_hosts: "extra_hosts", dns: "dns", dns_search: "dns_search",
+        dns_options: "dns_opt", sysctls: "sysctls", ulimits: "ulimits", shm_size: "shm_size", devices: "devices",
+        device_requests: "devices", resources: "deploy.resources", device_cgroup_rules: "device_cgroup_rules",
+        pid: "pid", ipc: "ipc", uts: "uts", userns: "userns_mode", cgroupns: "cgroup", cgroup_parent: "cgroup_parent",
+        runtime: "runtime", oom_score_adj: "oom_score_adj", restart: "deploy.restart_policy", log: "logging",
+        exposed: "expose", init: "init", post_start: "post_start", pre_stop: "pre_stop"; labels
+    );
+    words.extend((labels(before) != labels(after)).then_some("labels"));
+    words
+}
+
+fn network(before: &NetworkMode, after: &NetworkMode) -> Option<&'static str> {
+    (before != after).then_some("networks")
+}
+
+fn placement(before: &Placement, after: &Placement) -> Option<&'static str> {
+    // Ignore `platforms`, which is derived from the image.
+    let declared = Placement { platforms: after.platforms.clone(), ..before.clone() };
+    (declared != *after).then_some("deploy.placement")
+}
+
+impl ServiceMode {
+    /// Returns the replica count for display, or the mode name for a global service.
+    pub fn display_replicas(self) -> String {
+        self.slots().map_or_else(|| self.as_str().to_owned(), |slots| slots.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn diff_lists_changed_keys_without_secret_values() {
+        let before = ServiceSpec { name: "web".into(), ..ServiceSpec::default() };
+        let mut after = before.clone();
+        assert!(before.differences(&after).is_empty());
+        after.container.env.insert("PASSWORD".into(), "tiger".into());
+        after.container.image = "b".into();
+        after.mode = ServiceMode::Replicated { replicas: 3 };
+        after.placement.max_replicas = 1;
+        let found = before.differences(&after);
+        let keys: Vec<&str> = found.iter().map(|difference| difference.key).collect();
+        assert_eq!(keys, ["deploy.replicas", "image", "environment", "deploy.placement"]);
+        assert_eq!(found[0].values, Some(("1".into(), "3".into())));
+        assert!(!format!("{found:?}").contains("tiger"));
+    }
+}

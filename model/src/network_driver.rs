@@ -1,0 +1,285 @@
+//! Network drivers (bridge, macvlan, ipvlan) and their options.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::endpoint_options::is_valid_interface_name;
+
+/// The `bridge` driver option that selects routed containers (`l3`, the default) or a Linux bridge (`l2`).
+const LINK: &str = "orca.link";
+const MTU: &str = "com.docker.network.driver.mtu";
+const BRIDGE_NAME: &str = "com.docker.network.bridge.name";
+const ICC: &str = "com.docker.network.bridge.enable_icc";
+const MASQUERADE: &str = "com.docker.network.bridge.enable_ip_masquerade";
+const PARENT: &str = "parent";
+const MACVLAN_MODE: &str = "macvlan_mode";
+const IPVLAN_MODE: &str = "ipvlan_mode";
+const IPVLAN_FLAG: &str = "ipvlan_flag";
+const HOST_BINDING: &str = "com.docker.network.bridge.host_binding_ipv4";
+const ENCRYPTED: &str = "encrypted";
+
+/// The mechanism that connects containers to a network.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum NetworkDriver {
+    /// Each container has a veth pair, and the host routes between them.
+    #[default]
+    Routed,
+    /// All containers are attached to one Linux bridge, so broadcast and multicast work.
+    Bridge {
+        /// An alias for the bridge interface. Orca generates the interface's actual name.
+        name: Option<String>,
+    },
+    /// Each container has a macvlan interface on a host interface, and is part of that interface's network.
+    Macvlan {
+        /// The host interface. A missing `NAME.ID` is created as a VLAN subinterface of `NAME`.
+        parent: String,
+        mode: MacvlanMode,
+    },
+    /// Like `Macvlan`, but the containers share the MAC address of the host interface.
+    Ipvlan {
+        /// The host interface, as for `Macvlan`.
+        parent: String,
+        mode: IpvlanMode,
+        flag: IpvlanFlag,
+    },
+}
+
+impl NetworkDriver {
+    /// Returns the parent interface of a macvlan or ipvlan network. Container traffic on such a network bypasses the
+    /// host.
+    pub fn parent(&self) -> Option<&str> {
+        match self {
+            Self::Routed | Self::Bridge { .. } => None,
+            Self::Macvlan { parent, .. } | Self::Ipvlan { parent, .. } => Some(parent),
+        }
+    }
+
+    /// Returns whether ipvlan routes the traffic (L3 modes), so that containers need no gateway on the link.
+    pub const fn is_ipvlan_l3(&self) -> bool {
+        matches!(self, Self::Ipvlan { mode: IpvlanMode::L3 | IpvlanMode::L3s, .. })
+    }
+}
+
+/// The layer at which ipvlan demultiplexes traffic for the interfaces of one parent (`linux/if_link.h`).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum IpvlanMode {
+    #[default]
+    L2,
+    L3,
+    L3s,
+}
+
+/// The isolation between the ipvlan interfaces of one parent.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum IpvlanFlag {
+    #[default]
+    Bridge,
+    Private,
+    Vepa,
+}
+
+/// The isolation between the macvlan interfaces of one parent (`linux/if_link.h`).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum MacvlanMode {
+    Private,
+    Vepa,
+    #[default]
+    Bridge,
+    Passthru,
+}
+
+/// The parsed driver options of a network.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct DriverOptions {
+    pub link: NetworkDriver,
+    /// The MTU in bytes.
+    pub mtu: Option<u32>,
+    /// Whether inter-container communication is disabled, except through published ports.
+    pub disable_icc: bool,
+    /// Whether outbound traffic keeps its source address instead of being masqueraded.
+    pub disable_masquerade: bool,
+    /// The default host address for published ports.
+    pub host_binding: Option<IpAddr>,
+}
+
+/// The error returned for an unsupported or invalid network driver option.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("option {key}={value} is not supported: {reason}")]
+pub struct DriverOptionError {
+    pub key: String,
+    pub value: String,
+    /// The reason for the rejection, or the expected value.
+    pub reason: &'static str,
+}
+
+impl DriverOptions {
+    /// Parses the options of a network driver.
+    ///
+    /// # Errors
+    /// Returns an error that names the first option that is invalid or would have no effect.
+    pub fn parse(driver: &str, options: &BTreeMap<String, String>) -> Result<Self, DriverOptionError> {
+        let mut parsed = Self::default();
+        if driver == "macvlan" {
+            parsed.link = NetworkDriver::Macvlan { parent: String::new(), mode: MacvlanMode::default() };
+        }
+        if driver == "ipvlan" {
+            let (mode, flag) = Default::default();
+            parsed.link = NetworkDriver::Ipvlan { parent: String::new(), mode, flag };
+        }
+        for (key, value) in options {
+            let reject = |reason| DriverOptionError { key: key.clone(), value: value.clone(), reason };
+            parsed.set_option(key, value).map_err(reject)?;
+        }
+        match &parsed.link {
+            link if link.parent() == Some("") => {
+                let reason = "this driver requires a parent interface on the host, such as parent=eth0";
+                Err(DriverOptionError { key: PARENT.into(), value: String::new(), reason })
+            }
+            NetworkDriver::Bridge { .. } if parsed.disable_icc => {
+                let reason = "containers on a Linux bridge cannot be isolated from each other; remove orca.link=l2";
+                Err(DriverOptionError { key: ICC.into(), value: "false".into(), reason })
+            }
+            _ => Ok(parsed),
+        }
+    }
+
+    fn set_option(&mut self, key: &str, value: &str) -> Result<(), &'static str> {
+        let flag = || value.parse::<bool>().map_err(|_| "expected true or false");
+        if let NetworkDriver::Macvlan { parent, mode } = &mut self.link {
+            match key {
+                PARENT if is_valid_interface_name(value) => value.clone_into(parent),
+                PARENT => return Err("expected an interface name"),
+                MACVLAN_MODE => {
+                    *mode = match value {
+                        "private" => MacvlanMode::Private,
+                        "vepa" => MacvlanMode::Vepa,
+                        "bridge" => MacvlanMode::Bridge,
+                        "passthru" => MacvlanMode::Passthru,
+                        _ => return Err("expected bridge, private, vepa or passthru"),
+                    }
+                }
+                MTU => return Err("macvlan interfaces inherit the MTU of their parent"),
+                _ => return Err("the macvlan driver supports only the options parent and macvlan_mode"),
+            }
+            return Ok(());
+        }
+        if let NetworkDriver::Ipvlan { parent, mode, flag } = &mut self.link {
+            match (key, value) {
+                (PARENT, _) if is_valid_interface_name(value) => value.clone_into(parent),
+                (PARENT, _) => return Err("expected an interface name"),
+                (IPVLAN_MODE, "l2") => *mode = IpvlanMode::L2,
+                (IPVLAN_MODE, "l3") => *mode = IpvlanMode::L3,
+                (IPVLAN_MODE, "l3s") => *mode = IpvlanMode::L3s,
+                (IPVLAN_MODE, _) => return Err("expected l2, l3 or l3s"),
+                (IPVLAN_FLAG, "bridge") => *flag = IpvlanFlag::Bridge,
+                (IPVLAN_FLAG, "private") => *flag = IpvlanFlag::Private,
+                (IPVLAN_FLAG, "vepa") => *flag = IpvlanFlag::Vepa,
+                (IPVLAN_FLAG, _) => return Err("expected bridge, private or vepa"),
+                (MTU, _) => return Err("ipvlan interfaces inherit the MTU of their parent"),
+                _ => return Err("the ipvlan driver supports only the options parent, ipvlan_mode and ipvlan_flag"),
+            }
+            return Ok(());
+        }
+        match key {
+            MTU => {
+                let mtu = value.parse().ok().filter(|mtu| (68..=65_535).contains(mtu));
+                self.mtu = Some(mtu.ok_or("expected a number from 68 to 65535")?);
+            }
+            ICC => self.disable_icc = !flag()?,
+            MASQUERADE => self.disable_masquerade = !flag()?,
+            HOST_BINDING => {
+                let address = value.parse().ok().filter(IpAddr::is_ipv4);
+                self.host_binding = Some(address.ok_or("expected an IPv4 address")?);
+            }
+            LINK => match (value, &self.link) {
+                ("l2", NetworkDriver::Routed) => self.link = NetworkDriver::Bridge { name: None },
+                ("l3", NetworkDriver::Bridge { .. }) => {
+                    return Err("a network with a named bridge interface must use l2");
+                }
+                ("l2" | "l3", _) => {}
+                _ => return Err("expected l2 or l3"),
+            },
+            // A bridge name implies a Linux bridge (`l2`).
+            BRIDGE_NAME if is_valid_interface_name(value) => {
+                self.link = NetworkDriver::Bridge { name: Some(value.to_owned()) }
+            }
+            // Traffic between nodes is always encrypted. Docker also ignores the value of this option.
+            ENCRYPTED => {}
+            BRIDGE_NAME => return Err("expected an interface name of 1 to 15 letters, digits, '-', '_' or '.'"),
+            _ => return Err("this option has no effect in Orca"),
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(driver: &str, options: &[(&str, &str)]) -> Result<DriverOptions, DriverOptionError> {
+        let options = options.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+        DriverOptions::parse(driver, &options)
+    }
+
+    #[test]
+    fn driver_options_are_parsed_or_rejected_by_name() {
+        let parsed = parse("", &[(MTU, "1400"), (ICC, "false"), (MASQUERADE, "false"), (HOST_BINDING, "127.0.0.1")]);
+        let expected = DriverOptions {
+            link: NetworkDriver::Routed,
+            mtu: Some(1400),
+            disable_icc: true,
+            disable_masquerade: true,
+            host_binding: Some([127, 0, 0, 1].into()),
+        };
+        assert_eq!(parsed, Ok(expected));
+        for encrypted in ["", "true", "false"] {
+            let no_op = [(ICC, "true"), (MASQUERADE, "true"), (LINK, "l3"), (ENCRYPTED, encrypted)];
+            assert_eq!(parse("overlay", &no_op), Ok(DriverOptions::default()));
+        }
+        for (key, value) in [
+            (MTU, "7"),
+            (ICC, "yes"),
+            (HOST_BINDING, "::1"),
+            (LINK, "l7"),
+            (BRIDGE_NAME, "a bridge"),
+            ("com.docker.network.bridge.trusted_host_interfaces", "eth0"),
+            ("parent", "eth0"),
+        ] {
+            assert!(parse("", &[(key, value)]).unwrap_err().to_string().contains(key), "{key}");
+        }
+    }
+
+    #[test]
+    fn driver_and_options_select_link_type() {
+        let link = |driver, options: &[(&str, &str)]| parse(driver, options).map(|parsed| parsed.link);
+        assert_eq!(link("", &[(LINK, "l2")]), Ok(NetworkDriver::Bridge { name: None }));
+        let named = NetworkDriver::Bridge { name: Some("br7".into()) };
+        assert_eq!(link("", &[(BRIDGE_NAME, "br7")]), Ok(named.clone()));
+        assert_eq!(link("", &[(BRIDGE_NAME, "br7"), (LINK, "l2")]), Ok(named));
+        let macvlan = |mode| Ok(NetworkDriver::Macvlan { parent: "eth0.7".into(), mode });
+        assert_eq!(link("macvlan", &[(PARENT, "eth0.7")]), macvlan(MacvlanMode::Bridge));
+        assert_eq!(link("macvlan", &[(PARENT, "eth0.7"), (MACVLAN_MODE, "vepa")]), macvlan(MacvlanMode::Vepa));
+        let ipvlan = |mode, flag| Ok(NetworkDriver::Ipvlan { parent: "eth0.7".into(), mode, flag });
+        assert_eq!(link("ipvlan", &[(PARENT, "eth0.7")]), ipvlan(IpvlanMode::L2, IpvlanFlag::Bridge));
+        let options = [(PARENT, "eth0.7"), (IPVLAN_MODE, "l3s"), (IPVLAN_FLAG, "vepa")];
+        assert_eq!(link("ipvlan", &options), ipvlan(IpvlanMode::L3s, IpvlanFlag::Vepa));
+        for (driver, options, expected_text) in [
+            ("ipvlan", &[][..], "parent=eth0"),
+            ("ipvlan", &[(PARENT, "eth0"), (IPVLAN_MODE, "l4")], "ipvlan_mode"),
+            ("ipvlan", &[(PARENT, "eth0"), (IPVLAN_FLAG, "odd")], "ipvlan_flag"),
+            ("ipvlan", &[(PARENT, "eth0"), (MACVLAN_MODE, "bridge")], "macvlan_mode"),
+            ("macvlan", &[][..], "parent=eth0"),
+            ("macvlan", &[(PARENT, "eth0"), (MACVLAN_MODE, "odd")], "macvlan_mode"),
+            ("macvlan", &[(PARENT, "eth0"), (MTU, "1400")], "mtu"),
+            ("", &[(LINK, "l2"), (ICC, "false")], "enable_icc"),
+            ("", &[(BRIDGE_NAME, "br7"), (LINK, "l3")], "orca.link"),
+        ] {
+            assert!(link(driver, options).unwrap_err().to_string().contains(expected_text), "{expected_text}");
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! The configuration and status of rolling updates.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Timestamp;
+use crate::cluster::string_enum;
+
+/// The settings of a rolling update or rollback.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct UpdateConfig {
+    /// The number of tasks to update simultaneously. 0 updates all of them together.
+    pub parallelism: u32,
+    /// The delay between a new task running and the replacement of the next task.
+    pub delay: Duration,
+    /// The action to take when failures exceed `max_failure_ratio`.
+    pub failure_action: FailureAction,
+    /// The time for which new tasks are monitored after the last of them starts running.
+    pub monitor: Duration,
+    /// The tolerated fraction of failed tasks, in millionths.
+    pub max_failure_ratio: u32,
+    /// Whether the old task stops before the new one starts, or after.
+    pub order: UpdateOrder,
+}
+
+impl Default for UpdateConfig {
+    fn default() -> Self {
+        Self {
+            parallelism: 1,
+            delay: Duration::ZERO,
+            failure_action: FailureAction::Pause,
+            monitor: Duration::from_secs(5),
+            max_failure_ratio: 0,
+            order: UpdateOrder::StopFirst,
+        }
+    }
+}
+
+/// The action to take when an update fails.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum FailureAction {
+    /// Pause the update and leave the remaining tasks unchanged.
+    #[default]
+    Pause,
+    /// Continue the update.
+    Continue,
+    /// Roll back to the previous spec.
+    Rollback,
+}
+
+/// The order in which an update stops the old task and starts the new one.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum UpdateOrder {
+    /// Start the new task after the old one has stopped.
+    #[default]
+    StopFirst,
+    /// Stop the old task once the new one can receive traffic.
+    StartFirst,
+}
+
+string_enum!(
+    FailureAction,
+    "pause, continue or rollback",
+    Pause = "pause",
+    Continue = "continue",
+    Rollback = "rollback"
+);
+string_enum!(UpdateOrder, "stop-first or start-first", StopFirst = "stop-first", StartFirst = "start-first");
+
+/// The status of a rolling update.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UpdateStatus {
+    pub state: UpdateState,
+    pub started_at: Timestamp,
+    pub completed_at: Timestamp,
+    /// A human-readable explanation of the state.
+    pub message: String,
+}
+
+impl UpdateStatus {
+    /// Returns the status of an update or rollback that starts at `now`.
+    pub fn started(state: UpdateState, now: Timestamp) -> Self {
+        let message = if state == UpdateState::Updating { "update in progress" } else { "rollback in progress" };
+        Self { state, started_at: now, completed_at: Timestamp::NEVER, message: message.into() }
+    }
+}
+
+/// The state of a rolling update.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum UpdateState {
+    /// The update is in progress.
+    #[default]
+    Updating,
+    /// The update is paused because too many tasks failed. A user must intervene.
+    Paused,
+    /// All tasks use the new spec.
+    Completed,
+    /// A rollback is in progress.
+    RollbackStarted,
+    /// The rollback is paused because too many tasks failed.
+    RollbackPaused,
+    /// All tasks use the previous spec again.
+    RollbackCompleted,
+}
+
+string_enum!(
+    UpdateState,
+    "an update state",
+    Updating = "updating",
+    Paused = "paused",
+    Completed = "completed",
+    RollbackStarted = "rollback_started",
+    RollbackPaused = "rollback_paused",
+    RollbackCompleted = "rollback_completed"
+);
+
+impl UpdateState {
+    /// Returns whether an update or rollback is currently replacing tasks.
+    pub fn is_in_progress(self) -> bool {
+        matches!(self, Self::Updating | Self::RollbackStarted)
+    }
+
+    /// Returns whether the update or rollback is paused and needs user action.
+    pub fn is_paused(self) -> bool {
+        matches!(self, Self::Paused | Self::RollbackPaused)
+    }
+
+    /// Returns whether this is one of the rollback states.
+    pub fn is_rollback(self) -> bool {
+        matches!(self, Self::RollbackStarted | Self::RollbackPaused | Self::RollbackCompleted)
+    }
+}

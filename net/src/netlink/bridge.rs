@@ -1,0 +1,219 @@
+//! Interfaces that the containers of a network share: a Linux bridge, or the parent interface of a macvlan or ipvlan
+//! network.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use model::NetworkDriver as NetworkLink;
+
+use super::message::Batch;
+use super::rtnetlink;
+use super::socket::Netlink;
+use super::{addresses_of, netns, remove_device, sysctl, sysctl_if_present};
+use crate::Error;
+use crate::plan::{AttachmentPlan, Family, NetworkPlan, NodeKey};
+
+/// Creates or updates the bridge or VLAN parent interface of a network. Returns the name of the VLAN interface if one
+/// was created.
+pub fn ensure_link(key: &NodeKey, network: &NetworkPlan) -> Result<Option<String>, Error> {
+    match &network.link {
+        NetworkLink::Routed => Ok(None),
+        NetworkLink::Bridge { name } => ensure_bridge(key, network, name.as_deref()).map(|()| None),
+        NetworkLink::Macvlan { parent, .. } | NetworkLink::Ipvlan { parent, .. } => {
+            Ok(ensure_parent(key, parent)?.then(|| parent.clone()))
+        }
+    }
+}
+
+fn ensure_bridge(key: &NodeKey, network: &NetworkPlan, name: Option<&str>) -> Result<(), Error> {
+    let device = key.bridge(network.id);
+    let socket = Netlink::route()?;
+    let mut batch = Batch::default();
+    let exists = rtnetlink::find(&socket, &device)?;
+    if exists.is_none() {
+        rtnetlink::create_bridge(&mut batch, &device, network.mtu);
+        socket.execute(&batch, &[])?;
+    }
+    let bridge = rtnetlink::find(&socket, &device)?.ok_or_else(|| Error::NoDevice { name: device.clone() })?;
+    if let Some(name) = name {
+        let mut batch = Batch::default();
+        rtnetlink::add_altname(&mut batch, bridge.index, name);
+        // An existing bridge already has the name.
+        let tolerated: &[i32] = if exists.is_some() { &[libc::EEXIST] } else { &[] };
+        socket.execute(&batch, tolerated).inspect_err(|_| {
+            // Do not remove an existing bridge, because containers are attached to it.
+            if exists.is_none() {
+                let _ = remove_device(&device);
+            }
+        })?;
+    }
+    let has_ipv6 = network.subnet(Family::V6).is_some();
+    // Never accept router advertisements from a container.
+    for parameter in ["accept_ra", "accept_dad"] {
+        sysctl_if_present(&format!("net/ipv6/conf/{device}/{parameter}"), "0")?;
+    }
+    sysctl_if_present(&format!("net/ipv6/conf/{device}/disable_ipv6"), if has_ipv6 { "0" } else { "1" })?;
+    let mut batch = Batch::default();
+    for address in addresses_of(&socket, bridge.index)? {
+        if !network.subnets.iter().any(|side| side.gateway == address) && !super::dump::is_link_local(address) {
+            // The address is left over from an earlier configuration of the network.
+            rtnetlink::remove_address(&mut batch, bridge.index, address);
+        }
+    }
+    for side in &network.subnets {
+        let (address, prefix) = (side.gateway, side.subnet.prefix());
+        let (index, mark) = (bridge.index, None);
+        rtnetlink::add_address(
+            &mut batch,
+            &rtnetlink::Address { index, address, prefix, scope: 0, mark, no_prefix_route: false },
+        );
+    }
+    rtnetlink::configure(&mut batch, bridge.index, &super::attach::HOST_SIDE_CONF);
+    rtnetlink::set_up(&mut batch, bridge.index);
+    socket.execute(&batch, &[libc::EEXIST, libc::EADDRNOTAVAIL])
+}
+
+/// Ensures that the parent interface of a macvlan or ipvlan network exists. A missing parent named `DEVICE.ID` is
+/// created as a VLAN interface, and is marked so that it is removed with its network. Returns whether the parent was
+/// created.
+pub fn ensure_parent(key: &NodeKey, parent: &str) -> Result<bool, Error> {
+    let socket = Netlink::route()?;
+    if rtnetlink::find(&socket, parent)?.is_some() {
+        return Ok(false);
+    }
+    let absent = || Error::NoDevice { name: parent.into() };
+    let (base, id) = parse_vlan_name(parent).ok_or_else(absent)?;
+    let base = rtnetlink::find(&socket, base)?.ok_or_else(absent)?;
+    let mut batch = Batch::default();
+    rtnetlink::create_vlan(&mut batch, parent, base.index, id);
+    socket.execute(&batch, &[])?;
+    let created = rtnetlink::find(&socket, parent)?.ok_or_else(absent)?;
+    let mut batch = Batch::default();
+    rtnetlink::set_alias(&mut batch, created.index, &key.alias());
+    rtnetlink::set_up(&mut batch, created.index);
+    socket.execute(&batch, &[])?;
+    Ok(true)
+}
+
+/// Parses a name such as `eth0.10` into the base interface and the VLAN ID.
+fn parse_vlan_name(name: &str) -> Option<(&str, u16)> {
+    let (base, id) = name.rsplit_once('.')?;
+    Some((base, id.parse().ok().filter(|id| (1..4095).contains(id))?))
+}
+
+/// Creates a container's macvlan or ipvlan interface on the network's parent, or reuses the existing one. The interface
+/// gets an alias, so that the next daemon can distinguish it from interfaces that the container created.
+pub(super) fn attach_on_parent(
+    key: &NodeKey,
+    parent: &str,
+    network: &NetworkPlan,
+    attachment: &AttachmentPlan,
+) -> Result<(), Error> {
+    use std::os::fd::AsFd;
+    let namespace = netns::open(&attachment.netns)?;
+    let inside = netns::within_file(&attachment.netns, &namespace, Netlink::route)?;
+    let outside = Netlink::route()?;
+    let parent_device = rtnetlink::find(&outside, parent)?.ok_or_else(|| Error::NoDevice { name: parent.into() })?;
+    let found = rtnetlink::find(&inside, &attachment.interface)?;
+    let is_ours = found.as_ref().is_some_and(|device| device.peer == Some(parent_device.index));
+    if !is_ours {
+        if found.is_some() {
+            remove_inside(&inside, &attachment.interface)?;
+        }
+        let peer = rtnetlink::Peer { name: &attachment.interface, netns: namespace.as_fd(), mac: attachment.mac };
+        let mut batch = Batch::default();
+        match &network.link {
+            NetworkLink::Macvlan { mode, .. } => {
+                rtnetlink::create_macvlan(&mut batch, &peer, parent_device.index, *mode)
+            }
+            NetworkLink::Ipvlan { mode, flag, .. } => {
+                rtnetlink::create_ipvlan(&mut batch, &peer, parent_device.index, *mode, *flag);
+            }
+            NetworkLink::Routed | NetworkLink::Bridge { .. } => {}
+        }
+        outside.execute(&batch, &[])?;
+    }
+    let result = mark(key, &inside, &attachment.interface)
+        .and_then(|()| super::attach::set_up_inside(&inside, network, attachment));
+    result.inspect_err(|_| {
+        // Do not remove an interface that already existed, because it is in use.
+        if !is_ours {
+            let _ = remove_inside(&inside, &attachment.interface);
+        }
+    })
+}
+
+fn mark(key: &NodeKey, inside: &Netlink, interface: &str) -> Result<(), Error> {
+    let device = rtnetlink::find(inside, interface)?.ok_or_else(|| Error::NoDevice { name: interface.into() })?;
+    let mut batch = Batch::default();
+    rtnetlink::set_alias(&mut batch, device.index, &key.alias());
+    inside.execute(&batch, &[])
+}
+
+/// Checks that the kernel can create an ipvlan interface on `parent`, by creating and removing one.
+///
+/// # Errors
+/// Fails if `parent` does not exist or the kernel rejects the interface.
+pub fn try_ipvlan(parent: &str, link: &NetworkLink) -> Result<(), Error> {
+    let NetworkLink::Ipvlan { mode, flag, .. } = link else { return Ok(()) };
+    let socket = Netlink::route()?;
+    let index = rtnetlink::find(&socket, parent)?.ok_or_else(|| Error::NoDevice { name: parent.into() })?.index;
+    let name = format!("orcatry{index}");
+    let mut batch = Batch::default();
+    rtnetlink::create_ipvlan_here(&mut batch, &name, index, *mode, *flag);
+    rtnetlink::remove(&mut batch, &name);
+    socket.execute(&batch, &[])
+}
+
+/// Removes Orca's interfaces that are not in `desired` from a container. They remain if an earlier daemon was killed
+/// before it detached them.
+pub fn remove_stale_interfaces(key: &NodeKey, path: &Path, desired: &BTreeSet<String>) -> Result<(), Error> {
+    let Some(inside) = socket_in_netns(path)? else { return Ok(()) };
+    let (alias, mut stale) = (key.alias(), Vec::new());
+    super::dump::devices(&inside, |device| {
+        if device.alias.as_ref() == Some(&alias) && !desired.contains(&device.name) {
+            stale.push(device.name);
+        }
+    })?;
+    stale.iter().try_for_each(|name| remove_inside(&inside, name))
+}
+
+fn remove_inside(inside: &Netlink, interface: &str) -> Result<(), Error> {
+    let mut batch = Batch::default();
+    rtnetlink::remove(&mut batch, interface);
+    inside.execute(&batch, &[libc::ENODEV])
+}
+
+/// Removes a container's macvlan or ipvlan interface, which has no counterpart on the host. Succeeds if the interface
+/// does not exist.
+pub fn detach(path: &Path, interface: &str) -> Result<(), Error> {
+    match socket_in_netns(path)? {
+        Some(inside) => remove_inside(&inside, interface),
+        None => Ok(()),
+    }
+}
+
+/// Returns whether a container has an interface with this name. Returns `true` if its namespace no longer exists.
+pub fn container_has_device(path: &Path, interface: &str) -> Result<bool, Error> {
+    socket_in_netns(path)?.map_or(Ok(true), |inside| Ok(rtnetlink::find(&inside, interface)?.is_some()))
+}
+
+/// Opens a netlink socket in a container's namespace. Returns `None` if the namespace no longer exists.
+fn socket_in_netns(path: &Path) -> Result<Option<Netlink>, Error> {
+    match netns::within(path, Netlink::route) {
+        Ok(inside) => Ok(Some(inside)),
+        Err(Error::Netns { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        // The file exists but is no longer a namespace.
+        Err(Error::Netns { source, .. }) if source.raw_os_error() == Some(libc::EINVAL) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Enables IPv6 on an interface, without router advertisements or duplicate address detection. Must be called in the
+/// container's namespace.
+pub(super) fn enable_ipv6(interface: &str) -> Result<(), Error> {
+    for (parameter, value) in [("accept_ra", "0"), ("accept_dad", "0"), ("disable_ipv6", "0")] {
+        sysctl(&format!("net/ipv6/conf/{interface}/{parameter}"), value)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,374 @@
+//! Reads interfaces, addresses, routes and rules from the kernel with netlink dumps.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use model::IpSubnet;
+
+use super::message::{NLM_F_DUMP, attribute, read_text, read_u32};
+use super::rtnetlink::{
+    ADDRESS_HEADER_LEN, FRA_FWMARK, FRA_PRIORITY, GETADDR, GETLINK, GETROUTE, GETRULE, IFF_UP, IFLA_IFALIAS,
+    IFLA_IFNAME, IFLA_MASTER, LINK_HEADER_LEN, LOOPBACK, ROUTE_HEADER_LEN, ROUTE_PROTOCOL, RULE_HEADER_LEN,
+    family_number, link_header,
+};
+use super::socket::Netlink;
+use crate::Error;
+use crate::peers::ConntrackZone;
+use crate::plan::{Family, NodeKey, Observed};
+
+const IFA_ADDRESS: u16 = 1;
+const IFA_LOCAL: u16 = 2;
+const IFA_LABEL: u16 = 3;
+const IFA_RT_PRIORITY: u16 = 9;
+const IFF_POINTOPOINT: u32 = 0x10;
+
+/// Reads the interfaces, addresses and routes that are marked with this node's key.
+pub fn observe(key: &NodeKey) -> Result<Observed, Error> {
+    let socket = Netlink::route()?;
+    let mut observed = Observed::default();
+    let (prefix, alias) = (key.device_prefix(), key.alias());
+    let mut own_devices = BTreeMap::new();
+    let mut masters = Vec::new();
+    devices(&socket, |device| {
+        if device.name.starts_with(&prefix) {
+            own_devices.insert(device.index, device.name.clone());
+            masters.extend(device.master.map(|master| (device.name.clone(), master)));
+            if !device.is_up {
+                observed.down.insert(device.name.clone());
+            }
+            observed.devices.insert(device.name);
+        } else if device.alias.as_ref() == Some(&alias) {
+            if !device.is_up {
+                observed.down.insert(device.name.clone());
+            }
+            observed.aliased.insert(device.name);
+        }
+    })?;
+    let bridge = |(port, master): (String, u32)| Some((port, own_devices.get(&master)?.clone()));
+    observed.bridge_ports = masters.into_iter().filter_map(bridge).collect();
+    let (label, metric) = (key.address_label(), key.address_metric());
+    let is_ours = |found: &InterfaceAddress| match Family::of(found.address) {
+        Family::V4 => found.label == label,
+        Family::V6 => found.metric == Some(metric),
+    };
+    addresses(&socket, |found| {
+        if found.index == LOOPBACK && is_ours(&found) {
+            observed.loopback.insert(found.address);
+        } else if let Some(device) = own_devices.get(&found.index).filter(|_| !is_link_local(found.address)) {
+            observed.address_devices.insert(found.address, device.clone());
+        }
+    })?;
+    let rules = mark_rules(&socket, key)?;
+    let mesh = key.mesh_device();
+    routes(&socket, |payload| {
+        let Some(route) = OwnRoute::read(payload) else { return };
+        let zone_route = ConntrackZone::from_mark(route.table).map(|zone| (route.family, zone));
+        observed.mark_routes.extend(
+            zone_route.filter(|zone_route| own_devices.contains_key(&route.device) && rules.contains(zone_route)),
+        );
+        // Routes have no per-node marker. A route belongs to this node if its source address does.
+        let Some((to, source)) = route.destination.zip(route.source) else { return };
+        match own_devices.get(&route.device) {
+            None if route.device == LOOPBACK && observed.loopback.contains(&source) => {
+                observed.subnets.insert(to, source);
+            }
+            Some(device) if *device == mesh => {
+                observed.remote_routes.insert(to, source);
+            }
+            Some(device) if to.prefix() == Family::of(to.network()).width() => {
+                observed.address_devices.insert(to.network(), device.clone());
+            }
+            _ => {}
+        }
+    })?;
+    observed.mark_rules = rules.into_iter().map(|(_, zone)| zone).collect();
+    Ok(observed)
+}
+
+pub(super) fn is_link_local(address: IpAddr) -> bool {
+    matches!(address, IpAddr::V6(address) if address.is_unicast_link_local())
+}
+
+/// Returns the address family and zone of each fwmark rule of this node.
+fn mark_rules(socket: &Netlink, key: &NodeKey) -> Result<BTreeSet<(Family, ConntrackZone)>, Error> {
+    let mut found = BTreeSet::new();
+    for family in Family::ALL {
+        let header = header::<RULE_HEADER_LEN>(family);
+        let listed = socket.query(
+            "routing rules",
+            GETRULE,
+            NLM_F_DUMP,
+            &header,
+            |_| {},
+            |payload| {
+                let attributes = payload.get(RULE_HEADER_LEN..).unwrap_or_default();
+                let number = |kind| attribute(attributes, kind).and_then(|value| read_u32(value, 0));
+                let is_ours = number(FRA_PRIORITY) == Some(key.rule_priority());
+                let zone = number(FRA_FWMARK).filter(|_| is_ours).and_then(ConntrackZone::from_mark);
+                found.extend(zone.map(|zone| (family, zone)));
+            },
+        );
+        match listed {
+            // The kernel does not support IPv6.
+            Err(Error::KernelRejected { source, .. }) if source.raw_os_error() == Some(libc::EAFNOSUPPORT) => {}
+            other => other?,
+        }
+    }
+    Ok(found)
+}
+
+/// Returns the subnets that the host uses apart from this node's networks, each with its interface. A new network must
+/// not overlap them.
+///
+/// They consist of route destinations, the host's addresses and the next hops of its routes. Default routes and similar
+/// catch-all routes are excluded.
+pub fn host_subnets(key: &NodeKey) -> Result<Vec<(IpSubnet, String)>, Error> {
+    let socket = Netlink::route()?;
+    let (prefix, alias) = (key.device_prefix(), key.alias());
+    let mut others = BTreeMap::new();
+    devices(&socket, |device| {
+        if !device.name.starts_with(&prefix) && device.alias.as_ref() != Some(&alias) {
+            others.insert(device.index, device);
+        }
+    })?;
+    let (mut found, mut hops) = (Vec::new(), Vec::new());
+    routes(&socket, |payload| {
+        let Some(route) = ForeignRoute::read(payload) else { return };
+        let has_gateway =
+            route.via.is_some() || others.get(&route.device).is_some_and(|device| device.is_point_to_point);
+        found.extend(
+            (!is_catch_all_route(&route.destination, has_gateway)).then_some((route.destination, route.device)),
+        );
+        hops.extend(route.via.map(|hop| (hop, route.device)));
+    })?;
+    // Skip loopback addresses, which any program may choose freely.
+    addresses(&socket, |at| hops.extend((at.index != LOOPBACK).then_some((at.address, at.index))))?;
+    let hops = hops.into_iter().filter(|(address, _)| !is_link_local(*address));
+    found.extend(hops.filter_map(|(address, device)| Some((super::rtnetlink::host_subnet(address).ok()?, device))));
+    let named = |(subnet, device): (IpSubnet, u32)| Some((subnet, others.get(&device)?.name.clone()));
+    Ok(found.into_iter().filter_map(named).collect())
+}
+
+/// Returns whether a route is a catch-all like the default route. That is the case for a prefix of /8 or shorter, and
+/// for a route through a gateway or point-to-point link that covers a whole private range, as corporate networks and
+/// VPNs use.
+fn is_catch_all_route(destination: &IpSubnet, has_gateway: bool) -> bool {
+    const PRIVATE: [([u8; 4], u8); 3] = [([10, 0, 0, 0], 8), ([172, 16, 0, 0], 12), ([192, 168, 0, 0], 16)];
+    let covers =
+        |(first, prefix): &([u8; 4], u8)| destination.prefix() <= *prefix && destination.contains(IpAddr::from(*first));
+    destination.prefix() <= 8 || has_gateway && PRIVATE.iter().any(covers)
+}
+
+/// Returns the interface of a route to exactly `destination` that Orca did not create, if there is one.
+pub(super) fn foreign_route_device(socket: &Netlink, destination: IpSubnet) -> Result<Option<String>, Error> {
+    let mut found = None;
+    routes(socket, |payload| {
+        let route = ForeignRoute::read(payload).filter(|route| route.destination == destination);
+        found = found.or(route.map(|route| route.device));
+    })?;
+    let mut name = None;
+    devices(socket, |device| name = name.take().or((Some(device.index) == found).then_some(device.name)))?;
+    Ok(name)
+}
+
+/// Returns all addresses of the interface with this index.
+pub(super) fn addresses_of(socket: &Netlink, index: u32) -> Result<Vec<IpAddr>, Error> {
+    let mut all = Vec::new();
+    addresses(socket, |found| all.extend((found.index == index).then_some(found.address)))?;
+    Ok(all)
+}
+
+/// Returns all addresses of the named interface, or `None` if it does not exist.
+pub fn device_addresses(name: &str) -> Result<Option<Vec<IpAddr>>, Error> {
+    let socket = Netlink::route()?;
+    let device = super::rtnetlink::find(&socket, name)?;
+    device.map(|device| addresses_of(&socket, device.index)).transpose()
+}
+
+/// Returns the MTU of the interface that has `address`, or `None` if no interface has it.
+pub fn mtu_for_address(address: IpAddr) -> Result<Option<u32>, Error> {
+    let socket = Netlink::route()?;
+    let mut index = None;
+    addresses(&socket, |found| index = index.or((found.address == address).then_some(found.index)))?;
+    let Some(index) = index else { return Ok(None) };
+    let mut mtu = None;
+    // Query only this interface, because a node has two interfaces for each container.
+    socket.query(
+        "an interface",
+        GETLINK,
+        0,
+        &link_header(index, 0, 0),
+        |_| {},
+        |payload| {
+            let attributes = payload.get(LINK_HEADER_LEN..).unwrap_or_default();
+            mtu = attribute(attributes, super::rtnetlink::IFLA_MTU).and_then(|value| read_u32(value, 0));
+        },
+    )?;
+    Ok(mtu)
+}
+
+/// Returns all IP addresses of this host.
+pub fn local_addresses() -> Result<BTreeSet<IpAddr>, Error> {
+    let mut all = BTreeSet::new();
+    addresses(&Netlink::route()?, |found| {
+        all.insert(found.address);
+    })?;
+    Ok(all)
+}
+
+fn header<const LEN: usize>(family: Family) -> [u8; LEN] {
+    let mut header = [0; LEN];
+    if let Some(first) = header.first_mut() {
+        *first = family_number(family);
+    }
+    header
+}
+
+/// A network interface from a link dump.
+pub(super) struct Device {
+    pub(super) index: u32,
+    pub(super) name: String,
+    pub(super) alias: Option<String>,
+    pub(super) is_up: bool,
+    /// Whether the interface is a point-to-point link, as VPN interfaces are.
+    is_point_to_point: bool,
+    /// The index of the bridge that the interface is a port of.
+    master: Option<u32>,
+}
+
+/// Calls `each` for every network interface.
+pub(super) fn devices(socket: &Netlink, mut each: impl FnMut(Device)) -> Result<(), Error> {
+    socket.query(
+        "interfaces",
+        GETLINK,
+        NLM_F_DUMP,
+        &link_header(0, 0, 0),
+        |_| {},
+        |payload| {
+            let attributes = payload.get(LINK_HEADER_LEN..).unwrap_or_default();
+            let text = |kind| attribute(attributes, kind).map(read_text);
+            if let (Some(index), Some(flags), Some(name)) =
+                (read_u32(payload, 4), read_u32(payload, 8), text(IFLA_IFNAME))
+            {
+                let master = attribute(attributes, IFLA_MASTER).and_then(|value| read_u32(value, 0));
+                let is_point_to_point = flags & IFF_POINTOPOINT != 0;
+                each(Device {
+                    index,
+                    name,
+                    alias: text(IFLA_IFALIAS),
+                    is_up: flags & IFF_UP != 0,
+                    is_point_to_point,
+                    master,
+                });
+            }
+        },
+    )
+}
+
+/// An IP address from an address dump.
+pub(super) struct InterfaceAddress {
+    pub(super) index: u32,
+    pub(super) address: IpAddr,
+    label: String,
+    metric: Option<u32>,
+}
+
+pub(super) fn addresses(socket: &Netlink, mut each: impl FnMut(InterfaceAddress)) -> Result<(), Error> {
+    for family in Family::ALL {
+        socket.query(
+            "addresses",
+            GETADDR,
+            NLM_F_DUMP,
+            &header::<ADDRESS_HEADER_LEN>(family),
+            |_| {},
+            |payload| {
+                let attributes = payload.get(ADDRESS_HEADER_LEN..).unwrap_or_default();
+                let label = attribute(attributes, IFA_LABEL).map(read_text).unwrap_or_default();
+                let metric = attribute(attributes, IFA_RT_PRIORITY).and_then(|value| read_u32(value, 0));
+                // For IPv6, `IFA_LOCAL` is present only if the address has a peer address.
+                let value = attribute(attributes, IFA_LOCAL).or_else(|| attribute(attributes, IFA_ADDRESS));
+                if let (Some(index), Some(address)) = (read_u32(payload, 4), value.and_then(ip)) {
+                    each(InterfaceAddress { index, address, label, metric });
+                }
+            },
+        )?;
+    }
+    Ok(())
+}
+
+pub(super) fn routes(socket: &Netlink, mut each: impl FnMut(&[u8])) -> Result<(), Error> {
+    for family in Family::ALL {
+        let header = header::<ROUTE_HEADER_LEN>(family);
+        socket.query("routes", GETROUTE, NLM_F_DUMP, &header, |_| {}, &mut each)?;
+    }
+    Ok(())
+}
+
+fn ip(value: &[u8]) -> Option<IpAddr> {
+    let v4 = <[u8; 4]>::try_from(value).map(IpAddr::from);
+    v4.or_else(|_| <[u8; 16]>::try_from(value).map(IpAddr::from)).ok()
+}
+
+/// A route in the main table that Orca did not create.
+struct ForeignRoute {
+    destination: IpSubnet,
+    /// The next hop, or `None` if the destination is on-link.
+    via: Option<IpAddr>,
+    device: u32,
+}
+
+impl ForeignRoute {
+    /// Parses a route message. Skips link-local and multicast destinations, which every IPv6 interface has, and the
+    /// kernel's own IPv6 routes to loopback addresses.
+    fn read(payload: &[u8]) -> Option<Self> {
+        const TABLE_MAIN: u8 = 254;
+        const RTPROT_KERNEL: u8 = 2;
+        let header = payload.get(..ROUTE_HEADER_LEN)?;
+        let attributes = payload.get(ROUTE_HEADER_LEN..)?;
+        // A multipath route lists its next hops in `RTA_MULTIPATH`. Use the first one.
+        let hops = attribute(attributes, 9);
+        let device = attribute(attributes, 4).and_then(|value| read_u32(value, 0)).or_else(|| read_u32(hops?, 4))?;
+        if header[4] != TABLE_MAIN || header[5] == ROUTE_PROTOCOL || (header[5], device) == (RTPROT_KERNEL, LOOPBACK) {
+            return None;
+        }
+        let destination = attribute(attributes, 1).and_then(ip).unwrap_or(family_of(header)?.unspecified());
+        if matches!(destination, IpAddr::V6(v6) if v6.is_unicast_link_local() || v6.is_multicast()) {
+            return None;
+        }
+        Some(Self {
+            destination: IpSubnet::new(destination, header[1])?,
+            via: attribute(attributes, 5).or_else(|| attribute(hops?.get(8..)?, 5)).and_then(ip),
+            device,
+        })
+    }
+}
+
+/// Returns the address family in a route header.
+pub(super) fn family_of(header: &[u8]) -> Option<Family> {
+    Family::ALL.into_iter().find(|family| Some(&family_number(*family)) == header.first())
+}
+
+/// A route that Orca created.
+struct OwnRoute {
+    family: Family,
+    /// The destination, or `None` for a default route.
+    destination: Option<IpSubnet>,
+    source: Option<IpAddr>,
+    device: u32,
+    table: u32,
+}
+
+impl OwnRoute {
+    fn read(payload: &[u8]) -> Option<Self> {
+        let header = payload.get(..ROUTE_HEADER_LEN)?;
+        let attributes = payload.get(ROUTE_HEADER_LEN..)?;
+        if header[5] != ROUTE_PROTOCOL {
+            return None;
+        }
+        let family = family_of(header)?;
+        let number = |kind| attribute(attributes, kind).and_then(|value| read_u32(value, 0));
+        let address = |kind| attribute(attributes, kind).and_then(ip);
+        let destination = address(1).and_then(|address| IpSubnet::new(address, header[1]));
+        Some(Self { family, destination, source: address(7), device: number(4)?, table: number(15)? })
+    }
+}

@@ -1,0 +1,153 @@
+//! Detects and repairs drift between the kernel and the state that this node configured.
+
+use std::sync::atomic::Ordering;
+use std::sync::{MutexGuard, PoisonError};
+
+use super::{Network, Report, uses_ipv6};
+use crate::plan::{AttachmentPlan, Drift, DriftKind, Family, NetworkPlan, NodePlan, Observed, drift};
+use crate::{Error, netlink, nft};
+
+impl Network {
+    /// Returns whether another process may have changed this node's network state since the last comparison. Takes
+    /// microseconds and never blocks.
+    pub fn may_have_drifted(&self) -> bool {
+        let known = match &*self.loaded() {
+            Some(loaded) => loaded.generation,
+            None => return false,
+        };
+        let has_changes = self.monitor().as_ref().is_some_and(netlink::Monitor::has_changes);
+        has_changes || known.is_none() || nft::generation().ok() != known
+    }
+
+    /// Locks the netlink monitor, and tries to start it if it is not running yet.
+    pub(super) fn monitor(&self) -> MutexGuard<'_, Option<netlink::Monitor>> {
+        let mut watch = self.monitor.lock().unwrap_or_else(PoisonError::into_inner);
+        if watch.is_none() {
+            *watch = netlink::Monitor::open(&self.node_key).ok();
+        }
+        watch
+    }
+
+    /// Returns the external changes to the parts of this node's kernel state that `plan` still needs. Does not modify
+    /// the kernel state.
+    pub fn find_drift(&self, plan: &NodePlan) -> Result<Vec<Drift>, Error> {
+        let mut differences = self.link_drift(plan, &netlink::observe(&self.node_key)?);
+        differences.extend(self.table_drift()?);
+        Ok(differences)
+    }
+
+    /// Detects and repairs external changes to this node's kernel state, then applies the plan. Changes inside
+    /// container namespaces are left alone.
+    pub fn repair_drift(&self, plan: &NodePlan) -> Result<Report, Error> {
+        plan.validate()?;
+        let found = netlink::observe(&self.node_key)?;
+        let mut differences = self.link_drift(plan, &found);
+        if !differences.is_empty() {
+            self.invalidate_damaged(&found);
+        }
+        let mut firewall_report = Report::default();
+        let known = self.loaded().as_ref().map(|loaded| loaded.generation);
+        // Changes by iptables-legacy are not signalled, so its tables are always checked.
+        if known.is_some_and(|known| known != nft::generation().ok() || nft::has_legacy_tables()) {
+            self.check_host_firewall(&mut firewall_report);
+            let altered = self.table_drift()?;
+            if let Some(loaded) = &mut *self.loaded() {
+                loaded.current &= altered.is_empty();
+            }
+            differences.extend(altered);
+        }
+        *self.observed.lock().unwrap_or_else(PoisonError::into_inner) = Some(found);
+        let mut report = self.apply(plan)?;
+        report.forward_policy = firewall_report.forward_policy.or(report.forward_policy);
+        report.failures.append(&mut firewall_report.failures);
+        report.drift = differences;
+        Ok(report)
+    }
+
+    /// Returns the interfaces, addresses, routes and sysctls that differ from the state this process configured.
+    fn link_drift(&self, plan: &NodePlan, found: &Observed) -> Vec<Drift> {
+        let plan = &*self.effective_plan(plan);
+        let expected = self.observed.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let Some(expected) = expected else { return Vec::new() };
+        // Skip restarted containers, whose new interfaces have not been created yet.
+        let is_set_up = |attachment: &&AttachmentPlan| {
+            self.attached().get(&plan.device(attachment)).is_some_and(|(configured, _)| configured == *attachment)
+        };
+        let attachments: Vec<_> = plan.attachments.iter().filter(is_set_up).cloned().collect();
+        let desired = NodePlan { attachments, ..plan.clone() };
+        let mut expected = expected.intersection(&Observed::from_plan(&desired, &expected.aliased));
+        if !netlink::has_ipv6() {
+            expected.mark_routes.retain(|(family, _)| *family == Family::V4);
+        }
+        let mut all = drift(&self.node_key, &expected, found);
+        let forwarded = Family::ALL.into_iter().filter(|family| *family == Family::V4 || uses_ipv6(plan));
+        all.extend(forwarded.filter_map(netlink::disabled_forwarding_sysctl).map(|parameter| Drift {
+            kind: DriftKind::Sysctl,
+            message: format!("{} is 0, so no packets are forwarded to or from containers", parameter.replace('/', ".")),
+        }));
+        for attachment in &desired.attachments {
+            let network =
+                desired.network(attachment.network).filter(|network| !has_container_interface(attachment, network));
+            all.extend(network.map(|network| Drift {
+                kind: DriftKind::Device,
+                message: format!(
+                    "interface {} of container {} on network {} is missing",
+                    attachment.interface,
+                    attachment.container.short(),
+                    network.name
+                ),
+            }));
+        }
+        all
+    }
+
+    /// Returns the differences between this node's nftables tables and the loaded rules. If there are none, the tables
+    /// are not read again until the nftables generation changes.
+    fn table_drift(&self) -> Result<Vec<Drift>, Error> {
+        let mut loaded = self.loaded();
+        let Some(loaded) = loaded.as_mut().filter(|loaded| loaded.current) else { return Ok(Vec::new()) };
+        let generation = nft::generation()?;
+        if loaded.generation == Some(generation) {
+            return Ok(Vec::new());
+        }
+        let mut all = Vec::new();
+        for ruleset in loaded.rulesets() {
+            let chains = loaded.chains.get(&ruleset.table_family).cloned().unwrap_or_default();
+            let desired = nft::TableDump::expected(ruleset, chains);
+            all.extend(desired.differences(&nft::TableDump::read(ruleset)?, ruleset));
+        }
+        if nft::generation()? != generation {
+            // The tables changed while being read, so the result may be inconsistent. The next drift check reads them
+            // again.
+            return Ok(Vec::new());
+        }
+        loaded.generation = all.is_empty().then_some(generation);
+        Ok(all.into_iter().map(|message| Drift { kind: DriftKind::Filter, message }).collect())
+    }
+
+    /// Discards the cached configuration of everything that may be damaged, so that it is set up again.
+    fn invalidate_damaged(&self, found: &Observed) {
+        let is_intact = |device: &String, attachment: &AttachmentPlan, network: &NetworkPlan| match network.link {
+            model::NetworkDriver::Routed => {
+                attachment.addresses.iter().all(|address| found.address_devices.get(address) == Some(device))
+            }
+            model::NetworkDriver::Bridge { .. } => found.bridge_ports.contains_key(device),
+            model::NetworkDriver::Macvlan { .. } | model::NetworkDriver::Ipvlan { .. } => {
+                has_container_interface(attachment, network)
+            }
+        };
+        self.attached().retain(|device, (attachment, network)| {
+            !found.down.contains(device) && is_intact(device, attachment, network)
+        });
+        self.configured_links().clear();
+        *self.mesh_config() = None;
+        *self.ingress_config() = None;
+        self.reinject_ready.store(false, Ordering::Relaxed);
+    }
+}
+
+/// Returns whether a container still has its macvlan or ipvlan interface. Always returns `true` for other network
+/// drivers, whose interfaces are checked on the host.
+fn has_container_interface(attachment: &AttachmentPlan, network: &NetworkPlan) -> bool {
+    network.is_host_routed() || netlink::container_has_device(&attachment.netns, &attachment.interface).unwrap_or(true)
+}

@@ -1,0 +1,156 @@
+//! Reads iptables-legacy tables, which are not visible through nftables.
+//!
+//! The kernel returns the tables in the binary format in which iptables-legacy wrote them. See
+//! `linux/netfilter_ipv4/ip_tables.h` and `linux/netfilter_ipv6/ip6_tables.h`.
+
+use std::os::fd::{AsRawFd, OwnedFd};
+
+use rustix::net::{AddressFamily, SocketType, socket};
+
+use super::host_firewall::{FORWARD, UFW_REJECT_CHAINS, contains_bytes};
+use crate::netlink::message::read_text;
+
+/// `IPT_SO_GET_INFO` and `IPT_SO_GET_ENTRIES`. IPv6 uses the same numbers.
+const GET_INFO: libc::c_int = 64;
+const GET_ENTRIES: libc::c_int = 65;
+const INFO_LEN: usize = 84;
+/// Byte offsets: of the entries in the response, of the name in a target, and of a target's verdict or the name of the
+/// chain that it starts.
+const ENTRIES_OFFSET: usize = 40;
+const NAME_OFFSET: usize = 2;
+const VERDICT_OFFSET: usize = 32;
+/// The name of the target that marks the start of a user-defined chain.
+const CHAIN_START_TARGET: &str = "ERROR";
+/// The kernel's encoding of the drop verdict.
+const DROP: i32 = -1;
+
+struct LegacyFamily {
+    program: &'static str,
+    /// The file that lists the existing tables. Querying a table that is not listed would create it.
+    names_path: &'static str,
+    family: AddressFamily,
+    level: libc::c_int,
+    /// The offset of the `target_offset` field in an entry.
+    target_at: usize,
+}
+
+const FAMILIES: [LegacyFamily; 2] = [
+    LegacyFamily {
+        program: "iptables-legacy",
+        names_path: "/proc/thread-self/net/ip_tables_names",
+        family: AddressFamily::INET,
+        level: libc::SOL_IP,
+        target_at: 88,
+    },
+    LegacyFamily {
+        program: "ip6tables-legacy",
+        names_path: "/proc/thread-self/net/ip6_tables_names",
+        family: AddressFamily::INET6,
+        level: libc::SOL_IPV6,
+        target_at: 140,
+    },
+];
+
+/// The iptables-legacy `filter` table of one address family.
+pub(super) struct LegacyTable {
+    /// The command that manages the table.
+    pub program: &'static str,
+    /// The raw `IPT_SO_GET_INFO` response.
+    info: Vec<u8>,
+    entries: Vec<u8>,
+    target_at: usize,
+}
+
+impl LegacyTable {
+    /// Returns the existing tables. Skips a table that cannot be read, for example because it is being modified.
+    pub fn all() -> impl Iterator<Item = Self> {
+        FAMILIES.iter().filter_map(Self::read)
+    }
+
+    fn read(kind: &LegacyFamily) -> Option<Self> {
+        let names = std::fs::read_to_string(kind.names_path).ok()?;
+        names.lines().find(|name| *name == "filter")?;
+        let socket = socket(kind.family, SocketType::DGRAM, None).ok()?;
+        let info = query_table(&socket, kind.level, GET_INFO, INFO_LEN, None)?;
+        let size = read_u32(&info, INFO_LEN - 4)?;
+        let entries =
+            query_table(&socket, kind.level, GET_ENTRIES, ENTRIES_OFFSET + usize::try_from(size).ok()?, Some(size))?;
+        let entries = entries.get(ENTRIES_OFFSET..)?.to_vec();
+        Some(Self { program: kind.program, info, entries, target_at: kind.target_at })
+    }
+
+    /// Returns whether the built-in chain at `hook` has a drop policy.
+    pub fn drops(&self, hook: u32) -> bool {
+        let verdict = || {
+            // Skip the name, the valid hooks and five chain start offsets. The offsets of the chains' policies follow.
+            let policy = read_u32(&self.info, 32 + 4 + 20 + 4 * usize::try_from(hook).ok()?)?;
+            let policy = self.entries.get(usize::try_from(policy).ok()?..)?;
+            let target = u16::from_ne_bytes(policy.get(self.target_at..)?.first_chunk().copied()?);
+            read_u32(policy, usize::from(target) + VERDICT_OFFSET)
+        };
+        verdict().map(u32::cast_signed) == Some(DROP)
+    }
+
+    /// Returns the chain, if any, that blocks forwarded packets of interfaces with the name prefix `devices`.
+    ///
+    /// This is ufw's default reject chain, or `FORWARD` if its policy is drop and no rule mentions the interfaces.
+    pub fn blocking_chain(&self, devices: &str) -> Option<&'static str> {
+        let drops = || self.drops(FORWARD) && !contains_bytes(&self.entries, devices.as_bytes());
+        UFW_REJECT_CHAINS
+            .into_iter()
+            .find(|chain| self.rejects(chain, devices))
+            .or_else(|| drops().then_some("FORWARD"))
+    }
+
+    /// Returns whether a user-defined chain has a `REJECT` rule before any rule that mentions `devices`.
+    fn rejects(&self, chain: &str, devices: &str) -> bool {
+        let is = |target: &[u8], at: usize, name: &str| target.get(at..).is_some_and(|text| read_text(text) == name);
+        let starts_chain = |target: &[u8]| is(target, NAME_OFFSET, CHAIN_START_TARGET);
+        let remaining =
+            self.rules().skip_while(|(_, target)| !(starts_chain(target) && is(target, VERDICT_OFFSET, chain))).skip(1);
+        let mut own = remaining.take_while(|(_, target)| !starts_chain(target));
+        let names = |rule: &[u8]| contains_bytes(rule, devices.as_bytes());
+        own.find(|(rule, target)| names(rule) || is(target, NAME_OFFSET, "REJECT"))
+            .is_some_and(|(rule, _)| !names(rule))
+    }
+
+    /// Returns the rules of all chains, each with its target.
+    fn rules(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let mut rest = self.entries.as_slice();
+        std::iter::from_fn(move || {
+            let length = |at: usize| Some(usize::from(u16::from_ne_bytes(rest.get(at..)?.first_chunk().copied()?)));
+            let (target, entry_len) = (length(self.target_at)?, length(self.target_at + 2)?);
+            let (rule, remaining) = rest.split_at_checked(entry_len.max(1))?;
+            rest = remaining;
+            Some((rule, rule.get(target..)?))
+        })
+    }
+}
+
+/// Returns whether the host has an iptables-legacy `filter` table.
+pub(crate) fn has_legacy_tables() -> bool {
+    LegacyTable::all().next().is_some()
+}
+
+fn read_u32(bytes: &[u8], at: usize) -> Option<u32> {
+    bytes.get(at..)?.first_chunk().copied().map(u32::from_ne_bytes)
+}
+
+/// Queries the `filter` table with `getsockopt` and returns a response of `length` bytes. `size` is the size of the
+/// table's entries.
+fn query_table(
+    socket: &OwnedFd,
+    level: libc::c_int,
+    option: libc::c_int,
+    length: usize,
+    size: Option<u32>,
+) -> Option<Vec<u8>> {
+    let mut response = vec![0u8; length];
+    response.get_mut(..6)?.copy_from_slice(b"filter");
+    response.get_mut(32..36)?.copy_from_slice(&size.unwrap_or_default().to_ne_bytes());
+    let mut length = libc::socklen_t::try_from(length).ok()?;
+    // SAFETY: the kernel writes at most `length` bytes into the buffer, which has that length. Both outlive the call.
+    let result =
+        unsafe { libc::getsockopt(socket.as_raw_fd(), level, option, response.as_mut_ptr().cast(), &raw mut length) };
+    (result == 0).then_some(response)
+}

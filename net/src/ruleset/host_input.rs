@@ -1,0 +1,81 @@
+//! Rules that subject published ports to the host firewall's input chains (ADR 30). Pure.
+//!
+//! Input chains never see traffic that is forwarded to a container. So the first packet of each connection from outside
+//! keeps its destination and passes the input hook like a packet for a local program. After the host's last rule, a
+//! copy is re-injected through a veth pair and translated, and the original is dropped.
+//!
+//! A packet is re-injected at most once. The argument uses only interfaces, which a firewall cannot change, and no
+//! marks, conntrack state or chain order:
+//! 1. [`confine_copies`] lets a copy leave only through the veth pair or `lo`, so it can only arrive on one of these.
+//! 2. [`reinject_chain`] never copies a packet that arrived on one of these.
+
+use super::build::{chain, rule};
+use super::ports::PortSets;
+use super::{Action, Chain, Hook, Match, Rule, Set};
+use crate::plan::{Family, NodePlan};
+
+/// The published ports that have backends of the table's family.
+const FILTERED_PORTS: PortSets = PortSets(["host_filtered_at", "host_filtered"]);
+
+/// Returns the sets of host-filtered ports, or `None` if the host firewall is not used.
+pub(super) fn ports(family: Family, plan: &NodePlan) -> Option<[Set; 2]> {
+    let with_backends =
+        plan.ports.iter().filter(|port| port.serves_family(family) && !port.backends_of(family).is_empty());
+    plan.uses_host_firewall().then(|| FILTERED_PORTS.sets(with_backends))
+}
+
+/// Matches packets to a published port that come neither from a container nor from the host, and are not copies.
+fn from_outside(plan: &NodePlan) -> impl Iterator<Item = Vec<Match>> {
+    FILTERED_PORTS.either().into_iter().filter(|_| plan.uses_host_firewall()).map(|port| {
+        vec![
+            port,
+            Match::NotFromDevices(plan.node_key.device_prefix()),
+            Match::NotFromDevice(plan.node_key.reinject_rx_device()),
+            Match::NotFromDevice("lo".into()),
+            Match::LocalDestination(true),
+        ]
+    })
+}
+
+/// Returns the rules that skip DNAT for packets which the host firewall has not seen yet.
+pub(super) fn skip_dnat(plan: &NodePlan) -> impl Iterator<Item = Rule> {
+    from_outside(plan).map(|matches| rule("the host's own rules are asked first", matches, Action::Accept))
+}
+
+/// Returns the chain that re-injects packets which the host firewall has accepted.
+pub(super) fn reinject_chain(family: Family, plan: &NodePlan) -> Option<Chain> {
+    let with_backends = |matches: Vec<Match>| {
+        let duplicate =
+            Action::Duplicate { to: family.reinject_addresses()[0], device: plan.node_key.reinject_tx_device() };
+        let reinject = rule("the host lets it in: on to the container", matches.clone(), duplicate);
+        [reinject, rule("it was sent on", matches, Action::Drop)]
+    };
+    plan.uses_host_firewall()
+        .then(|| chain("host_accepted", Hook::LastInput, from_outside(plan).flat_map(with_backends).collect()))
+}
+
+/// Returns the chain that drops copies which policy routing sends to another interface, from where they could come
+/// back.
+///
+/// At the postrouting hook, the input interface of a copy is the device that `dup` named (Linux 5.5 and later). No
+/// route lookup follows that hook.
+pub(super) fn confine_copies(plan: &NodePlan) -> Option<Chain> {
+    let diverted = vec![
+        Match::FromDevice(plan.node_key.reinject_tx_device()),
+        Match::NotToDevice(plan.node_key.reinject_tx_device()),
+        Match::NotToDevice("lo".into()),
+    ];
+    let rules = vec![rule("a re-injected packet stays on this host", diverted, Action::Drop)];
+    plan.uses_host_firewall().then(|| chain("reinjected", Hook::LastPostrouting, rules))
+}
+
+/// Returns the rules that let DNAT apply to copies which arrive on `lo`.
+///
+/// A copy passes the output hook. If a rule of the host changes its mark there, the kernel routes it again by its
+/// destination, which is local. Unlike a veth pair, `lo` keeps the copy exempt from connection tracking.
+pub(super) fn track_rerouted(plan: &NodePlan) -> impl Iterator<Item = Rule> {
+    FILTERED_PORTS.either().into_iter().filter(|_| plan.uses_host_firewall()).map(|port| {
+        let matches = vec![Match::Untracked, Match::FromDevice("lo".into()), port, Match::RemoteSource];
+        rule("a re-injected packet that the host rerouted", matches, Action::Track)
+    })
+}

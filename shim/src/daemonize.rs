@@ -1,0 +1,124 @@
+//! Prepares the shim process before it touches a container: a new session, default signal dispositions, a private mount
+//! namespace and low allocator thresholds.
+
+use std::fs::{self, File};
+use std::os::fd::AsRawFd;
+
+use nix::mount::{MsFlags, mount};
+use nix::sched::{CloneFlags, unshare};
+use nix::sys::signal::{SigSet, SigmaskHow, Signal, sigprocmask};
+
+use crate::error::{Result, ShimError};
+
+/// Returns the signals that the shim blocks, either to read them from a signalfd or so that they cannot terminate it.
+/// Container processes clear the mask just before exec.
+pub fn blocked_signals() -> SigSet {
+    [
+        Signal::SIGCHLD,
+        Signal::SIGTERM,
+        Signal::SIGINT,
+        Signal::SIGHUP,
+        Signal::SIGQUIT,
+        Signal::SIGPIPE,
+        Signal::SIGUSR1,
+        Signal::SIGUSR2,
+        Signal::SIGALRM,
+    ]
+    .into_iter()
+    .collect()
+}
+
+/// Resets every signal to its default disposition and blocks [`blocked_signals`]. Rust ignores SIGPIPE and daemons may
+/// ignore other signals, all of which the container would otherwise inherit across exec.
+pub fn reset_signals() -> Result<()> {
+    // An all-zero kernel `struct sigaction` means SIG_DFL. The raw system call is needed because glibc's sigaction(3)
+    // rejects the two real-time signals that it reserves, which the parent may still have ignored.
+    let default = [0u64; 4];
+    for signal in 1..=64 {
+        // SAFETY: the struct is valid for reads, and SIG_DFL installs no handler. The call fails harmlessly for SIGKILL
+        // and SIGSTOP.
+        unsafe { libc::syscall(libc::SYS_rt_sigaction, signal, default.as_ptr(), std::ptr::null::<u64>(), 8usize) };
+    }
+    sigprocmask(SigmaskHow::SIG_SETMASK, Some(&blocked_signals()), None).map_err(ShimError::system("block signals"))
+}
+
+/// Starts a new session, becomes a subreaper and enters a new mount namespace that still receives the host's later
+/// mounts and unmounts. Requires root.
+pub fn detach_from_parent() -> Result<()> {
+    // setsid(2) fails if the process already leads a session, which is fine.
+    let _ = rustix::process::setsid();
+    nix::sys::prctl::set_child_subreaper(true).map_err(ShimError::system("become subreaper"))?;
+    // Processes in a container that the shim joins must not be able to trace the shim or open its file descriptors.
+    nix::sys::prctl::set_dumpable(false).map_err(ShimError::system("clear the dumpable flag"))?;
+    // A container that configures neither would otherwise inherit the daemon's supplementary groups and umask.
+    nix::unistd::setgroups(&[]).map_err(ShimError::system("drop supplementary groups"))?;
+    nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
+    unshare(CloneFlags::CLONE_NEWNS).map_err(ShimError::system("create a mount namespace"))?;
+    let propagation = MsFlags::MS_REC | MsFlags::MS_SLAVE;
+    mount(None::<&str>, "/", None::<&str>, propagation, None::<&str>)
+        .map_err(ShimError::system("make mounts private"))?;
+    std::env::set_current_dir("/").map_err(ShimError::io("enter", "/"))
+}
+
+/// Redirects standard input and standard error to `/dev/null`, so that the daemon's files and pipes are not kept open.
+/// Standard output is redirected by [`detach_stdout`] once the report has been written.
+pub fn detach_stdio() -> Result<()> {
+    let null = File::options().read(true).write(true).open("/dev/null").map_err(ShimError::io("open", "/dev/null"))?;
+    for fd in [0, 2] {
+        duplicate(&null, fd)?;
+    }
+    // Descriptors leaked by the daemon would otherwise stay open for as long as the container runs.
+    // SAFETY: close_range(2) only marks descriptors close-on-exec, and Rust code owns none of them at this point.
+    unsafe { libc::syscall(libc::SYS_close_range, 3u32, u32::MAX, libc::CLOSE_RANGE_CLOEXEC) };
+    Ok(())
+}
+
+/// Redirects standard output to `/dev/null`, so that the daemon reads end of file.
+pub fn detach_stdout() -> Result<()> {
+    let null = File::options().write(true).open("/dev/null").map_err(ShimError::io("open", "/dev/null"))?;
+    duplicate(&null, 1)
+}
+
+fn duplicate(file: &File, fd: i32) -> Result<()> {
+    // SAFETY: dup2(2) replaces one of the standard descriptors, which no Rust object owns.
+    match unsafe { libc::dup2(file.as_raw_fd(), fd) } {
+        -1 => Err(ShimError::system("redirect standard streams")(std::io::Error::last_os_error())),
+        _ => Ok(()),
+    }
+}
+
+/// Makes the allocator return large buffers to the kernel as soon as they are freed, because a shim is idle most of the
+/// time.
+pub fn tune_allocator() {
+    // SAFETY: mallopt(3) only sets allocator parameters, and this process is single-threaded.
+    unsafe {
+        libc::mallopt(libc::M_MMAP_THRESHOLD, 32 * 1024);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, 64 * 1024);
+    }
+}
+
+/// Returns freed memory to the kernel.
+pub fn trim_memory() {
+    // SAFETY: malloc_trim(3) may be called at any time.
+    unsafe { libc::malloc_trim(0) };
+}
+
+/// Returns the shim's `oom_score_adj`. libcontainer writes the container's value to the shim process, so the shim must
+/// restore the original afterwards.
+#[must_use]
+pub fn oom_score_adj() -> i64 {
+    fs::read_to_string("/proc/self/oom_score_adj").ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0)
+}
+
+/// Sets the `oom_score_adj` of the calling process.
+pub fn set_oom_score_adj(value: i64) {
+    // A failure only makes the shim a more likely target for the OOM killer.
+    let _ = fs::write("/proc/self/oom_score_adj", value.to_string());
+}
+
+/// Returns whether the shim has `CAP_SYS_RESOURCE`.
+#[must_use]
+pub fn may_lower_oom_score() -> bool {
+    rustix::thread::capabilities(None)
+        .is_ok_and(|sets| sets.effective.contains(rustix::thread::CapabilitySet::SYS_RESOURCE))
+}

@@ -1,0 +1,93 @@
+//! The final setup steps of a container's init process, which the shim performs instead of libcontainer.
+//!
+//! libcontainer would enter the working directory while the shim's descriptors are still open. It is therefore
+//! configured to run as root in `/` without a seccomp filter, and [`confine`] applies the real settings before the
+//! container counts as created.
+
+use std::collections::HashMap;
+use std::os::fd::RawFd;
+use std::rc::Rc;
+
+use libcontainer::workload::{Executor, ExecutorError, ExecutorSetEnvsError, ExecutorValidationError};
+use model::shim::{ErrorClass, ShimSpec};
+use oci_spec::runtime::{LinuxSeccomp, Process, Spec};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::command::{environment, execute, find};
+use super::confine::{LaunchError, confine};
+use super::descriptors::ShimDescriptors;
+use super::nested_mounts::NestedMounts;
+use crate::config::MountView;
+use crate::error_pipe;
+
+/// The settings of the init process that the shim applies instead of libcontainer.
+pub struct InitProcess {
+    process: Process,
+    seccomp: Option<LinuxSeccomp>,
+    nested: NestedMounts,
+}
+
+impl InitProcess {
+    /// Moves the init process's settings out of `config`. `mounts` are the resolved mounts of `config`.
+    ///
+    /// # Errors
+    /// Fails if `process` or `linux.seccomp` is malformed.
+    pub fn take(config: &mut Value, mounts: &[MountView], spec: &ShimSpec) -> serde_json::Result<Self> {
+        let process = Process::deserialize(&config["process"])?;
+        let seccomp = config["linux"].as_object_mut().and_then(|linux| linux.remove("seccomp"));
+        let seccomp = serde_json::from_value(seccomp.unwrap_or_default())?;
+        if let Some(rest) = config["process"].as_object_mut() {
+            // The result always contains HOME. Without it libcontainer calls getpwuid(3), which loads NSS modules from
+            // the image.
+            let env = environment(process.env().as_deref().unwrap_or_default());
+            rest.insert("env".into(), env.iter().map(|(name, value)| format!("{name}={value}")).collect());
+            rest.insert("cwd".into(), json!("/"));
+            rest.insert("user".into(), json!({"uid": 0, "gid": 0}));
+            rest.remove("capabilities");
+        }
+        Ok(Self { process, seccomp, nested: NestedMounts::stage(config, mounts, spec) })
+    }
+}
+
+/// The callbacks that libcontainer runs in the init process.
+#[derive(Clone)]
+pub struct InitExecutor {
+    pub init_process: Rc<InitProcess>,
+    /// The descriptors inherited from the shim.
+    pub inherited: Rc<ShimDescriptors>,
+    /// The write end of the error pipe.
+    pub error_pipe: RawFd,
+}
+
+impl InitExecutor {
+    fn prepare(&self) -> Result<(), LaunchError> {
+        let InitProcess { process, seccomp, nested } = self.init_process.as_ref();
+        nested.attach().map_err(|error| (ErrorClass::Runtime, error.to_string()))?;
+        let keep: Vec<RawFd> = self.inherited.new_sockets().chain([self.error_pipe]).collect();
+        // SAFETY: this is libcontainer's forked init process. It only uses its sockets until it executes or exits.
+        unsafe { confine(process, seccomp.as_ref(), &keep) }?;
+        find(process).map(drop)
+    }
+}
+
+impl Executor for InitExecutor {
+    /// Runs after pivot_root(2) and before the `startContainer` hooks, which execute binaries from the image.
+    fn validate(&self, _: &Spec) -> Result<(), ExecutorValidationError> {
+        self.prepare().map_err(|(class, message)| {
+            error_pipe::fail(self.error_pipe, class, &message);
+            ExecutorValidationError::ArgValidationError(message)
+        })
+    }
+
+    /// Does nothing: [`execute`] sets the variables, in their configured order.
+    fn setup_envs(&self, _: HashMap<String, String>) -> Result<(), ExecutorSetEnvsError> {
+        Ok(())
+    }
+
+    fn exec(&self, _: &Spec) -> Result<(), ExecutorError> {
+        let class = execute(&self.init_process.process, self.error_pipe);
+        // SAFETY: _exit(2) ends this forked process without running the parent's destructors.
+        unsafe { libc::_exit(i32::from(class.exit_code())) }
+    }
+}
