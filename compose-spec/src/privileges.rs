@@ -25,6 +25,7 @@ pub fn privileges(project: &Project) -> Vec<Privilege> {
     for service in project.all_services() {
         collector.owner = format!("service {}", service.name);
         collector.isolation(service);
+        collector.shared_namespaces(project, service);
         collector.mounts(service);
         collector.commands(service);
         if let Some(build) = service.node.get("build") {
@@ -97,8 +98,11 @@ impl PrivilegeCollector<'_> {
         }
         // `extra_hosts` opens the host's ports and cloud metadata addresses to a container (ADR 30).
         for key in ["cap_add", "device_cgroup_rules", "security_opt", "external_links", "extra_hosts"] {
-            let values = service.texts(key).filter(|value| !value.starts_with("no-new-privileges"));
-            values.for_each(|value| self.add(format!("{key}: {value}")));
+            let is_harmless = |value: &str| key == "security_opt" && value.starts_with("no-new-privileges");
+            service
+                .texts(key)
+                .filter(|value| !is_harmless(value))
+                .for_each(|value| self.add(format!("{key}: {value}")));
         }
         for device in service.list(&["devices"]) {
             self.add(format!("devices: {}", text(device, "source").or(device.as_str()).unwrap_or_default()));
@@ -110,6 +114,15 @@ impl PrivilegeCollector<'_> {
         let driver = service.node.get("logging").and_then(|logging| text(logging, "driver"));
         if let Some(driver) = driver.filter(|driver| !["json-file", "local", "none"].contains(driver)) {
             self.add(format!("logging driver: {driver}"));
+        }
+    }
+
+    /// `service:NAME` is looked up by container name. The file chooses that name, so it may be any container's.
+    fn shared_namespaces(&mut self, project: &Project, service: Service) {
+        for key in ["pid", "ipc"] {
+            if let Some(name) = service.text(key).and_then(|mode| mode.strip_prefix("service:")) {
+                self.add(format!("{key}: container:{}", project.first_container_name(name)));
+            }
         }
     }
 
@@ -149,10 +162,11 @@ impl PrivilegeCollector<'_> {
     fn build(&mut self, build: &Node) {
         let context = text(build, "context").unwrap_or(".");
         let others = entries(build, "additional_contexts").filter_map(|(_, context)| context.as_str());
+        let others = others.filter(|other| !other.starts_with("service:") && !other.starts_with("docker-image://"));
         for context in std::iter::once(context).chain(others) {
             if context.starts_with('/') || context == "." {
                 self.read("build context", context);
-            } else if !context.starts_with("service:") && !context.starts_with("docker-image://") {
+            } else {
                 // A remote repository is fetched with the user's credentials.
                 self.add(format!("build context: {context}"));
             }

@@ -164,6 +164,12 @@ impl Project {
         service.image().map_or_else(|| self.scoped_name(&[service.name]), str::to_owned)
     }
 
+    /// Returns the name of a service's first container: its `container_name`, or `PROJECT-SERVICE-1`.
+    pub fn first_container_name(&self, service: &str) -> String {
+        let chosen = self.any_service(service).and_then(|service| service.text("container_name"));
+        chosen.map_or_else(|| self.scoped_name(&[service, "1"]), str::to_owned)
+    }
+
     /// Joins the project name and `parts` with the project's separator.
     pub fn scoped_name(&self, parts: &[&str]) -> String {
         parts.iter().fold(self.name.clone(), |name, part| format!("{name}{}{part}", self.separator))

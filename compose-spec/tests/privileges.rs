@@ -133,6 +133,8 @@ fn each_privilege_of_a_service_is_listed() {
         ("extra_hosts: ['m:169.254.169.254']", "extra_hosts: m=169.254.169.254"),
         ("extra_hosts: {h: host-gateway}", "extra_hosts: h=host-gateway"),
         ("build: {context: ., extra_hosts: {h: host-gateway}}", "build.extra_hosts: h=host-gateway"),
+        ("extra_hosts: ['no-new-privileges:host-gateway']", "extra_hosts: no-new-privileges=host-gateway"),
+        ("build: 'service:x'", "build context: service:x"),
         ("build: .", "builds and tags: x"),
         ("build: /home/ann", "build context < /home/ann"),
         ("build: 'git@host:private.git'", "build context: git@host:private.git"),
@@ -145,6 +147,25 @@ fn each_privilege_of_a_service_is_listed() {
         let found = privileges(&format!("services: {{web: {{image: x, {attributes}}}}}"));
         assert!(found.contains(&format!("service web: {expected}")), "{attributes}: {found:?}");
     }
+}
+
+#[test]
+fn namespaces_of_a_service_are_listed_by_container_name() {
+    let text = "
+services:
+  decoy: {image: x, container_name: victim, scale: 0}
+  app: {image: x, pid: 'service:decoy', ipc: 'service:decoy'}
+";
+    assert_eq!(privileges(text), ["service app: pid: container:victim", "service app: ipc: container:victim"]);
+}
+
+#[test]
+fn an_empty_build_context_is_the_project_directory() {
+    let text = "services: {web: {build: {context: '', additional_contexts: {other: ''}}}}";
+    let project = load(&[("/app/compose.yaml", text)]).0.unwrap().project;
+    let files = Memory { files: &[], fetched: RefCell::default() };
+    let build = compose_spec::build(&project, project.service("web").unwrap(), &files).unwrap().unwrap();
+    assert_eq!((build.context.as_str(), build.contexts["other"].as_str()), ("/app", "/app"));
 }
 
 #[test]

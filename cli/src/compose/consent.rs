@@ -1,9 +1,9 @@
 //! Asks for confirmation before a project with remote Compose files (`oci://`, git) gets access to the user's
 //! variables, files or host privileges.
 //!
-//! Source: `checksForRemoteStack` in Docker Compose's `cmd/compose/options.go`. As in Compose, a project that needs
-//! none of these runs without a prompt. Orca also covers privileges and `include` or `extends` in a local file, and
-//! never prints the value of a variable.
+//! Source: `checksForRemoteStack` in Docker Compose's `cmd/compose/options.go`. Orca also lists privileges, covers
+//! `include` or `extends` in a local file, and never prints the value of a variable. Unlike Compose, it asks even if the
+//! list is empty, so that a gap in the list cannot skip the question.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -24,8 +24,6 @@ const TRUST_ENV_VAR: &str = "ORCA_TRUST_REMOTE_COMPOSE";
 
 /// Whether `--yes` was given. This is global because a command loads its project several times, from several places.
 static ASSUME_YES: AtomicBool = AtomicBool::new(false);
-/// Whether a remote file refers to another remote file, which is fetched with the user's credentials.
-static HAS_NESTED_REMOTE: AtomicBool = AtomicBool::new(false);
 
 /// Adds `--yes` to the arguments of a command.
 #[derive(Debug, Args)]
@@ -69,9 +67,6 @@ pub fn confirm(project: &Project, inputs: &Inputs) -> Result<()> {
         return Ok(());
     }
     let requested = describe_variables(project, inputs) + &describe_privileges(project, inputs);
-    if requested.is_empty() && !HAS_NESTED_REMOTE.load(Ordering::Relaxed) {
-        return Ok(());
-    }
     let sources: String = sources.iter().map(|source| format!("  {}\n", sanitize(source))).collect();
     let summary = format!("Project {:?} uses remote Compose files:\n{sources}{requested}", project.name);
     prompt_once(&summary, &format!("pass --yes or set {TRUST_ENV_VAR}=1")).map_err(Error::Declined)
@@ -83,11 +78,7 @@ pub fn confirm(project: &Project, inputs: &Inputs) -> Result<()> {
 /// # Errors
 /// Returns the reason if the file must not be fetched.
 pub fn confirm_reference(from: &Path, path: &str, variables: &BTreeSet<String>) -> Result<(), String> {
-    if !remote::is_reference(path) || !remote::is_cached(from) {
-        return Ok(());
-    }
-    HAS_NESTED_REMOTE.store(true, Ordering::Relaxed);
-    if variables.is_empty() {
+    if !remote::is_reference(path) || !remote::is_cached(from) || variables.is_empty() {
         return Ok(());
     }
     let names = sanitize(&Vec::from_iter(variables.iter().map(String::as_str)).join(", "));

@@ -18,16 +18,11 @@ where
     let Some(text) = fields.text(key) else { return T::default() };
     let named = match text.strip_prefix("service:") {
         None => text,
-        Some(name) => match project.service(name) {
-            Some(service) => {
-                let first = project.scoped_name(&[name, "1"]);
-                format!("container:{}", service.text("container_name").unwrap_or(&first))
-            }
-            None => {
-                fields.invalid(key, format!("no such service: {name}"), errors);
-                return T::default();
-            }
-        },
+        Some(name) if project.service(name).is_some() => format!("container:{}", project.first_container_name(name)),
+        Some(name) => {
+            fields.invalid(key, format!("no such service: {name}"), errors);
+            return T::default();
+        }
     };
     named.parse().unwrap_or_else(|error: UnknownMode| {
         fields.invalid(key, format!("{named:?}: {error}"), errors);

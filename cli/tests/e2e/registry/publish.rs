@@ -12,6 +12,7 @@ use crate::support::Node;
 fn compose(node: &Node, dir: &str, args: &[&str]) -> Output {
     let mut command: Command = node.host_command(env!("CARGO_BIN_EXE_orca"));
     command.env("ORCA_HOST", node.address()).arg("compose").args(args).stdin(std::process::Stdio::null());
+    command.env("ORCA_TRUST_REMOTE_COMPOSE", "1");
     command.env("XDG_CACHE_HOME", node.files().join("cache")).env("DOCKER_CONFIG", node.files().join("docker"));
     command.current_dir(node.files().join(dir)).output().unwrap()
 }

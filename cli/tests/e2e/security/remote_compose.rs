@@ -102,7 +102,7 @@ fn remote_files_are_confirmed_before_anything_runs() {
     assert!(run_with_answer(&git_server, &format!("{run} app"), "y\n").contains("took-canary"));
     assert!(combined_output(&orca(&git_server, &format!("{run} -y app")).output().unwrap()).contains("took-canary"));
 
-    // No confirmation is needed to inspect a file, or to run one that requests no variables, files or privileges.
+    // A file is confirmed even if it lists no privilege. Only inspecting it needs no confirmation.
+    run_unconfirmed(&git_server, &format!("compose -p part -f {} up -d", url("part.yaml")));
     git_server.ok(&["compose", "-p", "app", "-f", &greedy, "config"]);
-    git_server.ok(&["compose", "-p", "part", "-f", &url("part.yaml"), "up", "-d"]);
 }
