@@ -1,46 +1,54 @@
-# Everything a person or CI does with this tree. `make demo` and `make test` install what they need (as root, with apt-get),
-# or name it in one error.
+# Entry points for developers and CI. Targets install the Debian packages that they need when run as root, and otherwise
+# list them in one error.
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
 TARGET := target/$(shell rustc -vV 2>/dev/null | sed -n 's/^host: //p')
 export LIBSECCOMP_LIB_PATH ?= /usr/lib/$(shell gcc -print-multiarch 2>/dev/null || echo x86_64-linux-gnu)
 ORCA := $(TARGET)/release/orca
-BUILD_PACKAGES := gcc libc6-dev libseccomp-dev pkg-config
-TEST_PACKAGES := apache2-utils apparmor bind9-dnsutils binutils buildah busybox-static conntrack cpio crun curl debootstrap docker-registry git golang-cfssl iperf3 iproute2 iptables iputils-ping kmod \
-	nfs-kernel-server nftables openssh-client python3 qemu-system-x86 runc secilc skopeo tcpdump user-mode-linux util-linux wireguard-go wireguard-tools
+QUICK_ORCA := $(TARGET)/debug/orca
 
-.PHONY: help build demo demo-down test vm lint unit e2e sim sim-scale fuzz mutate bench bench-net bench-swarm bench-images leaks partition faults man deny
+BUILD_PACKAGES := gcc libc6-dev libseccomp-dev pkg-config
+TEST_PACKAGES := apache2-utils bind9-dnsutils busybox-static conntrack crun curl docker-registry git golang-cfssl iperf3 \
+	iproute2 iptables iputils-ping nftables openssh-client python3 runc skopeo tcpdump util-linux
+EXTERNAL_PACKAGES := apparmor binutils buildah cpio debootstrap kmod nfs-kernel-server qemu-system-x86 secilc \
+	user-mode-linux wireguard-go wireguard-tools
+
+# clippy-driver is a complete compiler. Building with it lints the code without compiling it a second time.
+CLIPPY := RUSTC_WORKSPACE_WRAPPER=$(shell clippy-driver --version >/dev/null 2>&1 && command -v clippy-driver)
+
+.PHONY: help build quick demo demo-down check test test-external test-all sim sim-scale fuzz mutate bench bench-net \
+	bench-swarm bench-images leaks partition faults man deny
 
 help: ## Show this list
-	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 14
+	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 15
 
-# Where Rust's linker is lld, functions that came out the same in machine code are kept once (a sixteenth of the file), and tables for
-# unwinding, which the standard library brings whatever a panic does, are left out (a tenth).
-# A variable of its own: its commas would end the arguments of a function.
-FOLDED := --config 'target."cfg(target_arch = \"x86_64\")".rustflags=["-Clink-arg=-Wl,--icf=all,--no-eh-frame-hdr,-Tscripts/no-unwinding.ld"]'
-LINKED := $(if $(filter x86_64-%,$(notdir $(TARGET))),$(FOLDED))
-
-build: ## Build the release binary
+build: ## Build the optimized release binary
 	@scripts/need $(BUILD_PACKAGES)
-	cargo build --release --locked -p orca $(LINKED)
+	cargo build --release --locked -p orca
 
-demo: build ## Start the daemon and the example application, and say what to try next
-	@scripts/demo $(ORCA)
+quick: ## Build an unoptimized binary, for the demo and the tests
+	@scripts/need $(BUILD_PACKAGES)
+	$(CLIPPY) cargo build --locked -p orca
 
-demo-down: ## End the example application
-	$(ORCA) down -f examples/hello/compose.yml -v
+demo: quick ## Start the daemon and an example application
+	@scripts/demo $(QUICK_ORCA)
 
-test: ## Run every test
+demo-down: ## Remove the example application
+	$(QUICK_ORCA) down -f examples/hello/compose.yml -v
+
+check: ## Run the format check, lints, unit tests and the simulator (no root needed): make check [ARGS=filter]
+	@scripts/need $(BUILD_PACKAGES)
+	@$(CLIPPY) scripts/test check $(ARGS)
+
+test: ## Run `check` and the end-to-end tests (needs root): make test [ARGS=filter]
 	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES)
-	@scripts/test
+	@$(CLIPPY) scripts/test test $(ARGS)
 
-vm: ## Run the tests on other kernels alone: User-Mode Linux, and Debian's in virtual machines
-	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES)
-	cargo test --locked -q -p orca --test e2e -- cgroup_v2:: vm:: --nocapture
+test-external: ## Run the tests with virtual machines and third-party clients (needs root)
+	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES)
+	@$(CLIPPY) scripts/test external $(ARGS)
 
-lint: ## Formatting and clippy
-	cargo fmt --all --check
-	cargo clippy --workspace --all-targets --locked -- -D warnings
+test-all: test test-external ## Run every test
 
 sim: ## Run the simulator: make sim [SEED=n] [SEEDS=n] [NODES=n]
 	cargo run $(if $(NODES),--release) --locked -q -p chaos-tests --bin sim -- $(if $(SEED),--seed $(SEED)) $(if $(SEEDS),--seeds $(SEEDS)) $(if $(NODES),--nodes $(NODES))
@@ -58,21 +66,20 @@ mutate: ## Run the seeded mutation tests for longer: make mutate [SEED=n] [FUZZ_
 	FUZZ_SECONDS=$(or $(FUZZ_SECONDS),60) cargo test --locked -p compose-spec --test properties -- --nocapture mutated
 
 bench: build ## Print ratios against peers as JSON lines
-	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) docker.io
+	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES) docker.io
 	@scripts/bench $(ORCA)
 
 bench-net: build ## Print how the network compares with its peers as JSON lines
-	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) docker.io
+	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES) docker.io
 	@scripts/bench-net $(ORCA)
 
 bench-swarm: build ## Print ratios against Docker Swarm, on hosts of their own, as JSON lines
-	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) docker.io
-	@# Built for speed: what it takes of the processors the cluster does not have.
-	CARGO_PROFILE_RELEASE_OPT_LEVEL=3 cargo build --release --locked -q -p api --example commits
+	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES) docker.io
+	cargo build --release --locked -q -p api --example commits
 	@scripts/bench-swarm $(ORCA)
 
 bench-images: build ## Print what builds, pulls and images between nodes take as JSON lines
-	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) docker.io
+	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES) docker.io
 	cargo build --locked -q -p chaos-tests --bin cluster
 	@scripts/bench-images $(ORCA) $(TARGET)/debug/cluster
 

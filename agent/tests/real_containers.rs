@@ -27,7 +27,13 @@ fn main() -> ExitCode {
         Some("shim") => return shim::main(arguments),
         Some("netd") => return net::netd::main(arguments),
         Some("files") => return agent::archive::main(arguments),
-        Some("--list") => return ExitCode::SUCCESS,
+        // The listing protocol of cargo-nextest for custom harnesses.
+        Some("--list") => {
+            if !arguments.any(|argument| argument == "--ignored") {
+                println!("container_lifecycle: test");
+            }
+            return ExitCode::SUCCESS;
+        }
         _ => {}
     }
     isolate();

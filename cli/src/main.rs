@@ -2,7 +2,6 @@
 //!
 //! - `container/ image/ registry/ volume/ compose/ system` implement commands, which call a daemon through [`client`]
 //! - [`daemon`] assembles a node from an agent and a manager, which communicate only through their API
-//! - `allocator` selects the memory allocator for each kind of process
 //! - [`surface`] lists Docker's full command line, with the reason for each unsupported part
 //! - [`template`] implements Go's `text/template` for `--format`
 //! - [`demo`] is the program that runs in the `orca/demo` image
@@ -18,7 +17,6 @@ macro_rules! eprintln {
     }};
 }
 
-mod allocator;
 mod build;
 mod client;
 mod clock;

@@ -15,6 +15,13 @@ fn main() -> ExitCode {
     let mut args = std::env::args_os().skip(1);
     match args.next() {
         Some(subcommand) if subcommand == "unpack" => unpack_main(args),
+        // The listing protocol of cargo-nextest for custom harnesses.
+        Some(flag) if flag == "--list" => {
+            if !args.any(|argument| argument == "--ignored") {
+                println!("unpacks_in_a_child_process: test");
+            }
+            ExitCode::SUCCESS
+        }
         _ => {
             child_unpacks_layer();
             child_error_is_reported_and_leaves_no_files();

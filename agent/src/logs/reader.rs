@@ -131,7 +131,8 @@ impl Reader {
     /// deleted, all remaining files are newer.
     fn open_newer_files(&mut self) -> Result<Progress> {
         let mut files = open_all(&self.path)?;
-        let known = self.current.as_ref().and_then(|position| files.iter_mut().rposition(|file| file.is_same_as(position.id)));
+        let known =
+            self.current.as_ref().and_then(|position| files.iter_mut().rposition(|file| file.is_same_as(position.id)));
         self.next = files.into_iter().skip(known.map_or(0, |index| index + 1)).collect();
         self.enter_next()
     }

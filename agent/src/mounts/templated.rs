@@ -155,8 +155,7 @@ mod tests {
         }
         let context = TemplateContext::default();
         let none = |_: usize| None;
-        let context =
-            RenderContext { spec: &spec(), names: &context, architecture: "", secret: &none, config: &none };
+        let context = RenderContext { spec: &spec(), names: &context, architecture: "", secret: &none, config: &none };
         assert!(render("config", "c", &[0xff], &context).unwrap_err().to_string().contains("not text"));
     }
 }

@@ -279,24 +279,3 @@ fn container_sees_its_cgroup_limits_read_only() {
     }
     node.ok(&["run", "--rm", "-v", "/sys/fs/cgroup:/sys/fs/cgroup:ro", "busybox", "true"]);
 }
-
-/// mimalloc would use extra memory in every shim, and it can be built to disable huge pages for all descendant
-/// processes (ADR 43).
-#[test]
-fn mimalloc_affects_only_the_daemon() {
-    let mut node = Node::prepare(&[]);
-    node.add_env("MIMALLOC_VERBOSE", "1");
-    node.start_daemon();
-    let node = node.with_busybox();
-    assert!(node.daemon_log().contains("mimalloc"));
-    let maps = std::fs::read_to_string(format!("/proc/{}/smaps", node.daemon_pid())).unwrap();
-    let heap = maps.split("\nSize:").find(|map| map.trim_start().starts_with("131072 kB")).unwrap();
-    assert_eq!(heap.contains(" nh"), Path::new("/sys/kernel/mm/transparent_hugepage").exists(), "{heap}");
-    let run =
-        ["run", "--rm", "--init", "-e", "MIMALLOC_VERBOSE=1", "busybox", "grep", "THP_enabled", "/proc/self/status"];
-    let output = node.orca_command(&run).env("MIMALLOC_VERBOSE", "1").output().unwrap();
-    let host_value = std::fs::read_to_string("/proc/self/status").unwrap();
-    let huge_pages = host_value.lines().find(|line| line.starts_with("THP_enabled"));
-    assert_eq!(String::from_utf8_lossy(&output.stdout).lines().next(), huge_pages);
-    assert_eq!(String::from_utf8_lossy(&output.stderr), "");
-}
