@@ -60,10 +60,10 @@ fuzz: ## Run the coverage-guided fuzz targets: make fuzz [TARGETS="dns compose"]
 	@scripts/need $(BUILD_PACKAGES) g++ util-linux
 	@scripts/fuzz $(TARGETS)
 
-mutate: ## Run the seeded mutation tests for longer: make mutate [SEED=n] [FUZZ_ROUNDS=n] [FUZZ_SECONDS=n]
+mutate: ## Run the seeded mutation tests for longer: make mutate [SEED=n] [FUZZ_ROUNDS=n]
 	SEED=$(or $(SEED),$$(date +%s)) FUZZ_ROUNDS=$(or $(FUZZ_ROUNDS),100) cargo test --locked -p image --lib -- --nocapture fuzz_tests::mutated
-	SEED=$(or $(SEED),$$(date +%s)) FUZZ_ROUNDS=$(or $(FUZZ_ROUNDS),100) cargo test --locked -p net --test interop -- --nocapture
-	FUZZ_SECONDS=$(or $(FUZZ_SECONDS),60) cargo test --locked -p compose-spec --test properties -- --nocapture mutated
+	SEED=$(or $(SEED),$$(date +%s)) FUZZ_ROUNDS=$(or $(FUZZ_ROUNDS),100) cargo test --locked -p net --test integration -- --nocapture interop::
+	FUZZ_ROUNDS=$(or $(FUZZ_ROUNDS),100) cargo test --locked -p compose-spec --test integration properties::mutated
 
 bench: build ## Print ratios against peers as JSON lines
 	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES) docker.io
@@ -87,7 +87,7 @@ leaks: ## Start and remove 200 containers and count what is left
 	ORCA_LEAKS=200 cargo test --locked -q -p orca --test e2e -- leaks::
 
 partition: ## Ping while session keys change, then cut a node off for an hour: make partition [SECONDS=n] [PING_SECONDS=n]
-	ORCA_PING_SECONDS=$(or $(PING_SECONDS),140) cargo test --locked -q -p net --test interop -- --nocapture
+	ORCA_PING_SECONDS=$(or $(PING_SECONDS),140) cargo test --locked -q -p net --test integration -- --nocapture interop::
 	ORCA_PARTITION_SECONDS=$(or $(SECONDS),3600) cargo test --locked -q -p orca --test e2e -- --nocapture partition::node_restarts_tasks_after_boot
 
 faults: ## Kill daemon, netd and shims before every step of create, start, stop and rm: make faults [FAULTS=n] [SEED=n]

@@ -1,5 +1,4 @@
 //! Client connections over a real Unix socket.
-#![allow(clippy::unwrap_used)]
 
 use std::path::Path;
 

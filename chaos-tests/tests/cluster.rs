@@ -1,5 +1,4 @@
 //! Tests `cargo run -p chaos-tests -- up 5`: it starts a cluster, executes prompt commands and cleans up on exit.
-#![allow(clippy::unwrap_used)]
 
 use std::io::Write;
 use std::path::Path;

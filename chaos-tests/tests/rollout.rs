@@ -1,6 +1,5 @@
 //! Kills the leader right before and right after every step of a rolling update, for each update order, failure action
 //! and container behaviour. Does the same for stack releases.
-#![allow(clippy::unwrap_used)]
 
 use chaos_tests::mutant::Mutant;
 use chaos_tests::release::Release;

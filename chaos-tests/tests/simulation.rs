@@ -1,5 +1,4 @@
 //! Tests that many seeds converge, that runs are deterministic, and that all mutants are detected.
-#![allow(clippy::unwrap_used)]
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;

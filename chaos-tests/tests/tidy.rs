@@ -1,18 +1,11 @@
 //! Repository conventions enforced as tests: file sizes, module names, pure modules and the direction of crate
 //! dependencies.
-#![allow(clippy::unwrap_used)]
 
-#[path = "tidy/licences.rs"]
 mod licences;
-#[path = "tidy/manifests.rs"]
 mod manifests;
-#[path = "tidy/modules.rs"]
 mod modules;
-#[path = "tidy/purity.rs"]
 mod purity;
-#[path = "tidy/source.rs"]
 mod source;
-#[path = "tidy/terminal.rs"]
 mod terminal;
 
 use std::fs;

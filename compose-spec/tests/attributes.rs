@@ -4,7 +4,6 @@
 //! page. A key is *supported* if removing it from the sample changes the stack, and *rejected* if translation reports
 //! it as unsupported. Any other key would be silently ignored, which fails the test unless [`NO_EFFECT`] explains why
 //! the key has no effect. `ORCA_BLESS=1 cargo test -p compose-spec` regenerates the tables in the page.
-#![allow(clippy::unwrap_used)]
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
@@ -307,7 +306,7 @@ fn render_tables(known: &[String], statuses: &BTreeMap<String, KeyStatus>, notes
     out
 }
 
-const BEGIN: &str = "<!-- keys: written by ORCA_BLESS=1 cargo test -p compose-spec --test attributes -->\n";
+const BEGIN: &str = "<!-- keys: written by ORCA_BLESS=1 cargo test -p compose-spec attributes:: -->\n";
 const END: &str = "<!-- end of keys -->\n";
 
 #[test]
@@ -337,8 +336,5 @@ fn every_key_is_supported_or_rejected_as_documented() {
         return;
     }
     assert!(!text.contains("ignored"));
-    assert_eq!(
-        written, tables,
-        "docs/COMPOSE.md is out of date: ORCA_BLESS=1 cargo test -p compose-spec --test attributes"
-    );
+    assert_eq!(written, tables, "docs/COMPOSE.md is out of date: ORCA_BLESS=1 cargo test -p compose-spec attributes::");
 }

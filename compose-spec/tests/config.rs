@@ -1,5 +1,4 @@
 //! Checks that the output of `config` matches Docker Compose 5, with and without the optional stages.
-#![allow(clippy::unwrap_used)]
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};

@@ -3,8 +3,7 @@
 //!
 //! Each `tests/cases/ID/` contains `case.json` (arguments, environment and expected result), `proj/` (the input) and
 //! `expected.json`. All cases must pass except those in [`KNOWN_BAD_CASES`]. To run an additional directory of cases:
-//! `COMPOSE_CASES=DIR cargo test -p compose-spec --test conformance`.
-#![allow(clippy::unwrap_used)]
+//! `COMPOSE_CASES=DIR cargo test -p compose-spec conformance::`.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};

@@ -1,5 +1,4 @@
 //! Tests the data that a load reports for confirming remote files: variables, files, references and privileges.
-#![allow(clippy::unwrap_used)]
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

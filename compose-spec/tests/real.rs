@@ -1,6 +1,5 @@
 //! Tests realistic Compose files. Each must load, match the canonical form stored next to it, and translate without
-//! errors except for `build`. `ORCA_BLESS=1 cargo test -p compose-spec --test real` regenerates the canonical forms.
-#![allow(clippy::unwrap_used)]
+//! errors except for `build`. `ORCA_BLESS=1 cargo test -p compose-spec real::` regenerates the canonical forms.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};

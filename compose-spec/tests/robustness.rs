@@ -1,6 +1,5 @@
 //! Checks that loading any input yields a project or errors without panicking, and that a printed project loads as the
 //! same project.
-#![allow(clippy::unwrap_used)]
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,4 @@
 //! Tests routing between nodes and path MTU discovery against the kernel.
-#![allow(clippy::unwrap_used)]
-
-mod topology;
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read};
@@ -15,7 +12,8 @@ use net::netlink::netns;
 use net::peers::{Ingress, Mesh, Peer, assign_zones, tunnel_address};
 use net::plan::{Family, IngressPlan, MeshPlan, NodePlan};
 use net::ruleset::Ruleset;
-use topology::{Topology, dual_stack_plan, key, list_table, port};
+
+use crate::topology::{Topology, dual_stack_plan, key, list_table, port};
 
 /// Returns the dual-stack plan for one of two nodes. One port has an IPv4 and an IPv6 backend on the other node, and
 /// another port uses SNAT.
@@ -117,7 +115,7 @@ fn containers_cannot_reach_node_tunnel_addresses() {
 #[test]
 fn direct_connections_to_orphaned_task_are_reset() {
     let mut t = Topology::new();
-    let mut plan = topology::plan(&mut t);
+    let mut plan = crate::topology::plan(&mut t);
     let far = IpAddr::from([10, 1, 0, 200]);
     let foreign = [(plan.networks[0].id, vec!["10.1.0.128/25".parse().unwrap()])].into();
     plan.mesh = Some(MeshPlan { foreign, ..veth_mesh(&t) });

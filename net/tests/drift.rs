@@ -1,7 +1,4 @@
 //! Tests that external changes to a node's network are detected, reported and repaired.
-#![allow(clippy::unwrap_used)]
-
-mod topology;
 
 use std::net::{Ipv4Addr, UdpSocket};
 use std::time::Duration;
@@ -9,7 +6,8 @@ use std::time::Duration;
 use model::{NetworkDriver, Protocol};
 use net::Network;
 use net::plan::{Drift, DriftKind, MeshPlan, NodePlan};
-use topology::{HOST, OUTSIDE, Topology, key, plan, port};
+
+use crate::topology::{HOST, OUTSIDE, Topology, key, plan, port};
 
 /// Runs `script` on the host, checks that the node detects and repairs the change, and returns the reported drift.
 fn inject_drift(t: &Topology, network: &Network, plan: &NodePlan, script: &str) -> Vec<Drift> {

@@ -1,14 +1,12 @@
 //! Tests the bridge, macvlan and ipvlan network drivers.
-#![allow(clippy::unwrap_used)]
-
-mod topology;
 
 use std::net::{IpAddr, Ipv4Addr};
 
 use model::{IpvlanFlag, IpvlanMode, MacvlanMode, NetworkDriver};
 use net::Network;
 use net::plan::{AttachmentPlan, NodePlan, SubnetPlan};
-use topology::{HOST, OUTSIDE, Topology, attachment, key, network, plan};
+
+use crate::topology::{HOST, OUTSIDE, Topology, attachment, key, network, plan};
 
 fn apply(t: &Topology, network: &Network, plan: &NodePlan) -> net::Report {
     let report = t.on_host(|| network.apply(plan).unwrap());
@@ -137,8 +135,13 @@ fn macvlan_container_joins_the_host_lan() {
     assert_eq!(ifindex(&t), before);
     // If a daemon is killed before it detaches a container, the next daemon does it. Interfaces that the container
     // created are kept.
-    let path =
-        plan.attachments.iter().find(|attached| attached.container == topology::container(21)).unwrap().netns.clone();
+    let path = plan
+        .attachments
+        .iter()
+        .find(|attached| attached.container == crate::topology::container(21))
+        .unwrap()
+        .netns
+        .clone();
     t.ip("m", "link add own0 type veth peer name own1");
     let prune = |wanted: &[&str]| {
         let wanted = wanted.iter().map(|name| (*name).to_owned()).collect();
@@ -151,7 +154,7 @@ fn macvlan_container_joins_the_host_lan() {
     assert!(!left.contains("eth0") && left.contains("own0") && left.contains("lo:"), "{left}");
     apply(&t, &Network::new(key()), &plan);
     // Detach a running container.
-    plan.attachments.retain(|attached| attached.container != topology::container(21));
+    plan.attachments.retain(|attached| attached.container != crate::topology::container(21));
     assert_eq!(apply(&t, &kernel, &plan).removed, 1);
     assert!(!links(&t, "m").contains("eth0"), "{}", links(&t, "m"));
     t.on_host(|| kernel.teardown_all().unwrap());

@@ -1,14 +1,12 @@
 //! Tests what a LAN neighbour or a container can reach by routing addresses through the host.
-#![allow(clippy::unwrap_used)]
-
-mod topology;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV6, UdpSocket};
 
 use model::{NetworkDriver, Protocol};
 use net::Network;
 use net::plan::{NodePlan, PortPlan};
-use topology::{HOST, OUTSIDE, Topology, apply, dual_stack_plan, ip, key, next_datagram, port};
+
+use crate::topology::{HOST, OUTSIDE, Topology, apply, dual_stack_plan, ip, key, next_datagram, port};
 
 /// An input rule that matches nothing here, but makes published ports take the path through the host firewall.
 const HARMLESS_INPUT_RULE: &str =
@@ -78,7 +76,7 @@ fn loopback_ports_are_unreachable_from_the_lan_and_from_containers() {
 #[test]
 fn a_loopback_source_from_the_lan_is_dropped() {
     let mut t = Topology::new();
-    let mut plan = topology::plan(&mut t);
+    let mut plan = crate::topology::plan(&mut t);
     publish(&mut plan, HOST, 9001);
     apply(&t, &Network::new(key()), &plan);
     for name in ["host", "outside"] {
@@ -149,7 +147,7 @@ fn direct_routing_to_containers_is_blocked_also_after_a_firewall_reload() {
 #[test]
 fn an_ipv4_only_network_gives_no_ipv6_path_to_the_host() {
     let mut t = Topology::new();
-    let mut plan = topology::plan(&mut t);
+    let mut plan = crate::topology::plan(&mut t);
     plan.networks[1].link = NetworkDriver::Bridge { name: None };
     t.sh("host", "echo 0 >/proc/sys/net/ipv6/conf/all/disable_ipv6");
     apply(&t, &Network::new(key()), &plan);

@@ -1,7 +1,4 @@
 //! Tests access control for published ports, by Orca's firewall rules and by the host firewall.
-#![allow(clippy::unwrap_used)]
-
-mod topology;
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
@@ -11,7 +8,8 @@ use std::time::Duration;
 use model::{Firewall, FirewallAction, FirewallMatch, FirewallRule, Protocol};
 use net::Network;
 use net::plan::{NodePlan, PortPlan};
-use topology::{HOST, HOST6, OUTSIDE, OUTSIDE6, Topology, dual_stack_plan, key, port};
+
+use crate::topology::{HOST, HOST6, OUTSIDE, OUTSIDE6, Topology, dual_stack_plan, key, port};
 
 /// Parses rules such as `allow 192.0.2.0/24 8080`.
 fn firewall(rules: &[&str]) -> Firewall {
@@ -85,7 +83,7 @@ fn firewall_rules_control_access_to_published_ports() {
 #[test]
 fn deny_rule_blocks_an_established_connection() {
     let mut t = Topology::new();
-    let mut plan = topology::plan(&mut t);
+    let mut plan = crate::topology::plan(&mut t);
     let network = Network::new(key());
     t.on_host(|| network.apply(&plan).unwrap());
     const ECHO: &str = "import socket\ns = socket.socket(); s.bind(('10.1.0.5', 80)); s.listen(1); print('ready', flush=True)\n\

@@ -1,14 +1,12 @@
 //! Tests with an attacker as root in a container, who forges packets, addresses and neighbour messages.
-#![allow(clippy::unwrap_used)]
-
-mod topology;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use model::{NetworkDriver, Protocol};
 use net::Network;
 use net::plan::{AttachmentPlan, NodePlan, PortPlan};
-use topology::{HOST, HOST6, OUTSIDE, Topology, dual_stack_plan, key};
+
+use crate::topology::{HOST, HOST6, OUTSIDE, Topology, dual_stack_plan, key};
 
 /// Writes the payload of each IPv4 or IPv6 datagram received on port 99 to the file named by its argument.
 const LISTEN: &str = r#"
@@ -144,7 +142,7 @@ fn check_spoofing_fails(link: NetworkDriver) {
     plan.vips.clear();
     plan.networks[0].link = link;
     let addresses = ["10.1.0.7", "fd00:1::7"].map(|address| address.parse().unwrap()).into();
-    plan.attachments.push(AttachmentPlan { addresses, ..topology::attachment(&t.path("c"), 7, 1, "eth1") });
+    plan.attachments.push(AttachmentPlan { addresses, ..crate::topology::attachment(&t.path("c"), 7, 1, "eth1") });
     let network = Network::new(key());
     let report = t.on_host(|| network.apply(&plan).unwrap());
     assert!(report.failures.is_empty(), "{:?}", report.failures);
@@ -214,7 +212,7 @@ fn host_ports_and_cloud_metadata_require_explicit_access() {
     assert_eq!(t.request("host", "tcp", Ipv4Addr::new(10, 1, 0, 5), 80), "a 10.1.0.1", "replies to the host must pass");
     assert!(t.run("a", "ping", &["-c", "1", "-W", "5", "10.1.0.1"]).status.success());
     // A port published on one address remains a host port on the other addresses.
-    plan.ports.push(PortPlan { host_ip: Some(HOST.into()), ..topology::port(Protocol::Tcp, 2222, &[(5, 80)]) });
+    plan.ports.push(PortPlan { host_ip: Some(HOST.into()), ..crate::topology::port(Protocol::Tcp, 2222, &[(5, 80)]) });
     t.on_host(|| network.apply(&plan).unwrap());
     assert_eq!(t.request("b", "tcp", HOST, 2222), "a 10.1.0.6");
     assert_eq!(t.request("b", "tcp", own[1], 2222), "ConnectionRefusedError");

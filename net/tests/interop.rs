@@ -1,7 +1,4 @@
 //! Tests that the mesh interoperates with a standard WireGuard peer: wireguard-go, configured with wg(8).
-#![allow(clippy::unwrap_used)]
-
-mod topology;
 
 use std::collections::BTreeSet;
 use std::process::{Child, Command};
@@ -10,7 +7,8 @@ use std::time::{Duration, Instant};
 use model::{MeshKey, NodeId};
 use net::mesh::{RoamedEndpoints, UserspaceTunnel};
 use net::peers::{ConntrackZone, Mesh, Peer};
-use topology::{OUTSIDE, Topology, key};
+
+use crate::topology::{OUTSIDE, Topology, key};
 
 const PORT: u16 = 2378;
 

@@ -1,7 +1,4 @@
 //! Tests netd: per-container DNS, port reservation, surviving the daemon, and handover to a successor.
-#![allow(clippy::unwrap_used)]
-
-mod topology;
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::Stdio;
@@ -12,7 +9,8 @@ use net::Network;
 use net::netd::{Client, Tables};
 use net::plan::PortPlan;
 use net::resolve::{self, DnsClient, Zone};
-use topology::{HOST, HOST6, OUTSIDE, Topology, container, dual_stack_plan, key, plan, port};
+
+use crate::topology::{HOST, HOST6, OUTSIDE, Topology, container, dual_stack_plan, key, plan, port};
 
 const RUN_DIR: &str = "ORCA_TEST_NETD_RUN_DIR";
 const TAKEOVER: &str = "ORCA_TEST_NETD_TAKEOVER";
@@ -31,7 +29,7 @@ fn netd_process() {
 fn netd(t: &Topology) -> std::process::Command {
     let program = std::env::current_exe().unwrap();
     let mut command = t.command("host", program.to_str().unwrap());
-    command.args(["--exact", "netd_process", "--nocapture"]).env(RUN_DIR, t.run_dir());
+    command.args(["--exact", "netd::netd_process", "--nocapture"]).env(RUN_DIR, t.run_dir());
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     command
 }

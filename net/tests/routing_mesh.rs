@@ -1,7 +1,4 @@
 //! Tests with two nodes and a real mesh: published ports behind host firewalls, and what a hostile node can send.
-#![allow(clippy::unwrap_used)]
-
-mod topology;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
@@ -12,7 +9,8 @@ use net::mesh::packet::vxlan;
 use net::mesh::{MeshBackend, RoamedEndpoints};
 use net::peers::{Ingress, Mesh, Peer, assign_zones};
 use net::plan::{AttachmentPlan, IngressPlan, MeshPlan, NodeKey, NodePlan, PortPlan};
-use topology::{HOST, HOST6, OUTSIDE, Topology, apply, attachment, dual_stack_plan, key, next_datagram, port};
+
+use crate::topology::{HOST, HOST6, OUTSIDE, Topology, apply, attachment, dual_stack_plan, key, next_datagram, port};
 
 const UFW: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/topology/ufw.rules");
 /// The published ports of the task on the host, and of the task on the other node.

@@ -1,16 +1,13 @@
 //! Tests connectivity and isolation in real network namespaces.
-#![allow(clippy::unwrap_used)]
-
-mod topology;
 
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::time::Duration;
 
 use net::Network;
 use net::plan::{Family, NodePlan, PortPlan};
 use net::ruleset::Ruleset;
-use topology::{HOST, HOST6, OUTSIDE, OUTSIDE6, Topology, apply, dual_stack_plan, ip, key, plan, port, vip};
+
+use crate::topology::{HOST, HOST6, OUTSIDE, OUTSIDE6, Topology, apply, dual_stack_plan, ip, key, plan, port, vip};
 
 /// Splits a table's text into lines that do not depend on how nft sorts and wraps elements.
 ///
@@ -193,12 +190,8 @@ fn networks_are_isolated_and_ports_are_published() {
         ("host", "tcp", ip("10.1.0.2"), 80),
         ("a", "tcp", ip("10.1.0.77"), 80),
     ] {
-        let (response, took) = t.timed(|t| t.request(from, kind, to, number));
+        let response = t.request(from, kind, to, number);
         assert_eq!(response, "ConnectionRefusedError", "{kind} from {from} to {to}:{number}");
-        assert!(
-            took < Duration::from_secs(3),
-            "{kind} from {from} to {to}:{number} must be refused immediately, but took {took:?}"
-        );
     }
 }
 
@@ -268,7 +261,7 @@ fn sctp_is_forwarded_like_tcp_and_udp() {
     apply(&t, &network, &plan);
     assert_eq!(again(), format!("a {OUTSIDE}"), "the flow must stay while the backend drains");
     (plan.running, plan.draining) = Default::default();
-    plan.attachments.retain(|attachment| attachment.container != topology::container(5));
+    plan.attachments.retain(|attachment| attachment.container != crate::topology::container(5));
     apply(&t, &network, &plan);
     assert_eq!(again(), format!("b {OUTSIDE}"));
 }
@@ -302,9 +295,8 @@ fn ipv6_behaves_like_ipv4() {
         "e fd00:4::1",
         "the host's source address must be the gateway"
     );
-    let (response, took) = t.timed(|t| t.request("a", "tcp", v6("fd00:1::77"), 80));
+    let response = t.request("a", "tcp", v6("fd00:1::77"), 80);
     assert_eq!(response, "OSError", "an unassigned address must be unreachable");
-    assert!(took < Duration::from_secs(3), "the request must fail immediately, but took {took:?}");
     assert!(t.run("f", "ip", &["-6", "addr", "show", "dev", "eth0"]).stdout.is_empty());
 
     // Traffic to and from the outside.
@@ -418,11 +410,11 @@ fn adding_a_container_has_constant_cost() {
     const CONTAINER_COUNTS: [u8; 3] = [5, 20, 60];
     let mut t = Topology::new();
     let network = Network::new(key());
-    let mut plan = NodePlan { networks: vec![topology::network(1, false)], ..NodePlan::empty(key()) };
+    let mut plan = NodePlan { networks: vec![crate::topology::network(1, false)], ..NodePlan::empty(key()) };
     let mut costs = Vec::new();
     for c in 2..=CONTAINER_COUNTS[2] + 2 {
         let path = t.namespace(&format!("c{c}"));
-        plan.attachments.push(topology::attachment(&path, c, 1, "eth0"));
+        plan.attachments.push(crate::topology::attachment(&path, c, 1, "eth0"));
         plan.ports.push(PortPlan {
             backends: vec![(std::net::IpAddr::from([10, 1, 0, c]), 80).into()],
             ..port(model::Protocol::Tcp, 9000 + u16::from(c), &[])

@@ -1,14 +1,12 @@
 //! Container escapes that need control over the bundle or over timing. The end-to-end security tests cover the rest.
-#![allow(clippy::unwrap_used)]
-
-mod support;
 
 use std::fs;
 use std::os::unix::fs::symlink;
 
 use model::shim::{ErrorClass, Reply, Report, Request};
 use serde_json::json;
-use support::{Sandbox, exec};
+
+use crate::support::{Sandbox, exec};
 
 fn launch_error(sandbox: &mut Sandbox) -> String {
     match sandbox.launch() {

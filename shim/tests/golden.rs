@@ -1,6 +1,5 @@
 //! Golden tests for the shim's files and messages, because a daemon must understand shims from the previous release.
 //! `UPDATE_GOLDEN=1` writes missing files but never changes existing ones.
-#![allow(clippy::unwrap_used)]
 
 use std::fmt::Debug;
 use std::path::Path;

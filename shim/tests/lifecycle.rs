@@ -1,14 +1,12 @@
 //! The container lifecycle from start to exit record: exit codes, failures, signals, limits and cleanup.
-#![allow(clippy::unwrap_used)]
-
-mod support;
 
 use std::fs;
 use std::time::Duration;
 
 use model::shim::*;
 use serde_json::json;
-use support::{Sandbox, wait_until};
+
+use crate::support::{Sandbox, wait_until};
 
 #[test]
 fn exit_keeps_logs_and_exit_code_and_cleans_up() {
@@ -40,7 +38,7 @@ fn create_and_start_are_separate() {
     let Reply::State(state) = client.request(&Request::State) else { panic!() };
     assert_eq!((state.status, state.pid, state.started_at), (Status::Created, pid, None));
     assert!(matches!(
-        client.request(&Request::Exec(support::exec(&["true"]))),
+        client.request(&Request::Exec(crate::support::exec(&["true"]))),
         Reply::Error(Failure { class: ErrorClass::WrongState, .. })
     ));
     let mut waiter = sandbox.connect();

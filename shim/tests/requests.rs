@@ -1,7 +1,4 @@
 //! Requests on the control socket: exec, pause, kill, and handling of malformed clients.
-#![allow(clippy::unwrap_used)]
-
-mod support;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -10,7 +7,8 @@ use std::time::Duration;
 use model::shim::frame::Kind;
 use model::shim::*;
 use serde_json::json;
-use support::{Sandbox, exec, wait_until};
+
+use crate::support::{Sandbox, exec, wait_until};
 
 fn sleeper() -> Sandbox {
     let mut sandbox = Sandbox::new(&["sleep", "1000"]);

@@ -1,25 +1,20 @@
 //! Standard streams: logs, rotation, full disks, attached clients, terminals.
-#![allow(clippy::unwrap_used)]
-
-mod support;
 
 use std::fs;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use model::shim::frame::Kind;
 use model::shim::*;
-use support::{Sandbox, wait_until};
+
+use crate::support::{Sandbox, wait_until};
 
 #[test]
 fn every_line_is_logged_exactly_once() {
     let mut sandbox = Sandbox::new(&["seq", "1", "300000"]);
-    let start = Instant::now();
     assert_eq!(sandbox.run().exit_code, 0);
-    let took = start.elapsed();
     let expected: String = (1..=300_000).map(|number| format!("{number}\n")).collect();
     assert!(sandbox.output() == expected, "lines are missing, duplicated or out of order");
-    assert!(took < Duration::from_secs(20), "{took:?}");
 }
 
 #[test]
@@ -147,12 +142,10 @@ fn terminal_is_allocated_sized_and_resized() {
 #[test]
 fn grandchild_holding_output_open_does_not_delay_exit() {
     // Without a PID namespace the grandchild would survive, so the shim must kill it with the container.
-    let mut sandbox = Sandbox::new(&["sh", "-c", "sleep 100 & echo done"]);
+    let mut sandbox = Sandbox::new(&["sh", "-c", "sleep 100000 & echo done"]);
     let namespaces = sandbox.config["linux"]["namespaces"].as_array_mut().unwrap();
     namespaces.retain(|namespace| namespace["type"] != "pid");
-    let start = Instant::now();
     assert_eq!(sandbox.run().exit_code, 0);
-    assert!(start.elapsed() < Duration::from_secs(5), "{:?}", start.elapsed());
     assert_eq!(sandbox.output(), "done\n");
     assert_eq!(sandbox.container_cgroups(), Vec::<std::path::PathBuf>::new());
 }

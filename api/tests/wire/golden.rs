@@ -11,7 +11,7 @@ use std::fmt::Debug;
 use api::types;
 use prost::Message;
 
-use crate::samples;
+use super::samples;
 
 /// Checks each version's hex against its expected value. `versions` is ordered oldest first.
 fn assert_golden<M, W>(name: &str, versions: Vec<(&str, M)>)

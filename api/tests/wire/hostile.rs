@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 use prost::Message;
 
-use crate::strategies;
+use super::strategies;
 
 /// Decodes and converts `bytes`. A successfully converted value must also survive a round trip.
 fn check_decode<M, W>(bytes: &[u8])

@@ -3,7 +3,7 @@
 use api::{control, dispatcher, types};
 use prost::Message;
 
-use crate::samples;
+use super::samples;
 
 fn task(change: impl FnOnce(&mut types::Task)) -> String {
     let mut wire = types::Task::from(samples::task());

@@ -6,7 +6,7 @@ use api::types;
 use proptest::prelude::*;
 use prost::Message;
 
-use crate::strategies;
+use super::strategies;
 
 fn assert_round_trip<M, W>(value: M)
 where

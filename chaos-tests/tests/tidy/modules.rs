@@ -26,13 +26,14 @@ pub fn violations() -> Vec<String> {
 /// Returns the crate roots that Cargo discovers automatically, and those that the manifest names.
 fn roots(krate: &Path) -> Vec<PathBuf> {
     let mut roots = vec![krate.join("src/lib.rs"), krate.join("src/main.rs")];
-    for dir in ["src/bin", "tests"] {
+    let manifest = fs::read_to_string(krate.join("Cargo.toml")).unwrap();
+    let discovered: &[&str] = if manifest.contains("autotests = false") { &["src/bin"] } else { &["src/bin", "tests"] };
+    for dir in discovered {
         let Ok(entries) = fs::read_dir(krate.join(dir)) else { continue };
         for path in entries.map(|entry| entry.unwrap().path()) {
             roots.push(if path.is_dir() { path.join("main.rs") } else { path });
         }
     }
-    let manifest = fs::read_to_string(krate.join("Cargo.toml")).unwrap();
     let named = manifest.lines().filter_map(|line| line.trim().strip_prefix("path = \"")?.strip_suffix('"'));
     roots.extend(named.map(|path| krate.join(path)));
     roots.retain(|path| path.extension().is_some_and(|extension| extension == "rs") && path.is_file());

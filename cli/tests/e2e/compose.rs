@@ -14,6 +14,12 @@ services:
     environment: { TASK: "{{.Task.Name}}", NODE: "{{.Node.Hostname}}" }
     ports: ["8080:80"]
     deploy: { replicas: 2 }
+    # Without a health check, `up --wait` can return before the server listens.
+    healthcheck:
+      test: [CMD, /orca, demo, health, "http://127.0.0.1/health"]
+      interval: 1h
+      start_period: 1m
+      start_interval: 100ms
     depends_on: { counter: { condition: service_healthy } }
   counter:
     image: orca/demo

@@ -1,7 +1,5 @@
 //! Tests that the daemon can be killed at any time without affecting containers.
 
-use std::time::{Duration, Instant};
-
 use crate::networks::fetch_by_name_script;
 use crate::support::Node;
 
@@ -20,17 +18,9 @@ fn containers_and_logs_survive_repeated_daemon_kills() {
         node.kill_daemon();
         assert!(node.get("http://127.0.0.1:8084/passwd").is_some(), "the port serves without a daemon (round {round})");
         node.start_daemon();
-        let started = Instant::now();
-        let lists_both = |node: &Node| {
-            let rows = node.ok(&["ps", "--format", "{{json .}}"]);
-            rows.contains("\"steady-web-1\"") && rows.contains("\"steady-ask-1\"")
-        };
-        while !lists_both(&node) {
-            assert!(
-                started.elapsed() < Duration::from_secs(1),
-                "ps is correct within a second of the restart (round {round})"
-            );
-        }
+        // The daemon must not answer before it has recovered its containers.
+        let names = node.ok(&["ps", "--format", "{{.Names}}"]);
+        assert!(names.contains("steady-web-1") && names.contains("steady-ask-1"), "round {round}: {names}");
         let found = node.ok(&["compose", "-f", &file, "exec", "-T", "ask", "sh", "-c", &fetch_by_name_script("web")]);
         assert!(found.contains("root"), "names resolve");
     }

@@ -1,6 +1,5 @@
 //! A test topology of private network namespaces: a host, an outside machine, and containers that the code under test
 //! attaches.
-#![allow(clippy::unwrap_used, dead_code)]
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read};
@@ -201,11 +200,6 @@ impl Topology {
                 requests.map(|(from, kind, to, port)| scope.spawn(move || self.request(from, kind, to, port)));
             threads.map(|thread| thread.join().unwrap())
         })
-    }
-
-    pub fn timed<T>(&self, work: impl FnOnce(&Self) -> T) -> (T, Duration) {
-        let start = Instant::now();
-        (work(self), start.elapsed())
     }
 }
 

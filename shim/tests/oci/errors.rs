@@ -4,8 +4,8 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
+use super::{ConfigChange, assert_rejected, mount, set};
 use crate::support::Sandbox;
-use crate::{ConfigChange, assert_rejected, mount, set};
 
 /// The operations that must fail without side effects according to the spec, in test order. For the shim, the bundle
 /// acts as the container ID, and `--cleanup` acts as `delete`.

@@ -6,9 +6,9 @@ use std::process::Command;
 use model::shim::Report;
 use serde_json::{Value, json};
 
-use crate::hooks::{READ_HOOK_OUTPUT, hook};
+use super::hooks::{READ_HOOK_OUTPUT, hook};
+use super::{assert_conforms, mount, row, sandbox, set};
 use crate::support::{Sandbox, wait_until};
-use crate::{assert_conforms, mount, row, sandbox, set};
 
 #[test]
 fn file_system_settings_match_crun() {

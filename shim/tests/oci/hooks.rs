@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::{ConfigChange, assert_conforms, assert_rejected, row};
+use super::{ConfigChange, assert_conforms, assert_rejected, row};
 
 /// A shell script that waits for a hook's output and prints it.
 pub const READ_HOOK_OUTPUT: &str = "for i in $(seq 200); do test -s /s/hook && break; sleep 0.05; done; cat /s/hook";

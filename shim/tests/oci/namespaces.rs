@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::hooks::{READ_HOOK_OUTPUT, hook};
-use crate::{assert_conforms, host_namespace, row, set};
+use super::hooks::{READ_HOOK_OUTPUT, hook};
+use super::{assert_conforms, host_namespace, row, set};
 
 #[test]
 fn namespaces_match_crun() {

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::{assert_conforms, row, set};
+use super::{assert_conforms, row, set};
 
 #[test]
 fn process_settings_match_crun() {

@@ -1,6 +1,5 @@
 //! Tests of the wire format's guarantees: conversions are lossless, messages from every released version still decode,
 //! and no input causes a panic.
-#![allow(clippy::unwrap_used)]
 
 mod golden;
 mod hostile;

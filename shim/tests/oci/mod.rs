@@ -1,20 +1,18 @@
 //! OCI runtime spec conformance tests: each case checks what the process sees for a given configuration. Every case
 //! runs under crun first, to validate the expectation, and then under the shim with the same bundle.
-#![allow(clippy::unwrap_used)]
 
 mod errors;
 mod files;
 mod hooks;
 mod namespaces;
 mod process;
-#[path = "../support/mod.rs"]
-mod support;
 
 use std::process::{Command, Stdio};
 
 use rustix::fs::FileType;
 use serde_json::{Value, json};
-use support::Sandbox;
+
+use crate::support::Sandbox;
 
 /// A function that modifies the default configuration for a test case.
 type ConfigChange = Box<dyn Fn(&mut Value)>;

@@ -1,0 +1,10 @@
+//! Integration tests of the Compose loader and translator.
+#![allow(clippy::unwrap_used)]
+
+mod attributes;
+mod config;
+mod conformance;
+mod privileges;
+mod properties;
+mod real;
+mod robustness;

@@ -1,0 +1,15 @@
+//! Tests against the real kernel, in network namespaces that they create. They need root.
+#![allow(clippy::unwrap_used)]
+
+mod cross_node;
+mod drift;
+mod drivers;
+mod exposure;
+mod firewall;
+mod flows;
+mod hostile;
+mod interop;
+mod netd;
+mod routing_mesh;
+mod topology;
+mod traffic;
