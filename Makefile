@@ -13,10 +13,12 @@ TEST_PACKAGES := apache2-utils bind9-dnsutils busybox-static conntrack crun curl
 EXTERNAL_PACKAGES := apparmor binutils buildah cpio debootstrap kmod nfs-kernel-server qemu-system-x86 secilc \
 	user-mode-linux wireguard-go wireguard-tools
 
+PREFIX ?= /usr/local
+
 # clippy-driver is a complete compiler. Building with it lints the code without compiling it a second time.
 CLIPPY := RUSTC_WORKSPACE_WRAPPER=$(shell clippy-driver --version >/dev/null 2>&1 && command -v clippy-driver)
 
-.PHONY: help build quick demo demo-down check test test-external test-all sim sim-scale fuzz mutate bench bench-net \
+.PHONY: help build install dist quick demo demo-down check test test-external test-all sim sim-scale fuzz mutate bench bench-net \
 	bench-swarm bench-images leaks partition faults man deny
 
 help: ## Show this list
@@ -25,6 +27,12 @@ help: ## Show this list
 build: ## Build the optimized release binary
 	@scripts/need $(BUILD_PACKAGES)
 	cargo build --release --locked -p orca
+
+install: build ## Install the release binary, man pages and completions: make install [PREFIX=/usr/local]
+	packaging/stage $(ORCA) $(DESTDIR)$(PREFIX)
+
+dist: build ## Write a tarball, a Debian package and their checksums into target/dist
+	packaging/dist $(ORCA) target/dist
 
 quick: ## Build an unoptimized binary, for the demo and the tests
 	@scripts/need $(BUILD_PACKAGES)

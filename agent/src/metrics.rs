@@ -1,4 +1,4 @@
-//! Metrics for the node and its containers. `docs/METRICS.md` lists all of them.
+//! Metrics for the node and its containers. `docs/reference/metrics.md` lists all of them.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Checks that `docs/COMPOSE.md` describes how the code handles every key of the Compose Specification.
+//! Checks that `docs/reference/compose.md` describes how the code handles every key of the Compose Specification.
 //!
 //! Each line of `attributes.tsv` has a key, a sample value that includes its nested keys, and an optional note for the
 //! page. A key is *supported* if removing it from the sample changes the stack, and *rejected* if translation reports
@@ -326,7 +326,7 @@ fn every_key_is_supported_or_rejected_as_documented() {
     assert!(ignored.is_empty(), "keys are accepted but silently ignored:\n{}", ignored.join("\n"));
     let missing: Vec<&String> = known.iter().filter(|path| !statuses.contains_key(*path)).collect();
     assert!(missing.is_empty(), "no sample covers {missing:?}");
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/COMPOSE.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/compose.md");
     let text = std::fs::read_to_string(&page).unwrap();
     let (before, rest) = text.split_once(BEGIN).unwrap();
     let (written, after) = rest.split_once(END).unwrap();
@@ -336,5 +336,8 @@ fn every_key_is_supported_or_rejected_as_documented() {
         return;
     }
     assert!(!text.contains("ignored"));
-    assert_eq!(written, tables, "docs/COMPOSE.md is out of date: ORCA_BLESS=1 cargo test -p compose-spec attributes::");
+    assert_eq!(
+        written, tables,
+        "docs/reference/compose.md is out of date: ORCA_BLESS=1 cargo test -p compose-spec attributes::"
+    );
 }

@@ -1,5 +1,5 @@
 # The pipeline as a workflow of GitHub Actions: copy it to .github/workflows. The secrets hold the certificate of a client
-# (docs/OPERATIONS.md, "Other machines"); whose name it has is in `orca system audit`.
+# (docs/guides/install.md, "Over TLS"); whose name it has is in `orca system audit`.
 name: deploy
 on:
   push:

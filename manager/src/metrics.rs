@@ -1,4 +1,4 @@
-//! Manager metrics for the cluster state, Raft and proposals. `docs/METRICS.md` lists them all.
+//! Manager metrics for the cluster state, Raft and proposals. `docs/reference/metrics.md` lists them all.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;

@@ -51,7 +51,7 @@ impl Backoff {
 mod tests {
     use super::*;
 
-    /// `docs/OPERATIONS.md` promises this for a partitioned node.
+    /// `docs/guides/cluster.md` promises this for a partitioned node.
     #[test]
     fn retries_within_five_seconds_after_long_partition() {
         let (mut attempts, mut elapsed) = (Backoff::default(), Duration::ZERO);

@@ -1,4 +1,4 @@
-//! The stages of a connection and the limits of each. `docs/OPERATIONS.md` lists them for users.
+//! The stages of a connection and the limits of each. `docs/reference/limits.md` lists them for users.
 
 use std::time::Duration;
 

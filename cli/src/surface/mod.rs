@@ -1,7 +1,7 @@
 //! Docker CLI compatibility: accepts Docker's command-line syntax, and explains why a command or flag is unsupported.
 //!
 //! `docker-cli.tsv` lists all of Docker's commands and flags. A test checks that each is either accepted, or rejected
-//! by name with the reason from `refused.tsv`. `docs/DOCKER.md` is generated from both files.
+//! by name with the reason from `refused.tsv`. `docs/reference/docker-commands.md` is generated from both files.
 
 pub mod complete;
 mod noop_flags;

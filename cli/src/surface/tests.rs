@@ -1,4 +1,4 @@
-//! Checks the compatibility tables against the CLI in both directions, and checks `docs/DOCKER.md`, which is generated
+//! Checks the compatibility tables against the CLI in both directions, and checks `docs/reference/docker-commands.md`, which is generated
 //! from them.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -190,14 +190,17 @@ fn bool_flags_accept_go_syntax_and_last_wins() {
 
 #[test]
 fn docker_md_is_up_to_date() {
-    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/DOCKER.md");
+    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/docker-commands.md");
     let text = document(&tree());
     if std::env::var_os("ORCA_BLESS").is_some() {
         std::fs::write(&path, &text).unwrap();
     }
     let written = std::fs::read_to_string(&path).unwrap_or_default();
     let differs = text.lines().zip(written.lines()).find(|(now, then)| now != then);
-    assert!(text == written, "docs/DOCKER.md is out of date; run with ORCA_BLESS=1 to regenerate it: {differs:?}");
+    assert!(
+        text == written,
+        "docs/reference/docker-commands.md is out of date; run with ORCA_BLESS=1 to regenerate it: {differs:?}"
+    );
 }
 
 /// A rule that matches nothing is stale. The final catch-all rule is exempt.

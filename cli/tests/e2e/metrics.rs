@@ -1,4 +1,4 @@
-//! Tests for `orca daemon --metrics-addr`: the values that a node serves, and that docs/METRICS.md lists exactly those
+//! Tests for `orca daemon --metrics-addr`: the values that a node serves, and that docs/reference/metrics.md lists exactly those
 //! metrics.
 
 use std::collections::BTreeSet;
@@ -55,12 +55,12 @@ fn served_metrics_match_documentation() {
     assert!(metric_value(&text, "process_resident_memory_bytes") > 1e6);
 
     let [listed, _] = documented_metrics();
-    assert_eq!(served_metrics(&text), listed, "docs/METRICS.md differs from /metrics");
+    assert_eq!(served_metrics(&text), listed, "docs/reference/metrics.md differs from /metrics");
 }
 
-/// Returns the metrics in docs/METRICS.md: those of every manager, and the additional ones of multi-node clusters.
+/// Returns the metrics in docs/reference/metrics.md: those of every manager, and the additional ones of multi-node clusters.
 pub fn documented_metrics() -> [BTreeSet<String>; 2] {
-    let page = include_str!("../../../docs/METRICS.md");
+    let page = include_str!("../../../docs/reference/metrics.md");
     let (all, cluster_only) = page.split_once("\n## Other nodes\n").unwrap();
     [all, cluster_only].map(|part| part.lines().filter_map(parse_row).collect())
 }
@@ -80,7 +80,7 @@ pub fn served_metrics(text: &str) -> BTreeSet<String> {
 /// Script that uses CPU and never exits.
 const BUSY_SCRIPT: &str = "while :; do i=0; while [ $i -lt 2000 ]; do i=$((i+1)); done; sleep 0.1; done";
 
-/// Converts a table row of docs/METRICS.md to `name kind help`.
+/// Converts a table row of docs/reference/metrics.md to `name kind help`.
 fn parse_row(line: &str) -> Option<String> {
     let cells: Vec<&str> = line.strip_prefix("| `")?.strip_suffix(" |")?.split(" | ").collect();
     let [name, kind, help] = cells[..] else { panic!("{line}") };

@@ -1,0 +1,31 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    # The tests build their images from the packages of Debian 12. They create namespaces, cgroups and overlay mounts,
+    # which need privileges and a /tmp that is not on an overlay itself.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --cgroupns=host --init --volume /mnt/orca-tmp:/tmp
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: rustup component add clippy rustfmt
+      - run: .ci/run
+      - if: always()
+        uses: actions/upload-artifact@v4
+        with:
+          name: test-times
+          path: target/nextest/*/junit.xml

@@ -1,0 +1,47 @@
+//! Tests that the files of `make dist` install a working Orca.
+
+use std::path::Path;
+use std::process::Command;
+
+/// Installs the Debian package on an overlay of the host's system directories, in a private mount namespace.
+const INSTALL: &str = r#"
+    set -eux
+    sha256sum --check SHA256SUMS
+    tar -xzf orca-*.tar.gz
+    orca-*/bin/orca --version
+    grep -q '^ExecStart=/usr/local/bin/orca daemon' orca-*/lib/systemd/system/orca.service
+
+    mkdir layers && mount -t tmpfs tmpfs layers
+    for dir in etc usr var; do
+        mkdir layers/$dir layers/$dir.work
+        mount -t overlay overlay -o lowerdir=/$dir,upperdir=$PWD/layers/$dir,workdir=$PWD/layers/$dir.work /$dir
+    done
+    # Hide the host's systemd from the maintainer scripts, and the dpkg settings that skip man pages.
+    mount -t tmpfs tmpfs /run
+    rm -rf /etc/dpkg/dpkg.cfg.d
+
+    dpkg --install orca-engine_*.deb
+    /usr/bin/orca --version
+    grep -q '^ExecStart=/usr/bin/orca daemon' /usr/lib/systemd/system/orca.service
+    zcat /usr/share/man/man1/orca-run.1.gz | grep -q publish
+    bash -c '. /usr/share/bash-completion/completions/orca && complete -p orca'
+    dpkg --install orca-engine_*.deb
+
+    mkdir -p /var/lib/orca && touch /var/lib/orca/data
+    dpkg --purge orca-engine
+    test ! -e /usr/bin/orca
+    test -e /var/lib/orca/data
+"#;
+
+#[test]
+fn tarball_and_debian_package_install() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut dist = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../packaging/dist"));
+    dist.arg(env!("CARGO_BIN_EXE_orca")).arg(dir.path()).env("DIST_COMPRESSION", "1");
+    let mut install = Command::new("unshare");
+    install.args(["--mount", "--propagation", "private", "sh", "-c", INSTALL]).current_dir(dir.path());
+    for mut command in [dist, install] {
+        let output = command.output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    }
+}
