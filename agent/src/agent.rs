@@ -1,6 +1,7 @@
 //! Agent startup and shutdown, and the background loops that run in between.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -183,10 +184,10 @@ impl Agent {
         let networks = executor.networks().clone();
         let containers = ContainerManager::new(db, executor, events);
         let mut loops = JoinSet::new();
-        networks.set_advertise_addr(managers.borrow().advertise_addr);
+        let controller = networks.clone();
+        loops.spawn(watch_advertise_addr(managers.clone(), move |address| controller.set_advertise_addr(address)));
         loops.spawn(networks.clone().run());
         loops.spawn(networks.clone().track_path_mtu());
-        loops.spawn(watch_advertise_addr(networks.clone(), managers.clone()));
         let used = !contents.containers.is_empty();
         containers.recover(contents.containers).await;
         networks.finish_restore(used).await;
@@ -289,14 +290,23 @@ fn emit_network_events(containers: &ContainerManager, before: &Assignments, now:
     only(now, before, "create");
 }
 
-/// Passes the node's advertise address to the network controller whenever it changes.
-async fn watch_advertise_addr(networks: Arc<NetworkController>, mut managers: watch::Receiver<ManagerEndpoints>) {
+/// Passes the node's advertise address to `set` immediately, and returns a future that passes on every later change.
+///
+/// The first address is read before the future is created. The daemon publishes the node's address right after the
+/// agent starts, which can be before a spawned task first runs.
+fn watch_advertise_addr(
+    mut managers: watch::Receiver<ManagerEndpoints>,
+    mut set: impl FnMut(Option<IpAddr>),
+) -> impl Future<Output = ()> {
     let mut known = managers.borrow_and_update().advertise_addr;
-    while managers.changed().await.is_ok() {
-        let advertise_addr = managers.borrow_and_update().advertise_addr;
-        if advertise_addr != known {
-            networks.set_advertise_addr(advertise_addr);
-            known = advertise_addr;
+    set(known);
+    async move {
+        while managers.changed().await.is_ok() {
+            let advertise_addr = managers.borrow_and_update().advertise_addr;
+            if advertise_addr != known {
+                set(advertise_addr);
+                known = advertise_addr;
+            }
         }
     }
 }
@@ -361,4 +371,21 @@ fn remove_empty_cgroups(cgroup: &std::path::Path) {
         }
     }
     let _ = std::fs::remove_dir(cgroup);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn advertise_addr_published_before_watcher_runs_is_not_lost() {
+        let address = Some(IpAddr::from([192, 0, 2, 1]));
+        let (managers, receiver) = watch::channel(ManagerEndpoints::local(PathBuf::new()));
+        let mut received = Vec::new();
+        let watcher = watch_advertise_addr(receiver, |address| received.push(address));
+        managers.send_modify(|managers| managers.advertise_addr = address);
+        drop(managers);
+        watcher.await;
+        assert_eq!(received, [None, address]);
+    }
 }
