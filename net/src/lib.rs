@@ -28,6 +28,7 @@
 
 pub mod dns;
 mod error;
+mod hash;
 pub mod mesh;
 pub mod netd;
 pub mod netlink;
@@ -38,6 +39,7 @@ pub mod plan;
 pub mod probe;
 pub mod resolve;
 pub mod ruleset;
+mod tun;
 
 pub use error::Error;
 pub use network::{ItemError, Network, Overlap, Report};

@@ -35,6 +35,7 @@ const PURE: &[&str] = &[
     "agent/src/archive/path.rs",
     "agent/src/top/options.rs",
     "agent/src/top/column.rs",
+    "net/src/hash.rs",
     "net/src/plan",
     "net/src/ruleset",
     "net/src/resolve",

@@ -22,13 +22,13 @@ use super::packet::gso::split;
 use super::packet::probe::Probe;
 use super::packet::vxlan::{PORT, append_vxlan, inner_packet};
 use super::rx_batch::IngressWriter;
-use super::tun::{Kind, Queue};
 use super::udp::{Incoming, Socket};
 use super::userspace::{clamp, generate_key};
 use super::workers::{forward_queue, wait_for_stop, wait_readable};
 use crate::Error;
 use crate::netlink::wireguard::{Device, add_inner_address};
 use crate::peers::{ConntrackZone, Ingress, Mesh, PeerState, PeerUpdate, diff_peers, tunnel_address};
+use crate::tun::{Kind, Queue};
 
 /// Interval between keepalives to each peer. They make stateful firewalls that admit only replies accept the peer's
 /// packets.

@@ -4,7 +4,7 @@
 //! ([`UserspaceTunnel`]). The two interoperate. The type of the mesh interface determines which one is used.
 //!
 //! - [`packet`] (pure): segments and coalesces the large offloaded packets exchanged with the kernel.
-//! - [`tun`], [`udp`]: batched I/O on the TUN device and the UDP socket.
+//! - [`udp`]: batched I/O on the UDP socket.
 //! - [`rx_batch`]: decrypts received datagrams and sorts them by interface.
 //! - [`queue_threads`]: the threads that move packets between the TUN device and the socket.
 //! - [`UserspaceTunnel`]: peers and sessions.
@@ -21,7 +21,6 @@ pub mod packet;
 mod queue_threads;
 mod rx_batch;
 mod sessions;
-pub mod tun;
 pub(crate) mod udp;
 mod userspace;
 mod workers;

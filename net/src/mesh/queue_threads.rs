@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::rx_batch::RxBatch;
-use super::tun::Queue;
 use super::udp::{Incoming, Socket};
 use super::userspace::TunnelState;
 use super::workers::{BatchSize, Outbound, encrypt_packet};
+use crate::tun::Queue;
 
 /// Number of packets, or of bytes, in one batch at which the load counts as heavy.
 const BUSY_PACKETS: usize = 4;

@@ -12,11 +12,11 @@ use super::packet::probe::Probe;
 use super::packet::vxlan::{inner_packet, udp_payload};
 use super::packet::{Coalescer, VNET_HEADER_LEN, addresses};
 use super::sessions::PeerTable;
-use super::tun::Queue;
 use super::udp::{MAX_MESSAGE_LEN, RECV_BATCH, Socket};
 use super::userspace::TunnelState;
 use super::workers::HANDSHAKE_LEN;
 use crate::peers::ConntrackZone;
+use crate::tun::Queue;
 
 /// WireGuard message type (the first byte) of a cookie reply.
 const COOKIE: u8 = 3;

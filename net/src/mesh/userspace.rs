@@ -19,11 +19,11 @@ use super::RoamedEndpoints;
 use super::handshakes::{HandshakeLimiter, UNDER_LOAD};
 use super::packet::probe::Probe;
 use super::sessions::PeerTable;
-use super::tun::{Kind, Queue};
 use super::udp::Socket;
 use super::{queue_threads, workers};
 use crate::Error;
 use crate::peers::{Mesh, PeerState};
+use crate::tun::{Kind, Queue};
 
 /// Maximum number of TUN queues. Each queue has a separate socket and threads.
 const MAX_QUEUES: usize = 4;

@@ -14,9 +14,9 @@ use super::packet::probe::Probe;
 use super::packet::vxlan::wrap;
 use super::packet::{MAX_PACKET_LEN, PADDING, VNET_HEADER_LEN, addresses};
 use super::sessions::{PeerSession, PeerTable};
-use super::tun::Queue;
 use super::udp::{MAX_MESSAGE_LEN, Outgoing, Socket};
 use super::userspace::TunnelState;
+use crate::tun::Queue;
 
 /// Interval at which the WireGuard timers are checked.
 const TICK: Duration = Duration::from_millis(250);

@@ -10,9 +10,9 @@ use super::rtnetlink::{self, MarkRule, Route};
 use super::socket::Netlink;
 use super::sysctl_if_present;
 use crate::Error;
-use crate::mesh::tun;
 use crate::peers::{ConntrackZone, LOCAL_MAC};
 use crate::plan::{Family, NodeKey};
+use crate::tun;
 
 /// Creates the ingress interface if it does not exist, configures it, and adds the missing routes and rules for
 /// `zones`. The interface persists when netd exits.
@@ -52,7 +52,7 @@ pub fn ensure_ingress(key: &NodeKey, device: &str, mtu: u32, zones: &BTreeSet<Co
 /// the interface if the destination node is not known yet.
 fn zone_routes(device: u32, zone: ConntrackZone, family: Family) -> Result<Batch, Error> {
     let all = IpSubnet::new(family.unspecified(), 0).ok_or(Error::Malformed { what: "a route" })?;
-    let via = (!zone.is_none()).then(|| zone.next_hop(family));
+    let via = (!zone.is_none()).then(|| family.zone_next_hop(zone));
     let mut batch = Batch::default();
     if let Some(next_hop) = via {
         rtnetlink::add_neighbour(&mut batch, device, next_hop, zone.mac());

@@ -10,7 +10,7 @@ use super::rtnetlink::{self, Route};
 use super::socket::Netlink;
 use super::sysctl_if_present;
 use crate::Error;
-use crate::mesh::tun;
+use crate::tun;
 
 /// Creates the mesh interface if it does not exist, and configures it. The interface and its routes persist when netd
 /// exits.

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{encode, family_name, nfgenmsg, nfproto};
 use crate::Error;
+use crate::hash::stable_hash;
 use crate::netlink::message::{Attributes, NLM_F_DUMP, attribute, attributes, read_text};
 use crate::netlink::socket::Netlink;
-use crate::plan::stable_hash;
 use crate::ruleset::{Ruleset, Set, TableFamily};
 
 const GETTABLE: u16 = super::SUBSYSTEM | 1;

@@ -5,12 +5,12 @@
 //! connection's zone, the zone determines the mark of reply packets, and the mark selects the route back.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::Ipv6Addr;
 
 use model::{IpSubnet, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::plan::{Family, stable_hash};
+use crate::hash::stable_hash;
 
 /// The upper 16 bits of all of Orca's packet marks: "or" in ASCII.
 const MARK_PREFIX: u32 = 0x6f72_0000;
@@ -46,12 +46,9 @@ impl ConntrackZone {
         if mark & 0xffff_0000 == MARK_PREFIX { Some(Self(mark as u16)) } else { None }
     }
 
-    /// Returns the next hop of the route to this zone's node.
-    pub const fn next_hop(self, family: Family) -> IpAddr {
-        match family {
-            Family::V4 => IpAddr::V4(Ipv4Addr::new(169, 254, (self.0 >> 8) as u8, self.0 as u8)),
-            Family::V6 => IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0x6f72, self.0)),
-        }
+    /// Returns the zone as the 16-bit number that conntrack uses.
+    pub(crate) const fn number(self) -> u16 {
+        self.0
     }
 
     /// Returns the MAC address of this zone's node. The zone number is in host byte order, which is how nftables reads
@@ -101,6 +98,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::plan::{Family, NEXT_HOP};
 
     proptest! {
         #[test]
@@ -113,7 +111,7 @@ mod tests {
                 prop_assert!(!zone.is_none());
                 prop_assert_eq!(ConntrackZone::from_mac(zone.mac()), Some(*zone));
                 prop_assert_eq!(ConntrackZone::from_mark(zone.mark()), Some(*zone));
-                prop_assert_ne!(zone.next_hop(Family::V4), crate::plan::NEXT_HOP);
+                prop_assert_ne!(Family::V4.zone_next_hop(*zone), NEXT_HOP);
             }
         }
     }

@@ -5,6 +5,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use model::IpSubnet;
 use serde::{Deserialize, Serialize};
 
+use crate::peers::ConntrackZone;
+
 /// An IP address family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Family {
@@ -40,6 +42,15 @@ impl Family {
         match self {
             Self::V4 => IpAddr::V4(super::NEXT_HOP),
             Self::V6 => IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1)),
+        }
+    }
+
+    /// Returns the next hop of the route to the node that `zone` identifies.
+    pub const fn zone_next_hop(self, zone: ConntrackZone) -> IpAddr {
+        let number = zone.number();
+        match self {
+            Self::V4 => IpAddr::V4(Ipv4Addr::new(169, 254, (number >> 8) as u8, number as u8)),
+            Self::V6 => IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0x6f72, number)),
         }
     }
 

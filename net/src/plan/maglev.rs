@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::hash::Hash;
 
-use super::hash::stable_hash;
+use crate::hash::stable_hash;
 
 /// The size of a load balancer's slot table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

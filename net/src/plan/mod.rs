@@ -10,7 +10,6 @@
 mod diff;
 mod drift;
 mod family;
-mod hash;
 mod maglev;
 mod names;
 mod sanitize;
@@ -31,7 +30,6 @@ use crate::peers::{ConntrackZone, Mesh};
 pub use diff::{Action, Observed, diff};
 pub use drift::{Drift, DriftKind, drift};
 pub use family::Family;
-pub(crate) use hash::stable_hash;
 pub use maglev::{MAX_BACKENDS, SizeClass, fill_slots, update_slots};
 pub use names::NodeKey;
 pub use sanitize::{PlanItem, Rejection};

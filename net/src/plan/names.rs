@@ -5,7 +5,7 @@ use std::fmt;
 use model::{ContainerId, NetworkId, NodeId};
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::hash::{base36, stable_hash};
+use crate::hash::{base36, stable_hash};
 
 /// The number of base-36 digits in a key. 36^6 is about two billion, enough to distinguish the daemons that share a
 /// kernel.
