@@ -117,19 +117,7 @@ impl NetworkController {
             (network.id, format!("cannot create network {} on this node: {}", network.name, net::Error::NoIpv6))
         };
         all.extend(self.kernel.unsupported_ipv6_networks(&networks).unwrap_or_default().into_iter().map(without_ipv6));
-        let before = self.state().excluded.clone();
-        for (_, reason) in all.iter().filter(|(id, _)| !before.contains_key(id)) {
-            tracing::error!("{reason}");
-        }
         all
-    }
-
-    /// Stores the messages about other items dropped from the plan, and logs the new ones.
-    pub(super) fn record_rejections(&self, denied: Vec<String>) {
-        let before = std::mem::replace(&mut self.state().rejected, denied.clone());
-        for reason in denied.iter().filter(|reason| !before.contains(reason)) {
-            tracing::error!("{reason}");
-        }
     }
 
     /// Returns the subnets that the host and its local networks use, each with its owner, so that the managers can
@@ -165,10 +153,13 @@ impl NetworkController {
 
     /// Returns warnings about assignments that this node cannot fully apply, shown when a container is created.
     pub(super) fn assignment_warnings(&self) -> Vec<String> {
-        let (assigned, left_out, others) = {
+        let (assigned, overlaps) = {
             let state = self.state();
-            let others: Vec<String> = state.overlaps.iter().chain(&state.rejected).cloned().collect();
-            (state.assigned.clone(), state.excluded.clone(), others)
+            (state.assigned.clone(), state.overlaps.clone())
+        };
+        let (left_out, rejected) = {
+            let status = self.status.borrow();
+            (status.excluded.clone(), status.rejected.clone())
         };
         let crowded = assigned.endpoints.values().filter(|endpoint| endpoint.backends.len() > MAX_BACKENDS);
         let crowded = crowded.map(|endpoint| {
@@ -178,7 +169,7 @@ impl NetworkController {
                 endpoint.backends.len()
             )
         });
-        left_out.values().cloned().chain(others).chain(crowded).collect()
+        left_out.values().cloned().chain(overlaps).chain(rejected).chain(crowded).collect()
     }
 }
 

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::WireGuardEndpoint;
-use net::netd::{Client, MeshReport};
+use net::netd::Client;
 use net::peers::{MIN_MTU, OVERHEAD, PathMtu, PeerState};
 use net::plan::{Drift, DriftKind};
 use tokio::sync::watch;
@@ -30,19 +29,19 @@ const MTU_PROBE_DEBOUNCE: Duration = Duration::from_secs(1);
 impl NetworkController {
     /// Sets the address at which other nodes reach this node.
     pub fn set_advertise_addr(&self, address: Option<IpAddr>) {
-        *self.advertise_addr.lock().unwrap_or_else(PoisonError::into_inner) = address;
+        self.state().advertise_addr = address;
         if self.assignments().data_path_port.is_some() {
             self.request_apply();
         }
     }
 
-    fn advertise_addr(&self) -> Option<IpAddr> {
-        *self.advertise_addr.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn advertise_addr(&self) -> Option<IpAddr> {
+        self.state().advertise_addr
     }
 
     /// Subscribes to this node's WireGuard endpoint, so that the caller can advertise it.
     pub fn watch_mesh_endpoint(&self) -> watch::Receiver<Option<WireGuardEndpoint>> {
-        self.mesh.subscribe()
+        self.mesh_endpoint.subscribe()
     }
 
     /// Returns netd's cached state of the peers without probing them. Returns an empty list if netd cannot be queried.
@@ -64,7 +63,7 @@ impl NetworkController {
 
     /// Returns the mesh MTU in bytes, derived from the MTU of the advertised interface and the path MTU to other nodes.
     pub(super) fn mesh_mtu(&self) -> u32 {
-        let path_mtu = Some(self.path_mtu.load(Ordering::Relaxed)).filter(|path_mtu| *path_mtu != 0);
+        let path_mtu = Some(self.state().path_mtu).filter(|path_mtu| *path_mtu != 0);
         let found = self.device_mtu().into_iter().chain(path_mtu).min();
         found.map_or(net::peers::MTU, inner_mtu)
     }
@@ -89,7 +88,8 @@ impl NetworkController {
                 let (path_mtu, all_responded) = self.verify_path_mtu(path_mtu.unwrap_or_default()).await;
                 let next = if last_probed == now { MTU_PROBE_INTERVAL.min(pause * 2) } else { MTU_RETRY_INTERVAL };
                 pause = if all_responded { MTU_PROBE_INTERVAL } else { next };
-                if self.path_mtu.swap(path_mtu, Ordering::Relaxed) != path_mtu {
+                let before = std::mem::replace(&mut self.state().path_mtu, path_mtu);
+                if before != path_mtu {
                     tracing::debug!(bytes = path_mtu, "path MTU to other nodes changed");
                     self.request_apply();
                 }
@@ -135,39 +135,6 @@ impl NetworkController {
                 self.apply_now().await;
             }
             Err(error) => tracing::warn!(%error, "failed to generate a new WireGuard key"),
-        }
-    }
-
-    /// Warns if another node advertises the same endpoint as this node.
-    fn check_duplicate_endpoint(&self, own: Option<WireGuardEndpoint>) {
-        let assigned = self.assignments();
-        let at = own.map(|own| own.endpoint());
-        let duplicate = assigned.peers.iter().find(|(_, end)| Some(end.endpoint()) == at).map(|(node, _)| *node);
-        let before =
-            std::mem::replace(&mut *self.duplicate_addr_node.lock().unwrap_or_else(PoisonError::into_inner), duplicate);
-        if let Some((node, at)) = duplicate.zip(at).filter(|_| before != duplicate) {
-            self.drift.report_problem("conflict", format!(
-                "node {node} advertises the same address as this node, {at}, so other nodes can reach at most one of the two. If that node no longer exists, remove it (`orca node rm`). Otherwise give each machine a unique address, or set `--data-path-addr` when joining"
-            ));
-        }
-    }
-
-    /// Records the mesh status reported by netd and publishes this node's endpoint.
-    pub(super) fn record_mesh_status(&self, report: Option<MeshReport>) {
-        let port = self.assignments().data_path_port;
-        let (end, failure) = match (report, port, self.advertise_addr()) {
-            (Some(MeshReport::Up(key)), Some(port), Some(address)) => {
-                (Some(WireGuardEndpoint { key, address, port, images: None, mtu: Some(self.mesh_mtu()) }), None)
-            }
-            (Some(MeshReport::Down(reason)), ..) => (None, Some(reason)),
-            _ => (None, None),
-        };
-        self.check_duplicate_endpoint(end);
-        self.mesh.send_if_modified(|known| std::mem::replace(known, end) != end);
-        let before =
-            std::mem::replace(&mut *self.mesh_failure.lock().unwrap_or_else(PoisonError::into_inner), failure.clone());
-        if let Some(reason) = failure.filter(|reason| before.as_ref() != Some(reason)) {
-            tracing::error!(reason, "containers on this node cannot reach containers on other nodes");
         }
     }
 }

@@ -20,13 +20,14 @@ mod ports;
 mod rejected;
 mod remote_names;
 pub mod resolved;
+mod state;
+mod status;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use model::shim::IdMap;
@@ -43,7 +44,6 @@ use crate::keyed_lock::KeyedLocks;
 use crate::paths::Paths;
 use crate::{Error, Reexec, Result};
 
-pub use apply::ApplyResult;
 pub use attachments::HeldAddresses;
 pub use doctor::{Diagnosis, Finding};
 pub use drift::DriftReporter;
@@ -51,11 +51,22 @@ pub use local::{CreateNetwork, NetworkView, bridge_subnet};
 use plan::{Inputs, Sandbox, SandboxAttachment, Sandboxes, interface_names, ports_clash, service_ports};
 pub use remote_names::remote_containers;
 use resolved::ResolvedNetwork;
+use state::State;
+pub use status::ApplyResult;
+use status::NetworkStatus;
 
 /// Name of the node's default network, as in Docker.
 pub const BRIDGE: &str = "bridge";
 
 /// Manages the node's networks, container network namespaces, published ports and DNS records.
+///
+/// # Locking
+/// Callers write the plan's inputs to `state` and request a pass. The apply loop owns everything that a pass produces,
+/// and is the only writer of `status` and `mesh_endpoint`.
+///
+/// The `state` lock and a borrow of `status` are innermost and not re-entrant. While holding either, do not await,
+/// perform I/O, take the other, or call a method of the controller. The remaining locks protect no data and only
+/// serialize slow operations. A container's lock may be held while waiting for a pass, so a pass never takes one.
 pub struct NetworkController {
     /// The ID from which local names and addresses are derived. It does not change when the node joins a cluster.
     local_id: NodeId,
@@ -68,51 +79,16 @@ pub struct NetworkController {
     /// Per-container locks, held while the container's network namespace is created or removed.
     locks: KeyedLocks<ContainerId, tokio::sync::Mutex<()>>,
     apply_requests: watch::Sender<u64>,
-    applied: watch::Sender<ApplyResult>,
-    netd: tokio::sync::Mutex<Option<net::netd::Client>>,
-    /// Whether all containers of the previous daemon have been adopted. Until then the plan is incomplete and is not
-    /// applied.
-    restored: AtomicBool,
-    /// How other programs' firewall rules treat forwarded packets.
-    forward_policy: Mutex<net::nft::ForwardPolicy>,
+    status: watch::Sender<NetworkStatus>,
+    /// This node's WireGuard endpoint, while the mesh is up. It is separate from `status` so that its subscribers are
+    /// not woken by every pass.
+    mesh_endpoint: watch::Sender<Option<WireGuardEndpoint>>,
     /// Held while choosing the subnet of a new network.
     creating: Mutex<()>,
-    /// Held while the plan is applied to the kernel, and during teardown.
+    /// Held while the plan is applied to the kernel or compared with it, and during teardown.
     applying: tokio::sync::Mutex<()>,
-    /// Whether the network has been torn down permanently. Later changes are not applied.
-    torn_down: AtomicBool,
-    /// The address at which other nodes reach this node. `None` on a standalone node.
-    advertise_addr: Mutex<Option<IpAddr>>,
-    /// The smallest path MTU to any other node, in bytes, or 0 if unknown.
-    path_mtu: AtomicU32,
-    /// This node's WireGuard endpoint, while the mesh is up.
-    mesh: watch::Sender<Option<WireGuardEndpoint>>,
-    /// The reason the mesh is down, if it should be up.
-    mesh_failure: Mutex<Option<String>>,
-    /// Another node that advertises the same endpoint as this node.
-    duplicate_addr_node: Mutex<Option<NodeId>>,
     /// Reports changes that other programs made to the node's network.
     drift: DriftReporter,
-    /// PID of the netd process that was last configured, or 0 if there has been none.
-    netd_pid: AtomicU32,
-}
-
-struct State {
-    /// This node's ID as used in the current assignments.
-    node: NodeId,
-    assigned: Arc<Assignments>,
-    /// Local-scope networks.
-    local: Arc<BTreeMap<NetworkId, LocalNetwork>>,
-    /// Networks that cannot be created on this node, each with the reason.
-    excluded: Arc<BTreeMap<NetworkId, String>>,
-    /// Warnings about networks that overlap host subnets which appeared after the network was created.
-    overlaps: Vec<String>,
-    /// Messages about other items that were dropped from the plan.
-    rejected: Vec<String>,
-    sandboxes: Sandboxes,
-    /// For each container that shares another container's network namespace, the namespace used by its current or next
-    /// run.
-    shared_netns: BTreeMap<ContainerId, NetnsOwner>,
 }
 
 /// A snapshot of the mutable parts of [`Inputs`].
@@ -171,9 +147,6 @@ impl NetworkController {
             foreign: BTreeMap::new(),
             claims: Vec::new(),
         };
-        let (excluded, overlaps, rejected, sandboxes, shared_netns) = Default::default();
-        let (assigned, local) = (Arc::new(assigned), Arc::new(local));
-        let state = State { node, assigned, local, excluded, overlaps, rejected, sandboxes, shared_netns };
         Arc::new(Self {
             local_id,
             kernel: Arc::new(net::Network::new(key.clone())),
@@ -181,23 +154,14 @@ impl NetworkController {
             bridge,
             paths,
             programs,
-            state: Mutex::new(state),
+            state: Mutex::new(State::new(node, assigned, local)),
             locks: KeyedLocks::default(),
             apply_requests: watch::Sender::new(0),
-            applied: watch::Sender::new(ApplyResult::default()),
-            netd: tokio::sync::Mutex::default(),
-            restored: AtomicBool::new(false),
-            forward_policy: Mutex::default(),
+            status: watch::Sender::default(),
+            mesh_endpoint: watch::Sender::new(None),
             creating: Mutex::default(),
             applying: tokio::sync::Mutex::default(),
-            torn_down: AtomicBool::new(false),
-            advertise_addr: Mutex::default(),
-            path_mtu: AtomicU32::default(),
-            mesh: watch::Sender::new(None),
-            mesh_failure: Mutex::default(),
-            duplicate_addr_node: Mutex::default(),
             drift,
-            netd_pid: AtomicU32::default(),
         })
     }
 
@@ -533,7 +497,7 @@ impl NetworkController {
     /// Finishes startup after the previous daemon's containers have been adopted. Removes stale network namespaces and
     /// requests that the kernel and netd be reconciled. `used` is whether this node has ever had a container.
     pub async fn finish_restore(self: &Arc<Self>, used: bool) {
-        self.restored.store(true, Ordering::Release);
+        self.state().mark_restored();
         let networks = self.clone();
         let swept = tokio::task::spawn_blocking(move || {
             let entries = std::fs::read_dir(networks.paths.netns_dir()).into_iter().flatten().flatten();
@@ -559,7 +523,7 @@ impl NetworkController {
             }
         };
         if is_bare {
-            self.clear_remote_endpoints();
+            self.state().clear_remote_endpoints();
         }
         let has_networks = !self.assignments().networks.is_empty() || !self.state().local.is_empty();
         // The last removal may have been interrupted before its interfaces were deleted, and netd keeps their
@@ -569,22 +533,11 @@ impl NetworkController {
         }
     }
 
-    /// Drops cached backends and containers of other nodes. They are stale after a reboot, so no traffic is routed to
-    /// them until the managers send new assignments.
-    fn clear_remote_endpoints(&self) {
-        let mut state = self.state();
-        let mut assigned = Assignments::clone(&state.assigned);
-        for endpoint in assigned.endpoints.values_mut() {
-            endpoint.backends.retain(|backend| backend.node == state.node);
-        }
-        assigned.peer_endpoints.clear();
-        state.assigned = Arc::new(assigned);
-    }
-
     fn snapshot_inputs(&self) -> InputsSnapshot {
-        let (node, assigned, local, excluded, sandboxes) = {
+        let excluded = self.status.borrow().excluded.clone();
+        let (node, assigned, local, sandboxes) = {
             let state = self.state();
-            (state.node, state.assigned.clone(), state.local.clone(), state.excluded.clone(), state.sandboxes.clone())
+            (state.node, state.assigned.clone(), state.local.clone(), state.sandboxes.clone())
         };
         let mtu = if assigned.data_path_port.is_some() { self.mesh_mtu() } else { net::peers::MTU };
         InputsSnapshot { node, assigned, local, excluded, sandboxes, mtu }

@@ -1,0 +1,74 @@
+//! The inputs that callers of the network controller write, all behind one lock.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use model::{Assignments, ContainerId, LocalNetwork, NetworkId, NodeId};
+
+use super::NetnsOwner;
+use super::plan::Sandboxes;
+
+/// The controller's lifecycle. It only moves forward.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// The previous daemon's containers are still being adopted, so the plan is incomplete and is not applied.
+    Restoring,
+    Running,
+    /// The network has been removed permanently. Later changes are not applied.
+    TornDown,
+}
+
+/// See [`NetworkController`](super::NetworkController) for the locking rule.
+pub(super) struct State {
+    pub phase: Phase,
+    /// This node's ID as used in the current assignments.
+    pub node: NodeId,
+    pub assigned: Arc<Assignments>,
+    /// Local-scope networks.
+    pub local: Arc<BTreeMap<NetworkId, LocalNetwork>>,
+    /// Warnings about networks that overlap host subnets which appeared after the network was created.
+    pub overlaps: Vec<String>,
+    pub sandboxes: Sandboxes,
+    /// For each container that shares another container's network namespace, the namespace used by its current or next
+    /// run.
+    pub shared_netns: BTreeMap<ContainerId, NetnsOwner>,
+    /// The address at which other nodes reach this node. `None` on a standalone node.
+    pub advertise_addr: Option<IpAddr>,
+    /// The smallest path MTU to any other node, in bytes, or 0 if unknown.
+    pub path_mtu: u32,
+}
+
+impl State {
+    pub fn new(node: NodeId, assigned: Assignments, local: BTreeMap<NetworkId, LocalNetwork>) -> Self {
+        Self {
+            phase: Phase::Restoring,
+            node,
+            assigned: Arc::new(assigned),
+            local: Arc::new(local),
+            overlaps: Vec::new(),
+            sandboxes: Sandboxes::new(),
+            shared_netns: BTreeMap::new(),
+            advertise_addr: None,
+            path_mtu: 0,
+        }
+    }
+
+    /// Allows the plan to be applied, unless the network has already been torn down.
+    pub fn mark_restored(&mut self) {
+        if self.phase == Phase::Restoring {
+            self.phase = Phase::Running;
+        }
+    }
+
+    /// Drops cached backends and containers of other nodes. They are stale after a reboot, so no traffic is routed to
+    /// them until the managers send new assignments.
+    pub fn clear_remote_endpoints(&mut self) {
+        let mut assigned = Assignments::clone(&self.assigned);
+        for endpoint in assigned.endpoints.values_mut() {
+            endpoint.backends.retain(|backend| backend.node == self.node);
+        }
+        assigned.peer_endpoints.clear();
+        self.assigned = Arc::new(assigned);
+    }
+}

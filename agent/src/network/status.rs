@@ -1,0 +1,140 @@
+//! The status that the apply loop publishes, and the methods that request a pass, wait for it and read its warnings.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::{ContainerId, NetworkId, PortSpec};
+use net::netd::Reservation;
+use net::nft::ForwardPolicy;
+
+use super::NetworkController;
+use crate::{Error, Result};
+
+/// What the apply loop has found out about the node's network.
+#[derive(Debug, Clone, Default)]
+pub(super) struct NetworkStatus {
+    /// The result of the latest completed pass. The other fields may already come from the pass in progress.
+    pub applied: ApplyResult,
+    /// Networks that cannot be created on this node, each with the reason.
+    pub excluded: Arc<BTreeMap<NetworkId, String>>,
+    /// Messages about other items that were dropped from the plan.
+    pub rejected: Vec<String>,
+    /// How other programs' firewall rules treat forwarded packets.
+    pub forward_policy: ForwardPolicy,
+    /// The reason the mesh is down, if it should be up.
+    pub mesh_failure: Option<String>,
+}
+
+/// The result of the latest apply pass.
+#[derive(Debug, Clone, Default)]
+pub struct ApplyResult {
+    /// Sequence number of the latest request that this pass covers.
+    pub(super) request: u64,
+    /// The error, if the entire pass failed.
+    pub(super) fatal_error: Option<String>,
+    /// Error messages for individual containers.
+    pub(super) containers: BTreeMap<ContainerId, String>,
+    /// Ports that could not be reserved because another process on the host uses them.
+    pub(super) ports: Vec<(Reservation, String)>,
+}
+
+impl ApplyResult {
+    /// Returns the error, if any, that affects the container `id` or its published `ports`.
+    pub fn check_container(&self, id: ContainerId, ports: &[PortSpec]) -> Result<()> {
+        if let Some(reason) = &self.fatal_error {
+            return Err(Error::Port(format!("cannot set up the node's network: {reason}")));
+        }
+        if let Some(reason) = self.containers.get(&id) {
+            return Err(Error::Port(reason.clone()));
+        }
+        let ours = |reservation: &Reservation| {
+            ports.iter().any(|port| port.protocol == reservation.protocol && port.published == Some(reservation.port))
+        };
+        match self.ports.iter().find(|(reservation, _)| ours(reservation)) {
+            Some((_, message)) => Err(Error::Port(message.clone())),
+            None => Ok(()),
+        }
+    }
+}
+
+impl NetworkController {
+    /// Requests another apply pass and returns the request's sequence number.
+    pub(super) fn request_apply(&self) -> u64 {
+        self.apply_requests.send_modify(|request| *request += 1);
+        *self.apply_requests.borrow()
+    }
+
+    /// Requests an apply pass and waits for its result.
+    pub(super) async fn apply_now(&self) -> ApplyResult {
+        let mut status = self.status.subscribe();
+        let request = self.request_apply();
+        match status.wait_for(|status| status.applied.request >= request).await {
+            Ok(status) => status.applied.clone(),
+            // The apply loop exited because the agent is shutting down.
+            Err(_) => ApplyResult { fatal_error: Some("the daemon is shutting down".into()), ..ApplyResult::default() },
+        }
+    }
+
+    /// Returns the sequence number of the latest apply request.
+    pub fn last_request(&self) -> u64 {
+        *self.apply_requests.borrow()
+    }
+
+    /// Waits until `request` or a later request has been applied to the kernel and netd.
+    ///
+    /// # Errors
+    /// Returns [`Error::Session`] if the agent shuts down first.
+    pub async fn wait_applied(&self, request: u64) -> Result<()> {
+        let mut status = self.status.subscribe();
+        let done =
+            status.wait_for(|status| status.applied.request >= request && status.applied.fatal_error.is_none()).await;
+        done.map(|_| ()).map_err(|_| Error::Session("the agent is shutting down".into()))
+    }
+
+    /// Waits until the latest request has been attempted, successfully or not, or until `timeout` elapses.
+    pub async fn wait_attempted(&self, timeout: Duration) {
+        let mut status = self.status.subscribe();
+        let request = self.last_request();
+        let _ = tokio::time::timeout(timeout, status.wait_for(|status| status.applied.request >= request)).await;
+    }
+
+    /// Returns the warnings for a user who creates a container, including those about published ports if `publishes` is
+    /// set.
+    ///
+    /// The host's firewall is first examined when the network is first applied, so this waits for that.
+    pub async fn creation_warnings(&self, publishes: bool) -> Vec<String> {
+        if self.status.borrow().applied.request == 0 {
+            self.apply_now().await;
+        }
+        self.warnings().into_iter().chain(self.port_warning().filter(|_| publishes)).collect()
+    }
+
+    /// Returns warnings about conditions that limit container connectivity, shown when a container is created.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        self.connectivity_warnings().into_iter().chain(self.assignment_warnings()).collect()
+    }
+
+    /// Returns warnings about blocked traffic: host firewall chains that drop forwarded packets, and a mesh that is
+    /// down.
+    pub(super) fn connectivity_warnings(&self) -> Vec<String> {
+        let warning = |chain: &String| super::conflicts::firewall_warning(chain, &self.key.device_prefix());
+        let status = self.status.borrow();
+        let failure = status
+            .mesh_failure
+            .as_ref()
+            .map(|reason| format!("containers on this node cannot reach containers on other nodes: {reason}"));
+        status.forward_policy.blocking.iter().map(warning).chain(failure).collect()
+    }
+
+    /// Returns a warning if the host firewall blocks published ports until the administrator allows them.
+    pub(super) fn port_warning(&self) -> Option<String> {
+        let status = self.status.borrow();
+        let chains = status.forward_policy.default_deny_input.iter().cloned().collect::<Vec<_>>().join(", ");
+        (!chains.is_empty()).then(|| {
+            format!(
+                "the host firewall rejects incoming traffic by default ({chains}), including to published ports: allow each port, for example with `ufw allow 8080/tcp` or `firewall-cmd --add-port=8080/tcp`"
+            )
+        })
+    }
+}
