@@ -279,23 +279,9 @@ fn parse_go_bool(text: &str) -> Option<bool> {
     }
 }
 
-/// Parses a Docker size: a number with an optional `k`, `m`, `g` or `t` suffix for powers of 1,024. `-1` (unlimited)
-/// returns 0.
+/// Parses a size into bytes. `-1` (unlimited) returns 0.
 fn parse_size(text: &str) -> Option<u64> {
-    if text == "-1" {
-        return Some(0);
-    }
-    let lower = text.to_ascii_lowercase();
-    let digits = lower.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let unit: u64 = match lower.get(digits.len()..)?.trim() {
-        "" | "b" => 1,
-        "k" | "kb" | "kib" => 1 << 10,
-        "m" | "mb" | "mib" => 1 << 20,
-        "g" | "gb" | "gib" => 1 << 30,
-        "t" | "tb" | "tib" => 1 << 40,
-        _ => return None,
-    };
-    digits.trim().parse::<u64>().ok()?.checked_mul(unit)
+    if text == "-1" { Some(0) } else { crate::size::parse(text.trim()).ok() }
 }
 
 #[cfg(test)]

@@ -90,19 +90,7 @@ fn port_range(text: &str) -> Result<std::ops::RangeInclusive<u16>, String> {
 
 /// Parses a size such as `512m`, `1.5g` or `1024` into bytes. As in Docker, the units are powers of 1,024.
 pub fn bytes(text: &str) -> Result<u64, String> {
-    let error = || format!("{text:?} is not a size: expected a number and one of b, k, m, g, t");
-    let lower = text.trim().to_ascii_lowercase();
-    let digits = lower.trim_end_matches("ib").trim_end_matches('b');
-    let (digits, shift) = match digits.as_bytes().last() {
-        Some(b'k') => (&digits[..digits.len() - 1], 10),
-        Some(b'm') => (&digits[..digits.len() - 1], 20),
-        Some(b'g') => (&digits[..digits.len() - 1], 30),
-        Some(b't') => (&digits[..digits.len() - 1], 40),
-        _ => (digits, 0),
-    };
-    let number: f64 = digits.trim().parse().map_err(|_| error())?;
-    let value = number * f64::from(1u32 << (shift % 30)) * if shift >= 30 { 1_073_741_824.0 } else { 1.0 };
-    if value.is_finite() && (0.0..1.8e19).contains(&value) { Ok(value as u64) } else { Err(error()) }
+    model::size::parse(text.trim()).map_err(|_| format!("{text:?} is not a size: expected a number and one of b, k, m, g, t"))
 }
 
 /// Parses a `--cpus` value such as `1.5` into billionths of a CPU. 0 means unlimited.
@@ -336,30 +324,7 @@ fn device(value: &str) -> Result<Device, String> {
 
 /// Parses a Go duration such as `1m30s`, `500ms` or `1.5h`.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    let error = || format!("{text:?} is not a duration such as 30s or 1m30s");
-    let mut rest = text;
-    let mut nanos = 0f64;
-    if rest.is_empty() {
-        return Err(error());
-    }
-    while !rest.is_empty() && rest != "0" {
-        let digits = rest.len() - rest.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.').len();
-        let number: f64 = rest[..digits].parse().map_err(|_| error())?;
-        rest = &rest[digits..];
-        let letters = rest.len() - rest.trim_start_matches(|c: char| !c.is_ascii_digit() && c != '.').len();
-        nanos += number
-            * match &rest[..letters] {
-                "ns" => 1.0,
-                "us" | "µs" => 1e3,
-                "ms" => 1e6,
-                "s" => 1e9,
-                "m" => 60e9,
-                "h" => 3600e9,
-                _ => return Err(error()),
-            };
-        rest = &rest[letters..];
-    }
-    if nanos <= 9.2e18 { Ok(Duration::from_nanos(nanos as u64)) } else { Err(error()) }
+    model::duration::parse(text).map_err(|_| format!("{text:?} is not a duration such as 30s or 1m30s"))
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use api::control::{GetClusterRequest, UpdateClusterRequest};
 use model::{Cluster, Node, NodeState, RootCa};
 
 use super::external_ca::{ExternalCa, rotation_request};
-use super::update::{duration, nanos, update_cluster};
+use super::update::{nanos, update_cluster};
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::format;
@@ -29,7 +29,7 @@ pub struct Args {
     #[arg(short, long, requires = "rotate")]
     quiet: bool,
     /// Validity period for node certificates, such as 2160h
-    #[arg(long, value_name = "DURATION", value_parser = duration, requires = "rotate")]
+    #[arg(long, value_name = "DURATION", value_parser = model::duration::parse, requires = "rotate")]
     cert_expiry: Option<Duration>,
     /// Rotate to an external CA that holds its own key: protocol=cfssl,url=https://…,cacert=FILE
     #[arg(long, value_name = "KEY=VALUE,…", requires = "rotate")]

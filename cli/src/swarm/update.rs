@@ -16,10 +16,10 @@ use crate::output::format;
 #[derive(Debug, clap::Args)]
 pub struct Settings {
     /// Validity period for node certificates, such as 2160h
-    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", value_parser = model::duration::parse)]
     cert_expiry: Option<Duration>,
     /// Time without a heartbeat after which a node is marked as down, such as 5s
-    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", value_parser = model::duration::parse)]
     dispatcher_heartbeat: Option<Duration>,
     /// Automatically move tasks to nodes that join or recover, as `orca service rebalance` does (true|false)
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -70,33 +70,6 @@ impl Settings {
 /// Converts a duration to nanoseconds for the API, saturating on overflow.
 pub fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
-}
-
-/// Parses a Go duration such as `1h30m` or `500ms`.
-pub fn duration(text: &str) -> Result<Duration, String> {
-    let bad = || format!("invalid duration {text:?}: expected a number with a unit, such as 5s, 500ms or 2160h");
-    let mut total = Duration::ZERO;
-    let mut rest = text;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(bad)?;
-        let (number, after) = rest.split_at(digits);
-        let unit = after.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(after.len());
-        let (unit, after) = after.split_at(unit);
-        let seconds = match unit {
-            "h" => 3600.0,
-            "m" => 60.0,
-            "s" => 1.0,
-            "ms" => 1e-3,
-            "us" | "µs" => 1e-6,
-            "ns" => 1e-9,
-            _ => return Err(bad()),
-        };
-        let number: f64 = number.parse().map_err(|_| bad())?;
-        let part = Duration::try_from_secs_f64(number * seconds).map_err(|_| bad())?;
-        total = total.checked_add(part).ok_or_else(bad)?;
-        rest = after;
-    }
-    if text.is_empty() { Err(bad()) } else { Ok(total) }
 }
 
 /// Builds the address pools of `--default-addr-pool`. `prefix` is the prefix length of the subnets to allocate from
@@ -160,16 +133,6 @@ pub async fn update(host: &DaemonTarget, args: Args) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn parses_go_durations() {
-        for (text, millis) in [("5s", 5000), ("1h30m", 5_400_000), ("500ms", 500), ("1.5s", 1500)] {
-            assert_eq!(duration(text), Ok(Duration::from_millis(millis)), "{text}");
-        }
-        for bad in ["", "5", "s", "5x", "-5s", "5 s", "1e9h"] {
-            assert!(duration(bad).is_err(), "{bad}");
-        }
-    }
 
     #[test]
     fn only_given_settings_are_changed() {

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use crate::error::Error;
 use crate::node::{Map, Node};
-use crate::typed::units;
 
 /// A mapping and the set of its keys that have been read.
 pub struct Fields<'a> {
@@ -90,10 +89,10 @@ impl<'a> Fields<'a> {
     /// Reads a non-negative duration.
     pub fn duration(&self, key: &'static str, errors: &mut Vec<Error>) -> Option<Duration> {
         let node = self.take(key)?;
-        match units::parse_non_negative_duration(node.as_str().unwrap_or_default()) {
+        match model::duration::parse_with_days(node.as_str().unwrap_or_default()) {
             Ok(duration) => Some(duration),
-            Err(reason) => {
-                errors.push(Error::invalid(node.span, self.path(key), reason));
+            Err(error) => {
+                errors.push(Error::invalid(node.span, self.path(key), error.to_string()));
                 None
             }
         }

@@ -7,7 +7,6 @@ use crate::canonical::volume::clean;
 use crate::error::Error;
 use crate::node::Node;
 use crate::project::Project;
-use crate::typed::units;
 
 /// Returns all mounts of the service.
 pub fn translate_mounts(project: &Project, fields: &Fields, errors: &mut Vec<Error>) -> Vec<Mount> {
@@ -166,7 +165,7 @@ fn parse_tmpfs_entry(fields: &Fields, line: &str, errors: &mut Vec<Error>) -> Op
     for option in options.split(',').filter(|option| !option.is_empty()) {
         let (name, value) = option.split_once('=').unwrap_or((option, ""));
         match name {
-            "size" => match units::parse_bytes(value).ok().and_then(|bytes| u64::try_from(bytes).ok()) {
+            "size" => match model::size::parse(value).ok() {
                 Some(bytes) => size = Some(bytes),
                 None => fields.invalid("tmpfs", format!("invalid size {value:?}"), errors),
             },

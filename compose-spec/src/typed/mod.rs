@@ -9,7 +9,6 @@ mod scalars;
 mod service;
 mod shape;
 mod shellwords;
-pub mod units;
 
 pub use coerce::{coerce, without_extensions};
 pub use service::PROJECT;

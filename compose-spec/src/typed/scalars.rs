@@ -1,6 +1,8 @@
 //! Coerces individual values to their canonical representation.
 
-use super::{Shape, shellwords, units};
+use model::{duration, size};
+
+use super::{Shape, shellwords};
 use crate::error::Error;
 use crate::key_path::KeyPath;
 use crate::node::{Map, Node, Span, Value};
@@ -16,8 +18,8 @@ pub fn coerce_value(node: &Node, shape: &Shape, path: &KeyPath) -> Result<Value,
         Shape::Cpus => cpus(node, path),
         Shape::Bytes => bytes(node, path).map(|bytes| Value::String(bytes.to_string())),
         Shape::Duration | Shape::OptionalDuration => {
-            let nanos = units::parse_duration(&text(node, path)?).map_err(invalid)?;
-            Ok(Value::String(units::format_duration(nanos)))
+            let nanos = duration::parse_signed_with_days(&text(node, path)?).map_err(|error| invalid(error.to_string()))?;
+            Ok(Value::String(duration::format(nanos)))
         }
         Shape::Mode => mode(node, path),
         Shape::TextList => texts(node, path),
@@ -92,7 +94,7 @@ fn cpus(node: &Node, path: &KeyPath) -> Result<Value, Error> {
 
 fn bytes(node: &Node, path: &KeyPath) -> Result<i64, Error> {
     match &node.value {
-        Value::String(text) => units::parse_bytes(text).map_err(|reason| Error::invalid(node.span, path, reason)),
+        Value::String(text) => size::parse_signed(text).map_err(|error| Error::invalid(node.span, path, error.to_string())),
         _ => integer(node, path),
     }
 }

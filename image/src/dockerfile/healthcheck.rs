@@ -5,6 +5,8 @@ use super::{Healthcheck, Reason, lexer};
 
 /// The minimum duration that Docker accepts: one millisecond.
 const MIN_DURATION_NS: i64 = 1_000_000;
+/// About 127 years.
+const MAX_DURATION_NS: i64 = 4_000_000_000_000_000_000;
 
 pub(super) fn parse(text: &str, escape: char) -> Result<Healthcheck, Reason> {
     let mut check = Healthcheck::default();
@@ -52,37 +54,11 @@ fn apply_flag(check: &mut Healthcheck, name: &str, value: &str) -> Result<(), Re
 
 /// Parses a Go duration such as `1m30s` or `1.5h` into nanoseconds. Zero selects the default.
 fn duration(text: &str) -> Result<i64, Reason> {
-    let invalid = || format!("{text:?} is not a duration such as 30s or 1m30s");
-    if text == "0" {
-        return Ok(0);
-    }
-    let mut total: f64 = 0.0;
-    let mut rest = text;
-    if rest.is_empty() {
-        return Err(invalid());
-    }
-    while !rest.is_empty() {
-        let digits = rest.bytes().take_while(|b| b.is_ascii_digit() || *b == b'.').count();
-        let amount: f64 = rest[..digits].parse().map_err(|_| invalid())?;
-        rest = &rest[digits..];
-        let unit = rest.bytes().take_while(|b| !b.is_ascii_digit() && *b != b'.').count();
-        let nanoseconds = match &rest[..unit] {
-            "ns" => 1.0,
-            "us" | "µs" => 1e3,
-            "ms" => 1e6,
-            "s" => 1e9,
-            "m" => 60e9,
-            "h" => 3600e9,
-            _ => return Err(invalid()),
-        };
-        total += amount * nanoseconds;
-        rest = &rest[unit..];
-    }
-    // 2^62 ns is 146 years. For much larger values, the cast from f64 to i64 would saturate.
-    if total > 4e18 {
+    let parsed = model::duration::parse(text).map_err(|_| format!("{text:?} is not a duration such as 30s or 1m30s"))?;
+    let total = i64::try_from(parsed.as_nanos()).unwrap_or(i64::MAX);
+    if total > MAX_DURATION_NS {
         return Err(format!("{text:?} is too long"));
     }
-    let total = total.round() as i64;
     if total != 0 && total < MIN_DURATION_NS {
         return Err(format!("{text:?} is shorter than 1ms"));
     }

@@ -238,16 +238,5 @@ impl MountOptions {
 
 /// Parses a size in bytes, with Docker's unit suffixes.
 fn size(text: &str) -> Result<u64, Reason> {
-    let invalid = || format!("invalid size {text:?} in --mount: expected a size such as 64m");
-    let lower = text.to_ascii_lowercase();
-    let digits = lower.bytes().take_while(u8::is_ascii_digit).count();
-    let number: u64 = lower[..digits].parse().map_err(|_| invalid())?;
-    let unit = match lower[digits..].trim_end_matches('b').trim_end_matches('i') {
-        "" => 1,
-        "k" => 1 << 10,
-        "m" => 1 << 20,
-        "g" => 1 << 30,
-        _ => return Err(invalid()),
-    };
-    number.checked_mul(unit).ok_or_else(invalid)
+    model::size::parse(text).map_err(|_| format!("invalid size {text:?} in --mount: expected a size such as 64m"))
 }

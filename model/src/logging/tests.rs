@@ -19,6 +19,12 @@ fn sizes_parse_with_binary_units() {
 }
 
 #[test]
+fn max_size_accepts_a_fraction() {
+    let options = parse(LogDriver::JsonFile, &[("max-size", "1.5g")]).unwrap();
+    assert_eq!(options.file.map(|file| file.max_size), Some(3 << 29));
+}
+
+#[test]
 fn defaults_match_docker() {
     let file = |driver| parse(driver, &[]).unwrap().file.map(|file| (file.max_size, file.max_files, file.compress));
     assert_eq!(file(LogDriver::JsonFile), Some((0, 1, false)));
