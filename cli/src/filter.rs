@@ -101,28 +101,6 @@ impl Filters {
     }
 }
 
-/// Returns whether `name` matches a shell pattern in which `*` and `?` do not match slashes (Go's `path.Match`).
-pub fn glob(pattern: &str, name: &str) -> bool {
-    let mut text = String::from("^");
-    let mut chars = pattern.chars();
-    while let Some(c) = chars.next() {
-        match c {
-            '*' => text.push_str("[^/]*"),
-            '?' => text.push_str("[^/]"),
-            '[' => {
-                let class: String = chars.by_ref().take_while(|c| *c != ']').collect();
-                text.push('[');
-                text.push_str(&class.replace('[', r"\["));
-                text.push(']');
-            }
-            '\\' => text.push_str(&chars.next().map(|c| regex::escape(&c.to_string())).unwrap_or_default()),
-            c => text.push_str(&regex::escape(&c.to_string())),
-        }
-    }
-    text.push('$');
-    regex::RegexBuilder::new(&text).size_limit(PATTERN_MAX).build().is_ok_and(|regex| regex.is_match(name))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -150,11 +128,5 @@ mod tests {
         assert!(filters(&["dangling=perhaps"]).bool_value("dangling").is_err());
         assert_eq!(filters(&["dangling=1"]).bool_value("dangling").unwrap(), Some(true));
         assert!(filters(&["name=["]).matches("name", "a[b"), "an invalid regex is matched literally");
-    }
-
-    #[test]
-    fn glob_wildcards_do_not_match_slashes() {
-        assert!(glob("busy*", "busybox") && glob("b?sybox:[0-9]*", "busybox:1.36") && glob("*/*", "a/b"));
-        assert!(!glob("*", "a/b") && !glob("busy", "busybox") && !glob("[", "["));
     }
 }

@@ -31,7 +31,6 @@ mod environment;
 mod error;
 mod extends;
 mod files;
-mod glob;
 mod include;
 mod interpolate;
 mod key_path;

@@ -2,8 +2,9 @@
 
 use std::collections::HashSet;
 
+use model::glob;
+
 use crate::error::Error;
-use crate::glob;
 use crate::project::{Project, Services};
 use crate::service::Service;
 
@@ -65,7 +66,7 @@ pub fn expand(project: &Project, names: &[String]) -> Vec<String> {
     let mut found: Vec<String> = Vec::new();
     for name in names {
         let known = project.services.contains_key(name) || project.disabled.contains_key(name);
-        let matching = project.service_names().into_iter().filter(|service| !known && glob::matches(name, service));
+        let matching = project.service_names().into_iter().filter(|service| !known && glob::is_match(name, service));
         let before = found.len();
         found.extend(matching.map(str::to_owned));
         if found.len() == before {

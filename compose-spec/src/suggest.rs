@@ -1,5 +1,7 @@
 //! Suggestions and hints for error messages.
 
+use model::spelling::edit_distance;
+
 use crate::node::{Node, Value};
 
 /// Returns the candidate that `word` is most likely a misspelling of.
@@ -10,7 +12,7 @@ pub fn closest<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> Opt
         (lower.len() > 2 && name.to_lowercase().contains(&lower)) || (name.len() > 3 && lower.contains(name))
     };
     candidates
-        .filter_map(|name| match distance(&lower, &name.to_lowercase()) {
+        .filter_map(|name| match edit_distance(&lower, &name.to_lowercase()) {
             distance if distance <= allowed => Some((0, distance, name)),
             distance if is_part(name) => Some((1, distance, name)),
             _ => None,
@@ -40,22 +42,6 @@ pub fn type_hint(expected: &str, node: &Node) -> String {
         Value::Int(number) if expected == "a list" => format!(": write [{number}]"),
         _ => String::new(),
     }
-}
-
-/// Returns the Levenshtein distance between the first 64 characters of each string.
-fn distance(a: &str, b: &str) -> usize {
-    let b: Vec<char> = b.chars().take(64).collect();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.chars().take(64).enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, y) in b.iter().enumerate() {
-            let replaced = diagonal + usize::from(x != *y);
-            diagonal = row[j + 1];
-            row[j + 1] = replaced.min(row[j] + 1).min(diagonal + 1);
-        }
-    }
-    row[b.len()]
 }
 
 #[cfg(test)]

@@ -12,28 +12,27 @@ pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const CONNECT_FACTOR: u32 = 10;
 
 /// The backoff state of the attempts to connect to a manager.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Backoff {
     /// The number of attempts that failed or whose sessions ended.
     pub(super) failures: usize,
-    delay: Duration,
-}
-
-impl Default for Backoff {
-    fn default() -> Self {
-        Self { failures: 0, delay: BACKOFF_MIN }
-    }
+    /// The number of times that the delay has doubled since the last accepted session.
+    doublings: u32,
 }
 
 impl Backoff {
+    fn delay(self) -> Duration {
+        model::backoff::exponential(BACKOFF_MIN, BACKOFF_MAX, self.doublings)
+    }
+
     /// Returns the timeout for the next connection attempt.
     pub(super) fn connect_timeout(self) -> Duration {
-        (self.delay * CONNECT_FACTOR).min(CONNECT_TIMEOUT)
+        (self.delay() * CONNECT_FACTOR).min(CONNECT_TIMEOUT)
     }
 
     /// Resets the delay after a manager has accepted the session.
     pub(super) fn succeeded(&mut self) {
-        self.delay = BACKOFF_MIN;
+        self.doublings = 0;
     }
 
     /// Records a failed attempt or an ended session, and returns the delay before the next attempt. The delay doubles
@@ -41,9 +40,9 @@ impl Backoff {
     pub(super) fn failed(&mut self, managers: usize) -> Duration {
         self.failures += 1;
         if self.failures.is_multiple_of(managers.max(1)) {
-            self.delay = (self.delay * 2).min(BACKOFF_MAX);
+            self.doublings = self.doublings.saturating_add(1);
         }
-        self.delay
+        self.delay()
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use model::glob;
 use api::node::{Image, ListImagesRequest};
 use clap::{Args, Subcommand};
 use model::Timestamp;
@@ -11,7 +12,7 @@ use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::docker_config::listing_format;
 use crate::error::{Error, Result};
-use crate::filter::{Filters, glob};
+use crate::filter::Filters;
 use crate::groups::ImageCommand;
 use crate::output::format::{self, Format, Listing};
 use crate::output::human;
@@ -124,7 +125,7 @@ fn reference_time(images: &[Image], name: &str) -> Result<i64> {
 
 fn matches_name(row: &Row<'_>, pattern: Option<&str>, filters: &Filters) -> bool {
     let full = format!("{}:{}", row.repository, row.tag);
-    let is_match = |pattern: &str| glob(pattern, &row.repository) || glob(pattern, &full);
+    let is_match = |pattern: &str| glob::is_match(pattern, &row.repository) || glob::is_match(pattern, &full);
     pattern.is_none_or(is_match) && filters.any("reference", is_match)
 }
 

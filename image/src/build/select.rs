@@ -1,10 +1,12 @@
 //! Selects the source files of a COPY from a file tree.
 
+use model::glob::{is_pattern, matches};
+
 use super::cache_key::KeyWriter;
 use super::context::ContextLimits;
 use super::files::{FileInfo, FileTree, resolve};
 use crate::archive::Kind;
-use crate::dockerfile::{IgnoreRules, clean_path, is_pattern, matches};
+use crate::dockerfile::{IgnoreRules, clean_path};
 use crate::error::{Error, Result};
 
 /// Maximum directory depth.
@@ -207,7 +209,7 @@ fn expand(files: &dyn FileTree, pattern: &str, pivot_depth: usize, budget: &mut 
         for path in &found {
             let dir = resolve(files, path, true)?;
             for name in files.read_dir(&dir)? {
-                if matches(part, &name).map_err(malformed)? {
+                if matches(part, &name).map_err(|error| malformed(error.to_string()))? {
                     budget.take(path.len() + name.len())?;
                     let mut path = path.clone();
                     push(&mut path, &name);

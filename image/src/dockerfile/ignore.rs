@@ -1,7 +1,8 @@
 //! Implements `.dockerignore`, which excludes files from the build context. The rules follow Docker's `patternmatcher`.
 
+use model::glob;
+
 use super::Reason;
-use super::glob;
 
 /// Maximum size of a `.dockerignore` file, in bytes.
 pub const SIZE_LIMIT: u64 = 1 << 20;
@@ -141,7 +142,7 @@ fn parts(pattern: &str) -> Result<Vec<Part>, Reason> {
     let mut parts: Vec<Part> = Vec::new();
     for name in pattern.split('/') {
         if name != "**" {
-            glob::check(name.as_bytes())?;
+            glob::check(name.as_bytes()).map_err(|error| error.to_string())?;
             parts.push(Part::Name(name.as_bytes().to_vec()));
         } else if parts.last() != Some(&Part::DoubleStar) {
             parts.push(Part::DoubleStar);

@@ -36,7 +36,6 @@ pub use device::Device;
 pub use excerpt::excerpt;
 pub use expand::Expander;
 pub use file::{Dockerfile, Stage};
-pub use glob::{is_pattern, matches};
 pub use graph::{Base, FromSource, Graph, Options, PlannedStage};
 pub use ignore::{IgnoreRules, SIZE_LIMIT as IGNORE_SIZE_LIMIT};
 pub use instruction::{Arg, Command, Copy, Instruction, Kind, Run, parse_trigger};

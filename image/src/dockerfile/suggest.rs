@@ -1,5 +1,7 @@
 //! Produces "did you mean" suggestions for misspelled words.
 
+use model::spelling::edit_distance;
+
 /// Returns the entry of `known` that is closest to `word`, if the edit distance is at most two.
 pub(super) fn nearest<'a>(word: &str, known: &[&'a str]) -> Option<&'a str> {
     let word = word.to_ascii_lowercase();
@@ -7,7 +9,7 @@ pub(super) fn nearest<'a>(word: &str, known: &[&'a str]) -> Option<&'a str> {
         return None;
     }
     let distances =
-        known.iter().map(|known| (edit_distance(word.as_bytes(), known.to_ascii_lowercase().as_bytes()), *known));
+        known.iter().map(|known| (edit_distance(&word, &known.to_ascii_lowercase()), *known));
     let (distance, best) = distances.min_by_key(|(distance, _)| *distance)?;
     (distance <= 2 && distance < best.len()).then_some(best)
 }
@@ -15,18 +17,4 @@ pub(super) fn nearest<'a>(word: &str, known: &[&'a str]) -> Option<&'a str> {
 /// Returns a "did you mean" suffix for an error message, or an empty string if nothing in `known` is close to `word`.
 pub(super) fn hint(word: &str, known: &[&str]) -> String {
     nearest(word, known).map(|best| format!(" (did you mean {best}?)")).unwrap_or_default()
-}
-
-fn edit_distance(a: &[u8], b: &[u8]) -> usize {
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.iter().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, y) in b.iter().enumerate() {
-            let substituted = diagonal + usize::from(x != y);
-            diagonal = row[j + 1];
-            row[j + 1] = substituted.min(row[j] + 1).min(diagonal + 1);
-        }
-    }
-    row[b.len()]
 }

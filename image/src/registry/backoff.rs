@@ -18,7 +18,7 @@ pub fn delay(failures: u32, retry_after: Option<Duration>, jitter: f64) -> Optio
     if failures >= MAX_ATTEMPTS || retry_after.is_some_and(|requested| requested > RETRY_AFTER_MAX) {
         return None;
     }
-    let doubled = INITIAL_DELAY.saturating_mul(1 << failures.saturating_sub(1).min(16)).min(MAX_DELAY);
+    let doubled = model::backoff::exponential(INITIAL_DELAY, MAX_DELAY, failures.saturating_sub(1));
     let jittered = doubled.mul_f64(0.5 + jitter.clamp(0.0, 1.0) / 2.0);
     Some(retry_after.map_or(jittered, |requested| requested.max(jittered)))
 }

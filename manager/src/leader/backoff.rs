@@ -27,7 +27,7 @@ impl Backoff {
     }
 
     fn next(&mut self) -> Duration {
-        let delay = INITIAL_DELAY.saturating_mul(1 << self.failures.min(16)).min(MAX_DELAY);
+        let delay = model::backoff::exponential(INITIAL_DELAY, MAX_DELAY, self.failures);
         self.failures += 1;
         delay
     }

@@ -1,6 +1,7 @@
+use model::glob::matches;
 use proptest::prelude::*;
 
-use super::super::{IgnoreRules, matches};
+use super::super::IgnoreRules;
 
 fn ignored(rules: &str, paths: &[&str]) -> Vec<bool> {
     let ignore = IgnoreRules::parse(rules).unwrap();
