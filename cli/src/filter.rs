@@ -21,12 +21,11 @@ impl Filters {
         let mut filters = Self::default();
         for pair in pairs {
             let invalid = |reason: String| Error::Flag { flag: "--filter", value: pair.clone(), reason };
-            let (key, value) = pair.split_once('=').ok_or_else(|| invalid("expected KEY=VALUE".into()))?;
-            let key = key.trim().to_ascii_lowercase();
+            let (key, value) = model::filter::parse_pair(pair).map_err(|error| invalid(error.to_string()))?;
             if !keys.contains(&key.as_str()) {
                 return Err(invalid(format!("invalid filter '{key}': expected one of {}", keys.join(", "))));
             }
-            filters.add(&key, value.trim()).map_err(invalid)?;
+            filters.add(&key, value).map_err(invalid)?;
         }
         Ok(filters)
     }
@@ -68,10 +67,7 @@ impl Filters {
 
     /// Returns whether `labels` satisfies every `label=KEY` and `label=KEY=VALUE` condition.
     pub fn matches_labels(&self, labels: &BTreeMap<String, String>) -> bool {
-        self.values("label").all(|condition| match condition.split_once('=') {
-            Some((key, value)) => labels.get(key).is_some_and(|found| found == value),
-            None => labels.contains_key(condition),
-        })
+        self.values("label").all(|condition| model::filter::has_label(labels, condition))
     }
 
     /// Parses the last value of `key` as a boolean. Returns `None` if the key was not given.

@@ -10,7 +10,7 @@ pub fn run(data: &[u8]) {
         let written = serde_json::to_vec(&config).unwrap();
         assert_eq!(ImageConfig::parse("config", &written).unwrap(), config);
         let _ = Platform::host().can_run(&config.platform().normalize());
-        let _ = config.created.as_deref().map(image::parse_utc);
+        let _ = config.created.as_deref().map(model::rfc3339::parse_utc);
         let _ = image::chain_ids(&config.rootfs.diff_ids);
         for trigger in &config.config.on_build {
             let _ = parse_trigger(trigger, Span::line(1));

@@ -2,6 +2,7 @@
 
 use std::io::{self, Read};
 
+use model::rfc3339;
 use tar::EntryType;
 
 use crate::archive::header;
@@ -10,7 +11,6 @@ use crate::digest::Digest;
 use crate::error::{Error, Result};
 use crate::manifest::{ImageConfig, Platform, RootFs, RunConfig};
 use crate::reference::Reference;
-use crate::rfc3339;
 use crate::store::Store;
 
 /// The label that identifies the binary from which the image was built.

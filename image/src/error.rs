@@ -32,8 +32,6 @@ pub enum Error {
     NameInUse { reference: String, container: String, id: String },
     #[error("conflict: unable to delete {id} ({how}) - image is being used by {state} container {container}")]
     InUse { id: String, how: &'static str, state: &'static str, container: String },
-    #[error("invalid filter {text:?}: {reason}")]
-    InvalidFilter { text: String, reason: &'static str },
     #[error("{reference} is a digest reference: a tag is required")]
     TagNeeded { reference: String },
 
@@ -105,7 +103,6 @@ impl Error {
                 | Error::InvalidDigest { .. }
                 | Error::InvalidPlatform { .. }
                 | Error::InvalidChange { .. }
-                | Error::InvalidFilter { .. }
                 | Error::AmbiguousId { .. }
                 | Error::TagNeeded { .. }
                 | Error::DigestMismatch { .. }

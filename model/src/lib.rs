@@ -5,6 +5,8 @@
 //! - [`Assignments`], which a manager sends to an agent, and [`TaskStatus`], which the agent reports back
 //! - [`shim`]: the protocol between the agent and a shim
 //! - [`user`]: resolution of user and group names to ids
+//! - Go and Docker syntax that several crates parse: [`duration`], [`size`], [`rfc3339`], [`time_spec`], [`glob`],
+//!   [`filter`]
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -20,6 +22,7 @@ mod device;
 mod diff;
 pub mod duration;
 mod endpoint_options;
+pub mod filter;
 mod firewall;
 pub mod glob;
 mod health;
@@ -36,6 +39,7 @@ mod network_driver;
 mod object;
 mod placement;
 mod resources;
+pub mod rfc3339;
 mod secret;
 mod security;
 mod service;
@@ -44,6 +48,7 @@ pub mod size;
 pub mod spelling;
 mod task;
 mod time;
+pub mod time_spec;
 mod unlock_key;
 mod update_config;
 pub mod user;

@@ -3,7 +3,12 @@
 
 use std::time::Duration;
 
+use jiff::civil::{Date, DateTime};
+use jiff::tz::Offset;
 use serde::{Deserialize, Serialize};
+
+/// The Unix epoch, as a date and time in UTC.
+pub(crate) const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
 /// Nanoseconds since 1970-01-01 UTC. Zero means "never".
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -29,43 +34,28 @@ impl Timestamp {
         Self(self.0.saturating_add(i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX)))
     }
 
-    /// Returns the time `seconds` after midnight UTC on the given date.
-    ///
-    /// Source: Howard Hinnant, "chrono-Compatible Low-Level Date Algorithms", `days_from_civil`.
+    /// Returns the time `seconds` after midnight UTC on the given date, saturating on overflow. Returns
+    /// [`Self::NEVER`] if the date does not exist.
     pub fn from_date(year: i64, month: i64, day: i64, seconds: i64) -> Self {
-        let year = year - i64::from(month <= 2);
-        let (era, year_of_era) = (year.div_euclid(400), year.rem_euclid(400));
-        let day_of_year = (153 * (month + if month > 2 { -3 } else { 9 }) + 2) / 5 + day - 1;
-        let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
-        let days = era * 146_097 + day_of_era - 719_468;
-        Self((days * 86_400 + seconds).saturating_mul(1_000_000_000))
+        let date = || Date::new(year.try_into().ok()?, month.try_into().ok()?, day.try_into().ok()?).ok();
+        let Some(date) = date() else { return Self::NEVER };
+        Self(date.duration_since(EPOCH.date()).as_secs().saturating_add(seconds).saturating_mul(1_000_000_000))
     }
 
-    /// Formats the time as RFC 3339 in UTC with nine fractional digits, as in Docker's JSON output.
-    pub fn to_rfc3339(self) -> String {
-        let seconds = self.0.div_euclid(1_000_000_000);
-        let nanos = self.0.rem_euclid(1_000_000_000);
-        let (year, month, day) = civil_from_days(seconds.div_euclid(86_400));
-        let of_day = seconds.rem_euclid(86_400);
-        let (hour, minute, second) = (of_day / 3600, of_day / 60 % 60, of_day % 60);
-        format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{nanos:09}Z")
+    /// Returns the seconds since the Unix epoch, rounded down.
+    pub const fn unix_seconds(self) -> i64 {
+        self.0.div_euclid(1_000_000_000)
     }
-}
 
-/// Converts days since 1970-01-01 to a year, month and day in the proleptic Gregorian calendar.
-///
-/// Source: Howard Hinnant, "chrono-Compatible Low-Level Date Algorithms", `civil_from_days`.
-fn civil_from_days(days: i64) -> (i64, i64, i64) {
-    let shifted = days + 719_468;
-    let era = shifted.div_euclid(146_097);
-    let day_of_era = shifted.rem_euclid(146_097);
-    let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted_month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * shifted_month + 2) / 5 + 1;
-    let month = if shifted_month < 10 { shifted_month + 3 } else { shifted_month - 9 };
-    let year = year_of_era + era * 400 + i64::from(month <= 2);
-    (year, month, day)
+    /// Returns the calendar date and time of day in UTC.
+    pub fn to_utc(self) -> DateTime {
+        Offset::UTC.to_datetime(self.to_jiff())
+    }
+
+    /// Converts to `jiff`'s type, whose range includes that of `self`.
+    pub(crate) fn to_jiff(self) -> jiff::Timestamp {
+        jiff::Timestamp::from_nanosecond(self.0.into()).unwrap_or(jiff::Timestamp::UNIX_EPOCH)
+    }
 }
 
 #[cfg(test)]
@@ -85,6 +75,7 @@ mod tests {
             Timestamp(i64::MAX),
             "the latest certificate expiry date saturates"
         );
+        assert_eq!(Timestamp::from_date(2026, 2, 31, 0), Timestamp::NEVER);
     }
 
     #[test]

@@ -2,6 +2,8 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use model::Timestamp;
+
 /// Returns the current time in nanoseconds since the epoch.
 #[must_use]
 pub fn now() -> u64 {
@@ -24,19 +26,16 @@ pub struct UtcDateTime {
 /// Converts nanoseconds since the epoch to a UTC date and time.
 #[must_use]
 pub fn to_utc(nanos: u64) -> UtcDateTime {
-    let (seconds, nanos) = (nanos / 1_000_000_000, nanos % 1_000_000_000);
-    let (days, second) = (seconds / 86_400, seconds % 86_400);
-    // Convert days to a calendar date using 400-year eras that start on 1 March (Howard Hinnant, "chrono-compatible
-    // low-level date algorithms").
-    let shifted = days + 719_468;
-    let (era, day_of_era) = (shifted / 146_097, shifted % 146_097);
-    let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted_month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * shifted_month + 2) / 5 + 1;
-    let month = if shifted_month < 10 { shifted_month + 3 } else { shifted_month - 9 };
-    let year = year_of_era + era * 400 + u64::from(month <= 2);
-    UtcDateTime { year, month, day, hour: second / 3600, minute: second / 60 % 60, second: second % 60, nanos }
+    let time = Timestamp(i64::try_from(nanos).unwrap_or(i64::MAX)).to_utc();
+    UtcDateTime {
+        year: time.year().unsigned_abs().into(),
+        month: time.month().unsigned_abs().into(),
+        day: time.day().unsigned_abs().into(),
+        hour: time.hour().unsigned_abs().into(),
+        minute: time.minute().unsigned_abs().into(),
+        second: time.second().unsigned_abs().into(),
+        nanos: time.subsec_nanosecond().unsigned_abs().into(),
+    }
 }
 
 /// Appends `nanos` since the epoch as an RFC 3339 timestamp in UTC with nine fractional digits.

@@ -75,10 +75,7 @@ fn matches_filter(key: &str, value: &str, event: &NodeEvent) -> bool {
                 || untagged(of_image) == value
                 || event.kind == EventType::Image && event.id.starts_with(value)
         }
-        "label" => match value.split_once('=') {
-            Some((key, value)) => attribute(key) == Some(value),
-            None => attribute(value).is_some(),
-        },
+        "label" => model::filter::has_label(&event.attributes, value),
         // The only remaining key is `plugin`, and Orca emits no plugin events.
         _ => false,
     }

@@ -4,10 +4,8 @@
 use std::collections::BTreeMap;
 
 use memchr::memchr2;
-use model::Timestamp;
+use model::{Timestamp, rfc3339};
 use serde::Deserialize;
-
-use super::time::parse_rfc3339;
 
 /// The maximum length of an encoded line, in bytes. It covers 16 KiB of output, escaped to at most six bytes per byte,
 /// plus the rest of the JSON object. Orca's shim never writes longer lines.
@@ -67,7 +65,7 @@ impl Decoder {
         let Some(found) = read_fast(line, &mut self.text) else { return self.decode_slowly(line) };
         // Lines that the shim got from a single read share a timestamp, so parse it only when it changes.
         if self.stamp != found.stamp {
-            self.at = parse_rfc3339(found.stamp)?;
+            self.at = rfc3339::parse(found.stamp).ok()?;
             self.stamp.clear();
             self.stamp.extend_from_slice(found.stamp);
         }
@@ -82,7 +80,7 @@ impl Decoder {
             "stderr" => true,
             _ => return None,
         };
-        self.at = parse_rfc3339(time.as_bytes())?;
+        self.at = rfc3339::parse(time.as_bytes()).ok()?;
         self.stamp = self.at.to_rfc3339().into_bytes();
         self.text = log.into_bytes();
         self.attrs = if attrs.is_empty() { Vec::new() } else { serde_json::to_vec(&attrs).ok()? };

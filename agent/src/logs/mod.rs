@@ -1,6 +1,6 @@
 //! Reads container logs in Docker's json-file format, as written and rotated by the shim.
 //!
-//! - [`line`], [`time`]: parse a log line and its timestamp (pure)
+//! - [`line`]: parses a log line (pure)
 //! - [`batch`]: batches the parsed lines (pure)
 //! - [`files`]: opens the set of rotated files
 //! - [`reader`]: reads the files forwards and follows new output
@@ -13,7 +13,6 @@ mod reader;
 mod tail;
 #[cfg(test)]
 mod tests;
-mod time;
 
 use std::future::Future;
 use std::path::{Path, PathBuf};
@@ -26,7 +25,6 @@ use crate::{Error, Result};
 pub use batch::{Collect, Record, Records, Text, TextChunk};
 pub use line::Line;
 pub use reader::{Progress, Reader};
-pub use time::parse_rfc3339;
 
 /// The interval at which a followed log file is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

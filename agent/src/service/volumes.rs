@@ -86,10 +86,7 @@ pub async fn prune_volumes(
     let containers = service.containers();
     let mut reply = wire::PruneVolumesResponse::default();
     for record in containers.volumes().list() {
-        let has = |wanted: &String| match wanted.split_once('=') {
-            Some((key, value)) => record.spec.labels.get(key).is_some_and(|found| found == value),
-            None => record.spec.labels.contains_key(wanted),
-        };
+        let has = |wanted: &String| model::filter::has_label(&record.spec.labels, wanted);
         if !(all || record.anonymous) || !labels.iter().all(has) || without_labels.iter().any(has) {
             continue;
         }

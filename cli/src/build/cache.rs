@@ -41,11 +41,12 @@ pub async fn prune(host: &DaemonTarget, args: PruneArgs) -> Result<()> {
     let mut filters = docker_config::prune_filters(&args.filter, true)?;
     // Cache entries have no labels, so `until` is the only default filter from `config.json` that applies.
     filters.retain(|filter| args.filter.contains(filter) || filter.starts_with("until="));
+    let resolved = clock::resolve_until(&filters)?;
     if !args.force {
         terminal::confirm_pruning("build cache", "all build cache", &filters)?;
     }
     let mut client = Client::connect(host).await?;
-    let request = PruneBuildCacheRequest { filters, keep: args.keep_storage };
+    let request = PruneBuildCacheRequest { filters: resolved, keep: args.keep_storage };
     let entries = client.images.prune_build_cache(request).await?.into_inner().entries;
     let total: u64 = entries.iter().map(|entry| entry.size).sum();
     let mut text = table(&entries).render();

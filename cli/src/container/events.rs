@@ -112,12 +112,12 @@ pub fn request(since: Option<&str>, until: Option<&str>, filters: &[String]) -> 
     };
     let mut map: HashMap<String, StringList> = HashMap::new();
     for filter in filters {
-        let (key, value) = filter.split_once('=').ok_or_else(|| Error::Flag {
+        let (key, value) = model::filter::parse_pair(filter).map_err(|error| Error::Flag {
             flag: "--filter",
             value: filter.clone(),
-            reason: "expected KEY=VALUE".into(),
+            reason: error.to_string(),
         })?;
-        map.entry(key.trim().to_ascii_lowercase()).or_default().values.push(value.trim().to_owned());
+        map.entry(key).or_default().values.push(value.to_owned());
     }
     let filters = map.into_iter().collect();
     Ok(EventsRequest { since: time("--since", since)?, until: time("--until", until)?, filters })

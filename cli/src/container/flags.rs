@@ -90,7 +90,8 @@ fn port_range(text: &str) -> Result<std::ops::RangeInclusive<u16>, String> {
 
 /// Parses a size such as `512m`, `1.5g` or `1024` into bytes. As in Docker, the units are powers of 1,024.
 pub fn bytes(text: &str) -> Result<u64, String> {
-    model::size::parse(text.trim()).map_err(|_| format!("{text:?} is not a size: expected a number and one of b, k, m, g, t"))
+    model::size::parse(text.trim())
+        .map_err(|_| format!("{text:?} is not a size: expected a number and one of b, k, m, g, t"))
 }
 
 /// Parses a `--cpus` value such as `1.5` into billionths of a CPU. 0 means unlimited.

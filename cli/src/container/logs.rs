@@ -71,7 +71,8 @@ impl LogsFlags {
             follow: self.follow,
             tail,
             since: time("--since", &self.since)?,
-            until: time("--until", &self.until)?,
+            // As in Docker, `--until 0` sets no limit.
+            until: time("--until", &self.until)?.filter(|until| *until != 0),
             stdout: true,
             stderr: true,
             timestamps: self.timestamps,

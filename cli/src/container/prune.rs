@@ -3,6 +3,7 @@
 use api::node::{Container, ListContainersRequest, RemoveContainerRequest};
 use clap::Args;
 use model::Timestamp;
+use model::filter::{self, FilterError};
 
 use super::compose_owned;
 use crate::client::{Client, DaemonTarget};
@@ -35,17 +36,16 @@ pub struct PruneFilter {
 }
 
 impl PruneFilter {
-    /// Parses the `--filter` values.
-    pub fn parse(filters: &[String], now: Timestamp) -> Result<Self> {
+    /// Parses the `--filter` values, as returned by [`clock::resolve_until`].
+    pub fn parse(filters: &[String]) -> Result<Self> {
         let mut criteria = Self::default();
-        for filter in filters {
-            let invalid = |reason: String| Error::Flag { flag: "--filter", value: filter.clone(), reason };
-            let (key, value) = filter.split_once('=').ok_or_else(|| invalid("expected KEY=VALUE".into()))?;
-            match key {
-                "until" => criteria.until = Some(clock::parse(value, now).map_err(invalid)?),
-                "label" => criteria.labels.push(value.into()),
-                "label!" => criteria.not_labels.push(value.into()),
-                _ => return Err(invalid("use until, label or label!".into())),
+        for text in filters {
+            let invalid =
+                |error: FilterError| Error::Flag { flag: "--filter", value: text.clone(), reason: error.to_string() };
+            match filter::PruneFilter::parse(text).map_err(invalid)? {
+                filter::PruneFilter::Until(time) => criteria.until = Some(time),
+                filter::PruneFilter::Label(label) => criteria.labels.push(label),
+                filter::PruneFilter::NotLabel(label) => criteria.not_labels.push(label),
             }
         }
         Ok(criteria)
@@ -53,10 +53,7 @@ impl PruneFilter {
 
     /// Returns whether a container is stopped and matches the filter.
     pub fn matches(&self, container: &Container) -> bool {
-        let labelled = |label: &String| match label.split_once('=') {
-            Some((key, value)) => container.labels.get(key).is_some_and(|found| found == value),
-            None => container.labels.contains_key(label),
-        };
+        let labelled = |label: &String| filter::has_label(&container.labels, label);
         !human::is_up(container)
             && self.until.is_none_or(|until| container.created_at < until.0)
             && self.labels.iter().all(labelled)
@@ -67,7 +64,7 @@ impl PruneFilter {
 /// Removes stopped containers.
 pub async fn prune(host: &DaemonTarget, args: PruneArgs) -> Result<()> {
     let filters = docker_config::prune_filters(&args.filter, true)?;
-    let criteria = PruneFilter::parse(&filters, clock::now())?;
+    let criteria = PruneFilter::parse(&clock::resolve_until(&filters)?)?;
     if !args.force {
         terminal::confirm_pruning("container", "all stopped containers.", &filters)?;
     }
@@ -119,7 +116,7 @@ mod tests {
             Container { status: Some(status), labels: labels.into(), created_at: 50, ..Container::default() };
         let is_match = |filters: &[&str]| {
             let filters: Vec<String> = filters.iter().map(|filter| (*filter).to_owned()).collect();
-            PruneFilter::parse(&filters, Timestamp(1_000)).unwrap().matches(&container)
+            PruneFilter::parse(&clock::resolve_until(&filters).unwrap()).unwrap().matches(&container)
         };
         assert!(
             is_match(&[])
@@ -127,10 +124,11 @@ mod tests {
                 && is_match(&["label=tier=front", "label!=x"])
                 && is_match(&["until=1"])
         );
-        assert!(!is_match(&["label=tier=back"]) && !is_match(&["label!=tier"]) && !is_match(&["until=1970-01-01"]));
+        assert!(!is_match(&["label=tier=back"]) && !is_match(&["label!=tier"]) && !is_match(&["until=1970-01-01Z"]));
+        assert!(!is_match(&["until=0"]), "0 is the Unix epoch");
         let mut running = container.clone();
         running.status.as_mut().unwrap().set_phase(ContainerPhase::Paused);
         assert!(!PruneFilter::default().matches(&running));
-        assert!(PruneFilter::parse(&["colour=red".into()], Timestamp(0)).is_err());
+        assert!(PruneFilter::parse(&["colour=red".into()]).is_err());
     }
 }

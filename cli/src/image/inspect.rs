@@ -83,7 +83,7 @@ async fn inspect_remote(host: &DaemonTarget, name: &str, platform: &Platform, in
     let found = with_cluster_registry(host, registries, &[&reference]).await?.remote_image(&place, platform).await?;
     let manifest = Manifest::parse(name, &found.manifest.bytes).map_err(invalid)?;
     let config = ImageConfig::parse(name, &found.config).map_err(invalid)?;
-    let created = config.created.as_deref().and_then(::image::parse_utc).unwrap_or_default();
+    let created = config.created.as_deref().and_then(model::rfc3339::parse_utc).unwrap_or_default();
     Ok(describe(&Image {
         id: manifest.config.digest.to_string(),
         references: reference.tag().map(|_| reference.familiar()).into_iter().collect(),

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use model::glob;
 use api::node::{Image, ListImagesRequest};
 use clap::{Args, Subcommand};
 use model::Timestamp;
+use model::glob;
 use serde_json::{Value as Json, json};
 
 use crate::client::{Client, DaemonTarget};

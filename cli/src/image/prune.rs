@@ -4,6 +4,7 @@ use api::image::PruneRequest;
 use clap::Args;
 
 use crate::client::{Client, DaemonTarget};
+use crate::clock;
 use crate::docker_config;
 use crate::error::Result;
 use crate::output::{format, human};
@@ -26,13 +27,14 @@ pub struct PruneArgs {
 /// Removes unused images.
 pub async fn prune(host: &DaemonTarget, args: PruneArgs) -> Result<()> {
     let filters = docker_config::prune_filters(&args.filter, true)?;
+    let resolved = clock::resolve_until(&filters)?;
     let which =
         if args.all { "all images without at least one container associated to them" } else { "all dangling images" };
     if !args.force {
         terminal::confirm_pruning("image", &format!("{which}."), &filters)?;
     }
     let mut client = Client::connect(host).await?;
-    let reclaimed = prune_now(&mut client, args.all, filters).await?;
+    let reclaimed = prune_now(&mut client, args.all, resolved).await?;
     format::write(&format!("Total reclaimed space: {}\n", human::total_size(reclaimed)))
 }
 

@@ -5,6 +5,7 @@ use api::control::RemoveNetworkRequest;
 use api::network::{LabelFilter, PruneRequest, RemoveRequest};
 use api::types::LocalNetwork;
 use model::Timestamp;
+use model::filter::PruneFilter;
 use tonic::Code;
 
 use super::{flag_error, overlay};
@@ -67,7 +68,7 @@ async fn remove_one(client: &mut Client, network: &str, force: bool) -> Result<b
 /// Removes unused networks after prompting for confirmation.
 pub async fn prune(host: &DaemonTarget, args: PruneArgs) -> Result<()> {
     let filters = docker_config::prune_filters(&args.filter, true)?;
-    let request = prune_request(&filters)?;
+    let request = prune_request(&clock::resolve_until(&filters)?)?;
     if !args.force {
         let which = "all custom networks not used by at least one container.";
         terminal::confirm_pruning("network", which, &filters)?;
@@ -95,23 +96,18 @@ pub async fn prune_now(client: &mut Client, request: PruneRequest) -> Result<()>
     format::write(&format::deleted("Networks", &names))
 }
 
-/// Builds a prune request from the `--filter` flags.
+/// Builds a prune request from the `--filter` values, as returned by [`clock::resolve_until`].
 pub fn prune_request(filters: &[String]) -> Result<PruneRequest> {
+    let label_filter = |label: &str, negate| {
+        let (key, value) = label.split_once('=').map_or((label, None), |(key, value)| (key, Some(value)));
+        LabelFilter { key: key.to_owned(), value: value.map(str::to_owned), negate }
+    };
     let mut request = PruneRequest::default();
     for text in filters {
-        let (key, value) = text.split_once('=').unwrap_or((text, ""));
-        match key {
-            "until" => {
-                request.until =
-                    Some(clock::parse(value, clock::now()).map_err(|reason| flag_error("--filter", text, &reason))?.0)
-            }
-            "label" | "label!" => {
-                let (label, wanted) =
-                    value.split_once('=').map_or((value, None), |(label, value)| (label, Some(value)));
-                let (key, value) = (label.to_owned(), wanted.map(str::to_owned));
-                request.labels.push(LabelFilter { key, value, negate: text.starts_with("label!") });
-            }
-            _ => return Err(flag_error("--filter", text, "expected until=, label= or label!=")),
+        match PruneFilter::parse(text).map_err(|error| flag_error("--filter", text, &error.to_string()))? {
+            PruneFilter::Until(time) => request.until = Some(time.0),
+            PruneFilter::Label(label) => request.labels.push(label_filter(&label, false)),
+            PruneFilter::NotLabel(label) => request.labels.push(label_filter(&label, true)),
         }
     }
     Ok(request)
@@ -130,7 +126,7 @@ mod tests {
             negate,
         };
         assert_eq!(request.labels, [filter("a", None, false), filter("b", Some("c"), true)]);
-        assert!(prune_request(&["until=24h".into()]).unwrap().until.is_some());
+        assert!(prune_request(&clock::resolve_until(&["until=24h".into()]).unwrap()).unwrap().until.is_some());
         for bad in ["until=soon", "name=x", "driver=bridge"] {
             assert!(prune_request(&[bad.into()]).is_err(), "{bad}");
         }

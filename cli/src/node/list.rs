@@ -60,10 +60,7 @@ pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
 }
 
 fn matches_filters(filters: &Filters, node: &Node) -> bool {
-    let has_label = |filter_value: &str| match filter_value.split_once('=') {
-        Some((key, value)) => node.spec.labels.get(key).is_some_and(|found| found == value),
-        None => node.spec.labels.contains_key(filter_value),
-    };
+    let has_label = |filter_value: &str| model::filter::has_label(&node.spec.labels, filter_value);
     filters.any("id", |filter_value| node.id.to_string().starts_with(filter_value))
         && filters.matches("name", &node.description.hostname)
         && filters.any("role", |filter_value| node.spec.role.as_str() == filter_value)

@@ -34,12 +34,14 @@ pub async fn prune(host: &DaemonTarget, args: PruneArgs) -> Result<()> {
         let reason = "the until filter is not supported with --volumes: volumes are not pruned by age".into();
         return Err(Error::Flag { flag: "--filter", value: "until".into(), reason });
     }
-    let filters = docker_config::prune_filters(&args.filter, !args.volumes)?;
-    let containers = PruneFilter::parse(&filters, clock::now())?;
+    let given = docker_config::prune_filters(&args.filter, !args.volumes)?;
+    let filters = clock::resolve_until(&given)?;
+    // The daemon parses the filters for images and the build cache with the same code, so this validates them too.
+    let containers = PruneFilter::parse(&filters)?;
     let networks = network::prune_request(&filters)?;
     let volumes = args.volumes.then(|| volume::prune_request(false, &filters)).transpose()?;
     if !args.force {
-        terminal::confirm_pruning("system", &warning(&args), &filters)?;
+        terminal::confirm_pruning("system", &warning(&args), &given)?;
     }
     let mut client = Client::connect(host).await?;
     let mut reclaimed = container::prune::run(&mut client, &containers).await?;

@@ -52,6 +52,7 @@ fn follow_sees_every_line_once_across_rotations() {
     assert!(line_numbers(&node.ok(&["logs", "--since", &since, "--until", &until, "writer"])) == in_range);
     assert_eq!(node.ok(&["logs", "--until", "1h", "writer"]), "");
     assert_eq!(node.ok(&["logs", "--since", "10m", "-n", "1", "writer"]), "line 60000\n");
+    assert_eq!(node.ok(&["logs", "--since", "0", "--until", "0", "-n", "1", "writer"]), "line 60000\n");
     node.fails(1, &["logs", "--since", "soon", "writer"]);
 }
 

@@ -64,6 +64,48 @@ fn system_prune_removes_unused_objects() {
 }
 
 #[test]
+fn until_has_one_grammar_for_every_kind_of_object() {
+    let node = Node::start().with_busybox();
+    node.ok(&["run", "--name", "ended", "busybox", "true"]);
+    node.ok(&["commit", "ended", "made"]);
+    node.ok(&["network", "create", "spare"]);
+    let remaining = || {
+        [(&["ps", "-a"][..], "ended"), (&["network", "ls"], "spare"), (&["images"], "made")]
+            .map(|(list, name)| node.ok(list).contains(name))
+    };
+    let commands = [
+        &["container", "prune", "-f"][..],
+        &["network", "prune", "-f"],
+        &["image", "prune", "-af"],
+        &["builder", "prune", "-f"],
+        &["system", "prune", "-af"],
+    ];
+    for command in commands {
+        for past in ["until=0", "until=2001-02-03", "until=2d"] {
+            node.ok(&[command, &["--filter", past]].concat());
+        }
+        let error = node.fails(1, &[command, &["--filter", "until=2200-02-31"]].concat());
+        assert!(error.contains("invalid time"), "{error}");
+        assert_eq!(remaining(), [true; 3], "{command:?}");
+    }
+
+    // A time without a zone is local. The day of the container's creation ends before it in a zone 24 hours ahead of
+    // UTC, and after it in a zone behind UTC.
+    let created = node.ok(&["inspect", "--format", "{{.Created}}", "ended"]);
+    let until = format!("until={}T23:59:59", &created[.."2006-01-02".len()]);
+    let prune_in = |zone: &str| {
+        let mut command = node.orca_command(&["container", "prune", "-f", "--filter", &until]);
+        assert!(command.env("TZ", zone).output().unwrap().status.success());
+        node.ok(&["ps", "-aq"]).lines().count()
+    };
+    assert_eq!((prune_in("EAST-24"), prune_in("WEST1")), (1, 0));
+
+    node.ok(&["run", "--name", "ended", "busybox", "true"]);
+    node.ok(&["system", "prune", "-af", "--filter", "until=2200-01-02"]);
+    assert_eq!(remaining(), [false; 3]);
+}
+
+#[test]
 fn prune_applies_every_label_filter() {
     let node = Node::start();
     for (name, label) in [("first", "keep=1"), ("second", "keep=2"), ("third", "keep=3")] {

@@ -18,7 +18,8 @@ pub fn coerce_value(node: &Node, shape: &Shape, path: &KeyPath) -> Result<Value,
         Shape::Cpus => cpus(node, path),
         Shape::Bytes => bytes(node, path).map(|bytes| Value::String(bytes.to_string())),
         Shape::Duration | Shape::OptionalDuration => {
-            let nanos = duration::parse_signed_with_days(&text(node, path)?).map_err(|error| invalid(error.to_string()))?;
+            let nanos =
+                duration::parse_signed_with_days(&text(node, path)?).map_err(|error| invalid(error.to_string()))?;
             Ok(Value::String(duration::format(nanos)))
         }
         Shape::Mode => mode(node, path),
@@ -94,7 +95,9 @@ fn cpus(node: &Node, path: &KeyPath) -> Result<Value, Error> {
 
 fn bytes(node: &Node, path: &KeyPath) -> Result<i64, Error> {
     match &node.value {
-        Value::String(text) => size::parse_signed(text).map_err(|error| Error::invalid(node.span, path, error.to_string())),
+        Value::String(text) => {
+            size::parse_signed(text).map_err(|error| Error::invalid(node.span, path, error.to_string()))
+        }
         _ => integer(node, path),
     }
 }

@@ -1,22 +1,10 @@
 //! Selects unused images for `image prune`.
 
-use std::collections::BTreeMap;
+use model::filter::PruneFilter;
 
 use super::{Catalog, ImageRecord, ImageUsers, Removal, familiar};
 use crate::digest::Digest;
-use crate::error::{Error, Result};
 use crate::reference::CLUSTER_DOMAIN;
-
-/// A `--filter` of `image prune`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Filter {
-    /// Matches images created before this time, in seconds since the Unix epoch.
-    Until(i64),
-    /// Matches images that have this label and, if given, this value.
-    Label(String, Option<String>),
-    /// Matches images that do not have this label (with this value, if given).
-    NotLabel(String, Option<String>),
-}
 
 /// The options of `image prune`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,43 +12,7 @@ pub struct PruneOptions {
     /// Whether to also remove tagged images that no container uses.
     pub all: bool,
     /// An image is removed only if it matches all filters.
-    pub filters: Vec<Filter>,
-}
-
-impl Filter {
-    /// Parses `label=KEY[=VALUE]`, `label!=KEY[=VALUE]` or `until=TIME`. The `until` callback converts `TIME` to a
-    /// timestamp.
-    ///
-    /// # Errors
-    /// Returns [`Error::InvalidFilter`].
-    pub fn parse(text: &str, until: impl Fn(&str) -> Option<i64>) -> Result<Filter> {
-        let invalid = |reason| Error::InvalidFilter { text: text.to_owned(), reason };
-        let (key, value) = text.split_once('=').ok_or_else(|| invalid("expected KEY=VALUE"))?;
-        let label = || match value.split_once('=') {
-            Some((key, value)) => (key.to_owned(), Some(value.to_owned())),
-            None => (value.to_owned(), None),
-        };
-        match key {
-            "until" => until(value).map(Filter::Until).ok_or_else(|| {
-                invalid("expected a duration such as 24h, a time such as 2006-01-02T15:04:05Z, or a Unix timestamp")
-            }),
-            "label" => Ok(Filter::Label(label().0, label().1)),
-            "label!" => Ok(Filter::NotLabel(label().0, label().1)),
-            _ => Err(invalid("image prune supports only the filters until, label and label!")),
-        }
-    }
-
-    /// Returns whether an image with this creation time and these labels matches the filter.
-    pub fn matches(&self, created: i64, labels: &BTreeMap<String, String>) -> bool {
-        let has = |key: &String, value: &Option<String>| {
-            labels.get(key).is_some_and(|found| value.as_ref().is_none_or(|value| found == value))
-        };
-        match self {
-            Filter::Until(time) => created < *time,
-            Filter::Label(key, value) => has(key, value),
-            Filter::NotLabel(key, value) => !has(key, value),
-        }
-    }
+    pub filters: Vec<PruneFilter>,
 }
 
 impl Catalog {

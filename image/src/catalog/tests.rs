@@ -141,26 +141,6 @@ fn prune_removes_untagged_unused_images() {
 }
 
 #[test]
-fn prune_filters_parse_and_match() {
-    let parse = |text: &str| Filter::parse(text, |value| value.parse().ok());
-    let labels = std::collections::BTreeMap::from([("a".to_owned(), "1".to_owned())]);
-    for (text, passes) in [
-        ("label=a", true),
-        ("label=a=1", true),
-        ("label=a=2", false),
-        ("label!=a", false),
-        ("label!=b", true),
-        ("until=11", true),
-        ("until=10", false),
-    ] {
-        assert_eq!(parse(text).unwrap().matches(10, &labels), passes, "{text}");
-    }
-    for bad in ["label", "until=soon", "dangling=true", ""] {
-        assert!(matches!(parse(bad), Err(Error::InvalidFilter { .. })), "{bad}");
-    }
-}
-
-#[test]
 fn old_manifest_digest_still_resolves() {
     let mut catalog = catalog();
     catalog.replace_manifest(&id(1), Descriptor::new(MEDIA_MANIFEST, id(200), 7));

@@ -54,7 +54,8 @@ fn apply_flag(check: &mut Healthcheck, name: &str, value: &str) -> Result<(), Re
 
 /// Parses a Go duration such as `1m30s` or `1.5h` into nanoseconds. Zero selects the default.
 fn duration(text: &str) -> Result<i64, Reason> {
-    let parsed = model::duration::parse(text).map_err(|_| format!("{text:?} is not a duration such as 30s or 1m30s"))?;
+    let parsed =
+        model::duration::parse(text).map_err(|_| format!("{text:?} is not a duration such as 30s or 1m30s"))?;
     let total = i64::try_from(parsed.as_nanos()).unwrap_or(i64::MAX);
     if total > MAX_DURATION_NS {
         return Err(format!("{text:?} is too long"));

@@ -8,8 +8,7 @@ pub(super) fn nearest<'a>(word: &str, known: &[&'a str]) -> Option<&'a str> {
     if word.len() > 32 {
         return None;
     }
-    let distances =
-        known.iter().map(|known| (edit_distance(&word, &known.to_ascii_lowercase()), *known));
+    let distances = known.iter().map(|known| (edit_distance(&word, &known.to_ascii_lowercase()), *known));
     let (distance, best) = distances.min_by_key(|(distance, _)| *distance)?;
     (distance <= 2 && distance < best.len()).then_some(best)
 }

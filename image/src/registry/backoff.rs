@@ -40,7 +40,7 @@ fn http_date(text: &str) -> Option<i64> {
     let (_, text) = text.split_once(", ")?;
     let [day, month, year, time, "GMT"] = text.split(' ').collect::<Vec<_>>()[..] else { return None };
     let month = MONTHS.iter().position(|name| *name == month)? + 1;
-    crate::rfc3339::parse_utc(&format!("{year}-{month:02}-{day}T{time}Z"))
+    model::rfc3339::parse_utc(&format!("{year}-{month:02}-{day}T{time}Z"))
 }
 
 #[cfg(test)]

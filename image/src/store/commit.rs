@@ -3,6 +3,8 @@
 use std::io::Read;
 use std::sync::PoisonError;
 
+use model::rfc3339;
+
 use super::{Image, Store};
 use crate::archive::{Decoder, LimitedReader, TarReader};
 use crate::content::{Ingested, StagedBlob, ingest};
@@ -11,7 +13,6 @@ use crate::dockerfile::apply_change;
 use crate::error::{Error, Result};
 use crate::manifest::{Descriptor, History, ImageConfig, MEDIA_CONFIG, MEDIA_MANIFEST, Manifest, RunConfig, to_json};
 use crate::reference::Reference;
-use crate::rfc3339;
 
 /// Options for `commit`.
 #[derive(Clone, Debug, Default)]

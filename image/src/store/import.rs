@@ -2,6 +2,8 @@
 
 use std::io::Read;
 
+use model::rfc3339;
+
 use super::Store;
 use crate::archive::{Decoder, LimitedReader, TarReader, decode_xz_or_bzip2};
 use crate::content::ingest;
@@ -10,7 +12,6 @@ use crate::dockerfile::apply_change;
 use crate::error::{Error, Result};
 use crate::manifest::{History, ImageConfig, Platform, RootFs, RunConfig};
 use crate::reference::Reference;
-use crate::rfc3339;
 
 /// Options for `image import`.
 #[derive(Clone, Debug, Default)]

@@ -1,5 +1,6 @@
 //! The data behind `image ls` and `image inspect`.
 
+use model::rfc3339;
 use serde::Serialize;
 
 use super::Store;
@@ -7,7 +8,6 @@ use crate::catalog::{ImageRecord, familiar};
 use crate::digest::Digest;
 use crate::error::Result;
 use crate::manifest::{History, ImageConfig, RunConfig};
-use crate::rfc3339;
 
 /// One row of `image ls`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

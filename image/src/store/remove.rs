@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
 
+use model::rfc3339;
+
 use super::Store;
 use crate::catalog::{ImageRecord, ImageUsers, PruneOptions, Removal};
 use crate::digest::{Digest, chain_ids};
 use crate::error::Result;
-use crate::rfc3339;
 
 /// The result of `image prune`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

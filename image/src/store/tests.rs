@@ -2,7 +2,7 @@ use std::io::Read;
 
 use super::*;
 use crate::builtin::import_static_binary;
-use crate::catalog::{Filter, ImageUser, ImageUsers, PruneOptions};
+use crate::catalog::{ImageUser, ImageUsers, PruneOptions};
 use crate::manifest::{MEDIA_INDEX, MEDIA_LAYER_GZIP, Platform, RootFs, RunConfig};
 
 const NOW: i64 = 1_700_000_000;
@@ -352,11 +352,11 @@ fn prune_reports_reclaimed_bytes() {
         store.import(&tar[..], &options(name, &[&format!("LABEL name={name}")])).unwrap();
     }
     let rules =
-        |all, filter: &str| PruneOptions { all, filters: vec![Filter::parse(filter, |_| Some(NOW + 1)).unwrap()] };
+        |all, filter: &str| PruneOptions { all, filters: vec![model::filter::PruneFilter::parse(filter).unwrap()] };
     assert_eq!(store.prune(&rules(true, "label=name=none"), ImageUsers::new).unwrap(), PruneReport::default());
     // A layer that another image shares is not reclaimed.
     assert_eq!(store.prune(&rules(true, "label=name=a"), ImageUsers::new).unwrap().reclaimed, 0);
-    let pruned = store.prune(&rules(true, "until=now"), ImageUsers::new).unwrap();
+    let pruned = store.prune(&rules(true, &format!("until={}", NOW + 1)), ImageUsers::new).unwrap();
     assert_eq!(pruned.reclaimed, (shared.len() + own.len()) as u64);
     assert!(is_empty(&store));
 }

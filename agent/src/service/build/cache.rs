@@ -4,9 +4,8 @@ use api::image as wire;
 use image::store::CacheEntry;
 use tonic::Status;
 
-use crate::clock;
 use crate::service::blocking;
-use crate::service::images::{ImagesService, parse_until};
+use crate::service::images::ImagesService;
 
 fn entry(entry: &CacheEntry) -> wire::BuildCacheEntry {
     wire::BuildCacheEntry {
@@ -32,18 +31,14 @@ pub async fn prune_build_cache(
     service: &ImagesService,
     request: wire::PruneBuildCacheRequest,
 ) -> Result<wire::ListBuildCacheResponse, Status> {
-    let now = clock::wall().0.div_euclid(1_000_000_000);
     let mut rules = Vec::new();
     for filter in &request.filters {
         let (key, value) = filter.split_once('=').unwrap_or((filter, ""));
         rules.push(match key {
             "until" => {
-                let time = parse_until(value, now).ok_or_else(|| {
-                    Status::invalid_argument(format!(
-                        "invalid filter until={value}: expected a timestamp or a duration"
-                    ))
-                })?;
-                PruneFilter::Until(time)
+                let time = model::time_spec::parse_unix(value)
+                    .map_err(|error| Status::invalid_argument(format!("invalid filter {filter:?}: {error}")))?;
+                PruneFilter::Until(time.unix_seconds())
             }
             "id" => PruneFilter::Id(value.to_owned()),
             "description" => PruneFilter::Description(value.to_owned()),

@@ -47,7 +47,7 @@ impl Builder {
     fn final_config(&self, target: &StageState) -> ImageConfig {
         let mut config = target.config.clone();
         config.config.labels.extend(self.start.labels.clone());
-        config.created = Some(image::format_utc(target.created, 0));
+        config.created = Some(model::rfc3339::format_utc(target.created, 0));
         config
     }
 

@@ -94,7 +94,7 @@ impl BuildJob {
     async fn import_cache(&self, number: u32, platform: &Platform) -> Result<Vec<(CacheKey, CacheRecord)>> {
         let (config, layers) = self.fetch_image_metadata(number, platform).await?;
         let found = inline_cache::cached_steps(&config.history, layers).into_iter().map(|(key, entry, layer)| {
-            let created = entry.created.as_deref().and_then(image::parse_utc).unwrap_or(self.now);
+            let created = entry.created.as_deref().and_then(model::rfc3339::parse_utc).unwrap_or(self.now);
             (key, CacheRecord::new(entry.created_by.clone().unwrap_or_default(), layer, None, created))
         });
         Ok(found.collect())

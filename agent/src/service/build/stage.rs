@@ -136,7 +136,7 @@ impl Builder {
 
     async fn from_image(self: &Arc<Builder>, name: &str, platform: &Platform) -> Result<StageState> {
         let image = self.image(name, platform).await?;
-        let created = image.config.created.as_deref().and_then(image::parse_utc).unwrap_or(self.now);
+        let created = image.config.created.as_deref().and_then(model::rfc3339::parse_utc).unwrap_or(self.now);
         let mut config = image.config.clone();
         config.author = config.author.filter(|author| !author.is_empty());
         Ok(StageState::from_image(config, self.store.layers_of(&image), created))

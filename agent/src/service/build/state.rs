@@ -79,7 +79,7 @@ impl StageState {
     }
 
     fn add_history(&mut self, created_by: String, empty_layer: Option<bool>, comment: Option<String>) {
-        let created = Some(image::format_utc(self.created, 0));
+        let created = Some(model::rfc3339::format_utc(self.created, 0));
         self.config.history.push(History { created, created_by: Some(created_by), author: None, comment, empty_layer });
     }
 }

@@ -16,9 +16,9 @@ use image::catalog::Removal;
 use image::manifest::Platform;
 use image::store::{Image, ImageDetails, ImportOptions};
 use image::{Reference, Store};
+use model::rfc3339;
 use tonic::{Status, Streaming};
 
-pub use names::parse_until;
 pub use registry::{credentials, pull, push};
 pub use server::{ImagesService, ResponseStream};
 
@@ -27,7 +27,6 @@ use super::{NodeService, blocking};
 use crate::cluster_registry::is_cluster_image;
 use crate::containers::ContainerManager;
 use crate::events::EventType;
-use crate::logs::parse_rfc3339;
 use crate::{Error, Result, clock};
 
 fn now_seconds() -> i64 {
@@ -187,12 +186,12 @@ fn describe(store: &Arc<Store>, image: &Image, users: &BTreeMap<String, u32>) ->
         containers: users.get(&id).copied().unwrap_or_default(),
         references: details.repo_tags,
         digests: details.repo_digests,
-        created_at: parse_rfc3339(details.created.as_bytes()).unwrap_or_default().0,
+        created_at: rfc3339::parse(details.created.as_bytes()).unwrap_or_default().0,
         size: details.size,
         architecture: details.architecture,
         os: details.os,
         config_json: config.map_err(reason)?,
-        tagged_at: parse_rfc3339(details.metadata.last_tag_time.as_bytes()).unwrap_or_default().0,
+        tagged_at: rfc3339::parse(details.metadata.last_tag_time.as_bytes()).unwrap_or_default().0,
         layer_sizes: details.layer_sizes,
         layers: details.root_fs.layers.iter().map(ToString::to_string).collect(),
         layer_dirs: Vec::new(),

@@ -12,12 +12,11 @@ use std::io::Write;
 use std::time::Duration;
 
 use api::node::LogsRequest;
-use model::Timestamp;
+use model::{Timestamp, rfc3339};
 use tokio::sync::{mpsc, watch};
 use tonic::{Code, Status};
 
 use crate::client::Client;
-use crate::clock;
 use crate::error::Error;
 use crate::retry;
 use lines::{LineSplitter, LogCursor};
@@ -284,7 +283,7 @@ impl LogReader {
         }
         let mut request = LogsRequest { follow, ..self.request.clone() };
         if let Some((time, caught_up)) = self.cursor.resume()
-            && let Ok(since) = clock::parse(time, Timestamp::NEVER)
+            && let Ok(since) = rfc3339::parse(time.as_bytes())
         {
             (request.since, request.tail) = (Some(since.0.saturating_add(caught_up.into())), None);
         }
@@ -317,7 +316,7 @@ impl LogReader {
         let last = self.collect_lines(request, usize::try_from(fetch_count).unwrap_or(usize::MAX), None).await?;
         let times = || last.iter().map(Line::time);
         if let Some((first, newest)) = times().min().zip(times().max()) {
-            let first = clock::parse(&String::from_utf8_lossy(first), Timestamp::NEVER).ok();
+            let first = rfc3339::parse(first).ok();
             let since = first.map(|first| first.0).or(self.request.since);
             let request = LogsRequest { follow: false, tail: None, since, ..self.request.clone() };
             let mut lines = self.collect_lines(request, usize::MAX, Some(newest)).await?;
