@@ -21,12 +21,11 @@ impl Filters {
         let mut filters = Self::default();
         for pair in pairs {
             let invalid = |reason: String| Error::Flag { flag: "--filter", value: pair.clone(), reason };
-            let (key, value) = pair.split_once('=').ok_or_else(|| invalid("expected KEY=VALUE".into()))?;
-            let key = key.trim().to_ascii_lowercase();
+            let (key, value) = model::filter::parse_pair(pair).map_err(|error| invalid(error.to_string()))?;
             if !keys.contains(&key.as_str()) {
                 return Err(invalid(format!("invalid filter '{key}': expected one of {}", keys.join(", "))));
             }
-            filters.add(&key, value.trim()).map_err(invalid)?;
+            filters.add(&key, value).map_err(invalid)?;
         }
         Ok(filters)
     }
@@ -68,10 +67,7 @@ impl Filters {
 
     /// Returns whether `labels` satisfies every `label=KEY` and `label=KEY=VALUE` condition.
     pub fn matches_labels(&self, labels: &BTreeMap<String, String>) -> bool {
-        self.values("label").all(|condition| match condition.split_once('=') {
-            Some((key, value)) => labels.get(key).is_some_and(|found| found == value),
-            None => labels.contains_key(condition),
-        })
+        self.values("label").all(|condition| model::filter::has_label(labels, condition))
     }
 
     /// Parses the last value of `key` as a boolean. Returns `None` if the key was not given.
@@ -101,28 +97,6 @@ impl Filters {
     }
 }
 
-/// Returns whether `name` matches a shell pattern in which `*` and `?` do not match slashes (Go's `path.Match`).
-pub fn glob(pattern: &str, name: &str) -> bool {
-    let mut text = String::from("^");
-    let mut chars = pattern.chars();
-    while let Some(c) = chars.next() {
-        match c {
-            '*' => text.push_str("[^/]*"),
-            '?' => text.push_str("[^/]"),
-            '[' => {
-                let class: String = chars.by_ref().take_while(|c| *c != ']').collect();
-                text.push('[');
-                text.push_str(&class.replace('[', r"\["));
-                text.push(']');
-            }
-            '\\' => text.push_str(&chars.next().map(|c| regex::escape(&c.to_string())).unwrap_or_default()),
-            c => text.push_str(&regex::escape(&c.to_string())),
-        }
-    }
-    text.push('$');
-    regex::RegexBuilder::new(&text).size_limit(PATTERN_MAX).build().is_ok_and(|regex| regex.is_match(name))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -150,11 +124,5 @@ mod tests {
         assert!(filters(&["dangling=perhaps"]).bool_value("dangling").is_err());
         assert_eq!(filters(&["dangling=1"]).bool_value("dangling").unwrap(), Some(true));
         assert!(filters(&["name=["]).matches("name", "a[b"), "an invalid regex is matched literally");
-    }
-
-    #[test]
-    fn glob_wildcards_do_not_match_slashes() {
-        assert!(glob("busy*", "busybox") && glob("b?sybox:[0-9]*", "busybox:1.36") && glob("*/*", "a/b"));
-        assert!(!glob("*", "a/b") && !glob("busy", "busybox") && !glob("[", "["));
     }
 }

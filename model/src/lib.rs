@@ -5,6 +5,8 @@
 //! - [`Assignments`], which a manager sends to an agent, and [`TaskStatus`], which the agent reports back
 //! - [`shim`]: the protocol between the agent and a shim
 //! - [`user`]: resolution of user and group names to ids
+//! - Go and Docker syntax that several crates parse: [`duration`], [`size`], [`rfc3339`], [`time_spec`], [`glob`],
+//!   [`filter`]
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -12,13 +14,17 @@ mod address;
 mod address_reservation;
 mod assignment;
 mod audit;
+pub mod backoff;
 mod cluster;
 mod container;
 pub mod csv;
 mod device;
 mod diff;
+pub mod duration;
 mod endpoint_options;
+pub mod filter;
 mod firewall;
+pub mod glob;
 mod health;
 mod id;
 mod join_token;
@@ -33,12 +39,16 @@ mod network_driver;
 mod object;
 mod placement;
 mod resources;
+pub mod rfc3339;
 mod secret;
 mod security;
 mod service;
 pub mod shim;
+pub mod size;
+pub mod spelling;
 mod task;
 mod time;
+pub mod time_spec;
 mod unlock_key;
 mod update_config;
 pub mod user;

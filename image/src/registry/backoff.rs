@@ -18,7 +18,7 @@ pub fn delay(failures: u32, retry_after: Option<Duration>, jitter: f64) -> Optio
     if failures >= MAX_ATTEMPTS || retry_after.is_some_and(|requested| requested > RETRY_AFTER_MAX) {
         return None;
     }
-    let doubled = INITIAL_DELAY.saturating_mul(1 << failures.saturating_sub(1).min(16)).min(MAX_DELAY);
+    let doubled = model::backoff::exponential(INITIAL_DELAY, MAX_DELAY, failures.saturating_sub(1));
     let jittered = doubled.mul_f64(0.5 + jitter.clamp(0.0, 1.0) / 2.0);
     Some(retry_after.map_or(jittered, |requested| requested.max(jittered)))
 }
@@ -40,7 +40,7 @@ fn http_date(text: &str) -> Option<i64> {
     let (_, text) = text.split_once(", ")?;
     let [day, month, year, time, "GMT"] = text.split(' ').collect::<Vec<_>>()[..] else { return None };
     let month = MONTHS.iter().position(|name| *name == month)? + 1;
-    crate::rfc3339::parse_utc(&format!("{year}-{month:02}-{day}T{time}Z"))
+    model::rfc3339::parse_utc(&format!("{year}-{month:02}-{day}T{time}Z"))
 }
 
 #[cfg(test)]
