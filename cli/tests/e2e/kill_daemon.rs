@@ -1,5 +1,7 @@
 //! Tests that the daemon can be killed at any time without affecting containers.
 
+use std::time::Duration;
+
 use crate::networks::fetch_by_name_script;
 use crate::support::Node;
 
