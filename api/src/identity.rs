@@ -3,11 +3,12 @@
 //! A node certificate is issued for `NODE.ROLE.CLUSTER.orca`. A manager's certificate also includes `manager.orca`,
 //! which nodes verify regardless of the address they connect to.
 
-mod der;
+mod x509;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use model::{ClusterId, NodeId, NodeRole, Timestamp};
+use rcgen::{CertificateParams, DistinguishedName, PKCS_ECDSA_P256_SHA256};
 use ring::digest::{SHA256, digest};
 use ring::rand::SystemRandom;
 use ring::signature::{
@@ -16,12 +17,15 @@ use ring::signature::{
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateSigningRequestDer};
 use webpki::EndEntityCert;
+use x509_parser::prelude::{FromDer, X509Certificate, X509CertificationRequest};
 
 use crate::Error;
 
 /// The DNS name that every manager's certificate contains.
 pub const MANAGER_NAME: &str = "manager.orca";
 const SUFFIX: &str = "orca";
+/// Maximum length of a common name, in bytes.
+const COMMON_NAME_MAX: usize = 127;
 
 /// Returns the DNS names for a node's certificate.
 pub fn names(node: NodeId, role: NodeRole, cluster: ClusterId) -> Vec<String> {
@@ -57,50 +61,17 @@ pub fn peer(certificate: &CertificateDer<'_>) -> Option<Peer> {
     })
 }
 
-/// Returns the common name (CN) of the certificate's subject.
+/// Returns the first common name (CN) of the certificate's subject, unless it is empty, too long or not UTF-8.
 pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
-    // The attribute is OID 2.5.4.3 followed by a string, encoded as tag, length and bytes (X.690).
-    const COMMON_NAME: &[u8] = &[6, 3, 0x55, 4, 3];
-    let certificate = EndEntityCert::try_from(certificate).ok()?;
-    let subject = certificate.subject();
-    let at = subject.windows(COMMON_NAME.len()).position(|bytes| bytes == COMMON_NAME)? + COMMON_NAME.len();
-    let (&[_, length @ 0..128], rest) = subject.get(at..)?.split_first_chunk()? else { return None };
-    let name = std::str::from_utf8(rest.get(..usize::from(length))?).ok()?;
-    Some(name.to_owned()).filter(|name| !name.is_empty())
+    let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
+    let name = std::str::from_utf8(certificate.subject().iter_common_name().next()?.as_slice()).ok()?;
+    (1..=COMMON_NAME_MAX).contains(&name.len()).then(|| name.to_owned())
 }
 
-/// Indexes of the `TBSCertificate` fields that follow the version and the serial number (RFC 5280, 4.1).
-const ALGORITHM: usize = 2;
-const ISSUER: usize = 3;
-const VALIDITY: usize = 4;
-const SUBJECT: usize = 5;
-
-fn tbs_fields<'a>(certificate: &'a CertificateDer<'_>) -> Option<Vec<&'a [u8]>> {
-    let (_, content, _) = der::split(certificate)?;
-    let (_, tbs, _) = der::split(content)?;
-    // Reject version 1 certificates, which have no version field and no key usage extensions.
-    der::values(tbs).filter(|tbs| tbs.len() > SUBJECT + 2)
-}
-
-/// Returns the certificate's expiry time, or `None` if it is not encoded as RFC 5280 requires.
+/// Returns the certificate's expiry time, or `None` if the certificate is malformed.
 pub fn not_after(certificate: &CertificateDer<'_>) -> Option<Timestamp> {
-    let tbs = tbs_fields(certificate)?;
-    let (_, validity, _) = der::split(tbs.get(VALIDITY)?)?;
-    let times = der::values(validity)?;
-    let (_, end, _) = der::split(times.get(1)?)?;
-    let text = std::str::from_utf8(end).ok()?.strip_suffix('Z')?;
-    // A two-digit year is in the range 1950 to 2049 (4.1.2.5.1).
-    let century = if text.len() > 12 {
-        ""
-    } else if text < "50" {
-        "20"
-    } else {
-        "19"
-    };
-    let text = format!("{century}{text}");
-    let number = |from: usize, to: usize| text.get(from..to)?.parse::<i64>().ok();
-    let seconds = (number(8, 10)? * 60 + number(10, 12)?) * 60 + number(12, 14)?;
-    Some(Timestamp::from_date(number(0, 4)?, number(4, 6)?, number(6, 8)?, seconds))
+    let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
+    Some(Timestamp(certificate.validity().not_after.timestamp().saturating_mul(1_000_000_000)))
 }
 
 /// A node's key pair.
@@ -118,10 +89,9 @@ impl NodeKey {
     /// # Errors
     /// Returns [`Error::Identity`] if the kernel provides no random bytes.
     pub fn generate() -> Result<Self, Error> {
-        let failed = |reason: &str| Error::Identity { what: "key", reason: reason.to_owned() };
         let random = SystemRandom::new();
         let document = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &random);
-        let document = document.map_err(|_| failed("cannot get random bytes (getrandom(2) failed)"))?;
+        let document = document.map_err(|_| key_error("cannot get random bytes (getrandom(2) failed)"))?;
         Self::from_pkcs8(document.as_ref())
     }
 
@@ -131,7 +101,7 @@ impl NodeKey {
     /// Returns [`Error::Identity`] if `text` is not a P-256 private key in PEM.
     pub fn from_pem(text: &str) -> Result<Self, Error> {
         let key = rustls::pki_types::PrivatePkcs8KeyDer::from_pem_slice(text.as_bytes());
-        let key = key.map_err(|_| Error::Identity { what: "key", reason: "no PEM private key found".into() })?;
+        let key = key.map_err(|_| key_error("no PEM private key found"))?;
         Self::from_pkcs8(key.secret_pkcs8_der())
     }
 
@@ -141,61 +111,44 @@ impl NodeKey {
     /// # Errors
     /// Returns [`Error::Identity`] if signing fails.
     pub fn csr(&self) -> Result<String, Error> {
-        let key = der::encode(der::SEQUENCE, &[der::P256, &der::encode(der::BIT_STRING, &[&[0], &self.public])]);
-        // Version 1, an empty subject and no attributes (RFC 2986, 4.1).
-        let tbs = der::encode(der::SEQUENCE, &[&[2, 1, 0], &[der::SEQUENCE, 0], &key, &[0xa0, 0]]);
-        Ok(pem("CERTIFICATE REQUEST", &self.sign(&tbs)?))
+        let mut params = CertificateParams::default();
+        params.distinguished_name = DistinguishedName::new();
+        let request = params.serialize_request(&self.signing_key()?).map_err(key_error)?;
+        Ok(pem("CERTIFICATE REQUEST", request.der()))
     }
 
     /// Cross-signs the CA certificate `other` with this key, which must belong to the CA certificate `own`. Peers that
-    /// trust `own` can then verify certificates issued by `other`. All certificates are PEM.
+    /// trust `own` can then verify certificates issued by `other`. The result keeps the exact subject, key, validity
+    /// and extensions of `other`. All certificates are PEM.
     ///
     /// # Errors
     /// Returns [`Error::Identity`] if either argument is not a CA certificate.
     pub fn cross_sign(&self, own: &str, other: &str) -> Result<String, Error> {
-        let (own, other) = (certificate(own)?, certificate(other)?);
-        let no_ca = || Error::Identity { what: "CA", reason: "not a CA certificate".into() };
-        let issuer = tbs_fields(&own).ok_or_else(no_ca)?[SUBJECT];
-        let mut tbs = tbs_fields(&other).ok_or_else(no_ca)?;
-        (tbs[ALGORITHM], tbs[ISSUER]) = (der::ECDSA_SHA256, issuer);
-        Ok(pem("CERTIFICATE", &self.sign(&der::encode(der::SEQUENCE, &tbs))?))
+        let (own, other) = (ca_certificate(own)?, ca_certificate(other)?);
+        Ok(pem("CERTIFICATE", &x509::reissue(&other, &own, &self.signing_key()?)?))
     }
 
-    /// Signs DER data and returns it together with the signature, in the layout that certificates and CSRs share.
-    fn sign(&self, tbs: &[u8]) -> Result<Vec<u8>, Error> {
-        let failed = |reason: &str| Error::Identity { what: "key", reason: reason.to_owned() };
-        let key = rustls::pki_types::PrivatePkcs8KeyDer::from_pem_slice(self.pem.as_bytes());
-        let key = key.map_err(|_| failed("no PEM private key found"))?;
-        let signature = parse_key_pair(key.secret_pkcs8_der())?.sign(&SystemRandom::new(), tbs);
-        let signature = signature.map_err(|_| failed("cannot get random bytes (getrandom(2) failed)"))?;
-        let bits = der::encode(der::BIT_STRING, &[&[0], signature.as_ref()]);
-        Ok(der::encode(der::SEQUENCE, &[tbs, der::ECDSA_SHA256, &bits]))
+    fn signing_key(&self) -> Result<rcgen::KeyPair, Error> {
+        rcgen::KeyPair::from_pkcs8_pem_and_sign_algo(&self.pem, &PKCS_ECDSA_P256_SHA256).map_err(key_error)
     }
 
     fn from_pkcs8(document: &[u8]) -> Result<Self, Error> {
-        let pair = parse_key_pair(document)?;
-        let public = pair.public_key().as_ref().to_vec();
+        let pair = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, document, &SystemRandom::new());
+        let public = pair.map_err(key_error)?.public_key().as_ref().to_vec();
         Ok(Self { pem: pem("PRIVATE KEY", document), public })
     }
 }
 
 /// Returns whether a CSR ([`NodeKey::csr`]) is signed by the private key that matches `public`.
 pub fn is_signed_by(request: &str, public: &[u8]) -> bool {
-    let parts = |request: &[u8]| {
-        let (_, content, _) = der::split(request)?;
-        let &[tbs, _, signature] = der::values(content)?.as_slice() else { return None };
-        let (_, bits, _) = der::split(signature)?;
-        Some((tbs.to_vec(), bits.get(1..)?.to_vec()))
-    };
-    let request = CertificateSigningRequestDer::from_pem_slice(request.as_bytes()).ok();
-    request.and_then(|request| parts(&request)).is_some_and(|(tbs, signature)| {
-        UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, public).verify(&tbs, &signature).is_ok()
-    })
+    let Ok(request) = CertificateSigningRequestDer::from_pem_slice(request.as_bytes()) else { return false };
+    let Ok((_, request)) = X509CertificationRequest::from_der(&request) else { return false };
+    let key = UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, public);
+    key.verify(request.certification_request_info.raw, &request.signature_value.data).is_ok()
 }
 
-fn parse_key_pair(document: &[u8]) -> Result<EcdsaKeyPair, Error> {
-    let pair = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, document, &SystemRandom::new());
-    pair.map_err(|error| Error::Identity { what: "key", reason: error.to_string() })
+fn key_error(reason: impl std::fmt::Display) -> Error {
+    Error::Identity { what: "key", reason: reason.to_string() }
 }
 
 /// Encodes DER data as PEM (RFC 7468).
@@ -223,12 +176,12 @@ pub fn digest_of(certificate: &CertificateDer<'_>) -> [u8; 32] {
     bytes
 }
 
-/// Returns the SHA-256 digest of a PEM certificate, as used in join tokens.
+/// Returns the SHA-256 digest of a CA's PEM certificate, as used in join tokens.
 ///
 /// # Errors
 /// Returns [`Error::Identity`] if `text` contains no certificate.
 pub fn digest_of_pem(text: &str) -> Result<[u8; 32], Error> {
-    certificate(text).map(|certificate| digest_of(&certificate))
+    ca_certificate(text).map(|certificate| digest_of(&certificate))
 }
 
 /// Encodes a certificate as PEM.
@@ -241,13 +194,28 @@ pub fn to_pem(certificate: &CertificateDer<'_>) -> String {
 /// # Errors
 /// Returns [`Error::Identity`] if `text` contains no certificate.
 pub fn certificate(text: &str) -> Result<CertificateDer<'static>, Error> {
+    first_certificate(text, "certificate")
+}
+
+/// Parses the first certificate in PEM text that was given as a CA.
+///
+/// # Errors
+/// Returns [`Error::Identity`], naming the CA, if `text` contains no certificate.
+pub fn ca_certificate(text: &str) -> Result<CertificateDer<'static>, Error> {
+    first_certificate(text, "CA")
+}
+
+fn first_certificate(text: &str, what: &'static str) -> Result<CertificateDer<'static>, Error> {
     let certificate = CertificateDer::from_pem_slice(text.as_bytes());
-    certificate.map_err(|_| Error::Identity { what: "CA", reason: "no PEM certificate found".into() })
+    certificate.map_err(|_| Error::Identity { what, reason: "no PEM certificate found".into() })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A root CA from OpenSSL, with an RSA key, repeated attributes and a multi-valued RDN. It expires after 2049.
+    const EXTERNAL_CA: &str = include_str!("identity/external-ca.pem");
 
     #[test]
     fn keys_round_trip_through_pem() {
@@ -264,8 +232,46 @@ mod tests {
         let request = own.csr().unwrap();
         assert!(is_signed_by(&request, &own.public));
         assert!(!is_signed_by(&request, &other.public) && !is_signed_by(&request, b"x"));
-        for bad in ["", "x", &pem("CERTIFICATE REQUEST", b"x"), &pem("CERTIFICATE REQUEST", &[der::SEQUENCE, 0])] {
+        for bad in ["", "x", &pem("CERTIFICATE REQUEST", b"x"), &pem("CERTIFICATE REQUEST", &[0x30, 0])] {
             assert!(!is_signed_by(bad, &own.public), "{bad}");
         }
+    }
+
+    #[test]
+    fn cross_signing_changes_only_the_issuer_and_signature() {
+        let key = NodeKey::generate().unwrap();
+        let mut params = CertificateParams::default();
+        params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        let own = params.self_signed(&key.signing_key().unwrap()).unwrap().pem();
+        let cross = key.cross_sign(&own, EXTERNAL_CA).unwrap();
+
+        let encoded = [own.as_str(), EXTERNAL_CA, cross.as_str()].map(|text| certificate(text).unwrap());
+        let [own, other, cross] = encoded.each_ref().map(|der| X509Certificate::from_der(der).unwrap().1);
+        assert_eq!(cross.issuer().as_raw(), own.subject().as_raw());
+        assert_eq!(cross.subject().as_raw(), other.subject().as_raw());
+        assert_eq!(cross.public_key().raw, other.public_key().raw);
+        assert_eq!((cross.raw_serial(), cross.validity()), (other.raw_serial(), other.validity()));
+        assert_eq!(cross.extensions(), other.extensions());
+        assert_eq!((&cross.signature, &cross.signature_algorithm), (&own.signature, &own.signature));
+        let verifier = UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, &key.public);
+        assert!(verifier.verify(cross.tbs_certificate.as_ref(), &cross.signature_value.data).is_ok());
+
+        let error = key.cross_sign(EXTERNAL_CA, &pem("CERTIFICATE", b"x")).unwrap_err();
+        assert_eq!(error.to_string(), "the CA is invalid: not a CA certificate");
+    }
+
+    #[test]
+    fn reads_common_name_and_expiry_time() {
+        let external = certificate(EXTERNAL_CA).unwrap();
+        assert_eq!(common_name(&external).as_deref(), Some("Example Root"));
+        assert_eq!(not_after(&external), Some(Timestamp(3_526_301_144_000_000_000)));
+        let malformed = CertificateDer::from(vec![1, 2, 3]);
+        assert_eq!((common_name(&malformed), not_after(&malformed)), (None, None));
+    }
+
+    #[test]
+    fn invalid_pem_is_blamed_on_the_ca_only_if_it_is_a_ca() {
+        assert_eq!(certificate("x").unwrap_err().to_string(), "the certificate is invalid: no PEM certificate found");
+        assert_eq!(digest_of_pem("x").unwrap_err().to_string(), "the CA is invalid: no PEM certificate found");
     }
 }

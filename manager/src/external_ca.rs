@@ -3,7 +3,9 @@
 
 use std::sync::Arc;
 
-use api::identity::{MANAGER_NAME, NodeKey, certificate, common_name, digest_of_pem, names, not_after, peer, to_pem};
+use api::identity::{
+    MANAGER_NAME, NodeKey, ca_certificate, certificate, common_name, digest_of_pem, names, not_after, peer, to_pem,
+};
 use api::tls::{Identity, dns_names, verify_chain};
 use model::{ClusterId, NodeId, NodeRole, RootCa, RootRotation, SecretData, Timestamp};
 
@@ -187,7 +189,7 @@ fn rotate_to_external(identity: &RootCa, url: &str, other: &str) -> Result<RootR
     let ca_error = |error: api::Error| Error::Ca { reason: error.to_string() };
     let (ca, cross) = if identity.signer.is_empty() {
         // Trust only the first certificate in the file.
-        (to_pem(&certificate(other).map_err(ca_error)?), ca::cross_sign(identity, other)?)
+        (to_pem(&ca_certificate(other).map_err(ca_error)?), ca::cross_sign(identity, other)?)
     } else if other.is_empty()
         || digest_of_pem(other).map_err(ca_error)? == digest_of_pem(&identity.ca).map_err(ca_error)?
     {
