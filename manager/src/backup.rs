@@ -10,7 +10,7 @@ use model::{ClusterId, Timestamp, UNLOCK_KEY_LEN, UnlockKey};
 use prost::Message;
 use ring::rand::{SecureRandom, SystemRandom};
 
-use crate::error::{DecryptError, Error};
+use crate::error::{BackupError, Error};
 use crate::raft::encryption::{ClusterCipher, RecordAad, SnapshotNonce};
 use crate::state::{State, codec};
 
@@ -43,39 +43,6 @@ pub struct Backup {
     /// The TLS client identity that the backed-up manager used with an external CA. Another machine can use it to call
     /// that CA until the certificate expires.
     pub external_ca_identity: Option<Identity>,
-}
-
-/// An error in reading or writing a backup.
-#[derive(Debug, thiserror::Error)]
-pub enum BackupError {
-    /// The file is not in the backup format.
-    #[error("the file is not a cluster backup: create one with `orca swarm backup`")]
-    InvalidFormat,
-    /// The file ends prematurely.
-    #[error("the file is truncated: it may not have been copied completely")]
-    Truncated,
-    /// The header cannot be decrypted.
-    #[error("wrong backup key, or the file's header is corrupt")]
-    WrongKey,
-    /// The chunk with this index cannot be decrypted.
-    #[error("the file is corrupt: cannot decrypt chunk {0}")]
-    Damaged(u64),
-    /// The state does not match the digest in the header.
-    #[error("the state does not match the digest in the file's header")]
-    DigestMismatch,
-    /// This release cannot decode the backup's contents.
-    #[error("this release cannot decode a backup created by release {release} ({reason}): use that release")]
-    Decode {
-        /// The release that created the backup.
-        release: String,
-        reason: String,
-    },
-    /// The file cannot be read.
-    #[error(transparent)]
-    Read(#[from] io::Error),
-    /// The cipher cannot be set up, or encryption failed.
-    #[error(transparent)]
-    Cipher(DecryptError),
 }
 
 #[derive(Clone, PartialEq, Message)]

@@ -140,13 +140,46 @@ pub enum Error {
     NodeKey(DecryptError),
     /// A backup cannot be created or read.
     #[error("cannot use the backup: {0}")]
-    Backup(#[from] crate::backup::BackupError),
+    Backup(#[from] BackupError),
     /// The kernel provided no random bytes.
     #[error("cannot get random bytes from the kernel (getrandom(2) failed)")]
     Random,
     /// A thread could not be started.
     #[error("cannot start the thread {name}: {source}")]
     Thread { name: &'static str, source: io::Error },
+}
+
+/// An error in reading or writing a backup.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    /// The file is not in the backup format.
+    #[error("the file is not a cluster backup: create one with `orca swarm backup`")]
+    InvalidFormat,
+    /// The file ends prematurely.
+    #[error("the file is truncated: it may not have been copied completely")]
+    Truncated,
+    /// The header cannot be decrypted.
+    #[error("wrong backup key, or the file's header is corrupt")]
+    WrongKey,
+    /// The chunk with this index cannot be decrypted.
+    #[error("the file is corrupt: cannot decrypt chunk {0}")]
+    Damaged(u64),
+    /// The state does not match the digest in the header.
+    #[error("the state does not match the digest in the file's header")]
+    DigestMismatch,
+    /// This release cannot decode the backup's contents.
+    #[error("this release cannot decode a backup created by release {release} ({reason}): use that release")]
+    Decode {
+        /// The release that created the backup.
+        release: String,
+        reason: String,
+    },
+    /// The file cannot be read.
+    #[error(transparent)]
+    Read(#[from] io::Error),
+    /// The cipher cannot be set up, or encryption failed.
+    #[error(transparent)]
+    Cipher(DecryptError),
 }
 
 /// The reason why an encrypted record cannot be read or written.

@@ -30,10 +30,7 @@ use crate::node_proxy::NodeProxy;
 use crate::raft::encryption::RecordAad;
 use crate::raft::{PeerConfig, RaftKey};
 use crate::state::{ApplyError, Command, InitSwarm};
-use crate::store::{Store, now};
-
-/// The subdirectory of the data directory that holds the manager's state.
-pub(crate) const RAFT_DIR: &str = "raft";
+use crate::store::{RAFT_DIR, Store, now};
 
 /// Timeout for creating the cluster on the first start.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);

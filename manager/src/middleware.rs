@@ -28,7 +28,7 @@ use tower_service::Service;
 use self::in_flight::InFlight;
 use self::leader_contact::LeaderContact;
 use crate::authz::{self, Caller};
-use crate::control::to_status;
+use crate::grpc_status::to_status;
 use crate::node_proxy::{self, NodeProxy};
 use crate::raft::Leadership;
 use crate::store::{Store, id_source};

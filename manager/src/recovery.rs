@@ -13,10 +13,9 @@ use crate::backup::Backup;
 use crate::ca;
 use crate::error::Error;
 use crate::external_ca::{self, OptionalSigner};
-use crate::manager::RAFT_DIR;
 use crate::raft::{RaftKey, force_new_cluster};
 use crate::state::{Command, Entry, ForceNewCluster, State, apply, codec};
-use crate::store::now;
+use crate::store::{RAFT_DIR, now};
 
 const NEXT: &str = "raft.next";
 const PARTIAL: &str = "raft.partial";

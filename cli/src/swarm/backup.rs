@@ -116,7 +116,7 @@ fn temp_path(path: &Path) -> PathBuf {
 
 fn read(path: &Path, key: &UnlockKey) -> Result<Backup> {
     let file = File::open(path).map_err(|source| Error::File { action: "open", path: path.into(), source })?;
-    let unusable = |error: manager::backup::BackupError| Error::Start {
+    let unusable = |error: manager::BackupError| Error::Start {
         action: "read the backup",
         reason: format!("{}: {error}", path.display()),
     };

@@ -15,7 +15,6 @@ mod saved_plan;
 mod secrets;
 mod services;
 mod stacks;
-mod status;
 mod unlock_key;
 mod watch;
 
@@ -51,9 +50,9 @@ use crate::middleware::{Actor, RequestId};
 use crate::state::{Command, IntentAction, State};
 use crate::store::{RequestMeta, Store, id_source};
 
+pub use crate::grpc_status::to_status;
 pub(crate) use nodes::check_demotion;
 pub use nodes::{token, validate_cluster_spec};
-pub use status::to_status;
 use watch::WatchTarget;
 
 /// The gRPC service that implements the control API.
@@ -87,7 +86,7 @@ impl ControlApi {
         Self { request_meta: RequestMeta { actor, request_id }, ..self.clone() }
     }
 
-    async fn propose(&self, command: Command) -> Result<crate::store::Applied, Status> {
+    async fn propose(&self, command: Command) -> Result<crate::raft::Applied, Status> {
         self.store.propose_for(&self.request_meta, vec![command]).await.map_err(|error| to_status(&error))
     }
 

@@ -15,7 +15,7 @@ use tonic::{Status, Streaming};
 use super::DispatcherState;
 use crate::assignment::Event;
 use crate::authz::Caller;
-use crate::control::to_status;
+use crate::grpc_status::to_status;
 use crate::state::Command;
 use crate::store::now;
 use crate::worker_input::{Account, Sender, validate_description, validate_status};

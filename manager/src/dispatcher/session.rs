@@ -23,7 +23,7 @@ use super::DispatcherState;
 use super::inbound::Inbound;
 use crate::assignment::{AssignmentTracker, Event};
 use crate::authz::Caller;
-use crate::control::to_status;
+use crate::grpc_status::to_status;
 use crate::liveness;
 use crate::membership::manager_addresses;
 use crate::raft::Leadership;

@@ -8,7 +8,7 @@ use tonic::Status;
 
 use super::{MembershipApi, manager_addresses};
 use crate::authz::Caller;
-use crate::control::to_status;
+use crate::grpc_status::to_status;
 use crate::state::Command;
 use crate::store::{id_source, now};
 use crate::worker_input::{Account, Join, assign_id, validate_address, validate_move};

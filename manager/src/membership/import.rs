@@ -5,7 +5,7 @@ use model::{LocalState, NodeId};
 use tonic::Status;
 
 use super::MembershipApi;
-use crate::control::to_status;
+use crate::grpc_status::to_status;
 use crate::import::{Review, review};
 use crate::state::ApplyError;
 use crate::store::now;

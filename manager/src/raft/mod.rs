@@ -47,13 +47,23 @@ pub use dek::{FORMAT as KEY_FORMAT, RaftKey};
 pub use leadership::Leadership;
 pub use membership::missing_for_quorum;
 pub use network::PeerConfig;
-pub use node::{Member, Raft, RaftConfig};
+pub use node::{Member, Raft, RaftConfig, RaftStatus};
 pub use service::PeerApi;
 pub use wal::FORMAT as INTAKE_FORMAT;
 pub use wire::FORMAT as MESSAGE_FORMAT;
 
-use crate::state::ApplyError;
-use crate::store::Applied;
+use crate::state::{ApplyError, Event, State};
+
+/// The result of a successful proposal.
+#[derive(Debug, Clone)]
+pub struct Applied {
+    /// The state before the entry was applied.
+    pub before: Arc<State>,
+    /// The state after the entry was applied.
+    pub after: Arc<State>,
+    /// The objects that the entry changed.
+    pub events: Vec<Event>,
+}
 
 /// The result of applying a log entry.
 #[derive(Debug, Clone)]

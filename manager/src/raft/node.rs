@@ -26,7 +26,6 @@ use super::state_machine::StateMachine;
 use super::types::{Address, Proposal, Types};
 use super::{PeerApi, Replica, Reply};
 use crate::error::{DecryptError, Error};
-use crate::metrics::RaftStatus;
 
 pub type OpenRaft = openraft::Raft<Types, StateMachine>;
 
@@ -57,6 +56,27 @@ pub struct RaftConfig {
     pub joins: Option<ClusterId>,
     /// The unlock key, needed if the encryption key on disk is wrapped (autolock).
     pub unlock: Option<UnlockKey>,
+}
+
+/// The status of this manager's Raft member.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct RaftStatus {
+    pub is_leader: bool,
+    /// Whether a leader is known. It may be this manager.
+    pub has_leader: bool,
+    pub term: u64,
+    /// Index of the last log entry.
+    pub last: u64,
+    /// Index of the last entry applied to the state.
+    pub applied: u64,
+    /// Index of the last entry in the Raft snapshot.
+    pub snapshot: u64,
+    /// Number of voting members.
+    pub voters: usize,
+    /// Number of non-voting members that are catching up.
+    pub learners: usize,
+    /// Number of members that have not responded to the leader recently.
+    pub unreachable: usize,
 }
 
 /// A manager's membership in the Raft group.

@@ -1,6 +1,7 @@
 //! The store: the interface to the replicated state for other modules. Reads are cheap, consistent snapshots. Changes
 //! are proposed through Raft and are either applied or rejected.
 
+mod proposal_metrics;
 pub(crate) mod replica;
 #[cfg(test)]
 mod tests;
@@ -14,22 +15,14 @@ use ring::rand::{SecureRandom, SystemRandom};
 use tokio::sync::watch;
 
 use crate::error::Error;
-use crate::metrics::ProposalMetrics;
-use crate::raft::{Leadership, PeerConfig, Raft, RaftConfig, Reply};
+use crate::raft::{Applied, Leadership, PeerConfig, Raft, RaftConfig, Reply};
 use crate::state::codec::CodecError;
-use crate::state::{ApplyError, Command, Entry, Event, IdSource, State, codec};
+use crate::state::{ApplyError, Command, Entry, IdSource, State, codec};
+pub use proposal_metrics::ProposalMetrics;
 use replica::{PublishedState, StateReplica};
 
-/// The result of a successful proposal.
-#[derive(Debug, Clone)]
-pub struct Applied {
-    /// The state before the entry was applied.
-    pub before: Arc<State>,
-    /// The state after the entry was applied.
-    pub after: Arc<State>,
-    /// The objects that the entry changed.
-    pub events: Vec<Event>,
-}
+/// The subdirectory of the data directory that holds the manager's state.
+pub(crate) const RAFT_DIR: &str = "raft";
 
 /// The actor and request ID of a proposed change.
 #[derive(Debug, Clone, Default)]
@@ -66,7 +59,7 @@ impl Store {
         unlock: Option<UnlockKey>,
     ) -> Result<Self, Error> {
         let (shared, level) = (Arc::new(PublishedState::default()), peers.level());
-        let config = RaftConfig { dir: data_dir.join(crate::manager::RAFT_DIR), node, peers, joins, unlock };
+        let config = RaftConfig { dir: data_dir.join(RAFT_DIR), node, peers, joins, unlock };
         let raft = Raft::start(config, Box::new(StateReplica::new(shared.clone(), level))).await?;
         let versions = shared.watch();
         let version_tx = watch::Sender::new(*versions.borrow());

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::Applied;
-use crate::raft::{Replica, Reply};
+use crate::raft::{Applied, Replica, Reply};
 use crate::state::{self, State, codec};
 
 /// Maximum pause between two change notifications, in milliseconds. The pause is 1 ms per change in the last
