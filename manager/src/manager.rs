@@ -18,10 +18,10 @@ use crate::allocator;
 use crate::ca;
 
 use crate::autolock::Autolock;
+use crate::ca::external::OptionalSigner;
 use crate::control::ControlApi;
 use crate::dispatcher::DispatcherApi;
 use crate::error::Error;
-use crate::external_ca::OptionalSigner;
 use crate::import::PendingImports;
 use crate::leader::{self, NodeMonitor};
 use crate::membership::MembershipApi;

@@ -15,9 +15,9 @@ use model::{Cluster, LocalState, NodeId, NodeRole, NodeSpec, RaftMember, RootCa}
 use tonic::{Code, Request, Response, Status};
 
 use crate::authz::Caller;
+use crate::ca::external::OptionalSigner;
 use crate::control::check_demotion;
 use crate::error::Error;
-use crate::external_ca::OptionalSigner;
 use crate::grpc_status::to_status;
 use crate::import::PendingImports;
 use crate::state::{Command, State};

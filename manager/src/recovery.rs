@@ -11,8 +11,8 @@ use model::{ClusterId, NodeId, NodeRole, RaftMember, UnlockKey};
 
 use crate::backup::Backup;
 use crate::ca;
+use crate::ca::external::OptionalSigner;
 use crate::error::Error;
-use crate::external_ca::{self, OptionalSigner};
 use crate::raft::{RaftKey, force_new_cluster};
 use crate::state::{Command, Entry, ForceNewCluster, State, apply, codec};
 use crate::store::{RAFT_DIR, now};
@@ -61,7 +61,7 @@ pub async fn issue_certificate(
     let identity = cluster.identity.as_ref().ok_or_else(not_swarm)?;
     let (node, public_key, validity) = (seed.node, &seed.public_key, cluster.spec.certificate_expiry);
     let request = ca::Request { node, role: NodeRole::Manager, cluster: cluster.id, public_key, validity };
-    let issued = external_ca::issue(signers, identity, request, &seed.certificate_request, now()).await?;
+    let issued = ca::external::issue(signers, identity, request, &seed.certificate_request, now()).await?;
     Ok((cluster.id, identity.trust_bundle(), ca::issuer_digest(identity)?, issued))
 }
 

@@ -42,8 +42,8 @@ use model::{ServiceId, TaskId};
 use tokio::sync::Mutex;
 use tonic::{Request, Response, Status};
 
+use crate::ca::external::OptionalSigner;
 use crate::error::Error;
-use crate::external_ca::OptionalSigner;
 use crate::import::PendingImports;
 use crate::leader::NodeMonitor;
 use crate::middleware::{Actor, RequestId};

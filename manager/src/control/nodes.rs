@@ -15,7 +15,6 @@ use tonic::Status;
 use super::{ControlApi, parse, to_status};
 use crate::ca;
 use crate::error::Error;
-use crate::external_ca;
 use crate::leader;
 use crate::state::{Command, State};
 use crate::store::Store;
@@ -150,7 +149,7 @@ pub async fn rotate_ca(api: &ControlApi, request: RotateCaRequest) -> Result<Rot
         return Err(Status::invalid_argument("the external CA's certificate is required: specify it with cacert=FILE"));
     }
     let (subject, now) = ((api.store.node(), id), crate::store::now());
-    let next = external_ca::prepare_rotation(&api.signers, &identity, (&signer, &certificate), subject, now).await;
+    let next = ca::external::prepare_rotation(&api.signers, &identity, (&signer, &certificate), subject, now).await;
     api.propose(Command::RotateCa(next.map_err(|error| to_status(&error))?)).await?;
     Ok(RotateCaResponse {})
 }

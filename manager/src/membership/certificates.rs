@@ -8,11 +8,11 @@ use tonic::Status;
 
 use super::{MembershipApi, manager_addresses};
 use crate::authz::Caller;
+use crate::ca;
 use crate::grpc_status::to_status;
 use crate::state::Command;
 use crate::store::{id_source, now};
 use crate::worker_input::{Account, Join, assign_id, validate_address, validate_move};
-use crate::{ca, external_ca};
 
 /// The certificate to issue, and the state change that accompanies it.
 struct Grant {
@@ -40,7 +40,7 @@ impl MembershipApi {
         let (cluster, validity) = (cluster.id, cluster.spec.certificate_expiry);
         let wanted = ca::Request { node, role, cluster, public_key: &request.public_key, validity };
         let issued =
-            external_ca::issue(&self.signers, &identity, wanted, &request.certificate_request, issued_at).await;
+            ca::external::issue(&self.signers, &identity, wanted, &request.certificate_request, issued_at).await;
         let issued = issued.map_err(|error| to_status(&error))?;
         // Change the state only after issuing, so that a failure of an external CA leaves no node behind.
         if let Some(change) = change {

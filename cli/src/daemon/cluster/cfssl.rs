@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use agent::session::ManagerEndpoints;
 use api::tls::Identity;
-use manager::external_ca::{Signer, SigningRequest};
+use manager::ca::external::{Signer, SigningRequest};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

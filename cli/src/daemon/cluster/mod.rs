@@ -34,7 +34,7 @@ use agent::session::{ManagerEndpoints, SessionStatus};
 use api::identity::NodeKey;
 use api::remote::ClientConfig;
 use api::tls::{ClientAuth, Identity, ServerConfig};
-use manager::external_ca::OptionalSigner;
+use manager::ca::external::OptionalSigner;
 use manager::middleware::AuthProxyLayer;
 use manager::raft::PeerConfig;
 use manager::{Manager, ManagerConfig};

@@ -1,5 +1,7 @@
 //! The cluster's certificate authority (CA). Its key is in the replicated state, so every manager can issue
-//! certificates.
+//! certificates. [`external`] supports a CA whose key is outside the cluster.
+
+pub mod external;
 
 use std::time::Duration;
 
