@@ -443,7 +443,7 @@ async fn await_handshake(incoming: &mut tonic::Streaming<ManagerMessage>) -> Res
         }) => {
             // Managers of earlier releases report their only version, regardless of what the agent supports.
             let agreed = SESSION.negotiate("this agent", ("the manager", Versions::advertised(protocol, 0)));
-            agreed.map_err(Error::Session)?;
+            agreed.map_err(|error| Error::Session(error.to_string()))?;
             Ok(Duration::from_nanos(heartbeat_period).max(Duration::from_millis(10)))
         }
         _ => Err(Error::Session("the manager's first message was not a handshake response".into())),

@@ -34,15 +34,26 @@ impl Versions {
     /// message.
     ///
     /// # Errors
-    /// If there is no common version, returns a message that lists both ranges and names the side to upgrade.
-    pub fn negotiate(self, own: &str, (name, other): (&str, Self)) -> Result<u32, String> {
+    /// Fails if there is no common version.
+    pub fn negotiate(self, own: &'static str, (name, other): (&'static str, Self)) -> Result<u32, VersionMismatch> {
         let version = self.highest.min(other.highest);
         if self.contains(version) && other.contains(version) {
             return Ok(version);
         }
         let older = if self.highest < other.lowest { own } else { name };
-        Err(format!("{name} supports protocol {other}, but {own} supports {self}: upgrade {older}"))
+        Err(VersionMismatch { own, own_versions: self, other: name, other_versions: other, older })
     }
+}
+
+/// Two sides support no common protocol version. The message lists both ranges and names the side to upgrade.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{other} supports protocol {other_versions}, but {own} supports {own_versions}: upgrade {older}")]
+pub struct VersionMismatch {
+    own: &'static str,
+    own_versions: Versions,
+    other: &'static str,
+    other_versions: Versions,
+    older: &'static str,
 }
 
 impl std::fmt::Display for Versions {
@@ -68,11 +79,11 @@ mod tests {
         {
             assert_eq!((negotiate(own, other), negotiate(other, own)), (Ok(version), Ok(version)), "{own:?} {other:?}");
         }
-        let error = negotiate((2, 3), (1, 0)).unwrap_err();
+        let error = negotiate((2, 3), (1, 0)).unwrap_err().to_string();
         assert_eq!(
             error,
             "the agent supports protocol version 1, but this manager supports versions 2 to 3: upgrade the agent"
         );
-        assert!(negotiate((1, 1), (2, 3)).unwrap_err().ends_with("upgrade this manager"));
+        assert!(negotiate((1, 1), (2, 3)).unwrap_err().to_string().ends_with("upgrade this manager"));
     }
 }

@@ -21,7 +21,7 @@ impl World {
             .or_else(|| self.state().services.values().find_map(|service| self.service_divergence(service)))
             .or_else(|| self.pending_command())
             .or_else(|| (0..self.nodes.len()).find_map(|node| self.node_divergence(node)))
-            .or_else(|| invariants::check(self.state()).err())
+            .or_else(|| invariants::check(self.state()).err().map(|violation| violation.to_string()))
     }
 
     /// Describes any objects that remain after all stacks have been removed.

@@ -1,9 +1,32 @@
-//! Authorization rules for requests to a manager. Pure. [`crate::gate`] enforces them on every request.
+//! Authorization rules for requests to a manager. Pure. [`crate::middleware`] enforces them on every request.
 
 use api::identity::Peer;
-use model::{Cluster, NodeId, NodeRole};
+use model::{Cluster, ClusterId, NodeId, NodeRole};
 
 use crate::state::State;
+
+/// The reason why a request is denied, worded for the caller's operator. `path` is the RPC's gRPC path.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Denial {
+    #[error("{path} cannot be proxied to another node: run the command on that node")]
+    NotProxied { path: String },
+    #[error("only managers can send requests to other nodes")]
+    ProxyRequiresManager,
+    #[error("node {node} belongs to another cluster ({cluster})")]
+    OtherCluster { node: NodeId, cluster: ClusterId },
+    #[error("node {node} was removed from the cluster: run `orca swarm leave --force` on it")]
+    Removed { node: NodeId },
+    #[error("node {node} has left the cluster: it must join again")]
+    Left { node: NodeId },
+    #[error("node {node} is registered with another key: was its data directory copied?")]
+    OtherKey { node: NodeId },
+    #[error("{path} requires a certificate issued by this cluster")]
+    CertificateRequired { path: String },
+    #[error("{path} can only be called by other managers")]
+    NotLocal { path: String },
+    #[error("{path} cannot be called by a {role}")]
+    WrongRole { path: String, role: NodeRole },
+}
 
 /// The authenticated identity behind a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,12 +110,12 @@ pub fn counts_until_closed(path: &str) -> bool {
 ///
 /// # Errors
 /// Fails if the caller is neither local nor a manager, or if the RPC cannot be proxied.
-pub fn check_node_proxy(path: &str, caller: Caller) -> Result<(), String> {
+pub fn check_node_proxy(path: &str, caller: Caller) -> Result<(), Denial> {
     let is_trusted = matches!(caller, Caller::Local | Caller::Node { role: NodeRole::Manager, .. });
     match (is_trusted, api::tunnel::is_proxied(path)) {
         (true, true) => Ok(()),
-        (true, false) => Err(format!("{path} cannot be proxied to another node: run the command on that node")),
-        (false, _) => Err("only managers can send requests to other nodes".to_owned()),
+        (true, false) => Err(Denial::NotProxied { path: path.to_owned() }),
+        (false, _) => Err(Denial::ProxyRequiresManager),
     }
 }
 
@@ -101,14 +124,14 @@ pub fn check_node_proxy(path: &str, caller: Caller) -> Result<(), String> {
 ///
 /// # Errors
 /// Returns the reason for the rejection, worded for the node's operator.
-pub fn identify(state: &State, peer: &Peer, path: &str) -> Result<Caller, String> {
+pub fn identify(state: &State, peer: &Peer, path: &str) -> Result<Caller, Denial> {
     let Peer { node, role, cluster, key } = peer;
     let known = state.cluster.as_ref();
     if known.is_some_and(|known| known.id != *cluster) {
-        return Err(format!("node {node} belongs to another cluster ({cluster})"));
+        return Err(Denial::OtherCluster { node: *node, cluster: *cluster });
     }
     let is_initialized = known.is_some_and(|known| known.identity.is_some());
-    let removed_error = || format!("node {node} was removed from the cluster: run `orca swarm leave --force` on it");
+    let removed_error = || Denial::Removed { node: *node };
     match state.nodes.get(node) {
         Some(known) if known.key == *key => {
             // The manager role requires both the state and the certificate to agree. The exception is Raft: a demoted
@@ -125,8 +148,8 @@ pub fn identify(state: &State, peer: &Peer, path: &str) -> Result<Caller, String
         Some(_) if path.starts_with(RAFT) && *role == NodeRole::Manager && !is_initialized => {
             Ok(Caller::Node { node: *node, role: *role })
         }
-        Some(known) if known.key.is_empty() => Err(format!("node {node} has left the cluster: it must join again")),
-        Some(_) => Err(format!("node {node} is registered with another key: was its data directory copied?")),
+        Some(known) if known.key.is_empty() => Err(Denial::Left { node: *node }),
+        Some(_) => Err(Denial::OtherKey { node: *node }),
         // A lagging manager may not know the leader that is replicating to it yet.
         None if path.starts_with(RAFT) && *role == NodeRole::Manager => {
             match known.is_some_and(|known| known.removed.contains_key(node)) {
@@ -160,7 +183,7 @@ pub fn may_be_new_manager(state: &State, peer: &Peer, path: &str) -> bool {
 ///
 /// # Errors
 /// Returns the reason for the denial.
-pub fn check(path: &str, caller: Caller) -> Result<(), String> {
+pub fn check(path: &str, caller: Caller) -> Result<(), Denial> {
     let allowed = match caller {
         Caller::Local => !path.starts_with(RAFT),
         Caller::Anonymous => path == ISSUE_CERTIFICATE,
@@ -175,16 +198,16 @@ pub fn check(path: &str, caller: Caller) -> Result<(), String> {
     };
     match (allowed, caller) {
         (true, _) => Ok(()),
-        (false, Caller::Anonymous) => Err(format!("{path} requires a certificate issued by this cluster")),
-        (false, Caller::Local) => Err(format!("{path} can only be called by other managers")),
-        (false, Caller::Node { role, .. }) => Err(format!("{path} cannot be called by a {role}")),
+        (false, Caller::Anonymous) => Err(Denial::CertificateRequired { path: path.to_owned() }),
+        (false, Caller::Local) => Err(Denial::NotLocal { path: path.to_owned() }),
+        (false, Caller::Node { role, .. }) => Err(Denial::WrongRole { path: path.to_owned(), role }),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use model::{ClusterId, Meta, Node, NodeDescription, NodeState, Timestamp};
+    use model::{Meta, Node, NodeDescription, NodeState, Timestamp};
 
     const NODE: NodeId = NodeId::from_random(1);
 
@@ -210,9 +233,9 @@ mod tests {
         assert_eq!(role(Worker, Manager), node(Worker), "demoted");
         assert_eq!(role(Manager, Worker), node(Worker), "promoted, without its new certificate");
         let other = Peer { key: vec![2], ..peer(Worker) };
-        assert!(identify(&state(Worker), &other, SESSION).unwrap_err().contains("another key"));
+        assert!(identify(&state(Worker), &other, SESSION).unwrap_err().to_string().contains("another key"));
         let stranger = Peer { cluster: ClusterId::from_random(8), ..peer(Worker) };
-        assert!(identify(&state(Worker), &stranger, SESSION).unwrap_err().contains("another cluster"));
+        assert!(identify(&state(Worker), &stranger, SESSION).unwrap_err().to_string().contains("another cluster"));
         // Anyone with access to a locked manager's disk has its agent key.
         let mut locked = state(Manager);
         locked.nodes[&NODE].agent_key = vec![2];
@@ -220,7 +243,7 @@ mod tests {
         assert_eq!(identify(&locked, &second, "/orca.swarm.v1.Raft/Append"), node(Worker));
         let mut left = state(Worker);
         left.nodes[&NODE].key.clear();
-        assert!(identify(&left, &peer(Worker), SESSION).unwrap_err().contains("has left"));
+        assert!(identify(&left, &peer(Worker), SESSION).unwrap_err().to_string().contains("has left"));
     }
 
     #[test]
@@ -254,7 +277,7 @@ mod tests {
             unlock_key: none(),
             next: None,
         });
-        assert!(identify(&early, &peer(NodeRole::Manager), append).unwrap_err().contains("has left"));
+        assert!(identify(&early, &peer(NodeRole::Manager), append).unwrap_err().to_string().contains("has left"));
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use model::NodeId;
 
 use crate::state::ApplyError;
+use crate::state::codec::CodecError;
 
 /// An error from the manager.
 #[derive(Debug, thiserror::Error)]
@@ -80,7 +81,7 @@ pub enum Error {
     },
     /// A log entry or Raft snapshot contains data that this release does not support.
     #[error("cannot apply entry {index} of the raft log: {reason}; run a release that supports it")]
-    UnknownEntry { index: u64, reason: String },
+    UnknownEntry { index: u64, reason: CodecError },
     /// Raft has stopped.
     #[error("this manager has stopped: {reason}")]
     Stopped { reason: String },

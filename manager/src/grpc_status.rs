@@ -2,9 +2,16 @@
 
 use tonic::{Code, Status};
 
+use crate::authz::Denial;
 use crate::error::Error;
 use crate::state::ApplyError;
 use crate::worker_input::Rejection;
+
+impl From<Denial> for Status {
+    fn from(denial: Denial) -> Self {
+        Self::permission_denied(denial.to_string())
+    }
+}
 
 impl From<Rejection> for Status {
     fn from(rejection: Rejection) -> Self {

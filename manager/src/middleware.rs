@@ -27,7 +27,7 @@ use tower_service::Service;
 
 use self::in_flight::InFlight;
 use self::leader_contact::LeaderContact;
-use crate::authz::{self, Caller};
+use crate::authz::{self, Caller, Denial};
 use crate::grpc_status::to_status;
 use crate::node_proxy::{self, NodeProxy};
 use crate::raft::Leadership;
@@ -147,7 +147,7 @@ impl AuthProxyLayer {
         };
         accept_forwarding_headers(&mut request, matches!(direct_caller, Caller::Node { role: NodeRole::Manager, .. }));
         if let Some(node) = request.headers().get(node_proxy::NODE_HEADER) {
-            authz::check_node_proxy(&path, caller).map_err(Status::permission_denied)?;
+            authz::check_node_proxy(&path, caller)?;
             let node = node.to_str().ok().and_then(|node| node.parse().ok());
             let node = node.ok_or_else(|| Status::invalid_argument("invalid target node ID"))?;
             return match self.leader(&origin).await? {
@@ -158,7 +158,7 @@ impl AuthProxyLayer {
                 Some(leader) => self.forward_dedicated(&leader, add_forwarding_headers(request, &origin)?).await,
             };
         }
-        authz::check(&path, caller).map_err(Status::permission_denied)?;
+        authz::check(&path, caller)?;
         request.extensions_mut().insert(caller);
         if !authz::requires_leader(&path) {
             let request = request.map(|body| self.authorize_each_frame(body, &origin, path));
@@ -198,7 +198,7 @@ impl AuthProxyLayer {
         let check = move |frame| {
             let store = store.upgrade().ok_or_else(|| Status::unavailable("this manager has stopped"))?;
             let allowed = leader_contact.identify(&store, &peer, &path).and_then(|caller| authz::check(&path, caller));
-            allowed.map_err(Status::permission_denied).and(frame)
+            allowed.map_err(Status::from).and(frame)
         };
         Body::new(StreamBody::new(futures::StreamExt::map(BodyStream::new(body), check)))
     }
@@ -209,7 +209,7 @@ impl AuthProxyLayer {
         reply: Response<Body>,
         origin: &Origin,
         path: &str,
-        check: fn(&str, Caller) -> Result<(), String>,
+        check: fn(&str, Caller) -> Result<(), Denial>,
     ) -> Response<Body> {
         let Origin::Network(Some(certificate)) = origin else { return reply };
         let Some(peer) = peer(certificate) else { return reply };
@@ -219,7 +219,7 @@ impl AuthProxyLayer {
             loop {
                 let caller = authz::identify(&store.snapshot(), &peer, &path);
                 if let Err(reason) = caller.and_then(|caller| check(&path, caller)) {
-                    return Status::permission_denied(reason);
+                    return Status::from(reason);
                 }
                 if changes.changed().await.is_err() {
                     // The manager is stopping, which ends the response anyway.
@@ -250,7 +250,7 @@ impl AuthProxyLayer {
         };
         let body = body.map_err(failed)?.to_bytes();
         if parts.uri.path() == authz::IMPORT {
-            crate::import::check_encoded(&body).map_err(Status::invalid_argument)?;
+            crate::import::check_encoded(&body).map_err(|error| Status::invalid_argument(error.to_string()))?;
         }
         let deadline = Instant::now() + LEADER_TIMEOUT;
         loop {
@@ -310,7 +310,7 @@ impl AuthProxyLayer {
                 if authz::requires_leader(path) && store.snapshot().cluster.is_none() {
                     return Err(Status::unavailable("this manager is not up to date yet: try another one"));
                 }
-                leader_contact.identify(store, &peer, path).map_err(Status::permission_denied)
+                leader_contact.identify(store, &peer, path).map_err(Status::from)
             }
         }
     }

@@ -32,14 +32,27 @@ pub struct SigningRequest {
     pub profile: &'static str,
 }
 
+/// The reason why the signing server of an external CA provided no certificate.
+#[derive(Debug, thiserror::Error)]
+pub enum SignerError {
+    #[error("no response within {seconds} s")]
+    Timeout { seconds: u64 },
+    /// The request could not be sent, or the response could not be received.
+    #[error(transparent)]
+    Transport(Box<dyn std::error::Error + Send + Sync>),
+    /// The server refused the request, or its response is invalid.
+    #[error("{reason}")]
+    NoCertificate { reason: String },
+}
+
 /// The client for external CAs, or `None` if this manager has none.
 pub type OptionalSigner = Option<Arc<dyn Signer>>;
 
 /// A client for the signing server of an external CA.
 #[tonic::async_trait]
 pub trait Signer: std::fmt::Debug + Send + Sync {
-    /// Requests a certificate. Returns it with its intermediate certificates in PEM, or an error message.
-    async fn sign(&self, signing_request: SigningRequest) -> Result<String, String>;
+    /// Requests a certificate. Returns it with its intermediate certificates in PEM.
+    async fn sign(&self, signing_request: SigningRequest) -> Result<String, SignerError>;
 
     /// Returns the TLS client identity presented to the server. Backups include it, so that another machine can call
     /// the server after a restore.
@@ -227,7 +240,7 @@ mod tests {
 
     #[tonic::async_trait]
     impl Signer for Server {
-        async fn sign(&self, signing_request: SigningRequest) -> Result<String, String> {
+        async fn sign(&self, signing_request: SigningRequest) -> Result<String, SignerError> {
             if signing_request.profile == CA_PROFILE {
                 // Behave like a server without this profile, and issue a leaf certificate.
                 let (node, key) = (NodeId::from_random(9), NodeKey::generate().unwrap());
@@ -245,8 +258,8 @@ mod tests {
             (self.tamper)(&mut fields);
             let CertFields { node, role, key } = fields;
             let requested = Request { node, role, cluster: self.cluster, public_key: &key, validity: 2 * EXPIRY_MIN };
-            let issued =
-                ca::issue(&self.external, requested, crate::store::now()).map_err(|error| error.to_string())?;
+            let issued = ca::issue(&self.external, requested, crate::store::now())
+                .map_err(|error| SignerError::NoCertificate { reason: error.to_string() })?;
             Ok(issued.chain)
         }
 

@@ -111,7 +111,9 @@ fn parse_hello(message: Option<AgentMessage>) -> Result<ParsedHello, Status> {
     };
     let Hello { protocol, highest_protocol, node, description, supports_tunnels } = hello;
     let supported = Versions::advertised(protocol, highest_protocol);
-    let protocol = SESSION.negotiate("this manager", ("the agent", supported)).map_err(Status::failed_precondition)?;
+    let protocol = SESSION
+        .negotiate("this manager", ("the agent", supported))
+        .map_err(|error| Status::failed_precondition(error.to_string()))?;
     let node = node.parse().map_err(|error: model::ParseIdError| Status::invalid_argument(error.to_string()))?;
     let description =
         description.ok_or_else(|| Status::invalid_argument("the hello message has no node description"))?;

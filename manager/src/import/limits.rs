@@ -16,6 +16,22 @@ const DESCRIPTION_MAX: usize = 1 << 20;
 /// Bytes of a gRPC frame header: the compression flag and the length.
 const FRAME_HEADER: usize = 5;
 
+/// The reason why an import is rejected before its contents are reviewed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum LimitError {
+    #[error("the import is larger than {} MiB on the wire: remove some projects from the node first", ENCODED_MAX >> 20)]
+    EncodedTooLarge,
+    #[error("the import is larger than {} MiB in memory: remove some projects from the node first", DECODED_MAX >> 20)]
+    DecodedTooLarge,
+    #[error("the import request is malformed")]
+    Malformed,
+    /// `what` is a plural noun, such as "networks".
+    #[error("it has {count} {what}, and a node can import at most {limit}: remove some first")]
+    TooMany { what: &'static str, count: usize, limit: usize },
+    #[error("it is too large to show for approval: remove some projects from the node first")]
+    DescriptionTooLarge,
+}
+
 /// `ImportRequest` with its projects left encoded.
 #[derive(Message)]
 #[prost(skip_debug)]
@@ -38,27 +54,23 @@ fn decoded_size(message: Option<&str>) -> usize {
 ///
 /// # Errors
 /// Fails if the body is too large or is not exactly one request.
-pub fn check_encoded(body: &[u8]) -> Result<(), String> {
-    let too_large = |what: &str, limit: usize| {
-        format!("the import is larger than {} MiB {what}: remove some projects from the node first", limit >> 20)
-    };
+pub fn check_encoded(body: &[u8]) -> Result<(), LimitError> {
     if body.len() > ENCODED_MAX {
-        return Err(too_large("on the wire", ENCODED_MAX));
+        return Err(LimitError::EncodedTooLarge);
     }
-    let malformed = || "the import request is malformed".to_owned();
-    let (&[flag, length @ ..], payload) = body.split_first_chunk::<FRAME_HEADER>().ok_or_else(malformed)?;
-    let request = EncodedRequest::decode(payload).map_err(|_| malformed())?;
+    let (&[flag, length @ ..], payload) = body.split_first_chunk::<FRAME_HEADER>().ok_or(LimitError::Malformed)?;
+    let request = EncodedRequest::decode(payload).map_err(|_| LimitError::Malformed)?;
     // A repeated field would be merged by the real decoder. An empty one is not counted by `encoded_len`.
     let is_single = payload.len() <= request.encoded_len().max(2);
     if flag != 0 || u32::from_be_bytes(length) as usize != payload.len() || !is_single {
-        return Err(malformed());
+        return Err(LimitError::Malformed);
     }
     let size = api::feature_level::sum_fields("types.v1.LocalState", &request.projects, decoded_size)
-        .map_err(|_| malformed())?;
-    if size > DECODED_MAX { Err(too_large("in memory", DECODED_MAX)) } else { Ok(()) }
+        .map_err(|_| LimitError::Malformed)?;
+    if size > DECODED_MAX { Err(LimitError::DecodedTooLarge) } else { Ok(()) }
 }
 
-pub(super) fn check_counts(projects: &LocalState) -> Result<(), String> {
+pub(super) fn check_counts(projects: &LocalState) -> Result<(), LimitError> {
     let LocalState { networks, secrets, configs, services, tasks, firewall, releases } = projects;
     let subnets =
         |network: &Network| network.subnets.len() + network.spec.subnets.len() + network.spec.ipam.ranges.len();
@@ -83,15 +95,13 @@ pub(super) fn check_counts(projects: &LocalState) -> Result<(), String> {
     ];
     match counts.into_iter().find(|(_, count, limit)| count > limit) {
         None => Ok(()),
-        Some((what, count, limit)) => {
-            Err(format!("it has {count} {what}, and a node can import at most {limit}: remove some first"))
-        }
+        Some((what, count, limit)) => Err(LimitError::TooMany { what, count, limit }),
     }
 }
 
-pub(super) fn check_description(description: &str) -> Result<(), String> {
+pub(super) fn check_description(description: &str) -> Result<(), LimitError> {
     if description.len() > DESCRIPTION_MAX {
-        return Err("it is too large to show for approval: remove some projects from the node first".into());
+        return Err(LimitError::DescriptionTooLarge);
     }
     Ok(())
 }

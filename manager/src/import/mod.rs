@@ -13,7 +13,7 @@ mod tests;
 use model::{LocalState, NodeId, Timestamp};
 
 use crate::state::{ApplyError, Command, Entry, ImportApproval, State, codec, next_state};
-pub use limits::check_encoded;
+pub use limits::{LimitError, check_encoded};
 pub use pending::{PendingImport, PendingImports};
 
 /// The feature level that introduced approvals.
@@ -42,7 +42,11 @@ pub fn review(state: &State, node: NodeId, mut projects: LocalState, now: Timest
         let level = state.cluster.as_ref().map_or(0, |cluster| cluster.level);
         return Err(ApplyError::FeatureLevel { what: "import approvals".into(), level });
     }
-    let refuse = |reason| ApplyError::Invalid { kind: "import of node", name: node.to_string(), reason };
+    let refuse = |error: LimitError| ApplyError::Invalid {
+        kind: "import of node",
+        name: node.to_string(),
+        reason: error.to_string(),
+    };
     limits::check_counts(&projects).map_err(refuse)?;
     prune::prune(&mut projects);
     let address = state.nodes.get(&node).map(|node| node.address.clone()).unwrap_or_default();

@@ -135,9 +135,9 @@ fn memory_bomb_is_rejected_before_decoding() {
     // 200 kB of empty services: field 4 of `LocalState`, with length 0.
     let mut bomb = Vec::new();
     prost::encoding::bytes::encode(1, &[4_u8 << 3 | 2, 0].repeat(100_000), &mut bomb);
-    assert!(check_encoded(&framed(&bomb)).unwrap_err().contains("in memory"));
-    assert!(check_encoded(&vec![0; 16 << 20]).unwrap_err().contains("on the wire"));
+    assert!(check_encoded(&framed(&bomb)).unwrap_err().to_string().contains("in memory"));
+    assert!(check_encoded(&vec![0; 16 << 20]).unwrap_err().to_string().contains("on the wire"));
     for hidden in [framed(&[&bomb[..], &valid].concat()), [framed(&valid), framed(&bomb)].concat(), Vec::new()] {
-        assert!(check_encoded(&hidden).unwrap_err().contains("malformed"));
+        assert!(check_encoded(&hidden).unwrap_err().to_string().contains("malformed"));
     }
 }

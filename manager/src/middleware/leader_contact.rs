@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use api::identity::Peer;
 use model::NodeRole;
 
-use crate::authz::{self, Caller};
+use crate::authz::{self, Caller, Denial};
 use crate::store::Store;
 
 /// After this long (four heartbeats) without contact from a known leader, this manager's state may be stale.
@@ -20,7 +20,7 @@ pub struct LeaderContact(Arc<Mutex<Option<Instant>>>);
 impl LeaderContact {
     /// Identifies a peer like [`authz::identify`]. If this manager's state may be stale, it trusts the manager role in
     /// the peer's certificate for Raft calls.
-    pub fn identify(&self, store: &Store, peer: &Peer, path: &str) -> Result<Caller, String> {
+    pub fn identify(&self, store: &Store, peer: &Peer, path: &str) -> Result<Caller, Denial> {
         let state = store.snapshot();
         let (known, manager) =
             (authz::identify(&state, peer, path), Caller::Node { node: peer.node, role: NodeRole::Manager });

@@ -52,6 +52,7 @@ pub use service::PeerApi;
 pub use wal::FORMAT as INTAKE_FORMAT;
 pub use wire::FORMAT as MESSAGE_FORMAT;
 
+use crate::state::codec::CodecError;
 use crate::state::{ApplyError, Event, State};
 
 /// The result of a successful proposal.
@@ -79,9 +80,9 @@ pub enum Reply {
 /// The replicated state machine.
 pub trait Replica: Send + Sync + 'static {
     /// Applies the log entry at `index`. An error means that this release cannot decode the entry, and stops Raft.
-    fn apply(&mut self, index: u64, entry: &[u8]) -> Result<Reply, String>;
+    fn apply(&mut self, index: u64, entry: &[u8]) -> Result<Reply, CodecError>;
     /// Captures the current state. The returned function encodes it, and can be called later on another thread.
     fn freeze(&self) -> Arc<dyn Fn() -> Vec<u8> + Send + Sync>;
     /// Replaces the state with one encoded by [`freeze`](Self::freeze).
-    fn restore(&mut self, state: &[u8]) -> Result<(), String>;
+    fn restore(&mut self, state: &[u8]) -> Result<(), CodecError>;
 }

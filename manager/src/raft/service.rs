@@ -54,7 +54,7 @@ impl PeerApi {
     /// belonged to another manager.
     fn body(&self, message: RaftMessage) -> Result<Vec<u8>, Status> {
         let RaftMessage { format, target, body, sender, address, level: _ } = message;
-        check_format(format).map_err(Status::failed_precondition)?;
+        check_format(format).map_err(|error| Status::failed_precondition(error.to_string()))?;
         if target != *self.raft.node_id() {
             return Err(Status::not_found(format!("this node is not manager {target:x}")));
         }

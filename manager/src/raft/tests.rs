@@ -24,8 +24,8 @@ impl RecordingReplica {
 }
 
 impl Replica for RecordingReplica {
-    fn apply(&mut self, _: u64, entry: &[u8]) -> Result<Reply, String> {
-        let entry = String::from_utf8(entry.to_vec()).map_err(|error| error.to_string())?;
+    fn apply(&mut self, _: u64, entry: &[u8]) -> Result<Reply, CodecError> {
+        let entry = String::from_utf8(entry.to_vec()).map_err(|error| CodecError::InvalidValue(error.to_string()))?;
         self.0.lock().unwrap().push(entry);
         Ok(Reply::Internal)
     }
@@ -35,8 +35,8 @@ impl Replica for RecordingReplica {
         Arc::new(move || entries.join("\n").into_bytes())
     }
 
-    fn restore(&mut self, state: &[u8]) -> Result<(), String> {
-        let text = std::str::from_utf8(state).map_err(|error| error.to_string())?;
+    fn restore(&mut self, state: &[u8]) -> Result<(), CodecError> {
+        let text = std::str::from_utf8(state).map_err(|error| CodecError::InvalidValue(error.to_string()))?;
         *self.0.lock().unwrap() = text.lines().map(str::to_owned).collect();
         Ok(())
     }

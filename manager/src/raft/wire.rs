@@ -1,7 +1,7 @@
 //! Wire format of Raft messages between managers. As with the log, Orca defines these messages itself, so that the
 //! format does not depend on a library's types. Field numbers are never reused.
 
-use api::version::Versions;
+use api::version::{VersionMismatch, Versions};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
@@ -20,8 +20,8 @@ const SUPPORTED_FORMATS: Versions = Versions { lowest: 1, highest: FORMAT };
 /// Checks that this release can read messages of version `format`.
 ///
 /// # Errors
-/// Returns a message that says which of the two managers to upgrade.
-pub fn check_format(format: u32) -> Result<(), String> {
+/// The error says which of the two managers to upgrade.
+pub fn check_format(format: u32) -> Result<(), VersionMismatch> {
     SUPPORTED_FORMATS.negotiate("this manager", ("the other manager", Versions::advertised(format, 0))).map(drop)
 }
 
@@ -309,7 +309,7 @@ mod tests {
     #[test]
     fn unsupported_format_error_names_manager_to_upgrade() {
         assert_eq!(check_format(FORMAT), Ok(()));
-        assert!(check_format(FORMAT + 1).unwrap_err().ends_with("upgrade this manager"));
-        assert!(check_format(0).unwrap_err().ends_with("upgrade the other manager"));
+        assert!(check_format(FORMAT + 1).unwrap_err().to_string().ends_with("upgrade this manager"));
+        assert!(check_format(0).unwrap_err().to_string().ends_with("upgrade the other manager"));
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::raft::{Applied, Replica, Reply};
+use crate::state::codec::CodecError;
 use crate::state::{self, State, codec};
 
 /// Maximum pause between two change notifications, in milliseconds. The pause is 1 ms per change in the last
@@ -59,9 +60,9 @@ impl StateReplica {
 }
 
 impl Replica for StateReplica {
-    fn apply(&mut self, _index: u64, entry: &[u8]) -> Result<Reply, String> {
-        let checked = codec::check_entry(self.level, entry).and_then(|()| codec::decode_entry(entry));
-        let entry = checked.map_err(|error| error.to_string())?;
+    fn apply(&mut self, _index: u64, entry: &[u8]) -> Result<Reply, CodecError> {
+        codec::check_entry(self.level, entry)?;
+        let entry = codec::decode_entry(entry)?;
         let before = self.state.clone();
         let events = match state::next_state(&before, &entry) {
             Ok(Some((next, events))) => {
@@ -80,9 +81,9 @@ impl Replica for StateReplica {
         Arc::new(move || codec::encode_state(&state))
     }
 
-    fn restore(&mut self, state: &[u8]) -> Result<(), String> {
-        let checked = codec::check_state(self.level, state).and_then(|()| codec::decode_state(state));
-        self.state = Arc::new(checked.map_err(|error| error.to_string())?);
+    fn restore(&mut self, state: &[u8]) -> Result<(), CodecError> {
+        codec::check_state(self.level, state)?;
+        self.state = Arc::new(codec::decode_state(state)?);
         self.shared.publish(self.state.clone());
         Ok(())
     }

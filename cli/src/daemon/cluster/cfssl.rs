@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use agent::session::ManagerEndpoints;
 use api::tls::Identity;
-use manager::ca::external::{Signer, SigningRequest};
+use manager::ca::external::{Signer, SignerError, SigningRequest};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -33,9 +33,11 @@ pub struct Cfssl {
 
 #[tonic::async_trait]
 impl Signer for Cfssl {
-    async fn sign(&self, order: SigningRequest) -> Result<String, String> {
+    async fn sign(&self, order: SigningRequest) -> Result<String, SignerError> {
         let response = tokio::time::timeout(SIGN_TIMEOUT, post(self.client_identity().as_deref(), &order)).await;
-        parse_response(&response.map_err(|_| format!("no response within {} s", SIGN_TIMEOUT.as_secs()))??)
+        let response = response.map_err(|_| SignerError::Timeout { seconds: SIGN_TIMEOUT.as_secs() })?;
+        let response = response.map_err(|reason| SignerError::Transport(reason.into()))?;
+        parse_response(&response).map_err(|reason| SignerError::NoCertificate { reason })
     }
 
     fn client_identity(&self) -> Option<Arc<Identity>> {
