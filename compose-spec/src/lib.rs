@@ -5,10 +5,10 @@
 //!
 //! | module | purpose |
 //! |---|---|
-//! | [`discover`] | finds the Compose files, the project directory and the env files |
+//! | `load::discover` | finds the Compose files, the project directory and the env files |
 //! | [`yaml`] | parses text into [`node`] trees with source positions; handles go-yaml scalars, merge keys and alias limits |
 //! | [`interpolate`] | substitutes `${NAME:-default}` in values and casts the results; [`dotenv`] parses `.env` and `env_file` |
-//! | [`include`], [`extends`], [`merge`] | merge multiple files and extended services into one model |
+//! | `pipeline::include`, `pipeline::extends`, [`merge`] | merge multiple files and extended services into one model |
 //! | [`schema`] | checks keys and value types |
 //! | [`canonical`] | expands short syntax to long syntax |
 //! | [`paths`], [`normalize`] | resolve paths and add defaults, names and implied dependencies |
@@ -24,15 +24,12 @@
 
 mod canonical;
 mod config;
-mod discover;
 pub mod dotenv;
 mod env;
 mod environment;
 mod error;
-mod extends;
 mod files;
 mod glob;
-mod include;
 mod interpolate;
 mod key_path;
 mod load;

@@ -1,9 +1,10 @@
 //! Entry points for loading a project.
 
+mod discover;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use crate::discover::{self, LoadPlan, is_truthy, normalized_name};
 use crate::env::Env;
 use crate::environment;
 use crate::error::{Error, Errors, Warning};
@@ -17,6 +18,7 @@ use crate::project::Project;
 use crate::typed;
 use crate::uninterpolated::UninterpolatedModel;
 use crate::validate;
+use discover::{LoadPlan, is_truthy, normalized_name};
 
 /// Options for loading a project. All process state, such as the environment and working directory, is passed in here.
 #[derive(Debug, Clone, Default)]

@@ -209,7 +209,28 @@ impl Node {
 
     /// Converts this subtree to JSON with sorted keys.
     pub fn to_json(&self) -> serde_json::Value {
-        crate::config::json::to_value(self)
+        match &self.value {
+            Value::Null => serde_json::Value::Null,
+            Value::Bool(value) => serde_json::Value::Bool(*value),
+            Value::Int(value) => match (i64::try_from(*value), u64::try_from(*value)) {
+                (Ok(value), _) => serde_json::Value::Number(value.into()),
+                (_, Ok(value)) => serde_json::Value::Number(value.into()),
+                _ => serde_json::Value::String(value.to_string()),
+            },
+            Value::Float(value) => {
+                serde_json::Number::from_f64(*value).map_or(serde_json::Value::Null, serde_json::Value::Number)
+            }
+            Value::Time(time) => serde_json::Value::String(time.rfc3339.clone()),
+            Value::String(text) => serde_json::Value::String(text.clone()),
+            Value::List(items) => serde_json::Value::Array(items.iter().map(Node::to_json).collect()),
+            Value::Map(map) => {
+                let mut entries: Vec<_> = map.iter().collect();
+                entries.sort_by(|a, b| a.0.cmp(b.0));
+                serde_json::Value::Object(
+                    entries.into_iter().map(|(key, child)| (key.clone(), child.to_json())).collect(),
+                )
+            }
+        }
     }
 
     /// Describes the node's type for error messages, for example `a string`.

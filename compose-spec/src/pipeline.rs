@@ -1,14 +1,15 @@
 //! Runs the stages that turn files into one canonical model, for each document, file and set of files.
 
+mod extends;
+mod include;
+
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path as FilePath, PathBuf};
 
 use crate::canonical;
 use crate::env::Env;
 use crate::error::{Error, Errors, Warning};
-use crate::extends;
 use crate::files::{Files, path_string, relative};
-use crate::include;
 use crate::interpolate;
 use crate::key_path::KeyPath;
 use crate::merge::reset::Resets;

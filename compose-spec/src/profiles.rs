@@ -3,7 +3,6 @@
 use std::collections::HashSet;
 
 use crate::error::Error;
-use crate::glob;
 use crate::project::{Project, Services};
 use crate::service::Service;
 
@@ -26,7 +25,7 @@ pub fn select(project: &mut Project, names: &[String], with_dependencies: bool) 
     if names.is_empty() {
         return Ok(());
     }
-    let names = &expand(project, names);
+    let names = &project.expand(names);
     let mut profiles = project.profiles.clone();
     for name in names.iter().filter(|name| !project.services.contains_key(*name)) {
         let Some(node) = project.disabled.get(name) else { return Err(Error::NoSuchService { name: name.clone() }) };
@@ -57,24 +56,6 @@ pub fn select(project: &mut Project, names: &[String], with_dependencies: bool) 
         }
     }
     Ok(())
-}
-
-/// Expands glob patterns such as `web*` to the names of the matching enabled services. Other names are returned
-/// unchanged.
-pub fn expand(project: &Project, names: &[String]) -> Vec<String> {
-    let mut found: Vec<String> = Vec::new();
-    for name in names {
-        let known = project.services.contains_key(name) || project.disabled.contains_key(name);
-        let matching = project.service_names().into_iter().filter(|service| !known && glob::matches(name, service));
-        let before = found.len();
-        found.extend(matching.map(str::to_owned));
-        if found.len() == before {
-            found.push(name.clone());
-        }
-    }
-    let mut seen = HashSet::new();
-    found.retain(|name| seen.insert(name.clone()));
-    found
 }
 
 /// Drops networks, volumes, secrets, configs and models that no enabled service uses.

@@ -1,11 +1,12 @@
 //! The loaded Compose project.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::path::PathBuf;
 
 use indexmap::IndexMap;
 
 use crate::config;
+use crate::glob;
 use crate::node::{Map, Node, SourceFiles, Span, Value};
 use crate::service::Service;
 use crate::typed;
@@ -129,9 +130,22 @@ impl Project {
         sorted(self.services.keys().map(String::as_str))
     }
 
-    /// Expands service names and glob patterns such as `web*` to service names.
+    /// Expands service names and glob patterns such as `web*` to the names of the matching enabled services. Other
+    /// names are returned unchanged.
     pub fn expand(&self, names: &[String]) -> Vec<String> {
-        crate::profiles::expand(self, names)
+        let mut found: Vec<String> = Vec::new();
+        for name in names {
+            let known = self.services.contains_key(name) || self.disabled.contains_key(name);
+            let matching = self.service_names().into_iter().filter(|service| !known && glob::matches(name, service));
+            let before = found.len();
+            found.extend(matching.map(str::to_owned));
+            if found.len() == before {
+                found.push(name.clone());
+            }
+        }
+        let mut seen = HashSet::new();
+        found.retain(|name| seen.insert(name.clone()));
+        found
     }
 
     /// Returns the sorted network keys.

@@ -16,7 +16,7 @@ pub struct UninterpolatedModel {
 impl UninterpolatedModel {
     /// Returns the model as JSON with sorted keys.
     pub fn config_json(&self) -> serde_json::Value {
-        config::json::to_value(&self.model)
+        self.model.to_json()
     }
 
     /// Returns the model as YAML with sorted keys.

@@ -5,7 +5,6 @@ pub mod volume;
 
 use crate::error::{Error, Warning};
 use crate::key_path::KeyPath;
-use crate::merge::names_to_mapping;
 use crate::node::{Map, Node, Span, Value};
 
 /// Expands all short syntax in a model that has passed the schema check. If `lenient` is set, values that do not parse
@@ -275,4 +274,23 @@ fn string_as_field(node: &mut Node, key: &str) {
         let value = Value::String(text.to_owned());
         node.value = object(node.span, [(key, value)]).value;
     }
+}
+
+/// Converts a list of names, `[a, b]`, to a mapping, `{a: …, b: …}`.
+pub fn names_to_mapping(node: Node, dependency: bool) -> Node {
+    let Value::List(items) = node.value else { return node };
+    let mut map = Map::new();
+    for item in items {
+        let span = item.span;
+        let Value::String(name) = item.value else { continue };
+        let mut value = Node::new(Value::Null, span);
+        if dependency {
+            value.value = Value::Map(Map::from([
+                ("condition".to_owned(), Node::string("service_started", span)),
+                ("required".to_owned(), Node::bool(true, span)),
+            ]));
+        }
+        map.insert(name, value);
+    }
+    Node { value: Value::Map(map), span: node.span, key_span: node.key_span, directive: None }
 }

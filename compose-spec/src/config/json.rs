@@ -1,33 +1,9 @@
 //! Converts node trees to JSON.
 
-use serde_json::{Map, Number};
+use serde_json::Map;
 
 use crate::node::{Node, Value};
 use crate::typed::Shape;
-
-/// Converts the tree to a JSON value with sorted keys.
-pub fn to_value(node: &Node) -> serde_json::Value {
-    match &node.value {
-        Value::Null => serde_json::Value::Null,
-        Value::Bool(value) => serde_json::Value::Bool(*value),
-        Value::Int(value) => match (i64::try_from(*value), u64::try_from(*value)) {
-            (Ok(value), _) => serde_json::Value::Number(value.into()),
-            (_, Ok(value)) => serde_json::Value::Number(value.into()),
-            _ => serde_json::Value::String(value.to_string()),
-        },
-        Value::Float(value) => Number::from_f64(*value).map_or(serde_json::Value::Null, serde_json::Value::Number),
-        Value::Time(time) => serde_json::Value::String(time.rfc3339.clone()),
-        Value::String(text) => serde_json::Value::String(text.clone()),
-        Value::List(items) => serde_json::Value::Array(items.iter().map(to_value).collect()),
-        Value::Map(map) => {
-            let mut entries: Vec<_> = map.iter().collect();
-            entries.sort_by(|a, b| a.0.cmp(b.0));
-            serde_json::Value::Object(
-                entries.into_iter().map(|(key, child)| (key.clone(), to_value(child))).collect::<Map<_, _>>(),
-            )
-        }
-    }
-}
 
 /// Converts the tree to a JSON value in Docker Compose's key order. The keys listed in `shape` come first, in that
 /// order, and all other keys are sorted.
@@ -49,11 +25,11 @@ pub fn to_ordered_value(node: &Node, shape: &'static Shape) -> serde_json::Value
             }
             let mut rest: Vec<_> = map.iter().filter(|(key, _)| !out.contains_key(*key)).collect();
             rest.sort_by(|a, b| a.0.cmp(b.0));
-            out.extend(rest.into_iter().map(|(key, child)| (key.clone(), to_value(child))).collect::<Map<_, _>>());
+            out.extend(rest.into_iter().map(|(key, child)| (key.clone(), child.to_json())).collect::<Map<_, _>>());
             serde_json::Value::Object(out)
         }
         (Shape::Ulimit, Value::Map(_)) => to_ordered_value(node, &LIMITS),
-        _ => to_value(node),
+        _ => node.to_json(),
     }
 }
 

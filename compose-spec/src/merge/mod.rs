@@ -5,6 +5,7 @@
 pub mod reset;
 pub mod unicity;
 
+use crate::canonical::names_to_mapping;
 use crate::error::Error;
 use crate::key_path::KeyPath;
 use crate::node::{Map, Node, Value};
@@ -169,25 +170,6 @@ fn expand_build(node: Node) -> Node {
         }
         value => Node { value, ..node },
     }
-}
-
-/// Converts a list of names, `[a, b]`, to a mapping, `{a: …, b: …}`.
-pub fn names_to_mapping(node: Node, dependency: bool) -> Node {
-    let Value::List(items) = node.value else { return node };
-    let mut map = Map::new();
-    for item in items {
-        let span = item.span;
-        let Value::String(name) = item.value else { continue };
-        let mut value = Node::new(Value::Null, span);
-        if dependency {
-            value.value = Value::Map(Map::from([
-                ("condition".to_owned(), Node::string("service_started", span)),
-                ("required".to_owned(), Node::bool(true, span)),
-            ]));
-        }
-        map.insert(name, value);
-    }
-    Node { value: Value::Map(map), span: node.span, key_span: node.key_span, directive: None }
 }
 
 fn same_driver(earlier: &Node, later: &Node) -> bool {

@@ -142,7 +142,7 @@ fn check_unique(items: &[Node], path: &KeyPath, errors: &mut Vec<Error>) {
     let mut seen = HashSet::with_capacity(items.len());
     for (index, item) in items.iter().enumerate() {
         // The number 80 and the string "80" count as duplicates.
-        let text = item.scalar_text().unwrap_or_else(|| crate::config::json::to_value(item).to_string());
+        let text = item.scalar_text().unwrap_or_else(|| item.to_json().to_string());
         if !seen.insert(text) {
             errors.push(Error::invalid(
                 item.span,

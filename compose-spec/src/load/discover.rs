@@ -2,11 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
+use super::LoadOptions;
 use crate::dotenv::{self, Variables};
 use crate::env::Env;
 use crate::error::{Error, Errors, Warning};
 use crate::files::{Files, join, path_string};
-use crate::load::LoadOptions;
 use crate::node::Span;
 
 /// Default Compose file names, in order of preference.

@@ -3,13 +3,13 @@
 use std::collections::HashMap;
 use std::path::{Path as FilePath, PathBuf};
 
+use super::{DocumentScope, Loader};
 use crate::error::{Error, Errors};
 use crate::files::{join, path_string};
 use crate::key_path::KeyPath;
 use crate::merge;
 use crate::merge::reset::Resets;
 use crate::node::{Map, Node};
-use crate::pipeline::{DocumentScope, Loader};
 
 /// Maximum length of an `extends` chain.
 const CHAIN_LIMIT: usize = 100;

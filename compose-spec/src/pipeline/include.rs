@@ -3,6 +3,7 @@
 
 use std::path::{Path as FilePath, PathBuf};
 
+use super::{DocumentScope, Loader};
 use crate::dotenv::{self, Variables};
 use crate::env::Env;
 use crate::error::{Error, Errors};
@@ -11,7 +12,6 @@ use crate::key_path::KeyPath;
 use crate::merge;
 use crate::merge::reset::Resets;
 use crate::node::{Map, Node, Value};
-use crate::pipeline::{DocumentScope, Loader};
 use crate::publish::is_remote;
 
 /// Maximum nesting depth of includes.
