@@ -9,8 +9,8 @@ use manager::state::invariants;
 use model::{Health, Node, RestartCondition, Service, SlotKey, Task, TaskState};
 
 use crate::event::short_id;
-use crate::invariants::{placement, ports, reservations, volumes};
 use crate::stacks::Behaviour;
+use crate::world::invariants::{placement, ports, reservations, volumes};
 use crate::world::{ContainerRecord, Shim, World};
 
 impl World {

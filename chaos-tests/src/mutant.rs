@@ -9,7 +9,7 @@ use manager::orchestrator::orphaned::OrphanPlan;
 use manager::state::{Command, Entry, State};
 use model::{AssignmentsDiff, Availability, Node, NodeState, Service, ServiceId, Task, TaskId, TaskState};
 
-use crate::invariants::volumes;
+use crate::stacks::named_volumes;
 
 /// A bug injected by altering the inputs or outputs of the manager and agent logic. The logic itself is never modified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -140,7 +140,7 @@ impl Mutant {
             }
             Self::SharesPorts => redirect_assignments(state, commands, |service, _| !service.spec.ports.is_empty()),
             Self::IgnoresVolumes => redirect_assignments(state, commands, |service, node| {
-                volumes::named(&service.spec.container).any(|name| !node.description.volumes.contains(name))
+                named_volumes(&service.spec.container).any(|name| !node.description.volumes.contains(name))
             }),
             Self::KeepsTasks => {
                 commands.retain(|c| !matches!(c, Command::SetDesired { desired: TaskState::Remove, .. }))

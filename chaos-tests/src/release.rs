@@ -13,9 +13,9 @@ use model::{
 
 use crate::RunConfig;
 use crate::event::Author;
-use crate::invariants::{Invariant, Observation};
 use crate::rollout::{converge, healthcheck, stray_process};
 use crate::stacks::Behaviour;
+use crate::world::invariants::{Invariant, Observation};
 use crate::world::{KillPoint, World};
 
 const STACK: &str = "shop";

@@ -11,9 +11,9 @@ use model::{
 
 use crate::RunConfig;
 use crate::event::Author;
-use crate::invariants::{Invariant, Observation};
 use crate::mutant::Mutant;
 use crate::stacks::Behaviour;
+use crate::world::invariants::{Invariant, Observation};
 use crate::world::{KillPoint, Shim, World};
 
 const REPLICAS: u32 = 3;

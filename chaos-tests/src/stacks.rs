@@ -265,3 +265,11 @@ pub fn change(stack: &mut Stack, random: &mut Random) {
         service.container.image = format!("image:{}", random.below(5));
     }
 }
+
+/// Returns the names of a container's named volumes.
+pub fn named_volumes(spec: &ContainerSpec) -> impl Iterator<Item = &String> {
+    spec.mounts.iter().filter_map(|mount| match &mount.source {
+        MountSource::Volume { name, .. } => name.as_ref(),
+        _ => None,
+    })
+}

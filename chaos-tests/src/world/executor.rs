@@ -10,8 +10,8 @@ use agent::task::{Action, Event as TaskEvent, Exit, HookPhase, HookResult};
 use model::{ContainerId, Timestamp};
 
 use super::World;
+use super::invariants::Observation;
 use crate::event::Event;
-use crate::invariants::Observation;
 use crate::mutant::Mutant;
 use crate::stacks::Behaviour;
 

@@ -13,9 +13,9 @@ use model::{ClusterId, NetworkId, NodeState};
 use super::World;
 use super::clock;
 use super::faults::KillPoint;
+use super::invariants::Observation;
 use super::session::Session;
 use crate::event::{Author, Event, Proposal};
-use crate::invariants::Observation;
 use crate::mutant::Mutant;
 
 /// The delay for which the real leader loop waits to batch further changes.

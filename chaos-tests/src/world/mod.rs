@@ -8,10 +8,12 @@
 //! - `clock`: per-node clock drift and skew
 //! - `users`: users who deploy, update, stop and remove stacks
 //! - `faults`: fault injection and healing
+//! - [`invariants`]: properties that must hold at all times, one per file
 
 mod clock;
 mod executor;
 mod faults;
+pub mod invariants;
 mod leader;
 mod node;
 mod session;
@@ -25,13 +27,13 @@ use model::{NodeId, Stack, Timestamp};
 
 use crate::RunConfig;
 use crate::event::{Event, Queue};
-use crate::invariants::{self, Invariant, Observation};
 use crate::mutant::Mutant;
 use crate::random::Random;
 use crate::trace::Trace;
 
 pub use executor::Shim;
 pub use faults::KillPoint;
+use invariants::{Invariant, Observation};
 pub use leader::Manager;
 pub use node::{ContainerRecord, Node};
 

@@ -17,10 +17,11 @@ use model::{
 use super::World;
 use super::clock::Clock;
 use super::executor::Shim;
+use super::invariants::ports;
 use crate::event::{Event, short_id};
-use crate::invariants::{ports, volumes};
 use crate::mutant::Mutant;
 use crate::random::Random;
+use crate::stacks::named_volumes;
 
 /// A simulated cluster node.
 #[derive(Debug)]
@@ -455,7 +456,7 @@ impl World {
             runs: 0,
             requested_runs: 0,
         };
-        let volumes: Vec<String> = volumes::named(&record.spec).cloned().collect();
+        let volumes: Vec<String> = named_volumes(&record.spec).cloned().collect();
         let agent = &mut self.nodes[node];
         if agent.containers.values().any(|other| other.name == record.name) {
             self.record_violation(format!("two containers are named {}", record.name));

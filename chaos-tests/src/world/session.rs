@@ -9,9 +9,9 @@ use manager::liveness;
 use manager::state::Command;
 use model::{Assignments, AssignmentsDiff, NodeDescription, NodeState, TaskId, TaskStatus};
 
+use super::invariants::Observation;
 use super::{Manager, World};
 use crate::event::{Author, Event};
-use crate::invariants::Observation;
 use crate::mutant::Mutant;
 
 /// The time that an nftables update takes.

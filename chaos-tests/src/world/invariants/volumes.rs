@@ -1,9 +1,10 @@
 //! A task with a named volume is placed on a node that has the volume, according to the state that the leader saw.
 
 use manager::state::State;
-use model::{ContainerSpec, MountSource, Node, Task};
+use model::{Node, Task};
 
 use super::{Invariant, Observation};
+use crate::stacks::named_volumes;
 use crate::world::World;
 
 #[derive(Debug)]
@@ -19,21 +20,13 @@ impl Invariant for Volumes {
     }
 }
 
-/// Returns the names of a container's named volumes.
-pub fn named(spec: &ContainerSpec) -> impl Iterator<Item = &String> {
-    spec.mounts.iter().filter_map(|mount| match &mount.source {
-        MountSource::Volume { name, .. } => name.as_ref(),
-        _ => None,
-    })
-}
-
 /// Returns whether one of the task's volumes exists on other nodes but not on `node`. A volume that is on fewer nodes
 /// than the service has slots does not count, because each task then gets a separate volume.
 pub fn lacks_volume(state: &State, node: &Node, task: &Task) -> bool {
     let Some(slots) = state.services.get(&task.service).and_then(|service| service.spec.mode.slots()) else {
         return false;
     };
-    named(&task.spec.container).any(|name| {
+    named_volumes(&task.spec.container).any(|name| {
         let has_it = |node: &&Node| node.description.volumes.contains(name);
         let holders = state.nodes.values().filter(has_it).count();
         holders > 0 && holders >= slots as usize && !has_it(&node)
