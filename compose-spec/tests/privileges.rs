@@ -163,7 +163,7 @@ services:
 fn an_empty_build_context_is_the_project_directory() {
     let text = "services: {web: {build: {context: '', additional_contexts: {other: ''}}}}";
     let project = load(&[("/app/compose.yaml", text)]).0.unwrap().project;
-    let files = Memory { files: &[], fetched: RefCell::default() };
+    let files = MemoryFiles { files: &[], fetched: RefCell::default() };
     let build = compose_spec::build(&project, project.service("web").unwrap(), &files).unwrap().unwrap();
     assert_eq!((build.context.as_str(), build.contexts["other"].as_str()), ("/app", "/app"));
 }
