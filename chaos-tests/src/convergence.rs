@@ -9,8 +9,8 @@ use manager::state::invariants;
 use model::{Health, Node, RestartCondition, Service, SlotKey, Task, TaskState};
 
 use crate::event::short_id;
-use crate::invariants::{placement, ports, reservations, volumes};
 use crate::stacks::Behaviour;
+use crate::world::invariants::{placement, ports, reservations, volumes};
 use crate::world::{ContainerRecord, Shim, World};
 
 impl World {
@@ -21,7 +21,7 @@ impl World {
             .or_else(|| self.state().services.values().find_map(|service| self.service_divergence(service)))
             .or_else(|| self.pending_command())
             .or_else(|| (0..self.nodes.len()).find_map(|node| self.node_divergence(node)))
-            .or_else(|| invariants::check(self.state()).err())
+            .or_else(|| invariants::check(self.state()).err().map(|violation| violation.to_string()))
     }
 
     /// Describes any objects that remain after all stacks have been removed.

@@ -47,13 +47,24 @@ pub use dek::{FORMAT as KEY_FORMAT, RaftKey};
 pub use leadership::Leadership;
 pub use membership::missing_for_quorum;
 pub use network::PeerConfig;
-pub use node::{Member, Raft, RaftConfig};
+pub use node::{Member, Raft, RaftConfig, RaftStatus};
 pub use service::PeerApi;
 pub use wal::FORMAT as INTAKE_FORMAT;
 pub use wire::FORMAT as MESSAGE_FORMAT;
 
-use crate::state::ApplyError;
-use crate::store::Applied;
+use crate::state::codec::CodecError;
+use crate::state::{ApplyError, Event, State};
+
+/// The result of a successful proposal.
+#[derive(Debug, Clone)]
+pub struct Applied {
+    /// The state before the entry was applied.
+    pub before: Arc<State>,
+    /// The state after the entry was applied.
+    pub after: Arc<State>,
+    /// The objects that the entry changed.
+    pub events: Vec<Event>,
+}
 
 /// The result of applying a log entry.
 #[derive(Debug, Clone)]
@@ -69,9 +80,9 @@ pub enum Reply {
 /// The replicated state machine.
 pub trait Replica: Send + Sync + 'static {
     /// Applies the log entry at `index`. An error means that this release cannot decode the entry, and stops Raft.
-    fn apply(&mut self, index: u64, entry: &[u8]) -> Result<Reply, String>;
+    fn apply(&mut self, index: u64, entry: &[u8]) -> Result<Reply, CodecError>;
     /// Captures the current state. The returned function encodes it, and can be called later on another thread.
     fn freeze(&self) -> Arc<dyn Fn() -> Vec<u8> + Send + Sync>;
     /// Replaces the state with one encoded by [`freeze`](Self::freeze).
-    fn restore(&mut self, state: &[u8]) -> Result<(), String>;
+    fn restore(&mut self, state: &[u8]) -> Result<(), CodecError>;
 }
