@@ -6,8 +6,6 @@
 //! - [`template`] implements Go's `text/template` for `--format`
 //! - [`demo`] is the program that runs in the `orca/demo` image
 #![cfg_attr(test, allow(clippy::unwrap_used))]
-// The JSON literal in `orca info` exceeds the default macro recursion limit.
-#![recursion_limit = "256"]
 
 /// Replaces std's macro: escapes control characters, and does not panic if standard error is closed.
 macro_rules! eprintln {

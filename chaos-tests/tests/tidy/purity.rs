@@ -8,6 +8,8 @@ use super::source::{code, files, location, root, without_tests};
 const PURE: &[&str] = &[
     "model/src",
     "compose-spec/src",
+    "docker-api/src/types",
+    "docker-api/src/convert",
     "manager/src/state",
     "manager/src/orchestrator",
     "manager/src/scheduler.rs",

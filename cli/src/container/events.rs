@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use agent::events::EventType;
 use api::node::{Event, EventsRequest};
 use api::types::StringList;
 use clap::Args;
+use docker_api::convert::event_message;
 use model::Timestamp;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
@@ -138,23 +138,20 @@ fn format_event(event: &Event, format: &Format) -> Result<SafeText> {
     }
 }
 
-/// Returns Docker's scope for an event: `local` or `swarm`.
-fn scope(event: &Event) -> &'static str {
-    EventType::from_name(&event.r#type).map_or("local", EventType::scope)
-}
-
-/// Returns the event's fields under the names that Go templates use.
+/// Returns the event's fields under the names that Go templates use. Unlike in the JSON output, the legacy fields are
+/// set for every type of event.
 fn docker_fields(event: &Event) -> Value {
+    let message = event_message(event);
     json!({
-        "Status": event.action,
-        "ID": event.id,
-        "From": event.attributes.get("image").cloned().unwrap_or_default(),
-        "Type": event.r#type,
-        "Action": event.action,
-        "Actor": { "ID": event.id, "Attributes": event.attributes },
-        "Scope": scope(event),
-        "Time": event.at / 1_000_000_000,
-        "TimeNano": event.at,
+        "Status": message.action,
+        "ID": message.actor.id,
+        "From": message.actor.attributes.get("image").cloned().unwrap_or_default(),
+        "Type": message.kind,
+        "Action": message.action,
+        "Actor": message.actor,
+        "Scope": message.scope,
+        "Time": message.time,
+        "TimeNano": message.time_nano,
     })
 }
 
@@ -168,23 +165,8 @@ pub fn format_line(event: &Event) -> String {
 }
 
 /// Returns the event as Docker's JSON, including the legacy keys that Docker keeps for old clients.
-pub fn docker_json(event: &Event) -> Value {
-    let mut value = json!({
-        "Type": event.r#type,
-        "Action": event.action,
-        "Actor": { "ID": event.id, "Attributes": event.attributes },
-        "scope": scope(event),
-        "time": event.at / 1_000_000_000,
-        "timeNano": event.at,
-    });
-    if let (Value::Object(map), true) = (&mut value, matches!(event.r#type.as_str(), "container" | "image")) {
-        map.insert("status".into(), event.action.clone().into());
-        map.insert("id".into(), event.id.clone().into());
-        if let Some(image) = event.attributes.get("image") {
-            map.insert("from".into(), image.clone().into());
-        }
-    }
-    value
+fn docker_json(event: &Event) -> Value {
+    json!(event_message(event))
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use api::node::{ContainerUsage, StatsRequest, StatsResponse};
 use clap::Args;
+use docker_api::types::StatsEntry;
 use serde_json::{Value as Json, json};
 
 use crate::client::{Client, DaemonTarget};
@@ -111,7 +112,7 @@ fn render(replies: &[StatsResponse], format: &Format, no_trunc: bool) -> Result<
         usages.extend(reply.containers.iter().map(|usage| (usage, reply)));
     }
     usages.sort_by(|(a, _), (b, _)| a.name.cmp(&b.name));
-    let rows = usages.into_iter().map(|(usage, reply)| Value::from(&row_json(&cells(usage, reply, no_trunc))));
+    let rows = usages.into_iter().map(|(usage, reply)| Value::from(&row_json(cells(usage, reply, no_trunc))));
     LISTING.render(format, &rows.collect::<Vec<_>>())
 }
 
@@ -145,19 +146,9 @@ fn cpu_percent(usage: &ContainerUsage, reply: &StatsResponse) -> f64 {
     if elapsed > 0.0 { used / elapsed * f64::from(reply.cpus) * 100.0 } else { 0.0 }
 }
 
-fn row_json(row: &[String; 8]) -> Json {
-    let [id, name, cpu, memory, memory_percent, network, block, pids] = row;
-    json!({
-        "BlockIO": block,
-        "CPUPerc": cpu,
-        "Container": id,
-        "ID": id,
-        "MemPerc": memory_percent,
-        "MemUsage": memory,
-        "Name": name,
-        "NetIO": network,
-        "PIDs": pids,
-    })
+fn row_json(row: [String; 8]) -> Json {
+    let [id, name, cpu_perc, mem_usage, mem_perc, net_io, block_io, pids] = row;
+    json!(StatsEntry { block_io, cpu_perc, container: id.clone(), id, mem_perc, mem_usage, name, net_io, pids })
 }
 
 #[cfg(test)]

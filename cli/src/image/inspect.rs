@@ -1,14 +1,13 @@
 //! `orca image inspect`, which prints Docker's JSON format.
 
-use std::collections::BTreeSet;
-
 use ::image::Reference;
 use ::image::manifest::{ImageConfig, Manifest, Platform};
 use ::image::registry::{InsecureRegistry, RemoteRef};
 use api::node::{Image, InspectImageRequest};
 use clap::Args;
-use model::Timestamp;
-use serde_json::{Map, Value as Json, json};
+use docker_api::convert;
+use docker_api::types::ImageInspect;
+use serde_json::{Value as Json, json};
 
 use super::copy::with_cluster_registry;
 use crate::client::{Client, DaemonTarget};
@@ -46,31 +45,34 @@ pub async fn inspect(host: &DaemonTarget, args: InspectArgs) -> Result<()> {
     }
     let mut client = Client::connect(host).await?;
     inspect::print_all(args.format.as_deref(), &args.images, async |name| {
-        let image = find(&mut client, name).await?;
+        let image = fetch(&mut client, name).await?;
         check_platform(&image, name, args.platform.as_ref())?;
-        Ok(image)
+        Ok(json!(image))
     })
     .await
 }
 
 /// Verifies that a local image, which has a single platform, matches the requested platform.
-fn check_platform(image: &Json, name: &str, wanted: Option<&Platform>) -> Result<()> {
+fn check_platform(image: &ImageInspect, name: &str, wanted: Option<&Platform>) -> Result<()> {
     let Some(wanted) = wanted else { return Ok(()) };
-    let part = |key: &str| image.get(key).and_then(Json::as_str).unwrap_or_default();
     let variant = wanted.variant.as_deref().unwrap_or_default();
-    let is_match = (part("Os"), part("Architecture")) == (wanted.os.as_str(), wanted.architecture.as_str())
-        && (variant.is_empty() || variant == part("Variant"));
+    let is_match = (&image.os, &image.architecture) == (&wanted.os, &wanted.architecture)
+        && (variant.is_empty() || variant == image.variant);
     if is_match {
         return Ok(());
     }
-    let has = format!("{}/{}", part("Os"), part("Architecture"));
+    let has = format!("{}/{}", image.os, image.architecture);
     Err(Error::NotFound { kind: "image", name: format!("{name} for platform {wanted} (its platform is {has})") })
 }
 
 /// Looks up an image by name or ID and returns its Docker inspect object.
 pub async fn find(client: &mut Client, name: &str) -> Result<Json> {
+    Ok(json!(fetch(client, name).await?))
+}
+
+async fn fetch(client: &mut Client, name: &str) -> Result<ImageInspect> {
     let request = InspectImageRequest { image: name.to_owned() };
-    Ok(describe(&client.node.inspect_image(request).await?.into_inner()))
+    Ok(convert::image_inspect(&client.node.inspect_image(request).await?.into_inner()))
 }
 
 /// Returns Docker's inspect object for an image in a registry. The size is that of the compressed layers.
@@ -84,7 +86,7 @@ async fn inspect_remote(host: &DaemonTarget, name: &str, platform: &Platform, in
     let manifest = Manifest::parse(name, &found.manifest.bytes).map_err(invalid)?;
     let config = ImageConfig::parse(name, &found.config).map_err(invalid)?;
     let created = config.created.as_deref().and_then(::image::parse_utc).unwrap_or_default();
-    Ok(describe(&Image {
+    let image = Image {
         id: manifest.config.digest.to_string(),
         references: reference.tag().map(|_| reference.familiar()).into_iter().collect(),
         digests: vec![format!("{}@{}", reference.familiar_name(), found.digest)],
@@ -95,58 +97,6 @@ async fn inspect_remote(host: &DaemonTarget, name: &str, platform: &Platform, in
         os: config.os,
         layers: config.rootfs.diff_ids.iter().map(ToString::to_string).collect(),
         ..Image::default()
-    }))
-}
-
-/// Builds Docker's inspect object for an image, with fields in Docker's order.
-fn describe(image: &Image) -> Json {
-    let document: Json = serde_json::from_str(&image.config_json).unwrap_or_default();
-    let text = |key: &str| document.get(key).and_then(Json::as_str).unwrap_or_default();
-    let last = document.get("history").and_then(Json::as_array).and_then(|history| history.last());
-    let history_comment = last.and_then(|last| last.get("comment")).and_then(Json::as_str).unwrap_or_default();
-    let comment = if text("comment").is_empty() { history_comment } else { text("comment") };
-    let mut object = Map::new();
-    let mut set = |name: &str, value: Json| {
-        object.insert(name.to_owned(), value);
     };
-    set("Id", json!(image.id));
-    set("RepoTags", json!(image.references));
-    set("RepoDigests", json!(image.digests.iter().collect::<BTreeSet<_>>()));
-    set("Parent", json!(""));
-    set("Comment", json!(comment));
-    set("Created", json!(Timestamp(image.created_at).to_rfc3339()));
-    set("DockerVersion", json!(text("docker_version")));
-    set("Author", json!(text("author")));
-    set("Config", document.get("config").cloned().unwrap_or_default());
-    set("Architecture", json!(image.architecture));
-    if !text("variant").is_empty() {
-        set("Variant", json!(text("variant")));
-    }
-    set("Os", json!(image.os));
-    set("Size", json!(image.size));
-    set("GraphDriver", json!({ "Data": null, "Name": "overlay2" }));
-    set("RootFS", json!({ "Type": "layers", "Layers": image.layers }));
-    let tagged = match image.tagged_at {
-        0 => "0001-01-01T00:00:00Z".to_owned(),
-        at => Timestamp(at).to_rfc3339(),
-    };
-    set("Metadata", json!({ "LastTagTime": tagged }));
-    Json::Object(object)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn keys_and_order_match_docker() {
-        let config = r#"{"author":"me","variant":"v8","config":{"Cmd":["sh"]},"history":[{"comment":"imported"}]}"#;
-        let image = Image { id: "sha256:a".into(), config_json: config.into(), ..Default::default() };
-        let object = describe(&image);
-        let keys: Vec<&String> = object.as_object().unwrap().keys().collect();
-        let expected = "Id RepoTags RepoDigests Parent Comment Created DockerVersion Author Config Architecture Variant Os Size \
-                        GraphDriver RootFS Metadata";
-        assert_eq!(keys, expected.split_whitespace().collect::<Vec<_>>());
-        assert_eq!((&object["Comment"], &object["Config"]["Cmd"][0]), (&json!("imported"), &json!("sh")));
-    }
+    Ok(json!(convert::image_inspect(&image)))
 }

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use api::control::GetClusterRequest;
 use api::swarm::GetSwarmRequest;
-use serde_json::{Value as Json, json};
+use docker_api::convert;
+use docker_api::types::SwarmInfo;
+use serde_json::Value as Json;
 use tonic::Status;
 
 use crate::client::Client;
@@ -14,47 +16,22 @@ use crate::error::Result;
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Builds the `Swarm` object of Docker's `info` output.
-pub async fn describe(client: &mut Client) -> Result<Json> {
+pub async fn describe(client: &mut Client) -> Result<SwarmInfo> {
     let swarm = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner();
-    if swarm.cluster.is_empty() {
-        return Ok(json!({
-            "NodeID": "", "NodeAddr": "", "LocalNodeState": "inactive", "ControlAvailable": false, "Error": "",
-            "RemoteManagers": null,
-        }));
-    }
-    let is_manager = swarm.role == i32::from(api::types::NodeRole::Manager);
-    let managers: Vec<Json> = swarm.managers.iter().map(|address| json!({ "Addr": address })).collect();
-    let mut object = json!({
-        "NodeID": swarm.node,
-        "NodeAddr": swarm.address,
-        "LocalNodeState": match (swarm.locked, swarm.error.is_empty()) {
-            (true, _) => "locked",
-            (false, true) => "active",
-            (false, false) => "error",
-        },
-        "ControlAvailable": is_manager && !swarm.locked,
-        "Error": swarm.error,
-        "RemoteManagers": managers,
-    });
-    if !is_manager || swarm.locked {
-        return Ok(object);
+    let mut info = convert::swarm_info(&swarm);
+    if !info.control_available {
+        return Ok(info);
     }
     // Without a leader the request cannot be served, but the node's local information is still useful.
     let no_leader =
         "the cluster has no leader: more than half of the managers must be running and able to reach each other";
     let response = tokio::time::timeout(CLUSTER_TIMEOUT, client.control.get_cluster(GetClusterRequest {})).await;
     match response.unwrap_or_else(|_| Err(Status::unavailable(no_leader))) {
-        Ok(reply) => {
-            let nodes = reply.into_inner().nodes;
-            let role = |node: &&api::types::Node| node.spec.as_ref().map(|spec| spec.role) == Some(1);
-            object["Nodes"] = nodes.len().into();
-            object["Managers"] = nodes.iter().filter(role).count().into();
-            object["Cluster"] = json!({ "ID": swarm.cluster });
-        }
-        Err(status) if object["Error"] == "" => object["Error"] = status.message().into(),
+        Ok(reply) => convert::add_cluster(&mut info, &swarm.cluster, &reply.into_inner().nodes),
+        Err(status) if info.error.is_empty() => info.error = status.message().into(),
         Err(_) => {}
     }
-    Ok(object)
+    Ok(info)
 }
 
 /// Prints the Swarm section in human-readable form.

@@ -2,8 +2,10 @@
 
 use std::fmt::Write as _;
 
-use api::node::{GetNodeRequest, GetNodeResponse};
+use api::node::GetNodeRequest;
 use clap::Args;
+use docker_api::convert;
+use docker_api::types::{ClientVersion, PlatformInfo, VersionInfo};
 use serde_json::{Value as Json, json};
 
 use super::architecture;
@@ -30,36 +32,22 @@ pub async fn version(host: &DaemonTarget, args: VersionArgs) -> Result<()> {
         Ok::<_, Error>(client.node.get_node(GetNodeRequest {}).await?.into_inner())
     };
     let node = node.await;
-    let versions = json!({ "Client": client(host), "Server": node.as_ref().ok().map(server) });
+    let server = node.as_ref().ok().map(|node| convert::system_version(node, API_VERSION));
+    let versions = json!(VersionInfo { client: client(host), server });
     format::print_one(args.format.as_deref(), "types.VersionInfo", &versions, || render_text(&versions))?;
     node.map(drop)
 }
 
-fn client(host: &DaemonTarget) -> Json {
-    json!({
-        "Platform": { "Name": "Orca" },
-        "Version": env!("CARGO_PKG_VERSION"),
-        "ApiVersion": API_VERSION,
-        "DefaultAPIVersion": API_VERSION,
-        "Os": std::env::consts::OS,
-        "Arch": architecture(),
-        "Context": host.context,
-    })
-}
-
-fn server(node: &GetNodeResponse) -> Json {
-    let description = node.description.clone().unwrap_or_default();
-    json!({
-        "Platform": { "Name": "Orca" },
-        "Version": description.engine_version,
-        "ApiVersion": API_VERSION,
-        "MinAPIVersion": API_VERSION,
-        "Os": description.os,
-        "Arch": description.architecture,
-        "Experimental": false,
-        "KernelVersion": node.kernel_version,
-        "Components": [{ "Name": "Engine", "Version": description.engine_version }],
-    })
+fn client(host: &DaemonTarget) -> ClientVersion {
+    ClientVersion {
+        platform: PlatformInfo { name: "Orca".into() },
+        version: env!("CARGO_PKG_VERSION").into(),
+        api_version: API_VERSION.into(),
+        default_api_version: API_VERSION.into(),
+        os: std::env::consts::OS.into(),
+        arch: architecture().into(),
+        context: host.context.clone(),
+    }
 }
 
 fn render_text(versions: &Json) -> String {

@@ -2,6 +2,7 @@
 
 use api::network::{InspectRequest, Network};
 use api::types::{LocalNetwork, ServiceEndpoint};
+use docker_api::convert::{has_ip_family, network_scope};
 use model::Timestamp;
 use serde_json::{Value, json};
 use tonic::Code;
@@ -112,12 +113,12 @@ fn row(network: &Network, local: &LocalNetwork, id: String) -> Value {
         "CreatedAt": clock::docker_time(Timestamp(local.created_at)),
         "Driver": network.driver,
         "ID": id,
-        "IPv4": super::has_ip_family(local, false).to_string(),
-        "IPv6": super::has_ip_family(local, true).to_string(),
+        "IPv4": has_ip_family(local, false).to_string(),
+        "IPv6": has_ip_family(local, true).to_string(),
         "Internal": local.internal.to_string(),
         "Labels": labels.join(","),
         "Name": local.name,
-        "Scope": super::scope(network),
+        "Scope": network_scope(network),
     })
 }
 
@@ -143,7 +144,7 @@ impl NetworkFilter {
         filters.any("driver", |value| network.driver == value)
             && filters.matches("id", &local.id)
             && filters.matches("name", &local.name)
-            && filters.any("scope", |value| value == super::scope(network))
+            && filters.any("scope", |value| value == network_scope(network))
             && filters.any("type", |value| (value == "builtin") == builtin)
             && self.dangling.is_none_or(|dangling| dangling == is_dangling)
             && filters.matches_labels(&local.labels)

@@ -13,7 +13,6 @@ pub use inspect::find;
 pub use remove::{prune_now, prune_request};
 
 use api::network::{InspectRequest, ListRequest, Network};
-use api::types::LocalNetwork;
 use clap::Subcommand;
 use tonic::{Code, Response};
 
@@ -59,18 +58,6 @@ pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
         Command::Disconnect(args) => connect::disconnect(host, args).await,
         Command::Doctor(args) => doctor::doctor(host, args).await,
     }
-}
-
-/// Returns whether the network has an IPv6 subnet (if `v6`) or an IPv4 subnet. As in Docker, `host` and `none` count as
-/// IPv4 although they have no subnets.
-fn has_ip_family(network: &LocalNetwork, v6: bool) -> bool {
-    let has = |v6: bool| network.pools.iter().any(|pool| pool.subnet.contains(':') == v6);
-    if v6 { has(true) } else { has(false) || !has(true) }
-}
-
-/// Returns the scope of the network: `swarm` for overlay networks, otherwise `local`.
-fn scope(network: &Network) -> &'static str {
-    if network.driver == overlay::OVERLAY { "swarm" } else { "local" }
 }
 
 /// Returns all networks, sorted by name. On a manager, this includes cluster networks that are not present on this

@@ -2,15 +2,15 @@
 
 use std::fmt::Write;
 
+use docker_api::convert;
 use model::Node;
 use serde_json::{Value as Json, json};
 
-use super::{ClusterNodes, capitalize, combine_errors, state};
+use super::{ClusterNodes, capitalize, combine_errors};
 use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::error::Result;
 use crate::output::{format, human};
-use crate::service::inspect::{generic_resources, omit_empty};
 
 /// Arguments of `orca node inspect`.
 #[derive(Debug, clap::Args)]
@@ -59,52 +59,9 @@ pub async fn find(client: &mut Client, name: &str, format: Option<&str>) -> Resu
 /// Returns the `inspect` object of a node for the given `--format`. As in Docker, templates see a null `ManagerStatus`
 /// for a worker, while the JSON output omits the field.
 fn json_for_format(nodes: &ClusterNodes, node: &Node, format: Option<&str>) -> Json {
-    let mut object = node_json(nodes, node);
+    let mut object = json!(convert::node(node, &nodes.leader, &nodes.unreachable));
     if node.manager.is_none() && format.is_some_and(|format| format.contains("{{")) {
         object["ManagerStatus"] = Json::Null;
-    }
-    object
-}
-
-/// Returns the `inspect` object of a node in Docker's format.
-fn node_json(nodes: &ClusterNodes, node: &Node) -> Json {
-    let description = &node.description;
-    let mut object = json!({
-        "ID": node.id.to_string(),
-        "Version": { "Index": node.meta.version },
-        "CreatedAt": node.meta.created_at.to_rfc3339(),
-        "UpdatedAt": node.meta.updated_at.to_rfc3339(),
-        "Spec": {
-            "Labels": node.spec.labels,
-            "Role": node.spec.role.as_str(),
-            "Availability": node.spec.availability.as_str(),
-        },
-        "Description": {
-            "Hostname": description.hostname,
-            "Platform": { "Architecture": description.architecture, "OS": description.os },
-            "Resources": omit_empty([
-                ("NanoCPUs", Some(json!(description.nano_cpus))),
-                ("MemoryBytes", Some(json!(description.memory))),
-                ("GenericResources", Some(generic_resources(&description.generic))),
-            ]),
-            "Engine": omit_empty([
-                ("EngineVersion", Some(json!(description.engine_version))),
-                ("Labels", Some(json!(description.labels))),
-            ]),
-            "Volumes": description.volumes,
-        },
-        "Status": { "State": state(node), "Addr": node.address },
-    });
-    if let Some(manager) = &node.manager {
-        let status = nodes.manager_status(node);
-        let mut member = json!({
-            "Reachability": if status == "Unreachable" { "unreachable" } else { "reachable" },
-            "Addr": manager.address,
-        });
-        if status == "Leader" {
-            member["Leader"] = true.into();
-        }
-        object["ManagerStatus"] = member;
     }
     object
 }
@@ -123,7 +80,7 @@ fn pretty(nodes: &ClusterNodes, node: &Node) -> String {
     line("Hostname:              \t", &description.hostname);
     line("Joined at:             \t", &clock::docker_time(node.meta.created_at));
     line("Status:", "");
-    line(" State:\t\t\t", &capitalize(state(node)));
+    line(" State:\t\t\t", &capitalize(convert::node_state(node)));
     line(" Availability:         \t", &capitalize(node.spec.availability.as_str()));
     line(" Address:\t\t", &node.address);
     if let Some(manager) = &node.manager {

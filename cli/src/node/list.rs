@@ -1,9 +1,10 @@
 //! `orca node ls`.
 
+use docker_api::convert::node_state;
 use model::Node;
 use serde_json::{Value as Json, json};
 
-use super::{ClusterNodes, DUPLICATE_ADDRESS_HINT, capitalize, find_duplicate_address, state};
+use super::{ClusterNodes, DUPLICATE_ADDRESS_HINT, capitalize, find_duplicate_address};
 use crate::client::{Client, DaemonTarget};
 use crate::docker_config::listing_format;
 use crate::error::Result;
@@ -81,7 +82,7 @@ fn row(nodes: &ClusterNodes, node: &Node) -> Json {
         "ID": id,
         "ManagerStatus": nodes.manager_status(node),
         "Self": id == nodes.self_id,
-        "Status": capitalize(state(node)),
+        "Status": capitalize(node_state(node)),
         "TLSStatus": "Ready",
     })
 }

@@ -144,14 +144,6 @@ fn capitalize(word: &str) -> String {
     letters.next().map_or_else(String::new, |first| first.to_uppercase().collect::<String>() + letters.as_str())
 }
 
-fn state(node: &Node) -> &'static str {
-    match node.state {
-        model::NodeState::Unknown => "unknown",
-        model::NodeState::Ready => "ready",
-        model::NodeState::Down => "down",
-    }
-}
-
 /// Combines the collected error messages into one error. Returns `Ok` if there are none.
 fn combine_errors(failed: Vec<String>) -> Result<()> {
     if failed.is_empty() { Ok(()) } else { Err(Error::Multiple(failed.join("\n"))) }

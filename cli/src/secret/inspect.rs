@@ -1,8 +1,6 @@
 //! The `orca secret inspect` and `orca config inspect` commands.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use serde_json::{Value as Json, json};
+use serde_json::Value as Json;
 
 use super::{Kind, SecretOrConfig, combine_errors, list_all};
 use crate::client::{Client, DaemonTarget};
@@ -40,7 +38,7 @@ pub async fn inspect(host: &DaemonTarget, kind: Kind, args: Args) -> Result<()> 
         let texts: Vec<String> = found.iter().map(|content| pretty(kind, content)).collect();
         format::write(&texts.join("\n"))?;
     } else {
-        let objects: Vec<Json> = found.iter().map(|content| describe(content)).collect();
+        let objects: Vec<Json> = found.iter().map(|content| content.inspect.clone()).collect();
         format::print_inspected(args.format.as_deref(), &objects)?;
     }
     combine_errors(failed)
@@ -49,29 +47,11 @@ pub async fn inspect(host: &DaemonTarget, kind: Kind, args: Args) -> Result<()> 
 /// Looks up a secret or config by name or ID and returns its Docker inspect object.
 pub async fn find(client: &mut Client, kind: Kind, name: &str) -> Result<Json> {
     let all = list_all(client, kind).await?;
-    super::find(kind, &all, name).map(describe)
-}
-
-/// Builds Docker's inspect object for a secret or config.
-fn describe(content: &SecretOrConfig) -> Json {
-    let mut spec = json!({ "Name": content.name, "Labels": content.labels });
-    if let Some(data) = &content.data {
-        spec["Data"] = STANDARD.encode(data).into();
-    }
-    if content.template {
-        spec["Templating"] = json!({ "Name": "golang" });
-    }
-    json!({
-        "ID": content.id,
-        "Version": { "Index": content.meta.version },
-        "CreatedAt": content.meta.created_at.to_rfc3339(),
-        "UpdatedAt": content.meta.updated_at.to_rfc3339(),
-        "Spec": spec,
-    })
+    super::find(kind, &all, name).map(|content| content.inspect.clone())
 }
 
 fn pretty(kind: Kind, content: &SecretOrConfig) -> String {
-    let SecretOrConfig { id, meta, name, labels, template, data } = content;
+    let SecretOrConfig { id, meta, name, labels, template, data, .. } = content;
     let mut text = format!("ID:\t\t\t{id}\nName:\t\t\t{name}\n");
     text += if labels.is_empty() { "Labels:\n" } else { "Labels:\n - " };
     text += &labels.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join("\n - ");

@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 
 use api::control::{ListConfigsRequest, ListSecretsRequest};
 use clap::Subcommand;
+use docker_api::convert;
 use model::{Config, Meta, Secret};
+use serde_json::{Value as Json, json};
 
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
@@ -92,19 +94,25 @@ struct SecretOrConfig {
     template: bool,
     /// The data of a config. Always `None` for a secret.
     data: Option<Vec<u8>>,
+    /// The object that `inspect` prints.
+    inspect: Json,
 }
 
 impl From<Secret> for SecretOrConfig {
-    fn from(Secret { id, meta, spec, superseded: _ }: Secret) -> Self {
+    fn from(secret: Secret) -> Self {
+        let inspect = json!(convert::secret(&secret));
+        let Secret { id, meta, spec, superseded: _ } = secret;
         let (id, template) = (id.to_string(), spec.template);
-        Self { id, meta, name: spec.name, labels: spec.labels, template, data: None }
+        Self { id, meta, name: spec.name, labels: spec.labels, template, data: None, inspect }
     }
 }
 
 impl From<Config> for SecretOrConfig {
-    fn from(Config { id, meta, spec, superseded: _ }: Config) -> Self {
+    fn from(config: Config) -> Self {
+        let inspect = json!(convert::config(&config));
+        let Config { id, meta, spec, superseded: _ } = config;
         let (id, template) = (id.to_string(), spec.template);
-        Self { id, meta, name: spec.name, labels: spec.labels, template, data: Some(spec.data) }
+        Self { id, meta, name: spec.name, labels: spec.labels, template, data: Some(spec.data), inspect }
     }
 }
 

@@ -1,10 +1,10 @@
 //! The output of `orca inspect` for a task.
 
 use api::control::ListTasksRequest;
-use model::{ContainerStatus, ServiceSpec, Task};
+use docker_api::convert;
+use model::Task;
 use serde_json::{Value as Json, json};
 
-use super::inspect::task_template;
 use crate::client::Client;
 use crate::error::{Error, Result};
 
@@ -12,7 +12,7 @@ use crate::error::{Error, Result};
 pub async fn find(client: &mut Client, name: &str) -> Result<Json> {
     let tasks = client.control.list_tasks(ListTasksRequest::default()).await?.into_inner().tasks;
     let tasks: Result<Vec<Task>, api::Error> = tasks.into_iter().map(Task::try_from).collect();
-    resolve(&tasks?, name).map(task_json)
+    resolve(&tasks?, name).map(|task| json!(convert::task(task)))
 }
 
 /// Finds a task by ID, by container name or by ID prefix, in that order. Among tasks with the same name, prefers the
@@ -32,47 +32,4 @@ fn resolve<'a>(tasks: &'a [Task], name: &str) -> Result<&'a Task> {
             several.len()
         ))),
     }
-}
-
-fn task_json(task: &Task) -> Json {
-    let (container, network) = (task.spec.container.clone(), task.spec.network.clone());
-    let mut status = json!({
-        "Timestamp": task.status.at.to_rfc3339(),
-        "State": task.status.state.to_string(),
-        "Message": task.status.message,
-    });
-    if let Some(error) = &task.status.error {
-        status["Err"] = json!(error);
-    }
-    if let Some(ContainerStatus { id, pid, exit_code, .. }) = &task.status.container {
-        let (pid, code) = (pid.unwrap_or(0), exit_code.unwrap_or(0));
-        status["ContainerStatus"] = json!({ "ContainerID": id.to_string(), "PID": pid, "ExitCode": code });
-    }
-    status["PortStatus"] = json!({});
-    let mut object = json!({
-        "ID": task.id.to_string(),
-        "Version": { "Index": task.meta.version },
-        "CreatedAt": task.meta.created_at.to_rfc3339(),
-        "UpdatedAt": task.meta.updated_at.to_rfc3339(),
-        "Labels": {},
-        "Spec": task_template(&ServiceSpec { container, network, ..ServiceSpec::default() }),
-        "ServiceID": task.service.to_string(),
-    });
-    // A task of a global service is pinned to its node and has no slot.
-    if task.pinned_node.is_none() {
-        object["Slot"] = json!(task.slot);
-    }
-    if let Some(node) = task.node {
-        object["NodeID"] = json!(node.to_string());
-    }
-    object["Status"] = status;
-    object["DesiredState"] = json!(task.desired.to_string());
-    let attachments = task.status.container.iter().flat_map(|container| &container.attachments);
-    let attachments: Vec<Json> = attachments
-        .map(|on| json!({ "Network": { "ID": on.network.to_string() }, "Addresses": on.addresses }))
-        .collect();
-    if !attachments.is_empty() {
-        object["NetworksAttachments"] = json!(attachments);
-    }
-    object
 }

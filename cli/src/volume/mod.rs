@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use api::node::{CreateVolumeRequest, InspectVolumeRequest, ListVolumesRequest, RemoveVolumeRequest, Volume};
 use api::types::VolumeSpec;
 use clap::Args;
-use model::Timestamp;
+use docker_api::convert;
 use serde_json::{Value as Json, json};
 
 use crate::client::{Client, DaemonTarget};
@@ -152,17 +152,7 @@ pub async fn inspect(host: &DaemonTarget, args: InspectArgs) -> Result<()> {
 /// Looks up a volume and returns its `inspect` object in Docker's format.
 pub async fn find(client: &mut Client, name: &str) -> Result<Json> {
     let volume = client.node.inspect_volume(InspectVolumeRequest { volume: name.to_owned() }).await?.into_inner();
-    let options: BTreeMap<&String, &String> = volume.options.iter().collect();
-    let none_if_empty = |empty: bool, value: Json| if empty { Json::Null } else { value };
-    Ok(json!({
-        "CreatedAt": Timestamp(volume.created_at).to_rfc3339(),
-        "Driver": volume.driver,
-        "Labels": none_if_empty(volume.labels.is_empty(), json!(labels(&volume))),
-        "Mountpoint": volume.mountpoint,
-        "Name": volume.name,
-        "Options": none_if_empty(options.is_empty(), json!(options)),
-        "Scope": "local",
-    }))
+    Ok(json!(convert::volume(&volume)))
 }
 
 /// Removes the given volumes. A volume that a container uses cannot be removed.

@@ -1,0 +1,121 @@
+//! Containers.
+
+mod config;
+mod host_config;
+mod network;
+pub mod summary;
+
+use std::path::Path;
+
+use api::node::{Container, Image};
+use api::types::ContainerPhase;
+use model::{ContainerSpec, MountSource, Timestamp};
+
+pub use self::host_config::host_config;
+use super::fields::{STORAGE_DRIVER, non_empty, optional_time};
+use super::mount::short_options;
+use crate::types::{ContainerInspect, ContainerState, DriverData, Health, HealthcheckResult, MountPoint, OverlayDirs};
+
+/// Describes a container. `image` supplies the settings that the container does not override; pass a default value if
+/// the image was removed.
+///
+/// # Errors
+/// Fails if the container's spec is invalid.
+pub fn container_inspect(container: &Container, image: &Image) -> Result<ContainerInspect, api::Error> {
+    let spec = match container.spec.clone() {
+        Some(spec) => ContainerSpec::try_from(spec)?,
+        None => ContainerSpec::default(),
+    };
+    let directory = Path::new(&container.log_path).parent().unwrap_or(Path::new(""));
+    let file = |name: &str| directory.join("files").join(name).display().to_string();
+    let (size_rw, size_root_fs) = container.size_rw.zip(container.size_root_fs).unzip();
+    // tmpfs mounts are listed in HostConfig instead.
+    let mounts = container.mounts.iter().filter(|mount| mount.kind != "tmpfs");
+    Ok(ContainerInspect {
+        id: container.id.clone(),
+        created: Timestamp(container.created_at).to_rfc3339(),
+        path: container.args.first().cloned().unwrap_or_default(),
+        args: container.args.iter().skip(1).cloned().collect(),
+        state: state(container),
+        image: container.image_id.clone(),
+        resolv_conf_path: file("resolv.conf"),
+        hostname_path: file("hostname"),
+        hosts_path: file("hosts"),
+        log_path: container.log_path.clone(),
+        name: format!("/{}", container.name),
+        restart_count: container.status.as_ref().map_or(0, |status| status.restart_count),
+        driver: STORAGE_DRIVER.into(),
+        platform: "linux".into(),
+        mount_label: container.mount_label.clone(),
+        process_label: container.process_label.clone(),
+        app_armor_profile: container.apparmor_profile.clone(),
+        exec_ids: non_empty(container.execs.clone()),
+        host_config: host_config(container, &spec),
+        graph_driver: DriverData { data: Some(overlay_dirs(container, image, directory)), name: STORAGE_DRIVER.into() },
+        size_rw,
+        size_root_fs,
+        mounts: mounts.map(|mount| mount_point(mount, &spec)).collect(),
+        config: config::container_config(container, &spec, image),
+        network_settings: network::network_settings(container),
+    })
+}
+
+fn overlay_dirs(container: &Container, image: &Image, directory: &Path) -> OverlayDirs {
+    let path = |name: &str| directory.join(name).display().to_string();
+    let pid = container.status.as_ref().and_then(|status| status.pid);
+    OverlayDirs {
+        lower_dir: image.layer_dirs.join(":"),
+        // The root filesystem is mounted only in the container's mount namespace, so for a running container the path
+        // goes through `/proc`.
+        merged_dir: pid.map_or_else(|| path("rootfs"), |pid| format!("/proc/{pid}/root")),
+        upper_dir: path("upper"),
+        work_dir: path("work"),
+    }
+}
+
+fn state(container: &Container) -> ContainerState {
+    let status = container.status.clone().unwrap_or_default();
+    let phase = status.phase();
+    let result = |run: &api::node::HealthcheckResult| HealthcheckResult {
+        start: optional_time(run.start),
+        end: optional_time(run.end),
+        exit_code: run.exit_code,
+        output: run.output.clone(),
+    };
+    ContainerState {
+        status: summary::state(&status).into(),
+        running: summary::is_up(container),
+        paused: phase == ContainerPhase::Paused,
+        restarting: phase == ContainerPhase::Restarting,
+        oom_killed: status.oom_killed,
+        dead: phase == ContainerPhase::Dead,
+        pid: status.pid.unwrap_or(0),
+        exit_code: status.exit_code.unwrap_or(0),
+        error: container.error.clone().unwrap_or_default(),
+        started_at: optional_time(status.started_at),
+        finished_at: optional_time(status.finished_at),
+        health: (status.health() != api::types::Health::None).then(|| Health {
+            status: summary::health(&status).into(),
+            failing_streak: container.failing_streak,
+            log: container.health_log.iter().map(result).collect(),
+        }),
+    }
+}
+
+fn mount_point(point: &api::node::MountPoint, spec: &ContainerSpec) -> MountPoint {
+    let declared = spec.mounts.iter().find(|mount| mount.target == point.target);
+    let is_volume = point.kind == "volume";
+    MountPoint {
+        kind: point.kind.clone(),
+        name: is_volume.then(|| point.name.clone()),
+        source: point.source.clone(),
+        destination: point.target.clone(),
+        driver: is_volume.then(|| "local".into()),
+        mode: declared.map(short_options).unwrap_or_default(),
+        rw: !point.read_only,
+        propagation: match declared.map(|mount| &mount.source) {
+            Some(MountSource::Bind { propagation, .. }) => propagation.as_str().into(),
+            _ => String::new(),
+        },
+    }
+}

@@ -1,0 +1,56 @@
+//! Images.
+
+use std::collections::BTreeSet;
+
+use api::node::Image;
+use model::Timestamp;
+use serde_json::Value as Json;
+
+use super::fields::{STORAGE_DRIVER, optional_time};
+use crate::types::{DriverData, ImageInspect, ImageMetadata, RootFs};
+
+/// Describes an image. If its config is not valid JSON, the fields that come from the config are empty.
+pub fn image_inspect(image: &Image) -> ImageInspect {
+    let document: Json = serde_json::from_str(&image.config_json).unwrap_or_default();
+    let text = |key: &str| document.get(key).and_then(Json::as_str).unwrap_or_default();
+    let last = document.get("history").and_then(Json::as_array).and_then(|history| history.last());
+    let history_comment = last.and_then(|last| last.get("comment")).and_then(Json::as_str).unwrap_or_default();
+    let comment = if text("comment").is_empty() { history_comment } else { text("comment") };
+    ImageInspect {
+        id: image.id.clone(),
+        repo_tags: image.references.clone(),
+        repo_digests: image.digests.iter().collect::<BTreeSet<_>>().into_iter().cloned().collect(),
+        parent: String::new(),
+        comment: comment.into(),
+        created: Timestamp(image.created_at).to_rfc3339(),
+        docker_version: text("docker_version").into(),
+        author: text("author").into(),
+        config: document.get("config").cloned().unwrap_or_default(),
+        architecture: image.architecture.clone(),
+        variant: text("variant").into(),
+        os: image.os.clone(),
+        size: image.size,
+        graph_driver: DriverData { data: None, name: STORAGE_DRIVER.into() },
+        root_fs: RootFs { kind: "layers".into(), layers: image.layers.clone() },
+        metadata: ImageMetadata { last_tag_time: optional_time(image.tagged_at) },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn keys_and_order_match_docker() {
+        let config = r#"{"author":"me","variant":"v8","config":{"Cmd":["sh"]},"history":[{"comment":"imported"}]}"#;
+        let image = Image { id: "sha256:a".into(), config_json: config.into(), ..Default::default() };
+        let object = json!(image_inspect(&image));
+        let keys: Vec<&String> = object.as_object().unwrap().keys().collect();
+        let expected = "Id RepoTags RepoDigests Parent Comment Created DockerVersion Author Config Architecture Variant Os Size \
+                        GraphDriver RootFS Metadata";
+        assert_eq!(keys, expected.split_whitespace().collect::<Vec<_>>());
+        assert_eq!((&object["Comment"], &object["Config"]["Cmd"][0]), (&json!("imported"), &json!("sh")));
+    }
+}

@@ -1,0 +1,28 @@
+//! Conversions from `api` and `model` values to Docker's JSON objects.
+
+mod container;
+mod event;
+mod fields;
+mod image;
+mod mount;
+mod network;
+mod node;
+mod secret;
+mod service;
+mod system;
+mod task;
+mod task_spec;
+#[cfg(test)]
+mod tests;
+mod volume;
+
+pub use container::{container_inspect, host_config, summary};
+pub use event::event_message;
+pub use image::image_inspect;
+pub use network::{has_ip_family, network, network_scope, network_services};
+pub use node::{node, node_state};
+pub use secret::{config, secret};
+pub use service::service;
+pub use system::{add_cluster, swarm_info, system_info, system_version};
+pub use task::task;
+pub use volume::volume;

@@ -1,0 +1,99 @@
+//! Networks.
+
+use api::network::{Endpoint, Network};
+use api::types::{AddressRange, Backend, LocalNetwork, PortSpec, ServiceEndpoint};
+use model::Timestamp;
+
+use crate::types::{
+    self, BackendInfo, ConfigReference, EndpointResource, Ipam, IpamConfig, NetworkTaskInfo, OrderedMap, ServiceInfo,
+};
+
+/// Describes a network without its services, which [`network_services`] provides. Returns `None` if the message lacks
+/// the network's definition.
+pub fn network(network: &Network) -> Option<types::Network> {
+    let local = network.network.as_ref()?;
+    let containers = network.endpoints.iter().map(|endpoint| (endpoint.container.clone(), endpoint_resource(endpoint)));
+    Some(types::Network {
+        name: local.name.clone(),
+        id: local.id.clone(),
+        created: Timestamp(local.created_at).to_rfc3339(),
+        scope: network_scope(network).into(),
+        driver: network.driver.clone(),
+        enable_ipv4: has_ip_family(local, false),
+        enable_ipv6: has_ip_family(local, true),
+        ipam: Ipam {
+            driver: "default".into(),
+            config: local.pools.iter().map(ipam_config).collect(),
+            ..Ipam::default()
+        },
+        internal: local.internal,
+        attachable: local.attachable,
+        ingress: false,
+        config_from: ConfigReference::default(),
+        config_only: false,
+        containers: containers.collect(),
+        options: local.options.clone(),
+        labels: local.labels.clone(),
+        services: None,
+    })
+}
+
+/// Describes the services on a network, by name.
+pub fn network_services(network: &Network) -> OrderedMap<ServiceInfo> {
+    let id = network.network.as_ref().map(|network| network.id.as_str()).unwrap_or_default();
+    network.services.iter().map(|service| (service.name.clone(), service_info(service, id))).collect()
+}
+
+/// Returns whether the network has an IPv6 subnet (if `v6`) or an IPv4 subnet. As in Docker, `host` and `none` count as
+/// IPv4 although they have no subnets.
+pub fn has_ip_family(network: &LocalNetwork, v6: bool) -> bool {
+    let has = |v6: bool| network.pools.iter().any(|pool| pool.subnet.contains(':') == v6);
+    if v6 { has(true) } else { has(false) || !has(true) }
+}
+
+/// Returns `swarm` for overlay networks, otherwise `local`.
+pub fn network_scope(network: &Network) -> &'static str {
+    if network.driver == "overlay" { "swarm" } else { "local" }
+}
+
+fn service_info(endpoint: &ServiceEndpoint, network_id: &str) -> ServiceInfo {
+    let on_network = endpoint.networks.iter().find(|on| on.network == network_id);
+    let port = |port: &PortSpec| format!("Target: {}, Publish: {}", port.target, port.published.unwrap_or_default());
+    let task = |backend: &Backend| {
+        let attachment = backend.attachments.iter().find(|attachment| attachment.network == network_id);
+        NetworkTaskInfo {
+            name: backend.name.clone(),
+            endpoint_id: backend.task.clone(),
+            endpoint_ip: attachment.map(|attachment| attachment.addresses.join(",")).unwrap_or_default(),
+            info: BackendInfo { node: backend.node.clone(), serves: backend.serves },
+        }
+    };
+    ServiceInfo {
+        vip: on_network.map(|on| on.vips.join(",")).unwrap_or_default(),
+        ports: endpoint.ports.iter().map(port).collect(),
+        local_lb_index: 0,
+        tasks: endpoint.backends.iter().map(task).collect(),
+        version: endpoint.version,
+    }
+}
+
+fn ipam_config(pool: &AddressRange) -> IpamConfig {
+    IpamConfig {
+        subnet: pool.subnet.clone(),
+        gateway: pool.gateway.clone(),
+        ip_range: pool.range.clone(),
+        auxiliary_addresses: pool.auxiliary.clone(),
+    }
+}
+
+fn endpoint_resource(endpoint: &Endpoint) -> EndpointResource {
+    let address = |v6: bool| endpoint.addresses.iter().find(|address| address.contains(':') == v6);
+    EndpointResource {
+        name: endpoint.name.clone(),
+        // A container has only one endpoint per network, so its ID also identifies the endpoint.
+        endpoint_id: endpoint.container.clone(),
+        mac_address: endpoint.mac.clone(),
+        ipv4_address: address(false).cloned().unwrap_or_default(),
+        ipv6_address: address(true).cloned().unwrap_or_default(),
+    }
+}

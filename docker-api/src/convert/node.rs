@@ -1,0 +1,58 @@
+//! Swarm nodes.
+
+use model::NodeState;
+
+use super::fields::{generic_resources, meta};
+use crate::types::{
+    EngineDescription, ManagerStatus, Node, NodeDescription, NodeSpec, NodeStatus, Platform, ResourceObject,
+};
+
+/// Describes a node. `leader` is the ID of the Raft leader, and `unreachable` has the IDs of the managers that the
+/// leader cannot reach.
+pub fn node(node: &model::Node, leader: &str, unreachable: &[String]) -> Node {
+    let id = node.id.to_string();
+    let is_leader = id == leader;
+    let is_reachable = is_leader || !unreachable.contains(&id);
+    Node {
+        id,
+        meta: meta(&node.meta),
+        spec: NodeSpec {
+            labels: node.spec.labels.clone(),
+            role: node.spec.role.as_str().into(),
+            availability: node.spec.availability.as_str().into(),
+        },
+        description: description(&node.description),
+        status: NodeStatus { state: node_state(node).into(), addr: node.address.clone() },
+        manager_status: node.manager.as_ref().map(|manager| ManagerStatus {
+            reachability: if is_reachable { "reachable" } else { "unreachable" }.into(),
+            addr: manager.address.clone(),
+            leader: is_leader,
+        }),
+    }
+}
+
+/// Returns `unknown`, `ready` or `down`.
+pub fn node_state(node: &model::Node) -> &'static str {
+    match node.state {
+        NodeState::Unknown => "unknown",
+        NodeState::Ready => "ready",
+        NodeState::Down => "down",
+    }
+}
+
+fn description(description: &model::NodeDescription) -> NodeDescription {
+    NodeDescription {
+        hostname: description.hostname.clone(),
+        platform: Platform { architecture: description.architecture.clone(), os: description.os.clone() },
+        resources: ResourceObject {
+            nano_cpus: Some(description.nano_cpus),
+            memory_bytes: Some(description.memory),
+            generic_resources: generic_resources(&description.generic),
+        },
+        engine: EngineDescription {
+            engine_version: description.engine_version.clone(),
+            labels: description.labels.clone(),
+        },
+        volumes: description.volumes.iter().cloned().collect(),
+    }
+}

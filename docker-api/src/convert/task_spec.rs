@@ -1,0 +1,127 @@
+//! The task template of a service.
+
+use model::{HostAddress, NetworkMode, RestartCondition, ServiceSpec};
+
+use super::fields::{generic_resources, health_config, key_values, nanos, non_empty, ulimits};
+use super::mount::mount;
+use crate::types::{
+    ConfigFileReference, ContainerSpec, DnsConfig, FileTarget, Limit, NetworkAttachmentConfig, Placement,
+    PlacementPreference, Platform, ResourceObject, ResourceRequirements, SecretReference, SpreadOver,
+    TaskRestartPolicy, TaskSpec,
+};
+
+pub fn task_spec(spec: &ServiceSpec) -> TaskSpec {
+    TaskSpec {
+        container_spec: container_spec(&spec.container),
+        resources: resources(&spec.container.resources),
+        restart_policy: restart_policy(&spec.container.restart),
+        placement: placement(&spec.placement),
+        networks: networks(&spec.network),
+        force_update: spec.force_update,
+        runtime: "container".into(),
+    }
+}
+
+fn container_spec(container: &model::ContainerSpec) -> ContainerSpec {
+    let host = |entry: &model::HostEntry| match &entry.address {
+        HostAddress::Ip(ip) => format!("{ip} {}", entry.host),
+        HostAddress::HostGateway => format!("host-gateway {}", entry.host),
+    };
+    let secret = |secret: &model::SecretFile| SecretReference {
+        file: file_target(&secret.file),
+        secret_name: secret.secret.clone(),
+    };
+    let config = |config: &model::ConfigFile| ConfigFileReference {
+        file: file_target(&config.file),
+        config_name: config.config.clone(),
+    };
+    ContainerSpec {
+        image: container.image.clone(),
+        labels: container.labels.clone(),
+        command: container.entrypoint.clone().unwrap_or_default(),
+        args: container.command.clone().unwrap_or_default(),
+        hostname: container.hostname.clone().unwrap_or_default(),
+        env: key_values(&container.env),
+        dir: container.working_dir.clone().unwrap_or_default(),
+        user: container.user.clone().unwrap_or_default(),
+        groups: container.group_add.clone(),
+        tty: container.tty,
+        read_only: container.read_only,
+        mounts: container.mounts.iter().map(mount).collect(),
+        stop_signal: container.stop_signal.clone().unwrap_or_default(),
+        stop_grace_period: container.stop_grace_period.map(nanos),
+        healthcheck: container.healthcheck.as_ref().map(health_config).unwrap_or_default(),
+        hosts: container.extra_hosts.iter().map(host).collect(),
+        dns_config: DnsConfig {
+            nameservers: container.dns.clone(),
+            search: container.dns_search.clone(),
+            options: container.dns_options.clone(),
+        },
+        secrets: container.secrets.iter().map(secret).collect(),
+        configs: container.configs.iter().map(config).collect(),
+        init: container.init,
+        sysctls: container.sysctls.clone(),
+        capability_add: container.cap_add.clone(),
+        capability_drop: container.cap_drop.clone(),
+        ulimits: ulimits(&container.ulimits),
+        oom_score_adj: container.oom_score_adj,
+        isolation: "default".into(),
+    }
+}
+
+fn file_target(file: &model::FileTarget) -> FileTarget {
+    FileTarget { name: file.path.clone(), uid: file.uid.clone(), gid: file.gid.clone(), mode: file.mode }
+}
+
+fn resources(model::Resources { limits, reservations }: &model::Resources) -> ResourceRequirements {
+    ResourceRequirements {
+        limits: Limit { nano_cpus: limits.nano_cpus, memory_bytes: limits.memory, pids: limits.pids },
+        reservations: ResourceObject {
+            nano_cpus: non_empty(reservations.nano_cpus),
+            memory_bytes: non_empty(reservations.memory),
+            generic_resources: generic_resources(&reservations.generic),
+        },
+    }
+}
+
+fn restart_policy(restart: &model::RestartPolicy) -> TaskRestartPolicy {
+    let condition = match restart.condition {
+        RestartCondition::No => "none",
+        RestartCondition::OnFailure => "on-failure",
+        RestartCondition::Always | RestartCondition::UnlessStopped => "any",
+    };
+    TaskRestartPolicy {
+        condition: condition.into(),
+        delay: restart.delay.map(nanos),
+        max_attempts: restart.max_attempts.unwrap_or(0),
+        window: restart.window.map(nanos),
+    }
+}
+
+fn placement(placement: &model::Placement) -> Placement {
+    let spread = |attribute: &model::Attribute| PlacementPreference {
+        spread: SpreadOver { spread_descriptor: attribute.to_string() },
+    };
+    Placement {
+        constraints: placement.constraints.iter().map(ToString::to_string).collect(),
+        preferences: placement.preferences.iter().map(spread).collect(),
+        max_replicas: placement.max_replicas,
+        platforms: placement.platforms.iter().filter_map(|text| platform(text)).collect(),
+    }
+}
+
+fn platform(text: &str) -> Option<Platform> {
+    let (os, architecture) = text.split_once('/')?;
+    Some(Platform { architecture: architecture.into(), os: os.into() })
+}
+
+fn networks(mode: &NetworkMode) -> Vec<NetworkAttachmentConfig> {
+    let attachment = |spec: &model::AttachmentSpec| NetworkAttachmentConfig {
+        target: spec.network.clone(),
+        aliases: spec.aliases.clone(),
+    };
+    match mode {
+        NetworkMode::Host => vec![NetworkAttachmentConfig { target: "host".into(), aliases: Vec::new() }],
+        mode => mode.attachments().iter().map(attachment).collect(),
+    }
+}

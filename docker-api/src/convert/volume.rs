@@ -1,0 +1,19 @@
+//! Volumes.
+
+use model::Timestamp;
+
+use super::fields::non_empty;
+use crate::types::Volume;
+
+/// Describes a volume, without its size and the containers that use it.
+pub fn volume(volume: &api::node::Volume) -> Volume {
+    Volume {
+        created_at: Timestamp(volume.created_at).to_rfc3339(),
+        driver: volume.driver.clone(),
+        labels: non_empty(volume.labels.clone()),
+        mountpoint: volume.mountpoint.clone(),
+        name: volume.name.clone(),
+        options: non_empty(volume.options.clone()),
+        scope: "local".into(),
+    }
+}

@@ -1,0 +1,31 @@
+//! JSON objects that have no fixed set of fields.
+
+use indexmap::IndexMap;
+use serde::{Serialize, Serializer};
+
+/// A JSON object whose keys are written in insertion order.
+#[derive(Debug, Clone, PartialEq)]
+pub struct OrderedMap<V>(pub IndexMap<String, V>);
+
+impl<V> Default for OrderedMap<V> {
+    fn default() -> Self {
+        Self(IndexMap::new())
+    }
+}
+
+/// A repeated key keeps its first position and takes its last value.
+impl<V> FromIterator<(String, V)> for OrderedMap<V> {
+    fn from_iter<I: IntoIterator<Item = (String, V)>>(entries: I) -> Self {
+        Self(entries.into_iter().collect())
+    }
+}
+
+impl<V: Serialize> Serialize for OrderedMap<V> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(&self.0)
+    }
+}
+
+/// The JSON object `{}`. Docker writes a set as a map with these values.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
+pub struct Empty {}

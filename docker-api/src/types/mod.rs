@@ -1,0 +1,47 @@
+//! Docker's JSON objects, named as in the Engine API specification.
+//!
+//! Fields are serialized in declaration order, so reordering them changes the output. A field with
+//! `skip_serializing_if` is omitted when it has its default value. Any other `Option` is written as `null`.
+
+mod container;
+mod event;
+mod host_config;
+mod image;
+mod info;
+mod map;
+mod mount;
+mod network;
+mod network_settings;
+mod node;
+mod object;
+mod secret;
+mod service;
+mod stats;
+mod task;
+mod task_spec;
+mod version;
+mod volume;
+
+pub use container::*;
+pub use event::*;
+pub use host_config::*;
+pub use image::*;
+pub use info::*;
+pub use map::*;
+pub use mount::*;
+pub use network::*;
+pub use network_settings::*;
+pub use node::*;
+pub use object::*;
+pub use secret::*;
+pub use service::*;
+pub use stats::*;
+pub use task::*;
+pub use task_spec::*;
+pub use version::*;
+pub use volume::*;
+
+/// Returns whether a field is empty, like Go's `omitempty`. `Some(0)` and `Some("")` are not empty.
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}

@@ -1,0 +1,116 @@
+//! The response of `GET /networks/{id}`.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use super::{OrderedMap, is_default};
+
+/// A network and the containers that are attached to it on one node.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Network {
+    pub name: String,
+    pub id: String,
+    pub created: String,
+    pub scope: String,
+    pub driver: String,
+    #[serde(rename = "EnableIPv4")]
+    pub enable_ipv4: bool,
+    #[serde(rename = "EnableIPv6")]
+    pub enable_ipv6: bool,
+    #[serde(rename = "IPAM")]
+    pub ipam: Ipam,
+    pub internal: bool,
+    pub attachable: bool,
+    pub ingress: bool,
+    pub config_from: ConfigReference,
+    pub config_only: bool,
+    /// Endpoints by container ID.
+    pub containers: OrderedMap<EndpointResource>,
+    pub options: BTreeMap<String, String>,
+    pub labels: BTreeMap<String, String>,
+    /// Services by name. Set only in verbose output.
+    #[serde(skip_serializing_if = "is_default")]
+    pub services: Option<OrderedMap<ServiceInfo>>,
+}
+
+/// The address management settings of a network.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Ipam {
+    pub driver: String,
+    pub options: BTreeMap<String, String>,
+    pub config: Vec<IpamConfig>,
+}
+
+/// One subnet of a network.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct IpamConfig {
+    pub subnet: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub gateway: String,
+    /// The part of the subnet from which addresses are allocated.
+    #[serde(rename = "IPRange", skip_serializing_if = "is_default")]
+    pub ip_range: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub auxiliary_addresses: BTreeMap<String, String>,
+}
+
+/// The config-only network that supplies a network's settings.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ConfigReference {
+    pub network: String,
+}
+
+/// A container's endpoint, as listed by its network.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct EndpointResource {
+    pub name: String,
+    #[serde(rename = "EndpointID")]
+    pub endpoint_id: String,
+    pub mac_address: String,
+    #[serde(rename = "IPv4Address")]
+    pub ipv4_address: String,
+    #[serde(rename = "IPv6Address")]
+    pub ipv6_address: String,
+}
+
+/// A service on a network, with its tasks on all nodes.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ServiceInfo {
+    /// Virtual IPs, separated by commas.
+    #[serde(rename = "VIP")]
+    pub vip: String,
+    pub ports: Vec<String>,
+    #[serde(rename = "LocalLBIndex")]
+    pub local_lb_index: u32,
+    pub tasks: Vec<NetworkTaskInfo>,
+    /// The version of the service's state on this node. An Orca extension.
+    pub version: u64,
+}
+
+/// A task's endpoint on a network.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct NetworkTaskInfo {
+    pub name: String,
+    #[serde(rename = "EndpointID")]
+    pub endpoint_id: String,
+    /// Addresses, separated by commas.
+    #[serde(rename = "EndpointIP")]
+    pub endpoint_ip: String,
+    pub info: BackendInfo,
+}
+
+/// The node of a task and whether the task receives traffic. An Orca extension.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct BackendInfo {
+    pub node: String,
+    pub serves: bool,
+}

@@ -1,0 +1,71 @@
+//! The response of `GET /nodes/{id}`.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use super::{Meta, Platform, ResourceObject, is_default};
+
+/// A member of the swarm.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Node {
+    #[serde(rename = "ID")]
+    pub id: String,
+    #[serde(flatten)]
+    pub meta: Meta,
+    pub spec: NodeSpec,
+    pub description: NodeDescription,
+    pub status: NodeStatus,
+    #[serde(skip_serializing_if = "is_default")]
+    pub manager_status: Option<ManagerStatus>,
+}
+
+/// The settings of a node that an operator controls.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct NodeSpec {
+    pub labels: BTreeMap<String, String>,
+    pub role: String,
+    pub availability: String,
+}
+
+/// What a node reports about itself.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct NodeDescription {
+    pub hostname: String,
+    pub platform: Platform,
+    pub resources: ResourceObject,
+    pub engine: EngineDescription,
+    /// The names of the node's volumes. An Orca extension.
+    pub volumes: Vec<String>,
+}
+
+/// The version and labels of a node's daemon.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct EngineDescription {
+    #[serde(skip_serializing_if = "is_default")]
+    pub engine_version: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub labels: BTreeMap<String, String>,
+}
+
+/// The state and address of a node, as the managers see them.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct NodeStatus {
+    pub state: String,
+    pub addr: String,
+}
+
+/// A manager's membership in the Raft group.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ManagerStatus {
+    pub reachability: String,
+    pub addr: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub leader: bool,
+}

@@ -1,0 +1,57 @@
+//! Fields that several swarm objects share.
+
+use serde::Serialize;
+
+use super::is_default;
+
+/// The version and the RFC 3339 timestamps of a swarm object.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Meta {
+    pub version: ObjectVersion,
+    pub created_at: String,
+    pub updated_at: String,
+}
+
+/// A number that increases with every change.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ObjectVersion {
+    pub index: u64,
+}
+
+/// An operating system and a CPU architecture.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Platform {
+    pub architecture: String,
+    #[serde(rename = "OS")]
+    pub os: String,
+}
+
+/// The resources that a node offers or a task reserves.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ResourceObject {
+    #[serde(rename = "NanoCPUs", skip_serializing_if = "is_default")]
+    pub nano_cpus: Option<u64>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub memory_bytes: Option<u64>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub generic_resources: Vec<GenericResource>,
+}
+
+/// A user-defined resource, such as GPUs.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct GenericResource {
+    pub discrete_resource_spec: DiscreteResourceSpec,
+}
+
+/// A number of interchangeable units of one kind.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct DiscreteResourceSpec {
+    pub kind: String,
+    pub value: u64,
+}

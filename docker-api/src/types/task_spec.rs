@@ -1,0 +1,200 @@
+//! The template from which a service's tasks are created.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use serde::Serialize;
+
+use super::{HealthConfig, Mount, Platform, ResourceObject, Ulimit, is_default};
+
+/// What a task runs, and where.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct TaskSpec {
+    pub container_spec: ContainerSpec,
+    #[serde(skip_serializing_if = "is_default")]
+    pub resources: ResourceRequirements,
+    pub restart_policy: TaskRestartPolicy,
+    #[serde(skip_serializing_if = "is_default")]
+    pub placement: Placement,
+    #[serde(skip_serializing_if = "is_default")]
+    pub networks: Vec<NetworkAttachmentConfig>,
+    /// A counter that triggers an update even if nothing else changed.
+    pub force_update: u64,
+    pub runtime: String,
+}
+
+/// The container of a task.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ContainerSpec {
+    #[serde(skip_serializing_if = "is_default")]
+    pub image: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub labels: BTreeMap<String, String>,
+    /// Overrides the image's entrypoint.
+    #[serde(skip_serializing_if = "is_default")]
+    pub command: Vec<String>,
+    /// Overrides the image's command.
+    #[serde(skip_serializing_if = "is_default")]
+    pub args: Vec<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub hostname: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub env: Vec<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub dir: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub user: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub groups: Vec<String>,
+    #[serde(rename = "TTY", skip_serializing_if = "is_default")]
+    pub tty: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub read_only: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub mounts: Vec<Mount>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub stop_signal: String,
+    /// In nanoseconds.
+    #[serde(skip_serializing_if = "is_default")]
+    pub stop_grace_period: Option<u64>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub healthcheck: HealthConfig,
+    /// Lines in `hosts(5)` format.
+    #[serde(skip_serializing_if = "is_default")]
+    pub hosts: Vec<String>,
+    #[serde(rename = "DNSConfig", skip_serializing_if = "is_default")]
+    pub dns_config: DnsConfig,
+    #[serde(skip_serializing_if = "is_default")]
+    pub secrets: Vec<SecretReference>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub configs: Vec<ConfigFileReference>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub init: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub sysctls: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub capability_add: Vec<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub capability_drop: Vec<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub ulimits: Vec<Ulimit>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub oom_score_adj: Option<i32>,
+    pub isolation: String,
+}
+
+/// Settings for `resolv.conf(5)`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct DnsConfig {
+    #[serde(skip_serializing_if = "is_default")]
+    pub nameservers: Vec<IpAddr>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub search: Vec<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub options: Vec<String>,
+}
+
+/// A secret that is mounted in a container.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct SecretReference {
+    pub file: FileTarget,
+    pub secret_name: String,
+}
+
+/// A config that is mounted in a container.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ConfigFileReference {
+    pub file: FileTarget,
+    pub config_name: String,
+}
+
+/// The path, owner and permissions of a secret or config in a container.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct FileTarget {
+    pub name: String,
+    #[serde(rename = "UID")]
+    pub uid: String,
+    #[serde(rename = "GID")]
+    pub gid: String,
+    pub mode: u32,
+}
+
+/// The resources that a task may use and those that the scheduler reserves for it.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ResourceRequirements {
+    #[serde(skip_serializing_if = "is_default")]
+    pub limits: Limit,
+    #[serde(skip_serializing_if = "is_default")]
+    pub reservations: ResourceObject,
+}
+
+/// The maximum resources that a task may use.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Limit {
+    #[serde(rename = "NanoCPUs", skip_serializing_if = "is_default")]
+    pub nano_cpus: Option<u64>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub memory_bytes: Option<u64>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub pids: Option<i64>,
+}
+
+/// When a task is replaced after it exits. Durations are in nanoseconds.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct TaskRestartPolicy {
+    pub condition: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub delay: Option<u64>,
+    /// Zero means unlimited.
+    pub max_attempts: u64,
+    #[serde(skip_serializing_if = "is_default")]
+    pub window: Option<u64>,
+}
+
+/// The rules for choosing a task's node.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Placement {
+    #[serde(skip_serializing_if = "is_default")]
+    pub constraints: Vec<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub preferences: Vec<PlacementPreference>,
+    /// The limit per node. Zero means unlimited.
+    #[serde(skip_serializing_if = "is_default")]
+    pub max_replicas: u32,
+    #[serde(skip_serializing_if = "is_default")]
+    pub platforms: Vec<Platform>,
+}
+
+/// A scheduling goal that, unlike a constraint, excludes no node.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct PlacementPreference {
+    pub spread: SpreadOver,
+}
+
+/// Spreads tasks evenly over the values of a node attribute.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct SpreadOver {
+    pub spread_descriptor: String,
+}
+
+/// A network that tasks are attached to.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct NetworkAttachmentConfig {
+    #[serde(skip_serializing_if = "is_default")]
+    pub target: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub aliases: Vec<String>,
+}

@@ -1,0 +1,57 @@
+//! The response of `GET /version`, and the output of `version` that contains it.
+
+use serde::Serialize;
+
+/// The versions of the client and the daemon.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct VersionInfo {
+    pub client: ClientVersion,
+    /// Not set if the daemon is unreachable.
+    pub server: Option<SystemVersion>,
+}
+
+/// The version and platform of the CLI.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ClientVersion {
+    pub platform: PlatformInfo,
+    pub version: String,
+    pub api_version: String,
+    #[serde(rename = "DefaultAPIVersion")]
+    pub default_api_version: String,
+    pub os: String,
+    pub arch: String,
+    pub context: String,
+}
+
+/// The version and platform of the daemon.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct SystemVersion {
+    pub platform: PlatformInfo,
+    pub version: String,
+    pub api_version: String,
+    #[serde(rename = "MinAPIVersion")]
+    pub min_api_version: String,
+    pub os: String,
+    pub arch: String,
+    pub experimental: bool,
+    pub kernel_version: String,
+    pub components: Vec<ComponentVersion>,
+}
+
+/// The name of the product.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct PlatformInfo {
+    pub name: String,
+}
+
+/// The version of one part of the daemon.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ComponentVersion {
+    pub name: String,
+    pub version: String,
+}
