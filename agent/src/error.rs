@@ -184,6 +184,12 @@ impl From<model::user::UserError> for Error {
     }
 }
 
+impl From<image::ParseDigestError> for Error {
+    fn from(error: image::ParseDigestError) -> Self {
+        Self::Image(error.into())
+    }
+}
+
 impl Error {
     /// Returns a closure for `map_err` that wraps an I/O error with the attempted action and its path.
     pub(crate) fn io<E: Into<io::Error>>(action: &'static str, path: impl AsRef<Path>) -> impl FnOnce(E) -> Self {

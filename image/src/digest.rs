@@ -6,7 +6,13 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::error::{Error, Result};
+/// The error returned when text is not a valid sha256 digest.
+#[derive(Debug, thiserror::Error)]
+#[error("invalid digest {text:?}: {reason}")]
+pub struct ParseDigestError {
+    text: String,
+    reason: &'static str,
+}
 
 /// A sha256 digest, written `sha256:<64 lower-case hex digits>`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -33,9 +39,9 @@ impl Digest {
     /// Parses the 64 hex digits that follow `sha256:`.
     ///
     /// # Errors
-    /// Returns [`Error::InvalidDigest`] unless `hex` is 64 lower-case hex digits.
-    pub fn from_hex(hex: &str) -> Result<Digest> {
-        let invalid = |reason| Error::InvalidDigest { text: hex.to_owned(), reason };
+    /// Fails unless `hex` is 64 lower-case hex digits.
+    pub fn from_hex(hex: &str) -> Result<Digest, ParseDigestError> {
+        let invalid = |reason| ParseDigestError { text: hex.to_owned(), reason };
         if hex.len() != 64 {
             return Err(invalid("expected 64 hex digits"));
         }
@@ -59,15 +65,15 @@ fn nibble(digit: u8) -> Option<u8> {
 }
 
 impl FromStr for Digest {
-    type Err = Error;
+    type Err = ParseDigestError;
 
-    fn from_str(text: &str) -> Result<Digest> {
+    fn from_str(text: &str) -> Result<Digest, ParseDigestError> {
         match text.split_once(':') {
-            Some(("sha256", hex)) => Digest::from_hex(hex).map_err(|_| Error::InvalidDigest {
+            Some(("sha256", hex)) => Digest::from_hex(hex).map_err(|_| ParseDigestError {
                 text: text.to_owned(),
                 reason: "expected 64 lower-case hex digits after sha256:",
             }),
-            _ => Err(Error::InvalidDigest { text: text.to_owned(), reason: "only sha256 digests are supported" }),
+            _ => Err(ParseDigestError { text: text.to_owned(), reason: "only sha256 digests are supported" }),
         }
     }
 }

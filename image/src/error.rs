@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use crate::digest::Digest;
+use crate::digest::{Digest, ParseDigestError};
 
 /// Shorthand for results of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -13,8 +13,8 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 pub enum Error {
     #[error("invalid reference format: {text:?}: {reason}")]
     InvalidReference { text: String, reason: &'static str },
-    #[error("invalid digest {text:?}: {reason}")]
-    InvalidDigest { text: String, reason: &'static str },
+    #[error(transparent)]
+    InvalidDigest(#[from] ParseDigestError),
     #[error("invalid platform {text:?}: expected os/architecture or os/architecture/variant, such as linux/arm64")]
     InvalidPlatform { text: String },
     #[error("invalid change instruction {text:?}: {reason}")]
@@ -102,7 +102,7 @@ impl Error {
         matches!(
             self,
             Error::InvalidReference { .. }
-                | Error::InvalidDigest { .. }
+                | Error::InvalidDigest(_)
                 | Error::InvalidPlatform { .. }
                 | Error::InvalidChange { .. }
                 | Error::InvalidFilter { .. }

@@ -58,7 +58,7 @@ pub mod store;
 mod symlink;
 
 pub use archive::Limits;
-pub use digest::{Digest, chain_ids};
+pub use digest::{Digest, ParseDigestError, chain_ids};
 pub use error::{Error, Result};
 pub use reference::Reference;
 pub use rfc3339::{format_utc, parse_utc};

@@ -205,7 +205,7 @@ fn registry_location(name: &Reference) -> Result<RemoteRef> {
     Ok(RemoteRef { reference: name.clone(), credentials: lookup_credentials(name)? })
 }
 
-fn registry_error(error: image::Error) -> Error {
+fn registry_error(error: impl std::error::Error) -> Error {
     Error::Registry(error.to_string())
 }
 

@@ -129,7 +129,7 @@ async fn pin(client: &mut Client, image: &str, current: Option<String>) -> Resul
     if name.digest().is_some() {
         return Ok(PinnedImage { image: image.to_owned(), platforms });
     }
-    let digest = digest.parse().map_err(|error: image::Error| Error::Registry(error.to_string()))?;
+    let digest = digest.parse().map_err(|error: image::ParseDigestError| Error::Registry(error.to_string()))?;
     let image = format!("{}@{}", name.with_default_tag().familiar(), image::Digest::to_string(&digest));
     Ok(PinnedImage { image, platforms })
 }

@@ -70,6 +70,12 @@ impl From<image::Error> for BuildError {
     }
 }
 
+impl From<image::ParseDigestError> for BuildError {
+    fn from(error: image::ParseDigestError) -> BuildError {
+        Error::from(error).into()
+    }
+}
+
 impl From<ParseError> for BuildError {
     fn from(error: ParseError) -> BuildError {
         BuildError { span: Some(error.span), message: error.to_string(), output: None, code: Code::InvalidArgument }
