@@ -63,7 +63,7 @@ pub struct AgentConfig {
     /// The directories that contain CDI specifications. `None` selects `/etc/cdi` and `/var/run/cdi`.
     pub cdi: Option<Vec<PathBuf>>,
     /// The registry client settings.
-    pub registries: image::registry::Settings,
+    pub registries: registry::Settings,
     /// The node's engine labels (`engine.labels`).
     pub labels: BTreeMap<String, String>,
     /// The generic resources that services can reserve on this node, as a count per kind.

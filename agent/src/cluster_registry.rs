@@ -10,15 +10,15 @@ use std::time::Duration;
 use http::{Method, StatusCode, Uri};
 use image::catalog::{ImageUsers, TagRecord, missed_updates};
 use image::reference::CLUSTER_DOMAIN;
-use image::registry::server::peer::CallerRole;
-use image::registry::server::route::{self, Route, TagOrDigest};
-use image::registry::server::{HttpResponse, response};
-use image::registry::{
+use image::store::TagInfo;
+use image::{Digest, Reference, Store, Unpacker};
+use registry::server::peer::CallerRole;
+use registry::server::route::{self, Route, TagOrDigest};
+use registry::server::{HttpResponse, response};
+use registry::{
     DIGEST_PARAM, Error, Event, NAMESPACE_PARAM, PullRequest, PushRequest, Reporter, Result, SINCE_PARAM,
     TransferResult,
 };
-use image::store::TagInfo;
-use image::{Digest, Reference, Store, Unpacker};
 
 use crate::containers::ContainerManager;
 use crate::executor::blocking;

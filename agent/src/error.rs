@@ -165,7 +165,7 @@ pub enum Error {
     #[error(transparent)]
     Image(#[from] image::Error),
     #[error(transparent)]
-    Registry(#[from] image::registry::Error),
+    Registry(#[from] registry::Error),
     #[error(transparent)]
     Net(#[from] net::Error),
     #[error(transparent)]

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use api::listener::Caller;
 use http::{Request, StatusCode};
 use image::manifest::Platform;
-use image::registry::server::peer::CallerRole;
-use image::registry::server::{HttpResponse, PeerServer, response};
-use image::registry::{Peer, PullRequest, Registries, Settings};
 use image::store::TagInfo;
 use image::{Reference, Store, Unpacker};
 use model::{NodeId, NodeRole, WireGuardEndpoint};
+use registry::server::peer::CallerRole;
+use registry::server::{HttpResponse, PeerServer, response};
+use registry::{Peer, PullRequest, Registries, Settings};
 use tokio::sync::watch;
 
 use crate::cluster_registry::handle_replication;

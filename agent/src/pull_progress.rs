@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use image::registry::{Event, LayerState, Reporter};
 use image::{Digest, Reference};
+use registry::{Event, LayerState, Reporter};
 use tokio::sync::mpsc;
 
 /// Capacity of the progress event channel.

@@ -14,7 +14,7 @@ pub fn resolve_host(host: &str) -> Result<IpAddr, String> {
         return Ok(address);
     }
     let runtime = tokio::runtime::Handle::try_current().map_err(|error| error.to_string())?;
-    let found = runtime.block_on(image::registry::lookup(host));
+    let found = runtime.block_on(registry::lookup(host));
     let found = found.map_err(|error| format!("cannot resolve the host name: {error}"))?;
     found.into_iter().next().ok_or_else(|| "the host name has no address".into())
 }

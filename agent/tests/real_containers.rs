@@ -111,7 +111,7 @@ impl Node {
             runtimes: Default::default(),
             users: None,
             cdi: None,
-            registries: image::registry::Settings {
+            registries: registry::Settings {
                 mirrors: Vec::new(),
                 insecure: Vec::new(),
                 certificates: Vec::new(),

@@ -62,7 +62,7 @@ async fn channel(host: &DaemonTarget) -> Result<Channel> {
                 .into(),
         )
     })?;
-    let found = ::image::registry::lookup(name).await.map_err(|error| remote(error.to_string()))?;
+    let found = registry::lookup(name).await.map_err(|error| remote(error.to_string()))?;
     let addresses = found.into_iter().map(|address| SocketAddr::new(address, *port)).collect();
     Ok(api::remote::connect(name, addresses, identity).await?)
 }

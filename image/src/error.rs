@@ -89,7 +89,7 @@ pub enum Error {
 impl Error {
     /// Wraps an I/O error with the action that failed. If `source` already wraps an [`Error`] from one of this crate's
     /// readers, returns that error unchanged.
-    pub(crate) fn io(action: &'static str, what: impl ToString, source: impl Into<io::Error>) -> Error {
+    pub fn io(action: &'static str, what: impl ToString, source: impl Into<io::Error>) -> Error {
         match source.into().downcast::<Error>() {
             Ok(inner) => inner,
             Err(source) => Error::Io { action, what: what.to_string(), source },
@@ -122,7 +122,7 @@ impl Error {
     }
 
     /// Returns whether the error was caused by a full disk.
-    pub(crate) fn is_disk_full(&self) -> bool {
+    pub fn is_disk_full(&self) -> bool {
         match self {
             Error::DiskFull { .. } => true,
             Error::Io { source, .. } => source.kind() == io::ErrorKind::StorageFull,
@@ -130,7 +130,7 @@ impl Error {
         }
     }
 
-    pub(crate) fn document(what: impl ToString, reason: impl ToString) -> Error {
+    pub fn document(what: impl ToString, reason: impl ToString) -> Error {
         Error::InvalidDocument { what: what.to_string(), reason: reason.to_string() }
     }
 

@@ -1,7 +1,6 @@
 //! Image storage for a node, from an archive to the lower directories of a container's overlay mount.
 //!
-//! All code except [`registry`] is synchronous. The agent calls it from blocking threads, and layers are unpacked in
-//! child processes.
+//! The code is synchronous. The agent calls it from blocking threads, and layers are unpacked in child processes.
 //!
 //! | module | kind | purpose |
 //! |---|---|---|
@@ -18,7 +17,6 @@
 //! | [`fs_archive`] | I/O | archives and extracts trees that may change concurrently; diffs them against layers |
 //! | [`store`] | I/O | combines the above: import, load, inspect, remove, prepare, garbage-collect |
 //! | [`layout`] | I/O | OCI layouts in directories and archives |
-//! | [`registry`] | I/O | pull and push; some submodules are pure |
 //! | [`permissions`] | I/O | directories and files that other users of the host cannot read |
 //! | [`builtin`] | I/O | images that the `orca` binary provides |
 //!
@@ -50,7 +48,6 @@ pub mod layout;
 pub mod manifest;
 pub mod permissions;
 pub mod reference;
-pub mod registry;
 mod rfc3339;
 pub mod rootfs;
 pub mod snapshot;

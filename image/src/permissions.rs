@@ -75,12 +75,4 @@ mod tests {
         assert_eq!(mode(&log), 0o600);
         restrict_to_owner(&dir.path().join("missing")).unwrap();
     }
-
-    #[test]
-    fn registry_directory_is_private() {
-        let dir = tempfile::tempdir().unwrap();
-        fs::set_permissions(dir.path(), Permissions::from_mode(0o755)).unwrap();
-        crate::registry::server::hosted::Registry::open(dir.path()).unwrap();
-        assert_eq!(mode(dir.path()), 0o700);
-    }
 }

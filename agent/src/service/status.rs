@@ -50,8 +50,8 @@ fn image_code(error: &image::Error) -> Code {
     }
 }
 
-fn registry_code(error: &image::registry::Error) -> Code {
-    use image::registry::Error as E;
+fn registry_code(error: &registry::Error) -> Code {
+    use registry::Error as E;
     match error {
         E::Image(error) => image_code(error),
         E::ManifestUnknown { .. } | E::NoLocalImage(_) => Code::NotFound,

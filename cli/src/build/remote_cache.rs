@@ -10,8 +10,8 @@ use api::image::{BuildCacheExport, SaveRequest, TagRequest};
 use api::node::RemoveImageRequest;
 use image::layout::{Layout, LayoutRef};
 use image::manifest::{DOCUMENT_LIMIT, Descriptor, Index, Manifest, NESTING_LIMIT, Platform};
-use image::registry::{Registries, RemoteRef};
 use image::{Digest, Reference};
+use registry::{Registries, RemoteRef};
 
 use super::context::spool;
 use super::output::{Output, Sink};

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use ::registry::{InsecureRegistry, Registries};
 use api::image::build_input::Input;
 use api::image::build_output::Output as BuildEvent;
 use api::image::build_session_request::What;
@@ -11,7 +12,6 @@ use api::image::{
     BuildDigests, BuildDone, BuildFiles, BuildInput, BuildSessionRequest, BuildStart, GetRegistriesRequest,
 };
 use image::manifest::Platform;
-use image::registry::{InsecureRegistry, Registries};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use ::registry::artifact::{ArtifactLayer, ArtifactType, NewArtifact};
+use ::registry::{CopyEndpoint, Document, Registries, RemoteRef};
 use clap::Args;
 use compose_spec::publish::{FileReference, FileSummary, rewrite_references, summarize};
 use image::manifest::{Descriptor, MEDIA_INDEX};
-use image::registry::artifact::{ArtifactLayer, ArtifactType, NewArtifact};
-use image::registry::{CopyEndpoint, Document, Registries, RemoteRef};
 use image::{Digest, Reference};
 use serde_json::json;
 

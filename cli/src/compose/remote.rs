@@ -11,11 +11,11 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{LazyLock, Mutex, PoisonError};
 
+use ::registry::artifact::{ArtifactLayer, ArtifactManifest};
 use compose_spec::Project;
 use compose_spec::node::Node;
 use compose_spec::publish::{rewrite_references, summarize};
 use image::Reference;
-use image::registry::artifact::{ArtifactLayer, ArtifactManifest};
 
 use super::git;
 use crate::error::{Error, Result};

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use image::registry::{InsecureRegistry, Proxies, Settings, endpoint};
+use registry::{InsecureRegistry, Proxies, Settings, endpoint};
 
 use crate::error::{Error, Result};
 
@@ -66,10 +66,10 @@ impl RegistryArgs {
     }
 }
 
-fn invalid_flag<'a>(flag: &'static str, value: &'a str) -> impl FnOnce(image::registry::Error) -> Error + 'a {
+fn invalid_flag<'a>(flag: &'static str, value: &'a str) -> impl FnOnce(registry::Error) -> Error + 'a {
     move |error| {
         let reason = match error {
-            image::registry::Error::InvalidSetting { reason, .. } => reason.to_owned(),
+            registry::Error::InvalidSetting { reason, .. } => reason.to_owned(),
             other => other.to_string(),
         };
         Error::Flag { flag, value: value.to_owned(), reason }

@@ -11,7 +11,7 @@ use agent::service::{ImagesService, NodeParts, NodeService};
 use agent::{Agent, AgentConfig, BRIDGE_SUBNET, Logging, UsernsConfig};
 use futures::TryStreamExt;
 use image::Unpacker;
-use image::registry::Settings;
+use registry::Settings;
 use shim::SealedBinary;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, mpsc, watch};

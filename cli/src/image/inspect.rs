@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ::image::Reference;
 use ::image::manifest::{ImageConfig, Manifest, Platform};
-use ::image::registry::{InsecureRegistry, RemoteRef};
+use ::registry::{InsecureRegistry, RemoteRef};
 use api::node::{Image, InspectImageRequest};
 use clap::Args;
 use model::Timestamp;

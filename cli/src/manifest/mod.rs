@@ -4,10 +4,10 @@
 mod list;
 mod store;
 
+use ::registry::{CopyEndpoint, Document, InsecureRegistry, Registries, RemoteRef};
 use clap::{Args, Subcommand};
 use image::manifest::Descriptor;
 use image::reference::CLUSTER_DOMAIN;
-use image::registry::{CopyEndpoint, Document, InsecureRegistry, Registries, RemoteRef};
 use image::{Digest, Reference};
 use serde_json::{Value, json};
 

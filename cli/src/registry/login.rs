@@ -4,8 +4,8 @@ use std::io::{BufRead, Read};
 
 use api::image::LoginRequest;
 use clap::Args;
-use image::registry::Credentials;
-use image::registry::login::LogoutResult;
+use registry::Credentials;
+use registry::login::LogoutResult;
 
 use super::{logins, to_proto};
 use crate::client::{Client, DaemonTarget};

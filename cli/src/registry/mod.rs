@@ -17,9 +17,9 @@ use std::time::Duration;
 
 use api::image::Credentials;
 use image::Reference;
-use image::registry::credentials::DockerConfig;
-use image::registry::login::CredentialStore;
-use image::registry::{InsecureRegistry, Proxies, Registries, Settings};
+use registry::credentials::DockerConfig;
+use registry::login::CredentialStore;
+use registry::{InsecureRegistry, Proxies, Registries, Settings};
 
 pub use login::{LoginArgs, LogoutArgs, login, logout};
 pub use pin_digest::{ResolveImage, display_name, pin_image, pin_images, pull_private};
@@ -37,8 +37,8 @@ use crate::error::{Error, Result};
 /// How long to wait for a registry that sends no data.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-impl From<image::registry::Error> for Error {
-    fn from(error: image::registry::Error) -> Self {
+impl From<registry::Error> for Error {
+    fn from(error: registry::Error) -> Self {
         Self::Registry(error.to_string())
     }
 }
@@ -83,7 +83,7 @@ const AUTH_CONFIG_ENV: &str = "DOCKER_AUTH_CONFIG";
 
 /// Returns the user's credentials for the registry of `reference`. Returns `None` for anonymous access, including when
 /// there is no configuration directory.
-pub fn lookup_credentials(reference: &Reference) -> Result<Option<image::registry::Credentials>> {
+pub fn lookup_credentials(reference: &Reference) -> Result<Option<registry::Credentials>> {
     let given = std::env::var(AUTH_CONFIG_ENV).unwrap_or_default();
     if let Some(credentials) =
         DockerConfig::parse(AUTH_CONFIG_ENV, given.as_bytes())?.inline_credentials(reference.domain())
@@ -99,12 +99,12 @@ pub fn credentials(reference: &Reference) -> Result<Option<Credentials>> {
     Ok(lookup_credentials(reference)?.map(to_proto))
 }
 
-fn to_proto(credentials: image::registry::Credentials) -> Credentials {
+fn to_proto(credentials: registry::Credentials) -> Credentials {
     match credentials {
-        image::registry::Credentials::Password { username, password } => {
+        registry::Credentials::Password { username, password } => {
             Credentials { username, password, identity_token: None }
         }
-        image::registry::Credentials::IdentityToken(token) => {
+        registry::Credentials::IdentityToken(token) => {
             Credentials { identity_token: Some(token), ..Credentials::default() }
         }
     }

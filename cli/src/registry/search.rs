@@ -1,7 +1,7 @@
 //! `orca search`.
 
 use clap::Args;
-use image::registry::{InsecureRegistry, SearchResult};
+use registry::{InsecureRegistry, SearchResult};
 use serde_json::json;
 use template::Value;
 
@@ -44,7 +44,7 @@ pub async fn search(args: SearchArgs) -> Result<()> {
     let filters = Filters::parse(&args.filter, KEYS)?;
     let reference = parse(&args.term)?;
     let insecure = args.insecure.then(|| InsecureRegistry::Host(reference.domain().to_ascii_lowercase()));
-    let location = image::registry::RemoteRef { credentials: lookup_credentials(&reference)?, reference };
+    let location = registry::RemoteRef { credentials: lookup_credentials(&reference)?, reference };
     let limit = usize::try_from(args.limit).unwrap_or(usize::MAX);
     let mut found = direct_client(insecure.into_iter().collect()).search(&location, limit).await?;
     let official = filters.bool_value("is-official")?;

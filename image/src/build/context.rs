@@ -9,8 +9,8 @@ use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 
 use super::files::{FileInfo, FileTree};
-use super::spool::Spool;
 use crate::archive::Kind;
+use crate::content::Spool;
 use crate::digest::{Digest, Hasher};
 use crate::error::{Error, Result};
 use crate::snapshot::components;

@@ -4,7 +4,6 @@
 //! - [`Context`]: the client's build context, held as metadata until content is needed
 //! - [`select`]: selects the sources of a COPY
 //! - [`write`]: writes the resulting layer
-//! - [`Spool`]: temporary storage for received files
 //! - [`chmod`]: `--chmod` modes
 //! - [`CacheKey`]: the cache key of a step
 //! - [`inline_cache`]: cache keys embedded in images
@@ -17,7 +16,6 @@ mod files;
 pub mod inline_cache;
 mod redact;
 mod select;
-mod spool;
 #[cfg(test)]
 mod tests;
 mod write;
@@ -29,5 +27,4 @@ pub use context::{Context, ContextEntry, ContextKind, ContextLimits};
 pub use files::{FileInfo, FileTree, dir_exists, resolve};
 pub use redact::redact_url;
 pub use select::{Selection, SourceItem, select, select_path};
-pub use spool::Spool;
 pub use write::{CopyOptions, InlineFile, create_dirs, pack_trees, write};

@@ -10,11 +10,11 @@ use tokio::sync::watch;
 use crate::digest::Digest;
 
 /// A blob that is still being written. Its content is unverified until it is complete.
-pub(crate) struct InFlightBlob {
+pub struct InFlightBlob {
     /// The partially written file.
-    pub(crate) file: File,
+    pub file: File,
     /// Expected final size, in bytes.
-    pub(crate) size: u64,
+    pub size: u64,
     written: watch::Sender<u64>,
 }
 
@@ -25,7 +25,7 @@ impl InFlightBlob {
     }
 
     /// Waits until at least `bytes` bytes are written. Returns `None` if there is no progress within the timeout.
-    pub(crate) async fn wait_for(&self, bytes: u64, timeout: Duration) -> Option<()> {
+    pub async fn wait_for(&self, bytes: u64, timeout: Duration) -> Option<()> {
         let mut written = self.written.subscribe();
         while *written.borrow_and_update() < bytes {
             // `changed` fails only if the sender is dropped, and `self` owns the sender.

@@ -7,6 +7,7 @@ mod disk_reserve;
 mod in_flight;
 mod ingest;
 mod reader;
+mod spool;
 #[cfg(test)]
 mod tests;
 mod writeback;
@@ -18,10 +19,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 pub(crate) use disk_reserve::DiskBudget;
+pub use in_flight::InFlightBlob;
 pub(crate) use ingest::{Ingested, compute_diff, ingest};
 pub(crate) use reader::VerifiedReader;
+pub use spool::Spool;
 
-use self::in_flight::{InFlightBlob, InFlightBlobs};
+use self::in_flight::InFlightBlobs;
 use self::writeback::Writeback;
 use crate::digest::{CHUNK_SIZE, Digest, Hasher};
 use crate::error::{Error, Result};
@@ -78,7 +81,7 @@ impl ContentStore {
 
     /// Returns a writer for a blob with a known digest and size. Other readers can access the partial content while it
     /// is written.
-    pub(crate) fn shared_writer(&self, digest: &Digest, size: u64) -> Result<BlobWriter> {
+    pub fn shared_writer(&self, digest: &Digest, size: u64) -> Result<BlobWriter> {
         let writer = self.writer()?;
         let path = &writer.staged.path;
         let file = File::open(path).map_err(|error| Error::io("open", path.display(), error))?;
@@ -86,7 +89,7 @@ impl ContentStore {
     }
 
     /// Returns the blob if it is currently being written.
-    pub(crate) fn get_in_flight(&self, digest: &Digest) -> Option<Arc<InFlightBlob>> {
+    pub fn get_in_flight(&self, digest: &Digest) -> Option<Arc<InFlightBlob>> {
         self.in_flight.get(digest)
     }
 
@@ -126,7 +129,7 @@ impl ContentStore {
     }
 
     /// Renames a staged blob into place and syncs the directory.
-    pub(crate) fn publish(&self, blob: StagedBlob) -> Result<()> {
+    pub fn publish(&self, blob: StagedBlob) -> Result<()> {
         let target = self.path(&blob.digest);
         fs::rename(&blob.staged.path, &target).map_err(|error| Error::io("rename", target.display(), error))?;
         sync_dir(&self.blobs)
@@ -164,7 +167,7 @@ impl ContentStore {
     ///
     /// # Errors
     /// Returns [`Error::NoSuchBlob`] or [`Error::Io`].
-    pub(crate) fn file(&self, digest: &Digest) -> Result<(File, u64)> {
+    pub fn file(&self, digest: &Digest) -> Result<(File, u64)> {
         self.open_file(digest)
     }
 
@@ -204,7 +207,7 @@ impl ContentStore {
 ///
 /// # Errors
 /// Returns [`Error::DigestMismatch`] or [`Error::SizeMismatch`].
-pub(crate) fn verify(what: &str, expected: &Digest, size: u64, digest: &Digest, actual: u64) -> Result<()> {
+pub fn verify(what: &str, expected: &Digest, size: u64, digest: &Digest, actual: u64) -> Result<()> {
     if digest != expected {
         return Err(Error::DigestMismatch { what: what.to_owned(), expected: *expected, actual: *digest });
     }
@@ -215,7 +218,7 @@ pub(crate) fn verify(what: &str, expected: &Digest, size: u64, digest: &Digest, 
 }
 
 /// Fsyncs the directory `dir`, so that its entries survive a crash.
-pub(crate) fn sync_dir(dir: &Path) -> Result<()> {
+pub fn sync_dir(dir: &Path) -> Result<()> {
     let handle = File::open(dir).map_err(|error| Error::io("open", dir.display(), error))?;
     handle.sync_all().map_err(|error| Error::io("sync", dir.display(), error))
 }
@@ -243,12 +246,12 @@ pub struct BlobWriter {
 }
 
 /// A complete blob in the staging directory that is not yet published.
-pub(crate) struct StagedBlob {
+pub struct StagedBlob {
     staged: StagingFile,
     /// Keeps the blob available to other readers until it is published.
     _in_flight: Option<Arc<InFlightBlob>>,
-    pub(crate) digest: Digest,
-    pub(crate) size: u64,
+    pub digest: Digest,
+    pub size: u64,
 }
 
 impl StagedBlob {
@@ -268,12 +271,12 @@ impl StagedBlob {
 
 impl BlobWriter {
     /// Returns the number of bytes written so far.
-    pub(crate) fn size(&self) -> u64 {
+    pub fn size(&self) -> u64 {
         self.hasher.size()
     }
 
     /// Syncs the content to disk and computes its digest.
-    pub(crate) fn finish(self) -> Result<StagedBlob> {
+    pub fn finish(self) -> Result<StagedBlob> {
         self.writeback.finish(&self.file).map_err(|error| Error::io("sync", self.staged.path.display(), error))?;
         let size = self.hasher.size();
         Ok(StagedBlob { staged: self.staged, _in_flight: self.in_flight, digest: self.hasher.finish(), size })

@@ -151,12 +151,12 @@ impl Layout {
         Ok(index.manifests)
     }
 
-    pub(crate) fn content(&self) -> &Arc<ContentStore> {
+    pub fn content(&self) -> &Arc<ContentStore> {
         &self.content
     }
 
     /// Reads and verifies the manifest, index or config that `descriptor` refers to.
-    pub(crate) fn document(&self, descriptor: &Descriptor) -> Result<Vec<u8>> {
+    pub fn document(&self, descriptor: &Descriptor) -> Result<Vec<u8>> {
         let bytes = self.content.read(&descriptor.digest, DOCUMENT_LIMIT).map_err(|error| match error {
             Error::NoSuchBlob(digest) => {
                 let platform =
@@ -174,7 +174,7 @@ impl Layout {
 
     /// Adds an image to `index.json` under `label`, replacing any image with that name. The image's content must
     /// already be in the layout.
-    pub(crate) fn tag(&self, image: Descriptor, label: Option<&LayoutRef>) -> Result<()> {
+    pub fn tag(&self, image: Descriptor, label: Option<&LayoutRef>) -> Result<()> {
         self.add_to_index(image, label);
         for (name, document) in [("oci-layout", &marker()), ("index.json", &*self.locked())] {
             let staged = self.dir.join(format!(".{name}-{}", std::process::id()));

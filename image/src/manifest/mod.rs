@@ -236,17 +236,17 @@ impl Shape {
 
 /// The descriptors that a manifest or index references.
 #[derive(Deserialize)]
-pub(crate) struct References {
-    pub(crate) config: Option<Descriptor>,
+pub struct References {
+    pub config: Option<Descriptor>,
     #[serde(default)]
-    pub(crate) layers: Vec<Descriptor>,
+    pub layers: Vec<Descriptor>,
     #[serde(default)]
-    pub(crate) manifests: Vec<Descriptor>,
+    pub manifests: Vec<Descriptor>,
 }
 
 impl References {
     /// Returns the config and layers, but not the child manifests.
-    pub(crate) fn blobs(&self) -> impl Iterator<Item = &Descriptor> {
+    pub fn blobs(&self) -> impl Iterator<Item = &Descriptor> {
         self.config.iter().chain(&self.layers)
     }
 }
@@ -290,11 +290,27 @@ impl ImageConfig {
 }
 
 /// Parses JSON. `what` names the document in the error.
-pub(crate) fn parse_json<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Result<T> {
+pub fn parse_json<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Result<T> {
     serde_json::from_slice(bytes).map_err(|error| Error::document(what, error))
 }
 
 /// Serializes `value` as JSON. `what` names the document in the error.
-pub(crate) fn to_json<T: Serialize>(what: &str, value: &T) -> Result<Vec<u8>> {
+pub fn to_json<T: Serialize>(what: &str, value: &T) -> Result<Vec<u8>> {
     serde_json::to_vec(value).map_err(|error| Error::document(what, error))
+}
+
+/// Returns the media type that a manifest or index declares. Falls back to the OCI manifest or index type.
+pub fn declared_media_type(bytes: &[u8]) -> String {
+    #[derive(serde::Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Typed {
+        media_type: Option<String>,
+        manifests: Option<serde::de::IgnoredAny>,
+    }
+    let typed = serde_json::from_slice::<Typed>(bytes).ok();
+    let is_index = typed.as_ref().is_some_and(|typed| typed.manifests.is_some());
+    let declared =
+        typed.and_then(|typed| typed.media_type).filter(|declared| !declared.is_empty() && declared.len() < 256);
+    let default = if is_index { MEDIA_INDEX } else { MEDIA_MANIFEST };
+    declared.unwrap_or_else(|| default.to_owned())
 }

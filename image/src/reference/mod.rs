@@ -160,12 +160,12 @@ fn parse_digest(text: &str) -> Result<Digest, &'static str> {
 }
 
 /// Returns whether `text` is a valid repository path within a registry.
-pub(crate) fn is_repository(text: &str) -> bool {
+pub fn is_repository(text: &str) -> bool {
     text.len() <= PATH_LIMIT && grammar::is_path(text)
 }
 
 /// Returns whether `text` is a valid tag.
-pub(crate) fn is_tag(text: &str) -> bool {
+pub fn is_tag(text: &str) -> bool {
     grammar::is_tag(text)
 }
 

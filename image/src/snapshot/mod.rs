@@ -19,7 +19,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex, PoisonError};
 
 pub use child::unpack_main;
-pub(crate) use remove::{remove_at, remove_tree};
+pub(crate) use remove::remove_at;
+pub use remove::remove_tree;
 pub(crate) use safe_path::{c_string, components};
 #[cfg(test)]
 pub(crate) use unpack::unpack_layer as unpack_in_process;

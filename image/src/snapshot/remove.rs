@@ -13,7 +13,7 @@ use crate::error::{Error, Result};
 const MAX_OPEN: usize = 32;
 
 /// Removes the directory `path` and its contents. Succeeds if the directory does not exist.
-pub(crate) fn remove_tree(path: &Path) -> Result<()> {
+pub fn remove_tree(path: &Path) -> Result<()> {
     let name = CString::new(path.as_os_str().as_encoded_bytes())
         .map_err(|error| Error::io("remove", path.display(), std::io::Error::other(error)))?;
     remove_at(CWD, &name).map_err(|error| Error::io("remove", path.display(), error))

@@ -19,7 +19,7 @@ impl Store {
     ///
     /// # Errors
     /// Returns the errors of [`Store::get`], or [`Error::Io`].
-    pub(crate) fn compress(&self, id: &Digest) -> Result<()> {
+    pub fn compress(&self, id: &Digest) -> Result<()> {
         let (mut image, descriptor, _bytes) = self.get_with_manifest(&id.to_string())?;
         if !image.manifest.layers.iter().any(Descriptor::is_plain_layer) {
             return Ok(());

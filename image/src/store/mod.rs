@@ -39,9 +39,8 @@ pub use import::ImportOptions;
 pub use inspect::{ImageDetails, ImageMetadata, ImageSummary, RootFsDetails};
 pub use lease::Lease;
 pub use load::LoadedImage;
-pub(crate) use multi_platform::ManifestNode;
-pub(crate) use pull::PulledImage;
-pub use pull::{LayerInfo, TagInfo};
+pub use multi_platform::ManifestNode;
+pub use pull::{LayerInfo, PulledImage, TagInfo};
 pub use remove::PruneReport;
 
 use crate::archive::Limits;

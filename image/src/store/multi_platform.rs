@@ -14,15 +14,15 @@ use crate::manifest::{
 use crate::reference::{CLUSTER_DOMAIN, Reference};
 
 /// A stored manifest or index, with the content that it references.
-pub(crate) struct ManifestNode {
-    pub(crate) digest: Digest,
-    pub(crate) bytes: Vec<u8>,
-    pub(crate) references: References,
+pub struct ManifestNode {
+    pub digest: Digest,
+    pub bytes: Vec<u8>,
+    pub references: References,
 }
 
 impl ManifestNode {
     /// Returns the digests of the blobs that this document references, and the document's own digest.
-    pub(crate) fn digests(&self) -> impl Iterator<Item = Digest> + '_ {
+    pub fn digests(&self) -> impl Iterator<Item = Digest> + '_ {
         self.references.blobs().map(|blob| blob.digest).chain([self.digest])
     }
 }
@@ -36,7 +36,7 @@ impl Store {
 
     /// Returns `root` and all manifests and indexes reachable from it. Children come before their parent, so `root` is
     /// last.
-    pub(crate) fn manifest_tree(&self, root: &Digest) -> Result<Vec<ManifestNode>> {
+    pub fn manifest_tree(&self, root: &Digest) -> Result<Vec<ManifestNode>> {
         let mut nodes = Vec::new();
         self.walk_manifests(root, 0, &mut BTreeSet::new(), &mut nodes)?;
         Ok(nodes)
@@ -66,7 +66,7 @@ impl Store {
     }
 
     /// Returns the digest of the index that the name `text` resolves to, if the store retains all of its platforms.
-    pub(crate) fn index_digest(&self, text: &str) -> Option<Digest> {
+    pub fn index_digest(&self, text: &str) -> Option<Digest> {
         let root = self.lock_catalog().top_digest(text)?;
         Index::parse("the index", &self.document(&root)?).ok().map(|_| root)
     }

@@ -34,15 +34,15 @@ pub struct TagInfo {
 }
 
 /// A fully downloaded image that is ready to be added to the catalog.
-pub(crate) struct PulledImage<'a> {
-    pub(crate) image: &'a Image,
-    pub(crate) manifest: &'a Descriptor,
+pub struct PulledImage<'a> {
+    pub image: &'a Image,
+    pub manifest: &'a Descriptor,
     /// Uncompressed size of each layer in bytes, bottom first.
-    pub(crate) sizes: Vec<u64>,
+    pub sizes: Vec<u64>,
     /// The reference as requested, with its tag or digest.
-    pub(crate) name: &'a Reference,
+    pub name: &'a Reference,
     /// The digest of the manifest or index that `name` resolves to in its registry.
-    pub(crate) digest: Digest,
+    pub digest: Digest,
 }
 
 impl Store {
@@ -51,7 +51,7 @@ impl Store {
     /// # Errors
     /// Returns [`Error::DigestMismatch`], [`Error::SizeMismatch`], [`Error::InvalidDocument`] or [`Error::Io`]. Nothing
     /// is stored on error.
-    pub(crate) fn ingest_layer(&self, source: impl Read, expected: &Descriptor) -> Result<LayerInfo> {
+    pub fn ingest_layer(&self, source: impl Read, expected: &Descriptor) -> Result<LayerInfo> {
         let layer = ingest(&self.content, source, self.limits.bytes)?;
         let what = format!("layer {}", expected.digest);
         verify(&what, &expected.digest, expected.size, &layer.blob.digest, layer.blob.size)?;
@@ -66,13 +66,13 @@ impl Store {
     /// # Errors
     /// Returns [`Error::DigestMismatch`], [`Error::SizeMismatch`], [`Error::LimitExceeded`] or [`Error::Io`]. Nothing
     /// is stored on error.
-    pub(crate) fn ingest_blob(&self, source: impl Read, expected: &Descriptor) -> Result<()> {
+    pub fn ingest_blob(&self, source: impl Read, expected: &Descriptor) -> Result<()> {
         self.content.put_shared(LimitedReader::new(source, self.limits.bytes, "bytes"), &expected.digest, expected.size)
     }
 
     /// Returns an iterator that unpacks one downloaded layer per step, bottom first. Each step verifies the layer's
     /// diff ID and yields its uncompressed size. Do not continue after an error.
-    pub(crate) fn unpack_pulled_layers(&self, image: &Image, unpacker: &Unpacker) -> impl Iterator<Item = Result<u64>> {
+    pub fn unpack_pulled_layers(&self, image: &Image, unpacker: &Unpacker) -> impl Iterator<Item = Result<u64>> {
         let layers = image.manifest.layers.iter().zip(&image.config.rootfs.diff_ids);
         self.unpack_layers(image, unpacker).zip(layers).map(|(unpacked, (blob, diff_id))| {
             if let Some(unpacked) = unpacked? {
@@ -88,7 +88,7 @@ impl Store {
 
     /// Returns whether the layer `blob` is already stored. A blob left over from an interrupted pull is verified, and
     /// counts as missing if it is corrupt.
-    pub(crate) fn has_layer(&self, blob: &Descriptor) -> bool {
+    pub fn has_layer(&self, blob: &Descriptor) -> bool {
         let is_intact = |source| self.recorded_layer(blob).is_some() || drain(source).is_ok();
         self.content.open_verified(&blob.digest, blob.size).is_ok_and(is_intact)
     }
@@ -97,7 +97,7 @@ impl Store {
     ///
     /// # Errors
     /// Returns [`Error::Io`], or an error if the layer is corrupt.
-    pub(crate) fn layer_info(&self, blob: &Descriptor) -> Result<Option<LayerInfo>> {
+    pub fn layer_info(&self, blob: &Descriptor) -> Result<Option<LayerInfo>> {
         if !self.content.contains(&blob.digest) {
             return Ok(None);
         }
@@ -121,32 +121,32 @@ impl Store {
     }
 
     /// Returns the content store. Blobs added to it need a [`Lease`](super::Lease) until an image references them.
-    pub(crate) fn content(&self) -> &Arc<ContentStore> {
+    pub fn content(&self) -> &Arc<ContentStore> {
         &self.content
     }
 
     /// Returns whether the blob `digest` is stored.
-    pub(crate) fn has_blob(&self, digest: &Digest) -> bool {
+    pub fn has_blob(&self, digest: &Digest) -> bool {
         self.content.contains(digest)
     }
 
     /// Returns the manifest, index or config `digest`, if it is stored and intact.
-    pub(crate) fn document(&self, digest: &Digest) -> Option<Vec<u8>> {
+    pub fn document(&self, digest: &Digest) -> Option<Vec<u8>> {
         self.content.read(digest, DOCUMENT_LIMIT).ok()
     }
 
     /// Stores a manifest, index or config and returns its digest.
-    pub(crate) fn put_document(&self, bytes: &[u8]) -> Result<Digest> {
+    pub fn put_document(&self, bytes: &[u8]) -> Result<Digest> {
         self.content.put(bytes)
     }
 
     /// Returns the uncompressed size of each layer of the image `id`, or `None` if there is no such image.
-    pub(crate) fn sizes_of(&self, id: &Digest) -> Option<Vec<u64>> {
+    pub fn sizes_of(&self, id: &Digest) -> Option<Vec<u64>> {
         self.lock_catalog().get(id).map(|record| record.layer_sizes.clone())
     }
 
     /// Resolves an image name to an image ID.
-    pub(crate) fn resolve(&self, text: &str) -> Option<Digest> {
+    pub fn resolve(&self, text: &str) -> Option<Digest> {
         self.lock_catalog().by_name(text)
     }
 
@@ -221,7 +221,7 @@ impl Store {
 
     /// Adds a pulled image to the catalog and tags it at time `now`. Returns whether the name is new or previously
     /// resolved to another image.
-    pub(crate) fn add_pulled(&self, pulled: PulledImage<'_>, now: i64) -> Result<bool> {
+    pub fn add_pulled(&self, pulled: PulledImage<'_>, now: i64) -> Result<bool> {
         let _shared = self.gc_lock.read().unwrap_or_else(PoisonError::into_inner);
         let PulledImage { image, manifest, sizes, name, digest } = pulled;
         self.update_catalog(|catalog| {
@@ -236,7 +236,7 @@ impl Store {
     }
 
     /// Records that a registry has the image `id` as `name@digest`.
-    pub(crate) fn record_repo_digest(&self, name: &Reference, digest: Digest, id: &Digest) -> Result<()> {
+    pub fn record_repo_digest(&self, name: &Reference, digest: Digest, id: &Digest) -> Result<()> {
         self.update_catalog(|catalog| {
             catalog.add_digest(name, digest, id);
             Ok(())
@@ -247,20 +247,20 @@ impl Store {
     ///
     /// # Errors
     /// Returns the errors of [`Store::get`].
-    pub(crate) fn get_with_manifest(&self, text: &str) -> Result<(Image, Descriptor, Vec<u8>)> {
+    pub fn get_with_manifest(&self, text: &str) -> Result<(Image, Descriptor, Vec<u8>)> {
         let (id, record) = self.find(text)?;
         let bytes = self.content.read(&record.manifest.digest, DOCUMENT_LIMIT)?;
         Ok((self.read_image(id, &record)?, record.manifest, bytes))
     }
 
     /// Returns the local tags of `name`'s repository, in canonical form.
-    pub(crate) fn tags_of(&self, name: &Reference) -> Vec<String> {
+    pub fn tags_of(&self, name: &Reference) -> Vec<String> {
         self.lock_catalog().tags_of(&name.name()).into_iter().map(|(tag, _)| tag).collect()
     }
 
     /// Returns the repositories in the registry `domain` that are known to have had the layer `blob`, excluding
     /// `except`.
-    pub(crate) fn repositories_with(&self, domain: &str, blob: &Digest, except: &str) -> Vec<String> {
+    pub fn repositories_with(&self, domain: &str, blob: &Digest, except: &str) -> Vec<String> {
         let records: Vec<(Digest, ImageRecord)> =
             self.lock_catalog().images().map(|(id, record)| (*id, record.clone())).collect();
         let mut found: Vec<String> = Vec::new();
@@ -282,7 +282,7 @@ impl Store {
     ///
     /// # Errors
     /// Returns [`Error::NoSuchBlob`], [`Error::SizeMismatch`] or [`Error::Io`].
-    pub(crate) fn blob_reader(&self, blob: &Descriptor) -> Result<impl Read + use<>> {
+    pub fn blob_reader(&self, blob: &Descriptor) -> Result<impl Read + use<>> {
         self.content.open_verified(&blob.digest, blob.size)
     }
 }

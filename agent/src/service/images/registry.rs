@@ -5,8 +5,8 @@ use std::time::Duration;
 use api::image as wire;
 use image::manifest::Platform;
 use image::reference::DEFAULT_DOMAIN;
-use image::registry::{Credentials, Event, LayerState, PullRequest, PushRequest, Reporter, Resolved, TransferResult};
 use image::{Digest, Reference};
+use registry::{Credentials, Event, LayerState, PullRequest, PushRequest, Reporter, Resolved, TransferResult};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
@@ -103,9 +103,9 @@ pub async fn get_registries(
     Ok(wire::GetRegistriesResponse {
         mirrors: settings.mirrors.iter().map(ToString::to_string).collect(),
         insecure: settings.insecure.iter().map(ToString::to_string).collect(),
-        http_proxy: image::registry::masked_proxy_env("HTTP_PROXY"),
-        https_proxy: image::registry::masked_proxy_env("HTTPS_PROXY"),
-        no_proxy: image::registry::masked_proxy_env("NO_PROXY"),
+        http_proxy: registry::masked_proxy_env("HTTP_PROXY"),
+        https_proxy: registry::masked_proxy_env("HTTPS_PROXY"),
+        no_proxy: registry::masked_proxy_env("NO_PROXY"),
     })
 }
 
@@ -212,7 +212,7 @@ fn stream_progress<F>(
     work: impl FnOnce(Reporter) -> F,
 ) -> ResponseStream<wire::Progress>
 where
-    F: Future<Output = image::registry::Result<()>> + Send + 'static,
+    F: Future<Output = registry::Result<()>> + Send + 'static,
 {
     let (events, mut updates) = mpsc::channel(CHANNEL_CAPACITY);
     let work = work(Reporter::new(events));

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use ::registry::Registries;
+use ::registry::server::LocalServer;
 use api::dispatcher::TunnelData;
 use api::image as wire;
 use api::image::images_server::{Images, ImagesServer};
-use image::registry::Registries;
-use image::registry::server::LocalServer;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 

@@ -55,7 +55,7 @@ async fn post(identity: Option<&Identity>, order: &SigningRequest) -> Result<Str
     let url = Url::parse(&order.url).map_err(|error| text(&error))?;
     let host = url.host_str().ok_or("the URL has no host")?.trim_matches(['[', ']']);
     let port = url.port_or_known_default().unwrap_or(443);
-    let found = image::registry::lookup(host).await.map_err(|error| text(&error))?;
+    let found = registry::lookup(host).await.map_err(|error| text(&error))?;
     let found: Vec<SocketAddr> = found.into_iter().map(|address| SocketAddr::new(address, port)).collect();
     let stream = TcpStream::connect(&found[..]).await.map_err(|error| text(&error))?;
     let config = match identity {

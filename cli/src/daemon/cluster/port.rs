@@ -79,7 +79,7 @@ pub async fn serve(mut clients: mpsc::Receiver<Client>, router: Router, images: 
 /// Serves the distribution API, which other nodes call over HTTP/1.1 with their registry client.
 fn serve_images(client: Client, images: Arc<PeerImageServer>) {
     let caller = client.connect_info();
-    tokio::spawn(image::registry::server::serve_connection(client, move |request| {
+    tokio::spawn(registry::server::serve_connection(client, move |request| {
         let (caller, images) = (caller.clone(), images.clone());
         async move { images.handle(&caller, request).await }
     }));

@@ -1,0 +1,144 @@
+//! Downloads files over HTTP for builds.
+
+use std::fs::File;
+use std::io::{Seek, Write};
+
+use http::header::{CONTENT_DISPOSITION, ETAG, LAST_MODIFIED};
+use http::{HeaderMap, HeaderName, Method, Response, StatusCode};
+use hyper::body::Incoming;
+use image::Digest;
+use image::Limits;
+use image::content::Spool;
+use url::Url;
+
+use super::endpoint::{authority, display_url};
+use super::http::{HttpClient, HttpRequest};
+use super::retry::with_retries;
+use super::{Error, Registries, RemoteRef, Result};
+
+/// The metadata of a remote file, from its HTTP response headers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WebFile {
+    /// The file name from `Content-Disposition`, or else the last URL segment. It never contains a slash.
+    pub name: String,
+    /// The strong `ETag`, if the server sent one. It identifies this version of the content.
+    pub version: Option<String>,
+    /// The `Last-Modified` time, in seconds since the Unix epoch.
+    pub modified: Option<i64>,
+}
+
+impl Registries {
+    /// Returns the metadata of the file at `url` without downloading its content.
+    pub async fn web_file(&self, url: &Url) -> Result<WebFile> {
+        let http = HttpClient::new(self.settings.clone());
+        with_retries(|| async { Ok(WebFile::from_headers(url, open(&http, url).await?.headers())) }).await
+    }
+
+    /// Downloads a blob from the repository of `remote` into the empty file `to`. The caller must verify the content.
+    pub async fn blob(&self, remote: &RemoteRef, digest: &Digest, to: &File) -> Result<()> {
+        let repository = self.repository_client(remote)?;
+        let fetch = with_retries(|| async {
+            let (url, response) = repository.blob(digest, 0).await?;
+            save_body(repository.http(), &url, response, to).await
+        });
+        fetch.await.map_err(|error| error.for_pull(&remote.reference))
+    }
+
+    /// Downloads `url` into the empty file `to`.
+    ///
+    /// # Errors
+    /// Fails if the request fails, or with [`Error::Image`] if the file exceeds the archive size limit.
+    pub async fn download(&self, url: &Url, to: &File) -> Result<WebFile> {
+        let http = HttpClient::new(self.settings.clone());
+        with_retries(|| async {
+            let response = open(&http, url).await?;
+            let file = WebFile::from_headers(url, response.headers());
+            save_body(&http, url, response, to).await?;
+            Ok(file)
+        })
+        .await
+    }
+}
+
+/// Writes a response body to `file`, replacing its contents.
+async fn save_body(http: &HttpClient, url: &Url, response: Response<Incoming>, mut file: &File) -> Result<()> {
+    let failed = |error| image::Error::io("store", display_url(url), error);
+    file.set_len(0).and_then(|()| file.rewind()).map_err(failed)?;
+    let mut to = Spool::new(file);
+    let (mut body, mut size, limit) = (response.into_body(), 0, Limits::default().bytes);
+    while let Some(chunk) = http.chunk(url, &mut body).await? {
+        size += chunk.len() as u64;
+        if size > limit {
+            return Err(image::Error::TooLarge { what: display_url(url), actual: size, limit }.into());
+        }
+        to.write_all(&chunk).map_err(failed)?;
+    }
+    Ok(())
+}
+
+async fn open(http: &HttpClient, url: &Url) -> Result<Response<Incoming>> {
+    let response = http.get(&HttpRequest::new(Method::GET, url.clone(), false)).await?;
+    match response.status() {
+        StatusCode::OK => Ok(response),
+        // Any success status other than 200 means that the response lacks the complete file.
+        status if status.is_success() => {
+            Err(Error::Protocol { host: authority(url), reason: format!("unexpected status {status}") })
+        }
+        _ => Err(http.status_error("GET", url, response).await),
+    }
+}
+
+impl WebFile {
+    fn from_headers(url: &Url, headers: &HeaderMap) -> WebFile {
+        let text = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
+        let modified = text(LAST_MODIFIED).and_then(|text| httpdate::parse_http_date(text).ok());
+        let modified = modified.and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+        let header_name = text(CONTENT_DISPOSITION).and_then(file_name);
+        let last =
+            url.path_segments().and_then(Iterator::last).map(str::to_owned).filter(|name| is_safe_file_name(name));
+        WebFile {
+            name: header_name.or(last).unwrap_or_else(|| "download".to_owned()),
+            // A weak ETag does not guarantee identical bytes.
+            version: text(ETAG).filter(|tag| !tag.starts_with("W/")).map(str::to_owned),
+            modified: modified.and_then(|time| i64::try_from(time.as_secs()).ok()),
+        }
+    }
+}
+
+/// Returns the file name in `attachment; filename="NAME"` (RFC 6266).
+fn file_name(value: &str) -> Option<String> {
+    let name = value.split(';').find_map(|part| part.trim().strip_prefix("filename="))?;
+    Some(name.trim_matches('"').to_owned()).filter(|name| is_safe_file_name(name))
+}
+
+fn is_safe_file_name(name: &str) -> bool {
+    !matches!(name, "" | "." | "..") && name.len() < 256 && !name.contains(|c: char| c == '/' || c.is_control())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn file_names_never_contain_paths() {
+        let named = |url: &str, disposition: &str| {
+            let headers = HeaderMap::from_iter([(CONTENT_DISPOSITION, disposition.parse().unwrap())]);
+            WebFile::from_headers(&Url::parse(url).unwrap(), &headers).name
+        };
+        assert_eq!(named("https://h/a/b.tar.gz?x=/y", ""), "b.tar.gz");
+        assert_eq!(named("https://h/get?id=1", "attachment; filename=\"tool.deb\""), "tool.deb");
+        assert_eq!(named("https://h/x", "attachment; filename=../../etc/passwd"), "x");
+        assert_eq!((named("https://h/", ""), named("https://h/..", "")), ("download".into(), "download".into()));
+    }
+
+    #[test]
+    fn only_strong_etags_identify_content() {
+        let url = Url::parse("https://h/x").unwrap();
+        let of = |tag: &str| {
+            let time = (LAST_MODIFIED, "Wed, 21 Oct 2015 07:28:00 GMT".parse().unwrap());
+            WebFile::from_headers(&url, &HeaderMap::from_iter([(ETAG, tag.parse().unwrap()), time]))
+        };
+        assert_eq!((of("\"a\"").version.as_deref(), of("W/\"a\"").version), (Some("\"a\""), None));
+        assert_eq!(of("x").modified, Some(1_445_412_480));
+    }
+}

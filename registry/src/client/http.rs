@@ -1,0 +1,367 @@
+//! The HTTP client for registries: HTTP/1.1 over TCP or TLS, with timeouts and response size limits.
+
+use std::collections::HashMap;
+use std::error::Error as StdError;
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use http::header::{AUTHORIZATION, LOCATION, PROXY_AUTHORIZATION, RETRY_AFTER, USER_AGENT, WWW_AUTHENTICATE};
+use http::{HeaderMap, HeaderName, Method, Request, Response, StatusCode};
+use http_body_util::BodyExt;
+use hyper::body::{Bytes, Frame, Incoming};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioExecutor;
+use url::Url;
+
+use super::dns::{DnsResolver, is_private};
+use super::endpoint::{authority, display_url, redirect};
+use super::proxy::{Connector, Proxies, TunnelDialer};
+use super::search::MinimumRate;
+use super::throughput::RateMeter;
+use super::{Error, Result, Settings, backoff, endpoint, error_body, tls};
+use crate::body::{Body, empty, full};
+
+type Https = Client<HttpsConnector<Connector>, Body>;
+
+/// Timeout for connecting to a registry.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for connecting to another node of the cluster.
+const NODE_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum number of redirects to follow.
+const MAX_REDIRECTS: usize = 8;
+/// Maximum size of an error, token or tag list response, in bytes.
+pub const MAX_RESPONSE_BYTES: u64 = 1 << 20;
+
+/// The error message for a redirect from a public server to a private address.
+pub const PRIVATE_REDIRECT: &str = "a public server may not redirect to a private address; a registry that stores layers on a private network must itself have a private address";
+
+/// The HTTP client for one pull, push or login. It reuses connections between requests.
+pub struct HttpClient {
+    settings: Arc<Settings>,
+    resolver: DnsResolver,
+    /// Clients keyed by host, whether the host may be insecure, and whether only public addresses are allowed.
+    clients: Mutex<HashMap<(String, bool, bool), Https>>,
+    /// The transport to a cluster node, or `None` if this client talks to registries.
+    node: Option<NodeTransport>,
+    meter: Option<RateMeter>,
+}
+
+/// The transport to another node of the cluster.
+enum NodeTransport {
+    /// A direct connection to the node's port, with the TLS config for that node.
+    Direct(Arc<rustls::ClientConfig>),
+    /// A tunnel through other nodes.
+    Tunnel(TunnelDialer),
+}
+
+/// Response extension: the `host[:port]` that responded, if a redirect left the origin of the request.
+#[derive(Clone)]
+struct RedirectedTo(String);
+
+/// A request that can be sent again. It is not `Debug` because it holds credentials.
+#[derive(Clone)]
+pub struct HttpRequest {
+    pub method: Method,
+    pub url: Url,
+    pub headers: Vec<(HeaderName, String)>,
+    pub authorization: Option<String>,
+    /// Whether the host may be used without verified TLS.
+    pub insecure: bool,
+    /// Whether a public server directed the client here, so that only public addresses are allowed.
+    pub public_only: bool,
+}
+
+impl HttpRequest {
+    /// Creates a request without headers.
+    pub fn new(method: Method, url: Url, insecure: bool) -> HttpRequest {
+        HttpRequest { method, url, headers: Vec::new(), authorization: None, insecure, public_only: false }
+    }
+
+    /// Adds a header.
+    #[must_use]
+    pub fn header(mut self, name: HeaderName, value: impl Into<String>) -> HttpRequest {
+        self.headers.push((name, value.into()));
+        self
+    }
+
+    fn request(&self, body: Body) -> Result<Request<Body>> {
+        let mut request = Request::builder().method(self.method.clone()).uri(self.url.as_str());
+        request = request.header(USER_AGENT, concat!("orca/", env!("CARGO_PKG_VERSION")));
+        for (name, value) in &self.headers {
+            request = request.header(name, value);
+        }
+        if let Some(authorization) = &self.authorization {
+            let mut value = http::HeaderValue::from_str(authorization).map_err(|_| Error::InvalidSetting {
+                text: "credentials".into(),
+                reason: "contain a control character",
+            })?;
+            value.set_sensitive(true);
+            request = request.header(AUTHORIZATION, value);
+        }
+        request.body(body).map_err(|_| Error::InvalidSetting {
+            text: display_url(&self.url),
+            reason: "cannot build an HTTP request for this URL",
+        })
+    }
+}
+
+impl HttpClient {
+    pub fn new(settings: Arc<Settings>) -> HttpClient {
+        HttpClient { settings, resolver: DnsResolver::default(), clients: Mutex::default(), node: None, meter: None }
+    }
+
+    /// Creates a client for the cluster node that `config` authenticates. It does not use proxies.
+    pub fn for_node(settings: Arc<Settings>, config: Arc<rustls::ClientConfig>) -> HttpClient {
+        HttpClient { node: Some(NodeTransport::Direct(config)), ..HttpClient::new(settings) }
+    }
+
+    /// Creates a client for the node that `dialer` connects to.
+    pub fn via_tunnel(settings: Arc<Settings>, dialer: TunnelDialer) -> HttpClient {
+        HttpClient { node: Some(NodeTransport::Tunnel(dialer)), ..HttpClient::new(settings) }
+    }
+
+    /// Makes all requests fail with [`Error::TooSlow`] once responses have fallen behind `minimum`.
+    #[must_use]
+    pub fn with_minimum_rate(self, minimum: Option<MinimumRate>) -> HttpClient {
+        HttpClient { meter: minimum.map(RateMeter::new), ..self }
+    }
+
+    /// Returns whether responses have fallen behind the minimum rate.
+    pub fn is_too_slow(&self) -> bool {
+        self.meter.as_ref().is_some_and(RateMeter::is_exhausted)
+    }
+
+    async fn metered<T>(&self, url: &Url, work: impl Future<Output = T>, bytes: impl FnOnce(&T) -> usize) -> Result<T> {
+        match &self.meter {
+            Some(meter) => meter.measure(work, bytes).await.ok_or_else(|| Error::TooSlow { host: authority(url) }),
+            None => Ok(work.await),
+        }
+    }
+
+    pub fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    /// Sends a request without a body and follows redirects.
+    ///
+    /// Once a redirect leaves the origin of `call`, no `Authorization` is sent and `WWW-Authenticate` is removed from
+    /// the response, so no caller can mistake a third party's challenge for the registry's (containerd CVE-2020-15157).
+    /// Redirects and challenges of another node are ignored: a worker could use them to make this node send requests.
+    pub async fn get(&self, call: &HttpRequest) -> Result<Response<Incoming>> {
+        let (mut call, mut left_origin) = (call.clone(), false);
+        for _ in 0..MAX_REDIRECTS {
+            let mut response = self.with_timeout(&call, self.send(&call, empty())).await?;
+            if self.node.is_some() {
+                for name in [WWW_AUTHENTICATE, RETRY_AFTER] {
+                    response.headers_mut().remove(name);
+                }
+                return Ok(response);
+            }
+            if left_origin {
+                response.headers_mut().remove(WWW_AUTHENTICATE);
+                response.extensions_mut().insert(RedirectedTo(authority(&call.url)));
+            }
+            let location = response.headers().get(LOCATION).and_then(|value| value.to_str().ok());
+            let Some(location) = location.filter(|_| response.status().is_redirection()) else { return Ok(response) };
+            let next = redirect(&call.url, location, call.insecure);
+            let next = next.map_err(|reason| Error::Redirect { url: display_url(&call.url), reason })?;
+            if !next.same_origin {
+                call.public_only = self.check_redirect(&call.url, &next.url, call.public_only).await?;
+                (call.authorization, left_origin) = (None, true);
+                call.insecure = endpoint::may_be_insecure(&next.url, &self.settings.insecure);
+            }
+            call.url = next.url;
+        }
+        Err(Error::Redirect { url: display_url(&call.url), reason: "too many redirects" })
+    }
+
+    /// Checks a URL `to` that the server `from` supplied in a redirect, token realm or upload location. A public server
+    /// must not direct the client to a private address, because services there may trust this machine.
+    ///
+    /// Returns whether later requests are restricted to public addresses. Once `public` is set, the restriction
+    /// remains.
+    ///
+    /// # Errors
+    /// Returns [`Error::Redirect`] if `to` is a forbidden IP address. Host names are checked later, when they are
+    /// resolved.
+    pub async fn check_redirect(&self, from: &Url, to: &Url, public: bool) -> Result<bool> {
+        let public = public || self.is_public(from).await;
+        match public && endpoint::address(to).is_some_and(is_private) {
+            true => Err(Error::Redirect { url: display_url(from), reason: PRIVATE_REDIRECT }),
+            false => Ok(public),
+        }
+    }
+
+    /// Sends a request with a small body.
+    pub async fn post(&self, call: &HttpRequest, body: impl Into<Bytes>) -> Result<Response<Incoming>> {
+        self.with_timeout(call, self.send(call, full(body))).await
+    }
+
+    /// Sends a request without a response timeout. The caller must apply one.
+    pub async fn send(&self, call: &HttpRequest, body: Body) -> Result<Response<Incoming>> {
+        let client = self.client(call)?;
+        let mut request = call.request(body)?;
+        let proxies = self.node.is_none().then_some(&self.settings.proxies);
+        if let Some(value) = proxies.and_then(|proxies| proxies.authorization(request.uri())) {
+            request.headers_mut().insert(PROXY_AUTHORIZATION, value);
+        }
+        client.request(request).await.map_err(|error| classify_error(&call.url, &error))
+    }
+
+    async fn with_timeout<T>(&self, call: &HttpRequest, work: impl Future<Output = Result<T>>) -> Result<T> {
+        let timeout = self.settings.timeout.max(CONNECT_TIMEOUT);
+        let work = tokio::time::timeout(timeout, Box::pin(work));
+        self.metered(&call.url, work, |_| 0).await?.unwrap_or_else(|_| {
+            let (host, what) = (authority(&call.url), format!("the response to {} {}", call.method, call.url.path()));
+            Err(Error::Interrupted { host, what, reason: timeout_message(timeout) })
+        })
+    }
+
+    /// Returns whether a server has no private address, as far as local DNS can determine.
+    async fn is_public(&self, url: &Url) -> bool {
+        if let Some(address) = endpoint::address(url) {
+            return !is_private(address);
+        }
+        let found = self.resolver.clone().resolve(url.host_str().unwrap_or_default().to_owned()).await;
+        // Behind a proxy, the name may not resolve locally.
+        found.map_or(true, |mut addresses| !addresses.any(|address| is_private(address.ip())))
+    }
+
+    fn client(&self, call: &HttpRequest) -> Result<Https> {
+        let (host, insecure) = (authority(&call.url), call.insecure);
+        let key = (host.clone(), insecure, call.public_only);
+        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(client) = clients.get(&key) {
+            return Ok(client.clone());
+        }
+        let public = call.public_only && !self.settings.proxies.applies_to(&call.url);
+        let mut tcp = HttpConnector::new_with_resolver(self.resolver.with_public_only(public));
+        tcp.enforce_http(false);
+        tcp.set_nodelay(true);
+        let (config, proxies, timeout) = match &self.node {
+            Some(NodeTransport::Direct(config)) => {
+                (rustls::ClientConfig::clone(config), Proxies::default(), NODE_CONNECT_TIMEOUT)
+            }
+            // Connections through a tunnel do not use TLS.
+            Some(NodeTransport::Tunnel(_)) => (tls::config(&host, true, &[])?, Proxies::default(), CONNECT_TIMEOUT),
+            None => {
+                let config = tls::config(&host, insecure, &self.settings.certificates)?;
+                (config, self.settings.proxies.clone(), CONNECT_TIMEOUT)
+            }
+        };
+        tcp.set_connect_timeout(Some(timeout));
+        let connector = HttpsConnectorBuilder::new().with_tls_config(config).https_or_http().enable_http1();
+        let dialer = if let Some(NodeTransport::Tunnel(dialer)) = &self.node { Some(Arc::clone(dialer)) } else { None };
+        let connector = connector.wrap_connector(Connector { proxies, tcp, dialer });
+        let client = Client::builder(TokioExecutor::new()).build(connector);
+        clients.insert(key, Https::clone(&client));
+        Ok(client)
+    }
+
+    /// Returns the next chunk of a body, or `None` at its end. Fails if no data arrives within the timeout.
+    pub async fn chunk(&self, url: &Url, body: &mut Incoming) -> Result<Option<Bytes>> {
+        let interrupted =
+            |reason: String| Error::Interrupted { host: authority(url), what: "the response".to_owned(), reason };
+        loop {
+            let next = tokio::time::timeout(self.settings.timeout, body.frame());
+            let bytes = |next: &Result<Option<hyper::Result<Frame<Bytes>>>, _>| match next {
+                Ok(Some(Ok(frame))) => frame.data_ref().map_or(0, Bytes::len),
+                _ => 0,
+            };
+            match self.metered(url, next, bytes).await? {
+                Err(_) => return Err(interrupted(timeout_message(self.settings.timeout))),
+                Ok(None) => return Ok(None),
+                Ok(Some(Err(error))) => return Err(interrupted(error_chain(&error))),
+                // Trailers are not needed.
+                Ok(Some(Ok(frame))) => match frame.into_data() {
+                    Ok(data) => return Ok(Some(data)),
+                    Err(_) => continue,
+                },
+            }
+        }
+    }
+
+    /// Reads a whole body. Fails if it is larger than `limit` bytes.
+    pub async fn read(&self, url: &Url, mut body: Incoming, limit: u64, what: &str) -> Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        while let Some(chunk) = self.chunk(url, &mut body).await? {
+            let actual = bytes.len() as u64 + chunk.len() as u64;
+            if actual > limit {
+                return Err(image::Error::TooLarge { what: what.to_owned(), actual, limit }.into());
+            }
+            bytes.extend_from_slice(&chunk);
+        }
+        Ok(bytes)
+    }
+
+    /// Converts a response with an unexpected status into an error.
+    pub async fn status_error(&self, method: &'static str, url: &Url, response: Response<Incoming>) -> Error {
+        let status = response.status().as_u16();
+        if response.status() == StatusCode::UNAUTHORIZED
+            && let Some(RedirectedTo(target)) = response.extensions().get()
+        {
+            return Error::ForeignChallenge { host: authority(url), target: target.clone() };
+        }
+        let retry_after = retry_after(response.headers());
+        // Report the status even if the error body cannot be read.
+        let body =
+            self.read(url, response.into_body(), MAX_RESPONSE_BYTES, "the error response").await.unwrap_or_default();
+        Error::Status { method, url: display_url(url), status, message: error_body::message(&body), retry_after }
+    }
+}
+
+fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+    let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    backoff::retry_after(headers.get(RETRY_AFTER)?.to_str().ok()?, i64::try_from(now.as_secs()).unwrap_or(i64::MAX))
+}
+
+pub fn timeout_message(timeout: Duration) -> String {
+    format!("no data received for {} s", timeout.as_secs_f64())
+}
+
+/// Classifies a failed request as an untrusted certificate, missing TLS, a connection failure or an interrupted
+/// response.
+fn classify_error(url: &Url, error: &hyper_util::client::legacy::Error) -> Error {
+    let host = authority(url);
+    match tls_error(error) {
+        Some(rustls::Error::InvalidCertificate(reason)) => Error::Certificate { host, reason: format!("{reason}") },
+        Some(rustls::Error::InvalidMessage(_)) => Error::PlainHttp { host },
+        _ if error.is_connect() => Error::Connect { host, reason: error_chain(error) },
+        _ => Error::Interrupted { host, what: format!("the response to {}", url.path()), reason: error_chain(error) },
+    }
+}
+
+/// Finds the TLS error in an error's chain of causes.
+fn tls_error<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a rustls::Error> {
+    let mut next = Some(error);
+    while let Some(error) = next {
+        if let Some(found) = error.downcast_ref::<rustls::Error>() {
+            return Some(found);
+        }
+        // `io::Error::source` skips the wrapped error, so inspect it directly.
+        let inner = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
+        if let Some(found) = inner.and_then(|inner| tls_error(inner)) {
+            return Some(found);
+        }
+        next = error.source();
+    }
+    None
+}
+
+/// Formats an error and its causes on one line.
+fn error_chain(error: &(dyn StdError + 'static)) -> String {
+    let mut texts: Vec<String> = Vec::new();
+    let mut next = Some(error);
+    while let Some(error) = next {
+        let text = error.to_string();
+        // Some errors already include the message of their cause.
+        if texts.last().is_none_or(|last| !last.contains(&text)) {
+            texts.push(text);
+        }
+        next = error.source();
+    }
+    texts.join(": ")
+}

@@ -1,0 +1,121 @@
+//! Inspects remote images and searches registries, without pulling anything.
+
+use http::header::ACCEPT;
+use http::{Method, StatusCode};
+use image::Digest;
+use image::manifest::{Index, Manifest, NESTING_LIMIT, Platform};
+use image::reference::DEFAULT_DOMAIN;
+use serde::Deserialize;
+use url::Url;
+
+use super::endpoint::{authority, display_url};
+use super::http::{HttpClient, HttpRequest, MAX_RESPONSE_BYTES};
+use super::repository::Document;
+use super::retry::with_retries;
+use super::{Error, Registries, RemoteRef, Result};
+
+/// Base URL for searching Docker Hub.
+const DOCKER_HUB_INDEX: &str = "https://index.docker.io/";
+
+/// The manifest and config of an image in a registry.
+#[derive(Clone, Debug)]
+pub struct RemoteImage {
+    /// The digest that the reference resolves to, which may be that of an index.
+    pub digest: Digest,
+    /// The manifest for the requested platform.
+    pub manifest: Document,
+    /// The image's config.
+    pub config: Vec<u8>,
+}
+
+/// A repository in the search results.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct SearchResult {
+    pub name: String,
+    pub description: String,
+    pub star_count: u64,
+    /// Whether this is a Docker Official Image.
+    pub is_official: bool,
+}
+
+impl Registries {
+    /// Fetches the manifest and config of the image `remote` for `platform`, without storing them.
+    pub async fn remote_image(&self, remote: &RemoteRef, platform: &Platform) -> Result<RemoteImage> {
+        let name = remote.reference.clone().with_default_tag();
+        let mut document = self.manifest(remote).await?;
+        let digest = document.descriptor.digest;
+        let mut depth = 0;
+        while document.descriptor.is_index() && depth < NESTING_LIMIT {
+            let index = Index::parse(&name.familiar(), &document.bytes)?;
+            let chosen = index.pick(&name.familiar(), platform)?;
+            let reference = format!("{}@{}", name.name(), chosen.digest).parse()?;
+            document = self.manifest(&RemoteRef { reference, credentials: remote.credentials.clone() }).await?;
+            depth += 1;
+        }
+        let manifest = Manifest::parse(&name.familiar(), &document.bytes)?;
+        let config = self.document(remote, &manifest.config).await?;
+        Ok(RemoteImage { digest, manifest: document, config })
+    }
+
+    /// Searches the registry of `remote` for repositories whose name contains its path. Uses the registry's search API,
+    /// or else its catalog.
+    ///
+    /// # Errors
+    /// Fails if a request fails or the registry supports neither API.
+    pub async fn search(&self, remote: &RemoteRef, limit: usize) -> Result<Vec<SearchResult>> {
+        #[derive(Deserialize)]
+        struct Results {
+            results: Vec<SearchResult>,
+        }
+        let domain = remote.reference.domain();
+        // Parsing adds `library/` to a single word, but that prefix is not part of the search term.
+        let term = remote.reference.path();
+        let term = if domain == DEFAULT_DOMAIN { term.strip_prefix("library/").unwrap_or(term) } else { term };
+        let repository = self.repository_client(remote)?;
+        let base = match domain {
+            DEFAULT_DOMAIN => Url::parse(DOCKER_HUB_INDEX).map_err(|_| Error::Internal("looking for a registry"))?,
+            _ => repository.base().await?,
+        };
+        let mut url = super::endpoint::join(&base, "v1/search")?;
+        url.query_pairs_mut().append_pair("q", term).append_pair("n", &limit.to_string());
+        let invalid = |_| Error::Protocol {
+            host: authority(&base),
+            reason: "the search response is not a list of repositories".into(),
+        };
+        if let Some(bytes) = self.get_optional(&url).await? {
+            return Ok(serde_json::from_slice::<Results>(&bytes).map_err(invalid)?.results);
+        }
+        let Some(all) = repository.catalog().await? else {
+            let reason = "the registry supports neither search nor listing its repositories".to_owned();
+            return Err(Error::Protocol { host: authority(&base), reason });
+        };
+        let found = all.into_iter().filter(|name| name.contains(term)).take(limit);
+        Ok(found.map(|name| SearchResult { name: format!("{domain}/{name}"), ..SearchResult::default() }).collect())
+    }
+
+    /// Fetches an optional API endpoint. Returns `None` if the registry does not support it.
+    async fn get_optional(&self, url: &Url) -> Result<Option<Vec<u8>>> {
+        let http = HttpClient::new(self.settings.clone());
+        let insecure = super::endpoint::may_be_insecure(url, &self.settings.insecure);
+        with_retries(|| async {
+            let call = HttpRequest::new(Method::GET, url.clone(), insecure).header(ACCEPT, "application/json");
+            let response = http.get(&call).await?;
+            match response.status() {
+                StatusCode::OK => http
+                    .read(
+                        url,
+                        response.into_body(),
+                        MAX_RESPONSE_BYTES,
+                        &format!("the response from {}", display_url(url)),
+                    )
+                    .await
+                    .map(Some),
+                // Registries without a search API respond with various 4xx statuses.
+                status if status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS => Ok(None),
+                _ => Err(http.status_error("GET", url, response).await),
+            }
+        })
+        .await
+    }
+}

@@ -1,0 +1,199 @@
+//! Pulls and pushes images according to the OCI distribution specification 1.1 and Docker's registry API (schema 2).
+//!
+//! | module | kind | purpose |
+//! |---|---|---|
+//! | [`endpoint`] | pure | registry hosts, mirrors, insecure registries, redirect policy |
+//! | [`challenge`], [`error_body`], [`range`] | pure | `WWW-Authenticate`, error bodies, `Content-Range` |
+//! | [`backoff`] | pure | retry delays |
+//! | [`credentials`] | pure | Docker's `config.json` |
+//! | [`login`] | I/O | `config.json` on disk, and credential helpers |
+//! | `dns`, `proxy`, `tls`, `http` | I/O | DNS, proxies, certificates, requests with timeouts and size limits |
+//! | `auth`, `repository` | I/O | tokens; the manifests, blobs, tags and uploads of one repository |
+//! | [`artifact`] | I/O | OCI artifacts |
+//! | `download` | I/O | plain HTTP downloads |
+//! | [`inspect`] | I/O | inspecting an image without pulling it, and search |
+//! | `copy` | I/O | copies between registries, nodes, directories and archives, without unpacking |
+//! | [`resume`], `upload` | I/O | resuming interrupted downloads and uploads |
+//! | `transfer`, [`multi_source`] | I/O | layer downloads shared by several pulls, or spread over several nodes |
+//! | [`select_platform`], `pull`, `push` | I/O | platform selection; pulling and pushing complete images |
+//! | `peers` | I/O | pulling from other nodes of the cluster |
+//! | `search` | pure | which nodes to try after others have failed |
+//! | `throughput` | I/O | the minimum transfer rate for another node |
+//!
+//! The daemon sends the registry requests. The CLI reads the user's `config.json` and passes the credentials with each
+//! call; the daemon's client does not store them.
+
+pub mod artifact;
+mod auth;
+mod backoff;
+mod challenge;
+mod copy;
+pub mod credentials;
+mod dns;
+mod download;
+pub mod endpoint;
+mod error;
+mod error_body;
+mod http;
+mod inspect;
+pub mod login;
+mod multi_source;
+mod peers;
+mod progress;
+mod proxy;
+mod pull;
+mod push;
+mod range;
+pub(crate) mod repository;
+mod resume;
+mod retry;
+mod search;
+mod select_platform;
+#[cfg(test)]
+mod tests;
+mod throughput;
+mod tls;
+mod transfer;
+mod upload;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
+use url::Url;
+
+pub use copy::{CopyEndpoint, RemoteRef};
+pub use credentials::Credentials;
+pub use dns::lookup;
+pub use download::WebFile;
+pub use endpoint::InsecureRegistry;
+pub use error::{Error, Result};
+pub use inspect::{RemoteImage, SearchResult};
+pub use peers::Peer;
+pub use progress::{Event, LayerState, Reporter, TransferResult};
+pub use proxy::{Proxies, TunnelDialer, masked_proxy_env};
+pub use pull::PullRequest;
+pub use push::PushRequest;
+pub use repository::{DIGEST_PARAM, Document, NAMESPACE_PARAM, SINCE_PARAM};
+
+use image::Digest;
+use image::manifest::{Manifest, Platform, platforms};
+use image::reference::Reference;
+
+/// Maximum number of concurrent layer downloads across all pulls (Docker's default).
+const MAX_CONCURRENT_DOWNLOADS: usize = 3;
+/// Maximum number of concurrent layer uploads across all pushes (Docker's default).
+const MAX_CONCURRENT_UPLOADS: usize = 5;
+
+/// The daemon's registry configuration.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// Mirrors that are tried first for Docker Hub images.
+    pub mirrors: Vec<Url>,
+    /// Registries that may be used without TLS, in addition to loopback addresses.
+    pub insecure: Vec<InsecureRegistry>,
+    /// Certificate directories such as `/etc/docker/certs.d`. The first directory with an entry for the host is used.
+    pub certificates: Vec<PathBuf>,
+    /// How long to wait for data from a registry.
+    pub timeout: Duration,
+    /// The HTTP proxies for registry requests.
+    pub proxies: Proxies,
+}
+
+/// A node's client for all registries.
+pub struct Registries {
+    settings: Arc<Settings>,
+    /// Connects to a node that has the images of the cluster registry.
+    cluster: Option<TunnelDialer>,
+    transfers: transfer::Transfers,
+    uploads: Semaphore,
+}
+
+/// The result of resolving an image reference.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Resolved {
+    /// Digest of the manifest or index.
+    pub digest: Digest,
+    /// The image ID. `None` if it is unknown, or for an index, which may list several images.
+    pub image: Option<Digest>,
+    /// The supported platforms. Empty if unknown.
+    pub platforms: Vec<Platform>,
+}
+
+impl From<Digest> for Resolved {
+    fn from(digest: Digest) -> Resolved {
+        Resolved { digest, image: None, platforms: Vec::new() }
+    }
+}
+
+impl Registries {
+    pub fn new(settings: Settings) -> Registries {
+        Registries {
+            settings: Arc::new(settings),
+            cluster: None,
+            transfers: transfer::Transfers::new(MAX_CONCURRENT_DOWNLOADS),
+            uploads: Semaphore::new(MAX_CONCURRENT_UPLOADS),
+        }
+    }
+
+    /// Routes requests for the cluster registry to the node that `dialer` connects to.
+    #[must_use]
+    pub fn with_cluster(self, dialer: TunnelDialer) -> Registries {
+        Registries { cluster: Some(dialer), ..self }
+    }
+
+    pub fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    /// Logs in to the registry `domain`. Returns an identity token to store instead of the password, if the registry
+    /// issued one.
+    ///
+    /// # Errors
+    /// Returns [`Error::Login`] if the credentials are rejected, or the error of the request.
+    pub async fn login(&self, domain: &str, credentials: Credentials) -> Result<Option<String>> {
+        let http = http::HttpClient::new(Arc::clone(&self.settings));
+        let endpoint = endpoint::endpoints(domain, &[], &self.settings.insecure)?.pop();
+        let endpoint =
+            endpoint.ok_or(Error::InvalidSetting { text: domain.to_owned(), reason: "not a valid registry host" })?;
+        repository::login(&http, &endpoint, credentials).await
+    }
+
+    /// Resolves `reference` at its registry without pulling the image. The default tag is `latest`.
+    pub async fn resolve(&self, reference: &Reference, credentials: Option<&Credentials>) -> Result<Resolved> {
+        let name = reference.clone().with_default_tag();
+        let tag_or_digest =
+            name.digest().map_or_else(|| name.tag().unwrap_or_default().to_owned(), ToString::to_string);
+        for repository in self.repositories(&name, credentials)? {
+            match repository.manifest(&tag_or_digest).await {
+                Ok(found) => {
+                    let manifest = Manifest::parse("the manifest", &found.bytes);
+                    let image = manifest.ok().map(|manifest| manifest.config.digest);
+                    let platforms = platforms(&found.bytes);
+                    return Ok(Resolved { digest: found.descriptor.digest, image, platforms });
+                }
+                Err(error) if repository.is_mirror() => {
+                    tracing::warn!(mirror = repository.host(), image = %name, %error, "request to mirror failed, trying the next endpoint");
+                }
+                Err(error) => return Err(error.for_pull(&name)),
+            }
+        }
+        Err(Error::Internal("looking for a registry"))
+    }
+
+    /// Returns a client for the repository of `reference` at each of its endpoints, mirrors first.
+    fn repositories(
+        &self,
+        reference: &Reference,
+        credentials: Option<&Credentials>,
+    ) -> Result<Vec<Arc<repository::Repository>>> {
+        let http = Arc::new(http::HttpClient::new(Arc::clone(&self.settings)));
+        let endpoints = endpoint::endpoints(reference.domain(), &self.settings.mirrors, &self.settings.insecure)?;
+        let repository = |endpoint: endpoint::Endpoint| {
+            let credentials = credentials.filter(|_| !endpoint.mirror).cloned();
+            Arc::new(repository::Repository::new(Arc::clone(&http), endpoint, reference.clone(), credentials))
+        };
+        Ok(endpoints.into_iter().map(repository).collect())
+    }
+}

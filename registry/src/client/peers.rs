@@ -1,0 +1,350 @@
+//! Peer-to-peer image distribution: finds the cluster nodes that have an image and downloads it from several of them.
+//! The registry is used only if no node can supply the image.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use futures::{FutureExt, StreamExt};
+use image::Digest;
+use image::catalog::{ClusterTags, TagRecord};
+use image::manifest::{Manifest, Platform};
+use image::reference::{CLUSTER_DOMAIN, Reference};
+use image::snapshot::Unpacker;
+use image::store::{Lease, Store, TagInfo};
+use rustls::ClientConfig;
+use url::Url;
+
+use super::http::HttpClient;
+use super::progress::Reporter;
+use super::pull::PullRequest;
+use super::repository::{ALL_PLATFORMS, Repository};
+use super::search::{MinimumRate, NextStep, PeerFailure, Search};
+use super::{Error, Registries, Result, copy};
+
+/// Maximum number of nodes queried concurrently.
+const MAX_CONCURRENT_QUERIES: usize = 16;
+/// Maximum number of nodes that one image is downloaded from.
+const MAX_SOURCES: usize = 4;
+/// Maximum number of nodes to request partial content from while they may be pulling the same image.
+const MAX_PEERS_AHEAD: usize = 3;
+/// Timeout for a node to report whether it has an image.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long to wait for further nodes after one has reported that it has the image.
+const GRACE_PERIOD: Duration = Duration::from_millis(200);
+
+/// Another node of the cluster.
+#[derive(Clone, Debug)]
+pub struct Peer {
+    pub address: SocketAddr,
+    /// The mutual TLS config, which verifies that node's identity and presents this node's certificate.
+    pub config: Arc<ClientConfig>,
+    /// Whether the peer precedes this node in an order that all nodes agree on. When several nodes pull an image
+    /// concurrently, each fetches partial content only from nodes before it, so they cannot deadlock.
+    pub is_ahead: bool,
+    /// Whether the peer has a manager's address. This only orders the sources of a download; it grants no trust.
+    pub is_manager: bool,
+}
+
+impl Registries {
+    /// Fetches an image into `store`, like [`pull`](Self::pull). An image requested by digest is downloaded from the
+    /// `peers` that have it. Otherwise, or if they fail, it is pulled from its registry. On failure, the store's tags
+    /// are unchanged.
+    pub async fn fetch(
+        &self,
+        store: &Arc<Store>,
+        unpacker: &Unpacker,
+        request: PullRequest,
+        peers: &[Peer],
+        reporter: &Reporter,
+    ) -> Result<()> {
+        let (name, platform) = (&request.reference, request.platform.to_string());
+        let (mut search, mut registry_error) = (Search::default(), None);
+        loop {
+            let (sources, unresponsive) = self.find_sources(name, peers, &platform, &search).await;
+            let holders = sources.iter().filter_map(|source| source.address());
+            let excluded: Vec<SocketAddr> = holders.chain(unresponsive.iter().copied()).collect();
+            // Layers that are still being downloaded are unverified, and may be the cause of a failure.
+            let ahead = peers_ahead(peers, &excluded).filter(|_| !search.has_failures());
+            let ahead: Vec<_> = ahead.filter_map(|peer| self.repository(peer, name, None)).map(Arc::new).collect();
+            if self.fetch_from_nodes((&sources, &ahead), store, unpacker, &request, reporter).await {
+                return Ok(());
+            }
+            let error = match registry_error.take() {
+                Some(error) => error,
+                None => {
+                    let ahead = if sources.is_empty() { &ahead[..] } else { &[] };
+                    let fetched = self.fetch_from_registry(ahead, store, unpacker, &request, reporter).await;
+                    let Err(error) = fetched else { return Ok(()) };
+                    error
+                }
+            };
+            match search.step(&failures(&sources), !unresponsive.is_empty()) {
+                NextStep::Query => registry_error = Some(error),
+                NextStep::Wait(delay) => tokio::time::sleep(delay).await,
+                NextStep::GiveUp => return Err(not_found_error(name, peers.len(), &error)),
+            }
+        }
+    }
+
+    /// Fetches the content of all platforms of `name`, which must have a digest, from the `peers` that have all of it.
+    /// Nothing is unpacked. The content is retained as long as the returned leases are held.
+    pub async fn fetch_all_platforms(
+        &self,
+        store: &Arc<Store>,
+        name: &Reference,
+        peers: &[Peer],
+    ) -> Result<Vec<Lease>> {
+        let top = name.digest().ok_or(Error::Internal("looking for a digest"))?;
+        let (mut search, mut failed) = (Search::default(), Error::Internal("looking for a node"));
+        loop {
+            let (sources, unresponsive) = self.find_sources(name, peers, ALL_PLATFORMS, &search).await;
+            for source in &sources {
+                match copy::fetch_all_platforms(source, store, top).await {
+                    Ok(leases) => return Ok(leases),
+                    Err(error) => {
+                        tracing::warn!(image = %name, host = source.host(), %error, "failed to fetch image from another node");
+                        failed = error;
+                    }
+                }
+            }
+            match search.step(&failures(&sources), !unresponsive.is_empty()) {
+                NextStep::Query => {}
+                NextStep::Wait(delay) => tokio::time::sleep(delay).await,
+                NextStep::GiveUp => return Err(not_found_error(name, peers.len(), &failed)),
+            }
+        }
+    }
+
+    /// Pulls from all `sources` together, then from each separately. Returns whether a pull succeeded; failures are
+    /// logged.
+    pub(super) async fn fetch_from_nodes(
+        &self,
+        (sources, ahead): (&[Arc<Repository>], &[Arc<Repository>]),
+        store: &Arc<Store>,
+        unpacker: &Unpacker,
+        request: &PullRequest,
+        reporter: &Reporter,
+    ) -> bool {
+        // A digest mismatch on a layer assembled from several nodes does not identify the faulty node, so retry each
+        // separately.
+        let mut attempts = Vec::new();
+        if !sources.is_empty() && sources.len() + ahead.len() > 1 {
+            attempts.push((sources, ahead));
+        }
+        attempts.extend(sources.chunks(1).map(|one| (one, &[][..])));
+        for (sources, ahead) in attempts {
+            match self.pull_from(sources, ahead, store, unpacker, request, reporter).await {
+                Ok(()) => {
+                    tracing::info!(image = %request.reference, nodes = sources.len(), "fetched image from other nodes");
+                    return true;
+                }
+                Err(error) => {
+                    let host = sources.first().map(|source| source.host());
+                    tracing::warn!(image = %request.reference, host, %error, "failed to fetch image from other nodes");
+                }
+            }
+        }
+        false
+    }
+
+    async fn fetch_from_registry(
+        &self,
+        ahead: &[Arc<Repository>],
+        store: &Arc<Store>,
+        unpacker: &Unpacker,
+        request: &PullRequest,
+        reporter: &Reporter,
+    ) -> Result<()> {
+        match self.pull_with_peers(ahead, store, unpacker, request.clone(), reporter).await {
+            Err(Error::Image(image::Error::DigestMismatch { .. })) if !ahead.is_empty() => {
+                self.pull(store, unpacker, request.clone(), reporter).await
+            }
+            done => done,
+        }
+    }
+
+    /// Resolves the tag of `name` on `managers`. An image that was built, loaded or copied there wins over a pulled
+    /// image; after that, the newest wins.
+    ///
+    /// The responses cannot be verified, so each [`Peer::config`] must require a manager's certificate.
+    pub async fn resolve_on_managers(&self, name: &Reference, managers: &[Peer]) -> Option<TagInfo> {
+        let responses = self.query_peers(name, name.tag()?, None, managers.iter(), None);
+        let responses = responses.filter_map(|response| std::future::ready(response.ok().flatten()));
+        let known: Vec<TagInfo> = responses.map(|(_, known)| known).collect().await;
+        // Images of the cluster registry are replicated between managers, so how a manager obtained one is irrelevant.
+        let is_local = |known: &TagInfo| !known.pulled && name.domain() != CLUSTER_DOMAIN;
+        known.into_iter().max_by_key(|known| (is_local(known), known.tagged_at, known.digest))
+    }
+
+    /// Returns the image ID for `name`, which must have a digest, by fetching its manifest from other nodes.
+    pub async fn image_id_from_peers(&self, name: &Reference, peers: &[Peer]) -> Option<Digest> {
+        let tag_or_digest = name.digest()?.to_string();
+        for holder in self.find_sources(name, peers, &Platform::host().to_string(), &Search::default()).await.0 {
+            if let Ok(found) = holder.manifest(&tag_or_digest).await {
+                return Manifest::parse("the manifest", &found.bytes).ok().map(|manifest| manifest.config.digest);
+            }
+        }
+        None
+    }
+
+    /// Replicates the record for the tag of `name` to the managers `peers`, and returns each manager's result. They
+    /// fetch the image from other nodes.
+    pub async fn replicate_tag(
+        &self,
+        name: &Reference,
+        record: &TagRecord,
+        peers: &[Peer],
+    ) -> Vec<(SocketAddr, Result<()>)> {
+        let tag = name.tag().unwrap_or_default();
+        let requests = peers.iter().map(|peer| async move {
+            let done = match self.repository(peer, name, None) {
+                Some(repository) => repository.replicate_tag(tag, record).await,
+                None => Err(Error::Internal("looking for a node")),
+            };
+            (peer.address, done)
+        });
+        futures::future::join_all(requests).await
+    }
+
+    /// Fetches the cluster registry's tag records from the managers `peers`. Managers that do not respond are skipped.
+    pub async fn fetch_cluster_tags(&self, peers: &[Peer]) -> Vec<ClusterTags> {
+        let requests = peers.iter().map(|peer| async move {
+            // The response lists all tags, so the repository name is arbitrary.
+            let repository = self.repository(peer, &format!("{CLUSTER_DOMAIN}/all").parse().ok()?, None)?;
+            let result = tokio::time::timeout(QUERY_TIMEOUT, repository.cluster_tags()).await.ok()?;
+            let unresponsive = |error: &Error| tracing::info!(address = %peer.address, %error, "failed to fetch cluster tags from a manager");
+            result.inspect_err(unresponsive).ok()
+        });
+        futures::future::join_all(requests).await.into_iter().flatten().collect()
+    }
+
+    fn repository(&self, peer: &Peer, name: &Reference, minimum: Option<MinimumRate>) -> Option<Repository> {
+        let base = Url::parse(&format!("https://{}/", peer.address)).ok()?;
+        let http =
+            HttpClient::for_node(Arc::clone(&self.settings), Arc::clone(&peer.config)).with_minimum_rate(minimum);
+        Some(Repository::for_node(Arc::new(http), base, name.clone()))
+    }
+
+    /// Finds the nodes that have the image with this digest for `platform`, which may be [`ALL_PLATFORMS`]. Returns
+    /// them in the order of their responses, and the addresses of the nodes that did not respond.
+    pub(super) async fn find_sources(
+        &self,
+        name: &Reference,
+        peers: &[Peer],
+        platform: &str,
+        search: &Search,
+    ) -> (Vec<Arc<Repository>>, Vec<SocketAddr>) {
+        let (mut found, mut unresponsive) = (Vec::new(), Vec::new());
+        let Some(digest) = name.digest().map(ToString::to_string) else { return (found, unresponsive) };
+        let candidates = peers.iter().filter(|peer| search.is_candidate(peer.address, peer.is_manager));
+        let mut responses = self.query_peers(name, &digest, Some(platform), candidates, Some(search.minimum_rate()));
+        while found.len() < MAX_SOURCES {
+            let next = responses.next();
+            let response = match found.is_empty() {
+                true => next.await,
+                false => tokio::time::timeout(GRACE_PERIOD, next).await.ok().flatten(),
+            };
+            match response {
+                Some(Ok(holder)) => found.extend(holder.map(|(repository, _)| repository)),
+                Some(Err(Unresponsive(address))) => unresponsive.push(address),
+                None => break,
+            }
+        }
+        (found, unresponsive)
+    }
+
+    fn query_peers<'p>(
+        &self,
+        name: &Reference,
+        tag_or_digest: &str,
+        platform: Option<&str>,
+        peers: impl Iterator<Item = &'p Peer>,
+        minimum: Option<MinimumRate>,
+    ) -> BoxStream<'static, QueryResult> {
+        let query = |peer: &Peer| {
+            let (tag_or_digest, platform) = (tag_or_digest.to_owned(), platform.map(str::to_owned));
+            Some(query_peer(self.repository(peer, name, minimum)?, peer.address, tag_or_digest, platform).boxed())
+        };
+        let queries: Vec<BoxFuture<'static, QueryResult>> = peers.filter_map(query).collect();
+        futures::stream::iter(queries).buffer_unordered(MAX_CONCURRENT_QUERIES).boxed()
+    }
+}
+
+/// A node that has an image, and what it reported about the image.
+type Holder = (Arc<Repository>, TagInfo);
+
+/// The address of a node that failed to report whether it has an image.
+struct Unresponsive(SocketAddr);
+
+/// The result of asking a node for an image. `Ok(None)` means that the node does not have it.
+type QueryResult = Result<Option<Holder>, Unresponsive>;
+
+/// Returns the preceding nodes that may be pulling the same image, nearest first.
+///
+/// `excluded` excludes two groups. Unresponsive nodes would delay every layer. Nodes with the complete image are
+/// excluded so that their neighbors fetch from a node that is still pulling, and can pass the data on.
+fn peers_ahead<'p>(peers: &'p [Peer], excluded: &[SocketAddr]) -> impl Iterator<Item = &'p Peer> {
+    peers.iter().rev().filter(move |peer| peer.is_ahead && !excluded.contains(&peer.address)).take(MAX_PEERS_AHEAD)
+}
+
+fn failures(sources: &[Arc<Repository>]) -> Vec<PeerFailure> {
+    let failure = |source: &Arc<Repository>| {
+        Some(PeerFailure { address: source.address()?, was_slow: source.http().is_too_slow() })
+    };
+    sources.iter().filter_map(failure).collect()
+}
+
+async fn query_peer(
+    repository: Repository,
+    address: SocketAddr,
+    tag_or_digest: String,
+    platform: Option<String>,
+) -> QueryResult {
+    match tokio::time::timeout(QUERY_TIMEOUT, repository.lookup(&tag_or_digest, platform.as_deref())).await {
+        Ok(Ok(known)) => Ok(known.map(|known| (Arc::new(repository), known))),
+        Ok(Err(error)) => {
+            tracing::info!(%address, %error, "failed to query a node for an image");
+            Err(Unresponsive(address))
+        }
+        Err(_) => Err(Unresponsive(address)),
+    }
+}
+
+fn not_found_error(name: &Reference, nodes: usize, error: &Error) -> Error {
+    // Tasks run without the user's registry credentials.
+    let is_denied = matches!(error, Error::PullDenied { .. });
+    let hint =
+        if is_denied { "; run 'orca login', then create or update the service with --with-registry-auth" } else { "" };
+    // Unwrap the error, because the outer message already names the image.
+    let error: &Error = match error {
+        Error::Pull { error, .. } => error,
+        other => other,
+    };
+    Error::NotFoundAnywhere { image: name.familiar(), nodes, reason: format!("{error}{hint}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::tls;
+
+    #[test]
+    fn peers_ahead_are_nearest_first_without_excluded_nodes() {
+        let config = Arc::new(tls::config("node", true, &[]).unwrap());
+        let address = |number: u8| SocketAddr::from(([10, 77, 0, number], 2377));
+        // The peer list of node 5 of 6: the nodes after it, then those from node 1 onwards.
+        let peers = [6, 1, 2, 3, 4].map(|number| {
+            let (config, is_ahead) = (Arc::clone(&config), number < 5);
+            Peer { address: address(number), config, is_ahead, is_manager: false }
+        });
+        for (excluded, expected) in [(&[][..], &[4, 3, 2][..]), (&[4][..], &[3, 2, 1][..]), (&[4, 2][..], &[3, 1][..])]
+        {
+            let excluded: Vec<SocketAddr> = excluded.iter().map(|number| address(*number)).collect();
+            let found: Vec<SocketAddr> = peers_ahead(&peers, &excluded).map(|peer| peer.address).collect();
+            assert_eq!(found, expected.iter().map(|number| address(*number)).collect::<Vec<_>>());
+        }
+    }
+}

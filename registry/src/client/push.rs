@@ -1,0 +1,349 @@
+//! Image push: uploads the blobs that the registry is missing in parallel, then the manifest.
+
+use std::io::Read;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures::stream::{FuturesUnordered, StreamExt, TryStreamExt};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::{Bytes, Frame};
+use image::Digest;
+use image::manifest::declared_media_type;
+use image::manifest::{Descriptor, Index, MEDIA_INDEX, Platform};
+use image::reference::Reference;
+use image::store::{Lease, ManifestNode, Store};
+use tokio::sync::mpsc;
+use url::Url;
+
+use super::progress::{Event, LayerState, Reporter, TransferResult};
+use super::pull::blocking;
+use super::repository::{Document, Repository};
+use super::upload::BlobUpload;
+use super::{Credentials, Error, Registries, Result, http, retry};
+
+/// Size in bytes of one chunk of the request body.
+const CHUNK_SIZE: usize = 128 << 10;
+/// Maximum number of chunks buffered between the disk and the network.
+const BUFFERED_CHUNKS: usize = 8;
+/// Interval between checks of upload progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+/// Assumed rate, in bytes per second, at which a slow registry stores an uploaded blob.
+const MIN_STORE_RATE: u64 = 1 << 20;
+/// Maximum number of source repositories to try for a cross-repository blob mount.
+const MOUNTS_MAX: usize = 3;
+
+/// Parameters of an image push.
+#[derive(Clone, Debug)]
+pub struct PushRequest {
+    /// The name of a local image. The tag defaults to `latest`.
+    pub reference: Reference,
+    /// Whether to push all local tags of the repository instead of a single tag.
+    pub all_tags: bool,
+    /// If set, the platform that the image must match.
+    pub platform: Option<Platform>,
+    /// Image IDs, one per platform. If not empty, an index of these images is pushed instead of the local image that
+    /// `reference` resolves to.
+    pub images: Vec<Digest>,
+    /// Credentials for the registry.
+    pub credentials: Option<Credentials>,
+}
+
+/// The context shared by the steps of a push.
+struct Push<'a> {
+    registries: &'a Registries,
+    repository: Arc<Repository>,
+    store: &'a Arc<Store>,
+    reporter: &'a Reporter,
+    reference: &'a Reference,
+}
+
+impl Registries {
+    /// Pushes an image, or every tag of a repository, and reports progress to `reporter`.
+    ///
+    /// # Errors
+    /// The error message is meant for the user. If the push of a tag fails, that tag is left unchanged in the registry.
+    pub async fn push(&self, store: &Arc<Store>, request: PushRequest, reporter: &Reporter) -> Result<()> {
+        let PushRequest { reference, all_tags, platform, images, credentials } = request;
+        if reference.digest().is_some() {
+            let (text, reason) = (reference.familiar(), "cannot push a digest reference: name a tag");
+            return Err(Error::InvalidSetting { text, reason });
+        }
+        let tags =
+            if all_tags { store.tags_of(&reference) } else { vec![reference.clone().with_default_tag().to_string()] };
+        let found = tags.iter().all(|tag| store.resolve(tag).is_some());
+        if tags.is_empty() || !found {
+            let name = if all_tags { reference } else { reference.with_default_tag() };
+            return Err(Error::NoLocalImage(name.familiar()));
+        }
+        if let Some(platform) = &platform {
+            tags.iter().try_for_each(|tag| store.check_platform(tag, platform))?;
+        }
+        let message = format!("The push refers to repository [{}]", reference.name());
+        reporter.emit(Event::Message(message)).await;
+        // Mirrors are only used for pulls, so take the last entry: the registry itself.
+        let repository = self.repositories(&reference, credentials.as_ref())?.pop();
+        let repository = repository.ok_or(Error::Internal("looking for a registry"))?;
+        for tag in tags {
+            let repository = Arc::clone(&repository);
+            let push = Push { registries: self, repository, store, reporter, reference: &reference };
+            let index_digest = if platform.is_none() { store.index_digest(&tag) } else { None };
+            let pushed = match (images.as_slice(), index_digest) {
+                ([], None) => push.push_image(&tag).await,
+                ([], Some(root)) => push.push_stored_index(&tag, root).await,
+                (images, _) => push.push_new_index(&tag, images).await,
+            };
+            pushed.map_err(|error| error.for_push(&reference))?;
+        }
+        Ok(())
+    }
+}
+
+impl Push<'_> {
+    async fn push_image(&self, tag: &str) -> Result<()> {
+        let (id, document, _lease) = self.push_content(tag).await?;
+        self.push_tag(tag, document, id).await
+    }
+
+    /// Pushes each image by digest, then pushes an index of those images under `tag`.
+    async fn push_new_index(&self, tag: &str, images: &[Digest]) -> Result<()> {
+        let (mut listed, mut leases) = (Vec::new(), Vec::new());
+        for id in images {
+            let (_, document, lease) = self.push_content(&id.to_string()).await?;
+            self.repository.put_manifest(&document.descriptor.digest.to_string(), &document).await?;
+            listed.push(document.descriptor);
+            leases.push(lease);
+        }
+        let bytes = Index::write(&listed)?;
+        let (store, text, index_bytes) = (Arc::clone(self.store), tag.to_owned(), bytes.clone());
+        // Store the index, as a pull does, so that nodes of other architectures can resolve the name.
+        let store_index = move || {
+            let digest = Digest::sha256(&index_bytes);
+            let lease = store.lease([digest]);
+            store.put_document(&index_bytes)?;
+            Ok((digest, lease, store.resolve(&text)))
+        };
+        let (digest, _lease, local_id) = blocking("storing an index", store_index).await?;
+        let descriptor = Descriptor::new(MEDIA_INDEX, digest, bytes.len() as u64);
+        self.push_tag(tag, Document { bytes, descriptor }, local_id.unwrap_or(digest)).await
+    }
+
+    /// Pushes a locally stored index unchanged, together with the images of all its platforms.
+    async fn push_stored_index(&self, tag: &str, root: Digest) -> Result<()> {
+        let (store, text) = (Arc::clone(self.store), tag.to_owned());
+        let (mut parts, id, _lease) = blocking("looking up an image", move || {
+            let parts = store.manifest_tree(&root)?;
+            let lease = store.lease(parts.iter().flat_map(ManifestNode::digests));
+            Ok((parts, store.get(&text)?.id, lease))
+        })
+        .await?;
+        let document = |bytes: Vec<u8>, digest| {
+            let descriptor = Descriptor::new(&declared_media_type(&bytes), digest, bytes.len() as u64);
+            Document { bytes, descriptor }
+        };
+        let last = parts.pop().ok_or(Error::Internal("looking up an image"))?;
+        for ManifestNode { digest, bytes, references } in parts {
+            self.push_blobs(&references.layers, references.config.as_ref()).await?;
+            self.repository.put_manifest(&digest.to_string(), &document(bytes, digest)).await?;
+        }
+        self.push_tag(tag, document(last.bytes, root), id).await
+    }
+
+    /// Uploads the manifest or index under `tag`, and records its digest for the local image `id`. The registry must
+    /// already have everything that the document references.
+    async fn push_tag(&self, tag: &str, document: Document, id: Digest) -> Result<()> {
+        let name = tag.rsplit(':').next().unwrap_or_default();
+        let (digest, size) = (document.descriptor.digest, document.descriptor.size);
+        self.repository.put_manifest(name, &document).await?;
+        let (store, reference) = (Arc::clone(self.store), self.reference.clone());
+        blocking("recording a digest", move || Ok(store.record_repo_digest(&reference, digest, &id)?)).await?;
+        let done = TransferResult { reference: tag.to_owned(), digest, changed: true, id, size };
+        self.reporter.emit(Event::Done(done)).await;
+        Ok(())
+    }
+
+    /// Uploads the blobs of an image that the registry is missing. Returns the image ID, the manifest (not uploaded
+    /// yet), and a lease that protects the image's content from garbage collection.
+    async fn push_content(&self, text: &str) -> Result<(Digest, Document, Lease)> {
+        let (store, text) = (Arc::clone(self.store), text.to_owned());
+        let compress = move || {
+            let (image, ..) = store.get_with_manifest(&text)?;
+            store.compress(&image.id)?;
+            Ok(store.get_with_manifest(&text)?)
+        };
+        let (image, descriptor, bytes) = blocking("compressing an image", compress).await?;
+        let blobs: Vec<Digest> = image.manifest.layers.iter().map(|layer| layer.digest).collect();
+        let leased: Vec<Digest> = blobs.iter().copied().chain([image.id, descriptor.digest]).collect();
+        let store = Arc::clone(self.store);
+        // Lease the content so that it survives until the push is done, even if the image is removed meanwhile.
+        let lease = blocking("acquiring a lease", move || Ok(store.lease(leased))).await?;
+        self.push_blobs(&image.manifest.layers, Some(&image.manifest.config)).await?;
+        let descriptor = Descriptor { platform: Some(image.config.platform()), ..descriptor };
+        Ok((image.id, Document { bytes, descriptor }, lease))
+    }
+
+    /// Uploads the layers and the config of a manifest, skipping those that the registry already has.
+    async fn push_blobs(&self, layers: &[Descriptor], config: Option<&Descriptor>) -> Result<()> {
+        for layer in layers {
+            self.reporter.layer(layer.digest, LayerState::Preparing, layer.size).await;
+        }
+        let mut distinct: Vec<&Descriptor> = layers.iter().collect();
+        distinct.sort_by_key(|layer| layer.digest);
+        distinct.dedup_by_key(|layer| layer.digest);
+        let uploads: FuturesUnordered<_> = distinct.into_iter().map(|layer| self.push_layer(layer)).collect();
+        uploads.try_collect::<()>().await?;
+        match config {
+            Some(config) if !self.repository.has_blob(&config.digest).await? => {
+                self.upload(BlobUpload::new(&self.repository, config), |_| ()).await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn push_layer(&self, layer: &Descriptor) -> Result<()> {
+        // The semaphore is never closed.
+        let _slot = self.registries.uploads.acquire().await;
+        let (digest, size) = (layer.digest, layer.size);
+        if self.repository.has_blob(&digest).await? {
+            self.reporter.layer(digest, LayerState::Exists, size).await;
+            return Ok(());
+        }
+        let mut upload = BlobUpload::new(&self.repository, layer);
+        if let Some(from) = upload.mount(self.mount_sources(layer).await?).await {
+            let (state, detail) = (LayerState::Mounted, Some(from));
+            self.reporter.emit(Event::Layer { digest, state, current: size, total: size, detail }).await;
+            return Ok(());
+        }
+        self.upload(upload, |sent| self.reporter.bytes(digest, LayerState::Pushing, sent, size)).await?;
+        self.reporter.layer(digest, LayerState::Pushed, size).await;
+        Ok(())
+    }
+
+    /// Returns other repositories in the same registry from which the layer may be mountable.
+    async fn mount_sources(&self, layer: &Descriptor) -> Result<Vec<String>> {
+        let (store, reference, digest) = (Arc::clone(self.store), self.reference.clone(), layer.digest);
+        let lookup = blocking("looking for a layer's repositories", move || {
+            Ok(store.repositories_with(reference.domain(), &digest, reference.path()))
+        });
+        let mut found = lookup.await?;
+        found.truncate(MOUNTS_MAX);
+        Ok(found)
+    }
+
+    /// Uploads a blob. After a connection failure, resumes from the offset that the registry has received, if the
+    /// registry reports it.
+    async fn upload(&self, mut upload: BlobUpload<'_>, on_progress: impl Fn(u64)) -> Result<()> {
+        let blob = upload.blob;
+        // Starting the upload has its own retries, so an error here is final.
+        while let Some((url, offset)) = upload.resume_point().await? {
+            let Err(error) = self.send(blob, &url, offset, &on_progress).await else { return Ok(()) };
+            if upload.record_failure(url, offset, &error) {
+                continue;
+            }
+            if let Some(wait) = retry::max_delay(upload.failures, &error) {
+                let detail = Some(format!("{error}; retrying in {} s", wait.as_secs_f64().ceil()));
+                let (digest, state, total) = (blob.digest, LayerState::Retrying, blob.size);
+                self.reporter.emit(Event::Layer { digest, state, current: 0, total, detail }).await;
+            }
+            retry::wait_before_retry(upload.failures, error).await?;
+        }
+        Ok(())
+    }
+
+    async fn send(&self, blob: &Descriptor, to: &Url, offset: u64, on_progress: &impl Fn(u64)) -> Result<()> {
+        let (sender, receiver) = mpsc::channel::<Result<Bytes, std::io::Error>>(BUFFERED_CHUNKS);
+        let (store, read) = (Arc::clone(self.store), blob.clone());
+        let reading = tokio::task::spawn_blocking(move || read_chunks(&store, &read, offset, &sender));
+        let sent = Arc::new(AtomicU64::new(offset));
+        let counter = Arc::clone(&sent);
+        let body = receiver_stream(receiver).map(move |chunk| {
+            let chunk = chunk?;
+            counter.fetch_add(chunk.len() as u64, Ordering::Relaxed);
+            Ok(Frame::data(chunk))
+        });
+        let put = self.repository.put_blob(to, blob, offset, StreamBody::new(body).boxed_unsync());
+        let watch = watch_for_stall(&self.repository, (&sent, blob.size), on_progress);
+        let result = tokio::select! {
+            result = put => result,
+            error = watch => Err(error),
+        };
+        let read = reading.await.map_err(|_| Error::Internal("reading a layer"))?;
+        // A read error is the root cause of the failed request, so report it first.
+        read?;
+        result
+    }
+}
+
+/// Returns how long an upload may make no progress after `sent` of `size` bytes. Once all bytes are sent, the timeout
+/// is longer, because the registry stores the blob before it responds.
+fn stall_timeout(base: Duration, sent: u64, size: u64) -> Duration {
+    if sent < size { base } else { base + Duration::from_secs(size / MIN_STORE_RATE) }
+}
+
+/// Reports the progress of an upload of `size` bytes. Completes with an error once nothing has been sent for longer
+/// than the stall timeout.
+pub(super) async fn watch_for_stall(
+    repository: &Repository,
+    (sent, size): (&AtomicU64, u64),
+    on_progress: &impl Fn(u64),
+) -> Error {
+    let (mut last, mut since) = (0, tokio::time::Instant::now());
+    loop {
+        tokio::time::sleep(PROGRESS_INTERVAL).await;
+        let now = sent.load(Ordering::Relaxed);
+        let timeout = stall_timeout(repository.http().settings().timeout, now, size);
+        if now != last {
+            (last, since) = (now, tokio::time::Instant::now());
+            on_progress(now);
+        } else if since.elapsed() > timeout {
+            let (host, what) = (repository.host(), "the upload".to_owned());
+            return Error::Interrupted { host, what, reason: http::timeout_message(timeout) };
+        }
+    }
+}
+
+/// Reads a blob from byte `offset` and sends it to `sender` in chunks. Stops early if the request has ended.
+fn read_chunks(
+    store: &Store,
+    blob: &Descriptor,
+    offset: u64,
+    sender: &mpsc::Sender<Result<Bytes, std::io::Error>>,
+) -> Result<()> {
+    let failed = |error| Error::from(image::Error::io("read", format!("blob {}", blob.digest), error));
+    let mut content = store.blob_reader(blob)?;
+    // The skipped bytes must still be read, because the reader verifies the digest.
+    std::io::copy(&mut content.by_ref().take(offset), &mut std::io::sink()).map_err(failed)?;
+    loop {
+        let mut chunk = vec![0; CHUNK_SIZE];
+        let count = match content.read(&mut chunk) {
+            Ok(0) => return Ok(()),
+            Ok(count) => count,
+            Err(error) => {
+                let _ = sender.blocking_send(Err(std::io::Error::other("cannot read the blob")));
+                return Err(failed(error));
+            }
+        };
+        chunk.truncate(count);
+        if sender.blocking_send(Ok(chunk.into())).is_err() {
+            return Ok(());
+        }
+    }
+}
+
+/// Converts a channel receiver into a stream.
+fn receiver_stream<T>(receiver: mpsc::Receiver<T>) -> impl futures::Stream<Item = T> {
+    futures::stream::unfold(receiver, |mut receiver| async { receiver.recv().await.map(|item| (item, receiver)) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stall_timeout_grows_once_blob_is_fully_sent() {
+        let (base, large) = (Duration::from_secs(30), 600 << 20);
+        assert_eq!(stall_timeout(base, large - 1, large), base);
+        assert_eq!(stall_timeout(base, large, large), base + Duration::from_secs(600));
+        assert_eq!(stall_timeout(base, 1000, 1000), base);
+    }
+}

@@ -1,0 +1,150 @@
+//! Selects the manifest of an image for a platform, and computes how much of the image is missing locally.
+
+use std::sync::Arc;
+
+use image::manifest::{Descriptor, ImageConfig, Index, Manifest, NESTING_LIMIT, Platform};
+use image::reference::Reference;
+use image::store::Store;
+
+use super::pull::{PullRequest, blocking};
+use super::repository::{Document, Repository};
+use super::search::Search;
+use super::{Error, Peer, Registries, Result};
+
+/// The manifest selected for a platform, with its config.
+pub struct SelectedManifest {
+    pub document: Document,
+    pub manifest: Manifest,
+    pub config: ImageConfig,
+    pub config_bytes: Vec<u8>,
+}
+
+/// Selects the manifest for a platform from a repository.
+pub struct ManifestSelector<'a> {
+    pub repository: &'a Repository,
+    pub store: &'a Store,
+    pub platform: &'a Platform,
+}
+
+impl ManifestSelector<'_> {
+    /// Follows indexes down to the first manifest that runs on the platform.
+    pub async fn select(&self, name: &Reference, top: Document) -> Result<SelectedManifest> {
+        let mut document = top;
+        for _ in 0..=NESTING_LIMIT {
+            let what = format!("manifest {}", document.descriptor.digest);
+            let media_type = media_type(&what, &document)?;
+            document.descriptor.media_type = media_type;
+            if document.descriptor.is_manifest() {
+                return self.image(name, document).await;
+            }
+            if !document.descriptor.is_index() {
+                let media_type = &document.descriptor.media_type;
+                let reason = format!("its media type {media_type:?} is not supported");
+                return Err(image::Error::InvalidDocument { what, reason }.into());
+            }
+            let index = Index::parse(&what, &document.bytes)?;
+            let next = index.pick(&name.familiar(), self.platform)?;
+            let fetched = self.repository.manifest(&next.digest.to_string()).await?;
+            image::content::verify(
+                &what,
+                &next.digest,
+                next.size,
+                &fetched.descriptor.digest,
+                fetched.descriptor.size,
+            )?;
+            document = fetched;
+        }
+        let reason = format!("indexes are nested more than {NESTING_LIMIT} levels deep");
+        Err(image::Error::InvalidDocument { what: name.familiar(), reason }.into())
+    }
+
+    async fn image(&self, name: &Reference, document: Document) -> Result<SelectedManifest> {
+        let what = name.familiar();
+        let manifest = Manifest::parse(&what, &document.bytes)?;
+        if !manifest.is_image() {
+            let reason = format!("it is not an image: its config has media type {:?}", manifest.config.media_type);
+            return Err(image::Error::InvalidDocument { what, reason }.into());
+        }
+        let cached = self.store.document(&manifest.config.digest);
+        let config_bytes = match cached {
+            Some(bytes) => bytes,
+            None => self.repository.document(&manifest.config).await?,
+        };
+        let config = ImageConfig::parse(&what, &config_bytes)?;
+        manifest.check_config(&what, &config)?;
+        let (wanted, image_platform) = (self.platform, config.platform());
+        if !wanted.can_run(&image_platform) {
+            let (wanted, available) = (wanted.to_string(), vec![image_platform.to_string()]);
+            return Err(image::Error::NoPlatform { image: what, wanted, available }.into());
+        }
+        Ok(SelectedManifest { document, manifest, config, config_bytes })
+    }
+}
+
+impl Registries {
+    /// Returns the number of bytes that [`fetch`](Self::fetch) would download for an image requested by digest. Fetches
+    /// only the manifest and config, and stores nothing.
+    pub async fn missing_bytes(&self, store: &Arc<Store>, request: &PullRequest, peers: &[Peer]) -> Result<u64> {
+        let name = &request.reference;
+        let wanted = name.digest().map_or_else(|| name.tag().unwrap_or_default().to_owned(), ToString::to_string);
+        let mut sources = self.find_sources(name, peers, &request.platform.to_string(), &Search::default()).await.0;
+        sources.extend(self.repositories(name, request.credentials.as_ref())?);
+        let mut failed = Error::Internal("looking for a registry");
+        for repository in sources {
+            let selector = ManifestSelector { repository: &repository, store, platform: &request.platform };
+            let found = match repository.manifest(&wanted).await {
+                Ok(top) => selector.select(name, top).await,
+                Err(error) => Err(error),
+            };
+            match found {
+                Ok(SelectedManifest { manifest, .. }) => {
+                    let store = Arc::clone(store);
+                    let is_missing = move |layer: &&Descriptor| !store.has_blob(&layer.digest);
+                    return blocking("looking for layers", move || {
+                        Ok(manifest.layers.iter().filter(is_missing).map(|layer| layer.size).sum())
+                    })
+                    .await;
+                }
+                Err(error) => failed = error,
+            }
+        }
+        Err(failed.for_pull(name))
+    }
+}
+
+/// Returns the media type of a manifest or index, from the registry's `Content-Type` or else from the document itself.
+pub fn media_type(what: &str, document: &Document) -> Result<String> {
+    #[derive(serde::Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Typed {
+        media_type: Option<String>,
+        schema_version: Option<u64>,
+        manifests: Option<serde::de::IgnoredAny>,
+        layers: Option<serde::de::IgnoredAny>,
+    }
+    let typed: Typed = image::manifest::parse_json(what, &document.bytes)?;
+    if typed.schema_version == Some(1) {
+        let reason = "Docker's schema 1 is not supported: push the image again with a newer tool".to_owned();
+        return Err(image::Error::InvalidDocument { what: what.to_owned(), reason }.into());
+    }
+    // Otherwise the server's Content-Type would choose between two images with one digest (CVE-2021-41190).
+    if typed.manifests.is_some() && typed.layers.is_some() {
+        let reason = "it is ambiguous: it has both \"manifests\" and \"layers\"".to_owned();
+        return Err(image::Error::InvalidDocument { what: what.to_owned(), reason }.into());
+    }
+    let served = &document.descriptor;
+    if let Some(image_platform) = typed.media_type {
+        // If the document contradicts its Content-Type, two clients could interpret it differently.
+        if (served.is_manifest() || served.is_index()) && image_platform != served.media_type {
+            let reason =
+                format!("it is served as {:?} but declares the media type {image_platform:?}", served.media_type);
+            return Err(image::Error::InvalidDocument { what: what.to_owned(), reason }.into());
+        }
+        return Ok(image_platform);
+    }
+    if served.is_manifest() || served.is_index() {
+        return Ok(served.media_type.clone());
+    }
+    let guess = if typed.manifests.is_some() { image::manifest::MEDIA_INDEX } else { image::manifest::MEDIA_MANIFEST };
+    Ok(guess.to_owned())
+}

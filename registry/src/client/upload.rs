@@ -1,0 +1,80 @@
+//! Client-side state of a blob upload: tries cross-repository mounts, and finds where to resume after a failure.
+
+use image::manifest::Descriptor;
+use url::Url;
+
+use super::repository::{Repository, Upload};
+use super::{Error, Result};
+
+/// Number of failures after which a rejected resume is treated as a final error, instead of restarting the upload from
+/// the beginning.
+const RESTARTS_MAX: u32 = 3;
+
+/// The state of one blob upload across attempts.
+pub struct BlobUpload<'a> {
+    to: &'a Repository,
+    /// The blob to upload.
+    pub blob: &'a Descriptor,
+    /// The upload URL for the first attempt, if a failed mount has already started an upload session.
+    initial_url: Option<Url>,
+    /// The upload URL of the last attempt.
+    last_url: Option<Url>,
+    /// Number of failed attempts.
+    pub failures: u32,
+}
+
+impl<'a> BlobUpload<'a> {
+    /// Creates an upload that has not started yet.
+    pub fn new(to: &'a Repository, blob: &'a Descriptor) -> BlobUpload<'a> {
+        BlobUpload { to, blob, initial_url: None, last_url: None, failures: 0 }
+    }
+
+    /// Tries to mount the blob from each of `repositories` in the same registry, and returns the repository it was
+    /// mounted from. A failed mount starts an upload session, which the first attempt then uses.
+    pub async fn mount(&mut self, repositories: impl IntoIterator<Item = String>) -> Option<String> {
+        for from in repositories {
+            // The client may lack pull access to that repository. If no mount succeeds, the blob is uploaded.
+            let Ok(started) = self.to.start_upload(&self.blob.digest, Some(&from)).await else { continue };
+            // Cancel the unused session: registries retain abandoned uploads for a long time and limit their number.
+            if let Some(previous) = self.initial_url.take() {
+                self.to.cancel_upload(&previous).await;
+            }
+            match started {
+                Upload::Mounted => return Some(from),
+                Upload::Started(url) => self.initial_url = Some(url),
+            }
+        }
+        None
+    }
+
+    /// Returns the upload URL and the offset to send from, or `None` if the registry already has the whole blob.
+    pub async fn resume_point(&mut self) -> Result<Option<(Url, u64)>> {
+        if let Some(first) = self.initial_url.take() {
+            // This query also ensures that the client is authorized, because the mount request used a different token.
+            let position = self.to.upload_status(&first, self.blob.size).await;
+            return Ok(Some(position.unwrap_or((first, 0))));
+        }
+        if let Some(started) = &self.last_url {
+            if let Some(position) = self.to.upload_status(started, self.blob.size).await {
+                return Ok(Some(position));
+            }
+            // The upload may have succeeded, with only the response lost.
+            if self.to.has_blob(&self.blob.digest).await? {
+                return Ok(None);
+            }
+        }
+        match self.to.start_upload(&self.blob.digest, None).await? {
+            Upload::Mounted => Ok(None),
+            Upload::Started(url) => Ok(Some((url, 0))),
+        }
+    }
+
+    /// Records a failed attempt that started at byte `offset`. Returns whether to restart immediately from the
+    /// beginning, because some registries do not support resuming.
+    pub fn record_failure(&mut self, to: Url, offset: u64, error: &Error) -> bool {
+        self.failures += 1;
+        let should_restart = offset > 0 && !error.is_transient() && self.failures < RESTARTS_MAX;
+        self.last_url = Some(to).filter(|_| !should_restart);
+        should_restart
+    }
+}
