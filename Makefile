@@ -61,7 +61,7 @@ fuzz: ## Run the coverage-guided fuzz targets: make fuzz [TARGETS="dns compose"]
 	@scripts/fuzz $(TARGETS)
 
 mutate: ## Run the seeded mutation tests for longer: make mutate [SEED=n] [FUZZ_ROUNDS=n] [FUZZ_SECONDS=n]
-	SEED=$(or $(SEED),$$(date +%s)) FUZZ_ROUNDS=$(or $(FUZZ_ROUNDS),100) cargo test --locked -p image --lib -- --nocapture fuzz_tests::mutated
+	SEED=$(or $(SEED),$$(date +%s)) FUZZ_ROUNDS=$(or $(FUZZ_ROUNDS),100) cargo test --locked -p image -p builder --lib -- --nocapture fuzz_tests::mutated
 	SEED=$(or $(SEED),$$(date +%s)) FUZZ_ROUNDS=$(or $(FUZZ_ROUNDS),100) cargo test --locked -p net --test interop -- --nocapture
 	FUZZ_SECONDS=$(or $(FUZZ_SECONDS),60) cargo test --locked -p compose-spec --test properties -- --nocapture mutated
 

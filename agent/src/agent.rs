@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tonic::service::Routes;
 
 use crate::Result;
-use crate::containers::ContainerManager;
+use crate::containers::{BUILD_LABEL, ContainerManager};
 use crate::db::{Db, startable_assignments};
 use crate::events::{EventType, Events};
 use crate::executor::{self, Executor, ExecutorDeps, Logging, blocking};
@@ -191,7 +191,7 @@ impl Agent {
         containers.recover(contents.containers).await;
         networks.finish_restore(used).await;
         loops.spawn(containers.clone().run_timer());
-        loops.spawn(crate::service::clean_up_builds(containers.clone()));
+        loops.spawn(remove_build_containers(containers.clone()));
         loops.spawn(crate::cluster_registry::run_tag_sync(containers.clone()));
         let ends = (assignments, session.subscribe());
         loops.spawn(reconcile_loop(containers.clone(), networks.clone(), ends, contents_sender, handled_tx));
@@ -287,6 +287,15 @@ fn emit_network_events(containers: &ContainerManager, before: &Assignments, now:
     };
     only(before, now, "destroy");
     only(now, before, "create");
+}
+
+/// Removes containers left by builds that the previous daemon did not finish.
+async fn remove_build_containers(containers: ContainerManager) {
+    for container in containers.list().into_iter().filter(|container| container.labels.contains_key(BUILD_LABEL)) {
+        if let Err(error) = containers.remove(container.id, true, true).await {
+            tracing::warn!(container = %container.id.short(), %error, "failed to remove the container of an interrupted build");
+        }
+    }
 }
 
 /// Passes the node's advertise address to the network controller whenever it changes.

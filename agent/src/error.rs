@@ -192,7 +192,7 @@ impl From<image::ParseDigestError> for Error {
 
 impl Error {
     /// Returns a closure for `map_err` that wraps an I/O error with the attempted action and its path.
-    pub(crate) fn io<E: Into<io::Error>>(action: &'static str, path: impl AsRef<Path>) -> impl FnOnce(E) -> Self {
+    pub fn io<E: Into<io::Error>>(action: &'static str, path: impl AsRef<Path>) -> impl FnOnce(E) -> Self {
         let path = path.as_ref().to_path_buf();
         move |source| Self::Io { action, path, source: source.into() }
     }

@@ -245,7 +245,11 @@ async fn all() {
     let agent = node.start().await;
     let options = image::store::ImportOptions {
         name: Some("busybox".parse().unwrap()),
-        changes: vec!["ENV A=b".into(), "WORKDIR /srv".into()],
+        config: image::manifest::RunConfig {
+            env: vec!["A=b".into()],
+            working_dir: "/srv".into(),
+            ..Default::default()
+        },
         message: None,
         platform: None,
         source: "-".into(),

@@ -19,6 +19,7 @@ use crate::daemon::daemon_client::DaemonClient;
 use crate::dispatcher::dispatcher_client::DispatcherClient;
 use crate::error::shorten;
 use crate::files::files_client::FilesClient;
+use crate::image::builder_client::BuilderClient;
 use crate::image::images_client::ImagesClient;
 use crate::network::networks_client::NetworksClient;
 use crate::node::node_client::NodeClient;
@@ -324,7 +325,12 @@ pub fn networks_client(channel: Channel, policy: CallPolicy) -> NetworksClient<P
     NetworksClient::new(InterceptedService::new(channel, policy)).max_decoding_message_size(MESSAGE_MAX)
 }
 
-/// Creates a client for a node's registry, tag, archive and build operations.
+/// Creates a client for a node's builds and build cache.
+pub fn builder_client(channel: Channel, policy: CallPolicy) -> BuilderClient<PolicyChannel> {
+    BuilderClient::new(InterceptedService::new(channel, policy)).max_decoding_message_size(MESSAGE_MAX)
+}
+
+/// Creates a client for a node's registry, tag and archive operations.
 pub fn images_client(channel: Channel, policy: CallPolicy) -> ImagesClient<PolicyChannel> {
     ImagesClient::new(InterceptedService::new(channel, policy)).max_decoding_message_size(MESSAGE_MAX)
 }

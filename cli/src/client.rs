@@ -8,6 +8,7 @@ use api::client::{CallPolicy, Endpoint, PolicyChannel};
 use api::control::control_client::ControlClient;
 use api::daemon::daemon_client::DaemonClient;
 use api::files::files_client::FilesClient;
+use api::image::builder_client::BuilderClient;
 use api::image::images_client::ImagesClient;
 use api::network::networks_client::NetworksClient;
 use api::node::node_client::NodeClient;
@@ -80,6 +81,8 @@ pub struct Client {
     pub control: ControlClient<PolicyChannel>,
     /// The API for registries, image tags and image archives.
     pub images: ImagesClient<PolicyChannel>,
+    /// The API for builds and the build cache.
+    pub builder: BuilderClient<PolicyChannel>,
     /// The API for the node's cluster membership.
     pub swarm: SwarmClient<Channel>,
     /// The API for the daemon process.
@@ -101,6 +104,7 @@ impl Client {
             networks: api::client::networks_client(channel.clone(), policy.clone()),
             control: api::client::control_client(channel.clone(), policy.clone()),
             images: api::client::images_client(channel.clone(), policy.clone()),
+            builder: api::client::builder_client(channel.clone(), policy.clone()),
             // Dry runs never use this API, so it needs no read-only check.
             swarm: SwarmClient::new(channel.clone()),
             daemon: api::client::daemon_client(channel.clone(), policy),
@@ -120,6 +124,7 @@ impl Client {
             files: api::client::files_client(self.channel.clone(), policy.clone()),
             daemon: api::client::daemon_client(self.channel.clone(), policy.clone()),
             images: api::client::images_client(self.channel.clone(), policy.clone()),
+            builder: api::client::builder_client(self.channel.clone(), policy.clone()),
             networks: api::client::networks_client(self.channel.clone(), policy),
             target_node: Some(node.to_owned()),
             ..self.clone()

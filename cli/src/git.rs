@@ -330,7 +330,7 @@ fn is_commit(text: &str) -> bool {
 
 /// Returns the URL with its password redacted.
 fn without_password(remote: &str) -> String {
-    printable(&image::build::redact_url(remote))
+    printable(&builder::layer::redact_url(remote))
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use image::dockerfile::{
+use builder::dockerfile::{
     Dockerfile, Expander, Graph, IgnoreRules, Kind, LintConfig, LintInput, Mount, Options, apply, excerpt, lint,
 };
 use image::manifest::{Platform, RunConfig};

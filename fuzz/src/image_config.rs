@@ -1,7 +1,7 @@
 //! Fuzzes image configurations, manifests, indexes and references.
 
+use builder::dockerfile::{Span, parse_trigger};
 use image::Reference;
-use image::dockerfile::{Span, parse_trigger};
 use image::manifest::{ImageConfig, Index, Manifest, Platform, platforms};
 
 /// Parses `data` as each kind of document and checks that accepted ones survive a round trip.

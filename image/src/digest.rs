@@ -118,17 +118,23 @@ pub fn chain_ids(diff_ids: &[Digest]) -> Vec<Digest> {
 }
 
 /// An incremental SHA-256 hasher that also counts bytes.
-pub(crate) struct Hasher {
+pub struct Hasher {
     context: ring::digest::Context,
     size: u64,
 }
 
+impl Default for Hasher {
+    fn default() -> Hasher {
+        Hasher::new()
+    }
+}
+
 impl Hasher {
-    pub(crate) fn new() -> Hasher {
+    pub fn new() -> Hasher {
         Hasher { context: ring::digest::Context::new(&ring::digest::SHA256), size: 0 }
     }
 
-    pub(crate) fn update(&mut self, bytes: &[u8]) {
+    pub fn update(&mut self, bytes: &[u8]) {
         self.context.update(bytes);
         self.size += bytes.len() as u64;
     }
@@ -137,7 +143,7 @@ impl Hasher {
         self.size
     }
 
-    pub(crate) fn finish(self) -> Digest {
+    pub fn finish(self) -> Digest {
         let mut bytes = [0; 32];
         bytes.copy_from_slice(self.context.finish().as_ref());
         Digest(bytes)

@@ -138,7 +138,7 @@ impl Error {
         Error::InvalidArchive { reason: reason.to_string() }
     }
 
-    pub(crate) fn entry(entry: &[u8], reason: impl ToString) -> Error {
+    pub fn entry(entry: &[u8], reason: impl ToString) -> Error {
         Error::InvalidEntry { entry: String::from_utf8_lossy(entry).into_owned(), reason: reason.to_string() }
     }
 }

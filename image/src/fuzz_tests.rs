@@ -13,6 +13,7 @@ use crate::digest::Digest;
 use crate::error::{Error, Result};
 use crate::fs_archive::{ExtractOptions, IdMap, OnConflict, Owner, ResolveMode, Root, extract};
 use crate::manifest::{ImageConfig, Index, Manifest};
+use crate::mutator::{Random, rounds};
 use crate::reference::Reference;
 use crate::snapshot::{Layer, unpack_in_process};
 
@@ -252,49 +253,7 @@ fn decompression_bomb_is_rejected_early() {
     assert!(matches!(error, Error::LimitExceeded { .. }), "{error}");
 }
 
-/// A splitmix64 generator. The same seed reproduces the same run.
-struct Random(u64);
-
 impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut bits = self.0;
-        bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        bits ^ (bits >> 31)
-    }
-
-    fn below(&mut self, limit: usize) -> usize {
-        usize::try_from(self.next() % limit.max(1) as u64).unwrap_or(0)
-    }
-
-    /// Applies a few random mutations: flips bits, truncates, inserts, repeats or deletes bytes, or substitutes
-    /// edge-case values.
-    fn mutate(&mut self, bytes: &[u8]) -> Vec<u8> {
-        let mut bytes = bytes.to_vec();
-        for _ in 0..=self.below(4) {
-            let at = self.below(bytes.len());
-            let length = 1 + self.below(64).min(bytes.len().saturating_sub(at));
-            match self.below(6) {
-                0 if !bytes.is_empty() => bytes[at] ^= 1 << self.below(8),
-                1 => bytes.truncate(at),
-                2 => bytes.insert(at, b"\0\xff/.9\"{}"[self.below(8)]),
-                3 => {
-                    let block: Vec<u8> = bytes.iter().skip(at).take(length).copied().collect();
-                    let to = self.below(bytes.len());
-                    bytes.splice(to..to, block);
-                }
-                4 => drop(bytes.splice(at..(at + length).min(bytes.len()), [])),
-                _ => {
-                    let edge: &[u8] =
-                        [&b"77777777777"[..], b"-1", b"18446744073709551616", b"../..", b"null"][self.below(5)];
-                    bytes.splice(at..(at + edge.len()).min(bytes.len()), edge.iter().copied());
-                }
-            }
-        }
-        bytes
-    }
-
     /// Fixes the checksums of most mutated tar headers, so that the code after the checksum check is exercised.
     fn fix_checksums(&mut self, bytes: &mut [u8]) {
         for block in bytes.chunks_exact_mut(512).filter(|block| &block[257..262] == b"ustar") {
@@ -305,14 +264,6 @@ impl Random {
             }
         }
     }
-}
-
-fn rounds(count: usize) -> (Random, usize) {
-    let number = |name: &str, other: u64| std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(other);
-    let seed = number("SEED", 1);
-    let factor = usize::try_from(number("FUZZ_ROUNDS", 1)).unwrap();
-    eprintln!("SEED={seed} FUZZ_ROUNDS={factor}");
-    (Random(seed), count * factor)
 }
 
 #[test]
@@ -364,33 +315,6 @@ fn mutated_manifests_configs_and_references_never_panic() {
         if let Ok(found) = String::from_utf8_lossy(&random.mutate(name)).parse::<Reference>() {
             // A reference that parses must round-trip through its string form.
             assert_eq!(found.to_string().parse::<Reference>().unwrap(), found);
-        }
-    }
-}
-
-#[test]
-fn mutated_dockerfiles_never_panic() {
-    use crate::dockerfile::{Dockerfile, Graph, IgnoreRules, Options};
-    use crate::manifest::Platform;
-    let file = b"# escape=`\nARG V=1\nFROM debian:${V:-2} AS base\nRUN --mount=type=cache,target=/c,id=x a `\n b\nCOPY --from=base --chown=1:2 [\"a\", \"b\"] /c/\n\
-        RUN <<-EOF\n\tx ${V%%a*} ${V//b/c}\n\tEOF\nHEALTHCHECK --interval=1m CMD x\nFROM base\nONBUILD ENV A=\"$V\" B='c'\nADD <<\"f\" /d\n$x\nf\n";
-    let rules = b"*.md\n!README.md\n**/[a-c]?/**\n\\!x\n";
-    let (mut random, count) = rounds(4000);
-    let options = Options {
-        target: None,
-        args: std::collections::BTreeMap::new(),
-        contexts: std::collections::BTreeSet::new(),
-        platform: Platform::host(),
-        host: Platform::host(),
-    };
-    for _ in 0..count {
-        let text = String::from_utf8_lossy(&random.mutate(file)).into_owned();
-        if let Ok(file) = Dockerfile::parse(&text) {
-            let _ = Graph::plan(&file, &options);
-        }
-        let text = String::from_utf8_lossy(&random.mutate(rules)).into_owned();
-        if let Ok(ignore) = IgnoreRules::parse(&text) {
-            let _ = (ignore.ignores(b"a/b/README.md"), ignore.prunes(b"a"));
         }
     }
 }

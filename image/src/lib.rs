@@ -6,12 +6,11 @@
 //! |---|---|---|
 //! | [`reference`] | pure | `name[:tag][@digest]` with Docker's normalization |
 //! | [`manifest`] | pure | OCI and Docker manifests, indexes, configs and platforms |
-//! | [`dockerfile`] | pure | Dockerfiles and the config instructions of `--change` |
-//! | [`build`] | I/O | file selection and layers for COPY and ADD; cache keys |
+//! | [`symlink`] | pure | resolves symlinks without leaving a file tree |
 //! | [`gc`] | pure | finds unreferenced blobs and snapshots |
 //! | [`catalog`] | pure | maps names to images: tagging, lookup, Docker's removal rules |
 //! | [`content`] | I/O | content-addressed blobs, verified on write and read |
-//! | `archive` | I/O | reads untrusted tar, gzip and zstd streams within limits |
+//! | [`archive`] | I/O | reads untrusted tar, gzip and zstd streams within limits |
 //! | [`snapshot`] | I/O | unpacks layers into overlayfs lower directories |
 //! | [`rootfs`] | I/O | merged view of layers: read a file, copy a tree |
 //! | [`fs_archive`] | I/O | archives and extracts trees that may change concurrently; diffs them against layers |
@@ -32,13 +31,11 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-mod archive;
-pub mod build;
+pub mod archive;
 pub mod builtin;
 pub mod catalog;
 pub mod content;
 mod digest;
-pub mod dockerfile;
 mod error;
 pub mod fs_archive;
 #[cfg(test)]
@@ -46,16 +43,18 @@ mod fuzz_tests;
 pub mod gc;
 pub mod layout;
 pub mod manifest;
+#[cfg(test)]
+mod mutator;
 pub mod permissions;
 pub mod reference;
 mod rfc3339;
 pub mod rootfs;
 pub mod snapshot;
 pub mod store;
-mod symlink;
+pub mod symlink;
 
 pub use archive::Limits;
-pub use digest::{Digest, ParseDigestError, chain_ids};
+pub use digest::{Digest, Hasher, ParseDigestError, chain_ids};
 pub use error::{Error, Result};
 pub use reference::Reference;
 pub use rfc3339::{format_utc, parse_utc};

@@ -120,23 +120,8 @@ pub(crate) struct ContainerManagerInner {
     closed: AtomicBool,
     /// The actions in progress.
     work: Mutex<JoinSet<()>>,
-    /// Locks for the build cache directories, which persist across builds.
-    build_caches: NamedLocks,
     /// The lease that allows singleton tasks to run on this node.
     lease: Lease,
-}
-
-/// A set of async locks, keyed by name.
-#[derive(Default)]
-pub struct NamedLocks(Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>);
-
-impl NamedLocks {
-    /// Returns the lock for `name`, creating it if necessary.
-    pub fn get(&self, name: &str) -> Arc<tokio::sync::Mutex<()>> {
-        let mut locks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        locks.retain(|_, lock| Arc::strong_count(lock) > 1);
-        locks.entry(name.to_owned()).or_default().clone()
-    }
 }
 
 impl ContainerManagerInner {
@@ -171,7 +156,6 @@ impl ContainerManager {
             hooks: Mutex::default(),
             closed: AtomicBool::new(false),
             work: Mutex::default(),
-            build_caches: NamedLocks::default(),
         });
         Self { shared }
     }
@@ -360,11 +344,6 @@ impl ContainerManager {
         }
     }
 
-    /// Returns the locks for the build cache directories, which persist across builds.
-    pub fn build_caches(&self) -> &NamedLocks {
-        &self.shared.build_caches
-    }
-
     /// Returns the node's image store.
     pub fn images(&self) -> &Arc<image::Store> {
         self.shared.executor.images()
@@ -480,7 +459,7 @@ impl ContainerManager {
     }
 
     /// Returns the node's event log.
-    pub fn events(&self) -> &Events {
+    pub fn events(&self) -> &Arc<Events> {
         &self.shared.event_log
     }
 

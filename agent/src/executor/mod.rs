@@ -42,6 +42,7 @@ use crate::shim_client::{self, ShimClientError};
 use crate::{Error, Reexec, Result, clock};
 
 pub use apparmor::load as load_profile;
+pub use cdi::resolve_build_devices;
 pub use host::{describe, host};
 pub use recover::Recovered;
 pub use shim::{StartFailure, StartedRun};

@@ -4,7 +4,6 @@ use api::files as wire;
 use api::files::files_server::Files;
 use image::Reference;
 use image::fs_archive::ChangeKind;
-use image::manifest::RunConfig;
 use image::store::CommitOptions;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{mpsc, oneshot};
@@ -138,22 +137,18 @@ impl Files for NodeService {
         let images = self.containers().images().clone();
         let parent = blocking("reading an image", move || Ok(images.get(&record.image_id)?)).await?;
         let record = self.containers().record(id)?;
-        let options = CommitOptions {
+        let mut options = CommitOptions {
             name,
             author: author.filter(|text| !text.is_empty()),
             message: message.filter(|text| !text.is_empty()),
             config: bundle::commit_run_config(&record, &parent.config.config),
-            changes,
             created_by: record.args.join(" "),
             now: clock::wall().0.div_euclid(1_000_000_000),
         };
-        // Validate the instructions before freezing the container.
-        let mut scratch_config: RunConfig = options.config.clone();
-        options
-            .changes
-            .iter()
-            .try_for_each(|change| image::dockerfile::apply_change(&mut scratch_config, change))
-            .map_err(Error::from)?;
+        // An invalid instruction must fail before the container is frozen.
+        for change in &changes {
+            (self.parts.apply_change)(&mut options.config, change).map_err(Error::from)?;
+        }
         let created = self.commit_image(id, parent, options);
         let image = if pause { self.containers().while_paused(id, created).await? } else { created.await? };
         let attributes = [("comment", comment), ("imageID", image.to_string()), ("imageRef", named)];

@@ -3,13 +3,11 @@
 //! - [`containers`]: container lifecycle and listing.
 //! - [`logs`], [`attach`], [`exec`]: streams, built on [`session`].
 //! - [`files`]: `orca.files.v1.Files`, built on [`crate::files`].
-//! - [`build`]: the Dockerfile builder.
 //! - [`images`], [`upload`], [`volumes`], [`networks`], [`disk_usage`]: images, volumes, networks and disk usage.
 //! - [`node`], [`preflight`], [`reset`]: operations on the entire node.
 //! - [`status`], [`convert`]: pure conversions of errors to gRPC statuses and of agent state to messages.
 
 mod attach;
-mod build;
 mod containers;
 mod convert;
 mod disk_usage;
@@ -28,10 +26,10 @@ mod stdio;
 mod upload;
 mod volumes;
 
-pub use build::clean_up as clean_up_builds;
 pub use containers::is_up;
-pub use images::ImagesService;
+pub use images::{ImagesService, credentials, parse_until};
 pub use networks::{matches_prune_filters, parse_create_request};
+pub use upload::Upload;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -69,6 +67,9 @@ pub struct NodeParts {
     pub data_dir: PathBuf,
     /// Notified when a reset completes, which makes the daemon exit.
     pub shutdown: Arc<Notify>,
+    /// Applies one `--change` instruction of a commit or import. The Dockerfile parser is in the `builder` crate, which
+    /// depends on this one.
+    pub apply_change: fn(&mut image::manifest::RunConfig, &str) -> image::Result<()>,
 }
 
 /// The implementation of the `orca.node.v1.Node` gRPC service.

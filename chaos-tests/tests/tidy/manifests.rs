@@ -5,22 +5,38 @@ use std::fs;
 use super::source::{crates, location};
 
 /// The workspace crates that each crate may depend on. `manager` and `agent` communicate only through the API. Only the
-/// agent drives `net` and `image`. The shim is the parent of every container and depends only on `model`. `cli` wires
-/// everything together.
+/// agent drives `net`. The shim is the parent of every container and depends only on `model`. `cli` wires everything
+/// together.
 const ALLOWED: &[(&str, &[&str])] = &[
     ("model", &[]),
     ("api", &["model"]),
     ("compose-spec", &["model"]),
     ("manager", &["model", "api"]),
     ("agent", &["model", "api", "net", "registry", "image", "template"]),
+    ("builder", &["model", "api", "agent", "registry", "image"]),
     ("net", &["model"]),
     ("registry", &["model", "image"]),
     ("image", &["model"]),
     ("shim", &["model"]),
     ("template", &[]),
-    ("cli", &["model", "api", "compose-spec", "manager", "agent", "net", "registry", "image", "shim", "template"]),
+    (
+        "cli",
+        &[
+            "model",
+            "api",
+            "compose-spec",
+            "manager",
+            "agent",
+            "builder",
+            "net",
+            "registry",
+            "image",
+            "shim",
+            "template",
+        ],
+    ),
     ("chaos-tests", &["model", "manager", "agent"]),
-    ("fuzz", &["model", "api", "compose-spec", "manager", "net", "image"]),
+    ("fuzz", &["model", "api", "compose-spec", "manager", "builder", "net", "image"]),
 ];
 
 /// Dependencies that are allowed only in a crate's tests. The agent's tests execute the real shim.

@@ -42,7 +42,7 @@ const PURE: &[&str] = &[
     "image/src/manifest",
     "image/src/gc",
     "image/src/gc.rs",
-    "image/src/dockerfile",
+    "builder/src/dockerfile",
     "image/src/catalog",
     "registry/src/client/backoff.rs",
     "registry/src/client/challenge.rs",

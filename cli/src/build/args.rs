@@ -363,7 +363,7 @@ fn read_secret(text: &str) -> Result<(String, Vec<u8>)> {
 
 fn read_stdin() -> Result<Vec<u8>> {
     let mut text = Vec::new();
-    let limit = image::dockerfile::SIZE_LIMIT as u64 + 1;
+    let limit = builder::dockerfile::SIZE_LIMIT as u64 + 1;
     let read = std::io::stdin().lock().take(limit).read_to_end(&mut text);
     read.map_err(|source| Error::Terminal { action: "read standard input", source })?;
     Ok(text)

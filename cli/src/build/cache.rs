@@ -46,7 +46,7 @@ pub async fn prune(host: &DaemonTarget, args: PruneArgs) -> Result<()> {
     }
     let mut client = Client::connect(host).await?;
     let request = PruneBuildCacheRequest { filters, keep: args.keep_storage };
-    let entries = client.images.prune_build_cache(request).await?.into_inner().entries;
+    let entries = client.builder.prune_build_cache(request).await?.into_inner().entries;
     let total: u64 = entries.iter().map(|entry| entry.size).sum();
     let mut text = table(&entries).render();
     text.push_str(&format!("Total:\t{}\n", human::total_size(total)));
@@ -56,7 +56,7 @@ pub async fn prune(host: &DaemonTarget, args: PruneArgs) -> Result<()> {
 /// Removes the build cache entries that match `filters`, prints their IDs, and returns the number of bytes reclaimed.
 pub async fn prune_cache(client: &mut Client, filters: Vec<String>) -> Result<u64> {
     let request = PruneBuildCacheRequest { filters, keep: Some(0) };
-    let entries = client.images.prune_build_cache(request).await?.into_inner().entries;
+    let entries = client.builder.prune_build_cache(request).await?.into_inner().entries;
     let ids: Vec<String> = entries.iter().map(|entry| entry.id.clone()).collect();
     format::write(&format::deleted("build cache objects", &ids))?;
     Ok(entries.iter().map(|entry| entry.size).sum())
@@ -77,7 +77,7 @@ pub async fn usage(host: &DaemonTarget, args: UsageArgs) -> Result<()> {
 
 /// Fetches all build cache entries from the daemon.
 pub async fn entries(client: &mut Client) -> Result<Vec<BuildCacheEntry>> {
-    Ok(client.images.list_build_cache(ListBuildCacheRequest {}).await?.into_inner().entries)
+    Ok(client.builder.list_build_cache(ListBuildCacheRequest {}).await?.into_inner().entries)
 }
 
 /// Returns BuildKit's type name for a cache entry.

@@ -9,9 +9,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use api::image::{BuildFile, BuildFileKind};
-use image::build::{ContextEntry, ContextKind, ContextLimits, TarFile, hash, read_archive};
+use builder::dockerfile::{self, IGNORE_SIZE_LIMIT, IgnoreRules};
+use builder::layer::{ContextEntry, ContextKind, ContextLimits, TarFile, hash, read_archive};
 use image::content::Spool;
-use image::dockerfile::{self, IGNORE_SIZE_LIMIT, IgnoreRules};
 
 use crate::error::{Error, Result};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::Path;
 
-use image::dockerfile::{IgnoreRules, SIZE_LIMIT};
+use builder::dockerfile::{IgnoreRules, SIZE_LIMIT};
 use image::layout::SCHEME;
 
 use super::context::{BuildContext, ignore_rules, is_archive};

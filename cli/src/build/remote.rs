@@ -8,7 +8,7 @@ use std::io::{BufReader, ErrorKind, Read, Seek};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 
-use image::build::{ContextEntry, ContextKind, TarFile};
+use builder::layer::{ContextEntry, ContextKind, TarFile};
 use url::Url;
 
 use super::context::{BuildContext, spool};
@@ -35,7 +35,7 @@ impl Remote {
         let is_web = text.starts_with("http://") || text.starts_with("https://");
         is_web.then(|| match Url::parse(text) {
             Ok(url) => Ok(Remote::File(url)),
-            Err(error) => Err(Error::Files(format!("{}: {error}", image::build::redact_url(text)))),
+            Err(error) => Err(Error::Files(format!("{}: {error}", builder::layer::redact_url(text)))),
         })
     }
 

@@ -50,7 +50,7 @@ pub fn read_dockerfile(path: &Path) -> Result<Dockerfile> {
     let other = lowercase_fallback(path).filter(|other| !path.exists() && other.exists());
     let path = other.as_deref().unwrap_or(path);
     let mut text = Vec::new();
-    let limit = image::dockerfile::SIZE_LIMIT as u64 + 1;
+    let limit = builder::dockerfile::SIZE_LIMIT as u64 + 1;
     let read = std::fs::File::open(path).and_then(|file| file.take(limit).read_to_end(&mut text));
     read.map_err(|source| Error::File { action: "read the Dockerfile", path: path.into(), source })?;
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
@@ -101,7 +101,7 @@ pub async fn execute(client: &mut Client, job: BuildJob, progress: &mut BuildPro
     let (inputs, requests) = mpsc::channel(QUEUE_CAPACITY);
     // The channel is empty, so this does not block.
     let _ = inputs.send(BuildInput { input: Some(Input::Start(start)) }).await;
-    let mut responses = client.images.build(ReceiverStream::new(requests)).await?.into_inner();
+    let mut responses = client.builder.build(ReceiverStream::new(requests)).await?.into_inner();
     let session =
         Arc::new(Mutex::new(Session { contexts, remotes: BTreeMap::new(), access, agents, caches, registries }));
     let (mut done, mut cache) = (None, None);

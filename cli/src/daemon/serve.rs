@@ -9,6 +9,7 @@ use std::sync::Arc;
 use agent::peer_images::PeerImageServer;
 use agent::service::{ImagesService, NodeParts, NodeService};
 use agent::{Agent, AgentConfig, BRIDGE_SUBNET, Logging, UsernsConfig};
+use builder::BuilderService;
 use futures::TryStreamExt;
 use image::Unpacker;
 use registry::Settings;
@@ -152,6 +153,7 @@ pub async fn serve(data_dir: PathBuf, run_dir: PathBuf, options: Options) -> Res
         .add_service(node.files_server())
         .add_service(node.networks_server())
         .add_service(node.into_server())
+        .add_service(BuilderService::new(&agent, images.clone()).into_server())
         .add_service(images.into_server());
     let router = cluster.client_layer(services);
     let commands = server().layer(router.clone()).add_routes(Routes::default());
@@ -247,6 +249,7 @@ fn node_service(agent: &Agent, data_dir: PathBuf, shutdown: Arc<Notify>) -> Node
         description: agent.description().clone(),
         data_dir,
         shutdown,
+        apply_change: builder::dockerfile::apply_change,
     })
 }
 

@@ -40,7 +40,7 @@ impl Compression {
 }
 
 /// A reader that decompresses a stream.
-pub(crate) enum Decoder<R: Read> {
+pub enum Decoder<R: Read> {
     None(BufReader<R>),
     Gzip(Box<MultiGzDecoder<BufReader<R>>>),
     Zstd(Box<zstd::stream::read::Decoder<'static, BufReader<R>>>),
@@ -57,7 +57,7 @@ impl<R: Read> Decoder<R> {
     }
 
     /// Detects the compression of `source` and returns a decoder for it.
-    pub(crate) fn detect(mut source: R) -> io::Result<Decoder<io::Chain<io::Cursor<Vec<u8>>, R>>> {
+    pub fn detect(mut source: R) -> io::Result<Decoder<io::Chain<io::Cursor<Vec<u8>>, R>>> {
         let (compression, head) = Compression::detect(&mut source)?;
         Decoder::new(compression, io::Cursor::new(head).chain(source))
     }

@@ -2,7 +2,7 @@
 
 /// The file type of an archive entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum Kind {
     Directory,
     /// A regular file with its size in bytes.
     File(u64),
@@ -17,18 +17,18 @@ pub(crate) enum Kind {
 
 /// The path and metadata of an archive entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Entry {
+pub struct Entry {
     /// The path as stored in the archive. It is untrusted and not yet validated.
-    pub(crate) path: Vec<u8>,
-    pub(crate) kind: Kind,
+    pub path: Vec<u8>,
+    pub kind: Kind,
     /// Permission bits, including setuid, setgid and sticky.
-    pub(crate) mode: u32,
-    pub(crate) uid: u32,
-    pub(crate) gid: u32,
+    pub mode: u32,
+    pub uid: u32,
+    pub gid: u32,
     /// Modification time as seconds and nanoseconds since the Unix epoch.
-    pub(crate) mtime: (i64, u32),
+    pub mtime: (i64, u32),
     /// Extended attributes as pairs of name (such as `security.capability`) and value.
-    pub(crate) xattrs: Vec<(Vec<u8>, Vec<u8>)>,
+    pub xattrs: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
 /// Character devices that grant no privileges: null, zero, full, random, urandom, tty, console and ptmx (see Linux's
@@ -38,7 +38,7 @@ const ALLOWED_DEVICES: [(u32, u32); 8] = [(1, 3), (1, 5), (1, 7), (1, 8), (1, 9)
 impl Kind {
     /// Returns whether this is a device node that archives may not contain, such as a disk, memory, or 0:0 (the
     /// overlayfs whiteout).
-    pub(crate) fn is_forbidden_device(&self) -> bool {
+    pub fn is_forbidden_device(&self) -> bool {
         match self {
             Kind::CharDevice(major, minor) => !ALLOWED_DEVICES.contains(&(*major, *minor)),
             Kind::BlockDevice(..) => true,

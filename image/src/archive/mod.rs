@@ -16,13 +16,14 @@ use std::io::{self, Read};
 
 use tar::{EntryType, Header};
 
-pub(crate) use compression::{Compression, Decoder};
-pub(crate) use entry::{Entry, Kind};
+pub(crate) use compression::Compression;
+pub use compression::Decoder;
+pub use entry::{Entry, Kind};
 pub(crate) use ratio_limit::{CountingReader, RatioLimited};
 pub(crate) use read_ahead::read_ahead;
-pub(crate) use reader::TarReader;
-pub(crate) use writer::TarWriter;
-pub(crate) use xz_bzip2::decode_xz_or_bzip2;
+pub use reader::TarReader;
+pub use writer::TarWriter;
+pub use xz_bzip2::decode_xz_or_bzip2;
 
 use crate::error::Error;
 

@@ -14,7 +14,7 @@ use crate::error::{Error, Result};
 const BLOCK: usize = 512;
 
 /// Reads tar entries in sequence. The content of the current entry is available through [`Read`].
-pub(crate) struct TarReader<R> {
+pub struct TarReader<R> {
     inner: R,
     limits: Limits,
     entries: u64,
@@ -25,7 +25,7 @@ pub(crate) struct TarReader<R> {
 }
 
 impl<R: Read> TarReader<R> {
-    pub(crate) fn new(inner: R, limits: Limits) -> TarReader<R> {
+    pub fn new(inner: R, limits: Limits) -> TarReader<R> {
         TarReader { inner, limits, entries: 0, total_bytes: 0, content_left: 0, padding: 0 }
     }
 
@@ -43,7 +43,7 @@ impl<R: Read> TarReader<R> {
     /// # Errors
     /// Returns [`Error::InvalidArchive`] or [`Error::InvalidEntry`] if the archive is malformed, is truncated or uses
     /// an unsupported feature. May also return [`Error::LimitExceeded`] or [`Error::Io`].
-    pub(crate) fn next_entry(&mut self) -> Result<Option<Entry>> {
+    pub fn next_entry(&mut self) -> Result<Option<Entry>> {
         let mut extensions = Extensions::default();
         let mut extension_headers = 0;
         loop {

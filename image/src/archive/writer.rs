@@ -16,13 +16,13 @@ const SIZE_LIMIT: u64 = 0o777_7777_7777;
 const COPY_BUFFER: usize = 128 << 10;
 
 /// Writes tar entries in sequence.
-pub(crate) struct TarWriter<W> {
+pub struct TarWriter<W> {
     out: W,
     buffer: Vec<u8>,
 }
 
 impl<W: Write> TarWriter<W> {
-    pub(crate) fn new(out: W) -> TarWriter<W> {
+    pub fn new(out: W) -> TarWriter<W> {
         TarWriter { out, buffer: vec![0; COPY_BUFFER] }
     }
 
@@ -30,7 +30,7 @@ impl<W: Write> TarWriter<W> {
     ///
     /// # Errors
     /// Returns [`Error::InvalidEntry`] if the extended attributes exceed the reader's limit, or [`Error::Io`].
-    pub(crate) fn entry(&mut self, entry: &Entry) -> Result<()> {
+    pub fn entry(&mut self, entry: &Entry) -> Result<()> {
         let records = records(entry);
         if records.len() as u64 > PAX_LIMIT {
             return Err(Error::entry(&entry.path, "it has more than 1 MiB of extended attributes"));
@@ -49,7 +49,7 @@ impl<W: Write> TarWriter<W> {
 
     /// Copies exactly `size` bytes of the entry's content. The header is already written, so a file that has shrunk is
     /// padded with zeros and a file that has grown is truncated.
-    pub(crate) fn content(&mut self, path: &[u8], source: &mut impl Read, size: u64) -> Result<()> {
+    pub fn content(&mut self, path: &[u8], source: &mut impl Read, size: u64) -> Result<()> {
         let mut left = size;
         let mut ended = false;
         while left > 0 {
@@ -72,7 +72,7 @@ impl<W: Write> TarWriter<W> {
     }
 
     /// Writes the end-of-archive marker and returns the underlying writer.
-    pub(crate) fn finish(mut self) -> Result<W> {
+    pub fn finish(mut self) -> Result<W> {
         self.write(&[0; 2 * BLOCK as usize], b"the archive's end")?;
         self.out.flush().map_err(|error| write_failed(b"the archive's end", error))?;
         Ok(self.out)

@@ -11,7 +11,7 @@ use super::ratio_limit::{CountingReader, RatioLimited};
 const XZ_MEMORY_LIMIT_KIB: u32 = 80 << 10;
 
 /// Decompresses `source` if it is xz or bzip2. Any other input is passed through unchanged.
-pub(crate) fn decode_xz_or_bzip2<'s>(mut source: impl Read + 's) -> io::Result<Box<dyn Read + 's>> {
+pub fn decode_xz_or_bzip2<'s>(mut source: impl Read + 's) -> io::Result<Box<dyn Read + 's>> {
     let mut head = Vec::with_capacity(6);
     source.by_ref().take(6).read_to_end(&mut head)?;
     let kind = (head.starts_with(b"\xfd7zXZ\0"), head.starts_with(b"BZh"));

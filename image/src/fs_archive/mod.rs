@@ -41,14 +41,14 @@ pub use root::{PathStat, Root};
 pub use size::dir_size;
 
 /// Builds an archive entry named `path` for a descriptor opened with `O_PATH`. Returns `None` for a socket.
-pub(crate) fn entry_from_fd(fd: OwnedFd, path: &[u8]) -> Result<Option<Entry>> {
+pub fn entry_from_fd(fd: OwnedFd, path: &[u8]) -> Result<Option<Entry>> {
     let failed = |error| pack::read_error(path, error);
     let node = node::Node::new(fd).map_err(failed)?;
     node.entry(path, &IdMap::default()).map_err(failed)
 }
 
 /// Reopens a regular file for reading, given its `O_PATH` descriptor.
-pub(crate) fn open_content(fd: OwnedFd, path: &[u8]) -> Result<File> {
+pub fn open_content(fd: OwnedFd, path: &[u8]) -> Result<File> {
     let failed = |error| pack::read_error(path, error);
     node::Node::new(fd).and_then(|node| node.content()).map_err(failed)
 }

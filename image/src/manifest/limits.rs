@@ -73,8 +73,6 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::dockerfile::apply_change;
-    use crate::manifest::RunConfig;
 
     fn check(run: Value) -> Result<()> {
         ImageConfig { config: serde_json::from_value(run).unwrap(), ..ImageConfig::default() }.check_limits("app:1")
@@ -98,14 +96,5 @@ mod tests {
             assert!(error.contains("app:1") && error.contains(expected), "{error}");
         }
         check(json!({"Env": vec!["A=b"; FIELD_ENTRIES], "Volumes": volumes(VOLUME_LIMIT)})).unwrap();
-    }
-
-    #[test]
-    fn expose_accepts_every_port_but_not_endless_ranges() {
-        let mut config = RunConfig::default();
-        let error = apply_change(&mut config, "EXPOSE 1-65535 1-65535/udp 1-65535/sctp 1-65535").unwrap_err();
-        assert!(error.to_string().contains("more than 196605 ports"), "{error}");
-        assert_eq!(config.exposed_ports.len(), PORT_LIMIT);
-        ImageConfig { config, ..ImageConfig::default() }.check_limits("app:1").unwrap();
     }
 }

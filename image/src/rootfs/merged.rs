@@ -15,27 +15,27 @@ use crate::symlink::SYMLINK_LIMIT;
 
 /// A directory in the merged view, made up of the matching directories of each layer, top first. The list is never
 /// empty.
-pub(crate) struct MergedDir {
+pub struct MergedDir {
     pub(super) fds: Vec<Rc<OwnedFd>>,
 }
 
 /// A non-directory entry, located in the layer that provides it.
-pub(crate) struct Leaf {
+pub struct Leaf {
     pub(super) dir: Rc<OwnedFd>,
     pub(super) name: CString,
-    pub(crate) stat: Stat,
+    pub stat: Stat,
 }
 
 impl Leaf {
     /// Opens the entry with `O_PATH`, without following a symlink.
-    pub(crate) fn open_path(&self, path: &str) -> Result<OwnedFd> {
+    pub fn open_path(&self, path: &str) -> Result<OwnedFd> {
         let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let fd = rustix::fs::openat(self.dir.as_ref(), &self.name, flags, Mode::empty());
         fd.map_err(|error| Error::io("open", path, error))
     }
 }
 
-pub(crate) enum MergedEntry {
+pub enum MergedEntry {
     Dir(MergedDir),
     Leaf(Leaf),
 }
@@ -59,7 +59,7 @@ impl MergedDir {
     }
 
     /// Opens the topmost directory with `O_PATH`.
-    pub(crate) fn open_path(&self, path: &str) -> Result<OwnedFd> {
+    pub fn open_path(&self, path: &str) -> Result<OwnedFd> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let fd = rustix::fs::openat(self.fds[0].as_ref(), c".", flags, Mode::empty());
         fd.map_err(|error| Error::io("open", path, error))
@@ -71,7 +71,7 @@ impl MergedDir {
     }
 
     /// Looks up `name` in this directory without following symlinks.
-    pub(crate) fn lookup(&self, name: &[u8], path: &str) -> Result<Option<MergedEntry>> {
+    pub fn lookup(&self, name: &[u8], path: &str) -> Result<Option<MergedEntry>> {
         let failed = |error: Errno| Error::io("look up", path, error);
         let name = CString::new(name)
             .map_err(|_| Error::Rootfs { path: path.to_owned(), reason: "the path contains a NUL byte".to_owned() })?;
@@ -103,7 +103,7 @@ impl MergedDir {
 
     /// Returns the entry names from all layers. Some may be hidden by whiteouts, in which case [`MergedDir::lookup`]
     /// returns `None`.
-    pub(crate) fn names(&self, path: &str) -> Result<BTreeSet<Vec<u8>>> {
+    pub fn names(&self, path: &str) -> Result<BTreeSet<Vec<u8>>> {
         let failed = |error: Errno| Error::io("read", path, error);
         let mut names = BTreeSet::new();
         for fd in &self.fds {

@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use rustix::fs::{FileType, Mode, OFlags, Stat};
 
 use crate::error::{Error, Result};
-pub(crate) use merged::{MergedDir, MergedEntry};
+pub use merged::{Leaf, MergedDir, MergedEntry};
 
 /// The xattr that marks a directory as opaque: overlayfs then hides its contents in lower layers.
 pub(crate) const OPAQUE_XATTR: &str = "trusted.overlay.opaque";
@@ -121,6 +121,23 @@ impl MergedRoot {
     /// Returns [`Error::Io`] if a layer cannot be read.
     pub fn directory(&self, path: &str) -> Result<Option<Metadata>> {
         Ok(self.stat_dir(path.as_bytes())?.as_ref().map(Metadata::from_stat))
+    }
+
+    /// Looks up `path` without following symlinks. Returns `None` if it does not exist or there are no layers.
+    pub fn lookup(&self, path: &[u8]) -> Result<Option<MergedEntry>> {
+        if self.is_empty() {
+            return Ok(None);
+        }
+        let display_path = String::from_utf8_lossy(path);
+        let mut found = MergedEntry::Dir(MergedDir::root(self.layers())?);
+        for part in path.split(|&b| b == b'/').filter(|part| !part.is_empty()) {
+            let MergedEntry::Dir(dir) = &found else { return Ok(None) };
+            match dir.lookup(part, &display_path)? {
+                Some(next) => found = next,
+                None => return Ok(None),
+            }
+        }
+        Ok(Some(found))
     }
 
     /// Returns the `stat` of the topmost directory at `path`, as overlayfs would show it. Does not follow symlinks.

@@ -21,7 +21,8 @@ use std::sync::{Condvar, Mutex, PoisonError};
 pub use child::unpack_main;
 pub(crate) use remove::remove_at;
 pub use remove::remove_tree;
-pub(crate) use safe_path::{c_string, components};
+pub(crate) use safe_path::c_string;
+pub use safe_path::components;
 #[cfg(test)]
 pub(crate) use unpack::unpack_layer as unpack_in_process;
 

@@ -19,7 +19,7 @@ use crate::rootfs::MergedRoot;
 ///
 /// # Errors
 /// Returns [`Error::InvalidEntry`] if the path contains `..` or a NUL byte, or is too long or too deep.
-pub(crate) fn components(path: &[u8]) -> Result<Vec<&[u8]>> {
+pub fn components(path: &[u8]) -> Result<Vec<&[u8]>> {
     if path.len() > PATH_LIMIT || path.contains(&0) {
         return Err(Error::entry(path, "the name is too long or contains a NUL byte"));
     }

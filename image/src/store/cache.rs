@@ -15,12 +15,14 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 
 use super::{BuiltLayer, Lease, Store};
-use crate::build::CacheKey;
 use crate::content::verify;
 use crate::digest::Digest;
 use crate::error::{Error, Result};
 use crate::gc::GcRefs;
 use crate::manifest::to_json;
+
+/// The cache key of a build step.
+pub type CacheKey = Digest;
 
 const VERSION: u32 = 1;
 /// The `version` of alias records, which point to another record.

@@ -7,7 +7,6 @@ use super::{Image, Store};
 use crate::archive::{Decoder, LimitedReader, TarReader};
 use crate::content::{Ingested, StagedBlob, ingest};
 use crate::digest::Digest;
-use crate::dockerfile::apply_change;
 use crate::error::{Error, Result};
 use crate::manifest::{Descriptor, History, ImageConfig, MEDIA_CONFIG, MEDIA_MANIFEST, Manifest, RunConfig, to_json};
 use crate::reference::Reference;
@@ -22,10 +21,8 @@ pub struct CommitOptions {
     pub author: Option<String>,
     /// The commit message.
     pub message: Option<String>,
-    /// The container's run configuration, which becomes that of the new image.
+    /// The run configuration of the new image.
     pub config: RunConfig,
-    /// Dockerfile instructions to apply to `config`, in order.
-    pub changes: Vec<String>,
     /// The container's command, recorded in the image history.
     pub created_by: String,
     /// The current time, in seconds since the Unix epoch.
@@ -37,11 +34,9 @@ impl Store {
     /// layer.
     ///
     /// # Errors
-    /// Returns [`Error::InvalidChange`] before reading the archive, or an error if the archive is invalid. Nothing is
-    /// stored on error.
+    /// Fails if the name has a digest or the archive is invalid. Nothing is stored on error.
     pub fn commit(&self, parent: &Image, layer: impl Read, options: CommitOptions) -> Result<Digest> {
-        let CommitOptions { name, author, message, config: mut run, changes, created_by, now } = options;
-        changes.iter().try_for_each(|change| apply_change(&mut run, change))?;
+        let CommitOptions { name, author, message, config: run, created_by, now } = options;
         if let Some(name) = name.as_ref().filter(|name| name.digest().is_some()) {
             return Err(Error::TagNeeded { reference: name.familiar() });
         }

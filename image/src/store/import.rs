@@ -6,7 +6,6 @@ use super::Store;
 use crate::archive::{Decoder, LimitedReader, TarReader, decode_xz_or_bzip2};
 use crate::content::ingest;
 use crate::digest::Digest;
-use crate::dockerfile::apply_change;
 use crate::error::{Error, Result};
 use crate::manifest::{History, ImageConfig, Platform, RootFs, RunConfig};
 use crate::reference::Reference;
@@ -17,8 +16,8 @@ use crate::rfc3339;
 pub struct ImportOptions {
     /// The name of the new image. `None` leaves it untagged.
     pub name: Option<Reference>,
-    /// Dockerfile instructions to apply to the image config, in order.
-    pub changes: Vec<String>,
+    /// The run configuration of the new image.
+    pub config: RunConfig,
     /// The commit message.
     pub message: Option<String>,
     /// The image's platform. Defaults to this node's platform.
@@ -33,11 +32,8 @@ impl Store {
     /// Imports a tar archive (uncompressed, gzip, zstd, xz or bzip2) from `source` and returns the image ID.
     ///
     /// # Errors
-    /// Returns [`Error::InvalidChange`] before reading the archive, or an error if the archive is invalid. Nothing is
-    /// stored on error.
+    /// Fails if the name has a digest or the archive is invalid. Nothing is stored on error.
     pub fn import(&self, source: impl Read, options: &ImportOptions) -> Result<Digest> {
-        let mut run = RunConfig::default();
-        options.changes.iter().try_for_each(|change| apply_change(&mut run, change))?;
         if let Some(name) = options.name.as_ref().filter(|name| name.digest().is_some()) {
             return Err(Error::TagNeeded { reference: name.familiar() });
         }
@@ -57,7 +53,7 @@ impl Store {
             architecture: platform.architecture,
             os: platform.os,
             variant: platform.variant,
-            config: run,
+            config: options.config.clone(),
             rootfs: RootFs { diff_ids: vec![diff_id], ..RootFs::default() },
             history: vec![History { created: Some(created), comment: Some(comment), ..History::default() }],
         };

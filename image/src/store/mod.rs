@@ -32,7 +32,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use tokio::sync::watch;
 
 pub use build::{BuiltLayer, ScratchDir, TempImage};
-pub use cache::{CacheEntry, CacheRecord};
+pub use cache::{CacheEntry, CacheKey, CacheRecord};
 pub use commit::CommitOptions;
 pub use history::HistoryEntry;
 pub use import::ImportOptions;

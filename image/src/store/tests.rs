@@ -30,10 +30,14 @@ fn open() -> (tempfile::TempDir, Store) {
     (dir, store)
 }
 
-fn options(name: &str, changes: &[&str]) -> ImportOptions {
+fn options(name: &str, labels: &[(&str, &str)]) -> ImportOptions {
     ImportOptions {
         name: Some(name.parse().unwrap()),
-        changes: changes.iter().map(|change| (*change).to_owned()).collect(),
+        config: RunConfig {
+            cmd: Some(vec!["/hello".to_owned()]),
+            labels: labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect(),
+            ..RunConfig::default()
+        },
         source: "-".to_owned(),
         now: NOW,
         ..ImportOptions::default()
@@ -98,7 +102,7 @@ fn imported_image_can_be_listed_unpacked_and_removed() {
     let (dir, store) = open();
     let tar = tar_of(&[("etc/passwd", b"root:x:0:0::/root:"), ("hello", b"world")]);
     for (name, bytes) in [("a", tar.clone()), ("b", gzip(&tar)), ("c", zstd::encode_all(&tar[..], 1).unwrap())] {
-        store.import(&bytes[..], &options(name, &["CMD [\"/hello\"]", &format!("LABEL n={name}")])).unwrap();
+        store.import(&bytes[..], &options(name, &[("n", name)])).unwrap();
     }
     let details = store.inspect("b").unwrap();
     assert_eq!(details.repo_tags, ["b:latest"]);
@@ -134,7 +138,6 @@ fn failed_import_leaves_store_empty() {
     for bytes in [&b""[..], b"not a tar, and long enough to be looked at", &tar[..3000], &gzip(&tar)[..40]] {
         assert!(store.import(bytes, &options("bad", &[])).is_err());
     }
-    assert!(store.import(&tar[..], &options("bad", &["RUN x"])).is_err());
     assert!(is_empty(&store));
 }
 
@@ -297,7 +300,7 @@ fn save_and_load_preserve_all_tags() {
     let (_dir, store) = open();
     let tar = tar_of(&[("hello", b"world")]);
     let id = store.import(&tar[..], &options("app:1", &[])).unwrap();
-    store.import(&gzip(&tar)[..], &options("other", &["LABEL a=b"])).unwrap();
+    store.import(&gzip(&tar)[..], &options("other", &[("a", "b")])).unwrap();
     store.tag("app:1", &"app:2".parse().unwrap(), NOW).unwrap();
     store.tag("app:1", &"localhost:5000/app:2".parse().unwrap(), NOW).unwrap();
     let save = |texts: &[&str]| {
@@ -337,7 +340,7 @@ fn save_and_load_preserve_all_tags() {
 fn history_reports_steps_and_layer_sizes() {
     let (_dir, store) = open();
     let tar = tar_of(&[("hello", b"world")]);
-    let id = store.import(&gzip(&tar)[..], &options("app:1", &["CMD [\"/hello\"]"])).unwrap();
+    let id = store.import(&gzip(&tar)[..], &options("app:1", &[])).unwrap();
     let steps = store.history("app:1").unwrap();
     assert_eq!(steps.len(), 1);
     assert_eq!((steps[0].id, steps[0].size), (Some(id), tar.len() as u64));
@@ -349,7 +352,7 @@ fn prune_reports_reclaimed_bytes() {
     let (_dir, store) = open();
     let (shared, own) = (tar_of(&[("shared", &[1; 3000])]), tar_of(&[("own", &[2; 9000])]));
     for (name, tar) in [("a", &shared), ("b", &shared), ("c", &own)] {
-        store.import(&tar[..], &options(name, &[&format!("LABEL name={name}")])).unwrap();
+        store.import(&tar[..], &options(name, &[("name", name)])).unwrap();
     }
     let rules =
         |all, filter: &str| PruneOptions { all, filters: vec![Filter::parse(filter, |_| Some(NOW + 1)).unwrap()] };

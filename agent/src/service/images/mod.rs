@@ -13,14 +13,14 @@ use std::sync::Arc;
 use api::node as wire;
 use futures::StreamExt;
 use image::catalog::Removal;
-use image::manifest::Platform;
+use image::manifest::{Platform, RunConfig};
 use image::store::{Image, ImageDetails, ImportOptions};
 use image::{Reference, Store};
 use tonic::{Status, Streaming};
 
 pub use names::parse_until;
-pub use registry::{credentials, pull, push};
-pub use server::{ImagesService, ResponseStream};
+pub use registry::credentials;
+pub use server::ImagesService;
 
 use super::upload::Upload;
 use super::{NodeService, blocking};
@@ -47,9 +47,9 @@ pub async fn import_image(
         return Err(Status::invalid_argument("the first message of an import must be its header"));
     };
     let name = header.reference.filter(|name| !name.is_empty());
-    let options = ImportOptions {
+    let mut options = ImportOptions {
         name: name.map(|name| name.parse::<Reference>()).transpose().map_err(Error::from)?,
-        changes: header.changes,
+        config: RunConfig::default(),
         message: header.message,
         platform: platform(header.platform.as_deref())?,
         source: "-".into(),
@@ -61,7 +61,12 @@ pub async fn import_image(
     });
     let store = service.containers().images().clone();
     let name = options.name.as_ref().map(ToString::to_string);
-    let id = blocking("importing an image", move || Ok(store.import(upload, &options)?)).await?;
+    let apply_change = service.parts.apply_change;
+    let id = blocking("importing an image", move || {
+        header.changes.iter().try_for_each(|change| apply_change(&mut options.config, change))?;
+        Ok(store.import(upload, &options)?)
+    })
+    .await?;
     emit_image_event(service, "import", &id.to_string(), name);
     Ok(wire::ImportImageResponse { id: id.to_string() })
 }

@@ -1,4 +1,4 @@
-//! The `orca.image.v1.Images` service: registry operations, tags, archives, image copies and builds.
+//! The `orca.image.v1.Images` service: registry operations, tags, archives and image copies.
 
 use std::sync::Arc;
 
@@ -10,7 +10,6 @@ use api::image::images_server::{Images, ImagesServer};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::super::build;
 use super::{names, registry, registry_tunnel, save};
 use crate::containers::ContainerManager;
 
@@ -59,7 +58,6 @@ macro_rules! delegate {
             type RegistryTunnelStream = ResponseStream<TunnelData>;
             type PullStream = ResponseStream<wire::Progress>;
             type PushStream = ResponseStream<wire::Progress>;
-            type BuildStream = ResponseStream<wire::BuildOutput>;
 
             $(async fn $name(&self, request: Request<$request>) -> Result<Response<$reply>, Status> {
                 $module::$name(self, request.into_inner()).await.map(Response::new)
@@ -80,7 +78,4 @@ delegate! {
     registry::get_registries(wire::GetRegistriesRequest) -> wire::GetRegistriesResponse;
     registry::resolve(wire::ResolveRequest) -> wire::ResolveResponse;
     registry::list_pulls(wire::ListPullsRequest) -> wire::ListPullsResponse;
-    build::build(Streaming<wire::BuildInput>) -> ResponseStream<wire::BuildOutput>;
-    build::list_build_cache(wire::ListBuildCacheRequest) -> wire::ListBuildCacheResponse;
-    build::prune_build_cache(wire::PruneBuildCacheRequest) -> wire::ListBuildCacheResponse;
 }

@@ -15,11 +15,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use builder::dockerfile::IgnoreRules;
 use clap::Args;
 use compose_spec::Service;
 use compose_spec::node::Node;
 use compose_spec::watch::{Action, Trigger};
-use image::dockerfile::IgnoreRules;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::time::Instant;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use builder::dockerfile::IgnoreRules;
 use compose_spec::watch::{Action, Trigger};
-use image::dockerfile::IgnoreRules;
 
 /// Editor temporary files and Git metadata, which are always ignored, as in Compose.
 const ALWAYS_IGNORED: &str = "

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use builder::dockerfile::IgnoreRules;
 use compose_spec::watch::{Action, Trigger};
-use image::dockerfile::IgnoreRules;
 use proptest::prelude::*;
 
 use super::debounce::{Batch, MAX_DELAY, QUIET_PERIOD};

@@ -51,7 +51,7 @@ fn store(dir: &Path, name: &str) -> Arc<Store> {
     archive.append_data(&mut header, "hello", &b"hello"[..]).unwrap();
     let options = image::store::ImportOptions {
         name: Some(name.parse().unwrap()),
-        changes: Vec::new(),
+        config: image::manifest::RunConfig::default(),
         message: None,
         platform: None,
         source: "-".into(),

@@ -1,0 +1,113 @@
+//! Parses Dockerfiles and the instructions of `--change`. Pure.
+//!
+//! Syntax and semantics follow the Dockerfile reference (<https://docs.docker.com/reference/dockerfile/>), and BuildKit
+//! where the reference is silent.
+//!
+//! - [`lexer`]: splits text into logical lines
+//! - [`instruction`]: parses one line into an [`Instruction`]
+//! - [`file`]: groups instructions into stages
+//! - [`expand`] and [`glob`]: variables and patterns
+//! - [`apply`]: applies instructions to an image config
+//! - [`graph`]: finds and orders the stages that a target needs
+//! - [`scope`]: the variables of a stage
+//! - [`lint`]: build checks (lint rules)
+//! - [`ignore`]: `.dockerignore`
+
+mod apply;
+mod device;
+mod excerpt;
+mod expand;
+mod file;
+mod glob;
+mod graph;
+mod healthcheck;
+mod ignore;
+mod instruction;
+mod lexer;
+mod lint;
+mod mount;
+mod scope;
+mod suggest;
+#[cfg(test)]
+mod tests;
+
+pub use apply::{apply, clean_path, set_working_dir, shell_form};
+pub use device::Device;
+pub use excerpt::excerpt;
+pub use expand::Expander;
+pub use file::{Dockerfile, Stage};
+pub use glob::{is_pattern, matches};
+pub use graph::{Base, FromSource, Graph, Options, PlannedStage};
+pub use ignore::{IgnoreRules, SIZE_LIMIT as IGNORE_SIZE_LIMIT};
+pub use instruction::{Arg, Command, Copy, Instruction, Kind, Run, parse_trigger};
+pub use lexer::{Directives, Heredoc, SIZE_LIMIT};
+pub use lint::{Finding, LintConfig, LintInput, lint};
+pub use mount::{Mount, MountKind, Sharing};
+pub use scope::{CACHE_NAMESPACE, HOSTNAME, Scope, platform_args};
+
+use image::manifest::{Healthcheck, RunConfig};
+use image::{Error, Result};
+
+/// The instructions that `--change` accepts.
+const CHANGE_INSTRUCTIONS: &str =
+    "CMD, ENTRYPOINT, ENV, EXPOSE, HEALTHCHECK, LABEL, ONBUILD, STOPSIGNAL, USER, VOLUME and WORKDIR";
+/// Maximum length of a `--change` instruction, in bytes.
+const LENGTH_LIMIT: usize = 64 << 10;
+
+/// The error message for an invalid instruction. The caller adds the instruction's text.
+pub type Reason = String;
+
+/// An inclusive range of Dockerfile lines, numbered from 1.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Span {
+    pub first: usize,
+    pub last: usize,
+}
+
+impl Span {
+    /// Returns the span of a single line.
+    pub fn line(line: usize) -> Span {
+        Span { first: line, last: line }
+    }
+}
+
+/// An error in a Dockerfile, with its location.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("dockerfile parse error on line {}: {message}", span.first)]
+pub struct ParseError {
+    /// The lines of the invalid instruction.
+    pub span: Span,
+    pub message: String,
+}
+
+impl ParseError {
+    pub(crate) fn at(span: Span, message: impl Into<String>) -> ParseError {
+        ParseError { span, message: message.into() }
+    }
+}
+
+/// Applies one instruction, such as `ENV A=1`, to `config`.
+///
+/// # Errors
+/// Returns [`Error::InvalidChange`] with the instruction and the reason.
+pub fn apply_change(config: &mut RunConfig, text: &str) -> Result<()> {
+    let instruction = text.trim();
+    change(config, instruction).map_err(|reason| Error::InvalidChange { text: instruction.to_owned(), reason })
+}
+
+fn change(config: &mut RunConfig, text: &str) -> Result<(), Reason> {
+    if text.len() > LENGTH_LIMIT {
+        return Err(format!("it is longer than {LENGTH_LIMIT} bytes"));
+    }
+    if text.is_empty() {
+        return Err("it is empty".to_owned());
+    }
+    let name = lexer::split_keyword(text).0.to_ascii_uppercase();
+    if !CHANGE_INSTRUCTIONS.split([',', ' ']).any(|known| known == name) {
+        return Err(format!("{name} is not a valid change command: only {CHANGE_INSTRUCTIONS} are supported"));
+    }
+    let kind = instruction::parse(text, Vec::new(), '\\')?;
+    let before = config.clone();
+    let lookup = |name: &str| before.env_value(name).map(str::to_owned);
+    apply(config, &kind, &Expander::new(&lookup, '\\'))
+}

@@ -1,0 +1,259 @@
+//! The client's build context. Paths and metadata are held in memory; content is stored in a spool directory once it is
+//! received.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::path::PathBuf;
+use std::sync::{Mutex, PoisonError};
+
+use image::archive::Kind;
+use image::content::Spool;
+use image::snapshot::components;
+use image::{Digest, Hasher};
+use image::{Error, Result};
+
+use super::files::{FileInfo, FileTree};
+
+/// The remaining quota of files and path bytes for a build context. It limits the memory used for metadata.
+#[derive(Clone, Debug)]
+pub struct ContextLimits {
+    files: usize,
+    name_bytes: usize,
+}
+
+impl Default for ContextLimits {
+    /// Allows two million files and 256 MiB of paths.
+    fn default() -> ContextLimits {
+        ContextLimits::new(2_000_000, 256 << 20)
+    }
+}
+
+impl ContextLimits {
+    /// Creates a quota of `files` files and directories, and `name_bytes` bytes of paths and link targets.
+    pub fn new(files: usize, name_bytes: usize) -> ContextLimits {
+        ContextLimits { files, name_bytes }
+    }
+
+    /// Deducts one file with `name_bytes` bytes of path data from the quota.
+    ///
+    /// # Errors
+    /// Returns [`Error::ContextTooLarge`] if the quota is exhausted.
+    pub fn consume(&mut self, name_bytes: usize) -> Result<()> {
+        let left = self.files.checked_sub(1).zip(self.name_bytes.checked_sub(name_bytes));
+        (self.files, self.name_bytes) = left.ok_or(Error::ContextTooLarge)?;
+        Ok(())
+    }
+}
+
+/// The metadata of one file in a build context, as sent by the client.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ContextEntry {
+    /// Path relative to the context root.
+    pub path: Vec<u8>,
+    pub kind: ContextKind,
+    /// Permission bits.
+    pub mode: u32,
+    pub uid: u32,
+    pub gid: u32,
+    /// Modification time, in seconds since the Unix epoch.
+    pub mtime: i64,
+}
+
+/// The type of a file in a build context.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ContextKind {
+    Directory,
+    /// A regular file with its size in bytes.
+    File(u64),
+    /// A symlink with its target.
+    Symlink(Vec<u8>),
+    /// A hard link to the earlier file with this path.
+    HardLink(Vec<u8>),
+}
+
+/// The files of a client's build context.
+pub struct Context {
+    pub(super) limits: ContextLimits,
+    files: BTreeMap<Vec<u8>, (u32, FileInfo)>,
+    children: HashMap<Vec<u8>, BTreeSet<Vec<u8>>>,
+    /// Directory that holds the file contents, each named by its file number.
+    spool: PathBuf,
+    digests: Mutex<BTreeMap<u32, Digest>>,
+    received: Mutex<BTreeSet<u32>>,
+}
+
+impl Context {
+    /// Creates an empty context. `spool` must be an existing directory that only this context uses.
+    pub fn new(spool: PathBuf) -> Context {
+        Context {
+            limits: ContextLimits::default(),
+            files: BTreeMap::new(),
+            children: HashMap::new(),
+            spool,
+            digests: Mutex::default(),
+            received: Mutex::default(),
+        }
+    }
+
+    /// Adds a file. Files are numbered from 0 in the order of arrival. A directory may be added after its children, or
+    /// never.
+    ///
+    /// # Errors
+    /// Returns [`Error::InvalidEntry`] or [`Error::ContextTooLarge`].
+    pub fn add(&mut self, number: u32, entry: ContextEntry) -> Result<()> {
+        let parts = components(&entry.path)?;
+        if parts.is_empty() {
+            return Ok(());
+        }
+        let target = match &entry.kind {
+            ContextKind::Symlink(target) | ContextKind::HardLink(target) => target.len(),
+            ContextKind::Directory | ContextKind::File(_) => 0,
+        };
+        self.limits.consume(entry.path.len() + target)?;
+        let path = parts.join(&b'/');
+        let (mut number, mut content) = (number, None);
+        let kind = match entry.kind {
+            ContextKind::Directory => Kind::Directory,
+            ContextKind::File(size) => Kind::File(size),
+            ContextKind::Symlink(target) => Kind::Symlink(target),
+            ContextKind::HardLink(target) => {
+                let target = components(&target)?.join(&b'/');
+                let Some((first, info)) = self.files.get(&target).filter(|(_, info)| info.is_file()) else {
+                    return Err(Error::entry(
+                        &entry.path,
+                        "the hard link target is not a regular file in the build context",
+                    ));
+                };
+                number = *first;
+                content = Some(info.kind.clone());
+                Kind::Fifo
+            }
+        };
+        let kind = content.unwrap_or(kind);
+        let (mode, uid, gid, mtime) = (entry.mode & 0o7777, entry.uid, entry.gid, entry.mtime);
+        let info = FileInfo { kind, mode, uid, gid, mtime, xattrs: Vec::new(), inode: None };
+        for depth in 1..parts.len() {
+            let dir = parts[..depth].join(&b'/');
+            let known = match self.files.entry(dir) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => {
+                    self.limits.consume(new.key().len())?;
+                    new.insert((u32::MAX, implicit_directory()))
+                }
+            };
+            if !known.1.is_dir() {
+                return Err(Error::entry(&entry.path, "its parent is not a directory"));
+            }
+            self.children.entry(parts[..depth - 1].join(&b'/')).or_default().insert(parts[depth - 1].to_vec());
+        }
+        let (name, dirs) = (parts[parts.len() - 1].to_vec(), parts[..parts.len() - 1].join(&b'/'));
+        if !info.is_dir() && self.children.contains_key(&path) {
+            return Err(Error::entry(&entry.path, "the path is used for both a directory and a non-directory"));
+        }
+        self.children.entry(dirs).or_default().insert(name);
+        self.files.insert(path, (number, info));
+        Ok(())
+    }
+
+    /// Returns the file numbers of the regular files in `paths` whose digest is not known yet.
+    pub fn without_digest<'a>(&self, paths: impl IntoIterator<Item = &'a Vec<u8>>) -> Vec<u32> {
+        let digests = self.digests.lock().unwrap_or_else(PoisonError::into_inner);
+        self.numbers(paths).filter(|number| !digests.contains_key(number)).collect()
+    }
+
+    /// Returns the file number and size of each regular file in `paths` whose content has not been received yet.
+    pub fn without_content<'a>(&self, paths: impl IntoIterator<Item = &'a Vec<u8>>) -> Vec<(u32, u64)> {
+        let received = self.received.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sizes: BTreeMap<u32, u64> = BTreeMap::new();
+        for path in paths {
+            if let Some((number, FileInfo { kind: Kind::File(size), .. })) = self.files.get(path)
+                && !received.contains(number)
+            {
+                sizes.insert(*number, *size);
+            }
+        }
+        sizes.into_iter().collect()
+    }
+
+    fn numbers<'a>(&self, paths: impl IntoIterator<Item = &'a Vec<u8>>) -> impl Iterator<Item = u32> {
+        let files = paths.into_iter().filter_map(|path| self.files.get(path)).filter(|(_, info)| info.is_file());
+        let numbers: BTreeSet<u32> = files.map(|(number, _)| *number).collect();
+        numbers.into_iter()
+    }
+
+    /// Records the digest that the client reported for a file.
+    pub fn set_digest(&self, number: u32, digest: Digest) {
+        self.digests.lock().unwrap_or_else(PoisonError::into_inner).insert(number, digest);
+    }
+
+    /// Reads exactly `size` bytes of a file's content from `source`, and verifies them against the digest that the
+    /// client reported.
+    ///
+    /// # Errors
+    /// Returns [`Error::DigestMismatch`] if the file has changed in the meantime, or [`Error::Io`].
+    pub fn receive(&self, number: u32, size: u64, source: &mut impl Read) -> Result<()> {
+        let path = self.spool.join(number.to_string());
+        let failed = |error| Error::io("write", path.display(), error);
+        let file = File::create(&path).map_err(failed)?;
+        let mut file = Spool::new(&file);
+        let (mut hasher, mut left) = (Hasher::new(), size);
+        let mut buffer = vec![0; 128 << 10];
+        while left > 0 {
+            let want = usize::try_from(left).unwrap_or(usize::MAX).min(buffer.len());
+            match source.read(&mut buffer[..want]) {
+                Ok(0) => return Err(Error::io("read", "the context", io::Error::from(io::ErrorKind::UnexpectedEof))),
+                Ok(count) => {
+                    hasher.update(&buffer[..count]);
+                    file.write_all(&buffer[..count]).map_err(failed)?;
+                    left -= count as u64;
+                }
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(Error::io("read", "the context", error)),
+            }
+        }
+        let digest = hasher.finish();
+        let reported = self.digests.lock().unwrap_or_else(PoisonError::into_inner).insert(number, digest);
+        if let Some(expected) = reported.filter(|reported| *reported != digest) {
+            let path = self.files.iter().find(|(_, (own, _))| *own == number).map(|(path, _)| path.as_slice());
+            let name = String::from_utf8_lossy(path.unwrap_or_default()).into_owned();
+            let what = format!("{name} in the build context (the file has changed while being read)");
+            return Err(Error::DigestMismatch { what, expected, actual: digest });
+        }
+        self.received.lock().unwrap_or_else(PoisonError::into_inner).insert(number);
+        Ok(())
+    }
+}
+
+/// Returns default metadata for a directory that the client did not list.
+fn implicit_directory() -> FileInfo {
+    FileInfo { kind: Kind::Directory, mode: 0o755, uid: 0, gid: 0, mtime: 0, xattrs: Vec::new(), inode: None }
+}
+
+impl FileTree for Context {
+    fn stat(&self, path: &[u8]) -> Result<Option<FileInfo>> {
+        if path.is_empty() {
+            return Ok(Some(implicit_directory()));
+        }
+        Ok(self.files.get(path).map(|(_, info)| info.clone()))
+    }
+
+    fn read_dir(&self, path: &[u8]) -> Result<Vec<Vec<u8>>> {
+        Ok(self.children.get(path).map(|name_bytes| name_bytes.iter().cloned().collect()).unwrap_or_default())
+    }
+
+    fn open(&self, path: &[u8]) -> Result<Box<dyn Read + '_>> {
+        let display_path = || String::from_utf8_lossy(path).into_owned();
+        let (number, _) = self.files.get(path).ok_or_else(|| Error::NotFoundInRootfs { path: display_path() })?;
+        let file = File::open(self.spool.join(number.to_string()));
+        Ok(Box::new(file.map_err(|error| Error::io("open", display_path(), error))?))
+    }
+
+    fn digest(&self, path: &[u8]) -> Result<Digest> {
+        let number = self.files.get(path).map(|(number, _)| *number);
+        let digests = self.digests.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = number.and_then(|number| digests.get(&number).copied());
+        known.ok_or_else(|| Error::NotFoundInRootfs { path: String::from_utf8_lossy(path).into_owned() })
+    }
+}

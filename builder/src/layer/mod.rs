@@ -1,0 +1,30 @@
+//! Turns Dockerfile steps into layers: selects and writes the files of COPY and ADD, and computes cache keys.
+//!
+//! - [`FileTree`]: a file tree to copy from or to
+//! - [`Context`]: the client's build context, held as metadata until content is needed
+//! - [`select`]: selects the sources of a COPY
+//! - [`write`]: writes the resulting layer
+//! - [`chmod`]: `--chmod` modes
+//! - [`KeyWriter`]: computes the cache key of a step
+//! - [`inline_cache`]: cache keys embedded in images
+
+mod archive;
+mod cache_key;
+mod chmod;
+mod context;
+mod files;
+pub mod inline_cache;
+mod redact;
+mod select;
+#[cfg(test)]
+mod tests;
+mod write;
+
+pub use archive::{TarFile, hash, read_archive};
+pub use cache_key::{KeyWriter, key_with_epoch};
+pub use chmod::Chmod;
+pub use context::{Context, ContextEntry, ContextKind, ContextLimits};
+pub use files::{FileInfo, FileTree, dir_exists, resolve};
+pub use redact::redact_url;
+pub use select::{Selection, SourceItem, select, select_path};
+pub use write::{CopyOptions, InlineFile, create_dirs, pack_trees, write};

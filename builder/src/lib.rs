@@ -1,0 +1,23 @@
+//! Builds images from Dockerfiles.
+//!
+//! | module | kind | purpose |
+//! |---|---|---|
+//! | [`dockerfile`] | pure | Dockerfiles, `.dockerignore` and the config instructions of `--change` |
+//! | [`layer`] | I/O | build contexts; file selection and layers for COPY and ADD; cache keys |
+//! | `solve` | I/O | executes the stages of a build, with the agent's containers for RUN |
+//! | `cache` | I/O | lists and prunes the build cache |
+//! | `service` | I/O | the gRPC service, [`BuilderService`] |
+#![forbid(unsafe_code)]
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+mod blocking;
+mod cache;
+pub mod dockerfile;
+#[cfg(test)]
+mod fuzz_tests;
+pub mod layer;
+mod node;
+mod service;
+mod solve;
+
+pub use service::BuilderService;

@@ -1,0 +1,57 @@
+//! The `orca.image.v1.Builder` service.
+
+use std::sync::Arc;
+
+use agent::Agent;
+use agent::service::ImagesService;
+use api::image as wire;
+use api::image::builder_server::{Builder, BuilderServer};
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::node::Node;
+use crate::{cache, solve};
+
+/// The implementation of the `orca.image.v1.Builder` gRPC service.
+///
+/// Create only one per node, because it holds the locks that keep builds from sharing a locked cache mount.
+pub struct BuilderService {
+    node: Arc<Node>,
+}
+
+impl BuilderService {
+    /// Creates a service that runs build steps on `agent`, and pulls and pushes through `images`.
+    pub fn new(agent: &Agent, images: ImagesService) -> Self {
+        Self { node: Arc::new(Node::new(agent, images)) }
+    }
+
+    /// Wraps the service in a tonic server with the same message size limit as clients use.
+    pub fn into_server(self) -> BuilderServer<Self> {
+        BuilderServer::new(self).max_decoding_message_size(api::client::MESSAGE_MAX)
+    }
+}
+
+#[tonic::async_trait]
+impl Builder for BuilderService {
+    type BuildStream = solve::OutputStream;
+
+    async fn build(
+        &self,
+        request: Request<Streaming<wire::BuildInput>>,
+    ) -> Result<Response<Self::BuildStream>, Status> {
+        solve::build(&self.node, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn list_build_cache(
+        &self,
+        request: Request<wire::ListBuildCacheRequest>,
+    ) -> Result<Response<wire::ListBuildCacheResponse>, Status> {
+        cache::list_build_cache(&self.node, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn prune_build_cache(
+        &self,
+        request: Request<wire::PruneBuildCacheRequest>,
+    ) -> Result<Response<wire::ListBuildCacheResponse>, Status> {
+        cache::prune_build_cache(&self.node, request.into_inner()).await.map(Response::new)
+    }
+}

@@ -1,0 +1,131 @@
+//! The build for one platform: its stage graph and the stages in progress.
+
+use std::ops::Deref;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use agent::Error;
+use futures::future::try_join_all;
+use image::Reference;
+use image::manifest::Platform;
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinSet;
+
+use super::error::{BuildError, Result};
+use super::job::{BuildJob, lock};
+use super::state::StageState;
+use crate::dockerfile::{Graph, Instruction, Options, PlannedStage};
+
+/// The result of a stage, or `None` while it is unfinished.
+type StageResult = Option<Result<Arc<StageState>>>;
+
+/// Builds a Dockerfile for one platform.
+pub struct Builder {
+    job: Arc<BuildJob>,
+    pub(super) options: Options,
+    /// The stage graph. It grows when `ONBUILD` triggers need more stages.
+    graph: Mutex<Graph>,
+    graph_changed: Notify,
+    stages: Vec<watch::Sender<StageResult>>,
+}
+
+/// Gives access to the state shared by all platforms, which is most of what a step needs.
+impl Deref for Builder {
+    type Target = BuildJob;
+
+    fn deref(&self) -> &BuildJob {
+        &self.job
+    }
+}
+
+/// Runs a build for all its platforms and exports the result.
+pub async fn run(job: Arc<BuildJob>, names: Vec<Reference>) -> Result<()> {
+    let done = build_and_export(&job, names).await;
+    done.map_err(|failure| failure.with_excerpt(&job.start.name, &job.text))
+}
+
+async fn build_and_export(job: &Arc<BuildJob>, names: Vec<Reference>) -> Result<()> {
+    let builders = job.platforms.iter().map(|platform| Builder::new(job.clone(), platform.clone()));
+    let builders = builders.collect::<Result<Vec<_>>>()?;
+    // Lint findings are the same for every platform, so only the first builder checks.
+    let Some(first) = builders.first() else { return Err(BuildError::invalid("a build needs a platform")) };
+    if job.start.check {
+        return first.report_lint_results().await;
+    }
+    first.lint().await?;
+    let targets = try_join_all(builders.iter().map(Builder::build_stages)).await?;
+    job.export_cache(&builders, &targets).await?;
+    first.export(&targets, names).await
+}
+
+impl Builder {
+    /// Plans the stages to build for `platform`.
+    fn new(job: Arc<BuildJob>, platform: Platform) -> Result<Arc<Builder>> {
+        let (file, start) = (&job.file, &job.start);
+        let options = Options {
+            target: Some(start.target.clone()),
+            args: start.args.clone(),
+            contexts: start.contexts.keys().map(|name| name.to_ascii_lowercase()).collect(),
+            platform,
+            host: Platform::host(),
+        };
+        let mut graph = Graph::plan(file, &options)?;
+        // A check without a target covers all stages.
+        let check_all = start.check && start.target.is_empty();
+        for stage in (0..file.stages.len()).filter(|_| check_all) {
+            graph.add_stage(file, &options, stage)?;
+        }
+        let stages = file.stages.iter().map(|_| watch::Sender::new(None)).collect();
+        Ok(Arc::new(Builder { options, graph: Mutex::new(graph), graph_changed: Notify::new(), stages, job }))
+    }
+
+    /// Builds every required stage and returns the final state of the target.
+    async fn build_stages(self: &Arc<Builder>) -> Result<Arc<StageState>> {
+        let (mut work, mut started) = (JoinSet::new(), 0);
+        loop {
+            let order = self.graph().order.clone();
+            for stage in order[started..].iter().copied() {
+                let builder = self.clone();
+                work.spawn(async move {
+                    let outcome = builder.build_stage(stage).await;
+                    builder.stages[stage].send_replace(Some(outcome.clone().map(Arc::new)));
+                    outcome.map(drop)
+                });
+            }
+            started = order.len();
+            tokio::select! {
+                ended = work.join_next() => match ended {
+                    // The first failure cancels the other stages by dropping them.
+                    Some(ended) => ended.map_err(|_| Error::Thread("building"))??,
+                    None => break,
+                },
+                () = self.graph_changed.notified() => {}
+            }
+        }
+        let target = self.graph().target;
+        self.wait_for_stage(target).await
+    }
+
+    /// Locks the stage graph. Do not hold the guard across `.await`.
+    pub(super) fn graph(&self) -> MutexGuard<'_, Graph> {
+        lock(&self.graph)
+    }
+
+    /// Returns the plan of a stage.
+    pub(super) fn stage_plan(&self, stage: usize) -> Result<PlannedStage> {
+        self.graph().stages[stage].clone().ok_or_else(|| BuildError::invalid("the stage is not needed"))
+    }
+
+    /// Schedules the stages that the `ONBUILD` triggers of a stage's base image depend on.
+    pub(super) fn add_triggers(&self, stage: usize, triggers: &[Instruction]) -> Result<()> {
+        self.graph().add_triggers(&self.file, &self.options, stage, triggers)?;
+        self.graph_changed.notify_one();
+        Ok(())
+    }
+
+    /// Waits for a stage to finish and returns its result.
+    pub(super) async fn wait_for_stage(&self, stage: usize) -> Result<Arc<StageState>> {
+        let mut stages = self.stages[stage].subscribe();
+        let outcome = stages.wait_for(Option::is_some).await.map_err(|_| Error::Thread("building"))?.clone();
+        outcome.unwrap_or_else(|| Err(BuildError::invalid("a stage finished without a result")))
+    }
+}

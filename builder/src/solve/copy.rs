@@ -1,0 +1,177 @@
+//! The `COPY` and `ADD` instructions.
+
+use std::sync::Arc;
+
+use futures::FutureExt;
+
+use super::builder::Builder;
+use super::error::{BuildError, Result};
+use super::remote::{RemoteSource, is_remote};
+use super::sources::Source;
+use super::stage::{StageCursor, Step, StepLayer, absolute, resolve_owner};
+use super::state::StageState;
+use crate::blocking::blocking;
+use crate::dockerfile::{Copy, Expander, Instruction};
+use crate::layer::{Chmod, CopyOptions, InlineFile, KeyWriter, redact_url, write};
+
+/// The source of the files in a `COPY` or `ADD` layer.
+#[derive(Clone)]
+enum CopySource {
+    /// A build context, stage or image.
+    Local(Source),
+    /// A URL or repository, which is fetched only if the layer is not cached.
+    Remote(RemoteSource),
+}
+
+/// The sources and options of one `COPY` or `ADD` layer, with variables expanded.
+#[derive(Clone)]
+struct CopyPart {
+    from: CopySource,
+    sources: Vec<String>,
+    exclude: Vec<String>,
+    heredocs: Vec<InlineFile>,
+    destination: String,
+    chown: Option<String>,
+    chmod: Option<String>,
+    link: bool,
+    parents: bool,
+    unpack: bool,
+}
+
+impl CopyPart {
+    /// Starts the layer's cache key with everything except the source files.
+    fn key(&self, state: &StageState) -> KeyWriter {
+        let kind = if self.link { "copy --link" } else { "copy" };
+        // User and group names are resolved in the underlying layers, so only numeric owners make the layer independent
+        // of them.
+        let is_number = |owner: &String| owner.bytes().all(|byte| byte.is_ascii_digit() || byte == b':');
+        let is_independent = self.link && self.chown.iter().all(is_number);
+        let mut key = if is_independent { KeyWriter::new(kind) } else { state.key(kind) };
+        key.field(&self.destination).field([u8::from(self.unpack), u8::from(self.parents)]);
+        key.list(self.chown.iter()).list(self.chmod.iter()).list(&self.sources).list(&self.exclude);
+        key.list(self.heredocs.iter().flat_map(|text| [&text.name, &text.content]));
+        key
+    }
+}
+
+impl Builder {
+    pub(super) async fn copy_step(
+        self: &Arc<Builder>,
+        place: &mut StageCursor<'_>,
+        state: &mut StageState,
+        instruction: &Instruction,
+        copy: &Copy,
+    ) -> Result<()> {
+        let name = self.next_step_name(place, state, &instruction.text);
+        for part in self.copy_parts(state, copy).await? {
+            let (mut key, mut content_key) = (part.key(state), None);
+            match &part.from {
+                // Identical source layers are enough for a cache hit. If they differ, the copied files may still be
+                // identical.
+                CopySource::Local(source @ Source::Layers(layers)) => {
+                    key.field("layers").field(layers.chain().map(|chain| chain.to_string()).unwrap_or_default());
+                    let (source, taken, key) = (source.clone(), part.clone(), part.key(state));
+                    let described = async move { Ok(self.hash_sources(&source, &taken, key).await?.finish()) };
+                    content_key = (!part.sources.is_empty()).then(|| described.boxed());
+                }
+                CopySource::Local(source) => key = self.hash_sources(source, &part, key).await?,
+                CopySource::Remote(remote) => drop(key.list(remote.key_fields())),
+            }
+            let step =
+                Step { name: name.clone(), created_by: instruction.text.clone(), key: key.finish(), content_key };
+            let make = self.write_copy_layer(state.clone(), part);
+            self.execute_step(place, state, step, |_| make).await?;
+        }
+        Ok(())
+    }
+
+    /// Adds the contents of the part's source files to `key`.
+    async fn hash_sources(&self, source: &Source, part: &CopyPart, key: KeyWriter) -> Result<KeyWriter> {
+        let selection = self.select_sources(source, part.sources.clone(), part.parents, part.exclude.clone()).await?;
+        self.hash_selection(source, &selection, key).await
+    }
+
+    /// Splits an instruction into layers. There is one layer, except that each remote source of `ADD` gets a separate
+    /// one.
+    async fn copy_parts(self: &Arc<Builder>, state: &StageState, copy: &Copy) -> Result<Vec<CopyPart>> {
+        let expand = |text: &String| self.expand(state, text);
+        let chmod = copy.chmod.as_ref().map(expand).transpose()?;
+        chmod.as_deref().map(Chmod::parse).transpose().map_err(BuildError::invalid)?;
+        let part = CopyPart {
+            // Without sources only heredocs are written, so the build context is not requested.
+            from: CopySource::Local(Source::Layers(Arc::new(StageState::scratch(&self.options.platform, self.now)))),
+            sources: Vec::new(),
+            exclude: copy.exclude.iter().map(expand).collect::<Result<_>>()?,
+            heredocs: Vec::new(),
+            destination: absolute(state, &expand(&copy.destination)?),
+            chown: copy.chown.as_ref().map(expand).transpose()?,
+            chmod,
+            link: copy.link,
+            parents: copy.parents,
+            unpack: copy.is_add && copy.unpack.unwrap_or(true),
+        };
+        let sources = copy.sources.iter().map(expand).collect::<Result<Vec<_>>>()?;
+        if let Some(source) = sources.iter().find(|source| !copy.is_add && is_remote(source)) {
+            let source = redact_url(source);
+            return Err(BuildError::invalid(format!("{source}: COPY does not support remote sources; use ADD")));
+        }
+        let (remote, own): (Vec<_>, Vec<_>) = sources.into_iter().partition(|source| copy.is_add && is_remote(source));
+        if remote.is_empty() && (copy.checksum.is_some() || copy.keep_git_dir) {
+            return Err(BuildError::invalid("--checksum and --keep-git-dir apply only to remote sources"));
+        }
+        let mut parts = Vec::new();
+        for source in remote {
+            let from = CopySource::Remote(self.resolve_remote(&source, copy).await?);
+            let unpack = copy.unpack.unwrap_or(false);
+            parts.push(CopyPart { from, sources: vec![source], unpack, ..part.clone() });
+        }
+        if !own.is_empty() {
+            let from = CopySource::Local(self.source(copy.from.as_deref()).await?);
+            parts.push(CopyPart { from, sources: own, heredocs: self.heredoc_files(state, copy)?, ..part });
+        } else if !copy.heredocs.is_empty() {
+            parts.push(CopyPart { heredocs: self.heredoc_files(state, copy)?, ..part });
+        }
+        Ok(parts)
+    }
+
+    /// Copies the part's files into a new layer.
+    async fn write_copy_layer(self: &Arc<Builder>, state: StageState, mut part: CopyPart) -> Result<StepLayer> {
+        let source = match part.from {
+            CopySource::Local(source) => source,
+            CopySource::Remote(remote) => {
+                let (source, path) = self.fetch_remote(&remote).await?;
+                part.sources = vec![path];
+                source
+            }
+        };
+        let selection = self.select_sources(&source, part.sources, part.parents, part.exclude).await?;
+        self.fetch(&source, &selection).await?;
+        let files = self.files(&source).await?;
+        let root = self.root(&state).await?;
+        // Files from the client are owned by root. Files from a stage, an image or an archive keep their owners.
+        let is_context = matches!(source, Source::Context(..));
+        let builder = self.clone();
+        let layer = blocking("copying files", move || {
+            let unpacked_owner = part.chown.as_deref().map(|text| resolve_owner(&root, text)).transpose()?;
+            let owner = unpacked_owner.or(is_context.then_some((0, 0)));
+            // The mode was already validated.
+            let chmod = part.chmod.as_deref().and_then(|text| Chmod::parse(text).ok());
+            let (now, max_mtime) = (builder.now, builder.start.source_date_epoch);
+            let (destination, unpack, link) = (part.destination, part.unpack, part.link);
+            let to = CopyOptions { destination, owner, chmod, unpack, unpacked_owner, link, now, max_mtime };
+            Ok(builder.store.write_layer(|out| write(files.as_ref(), &selection, &part.heredocs, &root, &to, out))?)
+        });
+        Ok(layer.await?)
+    }
+
+    /// Returns the instruction's heredocs as files, with variables expanded.
+    fn heredoc_files(&self, state: &StageState, copy: &Copy) -> Result<Vec<InlineFile>> {
+        let lookup = |name: &str| state.scope.value(&state.config.config, name);
+        let expander = Expander::new(&lookup, self.file.directives.escape);
+        let text = |own: &crate::dockerfile::Heredoc| {
+            let content = if own.expand { expander.expand_heredoc(&own.content)? } else { own.content.clone() };
+            Ok(InlineFile { name: own.name.clone(), content })
+        };
+        copy.heredocs.iter().map(text).collect::<std::result::Result<_, String>>().map_err(BuildError::invalid)
+    }
+}

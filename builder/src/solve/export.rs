@@ -1,0 +1,192 @@
+//! Exports the result of a build as an image, an archive or files.
+
+use std::io::{self, Write};
+use std::sync::Arc;
+
+use agent::events::EventType;
+use api::image as wire;
+use image::manifest::{ImageConfig, Platform};
+use image::{Digest, Reference, Store};
+use tokio::sync::mpsc;
+use tonic::Status;
+use wire::build_output::Output;
+
+use super::builder::Builder;
+use super::error::{BuildError, Result};
+use super::state::StageState;
+use crate::blocking::blocking;
+use crate::node::Node;
+
+/// Maximum size in bytes of one export message.
+const CHUNK_BYTES: usize = 256 << 10;
+
+impl Builder {
+    /// Exports the target stage of each platform.
+    pub(super) async fn export(self: &Arc<Builder>, targets: &[Arc<StageState>], names: Vec<Reference>) -> Result<()> {
+        let mut targets = targets.to_vec();
+        // Put the node's own platform first, because the local tag refers to the first image.
+        targets.sort_by_key(|target| !Platform::host().can_run(&target.config.platform()));
+        let names: Vec<Reference> = names.into_iter().map(Reference::with_default_tag).collect();
+        let title = match self.start.export() {
+            wire::BuildExport::None => return self.client.send(Output::Done(wire::BuildDone::default())).await,
+            wire::BuildExport::Files => "exporting to client",
+            wire::BuildExport::Image => "exporting to image",
+            wire::BuildExport::Archive => "exporting to an archive",
+        };
+        let step = self.client.start_step(title.to_owned()).await?;
+        let exported = match self.start.export() {
+            wire::BuildExport::Image => self.export_image(step, &targets, &names).await,
+            wire::BuildExport::Archive => self.export_archive(&targets, names).await,
+            _ => self.export_files(&targets).await,
+        };
+        let error = exported.as_ref().err().map(|failure| failure.message.clone());
+        self.client.finish_step(step, false, error).await?;
+        self.client.send(Output::Done(exported?)).await
+    }
+
+    fn final_config(&self, target: &StageState) -> ImageConfig {
+        let mut config = target.config.clone();
+        config.config.labels.extend(self.start.labels.clone());
+        config.created = Some(image::format_utc(target.created, 0));
+        config
+    }
+
+    async fn export_image(
+        &self,
+        step: u32,
+        targets: &[Arc<StageState>],
+        names: &[Reference],
+    ) -> Result<wire::BuildDone> {
+        let Some((own, others)) = targets.split_first() else { return Ok(wire::BuildDone::default()) };
+        let (id, digest) = self.store_image(own, names.to_vec()).await?;
+        let shown: Vec<String> = names.iter().map(ToString::to_string).collect();
+        let familiar = shown.first().cloned().unwrap_or_else(|| id.to_string());
+        self.node.events.record(EventType::Image, "build", id.to_string(), &[("name", familiar)]);
+        let mut digest = digest.to_string();
+        if self.start.push {
+            digest = self.push_images(step, id, others, &shown).await?.unwrap_or(digest);
+        } else if !others.is_empty() {
+            let others: Vec<String> = others.iter().map(|other| other.config.platform().to_string()).collect();
+            let text = format!(
+                "[Warning] the node stores only the image for {}; the image for {} is only in the build cache: use --push or -o type=oci to export all platforms",
+                own.config.platform(),
+                others.join(", ")
+            );
+            self.client.send(Output::Warning(text)).await?;
+        }
+        Ok(wire::BuildDone { id: Some(id.to_string()), digest: Some(digest), names: shown, warnings: Vec::new() })
+    }
+
+    /// Stores a target stage as a local image. Returns the image ID and the manifest digest.
+    async fn store_image(&self, target: &StageState, names: Vec<Reference>) -> Result<(Digest, Digest)> {
+        let (store, layers, config) = (self.store.clone(), target.layers.clone(), self.final_config(target));
+        let now = agent::clock::wall().0.div_euclid(1_000_000_000);
+        Ok(blocking("creating an image", move || Ok(store.finish_build(&config, &layers, &names, now)?)).await?)
+    }
+
+    /// Pushes the image `id` under each name, together with the images for other platforms. Returns the digest in the
+    /// registry.
+    async fn push_images(
+        &self,
+        step: u32,
+        id: Digest,
+        others: &[Arc<StageState>],
+        names: &[String],
+    ) -> Result<Option<String>> {
+        if names.is_empty() {
+            return Err(BuildError::invalid("a tag is needed to push the image: use --tag"));
+        }
+        let (mut images, mut temporary) = (Vec::new(), TemporaryImages { node: self.node.clone(), ids: Vec::new() });
+        for other in others {
+            let image_id = Store::assemble(&self.final_config(other), &other.layers)?.id;
+            if self.store.inspect(&image_id.to_string()).is_err() {
+                temporary.ids.push(image_id);
+            }
+            images.push(self.store_image(other, Vec::new()).await?.0.to_string());
+        }
+        if !images.is_empty() {
+            images.insert(0, id.to_string());
+        }
+        let mut digest = None;
+        for name in names {
+            digest = self.push(step, name, images.clone()).await?;
+        }
+        blocking("removing images", move || {
+            drop(temporary);
+            Ok(())
+        })
+        .await?;
+        Ok(digest)
+    }
+
+    /// Sends the images to the client as an archive, without storing them on the node.
+    async fn export_archive(&self, targets: &[Arc<StageState>], names: Vec<Reference>) -> Result<wire::BuildDone> {
+        let mut images = Vec::new();
+        for target in targets {
+            let image = Store::assemble(&self.final_config(target), &target.layers)?;
+            self.hold_image(image.clone());
+            images.push(image);
+        }
+        let id = images.first().map(|image| image.id.to_string());
+        let shown = names.iter().map(ToString::to_string).collect();
+        let (store, sender) = (self.store.clone(), self.client.sender());
+        let saved = blocking("writing an archive", move || {
+            let writer = io::BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(sender));
+            Ok(store.save_built(&images, &names, writer)?)
+        });
+        let digest = Some(saved.await?.to_string());
+        Ok(wire::BuildDone { id, digest, names: shown, warnings: Vec::new() })
+    }
+
+    /// Sends the root filesystem to the client. With several platforms, each goes in a directory named after it.
+    async fn export_files(&self, targets: &[Arc<StageState>]) -> Result<wire::BuildDone> {
+        let mut trees = Vec::new();
+        for target in targets {
+            let platform = target.config.platform().normalize().to_string().replace('/', "_");
+            trees.push((if targets.len() > 1 { platform } else { String::new() }, self.root(target).await?));
+        }
+        let (sender, newest) = (self.client.sender(), self.start.source_date_epoch);
+        let packed = blocking("packing files", move || {
+            let mut writer = io::BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(sender));
+            crate::layer::pack_trees(&trees, newest, &mut writer)?;
+            writer.flush().map_err(agent::Error::io("send", "the image's files"))
+        });
+        packed.await?;
+        Ok(wire::BuildDone::default())
+    }
+}
+
+/// Images that are removed from the node when this value is dropped.
+struct TemporaryImages {
+    node: Arc<Node>,
+    ids: Vec<Digest>,
+}
+
+impl Drop for TemporaryImages {
+    fn drop(&mut self) {
+        for id in &self.ids {
+            let removed = self.node.store.remove(&id.to_string(), false, || self.node.containers.image_users());
+            if let Err(error) = removed {
+                tracing::warn!(image = %id, %error, "failed to remove a temporary image after pushing it");
+            }
+        }
+    }
+}
+
+/// A writer that sends its data to the client as export messages.
+struct ChunkWriter(mpsc::Sender<std::result::Result<wire::BuildOutput, Status>>);
+
+impl Write for ChunkWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let count = bytes.len().min(CHUNK_BYTES);
+        let output = Some(Output::Export(bytes[..count].to_vec()));
+        match self.0.blocking_send(Ok(wire::BuildOutput { output })) {
+            Ok(()) => Ok(count),
+            Err(_) => Err(io::Error::new(io::ErrorKind::BrokenPipe, "the client disconnected")),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

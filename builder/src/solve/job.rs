@@ -1,0 +1,309 @@
+//! State shared by all platforms of one build: the Dockerfile, the client and its files, base images, and steps that
+//! several platforms need.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use agent::cluster_registry::is_cluster_image;
+use agent::{Error, clock};
+use api::image as wire;
+use api::image::images_server::Images;
+use image::layout::SCHEME;
+use image::manifest::Platform;
+use image::store::{CacheKey, CacheRecord, Image, Lease, ScratchDir, TempImage};
+use image::{Reference, Store};
+use model::ContainerSpec;
+use registry::RemoteRef;
+use tokio::sync::OnceCell;
+use tokio_stream::StreamExt;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Status};
+use wire::build_output::Output;
+use wire::progress::Event;
+
+use super::error::{BuildError, Result};
+use super::remote_cache::ImportedCache;
+use super::session::{BuildSession, Origin};
+use crate::blocking::blocking;
+use crate::dockerfile::{Dockerfile, LintConfig};
+use crate::layer::{Context, redact_url};
+use crate::node::Node;
+
+/// A value computed once, by the first task that needs it.
+pub type SharedCell<T> = Arc<OnceCell<T>>;
+
+/// The state of one build, shared by all its platforms.
+pub struct BuildJob {
+    pub(super) node: Arc<Node>,
+    pub(super) store: Arc<Store>,
+    pub(super) client: BuildSession,
+    pub(super) start: wire::BuildStart,
+    /// The base spec of every `RUN` container.
+    pub(super) template: ContainerSpec,
+    pub(super) text: String,
+    pub(super) file: Dockerfile,
+    pub(super) checks: LintConfig,
+    /// The target platforms, without duplicates.
+    pub(super) platforms: Vec<Platform>,
+    pub(super) scratch: ScratchDir,
+    /// The build time in seconds since the Unix epoch, or `SOURCE_DATE_EPOCH` if it is set.
+    pub(super) now: i64,
+    contexts: Mutex<BTreeMap<Origin, SharedCell<Arc<Context>>>>,
+    /// Resolved images, by name and platform.
+    images: Mutex<BTreeMap<(String, String), SharedCell<Image>>>,
+    /// Started steps, by cache key and whether the cache may be used.
+    steps: Mutex<BTreeMap<(CacheKey, bool), SharedCell<CacheRecord>>>,
+    /// Names of steps without work that have already been reported to the client.
+    reported_steps: Mutex<BTreeSet<String>>,
+    /// Leases that keep created and cached layers until the build ends.
+    leases: Mutex<Vec<Lease>>,
+    held_images: Mutex<Vec<TempImage>>,
+    /// The steps available in the `--cache-from` caches, loaded on first use.
+    pub(super) imported_cache: OnceCell<ImportedCache>,
+}
+
+impl BuildJob {
+    /// Parses the Dockerfile and the build options.
+    pub fn new(node: Arc<Node>, client: BuildSession, mut start: wire::BuildStart) -> Result<BuildJob> {
+        let text = String::from_utf8(std::mem::take(&mut start.dockerfile));
+        let text = text.map_err(|_| BuildError::invalid(format!("{} is not UTF-8", start.name)))?;
+        let file =
+            Dockerfile::parse(&text).map_err(|error| BuildError::from(error).with_excerpt(&start.name, &text))?;
+        let checks = match start.args.get("BUILDKIT_DOCKERFILE_CHECK") {
+            Some(text) => LintConfig::parse(text).map_err(BuildError::invalid)?,
+            None => file.directives.check.clone().unwrap_or_default(),
+        };
+        let template = start.container.take().map(TryInto::try_into).transpose();
+        let template =
+            template.map_err(|error: api::Error| BuildError::invalid(error.to_string()))?.unwrap_or_default();
+        let store = node.store.clone();
+        Ok(BuildJob {
+            platforms: parse_platforms(start.platform.as_deref().unwrap_or_default())?,
+            scratch: store.scratch()?,
+            now: start.source_date_epoch.unwrap_or_else(|| clock::wall().0.div_euclid(1_000_000_000)),
+            node,
+            store,
+            client,
+            start,
+            template,
+            text,
+            file,
+            checks,
+            contexts: Mutex::default(),
+            images: Mutex::default(),
+            steps: Mutex::default(),
+            reported_steps: Mutex::default(),
+            leases: Mutex::default(),
+            held_images: Mutex::default(),
+            imported_cache: OnceCell::new(),
+        })
+    }
+
+    /// Returns the build context for `origin`, requesting its file list from the client on first use.
+    pub(super) async fn context(&self, origin: &Origin) -> Result<Arc<Context>> {
+        if *origin == Origin::default()
+            && let Some(problem) = &self.start.context_error
+        {
+            return Err(BuildError::invalid(problem.clone()));
+        }
+        let cell = lock(&self.contexts).entry(origin.clone()).or_default().clone();
+        let loaded = cell.get_or_try_init(|| async {
+            let spool = self.scratch.path().join(format!("context-{}", agent::random::bits128()?));
+            std::fs::create_dir_all(&spool).map_err(Error::io("create", &spool))?;
+            let mut context = Context::new(spool);
+            let title = match (origin.remote, origin.name.as_str()) {
+                (true, source) => format!("[internal] fetch {}", redact_url(source)),
+                (false, "") => "[internal] load build context".to_owned(),
+                (false, name) => format!("[context {name}] load files"),
+            };
+            let step = self.client.start_step(title).await?;
+            self.client.files(origin, &mut context).await?;
+            self.client.finish_step(step, false, None).await?;
+            Ok::<_, BuildError>(Arc::new(context))
+        });
+        loaded.await.cloned()
+    }
+
+    /// Returns the image with this name, pulling it if it is not present locally.
+    pub(super) async fn image(&self, name: &str, platform: &Platform) -> Result<Image> {
+        let key = (name.to_owned(), platform.to_string());
+        let cell = lock(&self.images).entry(key).or_default().clone();
+        cell.get_or_try_init(|| self.load_image(name, platform)).await.cloned()
+    }
+
+    async fn load_image(&self, name: &str, platform: &Platform) -> Result<Image> {
+        let layout = name.strip_prefix(SCHEME).and_then(|rest| rest.split_once('/'));
+        let shown = match (layout, name.parse::<Reference>()) {
+            (Some((_, location)), _) => format!("{SCHEME}{location}"),
+            (None, Ok(name)) => name.with_default_tag().to_string(),
+            (None, Err(_)) => name.to_owned(),
+        };
+        let suffix = if self.platforms.len() > 1 { format!(" for {platform}") } else { String::new() };
+        let step = self.client.start_step(format!("[internal] load metadata for {shown}{suffix}")).await?;
+        let found = match layout {
+            Some((number, _)) => self.load_oci_layout(number, platform).await,
+            None => self.find_or_pull(step, name, platform).await,
+        };
+        let image = match found {
+            Ok(image) => image,
+            Err(error) => {
+                self.client.finish_step(step, false, Some(error.message.clone())).await?;
+                return Err(error);
+            }
+        };
+        lock(&self.held_images).push(self.store.add_temp_image(image.clone()));
+        self.client.finish_step(step, false, None).await?;
+        Ok(image)
+    }
+
+    /// Returns the local image with this name, or pulls it if it is missing or `--pull` is set.
+    async fn find_or_pull(&self, step: u32, name: &str, platform: &Platform) -> Result<Image> {
+        let found = if self.start.pull { None } else { self.find_local(name, platform).await? };
+        match found {
+            Some(image) => Ok(image),
+            None => self.pull(step, name, platform).await,
+        }
+    }
+
+    async fn find_local(&self, name: &str, platform: &Platform) -> Result<Option<Image>> {
+        let (store, name, platform) = (self.store.clone(), name.to_owned(), platform.clone());
+        let found = blocking("looking up an image", move || match store.get(&name) {
+            Ok(image) => Ok(Some(image).filter(|image| platform.can_run(&image.config.platform()))),
+            Err(image::Error::NoSuchImage(_)) => Ok(None),
+            Err(error) => Err(error.into()),
+        });
+        Ok(found.await?)
+    }
+
+    /// Pulls an image. An image for another platform is pulled by digest, so that the local tag keeps referring to the
+    /// node's platform.
+    async fn pull(&self, step: u32, name: &str, platform: &Platform) -> Result<Image> {
+        let (credentials, mut reference) = (self.client.credentials(name).await?, name.to_owned());
+        if *platform != Platform::host() {
+            let named = name.parse::<Reference>()?;
+            if is_cluster_image(&named) {
+                return self.cluster_image(named.with_default_tag(), platform).await;
+            }
+            let location = RemoteRef {
+                reference: named.clone(),
+                credentials: credentials.clone().map(agent::service::credentials),
+            };
+            let found = self.node.sources.registries().remote_image(&location, platform).await.map_err(Error::from)?;
+            reference = named.at_digest(found.manifest.descriptor.digest).to_string();
+        }
+        let wanted = Some(platform.to_string());
+        let request =
+            wire::PullRequest { reference: reference.clone(), platform: wanted, all_tags: false, credentials };
+        self.forward_progress(step, self.node.images.pull(Request::new(request)).await?.into_inner()).await?;
+        let missing = || BuildError::invalid(format!("{name}: not found for {platform}"));
+        self.find_local(&reference, platform).await?.ok_or_else(missing)
+    }
+
+    /// Resolves a cluster registry image for another platform. All platforms of the image are fetched, which managers
+    /// already have.
+    async fn cluster_image(&self, name: Reference, platform: &Platform) -> Result<Image> {
+        let sources = &self.node.sources;
+        let known = match name.digest() {
+            Some(digest) => Some(*digest),
+            None => sources.resolve_cluster_tag(&self.store, &name).await.map(|known| known.digest),
+        };
+        let top =
+            known.ok_or_else(|| BuildError::invalid(format!("{}: no manager has this image", name.familiar())))?;
+        let (store, wanted) = (self.store.clone(), platform.clone());
+        if !blocking("looking for an image", move || Ok(store.has_platform(&top, &wanted))).await? {
+            let peers = sources.peers().all();
+            let gathered = sources.registries().fetch_all_platforms(&self.store, &name.at_digest(top), &peers).await;
+            gathered.map_err(Error::from)?.into_iter().for_each(|lease| self.hold_lease(lease));
+        }
+        let (store, wanted) = (self.store.clone(), platform.clone());
+        Ok(blocking("reading an image", move || Ok(store.image_for(&name, &top, &wanted)?)).await?)
+    }
+
+    /// Pushes the local image `name`, or an index of `images` if there are several. Returns the digest in the registry.
+    pub(super) async fn push(&self, step: u32, name: &str, images: Vec<String>) -> Result<Option<String>> {
+        let (reference, credentials) = (name.to_owned(), self.client.credentials(name).await?);
+        let request = wire::PushRequest { reference, credentials, images, ..wire::PushRequest::default() };
+        self.forward_progress(step, self.node.images.push(Request::new(request)).await?.into_inner()).await
+    }
+
+    /// Forwards layer progress to the client. Returns the digest of the last completed image.
+    async fn forward_progress(
+        &self,
+        step: u32,
+        mut updates: ReceiverStream<std::result::Result<wire::Progress, Status>>,
+    ) -> Result<Option<String>> {
+        let mut digest = None;
+        while let Some(progress) = updates.next().await {
+            match progress?.event {
+                Some(Event::Layer(layer)) => {
+                    self.client.send(Output::Layer(wire::BuildLayer { step, layer: Some(layer) })).await?;
+                }
+                Some(Event::Done(done)) => digest = Some(done.digest),
+                Some(Event::Message(_)) | None => {}
+            }
+        }
+        Ok(digest)
+    }
+
+    /// Returns the cell for a step's result, which ensures that identical steps run only once.
+    pub(super) fn step_cell(&self, key: CacheKey, cached: bool) -> SharedCell<CacheRecord> {
+        lock(&self.steps).entry((key, cached)).or_default().clone()
+    }
+
+    /// Reports a step that needs no work, once for all platforms.
+    pub(super) async fn report_noop_step(&self, name: String) -> Result<()> {
+        if lock(&self.reported_steps).insert(name.clone()) {
+            let step = self.client.start_step(name).await?;
+            self.client.finish_step(step, true, None).await?;
+        }
+        Ok(())
+    }
+
+    /// Protects leased content from garbage collection until the build ends.
+    pub(super) fn hold_lease(&self, lease: Lease) {
+        lock(&self.leases).push(lease);
+    }
+
+    /// Keeps an image that is private to this build available until the build ends, and returns its ID.
+    pub(super) fn hold_image(&self, image: Image) -> String {
+        let held = self.store.add_temp_image(image);
+        let id = held.id().to_string();
+        lock(&self.held_images).push(held);
+        id
+    }
+}
+
+/// Parses `--platform`. An empty value selects the node's platform.
+fn parse_platforms(text: &str) -> Result<Vec<Platform>> {
+    if text.is_empty() {
+        return Ok(vec![Platform::host()]);
+    }
+    let mut platforms: Vec<Platform> = Vec::new();
+    for text in text.split(',') {
+        let platform = text.trim().parse::<Platform>()?.normalize();
+        if !platforms.contains(&platform) {
+            platforms.push(platform);
+        }
+    }
+    Ok(platforms)
+}
+
+pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn platforms_are_normalized_and_deduplicated() {
+        let read = |text: &str| parse_platforms(text).unwrap().iter().map(ToString::to_string).collect::<Vec<_>>();
+        assert_eq!(
+            read("linux/amd64, linux/arm64/v8,linux/x86_64,linux/arm"),
+            ["linux/amd64", "linux/arm64", "linux/arm/v7"]
+        );
+        assert_eq!(read(""), [Platform::host().to_string()]);
+        assert!(parse_platforms("linux/amd64,").is_err());
+    }
+}

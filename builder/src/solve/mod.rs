@@ -1,0 +1,78 @@
+//! Executes a Dockerfile for the `Build` RPC.
+//!
+//! The client sends the Dockerfile and then only responds to requests: the names of its files, the digests of files
+//! that a `COPY` uses, the contents of files for uncached steps, and registry credentials. Stages are built
+//! concurrently, each as soon as its base is ready. A `RUN` is an ordinary container that is hidden from listings.
+//!
+//! - [`job`]: state of the entire build.
+//! - [`builder`]: the build for one platform.
+//! - [`session`]: requests to the client.
+//! - [`stage`], [`state`]: one stage and its result so far.
+//! - [`copy`], [`run`], [`mounts`]: the steps.
+//! - [`export`]: build outputs.
+//! - [`lint`]: Dockerfile lint checks.
+
+mod builder;
+mod copy;
+mod error;
+mod export;
+mod job;
+mod lint;
+mod mounts;
+mod remote;
+mod remote_cache;
+mod run;
+mod session;
+mod sources;
+mod ssh;
+mod stage;
+mod state;
+
+use std::sync::Arc;
+
+use agent::Error;
+use api::image as wire;
+use image::Reference;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Status, Streaming};
+
+use self::job::BuildJob;
+use self::session::BuildSession;
+use crate::blocking::blocking;
+use crate::node::Node;
+
+/// Number of messages buffered for a slow client.
+const CHANNEL_CAPACITY: usize = 64;
+
+/// The messages of a build. The channel is bounded, so a slow client applies backpressure.
+pub type OutputStream = ReceiverStream<Result<wire::BuildOutput, Status>>;
+
+/// Starts a build in the background. Dropping the returned stream cancels the build.
+pub async fn build(node: &Arc<Node>, mut inputs: Streaming<wire::BuildInput>) -> Result<OutputStream, Status> {
+    use wire::build_input::Input;
+    let Some(Input::Start(start)) = inputs.message().await?.and_then(|message| message.input) else {
+        return Err(Status::invalid_argument("the first build message must be a start message"));
+    };
+    let names = start.tags.iter().map(|tag| tag.parse::<Reference>()).collect::<Result<Vec<_>, _>>();
+    let names = names.map_err(Error::from)?;
+    let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
+    let client = BuildSession::new(inputs, sender.clone());
+    let job = Arc::new(BuildJob::new(node.clone(), client, start)?);
+    let store = node.store.clone();
+    tokio::spawn(async move {
+        let outcome = tokio::select! {
+            outcome = builder::run(job, names) => outcome,
+            // Dropping the build future cancels all work in progress.
+            () = sender.closed() => return,
+        };
+        if let Err(failure) = outcome {
+            let _ = sender.send(Err(failure.into())).await;
+        }
+        drop(sender);
+        if let Err(error) = blocking("trimming the build cache", move || Ok(store.trim_cache()?)).await {
+            tracing::warn!(%error, "failed to trim the build cache; it may exceed its size limit");
+        }
+    });
+    Ok(ReceiverStream::new(receiver))
+}
