@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use image::Digest;
 use image::reference::Reference;
 use url::Url;
 
@@ -69,11 +70,22 @@ pub enum Error {
         "no such image: {image}: none of the {nodes} other nodes has it, and pulling it from its registry failed: {reason}"
     )]
     NotFoundAnywhere { image: String, nodes: usize, reason: String },
+    /// No registry or node was available to try. `what` names the image or layer.
+    #[error("no available registry or node has {what}")]
+    NoSource { what: String },
     #[error("internal error while {0}")]
     Internal(&'static str),
 }
 
 impl Error {
+    pub(super) fn no_source_for_image(name: &Reference) -> Error {
+        Error::NoSource { what: name.familiar() }
+    }
+
+    pub(super) fn no_source_for_layer(layer: &Digest) -> Error {
+        Error::NoSource { what: format!("layer {layer}") }
+    }
+
     /// Returns whether a retry may succeed. Connection failures are not retried, because a server that was never
     /// reached probably does not exist.
     pub(super) fn is_transient(&self) -> bool {

@@ -179,7 +179,7 @@ impl Registries {
                 Err(error) => return Err(error.for_pull(&name)),
             }
         }
-        Err(Error::Internal("looking for a registry"))
+        Err(Error::no_source_for_image(&name))
     }
 
     /// Returns a client for the repository of `reference` at each of its endpoints, mirrors first.

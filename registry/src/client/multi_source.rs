@@ -164,7 +164,7 @@ impl RangeDownload<'_> {
     async fn fetch_range(&self, number: u64) -> Result<Vec<Bytes>> {
         let (first, index) = (number * RANGE_SIZE, usize::try_from(number).unwrap_or_default());
         let length = RANGE_SIZE.min(self.layer.size - first);
-        let (complete, mut failure) = (&self.sources.complete, Error::Internal("looking for another node"));
+        let (complete, mut failure) = (&self.sources.complete, Error::no_source_for_layer(&self.layer.digest));
         let partial = self.next_partial_source();
         if partial.is_none() && complete.len() < 2 {
             return Err(failure);

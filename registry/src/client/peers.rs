@@ -98,7 +98,7 @@ impl Registries {
         peers: &[Peer],
     ) -> Result<Vec<Lease>> {
         let top = name.digest().ok_or(Error::Internal("looking for a digest"))?;
-        let (mut search, mut failed) = (Search::default(), Error::Internal("looking for a node"));
+        let (mut search, mut failed) = (Search::default(), None);
         loop {
             let (sources, unresponsive) = self.find_sources(name, peers, ALL_PLATFORMS, &search).await;
             for source in &sources {
@@ -106,14 +106,19 @@ impl Registries {
                     Ok(leases) => return Ok(leases),
                     Err(error) => {
                         tracing::warn!(image = %name, host = source.host(), %error, "failed to fetch image from another node");
-                        failed = error;
+                        failed = Some(error);
                     }
                 }
             }
             match search.step(&failures(&sources), !unresponsive.is_empty()) {
                 NextStep::Query => {}
                 NextStep::Wait(delay) => tokio::time::sleep(delay).await,
-                NextStep::GiveUp => return Err(not_found_error(name, peers.len(), &failed)),
+                NextStep::GiveUp => {
+                    return Err(match failed {
+                        Some(error) => not_found_error(name, peers.len(), &error),
+                        None => Error::no_source_for_image(name),
+                    });
+                }
             }
         }
     }

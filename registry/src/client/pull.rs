@@ -80,7 +80,7 @@ impl Registries {
             let mut rest = repositories.iter();
             loop {
                 // The registry itself is always the last endpoint.
-                let Some(repository) = rest.next() else { return Err(Error::Internal("looking for a registry")) };
+                let Some(repository) = rest.next() else { return Err(Error::no_source_for_image(&name)) };
                 let (sources, request) = (std::slice::from_ref(repository), &request);
                 let pull = Pull { registries: self, sources, ahead, repository, store, unpacker, reporter, request };
                 match pull.run(&name).await {
@@ -105,7 +105,7 @@ impl Registries {
         request: &PullRequest,
         reporter: &Reporter,
     ) -> Result<()> {
-        let repository = sources.first().ok_or(Error::Internal("looking for a node"))?;
+        let repository = sources.first().ok_or_else(|| Error::no_source_for_image(&request.reference))?;
         let pull = Pull { registries: self, sources, ahead, repository, store, unpacker, reporter, request };
         pull.run(&request.reference).await
     }

@@ -89,7 +89,7 @@ impl Registries {
         let wanted = name.digest().map_or_else(|| name.tag().unwrap_or_default().to_owned(), ToString::to_string);
         let mut sources = self.find_sources(name, peers, &request.platform.to_string(), &Search::default()).await.0;
         sources.extend(self.repositories(name, request.credentials.as_ref())?);
-        let mut failed = Error::Internal("looking for a registry");
+        let mut failed = Error::no_source_for_image(name);
         for repository in sources {
             let selector = ManifestSelector { repository: &repository, store, platform: &request.platform };
             let found = match repository.manifest(&wanted).await {

@@ -236,7 +236,7 @@ async fn stream(
         }
         retry::wait_before_retry(failures, error).await?;
     }
-    Err(Error::Internal("looking for a registry"))
+    Err(Error::no_source_for_layer(&layer.digest))
 }
 
 /// Downloads the rest of a layer with a single request. Succeeds once all bytes have arrived or the receiver is

@@ -100,3 +100,15 @@ async fn node_below_the_minimum_rate_is_replaced_by_the_next() {
     assert!(stalling.http().is_too_slow());
     assert!(matches!(pull(&[stalling], &image).await, Err(Error::TooSlow { .. })));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn image_that_no_node_has_is_not_an_internal_error() {
+    let wanted = image();
+    let expected = format!("no available registry or node has {}", name(&wanted).familiar());
+    assert_eq!(pull(&[], &wanted).await.unwrap_err().to_string(), expected);
+
+    let dir = tempfile::tempdir().unwrap();
+    let store = Arc::new(Store::open(dir.path()).unwrap());
+    let fetched = Registries::new(settings()).fetch_all_platforms(&store, &name(&wanted), &[]).await;
+    assert_eq!(fetched.err().unwrap().to_string(), expected);
+}
