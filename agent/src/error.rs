@@ -165,7 +165,7 @@ pub enum Error {
     #[error(transparent)]
     Image(#[from] image::Error),
     #[error(transparent)]
-    Registry(#[from] image::registry::Error),
+    Registry(#[from] registry::Error),
     #[error(transparent)]
     Net(#[from] net::Error),
     #[error(transparent)]
@@ -184,9 +184,15 @@ impl From<model::user::UserError> for Error {
     }
 }
 
+impl From<image::ParseDigestError> for Error {
+    fn from(error: image::ParseDigestError) -> Self {
+        Self::Image(error.into())
+    }
+}
+
 impl Error {
     /// Returns a closure for `map_err` that wraps an I/O error with the attempted action and its path.
-    pub(crate) fn io<E: Into<io::Error>>(action: &'static str, path: impl AsRef<Path>) -> impl FnOnce(E) -> Self {
+    pub fn io<E: Into<io::Error>>(action: &'static str, path: impl AsRef<Path>) -> impl FnOnce(E) -> Self {
         let path = path.as_ref().to_path_buf();
         move |source| Self::Io { action, path, source: source.into() }
     }

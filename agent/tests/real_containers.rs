@@ -111,7 +111,7 @@ impl Node {
             runtimes: Default::default(),
             users: None,
             cdi: None,
-            registries: image::registry::Settings {
+            registries: registry::Settings {
                 mirrors: Vec::new(),
                 insecure: Vec::new(),
                 certificates: Vec::new(),
@@ -245,7 +245,11 @@ async fn all() {
     let agent = node.start().await;
     let options = image::store::ImportOptions {
         name: Some("busybox".parse().unwrap()),
-        changes: vec!["ENV A=b".into(), "WORKDIR /srv".into()],
+        config: image::manifest::RunConfig {
+            env: vec!["A=b".into()],
+            working_dir: "/srv".into(),
+            ..Default::default()
+        },
         message: None,
         platform: None,
         source: "-".into(),

@@ -6,7 +6,13 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::error::{Error, Result};
+/// The error returned when text is not a valid sha256 digest.
+#[derive(Debug, thiserror::Error)]
+#[error("invalid digest {text:?}: {reason}")]
+pub struct ParseDigestError {
+    text: String,
+    reason: &'static str,
+}
 
 /// A sha256 digest, written `sha256:<64 lower-case hex digits>`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -33,9 +39,9 @@ impl Digest {
     /// Parses the 64 hex digits that follow `sha256:`.
     ///
     /// # Errors
-    /// Returns [`Error::InvalidDigest`] unless `hex` is 64 lower-case hex digits.
-    pub fn from_hex(hex: &str) -> Result<Digest> {
-        let invalid = |reason| Error::InvalidDigest { text: hex.to_owned(), reason };
+    /// Fails unless `hex` is 64 lower-case hex digits.
+    pub fn from_hex(hex: &str) -> Result<Digest, ParseDigestError> {
+        let invalid = |reason| ParseDigestError { text: hex.to_owned(), reason };
         if hex.len() != 64 {
             return Err(invalid("expected 64 hex digits"));
         }
@@ -59,15 +65,15 @@ fn nibble(digit: u8) -> Option<u8> {
 }
 
 impl FromStr for Digest {
-    type Err = Error;
+    type Err = ParseDigestError;
 
-    fn from_str(text: &str) -> Result<Digest> {
+    fn from_str(text: &str) -> Result<Digest, ParseDigestError> {
         match text.split_once(':') {
-            Some(("sha256", hex)) => Digest::from_hex(hex).map_err(|_| Error::InvalidDigest {
+            Some(("sha256", hex)) => Digest::from_hex(hex).map_err(|_| ParseDigestError {
                 text: text.to_owned(),
                 reason: "expected 64 lower-case hex digits after sha256:",
             }),
-            _ => Err(Error::InvalidDigest { text: text.to_owned(), reason: "only sha256 digests are supported" }),
+            _ => Err(ParseDigestError { text: text.to_owned(), reason: "only sha256 digests are supported" }),
         }
     }
 }
@@ -112,17 +118,23 @@ pub fn chain_ids(diff_ids: &[Digest]) -> Vec<Digest> {
 }
 
 /// An incremental SHA-256 hasher that also counts bytes.
-pub(crate) struct Hasher {
+pub struct Hasher {
     context: ring::digest::Context,
     size: u64,
 }
 
+impl Default for Hasher {
+    fn default() -> Hasher {
+        Hasher::new()
+    }
+}
+
 impl Hasher {
-    pub(crate) fn new() -> Hasher {
+    pub fn new() -> Hasher {
         Hasher { context: ring::digest::Context::new(&ring::digest::SHA256), size: 0 }
     }
 
-    pub(crate) fn update(&mut self, bytes: &[u8]) {
+    pub fn update(&mut self, bytes: &[u8]) {
         self.context.update(bytes);
         self.size += bytes.len() as u64;
     }
@@ -131,7 +143,7 @@ impl Hasher {
         self.size
     }
 
-    pub(crate) fn finish(self) -> Digest {
+    pub fn finish(self) -> Digest {
         let mut bytes = [0; 32];
         bytes.copy_from_slice(self.context.finish().as_ref());
         Digest(bytes)

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use crate::digest::Digest;
+use crate::digest::{Digest, ParseDigestError};
 
 /// Shorthand for results of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -13,8 +13,8 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 pub enum Error {
     #[error("invalid reference format: {text:?}: {reason}")]
     InvalidReference { text: String, reason: &'static str },
-    #[error("invalid digest {text:?}: {reason}")]
-    InvalidDigest { text: String, reason: &'static str },
+    #[error(transparent)]
+    InvalidDigest(#[from] ParseDigestError),
     #[error("invalid platform {text:?}: expected os/architecture or os/architecture/variant, such as linux/arm64")]
     InvalidPlatform { text: String },
     #[error("invalid change instruction {text:?}: {reason}")]
@@ -87,7 +87,7 @@ pub enum Error {
 impl Error {
     /// Wraps an I/O error with the action that failed. If `source` already wraps an [`Error`] from one of this crate's
     /// readers, returns that error unchanged.
-    pub(crate) fn io(action: &'static str, what: impl ToString, source: impl Into<io::Error>) -> Error {
+    pub fn io(action: &'static str, what: impl ToString, source: impl Into<io::Error>) -> Error {
         match source.into().downcast::<Error>() {
             Ok(inner) => inner,
             Err(source) => Error::Io { action, what: what.to_string(), source },
@@ -100,7 +100,7 @@ impl Error {
         matches!(
             self,
             Error::InvalidReference { .. }
-                | Error::InvalidDigest { .. }
+                | Error::InvalidDigest(_)
                 | Error::InvalidPlatform { .. }
                 | Error::InvalidChange { .. }
                 | Error::AmbiguousId { .. }
@@ -119,7 +119,7 @@ impl Error {
     }
 
     /// Returns whether the error was caused by a full disk.
-    pub(crate) fn is_disk_full(&self) -> bool {
+    pub fn is_disk_full(&self) -> bool {
         match self {
             Error::DiskFull { .. } => true,
             Error::Io { source, .. } => source.kind() == io::ErrorKind::StorageFull,
@@ -127,7 +127,7 @@ impl Error {
         }
     }
 
-    pub(crate) fn document(what: impl ToString, reason: impl ToString) -> Error {
+    pub fn document(what: impl ToString, reason: impl ToString) -> Error {
         Error::InvalidDocument { what: what.to_string(), reason: reason.to_string() }
     }
 
@@ -135,7 +135,7 @@ impl Error {
         Error::InvalidArchive { reason: reason.to_string() }
     }
 
-    pub(crate) fn entry(entry: &[u8], reason: impl ToString) -> Error {
+    pub fn entry(entry: &[u8], reason: impl ToString) -> Error {
         Error::InvalidEntry { entry: String::from_utf8_lossy(entry).into_owned(), reason: reason.to_string() }
     }
 }

@@ -1,24 +1,21 @@
 //! Image storage for a node, from an archive to the lower directories of a container's overlay mount.
 //!
-//! All code except [`registry`] is synchronous. The agent calls it from blocking threads, and layers are unpacked in
-//! child processes.
+//! The code is synchronous. The agent calls it from blocking threads, and layers are unpacked in child processes.
 //!
 //! | module | kind | purpose |
 //! |---|---|---|
 //! | [`reference`] | pure | `name[:tag][@digest]` with Docker's normalization |
 //! | [`manifest`] | pure | OCI and Docker manifests, indexes, configs and platforms |
-//! | [`dockerfile`] | pure | Dockerfiles and the config instructions of `--change` |
-//! | [`build`] | I/O | file selection and layers for COPY and ADD; cache keys |
+//! | [`symlink`] | pure | resolves symlinks without leaving a file tree |
 //! | [`gc`] | pure | finds unreferenced blobs and snapshots |
 //! | [`catalog`] | pure | maps names to images: tagging, lookup, Docker's removal rules |
 //! | [`content`] | I/O | content-addressed blobs, verified on write and read |
-//! | `archive` | I/O | reads untrusted tar, gzip and zstd streams within limits |
+//! | [`archive`] | I/O | reads untrusted tar, gzip and zstd streams within limits |
 //! | [`snapshot`] | I/O | unpacks layers into overlayfs lower directories |
 //! | [`rootfs`] | I/O | merged view of layers: read a file, copy a tree |
 //! | [`fs_archive`] | I/O | archives and extracts trees that may change concurrently; diffs them against layers |
 //! | [`store`] | I/O | combines the above: import, load, inspect, remove, prepare, garbage-collect |
 //! | [`layout`] | I/O | OCI layouts in directories and archives |
-//! | [`registry`] | I/O | pull and push; some submodules are pure |
 //! | [`permissions`] | I/O | directories and files that other users of the host cannot read |
 //! | [`builtin`] | I/O | images that the `orca` binary provides |
 //!
@@ -34,13 +31,11 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-mod archive;
-pub mod build;
+pub mod archive;
 pub mod builtin;
 pub mod catalog;
 pub mod content;
 mod digest;
-pub mod dockerfile;
 mod error;
 pub mod fs_archive;
 #[cfg(test)]
@@ -48,16 +43,17 @@ mod fuzz_tests;
 pub mod gc;
 pub mod layout;
 pub mod manifest;
+#[cfg(test)]
+mod mutator;
 pub mod permissions;
 pub mod reference;
-pub mod registry;
 pub mod rootfs;
 pub mod snapshot;
 pub mod store;
-mod symlink;
+pub mod symlink;
 
 pub use archive::Limits;
-pub use digest::{Digest, chain_ids};
+pub use digest::{Digest, Hasher, ParseDigestError, chain_ids};
 pub use error::{Error, Result};
 pub use reference::Reference;
 pub use rootfs::MergedRoot;

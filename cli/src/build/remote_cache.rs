@@ -10,8 +10,8 @@ use api::image::{BuildCacheExport, SaveRequest, TagRequest};
 use api::node::RemoveImageRequest;
 use image::layout::{Layout, LayoutRef};
 use image::manifest::{DOCUMENT_LIMIT, Descriptor, Index, Manifest, NESTING_LIMIT, Platform};
-use image::registry::{Registries, RemoteRef};
 use image::{Digest, Reference};
+use registry::{Registries, RemoteRef};
 
 use super::context::spool;
 use super::output::{Output, Sink};
@@ -205,7 +205,7 @@ fn registry_location(name: &Reference) -> Result<RemoteRef> {
     Ok(RemoteRef { reference: name.clone(), credentials: lookup_credentials(name)? })
 }
 
-fn registry_error(error: image::Error) -> Error {
+fn registry_error(error: impl std::error::Error) -> Error {
     Error::Registry(error.to_string())
 }
 

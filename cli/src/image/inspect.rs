@@ -2,7 +2,7 @@
 
 use ::image::Reference;
 use ::image::manifest::{ImageConfig, Manifest, Platform};
-use ::image::registry::{InsecureRegistry, RemoteRef};
+use ::registry::{InsecureRegistry, RemoteRef};
 use api::node::{Image, InspectImageRequest};
 use clap::Args;
 use docker_api::convert;

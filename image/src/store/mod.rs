@@ -32,16 +32,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use tokio::sync::watch;
 
 pub use build::{BuiltLayer, ScratchDir, TempImage};
-pub use cache::{CacheEntry, CacheRecord};
+pub use cache::{CacheEntry, CacheKey, CacheRecord};
 pub use commit::CommitOptions;
 pub use history::HistoryEntry;
 pub use import::ImportOptions;
 pub use inspect::{ImageDetails, ImageMetadata, ImageSummary, RootFsDetails};
 pub use lease::Lease;
 pub use load::LoadedImage;
-pub(crate) use multi_platform::ManifestNode;
-pub(crate) use pull::PulledImage;
-pub use pull::{LayerInfo, TagInfo};
+pub use multi_platform::ManifestNode;
+pub use pull::{LayerInfo, PulledImage, TagInfo};
 pub use remove::PruneReport;
 
 use crate::archive::Limits;
