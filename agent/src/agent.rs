@@ -12,30 +12,19 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tonic::service::Routes;
 
-use crate::Result;
 use crate::containers::ContainerManager;
 use crate::db::{Db, startable_assignments};
 use crate::events::{EventType, Events};
-use crate::executor::{self, Executor, ExecutorDeps, Logging, blocking};
+use crate::executor::{self, Executor, ExecutorDeps, Logging, UsernsConfig};
 use crate::identity::Identity;
+use crate::managers::{CurrentId, ManagerEndpoints};
 use crate::mounts::{Volumes, mount_secrets};
 use crate::network::{DriftReporter, NetworkController};
+use crate::offload::blocking;
 use crate::paths::Paths;
 use crate::peer_images::{ImagePeers, ImageSources};
-use crate::reverse_tunnel::ReverseTunnel;
-use crate::session::{CurrentId, ManagerEndpoints, ManagerUpdates, MessageId, Session, SessionStatus};
-
-/// Builds the commands for the agent's helper processes, which may outlive the daemon.
-pub trait Reexec: Send + Sync {
-    /// Returns the command that runs the shim for `bundle`, with no stdin and a piped stdout.
-    fn shim(&self, bundle: &std::path::Path) -> std::process::Command;
-    /// Returns the command that cleans up after a dead shim, with a piped stderr.
-    fn cleanup(&self, bundle: &std::path::Path) -> std::process::Command;
-    /// Returns the command that runs the file helper ([`crate::files`]), with all standard streams piped.
-    fn files(&self) -> std::process::Command;
-    /// Returns the command that runs netd for `run_dir`.
-    fn netd(&self, run_dir: &std::path::Path) -> std::process::Command;
-}
+use crate::session::{ManagerUpdates, MessageId, ReverseTunnel, Session, SessionStatus};
+use crate::{Reexec, Result};
 
 /// The configuration for starting an [`Agent`].
 pub struct AgentConfig {
@@ -68,17 +57,6 @@ pub struct AgentConfig {
     pub labels: BTreeMap<String, String>,
     /// The generic resources that services can reserve on this node, as a count per kind.
     pub generic: BTreeMap<String, u64>,
-}
-
-/// The user namespace remapping configuration (`--userns-remap`).
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct UsernsConfig {
-    /// The user whose subordinate IDs are used: `default`, `USER[:GROUP]` or `UID[:GID]`.
-    pub remap: String,
-    /// Whether bind mounts are idmapped, so that files show the same owner IDs in the container as on the host.
-    pub idmapped_binds: bool,
-    /// The directory that contains `passwd`, `group`, `subuid` and `subgid`, normally `/etc`.
-    pub databases: PathBuf,
 }
 
 /// The default for [`AgentConfig::bridge_subnet`]. It lies outside the address pools of both Docker and the cluster.

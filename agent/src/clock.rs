@@ -1,11 +1,18 @@
-//! The monotonic and wall clocks. Pure modules must not read them.
+//! The monotonic and wall clocks. Pure modules must not read them, and take a [`Now`] as an argument instead.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use model::Timestamp;
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::task::Now;
+/// A reading of the monotonic and wall clocks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Now {
+    /// The `CLOCK_BOOTTIME` reading, used for deadlines.
+    pub monotonic: Duration,
+    /// The wall-clock time, used for display.
+    pub wall: Timestamp,
+}
 
 /// Returns the current time. The monotonic part uses `CLOCK_BOOTTIME`, which keeps counting while the machine is
 /// suspended.

@@ -21,7 +21,7 @@ use image::store::TagInfo;
 use image::{Digest, Reference, Store, Unpacker};
 
 use crate::containers::ContainerManager;
-use crate::executor::blocking;
+use crate::offload::blocking;
 use crate::peer_images::ImageSources;
 
 /// Interval at which a manager checks the other managers for missed tag changes.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use model::{Health, HealthTest, Healthcheck, Timestamp};
 
-use crate::task::Now;
+use crate::clock::Now;
 
 /// The number of probe results that are retained.
 pub const LOG_LEN: usize = 5;

@@ -6,8 +6,9 @@ use model::{ContainerPhase, Health, Metric, NetworkMode, Timestamp};
 use net::peers::PeerState;
 
 use crate::clock;
-use crate::containers::{ContainerManager, ContainerView};
+use crate::containers::ContainerManager;
 use crate::network::NetworkController;
+use crate::record::ContainerView;
 use crate::stats::{Reader, Sample};
 
 /// The Compose and Swarm labels that identify a container's project and service. The first label that is present is

@@ -18,9 +18,9 @@ use tokio::sync::watch;
 
 use crate::cluster_registry::handle_replication;
 use crate::containers::ContainerManager;
+use crate::managers::ManagerEndpoints;
 use crate::network::NetworkController;
 use crate::pull_progress::ActivePulls;
-use crate::session::ManagerEndpoints;
 use crate::{Result, clock};
 
 /// The other nodes in the cluster, as reported by the managers.

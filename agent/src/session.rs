@@ -5,10 +5,9 @@
 
 mod backoff;
 mod outgoing;
+mod reverse_tunnel;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,20 +18,17 @@ use api::dispatcher::{
     Acknowledge, AgentMessage, ClusterView, DialRequest, Heartbeat, Hello, Lease, ManagerMessage, SessionAccepted,
     TaskReport,
 };
-use api::remote::ClientConfig;
-use api::tls::Identity;
 use api::version::{SESSION, Versions};
 use model::{Assignments, AssignmentsDiff, IpSubnet, NodeDescription, NodeId, NodeRole, TaskId, WireGuardEndpoint};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Channel;
 
 use crate::containers::ContainerManager;
+use crate::managers::ManagerEndpoints;
 use crate::network::NetworkController;
-use crate::reverse_tunnel::ReverseTunnel;
 use crate::{Error, Result, clock};
 use backoff::Backoff;
-pub(crate) use backoff::CONNECT_TIMEOUT;
+pub(crate) use reverse_tunnel::ReverseTunnel;
 
 /// Number of outgoing messages that can be queued for the manager.
 const QUEUE_CAPACITY: usize = 16;
@@ -49,75 +45,6 @@ const SUBNET_POLL_INTERVAL: Duration = Duration::from_secs(30);
 const NETWORK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for the manager's response to the agent's hello.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// How to reach the managers, and this node's identity and addresses in the cluster.
-#[derive(Debug, Clone)]
-pub struct ManagerEndpoints {
-    /// The ID that the managers assigned to this node when it joined, or `None` if it uses its local ID.
-    pub node: Option<NodeId>,
-    /// The Unix socket of the local manager, if there is one. It is tried first.
-    pub socket: Option<PathBuf>,
-    /// The addresses of the remote managers.
-    pub addresses: Vec<SocketAddr>,
-    /// The TLS configuration for connecting to remote managers.
-    pub tls: Option<Arc<ClientConfig>>,
-    /// The address at which other nodes send container traffic to this node. `None` on a standalone node.
-    pub advertise_addr: Option<IpAddr>,
-    /// This node's TLS identity in the cluster. `None` on a standalone node.
-    pub identity: Option<Arc<Identity>>,
-    /// The address at which this node serves images to other nodes.
-    pub image_addr: Option<SocketAddr>,
-    /// SHA-256 digest of the CA certificate that issued this node's certificate. Empty on a standalone node.
-    pub issuer_digest: Vec<u8>,
-}
-
-impl ManagerEndpoints {
-    /// Creates a configuration that uses only the local manager.
-    pub fn local(socket: PathBuf) -> Self {
-        Self {
-            node: None,
-            socket: Some(socket),
-            addresses: Vec::new(),
-            tls: None,
-            advertise_addr: None,
-            identity: None,
-            image_addr: None,
-            issuer_digest: Vec::new(),
-        }
-    }
-
-    fn count(&self) -> usize {
-        usize::from(self.socket.is_some()) + if self.tls.is_some() { self.addresses.len() } else { 0 }
-    }
-
-    /// Connects to a manager. `failures` is the number of failed attempts so far and selects the next manager in
-    /// rotation.
-    pub(crate) async fn connect(&self, failures: usize, timeout: Duration) -> Result<Channel> {
-        let number = failures % self.count().max(1);
-        if let Some(socket) = self.socket.as_ref().filter(|_| number == 0) {
-            return Ok(api::client::connect_unix(socket).await?);
-        }
-        let address = self.addresses.get(number - usize::from(self.socket.is_some()));
-        match (address, &self.tls) {
-            (Some(address), Some(tls)) => Ok(api::remote::connect_manager(*address, tls.clone(), timeout).await?),
-            _ => Err(Error::Session("no manager address is known".into())),
-        }
-    }
-}
-
-/// The ID by which clients and managers know this node. It changes when the node joins or leaves a cluster.
-#[derive(Debug, Clone)]
-pub struct CurrentId {
-    pub(crate) local: NodeId,
-    pub(crate) managers: watch::Receiver<ManagerEndpoints>,
-}
-
-impl CurrentId {
-    /// Returns the ID that the managers assigned, or else the local ID.
-    pub fn get(&self) -> NodeId {
-        self.managers.borrow().node.unwrap_or(self.local)
-    }
-}
 
 /// The state of the agent's connection to the managers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -12,7 +12,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use agent::containers::{CreateContainer, WaitCondition};
-use agent::session::{ManagerEndpoints, SessionStatus};
+use agent::managers::ManagerEndpoints;
+use agent::session::SessionStatus;
 use agent::{Agent, AgentConfig, Reexec};
 use image::Unpacker;
 use model::{ContainerSpec, HealthTest, Healthcheck, Mount, MountSource, NetworkMode, RestartCondition, VolumeSpec};

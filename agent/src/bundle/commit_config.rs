@@ -3,7 +3,7 @@
 use image::manifest::{Healthcheck, RunConfig, Unit};
 use model::{HealthTest, MountSource, Protocol};
 
-use crate::containers::ContainerRecord;
+use crate::record::ContainerRecord;
 
 /// Returns the image configuration for a commit of `record`: the original image's configuration, overridden by the
 /// container's spec.

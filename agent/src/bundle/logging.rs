@@ -8,7 +8,7 @@ use model::shim::{LogConfig, LogDriver, RemoteLog, SyslogConfig, SyslogTls};
 use model::{LogOptions, SyslogAddress, SyslogOptions, SyslogServer, SyslogTlsOptions, SyslogTransport};
 use regex::Regex;
 
-use crate::containers::ContainerRecord;
+use crate::record::ContainerRecord;
 use crate::{Error, Result};
 
 /// Docker's default log tag template.

@@ -13,11 +13,11 @@ use model::{
 };
 
 use super::index::IndexKey;
-use super::record::{ContainerRecord, TaskRef, VolumeUse};
 use super::state::{Entry, State};
 use super::{ContainerManagerInner, CreateContainer, CreatedContainer, name_generator, volumes_from};
 use crate::health::Check;
 use crate::mounts::{VolumeRecord, Volumes};
+use crate::record::{BUILD_LABEL, ContainerRecord, TaskRef, VolumeUse};
 use crate::task::{DesiredState, HookCounts, PersistedState, Policy, StateMachine};
 use crate::worker::first_revision;
 use crate::{Error, Result, bundle, clock, random, signal};
@@ -204,10 +204,6 @@ impl ContainerManagerInner {
         Ok(())
     }
 }
-
-/// The label of containers that execute a build's `RUN` step. They are hidden from listings, and the daemon removes
-/// leftover ones at startup.
-pub const BUILD_LABEL: &str = "io.orca.build";
 
 /// Rejects the reserved build label, because a container with that label would be removed when the daemon restarts.
 ///

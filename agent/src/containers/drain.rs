@@ -5,7 +5,8 @@ use std::time::Duration;
 use model::{ContainerId, NetworkMode};
 use net::netlink::{Connection, Connections};
 
-use super::{ContainerManagerInner, ContainerRecord};
+use super::ContainerManagerInner;
+use crate::record::ContainerRecord;
 use crate::task::{DesiredState, Drain};
 
 /// The interval at which open connections are polled.

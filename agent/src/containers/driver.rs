@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use model::{ContainerId, PortSpec};
 
-use super::create::{BUILD_LABEL, complete_record, policy, volumes_pending_removal};
+use super::create::{complete_record, policy, volumes_pending_removal};
 use super::state::{Entry, State};
-use super::{ContainerEvent, ContainerManager, ContainerManagerInner, ContainerRecord, volumes_from};
+use super::{ContainerEvent, ContainerManager, ContainerManagerInner, volumes_from};
 use crate::events::EventType;
 use crate::events::transitions::{self, StateSnapshot};
 use crate::executor::{Recovered, StartFailure, StartedRun};
+use crate::record::{BUILD_LABEL, ContainerRecord};
 use crate::shim_client::ShimClientError;
 use crate::task::{Action, ContainerState, DesiredState, Event, StateMachine};
 use crate::{Error, Result, clock};

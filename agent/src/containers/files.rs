@@ -6,8 +6,9 @@ use std::sync::Arc;
 use model::ContainerId;
 use tokio::sync::OwnedMutexGuard;
 
-use super::{ContainerManager, ContainerRecord};
+use super::ContainerManager;
 use crate::archive::{ArchiveRequest, FileOperation, HelperProcess, Output, RootfsSource};
+use crate::record::ContainerRecord;
 use crate::{Error, Result, shim_client};
 
 /// The view of a container's files that an operation needs.

@@ -164,8 +164,9 @@ mod tests {
 
     use super::super::{ContainerRecord, create};
     use super::*;
+    use crate::clock::Now;
     use crate::db::tests::record;
-    use crate::task::{Event, Now, StateMachine, StopOptions};
+    use crate::task::{Event, StateMachine, StopOptions};
 
     fn id(number: u8) -> ContainerId {
         ContainerId::from_random([number; 32])

@@ -13,7 +13,6 @@ mod index;
 mod name_generator;
 mod networks;
 mod ops;
-mod record;
 mod shared_namespaces;
 mod state;
 mod static_ip;
@@ -40,14 +39,13 @@ use crate::executor::Executor;
 use crate::lease::Lease;
 use crate::mounts::{SecretPayloads, Volumes};
 use crate::network::NetworkController;
+use crate::record::{ContainerRecord, ContainerView, TaskRef};
 use crate::task::{ContainerState, DesiredState, Event, StopOptions};
 use crate::{Error, Result, clock, signal};
 
-pub use create::{BUILD_LABEL, check_labels};
+pub use create::check_labels;
 pub use files::{FileScope, FileTask};
-pub use record::{ContainerRecord, TaskRef, VolumeUse};
 pub use update::LimitChange;
-pub use view::{AttachmentView, ContainerView, MountView};
 pub use volumes_from::warnings as mount_warnings;
 pub use wait::{WaitCondition, WaitResult};
 

@@ -3,9 +3,10 @@
 use model::{AttachmentSpec, ContainerId, LocalNetwork, NetworkId, NetworkMode};
 
 use super::create::resolve_links;
-use super::{ContainerManager, ContainerManagerInner, ContainerRecord, State};
+use super::{ContainerManager, ContainerManagerInner, State};
 use crate::events::EventType;
 use crate::network::{CreateNetwork, NetworkView};
+use crate::record::{ContainerRecord, ContainerView};
 use crate::task::ContainerState;
 use crate::{Error, Result};
 
@@ -191,10 +192,9 @@ impl ContainerManager {
     }
 
     /// Returns the running containers on a network, including their addresses.
-    pub fn endpoints(&self, view: &NetworkView) -> Vec<super::ContainerView> {
-        let on = |container: &super::ContainerView| {
-            let is_up = crate::service::is_up(container);
-            is_up && container.attachments.iter().any(|attachment| attachment.network_id == view.network.id)
+    pub fn endpoints(&self, view: &NetworkView) -> Vec<ContainerView> {
+        let on = |container: &ContainerView| {
+            container.is_up() && container.attachments.iter().any(|attachment| attachment.network_id == view.network.id)
         };
         self.list().into_iter().filter(on).collect()
     }

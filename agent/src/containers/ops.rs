@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use model::{ContainerId, NetworkMode, check_object_name};
 
-use super::create::BUILD_LABEL;
 use super::state::Entry;
 use super::{ContainerManager, wait};
 use crate::cgroup::Cgroup;
+use crate::record::BUILD_LABEL;
 use crate::task::{ContainerState, Event, StopOptions};
 use crate::{Error, Result, signal, top};
 

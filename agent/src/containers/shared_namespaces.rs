@@ -8,10 +8,10 @@ use std::time::Duration;
 use model::{ContainerId, Timestamp};
 
 use super::index::IndexKey;
-use super::record::ContainerRecord;
 use super::state::Entry;
 use super::{ContainerManagerInner, State};
 use crate::bundle::{self, NamespaceOwner, NamespaceOwners};
+use crate::record::ContainerRecord;
 use crate::task::{ContainerState, Event, StopOptions};
 use crate::{Error, Result};
 

@@ -6,12 +6,13 @@ use model::{ContainerId, NetworkMode, TaskId, TaskStatus};
 use tokio::sync::watch;
 
 use super::index::{ContainerIndex, IndexKey};
-use super::record::{ContainerRecord, task_status};
 use super::shared_namespaces::RunId;
 use super::static_ip::Claims;
+use crate::clock::Now;
 use crate::network::NetnsOwner;
 use crate::paths::Paths;
-use crate::task::{Action, ContainerState, Event, Exit, Now, StateMachine};
+use crate::record::{ContainerRecord, task_status};
+use crate::task::{Action, ContainerState, Event, Exit, StateMachine};
 use crate::{Error, Result};
 
 /// The state of all containers on the node.

@@ -9,8 +9,9 @@ use model::{AddressClaim, AttachmentSpec, ContainerId, NetworkId, ReservationSta
 use tokio::time::{Instant, timeout_at};
 
 use super::index::IndexKey;
-use super::{ContainerManager, ContainerManagerInner, ContainerRecord, State};
+use super::{ContainerManager, ContainerManagerInner, State};
 use crate::network::claims::{needs_claim, responses, status};
+use crate::record::ContainerRecord;
 use crate::{Error, Result, clock};
 
 /// How long to wait for the managers to decide on a claim. This is longer than a leader election takes.

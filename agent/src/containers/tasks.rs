@@ -8,8 +8,9 @@ use model::{Assignments, ContainerId, Task, TaskId, TaskState, TaskStatus};
 
 use super::index::IndexKey;
 use super::state::Entry;
-use super::{ContainerManager, ContainerManagerInner, TaskRef};
+use super::{ContainerManager, ContainerManagerInner};
 use crate::mounts::payloads_exist;
+use crate::record::TaskRef;
 use crate::task::Event;
 use crate::templating::TemplateContext;
 use crate::worker::{self, Action, Observed, ObservedContainer, first_revision};

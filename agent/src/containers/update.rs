@@ -3,6 +3,7 @@
 use model::{ContainerId, ContainerSpec, Limits, RestartCondition, RestartPolicy};
 
 use super::ContainerManager;
+use crate::offload::blocking;
 use crate::task::ContainerState;
 use crate::{Error, Result, bundle, cgroup};
 
@@ -62,7 +63,7 @@ impl ContainerManager {
             };
             let mut wanted = settings(&spec)?;
             wanted.extend(cgroup::reset_removed(settings(&before)?, &wanted));
-            super::super::executor::blocking("changing limits", move || cgroup.set(&wanted)).await?;
+            blocking("changing limits", move || cgroup.set(&wanted)).await?;
         }
         {
             let mut state = self.shared.state();

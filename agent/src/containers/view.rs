@@ -1,91 +1,12 @@
-//! Read-only snapshots of containers for API callers.
+//! Builds a container's snapshot from its record and state machine.
 
-use std::collections::BTreeMap;
-use std::net::IpAddr;
-use std::path::PathBuf;
+use model::{MacAddress, MountSource};
 
-use model::{
-    AttachConfig, ContainerId, ContainerSpec, ContainerStatus, MacAddress, MountSource, NetworkId, NetworkMode,
-    PortSpec, Timestamp,
-};
-use net::plan::SubnetPlan;
-
-use super::record::{ContainerRecord, TaskRef, container_status};
-use crate::health::{Monitor, Probe};
+use crate::health::Monitor;
 use crate::network::NetworkController;
 use crate::paths::Paths;
+use crate::record::{AttachmentView, ContainerRecord, ContainerView, MountView, container_status};
 use crate::task::StateMachine;
-
-/// A snapshot of a container's configuration and state.
-#[derive(Debug, Clone)]
-pub struct ContainerView {
-    pub id: ContainerId,
-    pub name: String,
-    pub spec: ContainerSpec,
-    pub network: NetworkMode,
-    /// The published ports.
-    pub ports: Vec<PortSpec>,
-    /// The digest of the image's config.
-    pub image_id: String,
-    pub created_at: Timestamp,
-    pub status: ContainerStatus,
-    /// The task that owns the container, or `None` for a standalone container.
-    pub task: Option<TaskRef>,
-    /// Whether the container is removed when it exits.
-    pub auto_remove: bool,
-    /// Whether the user asked to publish all exposed ports.
-    pub publish_all: bool,
-    /// The `--volumes-from` arguments, as `CONTAINER[:ro]`.
-    pub volumes_from: Vec<String>,
-    /// The streams that the creating client attached to, and its container ID file.
-    pub attach: AttachConfig,
-    /// The effective entrypoint and command.
-    pub args: Vec<String>,
-    /// The path of the current log file.
-    pub log_path: PathBuf,
-    /// The error from the last start, if it failed.
-    pub error: Option<String>,
-    /// The container's network attachments.
-    pub attachments: Vec<AttachmentView>,
-    pub mounts: Vec<MountView>,
-    pub stopped_by_user: bool,
-    /// The image's labels, overridden by the spec's.
-    pub labels: BTreeMap<String, String>,
-    /// The most recent health probes, oldest first.
-    pub health_log: Vec<Probe>,
-    /// The number of consecutive failed probes, excluding those ignored during the start period.
-    pub failing_streak: u32,
-}
-
-/// A container's attachment to a network.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AttachmentView {
-    pub network_id: NetworkId,
-    /// The name of the network.
-    pub network: String,
-    /// The container's addresses on the network.
-    pub addresses: Vec<IpAddr>,
-    /// The network's subnets, each with the node's gateway address.
-    pub subnets: Vec<SubnetPlan>,
-    /// Additional DNS names of the container on the network.
-    pub aliases: Vec<String>,
-    /// The MAC address of the container's interface.
-    pub mac: Option<MacAddress>,
-}
-
-/// A mount of a container, as shown by `inspect`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MountView {
-    /// The mount type, such as `volume`, `bind`, `tmpfs` or `image`.
-    pub kind: &'static str,
-    /// The volume name. Empty for other mount types.
-    pub name: String,
-    /// The path on the host. Empty for tmpfs.
-    pub source: String,
-    /// The path in the container.
-    pub target: String,
-    pub read_only: bool,
-}
 
 /// Builds a snapshot of a container.
 pub fn view(

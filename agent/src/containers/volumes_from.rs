@@ -3,8 +3,8 @@
 
 use model::{ContainerId, Mount, MountSource, VolumeSpec};
 
-use super::record::{ContainerRecord, VolumeUse};
 use super::state::State;
+use crate::record::{ContainerRecord, VolumeUse};
 use crate::{Error, Result};
 
 /// Returns the mounts of `record`, with each [`MountSource::VolumesOf`] replaced by the mounts of the container that it

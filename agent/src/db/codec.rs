@@ -9,8 +9,8 @@ use prost::Message;
 
 use super::RECORD_FORMAT;
 use crate::Error;
-use crate::containers::{ContainerRecord, TaskRef, VolumeUse};
-use crate::mounts::{VolumeOwner, VolumeRecord};
+use crate::mounts::VolumeRecord;
+use crate::record::{ContainerRecord, TaskRef, VolumeOwner, VolumeUse};
 use crate::task::{DesiredState, Exit, PersistedState};
 
 /// The reason why a record cannot be decoded.

@@ -20,8 +20,8 @@ use model::{Assignments, ContainerId, LocalNetwork, NetworkId};
 use prost::Message;
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 
-use crate::containers::ContainerRecord;
 use crate::mounts::VolumeRecord;
+use crate::record::ContainerRecord;
 use crate::{Error, Result};
 use assignments::{ASSIGNED, StoredAssignments};
 use writer::{Change, Key, Writer};

@@ -9,8 +9,7 @@ use model::{
 };
 
 use super::*;
-use crate::containers::{TaskRef, VolumeUse};
-use crate::mounts::VolumeOwner;
+use crate::record::{TaskRef, VolumeOwner, VolumeUse};
 use crate::task::{DesiredState, Exit, PersistedState};
 
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/db/golden/container-1.bin");

@@ -15,7 +15,7 @@ use model::Timestamp;
 use tokio::sync::broadcast;
 
 use crate::clock;
-use crate::containers::{BUILD_LABEL, ContainerRecord};
+use crate::record::{BUILD_LABEL, ContainerRecord};
 
 /// The maximum number of events in the history.
 const MAX_HISTORY_EVENTS: usize = 4096;

@@ -14,8 +14,9 @@ use model::shim::{
 use super::{Executor, cdi, devices, init_layer};
 use crate::bundle::logging::LogInput;
 use crate::bundle::{self, BundleInput, NamespaceOwner, NamespaceOwners};
-use crate::containers::{BUILD_LABEL, ContainerRecord};
 use crate::mounts::{self, EtcFileInput, MountContext};
+use crate::offload::blocking;
+use crate::record::{BUILD_LABEL, ContainerRecord};
 use crate::{Error, Result};
 
 /// An OCI configuration and the additional settings that the shim needs for it.
@@ -246,7 +247,7 @@ impl Executor {
         let hostname = bundle::hostname(after.id, &after.spec, host_network, &self.host);
         let dir = self.paths.files(after.id);
         let (before, after) = (before.clone(), after.clone());
-        super::blocking("updating a container's hosts and resolv.conf", move || {
+        blocking("updating a container's hosts and resolv.conf", move || {
             mounts::update_network_files(&dir, &hostname, &before, &after)
         })
         .await

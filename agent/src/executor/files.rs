@@ -8,11 +8,12 @@ use model::shim::LOCK_FILE;
 use model::{ContainerId, MountSource};
 use tokio::sync::Mutex;
 
-use super::{Executor, blocking, on_dedicated_thread};
+use super::Executor;
 use crate::Result;
 use crate::archive::{RootfsSource, StoppedMount};
-use crate::containers::{ContainerRecord, VolumeUse};
 use crate::mounts::{self, MountContext, SecretPayloads};
+use crate::offload::{blocking, on_dedicated_thread};
+use crate::record::{ContainerRecord, VolumeUse};
 
 impl Executor {
     /// Returns the lock that is held while a container starts or its writable layer is modified.

@@ -31,13 +31,14 @@ use model::{ContainerId, ContainerSpec, NetworkMode};
 
 use crate::bundle::HostInfo;
 use crate::cgroup::Cgroup;
-use crate::containers::ContainerRecord;
 use crate::health::{Check, Probe, truncate_output};
 use crate::keyed_lock::KeyedLocks;
 use crate::mounts::Volumes;
 use crate::network::NetworkController;
+use crate::offload::{blocking, on_dedicated_thread};
 use crate::paths::Paths;
 use crate::peer_images::ImageSources;
+use crate::record::ContainerRecord;
 use crate::shim_client::{self, ShimClientError};
 use crate::{Error, Reexec, Result, clock};
 
@@ -45,7 +46,7 @@ pub use apparmor::load as load_profile;
 pub use host::{describe, host};
 pub use recover::Recovered;
 pub use shim::{StartFailure, StartedRun};
-pub use userns::{load_id_map, staging_dir};
+pub use userns::{UsernsConfig, load_id_map, staging_dir};
 
 /// Performs the I/O for container actions: prepares, starts, signals and removes containers.
 pub struct Executor {
@@ -101,33 +102,6 @@ pub struct ExecutorDeps {
     pub contents: tokio::sync::watch::Receiver<Arc<model::Assignments>>,
     /// The registries and peer nodes from which missing images are pulled.
     pub sources: Arc<ImageSources>,
-}
-
-/// Runs blocking work on Tokio's blocking thread pool. `what` describes the work in error messages.
-pub(crate) async fn blocking<T: Send + 'static>(
-    what: &'static str,
-    work: impl FnOnce() -> Result<T> + Send + 'static,
-) -> Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(|_| Error::Thread(what))?
-}
-
-/// Runs work that may block forever on a dedicated thread. Unlike with [`blocking`], an unresponsive file server cannot
-/// exhaust the shared thread pool.
-pub(crate) async fn on_dedicated_thread<T: Send + 'static>(
-    what: &'static str,
-    work: impl FnOnce() -> Result<T> + Send + 'static,
-) -> Result<T> {
-    let (sender, receiver) = tokio::sync::oneshot::channel();
-    // Some of the work resolves DNS names, which needs the Tokio runtime.
-    let runtime = tokio::runtime::Handle::current();
-    let work = move || {
-        let _entered = runtime.enter();
-        // The receiver is dropped if the daemon is shutting down.
-        drop(sender.send(work()));
-    };
-    let thread = std::thread::Builder::new().name("mounts".into()).spawn(work);
-    thread.map_err(|_| Error::Thread(what))?;
-    receiver.await.map_err(|_| Error::Thread(what))?
 }
 
 impl Executor {

@@ -11,9 +11,10 @@ use rustix::fs::{FlockOperation, Mode, OFlags};
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, Command};
 
-use super::{Executor, blocking, on_dedicated_thread};
+use super::Executor;
 use crate::bundle::NamespaceOwners;
-use crate::containers::ContainerRecord;
+use crate::offload::{blocking, on_dedicated_thread};
+use crate::record::ContainerRecord;
 use crate::shim_client::{self, ShimClientError};
 use crate::task::Exit;
 use crate::{Error, Result, clock};

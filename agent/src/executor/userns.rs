@@ -12,9 +12,20 @@ use net::plan::NodeKey;
 use super::Executor;
 use crate::bundle::NamespaceOwners;
 use crate::bundle::userns::{IdFiles, Ownership, id_map, remap, reservation, staged_root};
-use crate::containers::ContainerRecord;
 use crate::network::OwningUserns;
-use crate::{Error, Result, UsernsConfig};
+use crate::record::ContainerRecord;
+use crate::{Error, Result};
+
+/// The user namespace remapping configuration (`--userns-remap`).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UsernsConfig {
+    /// The user whose subordinate IDs are used: `default`, `USER[:GROUP]` or `UID[:GID]`.
+    pub remap: String,
+    /// Whether bind mounts are idmapped, so that files show the same owner IDs in the container as on the host.
+    pub idmapped_binds: bool,
+    /// The directory that contains `passwd`, `group`, `subuid` and `subgid`, normally `/etc`.
+    pub databases: PathBuf,
+}
 
 /// The first kernel version in which overlayfs supports idmapped layers.
 const IDMAPPED_LAYERS: (u32, u32) = (5, 19);

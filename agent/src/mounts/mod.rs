@@ -28,7 +28,7 @@ pub use refcount::RefCountedMounts;
 pub use relabel::{has_selinux, label_layers};
 pub use secrets::{SecretPayloads, mount_secrets};
 pub use user_database::user_database;
-pub use volumes::{VolumeOwner, VolumeRecord, Volumes, anonymous_name};
+pub use volumes::{VolumeRecord, Volumes, anonymous_name};
 
 #[allow(unused_imports)] // used by the doc links above
 use crate::bundle::MountPoint;

@@ -15,8 +15,8 @@ use rustix::fs::Mode;
 use super::secrets::{SecretPayloads, fix_ownership, write_payload};
 use super::{Volumes, etc_files, relabel, spec_mounts, templated, user_database};
 use crate::bundle::{MountPoint, selinux};
-use crate::containers::{ContainerRecord, VolumeUse};
 use crate::paths::Paths;
+use crate::record::{ContainerRecord, VolumeUse};
 use crate::templating::TemplateContext;
 use crate::{Error, Result};
 

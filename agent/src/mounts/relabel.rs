@@ -11,7 +11,7 @@ use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, XattrFlags, openat};
 use rustix::io::Errno;
 
 use crate::bundle::selinux::{self, Labels};
-use crate::containers::ContainerRecord;
+use crate::record::ContainerRecord;
 use crate::{Error, Result};
 
 /// The file below `/sys` that exists if SELinux is enabled.

@@ -11,7 +11,7 @@ use super::prepare::{MountContext, bind, relabel_shared};
 use super::refcount::{bind_fd, mount_layers};
 use super::relabel::has_selinux;
 use crate::bundle::MountPoint;
-use crate::containers::ContainerRecord;
+use crate::record::ContainerRecord;
 use crate::{Error, Result};
 
 /// The first kernel version that supports recursive read-only mounts (mount_setattr(2)).

@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use image::MergedRoot;
-use model::{ServiceId, Timestamp, VolumeSpec, check_object_name};
+use model::{Timestamp, VolumeSpec, check_object_name};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
 use super::driver::{Driver, FileSystem};
 use super::refcount::{RefCountedMounts, unmount_all};
-use crate::containers::ContainerRecord;
 use crate::keyed_lock::KeyedLocks;
+use crate::record::{ContainerRecord, VolumeOwner};
 use crate::{Error, Result, random};
 
 const DATA: &str = "_data";
@@ -33,26 +33,6 @@ pub struct VolumeRecord {
     pub anonymous: bool,
     /// The service slot that the volume was created for. The slot's next container reuses the volume.
     pub owner: Option<VolumeOwner>,
-}
-
-/// A service slot and mount target. Successive containers in the slot reuse the same anonymous volume.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct VolumeOwner {
-    pub service: ServiceId,
-    /// The slot number of the replica.
-    pub slot: u32,
-    /// The mount path in the container.
-    pub target: String,
-    /// The version of the service spec for which the volume was created.
-    pub spec_version: u64,
-}
-
-impl VolumeOwner {
-    /// Returns whether both refer to the same service, slot and target, ignoring the spec version.
-    fn same_slot_and_target(&self, other: &Self) -> bool {
-        (self.service, self.slot) == (other.service, other.slot)
-            && self.target.trim_end_matches('/') == other.target.trim_end_matches('/')
-    }
 }
 
 /// The node's volumes. Methods that access the disk are blocking.
@@ -385,6 +365,8 @@ fn mount_on(point: &Path, system: &FileSystem) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use model::ServiceId;
+
     use super::*;
 
     #[test]

@@ -17,7 +17,7 @@ use super::doctor::check_conntrack;
 use super::incremental::incremental_plan;
 use super::rejected::describe_rejections;
 use super::{InputsSnapshot, NetworkController, plan};
-use crate::executor::blocking;
+use crate::offload::blocking;
 use crate::{Error, Result};
 
 /// Interval between full drift checks of the kernel and netd when nothing appears to have changed.

@@ -13,7 +13,7 @@ use super::NetworkController;
 use super::claims::remote_claims;
 use super::plan::{Sandbox, SandboxAttachment};
 use super::resolved::ResolvedNetwork;
-use crate::containers::ContainerRecord;
+use crate::record::ContainerRecord;
 use crate::{Error, Result, ip_allocator};
 
 /// The addresses held by other containers, each with its network. The lists are unsorted, because a container that

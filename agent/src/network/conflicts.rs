@@ -13,7 +13,7 @@ use super::plan::{self, Inputs};
 use super::resolved::ResolvedNetwork;
 use super::{BRIDGE, NetworkController};
 use crate::Result;
-use crate::executor::blocking;
+use crate::offload::blocking;
 
 /// Returns a warning that another program's firewall `chain` drops forwarded packets, with instructions for allowing
 /// interfaces whose names start with `devices`.

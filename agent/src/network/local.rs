@@ -9,8 +9,8 @@ use net::plan::{Family, NodeKey};
 
 use super::ipam::{self, UsedSubnet};
 use super::{BRIDGE, NetworkController, predefined_id};
-use crate::containers::ContainerRecord;
 use crate::db::LoadedState;
+use crate::record::ContainerRecord;
 use crate::{Error, Result, clock, random};
 
 /// A request to create a network.

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::NetworkController;
-use crate::executor::blocking;
+use crate::offload::blocking;
 
 /// Upper limit of the mesh MTU regardless of the underlying network, so that a packet still fits where packets are
 /// coalesced.

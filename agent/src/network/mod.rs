@@ -38,9 +38,9 @@ use net::netlink::{netns, userns};
 use net::plan::{NetworkPlan, NodeKey};
 use tokio::sync::watch;
 
-use crate::containers::ContainerRecord;
 use crate::keyed_lock::KeyedLocks;
 use crate::paths::Paths;
+use crate::record::ContainerRecord;
 use crate::{Error, Reexec, Result};
 
 pub use apply::ApplyResult;

@@ -20,8 +20,9 @@ use super::containers::emit_resize_event;
 use super::stdio::{Input, OutputEnd, OutputSender, output, pump_output, spawn_input};
 use super::{NodeService, ResponseStream, terminal_size};
 use crate::bundle::logging::has_log_files;
-use crate::containers::{ContainerManager, ContainerView, WaitCondition, WaitResult};
+use crate::containers::{ContainerManager, WaitCondition, WaitResult};
 use crate::logs::{self, Query, Text};
+use crate::record::ContainerView;
 use crate::shim_client::{self, Session, ShimClientError};
 use crate::{Error, Result, clock};
 

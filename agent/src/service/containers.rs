@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::node as wire;
-use model::{AttachConfig, ContainerId, ContainerPhase, ContainerSpec, NetworkMode, SecretData};
+use model::{AttachConfig, ContainerId, ContainerSpec, NetworkMode, SecretData};
 use tonic::Status;
 
 use super::{NodeService, convert, disk_usage, terminal_size};
-use crate::containers::{
-    BUILD_LABEL, ContainerManager, ContainerView, CreateContainer, LimitChange, WaitCondition, check_labels,
-};
+use crate::containers::{ContainerManager, CreateContainer, LimitChange, WaitCondition, check_labels};
 use crate::mounts::SecretPayloads;
+use crate::record::BUILD_LABEL;
 use crate::shim_client;
 
 pub async fn create_container(
@@ -155,16 +154,11 @@ pub async fn list_containers(
 ) -> Result<wire::ListContainersResponse, Status> {
     let mut views = service.containers().list();
     views.retain(|view| !view.labels.contains_key(BUILD_LABEL));
-    views.retain(|view| (request.all || is_up(view)) && has_labels(&view.labels, &request.labels));
+    views.retain(|view| (request.all || view.is_up()) && has_labels(&view.labels, &request.labels));
     views.sort_by_key(|view| std::cmp::Reverse((view.created_at, view.id)));
     let containers: Vec<wire::Container> = views.into_iter().map(convert::container).collect();
     let containers = if request.size { disk_usage::measure(service, containers).await? } else { containers };
     Ok(wire::ListContainersResponse { containers })
-}
-
-/// Returns whether `docker ps` would show the container without `--all`.
-pub fn is_up(view: &ContainerView) -> bool {
-    matches!(view.status.phase, ContainerPhase::Running | ContainerPhase::Paused | ContainerPhase::Restarting)
 }
 
 /// Returns whether `labels` contains all `wanted` labels. An empty wanted value matches any value.

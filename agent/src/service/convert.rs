@@ -4,9 +4,9 @@ use api::node as wire;
 use model::Timestamp;
 use net::plan::Family;
 
-use crate::containers::{AttachmentView, ContainerView, MountView, TaskRef};
 use crate::health::Probe;
 use crate::logs::{Record, TextChunk};
+use crate::record::{AttachmentView, ContainerView, MountView, TaskRef};
 
 pub fn container(view: ContainerView) -> wire::Container {
     let ContainerView {

@@ -7,7 +7,6 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::containers::is_up;
 use super::{NodeService, ResponseStream, convert};
 use crate::bundle::logging::has_log_files;
 use crate::containers::ContainerManager;
@@ -93,7 +92,7 @@ pub fn wait_stopped(containers: &ContainerManager, id: ContainerId) -> impl Futu
     let mut events = containers.subscribe();
     let containers = containers.clone();
     async move {
-        while containers.get(id).is_ok_and(|container| is_up(&container)) {
+        while containers.get(id).is_ok_and(|container| container.is_up()) {
             match events.recv().await {
                 // Missed events do not matter, because the loop checks the container's state directly.
                 Ok(_) | Err(RecvError::Lagged(_)) => {}

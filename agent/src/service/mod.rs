@@ -29,7 +29,6 @@ mod upload;
 mod volumes;
 
 pub use build::clean_up as clean_up_builds;
-pub use containers::is_up;
 pub use images::ImagesService;
 pub use networks::{matches_prune_filters, parse_create_request};
 
@@ -44,10 +43,10 @@ use tokio::sync::Notify;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::Error;
 use crate::containers::ContainerManager;
 use crate::exec_fastpath::PipeBroker;
 use crate::network::NetworkController;
+use crate::offload::blocking;
 
 /// A server-streaming response. The channel is bounded, so a slow client applies backpressure.
 type ResponseStream<T> = ReceiverStream<Result<T, Status>>;
@@ -62,7 +61,7 @@ pub struct NodeParts {
     /// The network controller. It has the ports that services publish and is torn down on reset.
     pub networks: Arc<NetworkController>,
     /// The node's current ID.
-    pub id: crate::session::CurrentId,
+    pub id: crate::managers::CurrentId,
     /// The description that the node reports about itself.
     pub description: NodeDescription,
     /// The daemon's data directory.
@@ -107,14 +106,6 @@ impl NodeService {
     fn resolve(&self, text: &str) -> Result<ContainerId, Status> {
         Ok(self.containers().resolve(text)?)
     }
-}
-
-/// Runs blocking disk I/O on the blocking thread pool. `what` describes the work in the error if the thread fails.
-async fn blocking<T: Send + 'static>(
-    what: &'static str,
-    work: impl FnOnce() -> crate::Result<T> + Send + 'static,
-) -> crate::Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(|_| Error::Thread(what))?
 }
 
 /// Converts a terminal size to the shim's type.

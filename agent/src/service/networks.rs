@@ -9,8 +9,8 @@ use net::plan::Family;
 use tonic::{Request, Response, Status};
 
 use super::{NodeService, RpcResult};
-use crate::containers::ContainerView;
 use crate::network::{CreateNetwork, Diagnosis, Finding, NetworkView, ipam};
+use crate::record::ContainerView;
 use crate::{Error, ErrorCategory, events};
 
 impl NodeService {
@@ -150,7 +150,7 @@ impl Networks for NodeService {
 
     async fn diagnose(&self, request: Request<wire::DiagnoseRequest>) -> RpcResult<wire::DiagnoseResponse> {
         let services = parse_all(&request.into_inner().services, "service")?.into_iter().collect();
-        let views = self.containers().list().into_iter().filter(super::is_up).collect();
+        let views = self.containers().list().into_iter().filter(ContainerView::is_up).collect();
         let Diagnosis { findings, serving } = self.parts.networks.diagnose(views, services).await?;
         let finding = |Finding { hop, subject, message, advice }| wire::Finding {
             hop: hop.into(),

@@ -6,10 +6,9 @@ use api::node as wire;
 use model::ContainerPhase;
 use tonic::Status;
 
-use super::containers::is_up;
 use super::{NodeService, blocking};
 use crate::bundle::HostInfo;
-use crate::containers::BUILD_LABEL;
+use crate::record::BUILD_LABEL;
 
 pub async fn get_node(service: &NodeService, _: wire::GetNodeRequest) -> Result<wire::GetNodeResponse, Status> {
     let parts = &service.parts;
@@ -25,7 +24,7 @@ pub async fn get_node(service: &NodeService, _: wire::GetNodeRequest) -> Result<
         description: Some(parts.description.clone().into()),
         data_dir: parts.data_dir.display().to_string(),
         daemon_pid: std::process::id(),
-        containers_running: count(containers.iter().filter(|view| is_up(view)).count()),
+        containers_running: count(containers.iter().filter(|view| view.is_up()).count()),
         containers_total: count(containers.len()),
         images: count(images),
         containers_paused: count(containers.iter().filter(|view| view.status.phase == ContainerPhase::Paused).count()),

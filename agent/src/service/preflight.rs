@@ -10,7 +10,6 @@ use image::Store;
 use model::{ContainerSpec, MountSource, NetworkMode, PortSpec, Protocol, ServiceSpec};
 use tonic::Status;
 
-use super::containers::is_up;
 use super::{NodeService, blocking};
 use crate::cgroup::reservation;
 use crate::containers::mount_warnings;
@@ -51,7 +50,7 @@ pub async fn preflight(
 fn published(service: &NodeService) -> Vec<PublishedPorts> {
     let services = service.parts.networks.ports_by_service().into_iter();
     let services = services.map(|(holder, ports)| PublishedPorts { holder, ports });
-    let standalone = service.containers().list().into_iter().filter(|view| view.task.is_none() && is_up(view));
+    let standalone = service.containers().list().into_iter().filter(|view| view.task.is_none() && view.is_up());
     services.chain(standalone.map(|view| PublishedPorts { holder: view.name, ports: view.ports })).collect()
 }
 

@@ -8,7 +8,8 @@ use super::{NodeService, blocking};
 use crate::Error;
 use crate::containers::ContainerManager;
 use crate::events::EventType;
-use crate::mounts::{VolumeOwner, VolumeRecord};
+use crate::mounts::VolumeRecord;
+use crate::record::VolumeOwner;
 
 pub async fn list_volumes(
     service: &NodeService,

@@ -6,7 +6,7 @@ use std::time::Duration;
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
 /// Maximum timeout for connecting to a remote manager.
-pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The connect timeout as a multiple of the current backoff. It starts short, so that one hung manager does not use up
 /// the time after which this node is marked down.
 const CONNECT_FACTOR: u32 = 10;

@@ -5,7 +5,8 @@
 
 use std::time::Duration;
 
-use super::{Action, ContainerState, Now, StateMachine};
+use super::{Action, ContainerState, StateMachine};
+use crate::clock::Now;
 use crate::health::Monitor;
 
 /// Timeout for a `post_start` hook of a service task. It equals the time that Kubernetes waits for a stalled rollout.

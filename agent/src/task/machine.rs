@@ -5,7 +5,8 @@ use std::time::Duration;
 use model::{Health, TaskState, Timestamp};
 
 use super::policy::BACKOFF_RESET_AFTER;
-use super::{Action, ContainerState, DesiredState, Event, Exit, HookPhase, Now, PersistedState, Policy, StopOptions};
+use super::{Action, ContainerState, DesiredState, Event, Exit, HookPhase, PersistedState, Policy, StopOptions};
+use crate::clock::Now;
 use crate::health::{Monitor, Probe};
 
 /// Delay before `SIGKILL` is resent, in case the first one was lost.

@@ -26,4 +26,4 @@ pub use event::{Action, Event, StopOptions};
 pub use hooks::{HookCounts, HookPhase, HookResult};
 pub use machine::StateMachine;
 pub use policy::Policy;
-pub use state::{ContainerState, DesiredState, Exit, Now, PersistedState};
+pub use state::{ContainerState, DesiredState, Exit, PersistedState};

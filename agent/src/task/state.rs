@@ -4,15 +4,6 @@ use std::time::Duration;
 
 use model::{Health, TaskState, Timestamp};
 
-/// A reading of the monotonic and wall clocks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Now {
-    /// The `CLOCK_BOOTTIME` reading, used for deadlines.
-    pub monotonic: Duration,
-    /// The wall-clock time, used for display.
-    pub wall: Timestamp,
-}
-
 /// The state that a container should reach.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum DesiredState {

@@ -4,10 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use agent::clock::Now;
 use agent::health::Check;
-use agent::task::{
-    ContainerState, DesiredState, Event as TaskEvent, HookCounts, Now, PersistedState, Policy, StateMachine,
-};
+use agent::task::{ContainerState, DesiredState, Event as TaskEvent, HookCounts, PersistedState, Policy, StateMachine};
 use agent::worker::{self, Action, Observed, ObservedContainer, first_revision};
 use model::{
     Assignments, AttachmentSpec, ContainerId, ContainerStatus, NodeId, RunRequest, ServiceId, Task, TaskId, TaskState,

@@ -25,6 +25,7 @@ const PURE: &[&str] = &[
     "manager/src/leader/plan.rs",
     "agent/src/worker",
     "agent/src/task",
+    "agent/src/record",
     "agent/src/bundle",
     "agent/src/health.rs",
     "agent/src/mounts/templated.rs",

@@ -17,8 +17,8 @@ use net::resolve::{self, LookupResult, QueryType, Tables};
 use super::NetworkController;
 use super::plan::{self, Sandbox};
 use crate::Result;
-use crate::containers::ContainerView;
-use crate::executor::blocking;
+use crate::offload::blocking;
+use crate::record::ContainerView;
 
 pub use finding::Finding;
 pub(super) use finding::check_conntrack;

@@ -43,7 +43,8 @@ use tonic::{Status, Streaming};
 use super::blocking;
 use super::images::{ImagesService, ResponseStream};
 use crate::Error;
-use crate::containers::{BUILD_LABEL, ContainerManager};
+use crate::containers::ContainerManager;
+use crate::record::BUILD_LABEL;
 use job::BuildJob;
 use session::BuildSession;
 

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use agent::session::ManagerEndpoints;
+use agent::managers::ManagerEndpoints;
 use api::tls::Identity;
 use manager::external_ca::{Signer, SigningRequest};
 use serde_json::{Value, json};

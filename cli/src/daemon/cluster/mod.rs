@@ -29,8 +29,9 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use agent::managers::ManagerEndpoints;
 use agent::peer_images::PeerImageServer;
-use agent::session::{ManagerEndpoints, SessionStatus};
+use agent::session::SessionStatus;
 use api::identity::NodeKey;
 use api::remote::ClientConfig;
 use api::tls::{ClientAuth, Identity, ServerConfig};

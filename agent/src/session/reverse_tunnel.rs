@@ -19,7 +19,8 @@ use tonic::service::Routes;
 use tonic::transport::Server;
 use tower_service::Service;
 
-use crate::session::{CONNECT_TIMEOUT, ManagerEndpoints};
+use super::backoff::CONNECT_TIMEOUT;
+use crate::managers::ManagerEndpoints;
 use crate::{Error, Result};
 
 /// The maximum number of concurrent tunnels. Managers request fewer than this.

@@ -1,4 +1,6 @@
-//! The persistent record of a container.
+//! The persistent record of a container, and the read-only snapshot that API callers get. Pure.
+
+mod view;
 
 use std::collections::BTreeMap;
 
@@ -7,8 +9,13 @@ use model::{
     RunRequest, ServiceId, Task, TaskId, TaskStatus, Timestamp,
 };
 
-use crate::mounts::VolumeOwner;
 use crate::task::{ContainerState, DesiredState, Exit, HookPhase, PersistedState, StateMachine};
+
+pub use view::{AttachmentView, ContainerView, MountView};
+
+/// The label of containers that execute a build's `RUN` step. They are hidden from listings, and the daemon removes
+/// leftover ones at startup.
+pub const BUILD_LABEL: &str = "io.orca.build";
 
 /// The Compose labels that identify a container's project and service, and mark one-off containers.
 const PROJECT: &str = "com.docker.compose.project";
@@ -117,6 +124,26 @@ pub struct VolumeUse {
     pub name: String,
     /// Whether the volume is anonymous, and can therefore be removed with the container.
     pub anonymous: bool,
+}
+
+/// A service slot and mount target. Successive containers in the slot reuse the same anonymous volume.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VolumeOwner {
+    pub service: ServiceId,
+    /// The slot number of the replica.
+    pub slot: u32,
+    /// The mount path in the container.
+    pub target: String,
+    /// The version of the service spec for which the volume was created.
+    pub spec_version: u64,
+}
+
+impl VolumeOwner {
+    /// Returns whether both refer to the same service, slot and target, ignoring the spec version.
+    pub(crate) fn same_slot_and_target(&self, other: &Self) -> bool {
+        (self.service, self.slot) == (other.service, other.slot)
+            && self.target.trim_end_matches('/') == other.target.trim_end_matches('/')
+    }
 }
 
 /// Builds the externally visible status of a container from its record and state machine.

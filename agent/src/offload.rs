@@ -1,0 +1,33 @@
+//! Runs blocking work outside the async worker threads.
+
+use crate::{Error, Result};
+
+/// Runs blocking work on Tokio's blocking thread pool. `what` describes the work in error messages.
+///
+/// # Errors
+/// Returns the error of `work`, or [`Error::Thread`] if `work` panics or the runtime shuts down.
+pub async fn blocking<T: Send + 'static>(
+    what: &'static str,
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    tokio::task::spawn_blocking(work).await.map_err(|_| Error::Thread(what))?
+}
+
+/// Runs work that may block forever on a dedicated thread. Unlike with [`blocking`], an unresponsive file server cannot
+/// exhaust the shared thread pool.
+pub(crate) async fn on_dedicated_thread<T: Send + 'static>(
+    what: &'static str,
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    let (sender, receiver) = tokio::sync::oneshot::channel();
+    // Some of the work resolves DNS names, which needs the Tokio runtime.
+    let runtime = tokio::runtime::Handle::current();
+    let work = move || {
+        let _entered = runtime.enter();
+        // The receiver is dropped if the daemon is shutting down.
+        drop(sender.send(work()));
+    };
+    let thread = std::thread::Builder::new().name("mounts".into()).spawn(work);
+    thread.map_err(|_| Error::Thread(what))?;
+    receiver.await.map_err(|_| Error::Thread(what))?
+}
