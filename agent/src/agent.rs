@@ -17,12 +17,12 @@ use crate::db::{Db, startable_assignments};
 use crate::events::{EventType, Events};
 use crate::executor::{self, Executor, ExecutorDeps, Logging, UsernsConfig};
 use crate::identity::Identity;
+use crate::images::{ImagePeers, ImageSources, PeerImageServer, TagReplicator};
 use crate::managers::{CurrentId, ManagerEndpoints};
 use crate::mounts::{Volumes, mount_secrets};
 use crate::network::{DriftReporter, NetworkController};
 use crate::offload::blocking;
 use crate::paths::Paths;
-use crate::peer_images::{ImagePeers, ImageSources};
 use crate::session::{ManagerUpdates, MessageId, ReverseTunnel, Session, SessionStatus};
 use crate::{Reexec, Result};
 
@@ -170,7 +170,7 @@ impl Agent {
         networks.finish_restore(used).await;
         loops.spawn(containers.clone().run_timer());
         loops.spawn(crate::service::clean_up_builds(containers.clone()));
-        loops.spawn(crate::cluster_registry::run_tag_sync(containers.clone()));
+        loops.spawn(tag_replicator(&containers).run_tag_sync());
         let ends = (assignments, session.subscribe());
         loops.spawn(reconcile_loop(containers.clone(), networks.clone(), ends, contents_sender, handled_tx));
         let (services, services_rx) = watch::channel(None);
@@ -220,6 +220,11 @@ impl Agent {
         &self.networks
     }
 
+    /// Creates the server from which other nodes pull this node's images.
+    pub fn peer_image_server(&self) -> PeerImageServer {
+        PeerImageServer::new(tag_replicator(&self.containers))
+    }
+
     /// Sets the gRPC services that managers can call on this node through the reverse tunnel.
     pub fn set_tunnel_services(&self, services: Routes) {
         self.services.send_replace(Some(services));
@@ -251,6 +256,11 @@ impl Agent {
         self.containers.abort_actions().await;
         self.containers.flush().await
     }
+}
+
+fn tag_replicator(containers: &ContainerManager) -> TagReplicator {
+    let (store, sources, containers) = (containers.images().clone(), containers.sources().clone(), containers.clone());
+    TagReplicator { store, sources, image_users: Arc::new(move || containers.image_users()) }
 }
 
 /// Emits `create` and `destroy` events for the networks that were added to or removed from the node's assignments.

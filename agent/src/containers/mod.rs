@@ -384,7 +384,7 @@ impl ContainerManager {
     }
 
     /// Returns the registries and peer nodes from which missing images are pulled.
-    pub fn sources(&self) -> &Arc<crate::peer_images::ImageSources> {
+    pub fn sources(&self) -> &Arc<crate::images::ImageSources> {
         self.shared.executor.sources()
     }
 

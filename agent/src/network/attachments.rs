@@ -11,10 +11,11 @@ use net::plan::Family;
 
 use super::NetworkController;
 use super::claims::remote_claims;
+use super::ip_allocator;
 use super::plan::{Sandbox, SandboxAttachment};
 use super::resolved::ResolvedNetwork;
 use crate::record::ContainerRecord;
-use crate::{Error, Result, ip_allocator};
+use crate::{Error, Result};
 
 /// The addresses held by other containers, each with its network. The lists are unsorted, because a container that
 /// keeps its address does not need them sorted.

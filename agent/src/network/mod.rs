@@ -11,6 +11,7 @@ mod conflicts;
 mod doctor;
 mod drift;
 mod incremental;
+pub mod ip_allocator;
 pub mod ipam;
 mod local;
 mod mesh;

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use model::{DriverOptions, IpSubnet, LocalNetwork, NetworkAssignment, NetworkId};
 use net::plan::{Family, NetworkPlan, SubnetPlan};
 
-use crate::ip_allocator;
+use super::ip_allocator;
 
 /// A local or swarm network that containers on this node can join.
 #[derive(Debug, Clone, PartialEq, Eq)]

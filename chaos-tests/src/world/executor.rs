@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use agent::health::Probe;
-use agent::ip_allocator;
+use agent::network::ip_allocator;
 use agent::task::{Action, Event as TaskEvent, Exit, HookPhase, HookResult};
 use model::{ContainerId, Timestamp};
 

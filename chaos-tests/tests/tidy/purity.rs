@@ -29,6 +29,7 @@ const PURE: &[&str] = &[
     "agent/src/bundle",
     "agent/src/health.rs",
     "agent/src/mounts/templated.rs",
+    "agent/src/network/ip_allocator.rs",
     "agent/src/templating.rs",
     "agent/src/events/filter.rs",
     "agent/src/events/transitions.rs",

@@ -6,7 +6,6 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use agent::peer_images::PeerImageServer;
 use agent::service::{ImagesService, NodeParts, NodeService};
 use agent::{Agent, AgentConfig, BRIDGE_SUBNET, Logging, UsernsConfig};
 use futures::TryStreamExt;
@@ -107,7 +106,7 @@ pub async fn serve(data_dir: PathBuf, run_dir: PathBuf, options: Options) -> Res
         (labels, generic),
     )
     .await?;
-    let peer_images = PeerImageServer::new(agent.containers().clone());
+    let peer_images = agent.peer_image_server();
     let channels = (managers, status);
     let cluster = ClusterNode::start(
         agent.local_id(),

@@ -24,9 +24,9 @@ pub use server::{ImagesService, ResponseStream};
 
 use super::upload::Upload;
 use super::{NodeService, blocking};
-use crate::cluster_registry::is_cluster_image;
 use crate::containers::ContainerManager;
 use crate::events::EventType;
+use crate::images::is_cluster_image;
 use crate::logs::parse_rfc3339;
 use crate::{Error, Result, clock};
 

@@ -14,7 +14,7 @@ use tonic::Status;
 use super::server::{ImagesService, ResponseStream};
 use super::{blocking, now_seconds, platform};
 use crate::Error;
-use crate::cluster_registry::is_cluster_image;
+use crate::images::is_cluster_image;
 
 /// Timeout for resolving a tag at its registry.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(15);

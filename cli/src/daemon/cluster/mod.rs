@@ -29,8 +29,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use agent::images::PeerImageServer;
 use agent::managers::ManagerEndpoints;
-use agent::peer_images::PeerImageServer;
 use agent::session::SessionStatus;
 use api::identity::NodeKey;
 use api::remote::ClientConfig;

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use agent::peer_images::PeerImageServer;
+use agent::images::PeerImageServer;
 use api::listener::{Caller, Client, Stage};
 use model::NodeRole;
 use tokio::sync::mpsc;

@@ -20,9 +20,8 @@ use image::registry::{
 use image::store::TagInfo;
 use image::{Digest, Reference, Store, Unpacker};
 
-use crate::containers::ContainerManager;
+use super::peers::ImageSources;
 use crate::offload::blocking;
-use crate::peer_images::ImageSources;
 
 /// Interval at which a manager checks the other managers for missed tag changes.
 const SYNC_INTERVAL: Duration = Duration::from_secs(60);
@@ -176,83 +175,94 @@ impl ImageSources {
     }
 }
 
-/// Handles a replication request from another manager. `PUT
-/// …/manifests/TAG?ns=registry.orca&digest=DIGEST&since=SECONDS` replicates the image, and `DELETE` removes the tag.
-/// Returns `None` for other requests.
-pub async fn handle_replication(
-    containers: &ContainerManager,
-    caller: CallerRole,
-    method: &Method,
-    uri: &Uri,
-) -> Option<HttpResponse> {
-    let is_removal = method == Method::DELETE;
-    if (method != Method::PUT && !is_removal)
-        || route::query_param(uri.query(), NAMESPACE_PARAM) != Some(CLUSTER_DOMAIN)
-    {
-        return None;
-    }
-    if caller != CallerRole::Manager {
-        return Some(response::error(StatusCode::FORBIDDEN, "DENIED", "only managers publish images"));
-    }
-    let digest =
-        route::query_param(uri.query(), DIGEST_PARAM).and_then(|text| text.replace("%3A", ":").parse::<Digest>().ok());
-    let (Ok(Route::Manifest { name, reference: TagOrDigest::Tag(tag) }), true) =
-        (route::parse(uri.path()), digest.is_none() == is_removal)
-    else {
-        return Some(response::error(StatusCode::BAD_REQUEST, "UNSUPPORTED", "a tag and a digest are needed"));
-    };
-    // Managers of the previous version do not send a timestamp.
-    let since = route::query_param(uri.query(), SINCE_PARAM).and_then(|since| since.parse().ok()).unwrap_or_else(now);
-    Some(
-        match apply_tag_record(containers, &format!("{CLUSTER_DOMAIN}/{name}:{tag}"), TagRecord { since, digest }).await
+/// Applies the cluster registry tag changes of other managers to this node's image store.
+#[derive(Clone)]
+pub struct TagReplicator {
+    pub store: Arc<Store>,
+    pub sources: Arc<ImageSources>,
+    /// Returns the images that containers currently use. Removing a tag does not delete those images.
+    pub image_users: Arc<dyn Fn() -> ImageUsers + Send + Sync>,
+}
+
+impl TagReplicator {
+    /// Handles a replication request from another manager. `PUT
+    /// …/manifests/TAG?ns=registry.orca&digest=DIGEST&since=SECONDS` replicates the image, and `DELETE` removes the tag.
+    /// Returns `None` for other requests.
+    pub(super) async fn handle_replication(
+        &self,
+        caller: CallerRole,
+        method: &Method,
+        uri: &Uri,
+    ) -> Option<HttpResponse> {
+        let is_removal = method == Method::DELETE;
+        if (method != Method::PUT && !is_removal)
+            || route::query_param(uri.query(), NAMESPACE_PARAM) != Some(CLUSTER_DOMAIN)
         {
-            Ok(()) => response::from_status(if is_removal { StatusCode::ACCEPTED } else { StatusCode::CREATED }),
-            Err(error) => response::error(StatusCode::BAD_GATEWAY, "UNKNOWN", &error.to_string()),
-        },
-    )
-}
-
-/// Applies another manager's record for a tag: fetches and tags the image, or removes the tag.
-async fn apply_tag_record(containers: &ContainerManager, name: &str, record: TagRecord) -> crate::Result<()> {
-    let (store, name) = (containers.images().clone(), name.parse::<Reference>()?);
-    let Some(digest) = record.digest else {
-        let containers = containers.clone();
-        let removing = move || Ok(store.remove_cluster_tag(&name, record.since, || containers.image_users())?);
-        return blocking("removing an image", removing).await.map(drop);
-    };
-    let peers = containers.sources().peers().all();
-    let leases = containers.sources().registries().fetch_all_platforms(&store, &name.at_digest(digest), &peers).await?;
-    blocking("tagging an image", move || {
-        store.tag_manifest(&name, digest, record.since)?;
-        drop(leases);
-        Ok(())
-    })
-    .await
-}
-
-/// Periodically synchronizes cluster registry tags with the other managers while this node is a manager. This is how a
-/// new manager gets all images, and how a manager that was offline gets the pushes and removals it missed.
-pub async fn run_tag_sync(containers: ContainerManager) {
-    loop {
-        let is_complete = containers.sources().is_cluster_manager() && sync_tags(&containers).await;
-        tokio::time::sleep(if is_complete { SYNC_INTERVAL } else { SYNC_RETRY_INTERVAL }).await;
+            return None;
+        }
+        if caller != CallerRole::Manager {
+            return Some(response::error(StatusCode::FORBIDDEN, "DENIED", "only managers publish images"));
+        }
+        let digest = route::query_param(uri.query(), DIGEST_PARAM)
+            .and_then(|text| text.replace("%3A", ":").parse::<Digest>().ok());
+        let (Ok(Route::Manifest { name, reference: TagOrDigest::Tag(tag) }), true) =
+            (route::parse(uri.path()), digest.is_none() == is_removal)
+        else {
+            return Some(response::error(StatusCode::BAD_REQUEST, "UNSUPPORTED", "a tag and a digest are needed"));
+        };
+        // Managers of the previous version do not send a timestamp.
+        let since =
+            route::query_param(uri.query(), SINCE_PARAM).and_then(|since| since.parse().ok()).unwrap_or_else(now);
+        Some(
+            match self.apply_tag_record(&format!("{CLUSTER_DOMAIN}/{name}:{tag}"), TagRecord { since, digest }).await {
+                Ok(()) => response::from_status(if is_removal { StatusCode::ACCEPTED } else { StatusCode::CREATED }),
+                Err(error) => response::error(StatusCode::BAD_GATEWAY, "UNKNOWN", &error.to_string()),
+            },
+        )
     }
-}
 
-/// Synchronizes tags once. Returns whether all other managers responded.
-async fn sync_tags(containers: &ContainerManager) -> bool {
-    let (sources, store) = (containers.sources(), containers.images().clone());
-    let managers = sources.peers().managers();
-    let responses = sources.registries().fetch_cluster_tags(&managers).await;
-    let is_complete = responses.len() == managers.len() && !managers.is_empty();
-    let Ok(own) = blocking("listing images", move || Ok(store.published())).await else { return false };
-    for (name, record) in missed_updates(&own, responses) {
-        match apply_tag_record(containers, &name, record).await {
-            Ok(()) => tracing::info!(name, "synchronized a cluster registry tag from another manager"),
-            Err(error) => {
-                tracing::info!(name, %error, "failed to synchronize a cluster registry tag from another manager")
-            }
+    /// Applies another manager's record for a tag: fetches and tags the image, or removes the tag.
+    async fn apply_tag_record(&self, name: &str, record: TagRecord) -> crate::Result<()> {
+        let (store, name) = (self.store.clone(), name.parse::<Reference>()?);
+        let Some(digest) = record.digest else {
+            let image_users = self.image_users.clone();
+            let removing = move || Ok(store.remove_cluster_tag(&name, record.since, || image_users())?);
+            return blocking("removing an image", removing).await.map(drop);
+        };
+        let peers = self.sources.peers().all();
+        let leases = self.sources.registries().fetch_all_platforms(&store, &name.at_digest(digest), &peers).await?;
+        blocking("tagging an image", move || {
+            store.tag_manifest(&name, digest, record.since)?;
+            drop(leases);
+            Ok(())
+        })
+        .await
+    }
+
+    /// Periodically synchronizes cluster registry tags with the other managers while this node is a manager. This is how a
+    /// new manager gets all images, and how a manager that was offline gets the pushes and removals it missed.
+    pub async fn run_tag_sync(self) {
+        loop {
+            let is_complete = self.sources.is_cluster_manager() && self.sync_tags().await;
+            tokio::time::sleep(if is_complete { SYNC_INTERVAL } else { SYNC_RETRY_INTERVAL }).await;
         }
     }
-    is_complete
+
+    /// Synchronizes tags once. Returns whether all other managers responded.
+    async fn sync_tags(&self) -> bool {
+        let (sources, store) = (&self.sources, self.store.clone());
+        let managers = sources.peers().managers();
+        let responses = sources.registries().fetch_cluster_tags(&managers).await;
+        let is_complete = responses.len() == managers.len() && !managers.is_empty();
+        let Ok(own) = blocking("listing images", move || Ok(store.published())).await else { return false };
+        for (name, record) in missed_updates(&own, responses) {
+            match self.apply_tag_record(&name, record).await {
+                Ok(()) => tracing::info!(name, "synchronized a cluster registry tag from another manager"),
+                Err(error) => {
+                    tracing::info!(name, %error, "failed to synchronize a cluster registry tag from another manager")
+                }
+            }
+        }
+        is_complete
+    }
 }

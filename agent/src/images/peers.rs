@@ -16,11 +16,10 @@ use image::{Reference, Store, Unpacker};
 use model::{NodeId, NodeRole, WireGuardEndpoint};
 use tokio::sync::watch;
 
-use crate::cluster_registry::handle_replication;
-use crate::containers::ContainerManager;
+use super::cluster_registry::TagReplicator;
+use super::pull_progress::ActivePulls;
 use crate::managers::ManagerEndpoints;
 use crate::network::NetworkController;
-use crate::pull_progress::ActivePulls;
 use crate::{Result, clock};
 
 /// The other nodes in the cluster, as reported by the managers.
@@ -161,23 +160,23 @@ fn request(reference: Reference) -> PullRequest {
 
 /// Serves this node's images to other nodes.
 pub struct PeerImageServer {
-    containers: ContainerManager,
+    replicator: TagReplicator,
     images: PeerServer,
 }
 
 impl PeerImageServer {
     /// Creates a server for this node's images.
-    pub fn new(containers: ContainerManager) -> Self {
-        let images = PeerServer::new(Arc::clone(containers.images()));
-        Self { containers, images }
+    pub(crate) fn new(replicator: TagReplicator) -> Self {
+        let images = PeerServer::new(Arc::clone(&replicator.store));
+        Self { replicator, images }
     }
 
     /// Handles a registry API request from `caller`.
     pub async fn handle<B>(&self, caller: &Caller, request: Request<B>) -> HttpResponse {
         let (parts, _) = request.into_parts();
-        match self.containers.sources().peers().authorize(caller) {
+        match self.replicator.sources.peers().authorize(caller) {
             Ok(role) => {
-                if let Some(response) = handle_replication(&self.containers, role, &parts.method, &parts.uri).await {
+                if let Some(response) = self.replicator.handle_replication(role, &parts.method, &parts.uri).await {
                     return response;
                 }
                 let (path, query) = (parts.uri.path(), parts.uri.query());

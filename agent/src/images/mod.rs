@@ -1,0 +1,13 @@
+//! Image distribution. The image store itself is in the `image` crate.
+//!
+//! - `peers`: pulls images from other nodes and registries, and serves images to other nodes
+//! - `cluster_registry`: the built-in registry `registry.orca`, which the managers replicate
+//! - `pull_progress`: the pulls that tasks are waiting for
+
+mod cluster_registry;
+mod peers;
+mod pull_progress;
+
+pub(crate) use cluster_registry::TagReplicator;
+pub use cluster_registry::is_cluster_image;
+pub use peers::{ImagePeers, ImageSources, PeerImageServer};
