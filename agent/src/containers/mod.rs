@@ -36,6 +36,7 @@ use tokio::task::JoinSet;
 use crate::db::Db;
 use crate::events::Events;
 use crate::executor::Executor;
+use crate::keyed_lock::KeyedLocks;
 use crate::lease::Lease;
 use crate::mounts::{SecretPayloads, Volumes};
 use crate::network::NetworkController;
@@ -119,22 +120,9 @@ pub(crate) struct ContainerManagerInner {
     /// The actions in progress.
     work: Mutex<JoinSet<()>>,
     /// Locks for the build cache directories, which persist across builds.
-    build_caches: NamedLocks,
+    build_caches: KeyedLocks<String, tokio::sync::Mutex<()>>,
     /// The lease that allows singleton tasks to run on this node.
     lease: Lease,
-}
-
-/// A set of async locks, keyed by name.
-#[derive(Default)]
-pub struct NamedLocks(Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>);
-
-impl NamedLocks {
-    /// Returns the lock for `name`, creating it if necessary.
-    pub fn get(&self, name: &str) -> Arc<tokio::sync::Mutex<()>> {
-        let mut locks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        locks.retain(|_, lock| Arc::strong_count(lock) > 1);
-        locks.entry(name.to_owned()).or_default().clone()
-    }
 }
 
 impl ContainerManagerInner {
@@ -169,7 +157,7 @@ impl ContainerManager {
             hooks: Mutex::default(),
             closed: AtomicBool::new(false),
             work: Mutex::default(),
-            build_caches: NamedLocks::default(),
+            build_caches: KeyedLocks::default(),
         });
         Self { shared }
     }
@@ -359,7 +347,7 @@ impl ContainerManager {
     }
 
     /// Returns the locks for the build cache directories, which persist across builds.
-    pub fn build_caches(&self) -> &NamedLocks {
+    pub fn build_caches(&self) -> &KeyedLocks<String, tokio::sync::Mutex<()>> {
         &self.shared.build_caches
     }
 
