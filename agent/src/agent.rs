@@ -18,9 +18,12 @@ use crate::events::{EventType, Events};
 use crate::executor::{self, Executor, ExecutorDeps, Logging, UsernsConfig};
 use crate::identity::Identity;
 use crate::images::{ImagePeers, ImageSources, PeerImageServer, TagReplicator};
+use crate::keyed_lock::KeyedLocks;
+use crate::lease::Lease;
 use crate::managers::{CurrentId, ManagerEndpoints};
 use crate::mounts::{Volumes, mount_secrets};
 use crate::network::{DriftReporter, NetworkController};
+use crate::node::Node;
 use crate::offload::blocking;
 use crate::paths::Paths;
 use crate::session::{ManagerUpdates, MessageId, ReverseTunnel, Session, SessionStatus};
@@ -68,8 +71,7 @@ pub struct Agent {
     current_id: CurrentId,
     description: NodeDescription,
     paths: Paths,
-    containers: ContainerManager,
-    networks: Arc<NetworkController>,
+    node: Arc<Node>,
     loops: JoinSet<()>,
     services: watch::Sender<Option<Routes>>,
 }
@@ -129,9 +131,9 @@ impl Agent {
         let events = Arc::new(Events::default());
         let repairs = DriftReporter::new(identity.id, events.clone());
         let current_id = CurrentId { local: identity.id, managers: managers.clone() };
-        let node = current_id.get();
+        let node_id = current_id.get();
         let networks = NetworkController::new(
-            (identity.id, node),
+            (identity.id, node_id),
             paths.clone(),
             programs.clone(),
             crate::network::bridge_subnet(identity.id, bridge_subnet, &contents),
@@ -142,24 +144,42 @@ impl Agent {
         let with_contents = contents.assigned.as_ref().map(startable_assignments).unwrap_or_default();
         let (contents_sender, contents_receiver) = watch::channel(Arc::new(with_contents));
         let (assigned, assignments) =
-            watch::channel(contents.assigned.map(|saved| ManagerUpdates::restored(node, saved)));
+            watch::channel(contents.assigned.map(|saved| ManagerUpdates::restored(node_id, saved)));
         let (handled_tx, submitted) = watch::channel(Default::default());
+        let (db, host, images) = (Arc::new(db), Arc::new(host), Arc::new(images));
+        let volumes = Arc::new(Volumes::new(paths.volumes(), paths.mounts(), contents.volumes));
+        let image_sources =
+            Arc::new(ImageSources::new(registries, ImagePeers::new(managers.clone(), networks.clone())));
+        let lease = Arc::new(Lease::load(paths.lease()));
+        let default_log = logging.default.clone();
         let executor = Executor::new(ExecutorDeps {
-            volumes: Arc::new(Volumes::new(paths.volumes(), paths.mounts(), contents.volumes)),
+            volumes: volumes.clone(),
             paths,
-            host,
-            images: Arc::new(images),
-            unpacker,
+            host: host.clone(),
+            images: images.clone(),
+            unpacker: unpacker.clone(),
             networks: networks.clone(),
             programs,
             key: identity.key.clone(),
             logging,
-            runtimes,
+            runtimes: runtimes.clone(),
             contents: contents_receiver,
-            sources: Arc::new(ImageSources::new(registries, ImagePeers::new(managers.clone(), networks))),
+            sources: image_sources.clone(),
         });
-        let networks = executor.networks().clone();
-        let containers = ContainerManager::new(db, executor, events);
+        let containers = ContainerManager::new(db.clone(), executor, events.clone(), lease.clone());
+        let node = Arc::new(Node {
+            containers: containers.clone(),
+            images,
+            image_sources,
+            unpacker,
+            networks: networks.clone(),
+            volumes,
+            events,
+            host,
+            default_log,
+            runtimes,
+            build_caches: KeyedLocks::default(),
+        });
         let mut loops = JoinSet::new();
         networks.set_advertise_addr(managers.borrow().advertise_addr);
         loops.spawn(networks.clone().run());
@@ -170,9 +190,9 @@ impl Agent {
         networks.finish_restore(used).await;
         loops.spawn(containers.clone().run_timer());
         loops.spawn(crate::service::clean_up_builds(containers.clone()));
-        loops.spawn(tag_replicator(&containers).run_tag_sync());
+        loops.spawn(tag_replicator(&node).run_tag_sync());
         let ends = (assignments, session.subscribe());
-        loops.spawn(reconcile_loop(containers.clone(), networks.clone(), ends, contents_sender, handled_tx));
+        loops.spawn(reconcile_loop(node.clone(), db, lease.clone(), ends, contents_sender, handled_tx));
         let (services, services_rx) = watch::channel(None);
         let session_loop = Session {
             tunnel: ReverseTunnel::new(services_rx),
@@ -180,14 +200,17 @@ impl Agent {
             description: description.clone(),
             managers,
             status: session,
-            containers: containers.clone(),
+            containers,
+            images: node.images.clone(),
+            volumes: node.volumes.clone(),
+            lease,
             assigned,
             submitted,
             networks: networks.clone(),
             mesh: networks.watch_mesh_endpoint(),
         };
         loops.spawn(session_loop.run());
-        Ok(Self { identity, current_id, description, paths: own_paths, containers, networks, loops, services })
+        Ok(Self { identity, current_id, description, paths: own_paths, node, loops, services })
     }
 
     /// Returns this node's local ID, which does not change when the node joins a cluster.
@@ -210,19 +233,14 @@ impl Agent {
         &self.description
     }
 
-    /// Returns the node's container manager.
-    pub fn containers(&self) -> &ContainerManager {
-        &self.containers
-    }
-
-    /// Returns the node's network controller.
-    pub fn networks(&self) -> &Arc<NetworkController> {
-        &self.networks
+    /// Returns the components that request handlers work with.
+    pub fn node(&self) -> &Arc<Node> {
+        &self.node
     }
 
     /// Creates the server from which other nodes pull this node's images.
     pub fn peer_image_server(&self) -> PeerImageServer {
-        PeerImageServer::new(tag_replicator(&self.containers))
+        PeerImageServer::new(tag_replicator(&self.node))
     }
 
     /// Sets the gRPC services that managers can call on this node through the reverse tunnel.
@@ -253,21 +271,21 @@ impl Agent {
     /// Returns [`Error::Database`](crate::Error::Database) if the flush fails.
     pub async fn shutdown(mut self) -> Result<()> {
         self.loops.shutdown().await;
-        self.containers.abort_actions().await;
-        self.containers.flush().await
+        self.node.containers.abort_actions().await;
+        self.node.containers.flush().await
     }
 }
 
-fn tag_replicator(containers: &ContainerManager) -> TagReplicator {
-    let (store, sources, containers) = (containers.images().clone(), containers.sources().clone(), containers.clone());
+fn tag_replicator(node: &Node) -> TagReplicator {
+    let (store, sources, containers) = (node.images.clone(), node.image_sources.clone(), node.containers.clone());
     TagReplicator { store, sources, image_users: Arc::new(move || containers.image_users()) }
 }
 
 /// Emits `create` and `destroy` events for the networks that were added to or removed from the node's assignments.
-fn emit_network_events(containers: &ContainerManager, before: &Assignments, now: &Assignments) {
+fn emit_network_events(events: &Events, before: &Assignments, now: &Assignments) {
     let emit = |action: &str, network: &model::NetworkAssignment| {
         let attributes = [("name", network.name.clone()), ("type", "bridge".into())];
-        containers.events().record(EventType::Network, action, network.id.to_string(), &attributes);
+        events.record(EventType::Network, action, network.id.to_string(), &attributes);
     };
     let only = |these: &Assignments, others: &Assignments, action: &str| {
         let alone = these.networks.values().filter(|network| !others.networks.contains_key(&network.id));
@@ -294,31 +312,33 @@ async fn watch_advertise_addr(networks: Arc<NetworkController>, mut managers: wa
 /// Until a manager responds, the loop uses the assignments that the previous daemon saved. If none were saved, it does
 /// not reconcile, and containers follow their own records.
 async fn reconcile_loop(
-    containers: ContainerManager,
-    networks: Arc<NetworkController>,
+    node: Arc<Node>,
+    db: Arc<Db>,
+    lease: Arc<Lease>,
     (mut assignments, session): (watch::Receiver<Option<ManagerUpdates>>, watch::Receiver<SessionStatus>),
     contents: watch::Sender<Arc<Assignments>>,
     handled_tx: watch::Sender<(MessageId, u64)>,
 ) {
+    let Node { containers, networks, events, .. } = &*node;
     let mut changes = containers.changes();
     let mut known = assignments.borrow().as_ref().map(|update| update.assignments.clone());
     loop {
-        let leased = containers.lease().is_held();
+        let leased = lease.is_held();
         if let Some(ManagerUpdates { message, node, assignments: assigned }) = assignments.borrow_and_update().clone() {
             if !known.as_ref().is_some_and(|known| Arc::ptr_eq(known, &assigned)) {
                 known = Some(assigned.clone());
                 let with_contents = session.borrow().view.as_ref().is_some_and(|view| view.persists_secrets);
                 // Save the assignments before writing any state that is derived from them.
-                containers.db().save_assigned(&assigned, with_contents);
+                db.save_assigned(&assigned, with_contents);
                 contents.send_replace(assigned.clone());
                 let before = networks.assignments();
-                emit_network_events(&containers, &before, &assigned);
+                emit_network_events(events, &before, &assigned);
                 let nodes = |of: &Assignments| {
                     (of.data_path_port, of.peers.clone(), of.firewall.clone(), of.peer_endpoints.clone())
                 };
                 let same = (&before.networks, &before.endpoints) == (&assigned.networks, &assigned.endpoints);
                 if !same || node != networks.node() || nodes(&before) != nodes(&assigned) {
-                    containers.db().save_networks(&assigned);
+                    db.save_networks(&assigned);
                     networks.set_assignments(node, assigned.clone());
                     if before.networks.values().chain(assigned.networks.values()).any(|on| !on.claims.is_empty()) {
                         containers.on_claims_updated();
@@ -330,7 +350,7 @@ async fn reconcile_loop(
             containers.reconcile(&assigned);
         }
         let changed = tokio::select! {
-            () = containers.lease().wait_for_change(leased) => true,
+            () = lease.wait_for_change(leased) => true,
             changed = assignments.changed() => changed.is_ok(),
             changed = changes.changed() => changed.is_ok(),
         };

@@ -6,8 +6,8 @@ use model::{ContainerPhase, Health, Metric, NetworkMode, Timestamp};
 use net::peers::PeerState;
 
 use crate::clock;
-use crate::containers::ContainerManager;
 use crate::network::NetworkController;
+use crate::node::Node;
 use crate::record::ContainerView;
 use crate::stats::{Reader, Sample};
 
@@ -28,39 +28,34 @@ const PHASES: [ContainerPhase; 7] = [
 
 /// Collects the current metrics for the node, its containers and its WireGuard `peers`. This reads many files, which
 /// `reader` keeps open between calls.
-pub fn metrics(
-    containers: &ContainerManager,
-    data_dir: &Path,
-    peers: &[PeerState],
-    reader: &mut Reader,
-) -> Vec<Metric> {
-    let views = containers.list();
+pub fn metrics(node: &Node, data_dir: &Path, peers: &[PeerState], reader: &mut Reader) -> Vec<Metric> {
+    let views = node.containers.list();
     let samples = views.iter().map(|view| {
-        let (_, pid, cgroup, mode) = containers.stats_target(view.id)?;
+        let (_, pid, cgroup, mode) = node.containers.stats_target(view.id)?;
         let pid = pid?;
         Some(reader.container(&cgroup, (mode != NetworkMode::Host).then_some(pid)))
     });
     let samples: Vec<Option<Sample>> = samples.collect();
-    let mesh = mesh_metrics(containers.networks(), peers, reader);
+    let mesh = mesh_metrics(&node.networks, peers, reader);
     reader.finish();
-    let mut metrics = node_metrics(&views, containers, data_dir);
+    let mut metrics = node_metrics(&views, node, data_dir);
     metrics.extend(mesh);
     metrics.extend(lifecycle_metrics(&views));
     metrics.extend(usage_metrics(&views, &samples));
     metrics
 }
 
-fn node_metrics(views: &[ContainerView], containers: &ContainerManager, data_dir: &Path) -> Vec<Metric> {
+fn node_metrics(views: &[ContainerView], node: &Node, data_dir: &Path) -> Vec<Metric> {
     let count = |phase| views.iter().filter(|view| view.status.phase == phase).count();
     let containers_by = PHASES.map(|phase| (phase.to_string(), count(phase)));
     // If the image store cannot be read, omit the metric instead of reporting zero.
-    let images = containers.images().list().map(|images| images.len());
+    let images = node.images.list().map(|images| images.len());
     let mut metrics = vec![
         Metric::gauge("orca_containers", "Containers by state.").with_labeled_values("state", containers_by),
-        Metric::gauge("orca_volumes", "Number of volumes.").with_value(containers.volumes().list().len()),
+        Metric::gauge("orca_volumes", "Number of volumes.").with_value(node.volumes.list().len()),
     ];
     metrics.extend(images.ok().map(|images| Metric::gauge("orca_images", "Number of images.").with_value(images)));
-    metrics.push(containers.networks().drift().metric());
+    metrics.push(node.networks.drift().metric());
     if let Some((used, max)) = net::nft::conntrack_usage() {
         let limit = "Capacity of the conntrack table. New connections are refused when it is full.";
         metrics.push(

@@ -25,6 +25,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::containers::ContainerManager;
 use crate::managers::ManagerEndpoints;
+use crate::mounts::Volumes;
 use crate::network::NetworkController;
 use crate::{Error, Result, clock};
 use backoff::Backoff;
@@ -109,6 +110,12 @@ pub struct Session {
     pub status: watch::Sender<SessionStatus>,
     /// The containers whose task statuses are reported.
     pub containers: ContainerManager,
+    /// The image store, whose most recently tagged images are part of the node's description.
+    pub images: Arc<image::Store>,
+    /// The volumes, whose names are part of the node's description.
+    pub volumes: Arc<Volumes>,
+    /// The lease for singleton tasks, which the managers renew through the session.
+    pub lease: Arc<crate::lease::Lease>,
     /// Publishes received assignments. Until the first full set arrives, it holds those stored by the previous daemon.
     pub assigned: watch::Sender<Option<ManagerUpdates>>,
     /// The last message passed to the network controller, and the apply request that puts it into effect.
@@ -191,10 +198,9 @@ impl Session {
         };
         let mesh = mesh.map(|end| WireGuardEndpoint { images, ..end });
         // A standalone node omits these lists, because there is no other node to choose between.
-        let volumes = if is_standalone { BTreeSet::new() } else { self.containers.volumes().node_local_names() };
+        let volumes = if is_standalone { BTreeSet::new() } else { self.volumes.node_local_names() };
         let attached = if is_standalone { Vec::new() } else { self.networks.standalone_endpoints() };
-        let latest =
-            if is_standalone { BTreeSet::new() } else { self.containers.images().recently_tagged(MAX_REPORTED_IMAGES) };
+        let latest = if is_standalone { BTreeSet::new() } else { self.images.recently_tagged(MAX_REPORTED_IMAGES) };
         let images = latest.iter().map(image::Digest::short).collect();
         NodeDescription { mesh, authority, volumes, attached, images, ..self.description.clone() }
     }
@@ -219,7 +225,7 @@ impl Session {
         let mut containers = self.containers.changes();
         // An address claim may have been added since the hello.
         containers.mark_changed();
-        let mut images = self.containers.images().changes();
+        let mut images = self.images.changes();
         let mut next_poll = tokio::time::Instant::now() + SUBNET_POLL_INTERVAL;
         loop {
             let mut subnets = last_sent.subnets.clone();
@@ -264,7 +270,7 @@ impl Session {
             let message = match message {
                 Some(FromManager::Assignments(message)) => message,
                 Some(FromManager::Lease(Lease { heartbeat, duration })) => {
-                    self.containers.lease().renew(Duration::from_nanos(heartbeat.saturating_add(duration)));
+                    self.lease.renew(Duration::from_nanos(heartbeat.saturating_add(duration)));
                     continue;
                 }
                 Some(FromManager::DialRequest(called)) => {

@@ -217,7 +217,7 @@ fn request(script: &str) -> CreateContainer {
 }
 
 async fn run(agent: &Agent, request: CreateContainer) -> (i32, String) {
-    let containers = agent.containers();
+    let containers = &agent.node().containers;
     let created = containers.create(request).await.unwrap();
     let log = containers.log_path(created.id);
     containers.start(created.id).await.unwrap();
@@ -252,7 +252,7 @@ async fn all() {
         source: "-".into(),
         now: 1,
     };
-    agent.containers().images().import(std::io::Cursor::new(image()), &options).unwrap();
+    agent.node().images.import(std::io::Cursor::new(image()), &options).unwrap();
     announce("a container's output and exit code are reported");
     runs_and_exits(&agent).await;
     announce("start failures report their cause");
@@ -271,7 +271,7 @@ async fn all() {
     dead_shim(&agent).await;
     announce("a slow manager receives the latest task statuses");
     slow_manager::coalesces_reports(&agent, &node.dir.join("manager.sock")).await;
-    agent.networks().teardown().await.unwrap();
+    agent.node().networks.teardown().await.unwrap();
     agent.clean_up();
     agent.shutdown().await.unwrap();
     println!("all passed");
@@ -294,7 +294,7 @@ async fn runs_and_exits(agent: &Agent) {
     let begin = Instant::now();
     let mut quick = request("true");
     quick.auto_remove = true;
-    let containers = agent.containers();
+    let containers = &agent.node().containers;
     let created = containers.create(quick).await.unwrap();
     containers.start(created.id).await.unwrap();
     assert_eq!(
@@ -307,7 +307,7 @@ async fn runs_and_exits(agent: &Agent) {
 }
 
 async fn create_and_start_errors(agent: &Agent) {
-    let containers = agent.containers();
+    let containers = &agent.node().containers;
     let mut missing = request("true");
     missing.spec.command = Some(vec!["no-such-command".into()]);
     let created = containers.create(missing).await.unwrap();
@@ -355,26 +355,26 @@ async fn volumes(agent: &Agent) {
     };
     assert_eq!(run(agent, with_volume("cat /srv/seed; echo changed > /srv/seed")).await.1, "from the image\n");
     assert_eq!(run(agent, with_volume("cat /srv/seed")).await.1, "changed\n");
-    agent.containers().remove_volume("data", false).await.unwrap();
+    agent.node().containers.remove_volume("data", false).await.unwrap();
     inherited_volumes(agent).await;
 }
 
 /// Checks that a container that has never run shares populated volumes, and that an anonymous volume is removed with
 /// its last user.
 async fn inherited_volumes(agent: &Agent) {
-    let containers = agent.containers();
+    let containers = &agent.node().containers;
     let with = |target: &str, source| {
         let mut request = request("true");
         request.spec.mounts = vec![Mount { target: target.into(), read_only: false, source }];
         request
     };
-    let volumes = || containers.volumes().list();
+    let volumes = || agent.node().volumes.list();
     for concurrently in [false, true] {
         let spec = VolumeSpec::default();
         let first = with("/srv/", MountSource::Volume { name: None, no_copy: false, subpath: None, spec });
         let first = containers.create(first).await.unwrap().id;
         assert_eq!(containers.get(first).unwrap().mounts[0].target, "/srv");
-        assert!(containers.volumes().mountpoint(&volumes()[0].name).join("seed").exists());
+        assert!(agent.node().volumes.mountpoint(&volumes()[0].name).join("seed").exists());
         let second = containers.create(with("", MountSource::VolumesOf { container: first.to_string() }));
         let second = second.await.unwrap().id;
         if concurrently {
@@ -390,7 +390,7 @@ async fn inherited_volumes(agent: &Agent) {
 }
 
 async fn network(agent: &Agent) {
-    let containers = agent.containers();
+    let containers = &agent.node().containers;
     let mut server = request("echo hello > /page; while true; do nc -l -p 80 < /page; done");
     server.name = Some("server".into());
     let server = containers.create(server).await.unwrap();
@@ -407,7 +407,7 @@ async fn network(agent: &Agent) {
 }
 
 async fn restart_and_stop(agent: &Agent) {
-    let containers = agent.containers();
+    let containers = &agent.node().containers;
     let mut again = request("echo run >> /count; cat /count; exit 1");
     again.spec.restart.condition = RestartCondition::OnFailure;
     again.spec.restart.max_attempts = Some(2);
@@ -437,7 +437,7 @@ async fn restart_and_stop(agent: &Agent) {
 }
 
 async fn health(agent: &Agent) {
-    let containers = agent.containers();
+    let containers = &agent.node().containers;
     let mut checked = request("sleep 100");
     checked.spec.healthcheck = Some(Healthcheck {
         test: Some(HealthTest::Shell("echo probed; test -e /srv/seed".into())),
@@ -452,7 +452,7 @@ async fn health(agent: &Agent) {
 }
 
 async fn daemon_restart(node: &Node, agent: Agent) -> Agent {
-    let containers = agent.containers().clone();
+    let containers = agent.node().containers.clone();
     let mut kept = request("i=0; while test $i -lt 40; do i=$((i+1)); echo $i; sleep 0.05; done; exit 37");
     kept.name = Some("kept".into());
     let kept = containers.create(kept).await.unwrap();
@@ -462,7 +462,7 @@ async fn daemon_restart(node: &Node, agent: Agent) -> Agent {
     drop(containers);
     agent.shutdown().await.unwrap();
     let agent = node.start().await;
-    let containers = agent.containers();
+    let containers = &agent.node().containers;
     assert_eq!(containers.pid(kept.id), pid);
     let waited = containers.wait(kept.id, WaitCondition::NotRunning).await.unwrap();
     assert_eq!(waited.exit_code, 37);
@@ -476,7 +476,7 @@ async fn daemon_restart(node: &Node, agent: Agent) -> Agent {
 }
 
 async fn dead_shim(agent: &Agent) {
-    let containers = agent.containers();
+    let containers = &agent.node().containers;
     let created = containers.create(request("sleep 100")).await.unwrap();
     containers.start(created.id).await.unwrap();
     let pid = containers.pid(created.id).unwrap();

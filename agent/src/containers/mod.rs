@@ -36,10 +36,8 @@ use tokio::task::JoinSet;
 use crate::db::Db;
 use crate::events::Events;
 use crate::executor::Executor;
-use crate::keyed_lock::KeyedLocks;
 use crate::lease::Lease;
-use crate::mounts::{SecretPayloads, Volumes};
-use crate::network::NetworkController;
+use crate::mounts::SecretPayloads;
 use crate::record::{ContainerRecord, ContainerView, TaskRef};
 use crate::task::{ContainerState, DesiredState, Event, StopOptions};
 use crate::{Error, Result, clock, signal};
@@ -105,7 +103,7 @@ type AttachHook = Box<dyn FnOnce(PathBuf) -> BoxFuture<'static, Result<()>> + Se
 
 pub(crate) struct ContainerManagerInner {
     state: Mutex<State>,
-    db: Db,
+    db: Arc<Db>,
     executor: Arc<Executor>,
     events: broadcast::Sender<ContainerEvent>,
     /// The user-visible event log (`orca events`).
@@ -119,10 +117,8 @@ pub(crate) struct ContainerManagerInner {
     closed: AtomicBool,
     /// The actions in progress.
     work: Mutex<JoinSet<()>>,
-    /// Locks for the build cache directories, which persist across builds.
-    build_caches: KeyedLocks<String, tokio::sync::Mutex<()>>,
     /// The lease that allows singleton tasks to run on this node.
-    lease: Lease,
+    lease: Arc<Lease>,
 }
 
 impl ContainerManagerInner {
@@ -144,9 +140,9 @@ impl ContainerManagerInner {
 
 impl ContainerManager {
     /// Creates an empty container manager. Call [`recover`](Self::recover) to load the persisted containers.
-    pub(crate) fn new(db: Db, executor: Arc<Executor>, event_log: Arc<Events>) -> Self {
+    pub(crate) fn new(db: Arc<Db>, executor: Arc<Executor>, event_log: Arc<Events>, lease: Arc<Lease>) -> Self {
         let shared = Arc::new(ContainerManagerInner {
-            lease: Lease::load(executor.paths().lease()),
+            lease,
             state: Mutex::default(),
             db,
             executor,
@@ -157,7 +153,6 @@ impl ContainerManager {
             hooks: Mutex::default(),
             closed: AtomicBool::new(false),
             work: Mutex::default(),
-            build_caches: KeyedLocks::default(),
         });
         Self { shared }
     }
@@ -346,51 +341,6 @@ impl ContainerManager {
         }
     }
 
-    /// Returns the locks for the build cache directories, which persist across builds.
-    pub fn build_caches(&self) -> &KeyedLocks<String, tokio::sync::Mutex<()>> {
-        &self.shared.build_caches
-    }
-
-    /// Returns the node's image store.
-    pub fn images(&self) -> &Arc<image::Store> {
-        self.shared.executor.images()
-    }
-
-    /// Returns information about the host.
-    pub fn host(&self) -> &crate::bundle::HostInfo {
-        self.shared.executor.host()
-    }
-
-    /// Returns the log configuration for containers that do not specify a log driver.
-    pub fn default_log(&self) -> &model::LogConfig {
-        self.shared.executor.default_log()
-    }
-
-    /// Returns the paths of the configured OCI runtimes, keyed by name.
-    pub fn runtimes(&self) -> &BTreeMap<String, PathBuf> {
-        self.shared.executor.runtimes()
-    }
-
-    /// Returns the registries and peer nodes from which missing images are pulled.
-    pub fn sources(&self) -> &Arc<crate::images::ImageSources> {
-        self.shared.executor.sources()
-    }
-
-    /// Returns the unpacker for image layers.
-    pub fn unpacker(&self) -> &image::Unpacker {
-        self.shared.executor.unpacker()
-    }
-
-    /// Returns the node's network controller.
-    pub fn networks(&self) -> &Arc<NetworkController> {
-        self.shared.executor.networks()
-    }
-
-    /// Returns the node's volumes.
-    pub fn volumes(&self) -> &Volumes {
-        self.shared.executor.volumes()
-    }
-
     /// Returns one container for each image that a container runs or mounts, preferring running containers. A container
     /// whose image is not resolved yet is not counted.
     pub fn image_users(&self) -> image::catalog::ImageUsers {
@@ -413,7 +363,7 @@ impl ContainerManager {
 
     /// Returns the containers that use a volume or are about to inherit it from their predecessor in a slot.
     pub fn users_of_volume(&self, name: &str) -> Vec<ContainerId> {
-        let owner = self.volumes().get(name).and_then(|volume| volume.owner);
+        let owner = self.shared.executor.volumes().get(name).and_then(|volume| volume.owner);
         let state = self.shared.state();
         let takes = |record: &ContainerRecord| {
             let ownership = record.task.zip(owner.as_ref());
@@ -450,7 +400,7 @@ impl ContainerManager {
     ) -> Result<crate::mounts::VolumeRecord> {
         let record = {
             let _nobody_removes_it = self.shared.state();
-            let record = self.volumes().create(name, spec, clock::wall())?;
+            let record = self.shared.executor.volumes().create(name, spec, clock::wall())?;
             self.shared.db.save_volume(&record);
             record
         };
@@ -463,21 +413,6 @@ impl ContainerManager {
     /// Returns a counter that increases whenever a container or volume changes, for loops that scan all of them.
     pub(crate) fn changes(&self) -> watch::Receiver<u64> {
         self.shared.changes.subscribe()
-    }
-
-    /// Returns the node's event log.
-    pub fn events(&self) -> &Events {
-        &self.shared.event_log
-    }
-
-    /// Returns the lease that allows singleton tasks to run on this node.
-    pub(crate) fn lease(&self) -> &Lease {
-        &self.shared.lease
-    }
-
-    /// Returns the agent's database.
-    pub(crate) fn db(&self) -> &Db {
-        &self.shared.db
     }
 
     /// Aborts all actions in progress, as a daemon exit would. The next daemon resumes them.

@@ -51,7 +51,7 @@ pub use userns::{UsernsConfig, load_id_map, staging_dir};
 /// Performs the I/O for container actions: prepares, starts, signals and removes containers.
 pub struct Executor {
     paths: Paths,
-    host: HostInfo,
+    host: Arc<HostInfo>,
     images: Arc<image::Store>,
     unpacker: Unpacker,
     volumes: Arc<Volumes>,
@@ -85,7 +85,7 @@ pub struct Logging {
 pub struct ExecutorDeps {
     /// The node's directories.
     pub paths: Paths,
-    pub host: HostInfo,
+    pub host: Arc<HostInfo>,
     pub images: Arc<image::Store>,
     /// The unpacker for image layers.
     pub unpacker: Unpacker,
@@ -135,16 +135,6 @@ impl Executor {
         &self.paths
     }
 
-    /// Returns the node's image store.
-    pub fn images(&self) -> &Arc<image::Store> {
-        &self.images
-    }
-
-    /// Returns the unpacker for image layers.
-    pub fn unpacker(&self) -> &Unpacker {
-        &self.unpacker
-    }
-
     /// Returns the node's volumes.
     pub fn volumes(&self) -> &Volumes {
         &self.volumes
@@ -164,11 +154,6 @@ impl Executor {
     /// Returns the log configuration for containers that do not specify a log driver.
     pub fn default_log(&self) -> &model::LogConfig {
         &self.logging.default
-    }
-
-    /// Returns the paths of the configured OCI runtimes, keyed by name.
-    pub fn runtimes(&self) -> &BTreeMap<String, PathBuf> {
-        &self.runtimes
     }
 
     /// Returns information about the host.
@@ -207,11 +192,6 @@ impl Executor {
     pub async fn image(&self, reference: &str) -> Result<Image> {
         let (images, reference) = (self.images.clone(), reference.to_owned());
         blocking("looking up an image", move || Ok(images.get(&reference)?)).await
-    }
-
-    /// Returns the registries and peer nodes from which missing images are pulled.
-    pub fn sources(&self) -> &Arc<ImageSources> {
-        &self.sources
     }
 
     /// Looks up a task's image. If it is missing and `reference` includes a digest, pulls it from other nodes or its

@@ -173,7 +173,7 @@ pub async fn inspect_container(
     let id = service.resolve(&request.container)?;
     let mut view = service.containers().get(id)?;
     resolve_link_names(service.containers(), &mut view.network);
-    let host = service.containers().host();
+    let host = &service.node().host;
     let profile = crate::bundle::apparmor_profile(&view.spec, host).map(str::to_owned);
     let labels = crate::bundle::labels(&view.spec, id, host);
     let mut container = convert::container(view);

@@ -11,13 +11,12 @@ pub async fn measure(
     service: &NodeService,
     mut containers: Vec<wire::Container>,
 ) -> Result<Vec<wire::Container>, Status> {
-    let all = service.containers().clone();
+    let node = service.node().clone();
     let measured = blocking("measuring containers", move || {
-        let images = all.images();
         for container in &mut containers {
             let Ok(id) = container.id.parse() else { continue };
-            let written = dir_size(&all.upper(id));
-            let image = images.inspect(&container.image_id).map_or(0, |image| image.size);
+            let written = dir_size(&node.containers.upper(id));
+            let image = node.images.inspect(&container.image_id).map_or(0, |image| image.size);
             container.size_rw = Some(written);
             container.size_root_fs = Some(written + image);
         }

@@ -24,7 +24,7 @@ pub async fn events(
 ) -> Result<ResponseStream<wire::Event>, Status> {
     let wire::EventsRequest { since, until, filters } = request;
     let filters = Filters::new(filters.into_iter().map(|(key, values)| (key, values.values)).collect())?;
-    let (past, live) = service.containers().events().follow(since.map(Timestamp));
+    let (past, live) = service.node().events.follow(since.map(Timestamp));
     let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
     tokio::spawn(async move {
         let until = until.map(Timestamp);

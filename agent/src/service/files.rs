@@ -135,7 +135,7 @@ impl Files for NodeService {
         let name = name.transpose().map_err(Error::from)?;
         let named = name.clone().map(|name| name.with_default_tag().familiar()).unwrap_or_default();
         let comment = message.clone().unwrap_or_default();
-        let images = self.containers().images().clone();
+        let images = self.node().images.clone();
         let parent = blocking("reading an image", move || Ok(images.get(&record.image_id)?)).await?;
         let record = self.containers().record(id)?;
         let options = CommitOptions {
@@ -175,7 +175,7 @@ impl NodeService {
             .await?;
         let (failed, failure) = oneshot::channel();
         let layer = Upload::from_task(task, failed);
-        let images = self.containers().images().clone();
+        let images = self.node().images.clone();
         let created = blocking("creating an image", move || Ok(images.commit(&parent, layer, options)?)).await;
         // The error from reading the container's files is more informative than the resulting truncated layer.
         match (created, failure.await) {

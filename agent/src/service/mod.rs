@@ -37,7 +37,7 @@ use std::sync::Arc;
 
 use api::files::files_server::FilesServer;
 use api::node as wire;
-use api::node::node_server::{Node, NodeServer};
+use api::node::node_server::{self, NodeServer};
 use model::{ContainerId, NodeDescription};
 use tokio::sync::Notify;
 use tokio_stream::wrappers::ReceiverStream;
@@ -45,7 +45,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::containers::ContainerManager;
 use crate::exec_fastpath::PipeBroker;
-use crate::network::NetworkController;
+use crate::node::Node;
 use crate::offload::blocking;
 
 /// A server-streaming response. The channel is bounded, so a slow client applies backpressure.
@@ -56,10 +56,7 @@ type RpcResult<T> = Result<Response<T>, Status>;
 /// The dependencies of [`NodeService`].
 #[derive(Clone)]
 pub struct NodeParts {
-    /// The container manager, which also gives access to images and volumes.
-    pub containers: ContainerManager,
-    /// The network controller. It has the ports that services publish and is torn down on reset.
-    pub networks: Arc<NetworkController>,
+    pub node: Arc<Node>,
     /// The node's current ID.
     pub id: crate::managers::CurrentId,
     /// The description that the node reports about itself.
@@ -98,8 +95,12 @@ impl NodeService {
         FilesServer::new(self.clone()).max_decoding_message_size(api::client::MESSAGE_MAX)
     }
 
+    fn node(&self) -> &Arc<Node> {
+        &self.parts.node
+    }
+
     fn containers(&self) -> &ContainerManager {
-        &self.parts.containers
+        &self.parts.node.containers
     }
 
     /// Resolves a container name, ID or ID prefix.
@@ -121,7 +122,7 @@ fn terminal_size(size: wire::TerminalSize) -> Result<model::shim::TerminalSize, 
 macro_rules! delegate {
     ($($module:ident :: $name:ident ($request:ty) -> $reply:ty;)+) => {
         #[tonic::async_trait]
-        impl Node for NodeService {
+        impl node_server::Node for NodeService {
             type LogsStream = ResponseStream<wire::LogRecord>;
             type LogsBatchedStream = ResponseStream<wire::LogBatch>;
             type AttachStream = ResponseStream<wire::StreamOutput>;

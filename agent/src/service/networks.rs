@@ -109,13 +109,13 @@ impl Networks for NodeService {
     }
 
     async fn list_networks(&self, _: Request<wire::ListRequest>) -> RpcResult<wire::ListResponse> {
-        let networks = self.parts.networks.list().into_iter().map(|view| self.view(view)).collect();
+        let networks = self.node().networks.list().into_iter().map(|view| self.view(view)).collect();
         Ok(Response::new(wire::ListResponse { networks }))
     }
 
     async fn inspect_network(&self, request: Request<wire::InspectRequest>) -> RpcResult<wire::Network> {
-        let view = self.parts.networks.find(&request.into_inner().network)?;
-        let assigned = self.parts.networks.assignments();
+        let view = self.node().networks.find(&request.into_inner().network)?;
+        let assigned = self.node().networks.assignments();
         let is_on = |endpoint: &&ServiceEndpoint| endpoint.networks.iter().any(|on| on.network == view.network.id);
         let services = assigned.endpoints.values().filter(is_on).cloned().map(Into::into).collect();
         Ok(Response::new(wire::Network { services, ..self.view(view) }))
@@ -135,7 +135,7 @@ impl Networks for NodeService {
         let wanted =
             |network: &model::LocalNetwork| matches_prune_filters(&request, network.created_at, &network.labels);
         let names = self.containers().prune_networks(wanted).await?;
-        self.containers().events().record(events::EventType::Network, "prune", "", &[("reclaimed", "0".into())]);
+        self.node().events.record(events::EventType::Network, "prune", "", &[("reclaimed", "0".into())]);
         Ok(Response::new(wire::PruneResponse { names }))
     }
 
@@ -151,7 +151,7 @@ impl Networks for NodeService {
     async fn diagnose(&self, request: Request<wire::DiagnoseRequest>) -> RpcResult<wire::DiagnoseResponse> {
         let services = parse_all(&request.into_inner().services, "service")?.into_iter().collect();
         let views = self.containers().list().into_iter().filter(ContainerView::is_up).collect();
-        let Diagnosis { findings, serving } = self.parts.networks.diagnose(views, services).await?;
+        let Diagnosis { findings, serving } = self.node().networks.diagnose(views, services).await?;
         let finding = |Finding { hop, subject, message, advice }| wire::Finding {
             hop: hop.into(),
             subject,

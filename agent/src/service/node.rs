@@ -12,12 +12,12 @@ use crate::record::BUILD_LABEL;
 
 pub async fn get_node(service: &NodeService, _: wire::GetNodeRequest) -> Result<wire::GetNodeResponse, Status> {
     let parts = &service.parts;
-    let mut containers = parts.containers.list();
+    let mut containers = parts.node.containers.list();
     containers.retain(|view| !view.labels.contains_key(BUILD_LABEL));
-    let store = parts.containers.images().clone();
+    let store = parts.node.images.clone();
     let images = blocking("listing images", move || Ok(store.list()?.len())).await?;
     let runtime = |(name, path): (&String, &PathBuf)| (name.clone(), path.display().to_string());
-    let default = model::LogConfig::default().with_defaults(parts.containers.default_log());
+    let default = model::LogConfig::default().with_defaults(&parts.node.default_log);
     let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
     Ok(wire::GetNodeResponse {
         id: parts.id.get().to_string(),
@@ -30,13 +30,13 @@ pub async fn get_node(service: &NodeService, _: wire::GetNodeRequest) -> Result<
         containers_paused: count(containers.iter().filter(|view| view.status.phase == ContainerPhase::Paused).count()),
         kernel_version: rustix::system::uname().release().to_string_lossy().into_owned(),
         operating_system: std::fs::read_to_string("/etc/os-release").map(|text| pretty_name(&text)).unwrap_or_default(),
-        security_options: security_options(parts.containers.host()),
+        security_options: security_options(&parts.node.host),
         logging_driver: default.driver.name().into(),
-        runtimes: parts.containers.runtimes().iter().map(runtime).collect(),
+        runtimes: parts.node.runtimes.iter().map(runtime).collect(),
         open_files: count(std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count)),
         running_tasks: count(tokio::runtime::Handle::current().metrics().num_alive_tasks()),
-        cdi_dirs: parts.containers.host().cdi.iter().map(|dir| dir.display().to_string()).collect(),
-        cgroup_version: if parts.containers.host().unified_cgroups { "2" } else { "1" }.into(),
+        cdi_dirs: parts.node.host.cdi.iter().map(|dir| dir.display().to_string()).collect(),
+        cgroup_version: if parts.node.host.unified_cgroups { "2" } else { "1" }.into(),
     })
 }
 

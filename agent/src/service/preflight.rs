@@ -30,16 +30,16 @@ pub async fn preflight(
         request.services.into_iter().map(TryInto::try_into).collect::<Result<Vec<ServiceSpec>, api::Error>>()?;
     let published = published(service);
     let publishes = specs.iter().any(|spec| !spec.ports.is_empty());
-    let mut warnings = warnings(&specs, service.parts.networks.creation_warnings(publishes).await);
+    let mut warnings = warnings(&specs, service.node().networks.creation_warnings(publishes).await);
     let unpublishable = specs.iter().filter(|spec| !spec.ports.is_empty()).filter_map(|spec| {
-        let network = service.parts.networks.first_if_none_host_routed(&spec.network)?;
+        let network = service.node().networks.first_if_none_host_routed(&spec.network)?;
         Some(format!(
             "service {}: its ports cannot be published: on network {network}, containers are reached directly at their own addresses",
             spec.key()
         ))
     });
     let unpublishable: Vec<String> = unpublishable.collect();
-    let store = service.containers().images().clone();
+    let store = service.node().images.clone();
     let check = move || Ok((problems(&specs, &store, &published), missing_files(&specs)));
     let (mut problems, missing_files) = blocking("running preflight checks", check).await?;
     problems.extend(unpublishable);
@@ -48,7 +48,7 @@ pub async fn preflight(
 }
 
 fn published(service: &NodeService) -> Vec<PublishedPorts> {
-    let services = service.parts.networks.ports_by_service().into_iter();
+    let services = service.node().networks.ports_by_service().into_iter();
     let services = services.map(|(holder, ports)| PublishedPorts { holder, ports });
     let standalone = service.containers().list().into_iter().filter(|view| view.task.is_none() && view.is_up());
     services.chain(standalone.map(|view| PublishedPorts { holder: view.name, ports: view.ports })).collect()

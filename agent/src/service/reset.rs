@@ -1,6 +1,7 @@
 //! The `Reset` RPC, which returns the node to its initial state.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use api::node as wire;
 use futures::future::join_all;
@@ -9,6 +10,7 @@ use tonic::Status;
 
 use super::{NodeService, blocking};
 use crate::containers::ContainerManager;
+use crate::node::Node;
 
 /// Removes all containers, networks, volumes and images, then shuts down the daemon. Containers are removed first
 /// because they use the rest. Anything that cannot be removed is reported and does not stop the reset.
@@ -17,13 +19,13 @@ pub async fn reset(service: &NodeService, _: wire::ResetRequest) -> Result<wire:
     // Run in a separate task, so that a client disconnect cannot leave the node half reset.
     let work = tokio::spawn(async move {
         // Stop accepting new containers, or the managers' tasks would be recreated.
-        parts.containers.close();
-        let mut left_behind = remove_containers(&parts.containers).await;
-        let pruned = parts.containers.prune_networks(|_| true).await;
+        parts.node.containers.close();
+        let mut left_behind = remove_containers(&parts.node.containers).await;
+        let pruned = parts.node.containers.prune_networks(|_| true).await;
         left_behind.extend(pruned.err().map(|error| format!("networks: {error}")));
-        left_behind.extend(parts.networks.teardown().await.err().map(|error| format!("networks: {error}")));
-        left_behind.extend(remove_volumes(&parts.containers).await);
-        left_behind.extend(remove_images(&parts.containers).await);
+        left_behind.extend(parts.node.networks.teardown().await.err().map(|error| format!("networks: {error}")));
+        left_behind.extend(remove_volumes(&parts.node).await);
+        left_behind.extend(remove_images(parts.node.clone()).await);
         parts.shutdown.notify_one();
         left_behind
     });
@@ -42,23 +44,22 @@ async fn remove_containers(containers: &ContainerManager) -> Vec<String> {
     join_all(removals).await.into_iter().flatten().collect()
 }
 
-async fn remove_volumes(containers: &ContainerManager) -> Vec<String> {
+async fn remove_volumes(node: &Node) -> Vec<String> {
     let mut left_behind = Vec::new();
-    for volume in containers.volumes().list() {
-        if let Err(error) = containers.remove_volume(&volume.name, true).await {
+    for volume in node.volumes.list() {
+        if let Err(error) = node.containers.remove_volume(&volume.name, true).await {
             left_behind.push(format!("volume {}: {error}", volume.name));
         }
     }
     left_behind
 }
 
-async fn remove_images(containers: &ContainerManager) -> Vec<String> {
-    let containers = containers.clone();
+async fn remove_images(node: Arc<Node>) -> Vec<String> {
     let done = blocking("removing images", move || {
-        let store = containers.images();
+        let store = &node.images;
         let mut left_behind = Vec::new();
         for summary in store.list()? {
-            if let Err(error) = store.remove(&summary.id.to_string(), true, || containers.image_users()) {
+            if let Err(error) = store.remove(&summary.id.to_string(), true, || node.containers.image_users()) {
                 left_behind.push(format!("image {}: {error}", summary.id));
             }
         }

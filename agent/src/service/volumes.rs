@@ -6,22 +6,22 @@ use tonic::Status;
 use super::containers::has_labels;
 use super::{NodeService, blocking};
 use crate::Error;
-use crate::containers::ContainerManager;
 use crate::events::EventType;
-use crate::mounts::VolumeRecord;
+use crate::mounts::{VolumeRecord, Volumes};
+use crate::node::Node;
 use crate::record::VolumeOwner;
 
 pub async fn list_volumes(
     service: &NodeService,
     request: wire::ListVolumesRequest,
 ) -> Result<wire::ListVolumesResponse, Status> {
-    let containers = service.containers();
-    let mut records = containers.volumes().list();
+    let node = service.node();
+    let mut records = node.volumes.list();
     records.retain(|record| has_labels(&record.spec.labels, &request.labels));
     records.sort_by(|a, b| a.name.cmp(&b.name));
-    let mut volumes: Vec<wire::Volume> = records.into_iter().map(|record| volume(containers, record)).collect();
+    let mut volumes: Vec<wire::Volume> = records.into_iter().map(|record| volume(node, record)).collect();
     if request.size {
-        let counted = containers.clone();
+        let counted = node.volumes.clone();
         volumes = blocking("measuring volumes", move || {
             for volume in &mut volumes {
                 volume.size = size(&counted, &volume.name);
@@ -37,16 +37,16 @@ pub async fn create_volume(service: &NodeService, request: wire::CreateVolumeReq
     let spec = request.spec.map(TryInto::try_into).transpose()?.unwrap_or_default();
     let name = request.name.filter(|name| !name.is_empty());
     let record = service.containers().create_volume(name, spec).await?;
-    Ok(volume(service.containers(), record))
+    Ok(volume(service.node(), record))
 }
 
 pub async fn inspect_volume(
     service: &NodeService,
     request: wire::InspectVolumeRequest,
 ) -> Result<wire::Volume, Status> {
-    let found = service.containers().volumes().get(&request.volume);
+    let found = service.node().volumes.get(&request.volume);
     let record = found.ok_or(Error::NoSuchVolume(request.volume))?;
-    Ok(volume(service.containers(), record))
+    Ok(volume(service.node(), record))
 }
 
 pub async fn remove_volume(
@@ -58,8 +58,8 @@ pub async fn remove_volume(
 }
 
 /// Returns the size of a volume in bytes, or `None` if Orca does not store its data.
-fn size(containers: &ContainerManager, name: &str) -> Option<u64> {
-    containers.volumes().directory(name).map(|directory| image::fs_archive::dir_size(&directory))
+fn size(volumes: &Volumes, name: &str) -> Option<u64> {
+    volumes.directory(name).map(|directory| image::fs_archive::dir_size(&directory))
 }
 
 /// Returns whether an unused anonymous volume may be inherited by the next container in its service slot. `places` is
@@ -84,9 +84,9 @@ pub async fn prune_volumes(
     request: wire::PruneVolumesRequest,
 ) -> Result<wire::PruneVolumesResponse, Status> {
     let wire::PruneVolumesRequest { all, labels, without_labels, slots, newest } = request;
-    let containers = service.containers();
+    let node = service.node();
     let mut reply = wire::PruneVolumesResponse::default();
-    for record in containers.volumes().list() {
+    for record in node.volumes.list() {
         let has = |wanted: &String| match wanted.split_once('=') {
             Some((key, value)) => record.spec.labels.get(key).is_some_and(|found| found == value),
             None => record.spec.labels.contains_key(wanted),
@@ -102,12 +102,12 @@ pub async fn prune_volumes(
         if record.owner.as_ref().is_some_and(|owner| is_reserved_for_slot(owner, record.created_at.0, &slots, newest)) {
             continue;
         }
-        if !containers.users_of_volume(&record.name).is_empty() {
+        if !node.containers.users_of_volume(&record.name).is_empty() {
             continue;
         }
-        let (counted, name) = (containers.clone(), record.name.clone());
+        let (counted, name) = (node.volumes.clone(), record.name.clone());
         let size = blocking("measuring a volume", move || Ok(size(&counted, &name))).await?;
-        match containers.remove_volume(&record.name, false).await {
+        match node.containers.remove_volume(&record.name, false).await {
             Ok(()) => {
                 reply.reclaimed += size.unwrap_or(0);
                 reply.removed.push(record.name);
@@ -119,22 +119,22 @@ pub async fn prune_volumes(
             Err(error) => tracing::warn!(volume = record.name, %error, "failed to remove volume"),
         }
     }
-    containers.events().record(EventType::Volume, "prune", "", &[("reclaimed", reply.reclaimed.to_string())]);
+    node.events.record(EventType::Volume, "prune", "", &[("reclaimed", reply.reclaimed.to_string())]);
     Ok(reply)
 }
 
-fn volume(containers: &ContainerManager, record: VolumeRecord) -> wire::Volume {
+fn volume(node: &Node, record: VolumeRecord) -> wire::Volume {
     let VolumeRecord { name, spec, created_at, anonymous, owner: _ } = record;
     // `external` only stops a project from creating the volume, so it is irrelevant once the volume exists.
     let model::VolumeSpec { labels, driver_opts, external: _ } = spec;
     wire::Volume {
         driver: "local".into(),
-        mountpoint: containers.volumes().mountpoint(&name).display().to_string(),
+        mountpoint: node.volumes.mountpoint(&name).display().to_string(),
         created_at: created_at.0,
         labels,
         options: driver_opts,
         anonymous,
-        used_by: containers.users_of_volume(&name).iter().map(ToString::to_string).collect(),
+        used_by: node.containers.users_of_volume(&name).iter().map(ToString::to_string).collect(),
         name,
         size: None,
     }

@@ -135,12 +135,12 @@ pub async fn coalesces_reports(agent: &Agent, socket: &Path) {
         .add_service(DispatcherServer::new(SlowDispatcher(manager.clone())));
     let server = tokio::spawn(server.serve_with_incoming(UnixListenerStream::new(listener)));
     let rejected = || {
-        let list = agent.containers().list();
+        let list = agent.node().containers.list();
         list.iter().filter(|container| container.status.phase == model::ContainerPhase::Created).count() as u128
     };
     wait_until("all tasks have containers", || rejected() == TASKS).await;
     manager.start_reading.notify_one();
-    wait_until("all containers are removed", || agent.containers().list().is_empty()).await;
+    wait_until("all containers are removed", || agent.node().containers.list().is_empty()).await;
     let seen = manager.seen.lock().unwrap();
     assert!(!seen.regressed, "a task's report arrived after a newer one");
     assert!((seen.messages as u128) < TASKS / 2, "{} messages for {TASKS} tasks", seen.messages);

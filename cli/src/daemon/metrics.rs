@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use agent::containers::ContainerManager;
+use agent::Node;
 use agent::stats::Reader;
 use api::listener::{Admission, Slot, Socket, Stage};
 use bytes::Bytes;
@@ -37,7 +37,7 @@ pub fn parse_address(text: &str) -> Result<SocketAddr, String> {
 /// The metrics endpoint and the components that it collects from.
 #[derive(Clone)]
 pub struct Metrics {
-    containers: ContainerManager,
+    node: Arc<Node>,
     data_dir: PathBuf,
     cluster: Arc<ClusterNode>,
     collector: Arc<Mutex<Collector>>,
@@ -56,9 +56,9 @@ struct Collection {
 }
 
 impl Metrics {
-    /// Creates an endpoint that reports on the given containers, data directory and cluster node.
-    pub fn new(containers: ContainerManager, data_dir: PathBuf, cluster: Arc<ClusterNode>) -> Self {
-        Self { containers, data_dir, cluster, collector: Arc::default() }
+    /// Creates an endpoint that reports on the given node, data directory and cluster node.
+    pub fn new(node: Arc<Node>, data_dir: PathBuf, cluster: Arc<ClusterNode>) -> Self {
+        Self { node, data_dir, cluster, collector: Arc::default() }
     }
 
     /// Binds `address` and serves metrics from a background task.
@@ -110,11 +110,11 @@ impl Metrics {
                 .with_value(self.cluster.has_session()),
         ];
         let manager = self.cluster.manager().await;
-        let peers = self.containers.networks().known_peers().await;
+        let peers = self.node.networks.known_peers().await;
         // The closure owns the lock, so a client that disconnects cannot cause a second, concurrent collection.
         let read = move || {
             metrics.extend(process_metrics());
-            metrics.extend(agent::metrics::metrics(&self.containers, &self.data_dir, &peers, &mut collector.reader));
+            metrics.extend(agent::metrics::metrics(&self.node, &self.data_dir, &peers, &mut collector.reader));
             metrics.extend(manager.map(|manager| manager.metrics()).unwrap_or_default());
             let text = Bytes::from(model::exposition(&metrics));
             collector.latest = Some(Collection { started, finished: Instant::now(), text: text.clone() });

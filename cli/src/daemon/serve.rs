@@ -118,7 +118,7 @@ pub async fn serve(data_dir: PathBuf, run_dir: PathBuf, options: Options) -> Res
     )
     .await?;
     if let Some(address) = metrics {
-        Metrics::new(agent.containers().clone(), data_dir.clone(), cluster.clone()).serve(address).await?;
+        Metrics::new(Arc::clone(agent.node()), data_dir.clone(), cluster.clone()).serve(address).await?;
     }
     let (stop, stopped) = watch::channel(());
     let dispatcher = Server::builder().layer(cluster.manager_layer()).add_routes(Routes::default());
@@ -126,7 +126,7 @@ pub async fn serve(data_dir: PathBuf, run_dir: PathBuf, options: Options) -> Res
     let dispatcher = tokio::spawn(dispatcher.serve_with_incoming_shutdown(incoming, wait_for_stop(stopped.clone())));
 
     if has_demo {
-        let (images, program) = (Arc::clone(agent.containers().images()), program.clone());
+        let (images, program) = (Arc::clone(&agent.node().images), program.clone());
         // A full disk must not prevent the node from running its existing containers.
         if let Ok(Err(error)) = tokio::task::spawn_blocking(move || demo_image::ensure(&images, &program)).await {
             tracing::error!(%error, "failed to import the built-in demo image");
@@ -143,7 +143,7 @@ pub async fn serve(data_dir: PathBuf, run_dir: PathBuf, options: Options) -> Res
     let (upgrade_tx, mut upgrade_rx) = mpsc::channel(1);
     let daemon_api = DaemonApi::new(program.clone(), cluster.clone(), upgrade_tx);
     let proxied_routes = Routes::new(node.files_server()).add_service(node.networks_server());
-    let images = ImagesService::new(agent.containers().clone());
+    let images = ImagesService::new(Arc::clone(agent.node()));
     let proxied_routes = proxied_routes.add_service(images.clone().into_server());
     agent.set_tunnel_services(proxied_routes.add_service(node.clone().into_server()).add_service(daemon_api.server()));
     let services = Routes::new(SwarmApi::server(cluster.clone()))
@@ -240,8 +240,7 @@ async fn start_agent(
 
 fn node_service(agent: &Agent, data_dir: PathBuf, shutdown: Arc<Notify>) -> NodeService {
     NodeService::new(NodeParts {
-        containers: agent.containers().clone(),
-        networks: Arc::clone(agent.networks()),
+        node: Arc::clone(agent.node()),
         id: agent.current_id(),
         description: agent.description().clone(),
         data_dir,

@@ -23,7 +23,7 @@ pub async fn list_build_cache(
     service: &ImagesService,
     _request: wire::ListBuildCacheRequest,
 ) -> Result<wire::ListBuildCacheResponse, Status> {
-    let store = service.containers().images().clone();
+    let store = service.node().images.clone();
     let entries = blocking("listing the build cache", move || Ok(store.cache_entries()?)).await?;
     Ok(wire::ListBuildCacheResponse { entries: entries.iter().map(entry).collect() })
 }
@@ -52,7 +52,7 @@ pub async fn prune_build_cache(
             }
         });
     }
-    let store = service.containers().images().clone();
+    let store = service.node().images.clone();
     let pruned = blocking("pruning the build cache", move || {
         let kept = request.keep.map(|keep| store.recent_cache(keep)).transpose()?.unwrap_or_default();
         Ok(store.prune_cache(|entry| !kept.contains(&entry.key) && rules.iter().all(|rule| rule.matches(entry)))?)

@@ -13,7 +13,7 @@ use wire::build_output::Output;
 use super::builder::Builder;
 use super::error::{BuildError, Result};
 use super::state::StageState;
-use crate::containers::ContainerManager;
+use crate::Node;
 use crate::events::EventType;
 use crate::service::blocking;
 
@@ -61,7 +61,7 @@ impl Builder {
         let (id, digest) = self.store_image(own, names.to_vec()).await?;
         let shown: Vec<String> = names.iter().map(ToString::to_string).collect();
         let familiar = shown.first().cloned().unwrap_or_else(|| id.to_string());
-        self.containers.events().record(EventType::Image, "build", id.to_string(), &[("name", familiar)]);
+        self.node.events.record(EventType::Image, "build", id.to_string(), &[("name", familiar)]);
         let mut digest = digest.to_string();
         if self.start.push {
             digest = self.push_images(step, id, others, &shown).await?.unwrap_or(digest);
@@ -96,8 +96,7 @@ impl Builder {
         if names.is_empty() {
             return Err(BuildError::invalid("a tag is needed to push the image: use --tag"));
         }
-        let (mut images, mut temporary) =
-            (Vec::new(), TemporaryImages { containers: self.containers.clone(), ids: Vec::new() });
+        let (mut images, mut temporary) = (Vec::new(), TemporaryImages { node: self.node.clone(), ids: Vec::new() });
         for other in others {
             let image_id = Store::assemble(&self.final_config(other), &other.layers)?.id;
             if self.store.inspect(&image_id.to_string()).is_err() {
@@ -159,14 +158,14 @@ impl Builder {
 
 /// Images that are removed from the node when this value is dropped.
 struct TemporaryImages {
-    containers: ContainerManager,
+    node: Arc<Node>,
     ids: Vec<Digest>,
 }
 
 impl Drop for TemporaryImages {
     fn drop(&mut self) {
         for id in &self.ids {
-            let removed = self.containers.images().remove(&id.to_string(), false, || self.containers.image_users());
+            let removed = self.node.images.remove(&id.to_string(), false, || self.node.containers.image_users());
             if let Err(error) = removed {
                 tracing::warn!(image = %id, %error, "failed to remove a temporary image after pushing it");
             }

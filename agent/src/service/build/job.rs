@@ -25,7 +25,7 @@ use crate::containers::ContainerManager;
 use crate::images::is_cluster_image;
 use crate::service::blocking;
 use crate::service::images::{self, ImagesService, ResponseStream};
-use crate::{Error, clock};
+use crate::{Error, Node, clock};
 
 /// A value computed once, by the first task that needs it.
 pub type SharedCell<T> = Arc<OnceCell<T>>;
@@ -33,6 +33,7 @@ pub type SharedCell<T> = Arc<OnceCell<T>>;
 /// The state of one build, shared by all its platforms.
 pub struct BuildJob {
     service: ImagesService,
+    pub(super) node: Arc<Node>,
     pub(super) containers: ContainerManager,
     pub(super) store: Arc<Store>,
     pub(super) client: BuildSession,
@@ -75,13 +76,14 @@ impl BuildJob {
         let template = start.container.take().map(TryInto::try_into).transpose();
         let template =
             template.map_err(|error: api::Error| BuildError::invalid(error.to_string()))?.unwrap_or_default();
-        let containers = service.containers().clone();
-        let store = containers.images().clone();
+        let node = service.node().clone();
+        let (containers, store) = (node.containers.clone(), node.images.clone());
         Ok(BuildJob {
             platforms: parse_platforms(start.platform.as_deref().unwrap_or_default())?,
             scratch: store.scratch()?,
             now: start.source_date_epoch.unwrap_or_else(|| clock::wall().0.div_euclid(1_000_000_000)),
             service,
+            node,
             containers,
             store,
             client,
@@ -188,7 +190,7 @@ impl BuildJob {
             let location =
                 RemoteRef { reference: named.clone(), credentials: credentials.clone().map(images::credentials) };
             let found =
-                self.containers.sources().registries().remote_image(&location, platform).await.map_err(Error::from)?;
+                self.node.image_sources.registries().remote_image(&location, platform).await.map_err(Error::from)?;
             reference = named.at_digest(found.manifest.descriptor.digest).to_string();
         }
         let wanted = Some(platform.to_string());
@@ -202,7 +204,7 @@ impl BuildJob {
     /// Resolves a cluster registry image for another platform. All platforms of the image are fetched, which managers
     /// already have.
     async fn cluster_image(&self, name: Reference, platform: &Platform) -> Result<Image> {
-        let sources = self.containers.sources();
+        let sources = &self.node.image_sources;
         let known = match name.digest() {
             Some(digest) => Some(*digest),
             None => sources.resolve_cluster_tag(&self.store, &name).await.map(|known| known.digest),

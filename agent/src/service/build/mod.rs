@@ -64,7 +64,7 @@ pub async fn build(
     let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
     let client = BuildSession::new(inputs, sender.clone());
     let job = Arc::new(BuildJob::new(service.clone(), client, start)?);
-    let store = service.containers().images().clone();
+    let store = service.node().images.clone();
     tokio::spawn(async move {
         let outcome = tokio::select! {
             outcome = builder::run(job, names) => outcome,

@@ -161,7 +161,7 @@ impl Builder {
     pub(super) async fn prepare_mounts(self: &Arc<Builder>, mounts: RunMounts) -> Result<PreparedMounts> {
         let mut mounted = PreparedMounts::default();
         for id in mounts.locked_cache_ids() {
-            mounted.locks.push(self.containers.build_caches().get(id.clone()).lock_owned().await);
+            mounted.locks.push(self.node.build_caches.get(id.clone()).lock_owned().await);
             self.persistent_cache_dir(id, &mut mounted).await?;
         }
         for (mount, target) in mounts.mounts {
@@ -284,7 +284,7 @@ impl Builder {
             return Ok(dir.clone());
         }
         if sharing == Sharing::Private {
-            let Ok(guard) = self.containers.build_caches().get(id.clone()).try_lock_owned() else {
+            let Ok(guard) = self.node.build_caches.get(id.clone()).try_lock_owned() else {
                 let dir = self.scratch.path().join(format!("cache-{}", crate::random::bits128()?));
                 mounted.caches.insert(id, dir.clone());
                 return Ok(dir);

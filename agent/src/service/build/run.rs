@@ -102,7 +102,7 @@ impl Builder {
     async fn devices(&self, run: &Run) -> Result<Vec<DeviceRequest>> {
         let mut device_ids = Vec::new();
         for device in &run.devices {
-            let (name, directories) = (device.name.clone(), self.containers.host().cdi.clone());
+            let (name, directories) = (device.name.clone(), self.node.host.cdi.clone());
             let found =
                 blocking("looking for devices", move || Ok(cdi::resolve_build_devices(&name, &directories))).await?;
             if found.is_empty() {

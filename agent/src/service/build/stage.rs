@@ -233,7 +233,7 @@ impl Builder {
     /// Unpacks a stage's layers and returns their merged view.
     pub(super) async fn root(&self, state: &StageState) -> Result<MergedRoot> {
         let image = image::Store::assemble(&state.config, &state.layers)?;
-        let (store, unpacker) = (self.store.clone(), self.containers.unpacker().clone());
+        let (store, unpacker) = (self.store.clone(), self.node.unpacker.clone());
         let held = self.store.add_temp_image(image.clone());
         let root = blocking("unpacking layers", move || {
             store.prepare(&image, &unpacker)?;

@@ -59,7 +59,7 @@ pub async fn import_image(
         Part::Chunk(chunk) => Some(chunk),
         Part::Header(_) => None,
     });
-    let store = service.containers().images().clone();
+    let store = service.node().images.clone();
     let name = options.name.as_ref().map(ToString::to_string);
     let id = blocking("importing an image", move || Ok(store.import(upload, &options)?)).await?;
     emit_image_event(service, "import", &id.to_string(), name);
@@ -79,7 +79,7 @@ pub async fn load_image(
         Part::Chunk(chunk) => Some(chunk),
         Part::Header(_) => None,
     });
-    let store = service.containers().images().clone();
+    let store = service.node().images.clone();
     let loaded = blocking("loading images", move || Ok(store.load(upload, &platform, now_seconds())?)).await?;
     let name = |image: image::store::LoadedImage| {
         if image.names.is_empty() { vec![image.id.to_string()] } else { image.names }
@@ -93,7 +93,7 @@ pub async fn load_image(
 /// Emits an image event.
 pub fn emit_image_event(service: &NodeService, action: &str, id: &str, name: Option<String>) {
     let name = name.unwrap_or_else(|| id.to_owned());
-    service.containers().events().record(EventType::Image, action, id, &[("name", name)]);
+    service.node().events.record(EventType::Image, action, id, &[("name", name)]);
 }
 
 /// Lists images. There are no intermediate images, so `all` has no effect.
@@ -104,7 +104,7 @@ pub async fn list_images(
     let wanted = request.reference.filter(|text| !text.is_empty());
     let wanted = wanted.map(|text| text.parse::<Reference>()).transpose().map_err(Error::from)?;
     let users = container_counts(service.containers());
-    let store = service.containers().images().clone();
+    let store = service.node().images.clone();
     let mut images = blocking("listing images", move || {
         let is_match = |names: &[String]| {
             wanted.as_ref().is_none_or(|wanted| names.iter().any(|name| matches_reference(name, wanted)))
@@ -126,7 +126,7 @@ fn matches_reference(name: &str, wanted: &Reference) -> bool {
 
 pub async fn inspect_image(service: &NodeService, request: wire::InspectImageRequest) -> Result<wire::Image, Status> {
     let users = container_counts(service.containers());
-    let store = service.containers().images().clone();
+    let store = service.node().images.clone();
     let read = move || {
         let image = store.get(&request.image)?;
         let layer_dirs = store.lower_dirs(&image).iter().map(|dir| dir.display().to_string()).collect();
@@ -143,7 +143,7 @@ pub async fn missing_images(
     service: &NodeService,
     request: wire::MissingImagesRequest,
 ) -> Result<wire::MissingImagesResponse, Status> {
-    let store = service.containers().images().clone();
+    let store = service.node().images.clone();
     let wanted = request.images;
     let absent = blocking("looking for images", move || {
         let is_absent = |text: &String| match text.parse::<Reference>().ok().as_ref().and_then(Reference::digest) {
@@ -154,9 +154,9 @@ pub async fn missing_images(
     })
     .await?;
     let check_missing = |image: String| async move {
-        let store = service.containers().images();
+        let store = &service.node().images;
         let found = match image.parse::<Reference>() {
-            Ok(name) => service.containers().sources().missing_bytes(store, name.with_default_tag()).await,
+            Ok(name) => service.node().image_sources.missing_bytes(store, name.with_default_tag()).await,
             Err(error) => Err(error.into()),
         };
         match found {
@@ -207,13 +207,13 @@ pub async fn remove_image(
     request: wire::RemoveImageRequest,
 ) -> Result<wire::RemoveImageResponse, Status> {
     let wanted = platform(request.platform.as_deref())?;
-    let containers = service.containers().clone();
+    let node = service.node().clone();
     let removals = blocking("removing an image", move || {
-        let store = containers.images();
+        let store = &node.images;
         if let Some(wanted) = wanted {
             store.check_platform(&request.image, &wanted)?;
         }
-        Ok(store.remove(&request.image, request.force, || containers.image_users())?)
+        Ok(store.remove(&request.image, request.force, || node.containers.image_users())?)
     })
     .await?;
     for removal in &removals {
@@ -222,7 +222,7 @@ pub async fn remove_image(
                 emit_image_event(service, "untag", name, Some(name.clone()));
                 // A cluster registry tag is removed on all managers.
                 if let Some(name) = name.parse().ok().filter(is_cluster_image) {
-                    service.containers().sources().remove_cluster_tag(service.containers().images(), &name).await;
+                    service.node().image_sources.remove_cluster_tag(&service.node().images, &name).await;
                 }
             }
             Removal::Deleted(id) => emit_image_event(service, "delete", &id.to_string(), None),

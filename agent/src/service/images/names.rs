@@ -16,19 +16,19 @@ use crate::{Error, Result};
 
 pub async fn tag(service: &ImagesService, request: wire::TagRequest) -> Result<wire::TagResponse, Status> {
     let target = request.target.parse::<Reference>().map_err(Error::from)?.with_default_tag();
-    let (store, name) = (service.containers().images().clone(), target.familiar());
+    let (store, name) = (service.node().images.clone(), target.familiar());
     let tagged = move || {
         store.tag(&request.source, &target, now_seconds())?;
         Ok(store.get(&target.to_string())?.id)
     };
     let id = blocking("tagging an image", tagged).await?;
-    service.containers().events().record(EventType::Image, "tag", id.to_string(), &[("name", name)]);
+    service.node().events.record(EventType::Image, "tag", id.to_string(), &[("name", name)]);
     Ok(wire::TagResponse {})
 }
 
 pub async fn history(service: &ImagesService, request: wire::HistoryRequest) -> Result<wire::HistoryResponse, Status> {
     let wanted = platform(request.platform.as_deref())?;
-    let store = service.containers().images().clone();
+    let store = service.node().images.clone();
     let steps = blocking("reading an image's history", move || {
         if let Some(wanted) = wanted {
             store.check_platform(&request.image, &wanted)?;
@@ -62,11 +62,11 @@ pub async fn prune(service: &ImagesService, request: wire::PruneRequest) -> Resu
         }
     }
     let rules = PruneOptions { all, filters };
-    let containers = service.containers().clone();
+    let node = service.node().clone();
     let pruned =
-        blocking("pruning images", move || Ok(containers.images().prune(&rules, || containers.image_users())?)).await?;
+        blocking("pruning images", move || Ok(node.images.prune(&rules, || node.containers.image_users())?)).await?;
     let mut reply = wire::PruneResponse { reclaimed: pruned.reclaimed, ..wire::PruneResponse::default() };
-    let events = service.containers().events();
+    let events = &service.node().events;
     for removal in pruned.removals {
         match removal {
             Removal::Untagged(name) => {

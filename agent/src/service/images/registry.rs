@@ -46,13 +46,13 @@ pub async fn pull(
             ));
         }
         return Ok(stream_progress(on_success, |reporter| async move {
-            let containers = service.containers();
-            containers.sources().pull_from_cluster(containers.images(), containers.unpacker(), request, &reporter).await
+            let node = service.node();
+            node.image_sources.pull_from_cluster(&node.images, &node.unpacker, request, &reporter).await
         }));
     }
     Ok(stream_progress(on_success, |reporter| async move {
-        let store = service.containers().images();
-        service.registries().pull(store, service.containers().unpacker(), request, &reporter).await
+        let store = &service.node().images;
+        service.registries().pull(store, &service.node().unpacker, request, &reporter).await
     }))
 }
 
@@ -78,12 +78,12 @@ pub async fn push(
             ));
         }
         return Ok(stream_progress(on_success, |reporter| async move {
-            let containers = service.containers();
-            containers.sources().push_to_cluster(containers.images(), request, &reporter).await
+            let node = service.node();
+            node.image_sources.push_to_cluster(&node.images, request, &reporter).await
         }));
     }
     Ok(stream_progress(on_success, |reporter| async move {
-        service.registries().push(service.containers().images(), request, &reporter).await
+        service.registries().push(&service.node().images, request, &reporter).await
     }))
 }
 
@@ -111,7 +111,7 @@ pub async fn get_registries(
 
 /// Lists the image pulls that this node's tasks are waiting for.
 pub async fn list_pulls(service: &ImagesService, _: wire::ListPullsRequest) -> Result<wire::ListPullsResponse, Status> {
-    let pulls = service.containers().sources().pulls().list().into_iter().map(|pull| {
+    let pulls = service.node().image_sources.pulls().list().into_iter().map(|pull| {
         let (current, total) = pull.bytes();
         wire::ImagePull { image: pull.image, current, total, from: pull.from, retry_reason: pull.retry_reason }
     });
@@ -129,9 +129,9 @@ pub async fn resolve(service: &ImagesService, request: wire::ResolveRequest) -> 
         _ if cluster => resolve_for_cluster(service, reference.with_default_tag(), credentials.as_ref()).await?,
         _ => service.registries().resolve(&reference, credentials.as_ref()).await.map_err(Error::from)?,
     };
-    let store = service.containers().images().clone();
+    let store = service.node().images.clone();
     let remote = match current.filter(|current| cluster && *current != found.digest) {
-        Some(current) => service.containers().sources().resolve_on_peers(&name.at_digest(current)).await,
+        Some(current) => service.node().image_sources.resolve_on_peers(&name.at_digest(current)).await,
         None => None,
     };
     let lookup = blocking("inspecting an image", move || {
@@ -156,15 +156,15 @@ async fn resolve_for_cluster(
     name: Reference,
     credentials: Option<&Credentials>,
 ) -> Result<Resolved, Status> {
-    let (store, wanted) = (service.containers().images().clone(), name.clone());
+    let (store, wanted) = (service.node().images.clone(), name.clone());
     if is_cluster_image(&name) {
-        let known = service.containers().sources().resolve_cluster_tag(&store, &name).await;
+        let known = service.node().image_sources.resolve_cluster_tag(&store, &name).await;
         let missing = || Status::not_found(format!("no manager has the image {}: push it there", name.familiar()));
         return Ok(known.ok_or_else(missing)?.digest.into());
     }
     let mut known = blocking("looking up an image", move || Ok(store.resolve_tag(&wanted))).await?;
     if known.is_none_or(|known| known.pulled) {
-        let remote = service.containers().sources().resolve_on_managers(&name).await;
+        let remote = service.node().image_sources.resolve_on_managers(&name).await;
         known = remote.filter(|other| known.is_none() || !other.pulled).or(known);
     }
     if let Some(known) = known.filter(|known| !known.pulled) {
@@ -200,9 +200,9 @@ fn event_callback(
     reference: &Reference,
     all_tags: bool,
 ) -> impl FnOnce() + Send + use<> {
-    let containers = service.containers().clone();
+    let node = service.node().clone();
     let name = if all_tags { reference.clone() } else { reference.clone().with_default_tag() };
-    move || containers.events().record_image_transfer(action, &name)
+    move || node.events.record_image_transfer(action, &name)
 }
 
 /// Runs `work` and streams its progress to the client. Calls `on_success` if it succeeds, and cancels it if the client

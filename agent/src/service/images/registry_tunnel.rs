@@ -19,12 +19,12 @@ pub async fn registry_tunnel(
 ) -> Result<ResponseStream<TunnelData>, Status> {
     let (outgoing, chunks) = mpsc::channel(QUEUED_CHUNKS);
     let (stream, pump) = tunnel::tunnel(incoming, outgoing, Ok);
-    let (copies, containers) = (Arc::clone(service.copies()), service.containers().clone());
+    let (copies, node) = (Arc::clone(service.copies()), service.node().clone());
     // Spawn a separate task, so that blob data already received is still written if the client disconnects.
     tokio::spawn(pump);
     tokio::spawn(async move {
         let on_tagged = |name: &Reference, id: &Digest| {
-            containers.events().record(EventType::Image, "load", id.to_string(), &[("name", name.familiar())]);
+            node.events.record(EventType::Image, "load", id.to_string(), &[("name", name.familiar())]);
         };
         copies.serve(stream, now_seconds, on_tagged).await;
     });

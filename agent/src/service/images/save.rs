@@ -25,13 +25,13 @@ pub async fn save(
         return Err(Status::invalid_argument("specify at least one image to save"));
     }
     let platform = platform(request.platform.as_deref())?;
-    let containers = service.containers().clone();
+    let node = service.node().clone();
     let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
     tokio::task::spawn_blocking(move || {
         let writer = io::BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(sender.clone()));
-        match containers.images().save(&request.images, platform.as_ref(), writer) {
+        match node.images.save(&request.images, platform.as_ref(), writer) {
             Ok(saved) => saved.iter().map(ToString::to_string).for_each(|id| {
-                containers.events().record(EventType::Image, "save", &id, &[("name", id.clone())]);
+                node.events.record(EventType::Image, "save", &id, &[("name", id.clone())]);
             }),
             // Ignore a send failure, since it means that the client has disconnected.
             Err(error) => drop(sender.blocking_send(Err(Error::from(error).into()))),

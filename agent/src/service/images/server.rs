@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::super::build;
 use super::{names, registry, registry_tunnel, save};
-use crate::containers::ContainerManager;
+use crate::node::Node;
 
 /// A server-streaming response. The channel is bounded, so a slow client applies backpressure.
 pub type ResponseStream<T> = ReceiverStream<Result<T, Status>>;
@@ -20,15 +20,15 @@ pub type ResponseStream<T> = ReceiverStream<Result<T, Status>>;
 /// The implementation of the `orca.image.v1.Images` gRPC service.
 #[derive(Clone)]
 pub struct ImagesService {
-    containers: ContainerManager,
+    node: Arc<Node>,
     copies: Arc<LocalServer>,
 }
 
 impl ImagesService {
-    /// Creates the service for the image store that `containers` uses.
-    pub fn new(containers: ContainerManager) -> Self {
-        let copies = Arc::new(LocalServer::new(Arc::clone(containers.images())));
-        Self { containers, copies }
+    /// Creates the service for the image store of `node`.
+    pub fn new(node: Arc<Node>) -> Self {
+        let copies = Arc::new(LocalServer::new(Arc::clone(&node.images)));
+        Self { node, copies }
     }
 
     /// Wraps the service in a tonic server with the same message size limit as clients use.
@@ -36,9 +36,9 @@ impl ImagesService {
         ImagesServer::new(self).max_decoding_message_size(api::client::MESSAGE_MAX)
     }
 
-    /// Returns the node's container manager.
-    pub fn containers(&self) -> &ContainerManager {
-        &self.containers
+    /// Returns the components of the node that this service runs on.
+    pub fn node(&self) -> &Arc<Node> {
+        &self.node
     }
 
     pub(super) fn copies(&self) -> &Arc<LocalServer> {
@@ -46,7 +46,7 @@ impl ImagesService {
     }
 
     pub(super) fn registries(&self) -> &Registries {
-        self.containers.sources().registries()
+        self.node.image_sources.registries()
     }
 }
 

@@ -1,0 +1,39 @@
+//! The components of a running node.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use image::{Store, Unpacker};
+use model::LogConfig;
+
+use crate::bundle::HostInfo;
+use crate::containers::ContainerManager;
+use crate::events::Events;
+use crate::images::ImageSources;
+use crate::keyed_lock::KeyedLocks;
+use crate::mounts::Volumes;
+use crate::network::NetworkController;
+
+/// The components and settings that request handlers work with. [`Agent::start`](crate::Agent::start) assembles them.
+pub struct Node {
+    pub containers: ContainerManager,
+    pub images: Arc<Store>,
+    /// The registries and peer nodes from which missing images are pulled.
+    pub image_sources: Arc<ImageSources>,
+    /// The unpacker for image layers.
+    pub unpacker: Unpacker,
+    pub networks: Arc<NetworkController>,
+    /// The node's volumes. Create and remove volumes through `containers`, which persists the change.
+    pub volumes: Arc<Volumes>,
+    /// The user-visible event log (`orca events`).
+    pub events: Arc<Events>,
+    /// The host's features, as detected at startup.
+    pub host: Arc<HostInfo>,
+    /// The log configuration for containers that do not specify a log driver.
+    pub default_log: LogConfig,
+    /// The paths of additional OCI runtimes, keyed by name.
+    pub runtimes: BTreeMap<String, PathBuf>,
+    /// Locks for the build cache directories, which persist across builds.
+    pub build_caches: KeyedLocks<String, tokio::sync::Mutex<()>>,
+}
