@@ -97,8 +97,8 @@ pub enum Error {
     VolumeInUse { name: String, containers: Vec<String> },
     #[error("volume {name}: {reason}")]
     Volume { name: String, reason: String },
-    #[error("cannot resolve the volume's file server {host}: {reason}")]
-    FileServer { host: String, reason: String },
+    #[error("cannot resolve the volume's file server {host}: {source}")]
+    FileServer { host: String, source: crate::resolver::ResolveError },
     #[error("bind source path does not exist: {}", path.display())]
     BindSource { path: PathBuf },
     #[error("{kind} {name} is not available on this node: no manager has sent it")]

@@ -35,7 +35,7 @@ pub fn address(options: &SyslogOptions) -> Result<SyslogAddress> {
 }
 
 fn ip(host: &str) -> Result<IpAddr> {
-    crate::resolver::resolve_host(host).map_err(|reason| invalid_option("syslog-address", host, reason))
+    crate::resolver::resolve_host(host).map_err(|error| invalid_option("syslog-address", host, error.to_string()))
 }
 
 fn invalid_option(option: &str, value: &str, reason: String) -> Error {

@@ -345,7 +345,7 @@ fn mount_on(point: &Path, system: &FileSystem) -> Result<()> {
         None => data.clone(),
         Some(host) => {
             let address = crate::resolver::resolve_host(host);
-            let address = address.map_err(|reason| Error::FileServer { host: host.into(), reason })?;
+            let address = address.map_err(|source| Error::FileServer { host: host.into(), source })?;
             system.data_with(address)
         }
     };

@@ -9,6 +9,41 @@ const MAX_ENTRIES: usize = 4096;
 /// The annotation that groups devices under one class name for `RUN --device`.
 const CLASS_ANNOTATION: &str = "org.mobyproject.buildkit.device.class";
 
+/// The reason why a CDI file could not be loaded.
+#[derive(Debug, thiserror::Error)]
+pub enum ParseError {
+    /// The file is not valid JSON, or its JSON or YAML content does not match the CDI schema.
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    Yaml(#[from] yaml::YamlError),
+    #[error("unsupported cdiVersion {0:?}: expected 0.3 to 1.1")]
+    Version(String),
+    #[error("too many devices: found {0}, the maximum is {MAX_ENTRIES}")]
+    TooManyDevices(usize),
+}
+
+/// The reason why the edits in a CDI file cannot be applied to a container.
+#[derive(Debug, thiserror::Error)]
+pub enum EditError {
+    #[error("the CDI fields netDevices and intelRdt are not supported")]
+    UnsupportedField,
+    #[error("invalid environment variable {0:?}: expected NAME=VALUE")]
+    Variable(String),
+    #[error("mount type {0:?} is not supported: only bind mounts are allowed")]
+    MountType(Option<String>),
+    #[error("cannot mount {host_path} on {container_path}: both paths must be absolute")]
+    RelativeMount { host_path: String, container_path: String },
+    #[error("invalid device node {path} with permissions {permissions:?}: expected a path in /dev and any of r, w, m")]
+    DeviceNode { path: String, permissions: String },
+    #[error("poststop hooks are not supported, because a container may exit while the daemon is not running")]
+    PoststopHook,
+    #[error("hook {0} must have an absolute path and a positive timeout")]
+    Hook(String),
+    #[error("the container would have more than {MAX_ENTRIES} CDI edits of one kind")]
+    TooManyEdits,
+}
+
 /// A CDI specification file. Unknown fields are rejected, because a device would not work with only some of its edits.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -141,19 +176,19 @@ impl Document {
     /// Parses a CDI file as JSON if `path` ends in `.json`, and as YAML otherwise.
     ///
     /// # Errors
-    /// Returns a message if the file is malformed, has an unsupported version, or has too many devices.
-    pub fn parse(path: &str, text: &str) -> Result<Self, String> {
+    /// Fails if the file is malformed, has an unsupported version, or has too many devices.
+    pub fn parse(path: &str, text: &str) -> Result<Self, ParseError> {
         let value = match path.ends_with(".json") {
-            true => serde_json::from_str(text).map_err(|error| error.to_string())?,
+            true => serde_json::from_str(text)?,
             false => yaml::parse(text)?,
         };
-        let document: Self = serde_json::from_value(value).map_err(|error| error.to_string())?;
+        let document: Self = serde_json::from_value(value)?;
         match document.cdi_version.split_once('.') {
             Some(("0" | "1", _)) => {}
-            _ => return Err(format!("unsupported cdiVersion {:?}: expected 0.3 to 1.1", document.cdi_version)),
+            _ => return Err(ParseError::Version(document.cdi_version)),
         }
         if document.devices.len() > MAX_ENTRIES {
-            return Err(format!("too many devices: found {}, the maximum is {MAX_ENTRIES}", document.devices.len()));
+            return Err(ParseError::TooManyDevices(document.devices.len()));
         }
         Ok(document)
     }
@@ -161,42 +196,36 @@ impl Document {
 
 impl ContainerEdits {
     /// Validates these edits and appends them to `to`.
-    pub(super) fn apply(&self, to: &mut Edits) -> Result<(), String> {
+    pub(super) fn apply(&self, to: &mut Edits) -> Result<(), EditError> {
         if !self.net_devices.is_empty() || self.intel_rdt.is_some() {
-            return Err("the CDI fields netDevices and intelRdt are not supported".into());
+            return Err(EditError::UnsupportedField);
         }
         if let Some(bad) = self.env.iter().find(|entry| !entry.contains('=') || entry.contains('\0')) {
-            return Err(format!("invalid environment variable {bad:?}: expected NAME=VALUE"));
+            return Err(EditError::Variable(bad.clone()));
         }
         for mount in &self.mounts {
             if !matches!(mount.kind.as_deref(), None | Some("" | "bind" | "none")) {
-                return Err(format!("mount type {:?} is not supported: only bind mounts are allowed", mount.kind));
+                return Err(EditError::MountType(mount.kind.clone()));
             }
             if !mount.host_path.starts_with('/') || !mount.container_path.starts_with('/') {
-                return Err(format!(
-                    "cannot mount {} on {}: both paths must be absolute",
-                    mount.host_path, mount.container_path
-                ));
+                return Err(EditError::RelativeMount {
+                    host_path: mount.host_path.clone(),
+                    container_path: mount.container_path.clone(),
+                });
             }
         }
         for node in &self.device_nodes {
             let permissions = node.permissions.as_deref().unwrap_or_default();
             if !node.path.starts_with("/dev/") || !permissions.bytes().all(|byte| b"rwm".contains(&byte)) {
-                return Err(format!(
-                    "invalid device node {} with permissions {permissions:?}: expected a path in /dev and any of r, w, m",
-                    node.path
-                ));
+                return Err(EditError::DeviceNode { path: node.path.clone(), permissions: permissions.to_owned() });
             }
         }
         for hook in &self.hooks {
             if hook.kind == HookKind::Poststop {
-                return Err(
-                    "poststop hooks are not supported, because a container may exit while the daemon is not running"
-                        .into(),
-                );
+                return Err(EditError::PoststopHook);
             }
             if !hook.path.starts_with('/') || hook.timeout.is_some_and(|timeout| timeout <= 0) {
-                return Err(format!("hook {} must have an absolute path and a positive timeout", hook.path));
+                return Err(EditError::Hook(hook.path.clone()));
             }
         }
         to.env.extend(self.env.iter().cloned());
@@ -209,7 +238,7 @@ impl ContainerEdits {
             .iter()
             .any(|length| *length > MAX_ENTRIES)
         {
-            true => Err(format!("the container would have more than {MAX_ENTRIES} CDI edits of one kind")),
+            true => Err(EditError::TooManyEdits),
             false => Ok(()),
         }
     }

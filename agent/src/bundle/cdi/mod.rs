@@ -85,12 +85,12 @@ impl Registry {
                     document
                         .container_edits
                         .apply(&mut edits)
-                        .map_err(|reason| invalid_spec("device", &name, reason))?;
+                        .map_err(|error| invalid_spec("device", &name, error.to_string()))?;
                 }
                 document.devices[device]
                     .container_edits
                     .apply(&mut edits)
-                    .map_err(|reason| invalid_spec("device", &name, reason))?;
+                    .map_err(|error| invalid_spec("device", &name, error.to_string()))?;
             }
         }
         Ok(edits)

@@ -1,11 +1,24 @@
 //! Converts the YAML subset that vendor tools generate to JSON: a single document without anchors or tags.
 
-use saphyr_parser::{Event, Parser, ScalarStyle};
+use saphyr_parser::{Event, Parser, ScalarStyle, ScanError};
 use serde_json::{Map, Value};
 
 /// Limits on nesting depth and node count. Both are far above any real CDI specification.
 const MAX_DEPTH: usize = 32;
 const MAX_NODES: usize = 200_000;
+
+/// The reason why a YAML file was rejected. Line numbers start at 1.
+#[derive(Debug, thiserror::Error)]
+pub enum YamlError {
+    #[error("not valid YAML: {}", .0.info())]
+    Syntax(#[from] ScanError),
+    #[error("line {line}: duplicate key {key:?}")]
+    DuplicateKey { line: usize, key: String },
+    #[error("line {line}: {reason}")]
+    Unsupported { line: usize, reason: &'static str },
+    #[error("the file is empty")]
+    Empty,
+}
 
 /// A sequence or mapping that is still being parsed.
 enum Frame {
@@ -14,13 +27,14 @@ enum Frame {
 }
 
 /// Parses the first YAML document in `text`.
-pub fn parse(text: &str) -> Result<Value, String> {
+pub fn parse(text: &str) -> Result<Value, YamlError> {
     let mut parser = Parser::new_from_str(text);
     let mut stack: Vec<Frame> = Vec::new();
     let mut nodes = 0;
     while let Some(event) = parser.next_event() {
-        let (event, span) = event.map_err(|error| format!("not valid YAML: {}", error.info()))?;
-        let at = |reason: &str| format!("line {}: {reason}", span.start.line());
+        let (event, span) = event?;
+        let line = span.start.line();
+        let at = |reason| YamlError::Unsupported { line, reason };
         nodes += 1;
         if nodes > MAX_NODES || stack.len() > MAX_DEPTH {
             return Err(at("the file is too large or too deeply nested"));
@@ -29,7 +43,7 @@ pub fn parse(text: &str) -> Result<Value, String> {
             Event::Scalar(text, style, 0, None) => match stack.last_mut() {
                 Some(Frame::Map(map, key @ None)) => {
                     if map.contains_key(text.as_ref()) {
-                        return Err(at(&format!("duplicate key {text:?}")));
+                        return Err(YamlError::DuplicateKey { line, key: text.into_owned() });
                     }
                     *key = Some(text.into_owned());
                     continue;
@@ -68,7 +82,7 @@ pub fn parse(text: &str) -> Result<Value, String> {
             },
         }
     }
-    Err("the file is empty".into())
+    Err(YamlError::Empty)
 }
 
 /// Parses an unquoted scalar using the YAML 1.2 core schema. As in Go's YAML library, a leading zero marks an octal
