@@ -1,5 +1,7 @@
 //! The agent's error type. Each message is written for the user who has to act on it.
 
+pub(crate) mod shim_client;
+
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -154,7 +156,7 @@ pub enum Error {
     #[error("{0}")]
     ShimRefused(String),
     #[error(transparent)]
-    ShimClient(#[from] crate::shim_client::ShimClientError),
+    ShimClient(#[from] shim_client::ShimClientError),
     #[error(
         "cannot read the logs of container {name}: its log driver stores no files on the node; create it with the driver json-file to read its logs"
     )]
@@ -212,7 +214,7 @@ impl Error {
             | Self::BeingReset
             | Self::TaskEnded { .. }
             | Self::NoLog { .. }
-            | Self::ShimClient(crate::shim_client::ShimClientError::NotRunning { .. })
+            | Self::ShimClient(shim_client::ShimClientError::NotRunning { .. })
             | Self::NetworkExists(_)
             | Self::NetworkInUse { .. }
             | Self::AlreadyConnected { .. }

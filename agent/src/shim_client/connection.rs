@@ -11,7 +11,7 @@ use rustix::fs::{Mode, OFlags};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::net::UnixStream;
 
-use super::error::{Result, ShimClientError};
+use super::{Result, ShimClientError};
 use crate::exec_fastpath::{self, PipeEnds};
 
 /// Maximum number of stdin bytes sent in one frame.

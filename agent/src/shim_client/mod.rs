@@ -5,7 +5,6 @@
 //! backpressure to the container process.
 
 mod connection;
-mod error;
 mod session;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -16,8 +15,8 @@ use std::time::Duration;
 
 use model::shim::{ExitRecord, Reply, Request, State, Stats, TerminalSize};
 
+pub use crate::error::shim_client::{Result, ShimClientError};
 use connection::{Reader, connect};
-pub use error::{Result, ShimClientError};
 pub use session::{Event, Session, SessionInput, SessionOutput, attach, exec, exec_with};
 
 /// Timeout for requests that a shim handles immediately, with a margin for a busy machine.
