@@ -8,6 +8,7 @@ use tokio::sync::OwnedMutexGuard;
 
 use super::ContainerManager;
 use crate::archive::{ArchiveRequest, FileOperation, HelperProcess, Output, RootfsSource};
+use crate::offload::blocking;
 use crate::record::ContainerRecord;
 use crate::{Error, Result, shim_client};
 
@@ -125,7 +126,7 @@ impl ContainerManager {
     /// Unpauses a container that the previous daemon paused temporarily and did not unpause. Returns whether it did so.
     pub(super) async fn undo_temporary_pause(&self, id: ContainerId) -> bool {
         let bundle = self.bundle(id);
-        if !bundle.join(MARKER).exists() {
+        if !tokio::fs::try_exists(bundle.join(MARKER)).await.unwrap_or(false) {
             return false;
         }
         let thawed = PauseGuard { bundle, armed: true }.release().await;
@@ -147,14 +148,19 @@ struct PauseGuard {
 
 impl PauseGuard {
     async fn freeze(bundle: PathBuf) -> Result<Self> {
-        let marker = bundle.join(MARKER);
-        std::fs::write(&marker, "").map_err(Error::io("write", &marker))?;
-        let mut thaw = Self { bundle, armed: true };
+        // Create the guard on the thread that writes the marker, so that the marker is removed even if this future is
+        // cancelled during the write.
+        let mark = move || {
+            let marker = bundle.join(MARKER);
+            std::fs::write(&marker, "").map_err(Error::io("write", &marker))?;
+            Ok(Self { bundle, armed: true })
+        };
+        let mut thaw = blocking("pausing a container", mark).await?;
         let frozen = shim_client::pause(&thaw.bundle).await;
         // The container was not paused, or a user has just paused it. A user's pause must not be undone.
         if let Err(shim_client::ShimClientError::Refused(_)) = &frozen {
             thaw.armed = false;
-            let _ = std::fs::remove_file(&marker);
+            let _ = tokio::fs::remove_file(thaw.bundle.join(MARKER)).await;
         }
         frozen?;
         Ok(thaw)
@@ -173,7 +179,7 @@ impl PauseGuard {
             Err(shim_client::ShimClientError::NotRunning { .. } | shim_client::ShimClientError::Refused(_)) => Ok(()),
             done => done.map_err(Error::from),
         };
-        let _ = std::fs::remove_file(bundle.join(MARKER));
+        let _ = tokio::fs::remove_file(bundle.join(MARKER)).await;
         thawed
     }
 }
@@ -191,7 +197,11 @@ impl Drop for PauseGuard {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use futures::FutureExt;
     use model::shim::{ErrorClass, Reply, Request};
+    use rustix::fs::{CWD, FileType, Mode};
 
     use super::*;
     use crate::shim_client::tests::{failure, request, send_reply, shim};
@@ -205,6 +215,28 @@ mod tests {
             _ = thaw.release() => panic!("the unpause finished without a response from the shim"),
             first = shim.accept() => first,
         };
+        assert!(matches!(request(&mut shim.accept().await).await, Request::Resume));
+    }
+
+    #[tokio::test]
+    async fn stalled_marker_write_does_not_block_the_runtime() {
+        let shim = shim();
+        let marker = shim.bundle.join(MARKER);
+        // Opening a FIFO for writing blocks until it has a reader, like a write to a stalled disk.
+        rustix::fs::mknodat(CWD, &marker, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0).unwrap();
+        let (progress, progressed) = std::sync::mpsc::channel();
+        let reader = std::thread::spawn(move || {
+            let is_responsive = progressed.recv_timeout(Duration::from_secs(30)).is_ok();
+            std::fs::read(marker).unwrap();
+            is_responsive
+        });
+        let mut freeze = Box::pin(PauseGuard::freeze(shim.bundle.clone()));
+        assert!(freeze.as_mut().now_or_never().is_none());
+        // Cancel the pause while the write is stalled, then let the write finish.
+        drop(freeze);
+        let _ = progress.send(());
+        assert!(reader.join().unwrap(), "the write blocked the runtime's thread");
+        // The guard still cleans up after the cancelled pause.
         assert!(matches!(request(&mut shim.accept().await).await, Request::Resume));
     }
 

@@ -38,7 +38,7 @@ impl Executor {
     /// Determines a container's state from its shim, or from the files that the shim left behind.
     pub async fn recover(&self, id: ContainerId) -> Recovered {
         let bundle = self.paths.bundle(id);
-        let spec = std::fs::read(bundle.join(SPEC_FILE)).ok();
+        let spec = tokio::fs::read(bundle.join(SPEC_FILE)).await.ok();
         let spec = spec.and_then(|bytes| serde_json::from_slice::<ShimSpec>(&bytes).ok());
         let Some(ShimSpec { run_generation: generation, .. }) = spec else { return Recovered::NeverStarted };
         match shim_client::state(&bundle).await {
@@ -70,7 +70,7 @@ impl Executor {
     async fn recover_exited(&self, id: ContainerId, generation: u64) -> Recovered {
         let bundle = self.paths.bundle(id);
         if self.wait_for_shim_exit(id).await.is_ok()
-            && let Ok(bytes) = std::fs::read(bundle.join(ERROR_FILE))
+            && let Ok(bytes) = tokio::fs::read(bundle.join(ERROR_FILE)).await
             && serde_json::from_slice::<Failure>(&bytes).is_ok_and(|failure| failure.run_generation == generation)
         {
             return Recovered::Failed { generation };

@@ -134,7 +134,7 @@ impl Executor {
         let bundle = self.paths.bundle(id);
         let state = self.paths.shim_state(id);
         if let Some(parent) = state.parent() {
-            std::fs::create_dir_all(parent).map_err(Error::io("create", parent))?;
+            tokio::fs::create_dir_all(parent).await.map_err(Error::io("create", parent))?;
         }
         let mut child =
             Command::from(self.programs.shim(&bundle)).spawn().map_err(Error::io("run the shim in", &bundle))?;
@@ -184,8 +184,8 @@ impl Executor {
         }
         // A shim that is killed after writing its exit record can leave resources behind. It removes its state
         // directory last, so that directory shows whether it finished.
-        let is_clean = !self.paths.shim_state(id).exists();
-        if let Some(record) = self.exit_record(id, generation).filter(|_| is_clean) {
+        let is_clean = !tokio::fs::try_exists(self.paths.shim_state(id)).await.unwrap_or(false);
+        if let Some(record) = self.exit_record(id, generation).await.filter(|_| is_clean) {
             return to_exit(&record);
         }
         match self.clean_up(id).await {
@@ -194,14 +194,14 @@ impl Executor {
                 tracing::error!(container = %id.short(), %error, "failed to clean up the container of a dead shim")
             }
         }
-        match self.exit_record(id, generation) {
+        match self.exit_record(id, generation).await {
             Some(record) => to_exit(&record),
             None => Exit { code: 255, oom_killed: false, started_at: clock::wall(), finished_at: clock::wall() },
         }
     }
 
-    fn exit_record(&self, id: ContainerId, generation: u64) -> Option<ExitRecord> {
-        let bytes = std::fs::read(self.paths.bundle(id).join(EXIT_FILE)).ok()?;
+    async fn exit_record(&self, id: ContainerId, generation: u64) -> Option<ExitRecord> {
+        let bytes = tokio::fs::read(self.paths.bundle(id).join(EXIT_FILE)).await.ok()?;
         let record: ExitRecord = serde_json::from_slice(&bytes).ok()?;
         (record.run_generation == generation).then_some(record)
     }

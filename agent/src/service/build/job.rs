@@ -112,7 +112,7 @@ impl BuildJob {
         let cell = lock(&self.contexts).entry(origin.clone()).or_default().clone();
         let loaded = cell.get_or_try_init(|| async {
             let spool = self.scratch.path().join(format!("context-{}", crate::random::bits128()?));
-            std::fs::create_dir_all(&spool).map_err(Error::io("create", &spool))?;
+            tokio::fs::create_dir_all(&spool).await.map_err(Error::io("create", &spool))?;
             let mut context = Context::new(spool);
             let title = match (origin.remote, origin.name.as_str()) {
                 (true, source) => format!("[internal] fetch {}", redact_url(source)),
