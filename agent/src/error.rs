@@ -1,5 +1,7 @@
 //! The agent's error type. Each message is written for the user who has to act on it.
 
+pub(crate) mod shim_client;
+
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -97,8 +99,8 @@ pub enum Error {
     VolumeInUse { name: String, containers: Vec<String> },
     #[error("volume {name}: {reason}")]
     Volume { name: String, reason: String },
-    #[error("cannot resolve the volume's file server {host}: {reason}")]
-    FileServer { host: String, reason: String },
+    #[error("cannot resolve the volume's file server {host}: {source}")]
+    FileServer { host: String, source: crate::resolver::ResolveError },
     #[error("bind source path does not exist: {}", path.display())]
     BindSource { path: PathBuf },
     #[error("{kind} {name} is not available on this node: no manager has sent it")]
@@ -154,7 +156,7 @@ pub enum Error {
     #[error("{0}")]
     ShimRefused(String),
     #[error(transparent)]
-    ShimClient(#[from] crate::shim_client::ShimClientError),
+    ShimClient(#[from] shim_client::ShimClientError),
     #[error(
         "cannot read the logs of container {name}: its log driver stores no files on the node; create it with the driver json-file to read its logs"
     )]
@@ -218,7 +220,7 @@ impl Error {
             | Self::BeingReset
             | Self::TaskEnded { .. }
             | Self::NoLog { .. }
-            | Self::ShimClient(crate::shim_client::ShimClientError::NotRunning { .. })
+            | Self::ShimClient(shim_client::ShimClientError::NotRunning { .. })
             | Self::NetworkExists(_)
             | Self::NetworkInUse { .. }
             | Self::AlreadyConnected { .. }

@@ -1,13 +1,10 @@
 //! Lists and prunes the build cache.
 
-use agent::clock;
-use agent::service::parse_until;
+use agent::Node;
+use agent::offload::blocking;
 use api::image as wire;
 use image::store::CacheEntry;
 use tonic::Status;
-
-use crate::blocking::blocking;
-use crate::node::Node;
 
 fn entry(entry: &CacheEntry) -> wire::BuildCacheEntry {
     wire::BuildCacheEntry {
@@ -24,7 +21,7 @@ pub async fn list_build_cache(
     node: &Node,
     _request: wire::ListBuildCacheRequest,
 ) -> Result<wire::ListBuildCacheResponse, Status> {
-    let store = node.store.clone();
+    let store = node.images.clone();
     let entries = blocking("listing the build cache", move || Ok(store.cache_entries()?)).await?;
     Ok(wire::ListBuildCacheResponse { entries: entries.iter().map(entry).collect() })
 }
@@ -49,7 +46,7 @@ pub async fn prune_build_cache(
             }
         });
     }
-    let store = node.store.clone();
+    let store = node.images.clone();
     let pruned = blocking("pruning the build cache", move || {
         let kept = request.keep.map(|keep| store.recent_cache(keep)).transpose()?.unwrap_or_default();
         Ok(store.prune_cache(|entry| !kept.contains(&entry.key) && rules.iter().all(|rule| rule.matches(entry)))?)

@@ -10,13 +10,11 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-mod blocking;
 mod cache;
 pub mod dockerfile;
 #[cfg(test)]
 mod fuzz_tests;
 pub mod layer;
-mod node;
 mod service;
 mod solve;
 

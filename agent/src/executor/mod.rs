@@ -31,13 +31,14 @@ use model::{ContainerId, ContainerSpec, NetworkMode};
 
 use crate::bundle::HostInfo;
 use crate::cgroup::Cgroup;
-use crate::containers::ContainerRecord;
 use crate::health::{Check, Probe, truncate_output};
+use crate::images::ImageSources;
 use crate::keyed_lock::KeyedLocks;
 use crate::mounts::Volumes;
 use crate::network::NetworkController;
+use crate::offload::{blocking, on_dedicated_thread};
 use crate::paths::Paths;
-use crate::peer_images::ImageSources;
+use crate::record::ContainerRecord;
 use crate::shim_client::{self, ShimClientError};
 use crate::{Error, Reexec, Result, clock};
 
@@ -46,12 +47,12 @@ pub use cdi::resolve_build_devices;
 pub use host::{describe, host};
 pub use recover::Recovered;
 pub use shim::{StartFailure, StartedRun};
-pub use userns::{load_id_map, staging_dir};
+pub use userns::{UsernsConfig, load_id_map, staging_dir};
 
 /// Performs the I/O for container actions: prepares, starts, signals and removes containers.
 pub struct Executor {
     paths: Paths,
-    host: HostInfo,
+    host: Arc<HostInfo>,
     images: Arc<image::Store>,
     unpacker: Unpacker,
     volumes: Arc<Volumes>,
@@ -85,7 +86,7 @@ pub struct Logging {
 pub struct ExecutorDeps {
     /// The node's directories.
     pub paths: Paths,
-    pub host: HostInfo,
+    pub host: Arc<HostInfo>,
     pub images: Arc<image::Store>,
     /// The unpacker for image layers.
     pub unpacker: Unpacker,
@@ -102,33 +103,6 @@ pub struct ExecutorDeps {
     pub contents: tokio::sync::watch::Receiver<Arc<model::Assignments>>,
     /// The registries and peer nodes from which missing images are pulled.
     pub sources: Arc<ImageSources>,
-}
-
-/// Runs blocking work on Tokio's blocking thread pool. `what` describes the work in error messages.
-pub(crate) async fn blocking<T: Send + 'static>(
-    what: &'static str,
-    work: impl FnOnce() -> Result<T> + Send + 'static,
-) -> Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(|_| Error::Thread(what))?
-}
-
-/// Runs work that may block forever on a dedicated thread. Unlike with [`blocking`], an unresponsive file server cannot
-/// exhaust the shared thread pool.
-pub(crate) async fn on_dedicated_thread<T: Send + 'static>(
-    what: &'static str,
-    work: impl FnOnce() -> Result<T> + Send + 'static,
-) -> Result<T> {
-    let (sender, receiver) = tokio::sync::oneshot::channel();
-    // Some of the work resolves DNS names, which needs the Tokio runtime.
-    let runtime = tokio::runtime::Handle::current();
-    let work = move || {
-        let _entered = runtime.enter();
-        // The receiver is dropped if the daemon is shutting down.
-        drop(sender.send(work()));
-    };
-    let thread = std::thread::Builder::new().name("mounts".into()).spawn(work);
-    thread.map_err(|_| Error::Thread(what))?;
-    receiver.await.map_err(|_| Error::Thread(what))?
 }
 
 impl Executor {
@@ -162,16 +136,6 @@ impl Executor {
         &self.paths
     }
 
-    /// Returns the node's image store.
-    pub fn images(&self) -> &Arc<image::Store> {
-        &self.images
-    }
-
-    /// Returns the unpacker for image layers.
-    pub fn unpacker(&self) -> &Unpacker {
-        &self.unpacker
-    }
-
     /// Returns the node's volumes.
     pub fn volumes(&self) -> &Volumes {
         &self.volumes
@@ -191,11 +155,6 @@ impl Executor {
     /// Returns the log configuration for containers that do not specify a log driver.
     pub fn default_log(&self) -> &model::LogConfig {
         &self.logging.default
-    }
-
-    /// Returns the paths of the configured OCI runtimes, keyed by name.
-    pub fn runtimes(&self) -> &BTreeMap<String, PathBuf> {
-        &self.runtimes
     }
 
     /// Returns information about the host.
@@ -234,11 +193,6 @@ impl Executor {
     pub async fn image(&self, reference: &str) -> Result<Image> {
         let (images, reference) = (self.images.clone(), reference.to_owned());
         blocking("looking up an image", move || Ok(images.get(&reference)?)).await
-    }
-
-    /// Returns the registries and peer nodes from which missing images are pulled.
-    pub fn sources(&self) -> &Arc<ImageSources> {
-        &self.sources
     }
 
     /// Looks up a task's image. If it is missing and `reference` includes a digest, pulls it from other nodes or its

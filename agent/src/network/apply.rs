@@ -18,7 +18,7 @@ use super::rejected::describe_rejections;
 use super::state::Phase;
 use super::status::{ApplyResult, NetworkStatus};
 use super::{InputsSnapshot, NetworkController, plan};
-use crate::executor::blocking;
+use crate::offload::blocking;
 use crate::{Error, Result};
 
 /// Interval between full drift checks of the kernel and netd when nothing appears to have changed.

@@ -11,6 +11,7 @@ mod conflicts;
 mod doctor;
 mod drift;
 mod incremental;
+pub mod ip_allocator;
 pub mod ipam;
 mod local;
 mod mesh;
@@ -39,9 +40,9 @@ use net::netlink::{netns, userns};
 use net::plan::{NetworkPlan, NodeKey};
 use tokio::sync::watch;
 
-use crate::containers::ContainerRecord;
 use crate::keyed_lock::KeyedLocks;
 use crate::paths::Paths;
+use crate::record::ContainerRecord;
 use crate::{Error, Reexec, Result};
 
 pub use attachments::HeldAddresses;

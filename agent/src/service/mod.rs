@@ -26,8 +26,7 @@ mod stdio;
 mod upload;
 mod volumes;
 
-pub use containers::is_up;
-pub use images::{ImagesService, credentials, parse_until};
+pub use images::{ImagesService, credentials};
 pub use networks::{matches_prune_filters, parse_create_request};
 pub use upload::Upload;
 
@@ -36,16 +35,16 @@ use std::sync::Arc;
 
 use api::files::files_server::FilesServer;
 use api::node as wire;
-use api::node::node_server::{Node, NodeServer};
+use api::node::node_server::{self, NodeServer};
 use model::{ContainerId, NodeDescription};
 use tokio::sync::Notify;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::Error;
 use crate::containers::ContainerManager;
 use crate::exec_fastpath::PipeBroker;
-use crate::network::NetworkController;
+use crate::node::Node;
+use crate::offload::blocking;
 
 /// A server-streaming response. The channel is bounded, so a slow client applies backpressure.
 type ResponseStream<T> = ReceiverStream<Result<T, Status>>;
@@ -55,12 +54,9 @@ type RpcResult<T> = Result<Response<T>, Status>;
 /// The dependencies of [`NodeService`].
 #[derive(Clone)]
 pub struct NodeParts {
-    /// The container manager, which also gives access to images and volumes.
-    pub containers: ContainerManager,
-    /// The network controller. It has the ports that services publish and is torn down on reset.
-    pub networks: Arc<NetworkController>,
+    pub node: Arc<Node>,
     /// The node's current ID.
-    pub id: crate::session::CurrentId,
+    pub id: crate::managers::CurrentId,
     /// The description that the node reports about itself.
     pub description: NodeDescription,
     /// The daemon's data directory.
@@ -100,22 +96,18 @@ impl NodeService {
         FilesServer::new(self.clone()).max_decoding_message_size(api::client::MESSAGE_MAX)
     }
 
+    fn node(&self) -> &Arc<Node> {
+        &self.parts.node
+    }
+
     fn containers(&self) -> &ContainerManager {
-        &self.parts.containers
+        &self.parts.node.containers
     }
 
     /// Resolves a container name, ID or ID prefix.
     fn resolve(&self, text: &str) -> Result<ContainerId, Status> {
         Ok(self.containers().resolve(text)?)
     }
-}
-
-/// Runs blocking disk I/O on the blocking thread pool. `what` describes the work in the error if the thread fails.
-async fn blocking<T: Send + 'static>(
-    what: &'static str,
-    work: impl FnOnce() -> crate::Result<T> + Send + 'static,
-) -> crate::Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(|_| Error::Thread(what))?
 }
 
 /// Converts a terminal size to the shim's type.
@@ -131,7 +123,7 @@ fn terminal_size(size: wire::TerminalSize) -> Result<model::shim::TerminalSize, 
 macro_rules! delegate {
     ($($module:ident :: $name:ident ($request:ty) -> $reply:ty;)+) => {
         #[tonic::async_trait]
-        impl Node for NodeService {
+        impl node_server::Node for NodeService {
             type LogsStream = ResponseStream<wire::LogRecord>;
             type LogsBatchedStream = ResponseStream<wire::LogBatch>;
             type AttachStream = ResponseStream<wire::StreamOutput>;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use agent::offload::blocking;
 use futures::FutureExt;
 
 use super::builder::Builder;
@@ -10,7 +11,6 @@ use super::remote::{RemoteSource, is_remote};
 use super::sources::Source;
 use super::stage::{StageCursor, Step, StepLayer, absolute, resolve_owner};
 use super::state::StageState;
-use crate::blocking::blocking;
 use crate::dockerfile::{Copy, Expander, Instruction};
 use crate::layer::{Chmod, CopyOptions, InlineFile, KeyWriter, redact_url, write};
 

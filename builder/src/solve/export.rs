@@ -3,7 +3,9 @@
 use std::io::{self, Write};
 use std::sync::Arc;
 
+use agent::Node;
 use agent::events::EventType;
+use agent::offload::blocking;
 use api::image as wire;
 use image::manifest::{ImageConfig, Platform};
 use image::{Digest, Reference, Store};
@@ -14,8 +16,6 @@ use wire::build_output::Output;
 use super::builder::Builder;
 use super::error::{BuildError, Result};
 use super::state::StageState;
-use crate::blocking::blocking;
-use crate::node::Node;
 
 /// Maximum size in bytes of one export message.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -165,7 +165,7 @@ struct TemporaryImages {
 impl Drop for TemporaryImages {
     fn drop(&mut self) {
         for id in &self.ids {
-            let removed = self.node.store.remove(&id.to_string(), false, || self.node.containers.image_users());
+            let removed = self.node.images.remove(&id.to_string(), false, || self.node.containers.image_users());
             if let Err(error) = removed {
                 tracing::warn!(image = %id, %error, "failed to remove a temporary image after pushing it");
             }

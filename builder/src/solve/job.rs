@@ -4,7 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use agent::cluster_registry::is_cluster_image;
+use agent::Node;
+use agent::images::is_cluster_image;
+use agent::offload::blocking;
+use agent::service::ImagesService;
 use agent::{Error, clock};
 use api::image as wire;
 use api::image::images_server::Images;
@@ -24,16 +27,16 @@ use wire::progress::Event;
 use super::error::{BuildError, Result};
 use super::remote_cache::ImportedCache;
 use super::session::{BuildSession, Origin};
-use crate::blocking::blocking;
 use crate::dockerfile::{Dockerfile, LintConfig};
 use crate::layer::{Context, redact_url};
-use crate::node::Node;
 
 /// A value computed once, by the first task that needs it.
 pub type SharedCell<T> = Arc<OnceCell<T>>;
 
 /// The state of one build, shared by all its platforms.
 pub struct BuildJob {
+    /// Pulls base images and pushes results.
+    images: ImagesService,
     pub(super) node: Arc<Node>,
     pub(super) store: Arc<Store>,
     pub(super) client: BuildSession,
@@ -64,7 +67,7 @@ pub struct BuildJob {
 
 impl BuildJob {
     /// Parses the Dockerfile and the build options.
-    pub fn new(node: Arc<Node>, client: BuildSession, mut start: wire::BuildStart) -> Result<BuildJob> {
+    pub fn new(images: ImagesService, client: BuildSession, mut start: wire::BuildStart) -> Result<BuildJob> {
         let text = String::from_utf8(std::mem::take(&mut start.dockerfile));
         let text = text.map_err(|_| BuildError::invalid(format!("{} is not UTF-8", start.name)))?;
         let file =
@@ -76,11 +79,13 @@ impl BuildJob {
         let template = start.container.take().map(TryInto::try_into).transpose();
         let template =
             template.map_err(|error: api::Error| BuildError::invalid(error.to_string()))?.unwrap_or_default();
-        let store = node.store.clone();
+        let node = images.node().clone();
+        let store = node.images.clone();
         Ok(BuildJob {
             platforms: parse_platforms(start.platform.as_deref().unwrap_or_default())?,
             scratch: store.scratch()?,
             now: start.source_date_epoch.unwrap_or_else(|| clock::wall().0.div_euclid(1_000_000_000)),
+            images,
             node,
             store,
             client,
@@ -109,7 +114,7 @@ impl BuildJob {
         let cell = lock(&self.contexts).entry(origin.clone()).or_default().clone();
         let loaded = cell.get_or_try_init(|| async {
             let spool = self.scratch.path().join(format!("context-{}", agent::random::bits128()?));
-            std::fs::create_dir_all(&spool).map_err(Error::io("create", &spool))?;
+            tokio::fs::create_dir_all(&spool).await.map_err(Error::io("create", &spool))?;
             let mut context = Context::new(spool);
             let title = match (origin.remote, origin.name.as_str()) {
                 (true, source) => format!("[internal] fetch {}", redact_url(source)),
@@ -188,13 +193,14 @@ impl BuildJob {
                 reference: named.clone(),
                 credentials: credentials.clone().map(agent::service::credentials),
             };
-            let found = self.node.sources.registries().remote_image(&location, platform).await.map_err(Error::from)?;
+            let found =
+                self.node.image_sources.registries().remote_image(&location, platform).await.map_err(Error::from)?;
             reference = named.at_digest(found.manifest.descriptor.digest).to_string();
         }
         let wanted = Some(platform.to_string());
         let request =
             wire::PullRequest { reference: reference.clone(), platform: wanted, all_tags: false, credentials };
-        self.forward_progress(step, self.node.images.pull(Request::new(request)).await?.into_inner()).await?;
+        self.forward_progress(step, self.images.pull(Request::new(request)).await?.into_inner()).await?;
         let missing = || BuildError::invalid(format!("{name}: not found for {platform}"));
         self.find_local(&reference, platform).await?.ok_or_else(missing)
     }
@@ -202,7 +208,7 @@ impl BuildJob {
     /// Resolves a cluster registry image for another platform. All platforms of the image are fetched, which managers
     /// already have.
     async fn cluster_image(&self, name: Reference, platform: &Platform) -> Result<Image> {
-        let sources = &self.node.sources;
+        let sources = &self.node.image_sources;
         let known = match name.digest() {
             Some(digest) => Some(*digest),
             None => sources.resolve_cluster_tag(&self.store, &name).await.map(|known| known.digest),
@@ -223,7 +229,7 @@ impl BuildJob {
     pub(super) async fn push(&self, step: u32, name: &str, images: Vec<String>) -> Result<Option<String>> {
         let (reference, credentials) = (name.to_owned(), self.client.credentials(name).await?);
         let request = wire::PushRequest { reference, credentials, images, ..wire::PushRequest::default() };
-        self.forward_progress(step, self.node.images.push(Request::new(request)).await?.into_inner()).await
+        self.forward_progress(step, self.images.push(Request::new(request)).await?.into_inner()).await
     }
 
     /// Forwards layer progress to the client. Returns the digest of the last completed image.

@@ -31,6 +31,8 @@ mod state;
 use std::sync::Arc;
 
 use agent::Error;
+use agent::offload::blocking;
+use agent::service::ImagesService;
 use api::image as wire;
 use image::Reference;
 use tokio::sync::mpsc;
@@ -39,8 +41,6 @@ use tonic::{Status, Streaming};
 
 use self::job::BuildJob;
 use self::session::BuildSession;
-use crate::blocking::blocking;
-use crate::node::Node;
 
 /// Number of messages buffered for a slow client.
 const CHANNEL_CAPACITY: usize = 64;
@@ -49,7 +49,7 @@ const CHANNEL_CAPACITY: usize = 64;
 pub type OutputStream = ReceiverStream<Result<wire::BuildOutput, Status>>;
 
 /// Starts a build in the background. Dropping the returned stream cancels the build.
-pub async fn build(node: &Arc<Node>, mut inputs: Streaming<wire::BuildInput>) -> Result<OutputStream, Status> {
+pub async fn build(images: &ImagesService, mut inputs: Streaming<wire::BuildInput>) -> Result<OutputStream, Status> {
     use wire::build_input::Input;
     let Some(Input::Start(start)) = inputs.message().await?.and_then(|message| message.input) else {
         return Err(Status::invalid_argument("the first build message must be a start message"));
@@ -58,8 +58,8 @@ pub async fn build(node: &Arc<Node>, mut inputs: Streaming<wire::BuildInput>) ->
     let names = names.map_err(Error::from)?;
     let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
     let client = BuildSession::new(inputs, sender.clone());
-    let job = Arc::new(BuildJob::new(node.clone(), client, start)?);
-    let store = node.store.clone();
+    let job = Arc::new(BuildJob::new(images.clone(), client, start)?);
+    let store = images.node().images.clone();
     tokio::spawn(async move {
         let outcome = tokio::select! {
             outcome = builder::run(job, names) => outcome,

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use agent::Error;
+use agent::offload::blocking;
 use image::store::Lease;
 use model::{ConfigFile, FileTarget, MountSource, Propagation, SecretData, SecretFile};
 
@@ -14,7 +15,6 @@ use super::sources::Source;
 use super::ssh::AgentSocket;
 use super::stage::absolute;
 use super::state::StageState;
-use crate::blocking::blocking;
 use crate::dockerfile::{CACHE_NAMESPACE, Expander, FromSource, Graph, Mount, MountKind, Run, Sharing};
 use crate::layer::KeyWriter;
 
@@ -161,7 +161,7 @@ impl Builder {
     pub(super) async fn prepare_mounts(self: &Arc<Builder>, mounts: RunMounts) -> Result<PreparedMounts> {
         let mut mounted = PreparedMounts::default();
         for id in mounts.locked_cache_ids() {
-            mounted.locks.push(self.node.cache_locks.get(id.clone()).lock_owned().await);
+            mounted.locks.push(self.node.build_caches.get(id.clone()).lock_owned().await);
             self.persistent_cache_dir(id, &mut mounted).await?;
         }
         for (mount, target) in mounts.mounts {
@@ -284,7 +284,7 @@ impl Builder {
             return Ok(dir.clone());
         }
         if sharing == Sharing::Private {
-            let Ok(guard) = self.node.cache_locks.get(id.clone()).try_lock_owned() else {
+            let Ok(guard) = self.node.build_caches.get(id.clone()).try_lock_owned() else {
                 let dir = self.scratch.path().join(format!("cache-{}", agent::random::bits128()?));
                 mounted.caches.insert(id, dir.clone());
                 return Ok(dir);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use agent::offload::blocking;
 use api::image as wire;
 use image::manifest::{ImageConfig, Manifest, Platform};
 use image::store::{BuiltLayer, CacheKey, CacheRecord, Image, Lease};
@@ -12,7 +13,6 @@ use super::builder::Builder;
 use super::error::{BuildError, Result};
 use super::job::BuildJob;
 use super::state::StageState;
-use crate::blocking::blocking;
 use crate::layer::inline_cache;
 
 /// The steps available in remote caches, by cache key. Each value is the index of the cache and the step's record.

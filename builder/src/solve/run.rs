@@ -5,9 +5,11 @@ use std::sync::Arc;
 use std::sync::Mutex;
 
 use agent::archive::FileOperation;
-use agent::containers::{BUILD_LABEL, ContainerManager, CreateContainer, FileScope, WaitCondition};
+use agent::containers::{ContainerManager, CreateContainer, FileScope, WaitCondition};
 use agent::executor::resolve_build_devices;
 use agent::mounts::SecretPayloads;
+use agent::offload::blocking;
+use agent::record::BUILD_LABEL;
 use agent::service::Upload;
 use agent::shim_client::{self, Event};
 use api::image as wire;
@@ -22,7 +24,6 @@ use super::error::{BuildError, Result};
 use super::mounts::PreparedMounts;
 use super::stage::{StageCursor, Step, StepLayer};
 use super::state::StageState;
-use crate::blocking::blocking;
 use crate::dockerfile::{Command, HOSTNAME, Instruction, Run, Scope, shell_form};
 
 /// Number of trailing output bytes repeated in the error message when a process fails.
@@ -101,7 +102,7 @@ impl Builder {
     async fn devices(&self, run: &Run) -> Result<Vec<DeviceRequest>> {
         let mut device_ids = Vec::new();
         for device in &run.devices {
-            let (name, directories) = (device.name.clone(), self.node.cdi_dirs.clone());
+            let (name, directories) = (device.name.clone(), self.node.host.cdi.clone());
             let found = blocking("looking for devices", move || Ok(resolve_build_devices(&name, &directories))).await?;
             if found.is_empty() {
                 let text = format!("no file in the node's CDI directories describes the device {}", device.name);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use agent::offload::blocking;
 use agent::service::Upload;
 use api::image as wire;
 use image::Store;
@@ -15,7 +16,6 @@ use wire::build_output::Output;
 use wire::build_session_request::What;
 
 use super::error::{BuildError, Result};
-use crate::blocking::blocking;
 use crate::layer::{Context, ContextEntry, ContextKind};
 
 /// A set of files that the client has locally or fetches for the build.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use agent::offload::blocking;
 use image::MergedRoot;
 use image::store::BuiltLayer;
 
@@ -9,7 +10,6 @@ use super::builder::Builder;
 use super::error::{BuildError, Result};
 use super::session::Origin;
 use super::state::StageState;
-use crate::blocking::blocking;
 use crate::dockerfile::{FromSource, Graph, IgnoreRules};
 use crate::layer::{Context, CopyOptions, FileTree, KeyWriter, Selection, select, select_path, write};
 

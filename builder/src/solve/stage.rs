@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use agent::clock;
+use agent::offload::blocking;
 use futures::future::BoxFuture;
 use image::MergedRoot;
 use image::layout::SCHEME;
@@ -12,7 +13,6 @@ use image::store::{BuiltLayer, CacheKey, CacheRecord, Lease};
 use super::builder::Builder;
 use super::error::{BuildError, Result};
 use super::state::StageState;
-use crate::blocking::blocking;
 use crate::dockerfile::{self, Base, Expander, Instruction, Kind, Stage, clean_path, parse_trigger, set_working_dir};
 use crate::layer::{CopyOptions, create_dirs, dir_exists, key_with_epoch};
 

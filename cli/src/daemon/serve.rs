@@ -6,7 +6,6 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use agent::peer_images::PeerImageServer;
 use agent::service::{ImagesService, NodeParts, NodeService};
 use agent::{Agent, AgentConfig, BRIDGE_SUBNET, Logging, UsernsConfig};
 use builder::BuilderService;
@@ -108,7 +107,7 @@ pub async fn serve(data_dir: PathBuf, run_dir: PathBuf, options: Options) -> Res
         (labels, generic),
     )
     .await?;
-    let peer_images = PeerImageServer::new(agent.containers().clone());
+    let peer_images = agent.peer_image_server();
     let channels = (managers, status);
     let cluster = ClusterNode::start(
         agent.local_id(),
@@ -120,7 +119,7 @@ pub async fn serve(data_dir: PathBuf, run_dir: PathBuf, options: Options) -> Res
     )
     .await?;
     if let Some(address) = metrics {
-        Metrics::new(agent.containers().clone(), data_dir.clone(), cluster.clone()).serve(address).await?;
+        Metrics::new(Arc::clone(agent.node()), data_dir.clone(), cluster.clone()).serve(address).await?;
     }
     let (stop, stopped) = watch::channel(());
     let dispatcher = Server::builder().layer(cluster.manager_layer()).add_routes(Routes::default());
@@ -128,7 +127,7 @@ pub async fn serve(data_dir: PathBuf, run_dir: PathBuf, options: Options) -> Res
     let dispatcher = tokio::spawn(dispatcher.serve_with_incoming_shutdown(incoming, wait_for_stop(stopped.clone())));
 
     if has_demo {
-        let (images, program) = (Arc::clone(agent.containers().images()), program.clone());
+        let (images, program) = (Arc::clone(&agent.node().images), program.clone());
         // A full disk must not prevent the node from running its existing containers.
         if let Ok(Err(error)) = tokio::task::spawn_blocking(move || demo_image::ensure(&images, &program)).await {
             tracing::error!(%error, "failed to import the built-in demo image");
@@ -145,7 +144,7 @@ pub async fn serve(data_dir: PathBuf, run_dir: PathBuf, options: Options) -> Res
     let (upgrade_tx, mut upgrade_rx) = mpsc::channel(1);
     let daemon_api = DaemonApi::new(program.clone(), cluster.clone(), upgrade_tx);
     let proxied_routes = Routes::new(node.files_server()).add_service(node.networks_server());
-    let images = ImagesService::new(agent.containers().clone());
+    let images = ImagesService::new(Arc::clone(agent.node()));
     let proxied_routes = proxied_routes.add_service(images.clone().into_server());
     agent.set_tunnel_services(proxied_routes.add_service(node.clone().into_server()).add_service(daemon_api.server()));
     let services = Routes::new(SwarmApi::server(cluster.clone()))
@@ -153,7 +152,7 @@ pub async fn serve(data_dir: PathBuf, run_dir: PathBuf, options: Options) -> Res
         .add_service(node.files_server())
         .add_service(node.networks_server())
         .add_service(node.into_server())
-        .add_service(BuilderService::new(&agent, images.clone()).into_server())
+        .add_service(BuilderService::new(images.clone()).into_server())
         .add_service(images.into_server());
     let router = cluster.client_layer(services);
     let commands = server().layer(router.clone()).add_routes(Routes::default());
@@ -243,8 +242,7 @@ async fn start_agent(
 
 fn node_service(agent: &Agent, data_dir: PathBuf, shutdown: Arc<Notify>) -> NodeService {
     NodeService::new(NodeParts {
-        containers: agent.containers().clone(),
-        networks: Arc::clone(agent.networks()),
+        node: Arc::clone(agent.node()),
         id: agent.current_id(),
         description: agent.description().clone(),
         data_dir,

@@ -143,7 +143,7 @@ impl Peer {
                 );
                 return Err(Unreachable::from_string(status.message()).into());
             }
-            Err(_) => return Err(Timeout { action, id: self.id, target: self.target, timeout: timeout }.into()),
+            Err(_) => return Err(Timeout { action, id: self.id, target: self.target, timeout }.into()),
         };
         self.address_book.set_level(self.target, response.level);
         record::decode(&response.body).map_err(network_error)
