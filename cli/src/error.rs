@@ -113,6 +113,9 @@ pub enum Error {
         action: &'static str,
         reason: String,
     },
+    /// The daemon that runs in this process failed.
+    #[error(transparent)]
+    Server(Box<dyn std::error::Error + Send + Sync>),
 }
 
 /// Name of the gRPC metadata that carries Docker's exit code for a failed start.

@@ -1,7 +1,7 @@
 //! The `orca` binary: the Docker-compatible CLI, the daemon, and the daemon's hidden helper processes.
 //!
 //! - `container/ image/ registry/ volume/ compose/ system` implement commands, which call a daemon through [`client`]
-//! - [`daemon`] assembles a node from an agent and a manager, which communicate only through their API
+//! - [`mod@daemon`] is the `orca daemon` command, which runs a node using the `daemon` crate
 //! - [`surface`] lists Docker's full command line, with the reason for each unsupported part
 //! - [`template`] implements Go's `text/template` for `--format`
 //! - [`demo`] is the program that runs in the `orca/demo` image
@@ -17,6 +17,7 @@ macro_rules! eprintln {
     }};
 }
 
+mod address_flags;
 mod build;
 mod client;
 mod clock;
@@ -85,8 +86,8 @@ fn main() -> ExitCode {
         }
         Some("unpack") => ::image::unpack_main(args),
         Some("files") => agent::archive::main(args),
-        Some("changeover") => daemon::upgrade::trampoline::main(args),
-        Some("formats") => daemon::upgrade::compat::main(),
+        Some("changeover") => ::daemon::upgrade::trampoline::main(args),
+        Some("formats") => daemon::print_formats(),
         Some("demo") => demo::main(args),
         Some("__complete") => surface::complete::main(args),
         _ => commands::main(),

@@ -5,8 +5,8 @@ use std::fs;
 use super::source::{crates, location};
 
 /// The workspace crates that each crate may depend on. `manager` and `agent` communicate only through the API. Only the
-/// agent drives `net` and `image`. The shim is the parent of every container and depends only on `model`. `cli` wires
-/// everything together.
+/// agent drives `net` and `image`. The shim is the parent of every container and depends only on `model`. `daemon`
+/// assembles a node from these crates.
 const ALLOWED: &[(&str, &[&str])] = &[
     ("model", &[]),
     ("api", &["model"]),
@@ -17,7 +17,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("image", &["model"]),
     ("shim", &["model"]),
     ("template", &[]),
-    ("cli", &["model", "api", "compose-spec", "manager", "agent", "net", "image", "shim", "template"]),
+    ("daemon", &["model", "api", "manager", "agent", "net", "image", "shim"]),
+    ("cli", &["model", "api", "compose-spec", "daemon", "manager", "agent", "net", "image", "shim", "template"]),
     ("chaos-tests", &["model", "manager", "agent"]),
     ("fuzz", &["model", "api", "compose-spec", "manager", "net", "image"]),
 ];

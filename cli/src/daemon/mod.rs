@@ -1,25 +1,19 @@
-//! `orca daemon`: runs a node. Combines the agent and a manager, which communicate only through the API.
+//! The `orca daemon` command: converts its flags to a [`daemon::Config`], or installs or upgrades a daemon.
 
 pub mod autostart;
-mod cluster;
-mod demo_image;
 mod install;
 mod metrics;
-mod reexec;
 pub mod registries;
-mod sd_notify;
-mod serve;
-mod socket;
 mod tcp;
-pub mod upgrade;
-
-pub use cluster::AddressFlags;
+mod upgrade;
 
 use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 
 use api::feature_level::LEVEL;
 use clap::{Args, Subcommand};
 
+use crate::address_flags::AddressFlags;
 use crate::client::DaemonTarget;
 use crate::container::flags;
 use crate::error::{Error, Result};
@@ -182,12 +176,7 @@ pub fn run(args: DaemonArgs) -> Result<()> {
     if !rustix::process::geteuid().is_root() {
         return Err(Error::Start { action: "run", reason: "root privileges are required; try sudo".into() });
     }
-    // With an inherited umask of 0, any user could connect to a socket between its bind(2) and chmod(2). With 077, the
-    // root directory of a container would be closed to its non-root users.
-    rustix::process::umask(rustix::fs::Mode::WGRP | rustix::fs::Mode::WOTH);
     logging::init(filter, std::io::IsTerminal::is_terminal(&std::io::stderr()));
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
-    let runtime = runtime.map_err(|error| Error::Start { action: "run", reason: error.to_string() })?;
     let logging = agent::Logging { default, journal: args.journal_socket };
     let runtimes = args.add_runtime.into_iter().collect();
     let registries = args.registries.settings()?;
@@ -197,7 +186,10 @@ pub fn run(args: DaemonArgs) -> Result<()> {
     let remote = args.remote.config()?;
     let cdi = Some(args.cdi_spec_dir).filter(|directories| !directories.is_empty());
     let (labels, generic) = (flags::labels(&args.label), args.node_generic_resource.into_iter().collect());
-    let options = serve::Options {
+    let AddressFlags { advertise, listen, data_path } = args.addresses;
+    let config = daemon::Config {
+        data_dir: args.data_dir,
+        run_dir: args.run_dir,
         logging,
         registries,
         runtimes,
@@ -207,13 +199,17 @@ pub fn run(args: DaemonArgs) -> Result<()> {
         generic,
         remote,
         metrics: args.metrics_addr,
-        addresses: args.addresses,
+        addresses: daemon::AddressSpec { advertise, listen, data_path },
         feature_level: args.feature_level,
         has_demo: !args.no_demo_image,
     };
-    let successor = runtime.block_on(serve::serve(args.data_dir, args.run_dir, options))?;
-    match successor {
-        None => Ok(()),
-        Some(serve::PendingUpgrade { next, program }) => Err(upgrade::trampoline::exec(&next, &program)),
+    daemon::run(config).map_err(|error| Error::Server(error.into()))
+}
+
+/// Runs the hidden `orca formats` command, which a daemon runs to check a new binary before an upgrade.
+pub fn print_formats() -> ExitCode {
+    match crate::output::format::write(&daemon::upgrade::compat::report()) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(_) => ExitCode::FAILURE,
     }
 }

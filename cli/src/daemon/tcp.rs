@@ -1,19 +1,13 @@
-//! The TCP listener for remote clients: `orca daemon -H tcp://HOST:TLS_PORT --tlsverify`. A connected client has root
-//! access to this machine, so every client must present a certificate from the daemon's CA.
+//! The flags of the TCP listener for remote clients: `orca daemon -H tcp://HOST:TLS_PORT --tlsverify`.
 
-use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use api::client::TLS_PORT;
-use api::listener::{Client, Stage};
-use api::tls::{ClientAuth, ServerConfig};
+use api::tls::ClientAuth;
 use clap::Args;
-use tokio::net::TcpListener;
-use tokio::sync::watch;
-use tokio_stream::wrappers::ReceiverStream;
-use tokio_stream::{Stream, StreamExt};
+use daemon::TcpConfig;
 
 use crate::client::read_pem;
 use crate::error::{Error, Result};
@@ -38,12 +32,6 @@ pub struct TcpArgs {
     tlskey: PathBuf,
 }
 
-/// The TCP addresses to listen on, and their TLS configuration.
-pub struct TcpConfig {
-    addresses: Vec<SocketAddr>,
-    config: Arc<ServerConfig>,
-}
-
 impl TcpArgs {
     /// Validates the flags and loads the certificates. Returns `None` if no TCP address was given.
     pub fn config(&self) -> Result<Option<TcpConfig>> {
@@ -60,7 +48,7 @@ impl TcpArgs {
             cert: read_pem(&self.tlscert)?,
             key: read_pem(&self.tlskey)?,
         };
-        Ok(Some(TcpConfig { addresses, config: Arc::new(identity.server(ClientAuth::Required)?) }))
+        Ok(Some(TcpConfig { addresses, tls: Arc::new(identity.server(ClientAuth::Required)?) }))
     }
 
     /// Returns the non-default settings as command-line arguments for the systemd unit.
@@ -92,41 +80,6 @@ fn address(text: &str) -> Result<SocketAddr> {
         .parse()
         .or_else(|_| bare())
         .map_err(|_| invalid("expected an address of this machine, such as tcp://0.0.0.0:2376"))
-}
-
-impl TcpConfig {
-    /// Binds the ports without accepting connections yet. Called before the rest of the daemon starts.
-    pub async fn bind(self) -> Result<BoundListeners> {
-        let mut listeners = Vec::new();
-        for address in self.addresses {
-            let listener = TcpListener::bind(address).await.map_err(|error| Error::Start {
-                action: "listen",
-                reason: format!(
-                    "tcp://{address}: {error}; choose another port with -H, or stop the process that is using it"
-                ),
-            })?;
-            listeners.push(listener);
-        }
-        Ok(BoundListeners { listeners, config: self.config })
-    }
-}
-
-/// TCP ports that are bound but not yet accepting connections.
-pub struct BoundListeners {
-    listeners: Vec<TcpListener>,
-    config: Arc<ServerConfig>,
-}
-
-impl BoundListeners {
-    /// Starts accepting connections. The stream yields only authenticated clients.
-    pub fn accept(self) -> impl Stream<Item = io::Result<Client>> {
-        for listener in &self.listeners {
-            tracing::info!(address = ?listener.local_addr().ok(), "listening for remote clients");
-        }
-        let (_, config) = watch::channel(self.config);
-        // The handshake fails unless the client presents a certificate from the CA.
-        ReceiverStream::new(api::listener::accept("tcp://", self.listeners, config, |_| Stage::Trusted)).map(Ok)
-    }
 }
 
 #[cfg(test)]

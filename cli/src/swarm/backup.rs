@@ -13,8 +13,8 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::read_key;
+use crate::address_flags::AddressFlags;
 use crate::client::{Client, DaemonTarget};
-use crate::daemon::AddressFlags;
 use crate::error::{Error, Result};
 use crate::output::format;
 use crate::stdio::read_chunk;

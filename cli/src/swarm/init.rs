@@ -8,8 +8,8 @@ use super::ca::wait_for_rotation;
 use super::external_ca::{self, ExternalCa};
 use super::unlock;
 use super::update::{self, Settings};
+use crate::address_flags::AddressFlags;
 use crate::client::{Client, DaemonTarget};
-use crate::daemon::AddressFlags;
 use crate::error::{Error, Result};
 use crate::output::format;
 

@@ -6,8 +6,8 @@ use api::control::JoinTokenRequest;
 use api::swarm::{GetSwarmRequest, JoinRequest, LeaveRequest};
 use model::{Availability, JoinToken, NodeRole};
 
+use crate::address_flags::AddressFlags;
 use crate::client::{Client, DaemonTarget};
-use crate::daemon::AddressFlags;
 use crate::error::{Error, Result};
 use crate::output::format;
 

@@ -9,23 +9,14 @@ use tonic::Status;
 /// The default cluster port, as in Docker Swarm.
 pub const PORT: u16 = 2377;
 
-/// Node addresses as the user specified them: each is an IP address, a network interface name, or empty if not set
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, clap::Args)]
-pub struct AddressFlags {
-    /// Address advertised to other nodes: an IP address, or a network interface whose address may change
-    #[arg(long = "advertise-addr", value_name = "ADDRESS[:PORT]", default_value = "", hide_default_value = true)]
+/// Node addresses as the user specified them: each is an IP address, a network interface name, or empty if not set.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AddressSpec {
+    /// The address that other nodes connect to, with an optional port.
     pub advertise: String,
-    /// Listen address for other nodes [default: 0.0.0.0:2377]
-    #[arg(
-        id = "listen_addr",
-        long = "listen-addr",
-        value_name = "ADDRESS[:PORT]",
-        default_value = "",
-        hide_default_value = true
-    )]
+    /// The address of the cluster port, with an optional port.
     pub listen: String,
-    /// Address or interface to use for data path traffic, if different from the advertised address
-    #[arg(long = "data-path-addr", value_name = "ADDRESS", default_value = "", hide_default_value = true)]
+    /// The address for container traffic from other nodes, without a port.
     pub data_path: String,
 }
 
@@ -40,23 +31,17 @@ pub struct Addresses {
     pub data_path: Option<IpAddr>,
 }
 
-impl AddressFlags {
+impl AddressSpec {
     /// Creates the flags from the fields of a request.
-    pub fn new(listen: String, advertise: String, data_path: String) -> Self {
+    pub(super) fn new(listen: String, advertise: String, data_path: String) -> Self {
         Self { advertise, listen, data_path }
-    }
-
-    /// Converts the values back to command-line arguments.
-    pub fn to_args(&self) -> Vec<String> {
-        let given = [("advertise", &self.advertise), ("listen", &self.listen), ("data-path", &self.data_path)];
-        given.iter().filter(|(_, text)| !text.is_empty()).map(|(what, text)| format!("--{what}-addr={text}")).collect()
     }
 
     /// Merges the addresses of a request with the daemon's own flags, which apply to every cluster that the node joins.
     ///
     /// # Errors
     /// Fails if both specify the same address with different values.
-    pub fn merge_daemon_flags(self, flags: &Self) -> Result<Self, Status> {
+    pub(super) fn merge_daemon_flags(self, flags: &Self) -> Result<Self, Status> {
         let merge = |flag: &str, given: String, by_daemon: &String| match (given.is_empty(), by_daemon.is_empty()) {
             (_, true) => Ok(given),
             (true, false) => Ok(by_daemon.clone()),
@@ -73,7 +58,7 @@ impl AddressFlags {
     }
 
     /// Returns these flags with each value that is set in `later` overriding the current one.
-    pub fn overridden_by(self, later: &Self) -> Self {
+    pub(super) fn overridden_by(self, later: &Self) -> Self {
         let merge = |before: String, later: &String| if later.is_empty() { before } else { later.clone() };
         Self {
             listen: merge(self.listen, &later.listen),
@@ -87,7 +72,7 @@ impl AddressFlags {
     /// Without an advertise address or a specific listen address, uses the first of: the previous address `before`, if
     /// this machine still has it; the source address of the route to `managers`; the source address of the default
     /// route.
-    pub fn resolve(&self, managers: &[SocketAddr], before: Option<IpAddr>) -> Result<Addresses, Status> {
+    pub(super) fn resolve(&self, managers: &[SocketAddr], before: Option<IpAddr>) -> Result<Addresses, Status> {
         let (host, port) = parse_host_port("--listen-addr", &self.listen)?;
         let listen = SocketAddr::new(host.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), port.unwrap_or(PORT));
         let advertised = match self.advertise.as_str() {
@@ -203,8 +188,8 @@ fn default_route_source() -> Option<IpAddr> {
 mod tests {
     use super::*;
 
-    fn address_flags(listen: &str, advertise: &str) -> AddressFlags {
-        AddressFlags { listen: listen.into(), advertise: advertise.into(), data_path: String::new() }
+    fn address_flags(listen: &str, advertise: &str) -> AddressSpec {
+        AddressSpec { listen: listen.into(), advertise: advertise.into(), data_path: String::new() }
     }
 
     #[test]
@@ -230,7 +215,7 @@ mod tests {
             assert!(find(listen, advertise).unwrap_err().message().contains(expected), "{listen} {advertise}");
         }
         let data_path =
-            |text: &str| AddressFlags { data_path: text.into(), ..address_flags("10.0.0.1", "") }.resolve(&[], None);
+            |text: &str| AddressSpec { data_path: text.into(), ..address_flags("10.0.0.1", "") }.resolve(&[], None);
         assert_eq!(data_path("10.0.0.9").unwrap().data_path, Some("10.0.0.9".parse().unwrap()));
         assert!(data_path("10.0.0.9:1").is_err() && data_path("0.0.0.0").is_err());
     }

@@ -4,7 +4,6 @@
 //! - `state_file`: the persisted membership
 //! - `key`: the node's private key, including while its manager is locked
 //! - `address`: listen and advertise addresses
-//! - `router`: routes requests to the local manager, if there is one
 //! - `certificate`: first issue and renewal of the node certificate
 //! - `cfssl`: the client for an external CA
 //! - `role`: transitions between standalone node, worker and manager
@@ -13,7 +12,6 @@
 //! - `reconcile`: applies the state that the managers request
 
 mod address;
-mod caller;
 mod certificate;
 mod cfssl;
 mod key;
@@ -21,7 +19,6 @@ mod port;
 mod reconcile;
 mod recover;
 mod role;
-mod router;
 mod service;
 mod state_file;
 
@@ -44,23 +41,48 @@ use tokio::sync::{Mutex, watch};
 use tokio::task::JoinHandle;
 use tonic::service::Routes;
 
-use super::serve::failed;
-use crate::error::{Error, Result};
-use router::Router;
+use crate::error::{Error, Result, failed};
+use crate::router::Router;
 use state_file::{MembershipState, StateFiles};
 
-pub use address::AddressFlags;
+pub use address::AddressSpec;
 pub use service::SwarmApi;
 
 /// The name of the membership file format and the version that this release writes. Earlier versions can be read too.
 pub const FORMATS: &[(&str, u32)] = &[("the node's place in a cluster", state_file::FORMAT)];
 
-/// The channel ends that the agent needs before the cluster node is started.
-pub struct AgentChannels {
-    /// The current manager addresses and credentials.
-    pub managers: watch::Receiver<ManagerEndpoints>,
+/// The channels that the agent and the cluster node share. Created before either is started.
+pub struct Channels {
+    /// The current manager addresses and credentials, which the cluster node publishes.
+    pub managers: watch::Sender<ManagerEndpoints>,
     /// The status of the agent's session with a manager.
     pub status: watch::Sender<SessionStatus>,
+}
+
+impl Channels {
+    /// Creates channels that initially point the agent to the local manager at `socket`.
+    pub fn new(socket: &Path, data_dir: &Path) -> Self {
+        // The agent needs the id to read its saved assignments. A damaged file is reported by `ClusterNode::start`.
+        let node = StateFiles::new(data_dir).load().ok().flatten().and_then(|membership| membership.node);
+        let managers = watch::Sender::new(ManagerEndpoints { node, ..ManagerEndpoints::local(socket.into()) });
+        Self { managers, status: watch::Sender::new(SessionStatus::default()) }
+    }
+}
+
+/// The arguments of [`ClusterNode::start`].
+pub struct NodeConfig {
+    /// The ID that the node uses until managers assign one.
+    pub local_id: NodeId,
+    pub data_dir: PathBuf,
+    /// The Unix socket at which the agent reaches the local manager.
+    pub socket: PathBuf,
+    pub channels: Channels,
+    /// The server that provides images to other nodes.
+    pub images: PeerImageServer,
+    /// The addresses that the daemon was started with.
+    pub addresses: AddressSpec,
+    /// The highest feature level that this node's manager supports.
+    pub feature_level: u32,
 }
 
 /// This node's cluster membership, and the manager and listener that it runs.
@@ -69,7 +91,7 @@ pub struct ClusterNode {
     data_dir: PathBuf,
     socket: PathBuf,
     /// The address flags that the daemon was started with.
-    flags: AddressFlags,
+    flags: AddressSpec,
     /// The highest feature level that this node's manager supports.
     feature_level: u32,
     files: StateFiles,
@@ -112,36 +134,19 @@ impl Drop for Listener {
     }
 }
 
-/// Creates the channels that the agent and the cluster node share. Called before either is started.
-pub fn channels(
-    socket: &Path,
-    data_dir: &Path,
-) -> (watch::Sender<ManagerEndpoints>, watch::Sender<SessionStatus>, AgentChannels) {
-    // The agent needs the id to read its saved assignments. A damaged file is reported by `ClusterNode::start`.
-    let node = StateFiles::new(data_dir).load().ok().flatten().and_then(|membership| membership.node);
-    let (managers, targets) = watch::channel(ManagerEndpoints { node, ..ManagerEndpoints::local(socket.into()) });
-    let (status, _) = watch::channel(SessionStatus::default());
-    (managers, status.clone(), AgentChannels { managers: targets, status })
-}
-
 impl ClusterNode {
     /// Loads the node's membership, and starts a manager unless the node is a worker.
-    pub async fn start(
-        local_id: NodeId,
-        data_dir: &Path,
-        socket: PathBuf,
-        (managers, status): (watch::Sender<ManagerEndpoints>, watch::Sender<SessionStatus>),
-        images: PeerImageServer,
-        (flags, feature_level): (AddressFlags, u32),
-    ) -> Result<Arc<Self>> {
-        let files = StateFiles::new(data_dir);
+    pub async fn start(config: NodeConfig) -> Result<Arc<Self>> {
+        let NodeConfig { local_id, data_dir, socket, channels, images, addresses: flags, feature_level } = config;
+        let Channels { managers, status } = channels;
+        let files = StateFiles::new(&data_dir);
         let membership = files.load()?;
         // Finish or discard a restore that was interrupted.
         let restored = membership.as_ref().map(|membership| membership.cluster);
-        manager::recovery::finish_restore(data_dir, restored).map_err(failed("finish an interrupted restore"))?;
+        manager::recovery::finish_restore(&data_dir, restored).map_err(failed("finish an interrupted restore"))?;
         let cluster = Arc::new(Self {
             local_id,
-            data_dir: data_dir.into(),
+            data_dir,
             socket,
             flags,
             feature_level,

@@ -18,7 +18,7 @@ use manager::state::State;
 use model::{NodeRole, UnlockKey};
 use tonic::{Status, Streaming};
 
-use super::address::AddressFlags;
+use super::address::AddressSpec;
 use super::role::internal;
 use super::state_file::MembershipState;
 use super::{ClusterNode, Components, address, bind};
@@ -88,8 +88,7 @@ impl ClusterNode {
     pub(super) async fn restore(&self, header: RestoreHeader, backup: Backup) -> Result<RestoreResponse, Status> {
         let mut running = self.running.lock().await;
         self.require_standalone()?;
-        let address_flags =
-            AddressFlags::new(header.listen_address, header.advertise_address, header.data_path_address);
+        let address_flags = AddressSpec::new(header.listen_address, header.advertise_address, header.data_path_address);
         let address_flags = address_flags.merge_daemon_flags(&self.flags)?;
         let addresses = address_flags.resolve(&[], None)?;
         let advertised = addresses.advertised;
@@ -111,7 +110,7 @@ impl ClusterNode {
         let mut membership = MembershipState::new(cluster, address_flags, addresses);
         membership.role = NodeRole::Manager;
         (membership.ca, membership.authority, membership.certificate) = (ca, authority, issued.chain);
-        (membership.issued_at, membership.expires_at) = (crate::clock::now(), issued.expires_at);
+        (membership.issued_at, membership.expires_at) = (agent::clock::wall(), issued.expires_at);
         membership.managers = vec![advertised.to_string()];
         // This is the commit point: from here on, the restored state is used even if the daemon is killed.
         self.files.save(&membership).map_err(internal)?;
@@ -140,7 +139,7 @@ impl ClusterNode {
         let issued = recovery::issue_certificate(state, &seed, &self.signers(None)).await;
         let (_, ca, authority, issued) = issued.map_err(|error| to_status(&error))?;
         (membership.ca, membership.authority, membership.certificate) = (ca, authority, issued.chain);
-        (membership.issued_at, membership.expires_at) = (crate::clock::now(), issued.expires_at);
+        (membership.issued_at, membership.expires_at) = (agent::clock::wall(), issued.expires_at);
         Ok(membership)
     }
 
@@ -221,7 +220,7 @@ impl ClusterNode {
     pub(super) async fn force_new(&self, request: InitRequest) -> Result<InitResponse, Status> {
         let mut running = self.running.lock().await;
         let before = self.check_force_new_cluster(&running).await?;
-        let later = AddressFlags::new(request.listen_address, request.advertise_address, String::new())
+        let later = AddressSpec::new(request.listen_address, request.advertise_address, String::new())
             .merge_daemon_flags(&self.flags)?;
         let mut address_flags = before.address_flags().overridden_by(&later);
         let mut addresses = address_flags.resolve(&[], Some(before.address.ip()))?;

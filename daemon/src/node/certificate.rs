@@ -56,7 +56,7 @@ async fn call_manager<R, F: Future<Output = Result<tonic::Response<R>, Status>>>
 /// Returns the validity period of a newly received certificate by this machine's clock, regardless of the manager's
 /// clock.
 fn local_validity(reply: &IssueNodeCertificateResponse) -> (Timestamp, Timestamp) {
-    let (now, lifetime) = (crate::clock::now(), Timestamp(reply.expires_at).since(Timestamp(reply.issued_at)));
+    let (now, lifetime) = (agent::clock::wall(), Timestamp(reply.expires_at).since(Timestamp(reply.issued_at)));
     (now, now.plus(lifetime))
 }
 

@@ -15,8 +15,8 @@ use model::Timestamp;
 use tokio::sync::{Mutex, mpsc};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::super::cluster::ClusterNode;
 use super::{compat, trampoline};
+use crate::node::ClusterNode;
 
 /// The maximum size of an uploaded binary in bytes.
 const MAX_BINARY_BYTES: u64 = 1 << 30;
@@ -44,7 +44,7 @@ impl DaemonApi {
                 "the upgrade was rolled back because the new binary failed to start"
             );
         }
-        let (started_at, upgrade_tx) = (crate::clock::now(), Mutex::new(upgrade_tx));
+        let (started_at, upgrade_tx) = (agent::clock::wall(), Mutex::new(upgrade_tx));
         Self(Arc::new(Inner { program, cluster, started_at, rollback_reason, upgrade_tx }))
     }
 

@@ -30,7 +30,7 @@ pub async fn run(cluster: Arc<ClusterNode>) {
             Some(membership) => reconcile(&cluster, &membership, &mut backoff).await,
             None => true,
         };
-        let next = cluster.membership().map(|membership| renewal_time(&membership).since(crate::clock::now()));
+        let next = cluster.membership().map(|membership| renewal_time(&membership).since(agent::clock::wall()));
         // A renewal time in the past means that the node key is encrypted, so that certificate cannot be renewed now.
         let next = next.filter(|next| !next.is_zero()).map_or(CHECK_INTERVAL, |next| next.min(CHECK_INTERVAL));
         let pause = if done { next } else { RETRY_INTERVAL };
@@ -111,7 +111,7 @@ async fn reconcile(cluster: &ClusterNode, membership: &MembershipState, backoff:
     }
     let ca_changed = view.as_ref().is_some_and(|view| !view.ca.is_empty() && view.ca != membership.ca);
     let address_reported = membership.told.is_none_or(|told| told == membership.address.ip());
-    let now = crate::clock::now();
+    let now = agent::clock::wall();
     let needs_renewal = match key_locked {
         true => ca_changed || is_due(&membership.with_agent_certificate(), now),
         false => {

@@ -12,7 +12,7 @@ use manager::{Manager, control};
 use model::{AddressPool, Availability, ClusterSpec, JoinToken, LocalState, NodeRole, RaftMember, UnlockKey};
 use tonic::{Code, Status};
 
-use super::address::AddressFlags;
+use super::address::AddressSpec;
 use super::state_file::MembershipState;
 use super::{ClusterNode, Components, address, bind, certificate};
 
@@ -95,7 +95,7 @@ impl ClusterNode {
         self.require_standalone()?;
         let manager = running.manager.clone().ok_or_else(|| internal("this node has no manager"))?;
         let address_flags =
-            AddressFlags::new(request.listen_address, request.advertise_address, request.data_path_address);
+            AddressSpec::new(request.listen_address, request.advertise_address, request.data_path_address);
         let address_flags = address_flags.merge_daemon_flags(&self.flags)?;
         let addresses = address_flags.resolve(&[], None)?;
         let advertised = addresses.advertised;
@@ -113,7 +113,7 @@ impl ClusterNode {
         let mut membership = MembershipState::new(manager.store().cluster(), address_flags, addresses);
         (membership.role, membership.ca, membership.certificate) =
             (NodeRole::Manager, identity.ca.clone(), issued.chain);
-        (membership.issued_at, membership.expires_at) = (crate::clock::now(), issued.expires_at);
+        (membership.issued_at, membership.expires_at) = (agent::clock::wall(), issued.expires_at);
         membership.managers = vec![advertised.to_string()];
         let open = InitSwarm {
             identity,
@@ -193,7 +193,7 @@ impl ClusterNode {
         let mut running = self.running.lock().await;
         self.require_standalone()?;
         let address_flags =
-            AddressFlags::new(request.listen_address, request.advertise_address, request.data_path_address);
+            AddressSpec::new(request.listen_address, request.advertise_address, request.data_path_address);
         let address_flags = address_flags.merge_daemon_flags(&self.flags)?;
         let addresses = address_flags.resolve(&managers, None)?;
         let imported = if request.import { local_state(&running) } else { LocalState::default() };

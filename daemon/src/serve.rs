@@ -1,17 +1,14 @@
 //! Daemon startup, serving and shutdown.
 
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use agent::peer_images::PeerImageServer;
 use agent::service::{ImagesService, NodeParts, NodeService};
-use agent::{Agent, AgentConfig, BRIDGE_SUBNET, Logging, UsernsConfig};
+use agent::{Agent, AgentConfig, BRIDGE_SUBNET};
 use futures::TryStreamExt;
 use image::Unpacker;
-use image::registry::Settings;
 use shim::SealedBinary;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, mpsc, watch};
@@ -19,59 +16,48 @@ use tokio_stream::wrappers::UnixListenerStream;
 use tonic::service::Routes;
 use tonic::transport::Server;
 
-use super::cluster::{self, AddressFlags, ClusterNode, SwarmApi};
-use super::metrics::Metrics;
-use super::reexec::SelfExec;
-use super::socket::{Access, listen};
-use super::tcp::TcpConfig;
-use super::upgrade::{self, DaemonApi};
-use super::{demo_image, sd_notify};
-use crate::error::{Error, Result};
-
-pub(super) fn failed<E: std::fmt::Display>(action: &'static str) -> impl FnOnce(E) -> Error {
-    move |error| Error::Start { action, reason: error.to_string() }
-}
-
-/// The configuration of a daemon.
-pub struct Options {
-    /// The default logging configuration for containers.
-    pub logging: Logging,
-    /// The image registry settings.
-    pub registries: Settings,
-    /// Additional OCI runtimes, by name.
-    pub runtimes: BTreeMap<String, PathBuf>,
-    /// The user namespace remapping for containers.
-    pub users: Option<UsernsConfig>,
-    /// The CDI specification directories. `None` selects the default directories.
-    pub cdi: Option<Vec<PathBuf>>,
-    /// The node's engine labels.
-    pub labels: BTreeMap<String, String>,
-    /// The generic resources that services can request.
-    pub generic: BTreeMap<String, u64>,
-    /// The TCP listener for remote clients.
-    pub remote: Option<TcpConfig>,
-    /// The address of the Prometheus metrics endpoint.
-    pub metrics: Option<SocketAddr>,
-    /// The addresses that the node uses in a cluster.
-    pub addresses: AddressFlags,
-    /// The highest feature level that this node's manager supports.
-    pub feature_level: u32,
-    /// Whether to import the `orca/demo` image.
-    pub has_demo: bool,
-}
+use crate::config::Config;
+use crate::error::{Error, Result, failed};
+use crate::grpc::server;
+use crate::metrics::Metrics;
+use crate::node::{self, ClusterNode, NodeConfig, SwarmApi};
+use crate::reexec::SelfExec;
+use crate::socket::{Access, listen};
+use crate::upgrade::{self, DaemonApi};
+use crate::{demo_image, sd_notify};
 
 /// A new binary that is to replace this daemon.
-pub struct PendingUpgrade {
+struct PendingUpgrade {
     /// The path of the new binary.
-    pub next: PathBuf,
+    next: PathBuf,
     /// The path of the running daemon's binary, which the new binary replaces.
-    pub program: PathBuf,
+    program: PathBuf,
 }
 
-/// Runs the daemon until it is stopped by a signal, a reset or an upgrade. After an upgrade request, returns the binary
-/// to switch to. Containers, published ports and DNS keep working after the daemon exits.
-pub async fn serve(data_dir: PathBuf, run_dir: PathBuf, options: Options) -> Result<Option<PendingUpgrade>> {
-    let Options {
+/// Runs the daemon until it is stopped by a signal or a reset. After an upgrade request, replaces this process with the
+/// new binary. Containers, published ports and DNS keep working after the daemon exits.
+///
+/// Requires root. Sets the process's umask, installs signal handlers and starts a Tokio runtime.
+///
+/// # Errors
+/// Fails if a component cannot start, or if one of the API servers exits.
+pub fn run(config: Config) -> Result<()> {
+    // With an inherited umask of 0, any user could connect to a socket between its bind(2) and chmod(2). With 077, the
+    // root directory of a container would be closed to its non-root users.
+    rustix::process::umask(rustix::fs::Mode::WGRP | rustix::fs::Mode::WOTH);
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+    let runtime = runtime.map_err(failed("run"))?;
+    match runtime.block_on(serve(config))? {
+        None => Ok(()),
+        Some(PendingUpgrade { next, program }) => Err(upgrade::trampoline::exec(&next, &program)),
+    }
+}
+
+/// Serves until shutdown. After an upgrade request, returns the binary to switch to.
+async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
+    let Config {
+        data_dir,
+        run_dir,
         logging,
         registries,
         runtimes,
@@ -84,7 +70,7 @@ pub async fn serve(data_dir: PathBuf, run_dir: PathBuf, options: Options) -> Res
         addresses,
         feature_level,
         has_demo,
-    } = options;
+    } = config;
     // From here on, signals trigger a graceful shutdown, even during startup.
     let mut signals = ShutdownSignals::new()?;
     upgrade::reap()?;
@@ -96,27 +82,34 @@ pub async fn serve(data_dir: PathBuf, run_dir: PathBuf, options: Options) -> Res
     let program = executable_path()?;
     let manager_socket = run_dir.join("manager.sock");
     // Adopt existing containers first, because they do not need a manager.
-    let (managers, status, channels) = cluster::channels(&manager_socket, &data_dir);
-    let agent = start_agent(
-        (&data_dir, &run_dir),
-        channels,
-        &program,
+    let channels = node::Channels::new(&manager_socket, &data_dir);
+    let sealed = SealedBinary::from_current_exe().map_err(failed("copy its executable into memory"))?;
+    let agent_config = AgentConfig {
+        data_dir: data_dir.clone(),
+        run_dir: run_dir.clone(),
+        managers: channels.managers.subscribe(),
+        session: channels.status.clone(),
+        unpacker: Unpacker::Child(program.clone()),
+        programs: Arc::new(SelfExec::new(sealed)),
+        bridge_subnet: BRIDGE_SUBNET.parse().map_err(failed("parse the subnet of the default bridge network"))?,
         logging,
         runtimes,
-        (users, cdi, registries),
-        (labels, generic),
-    )
-    .await?;
-    let peer_images = PeerImageServer::new(agent.containers().clone());
-    let channels = (managers, status);
-    let cluster = ClusterNode::start(
-        agent.local_id(),
-        &data_dir,
-        manager_socket.clone(),
+        users,
+        cdi,
+        registries,
+        labels,
+        generic,
+    };
+    let agent = Agent::start(agent_config).await.map_err(failed("start its agent"))?;
+    let cluster = ClusterNode::start(NodeConfig {
+        local_id: agent.local_id(),
+        data_dir: data_dir.clone(),
+        socket: manager_socket.clone(),
         channels,
-        peer_images,
-        (addresses, feature_level),
-    )
+        images: PeerImageServer::new(agent.containers().clone()),
+        addresses,
+        feature_level,
+    })
     .await?;
     if let Some(address) = metrics {
         Metrics::new(agent.containers().clone(), data_dir.clone(), cluster.clone()).serve(address).await?;
@@ -201,44 +194,6 @@ fn executable_path() -> Result<PathBuf> {
     Ok(name.strip_suffix(" (deleted)").map_or_else(|| program.clone(), PathBuf::from))
 }
 
-pub(super) fn server() -> Server {
-    Server::builder()
-        .initial_stream_window_size(api::client::STREAM_WINDOW)
-        .initial_connection_window_size(api::client::CONNECTION_WINDOW)
-        .max_frame_size(api::client::FRAME_MAX)
-        // Detect clients whose machine is down, and cancel their pending requests.
-        .http2_keepalive_interval(Some(std::time::Duration::from_secs(60)))
-}
-
-async fn start_agent(
-    (data_dir, run_dir): (&Path, &Path),
-    channels: cluster::AgentChannels,
-    program: &Path,
-    logging: Logging,
-    runtimes: BTreeMap<String, PathBuf>,
-    (users, cdi, registries): (Option<UsernsConfig>, Option<Vec<PathBuf>>, Settings),
-    (labels, generic): (BTreeMap<String, String>, BTreeMap<String, u64>),
-) -> Result<Agent> {
-    let sealed = SealedBinary::from_current_exe().map_err(failed("copy its executable into memory"))?;
-    let config = AgentConfig {
-        data_dir: data_dir.into(),
-        run_dir: run_dir.into(),
-        managers: channels.managers,
-        session: channels.status,
-        unpacker: Unpacker::Child(program.into()),
-        programs: Arc::new(SelfExec::new(sealed)),
-        bridge_subnet: BRIDGE_SUBNET.parse().map_err(failed("parse the subnet of the default bridge network"))?,
-        logging,
-        runtimes,
-        users,
-        cdi,
-        registries,
-        labels,
-        generic,
-    };
-    Agent::start(config).await.map_err(failed("start its agent"))
-}
-
 fn node_service(agent: &Agent, data_dir: PathBuf, shutdown: Arc<Notify>) -> NodeService {
     NodeService::new(NodeParts {
         containers: agent.containers().clone(),
@@ -251,12 +206,12 @@ fn node_service(agent: &Agent, data_dir: PathBuf, shutdown: Arc<Notify>) -> Node
 }
 
 fn server_error(result: Result<Result<(), tonic::transport::Error>, tokio::task::JoinError>) -> Error {
-    let reason = match result {
-        Ok(Ok(())) => "the server exited".to_owned(),
-        Ok(Err(error)) => error.to_string(),
-        Err(error) => error.to_string(),
+    let source = match result {
+        Ok(Ok(())) => "the server exited".into(),
+        Ok(Err(error)) => error.into(),
+        Err(error) => error.into(),
     };
-    Error::Start { action: "serve its clients", reason }
+    Error::Failed { action: "serve its clients", source }
 }
 
 /// Creates the run directory. Other users may traverse it to reach the socket, and each file in it has its own
@@ -282,10 +237,9 @@ struct ShutdownSignals {
 
 impl ShutdownSignals {
     fn new() -> Result<Self> {
-        let error = |source| Error::Terminal { action: "watch for signals", source };
         Ok(Self {
-            terminate: signal(SignalKind::terminate()).map_err(error)?,
-            interrupt: signal(SignalKind::interrupt()).map_err(error)?,
+            terminate: signal(SignalKind::terminate()).map_err(Error::Signals)?,
+            interrupt: signal(SignalKind::interrupt()).map_err(Error::Signals)?,
         })
     }
 

@@ -12,7 +12,7 @@ use api::tls::Identity;
 use model::{ClusterId, NodeId, NodeRole, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::address::{AddressFlags, Addresses};
+use super::address::{AddressSpec, Addresses};
 use crate::error::{Error, Result};
 
 const DIR: &str = "swarm";
@@ -69,7 +69,7 @@ pub struct MembershipState {
     /// The address flags as the user specified them. Files written by the first releases contain only the resolved
     /// addresses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    said: Option<AddressFlags>,
+    said: Option<AddressSpec>,
     /// The address that the managers have on record for this node. Absent in files written by the first releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub told: Option<IpAddr>,
@@ -80,7 +80,7 @@ pub struct MembershipState {
 
 impl MembershipState {
     /// Creates a worker membership in the current file format, without a certificate.
-    pub fn new(cluster: ClusterId, flags: AddressFlags, addresses: Addresses) -> Self {
+    pub fn new(cluster: ClusterId, flags: AddressSpec, addresses: Addresses) -> Self {
         let Addresses { listen, advertised: address, data_path } = addresses;
         let (ca, certificate, managers) = (String::new(), String::new(), Vec::new());
         let (issued_at, expires_at) = (Timestamp::default(), Timestamp::default());
@@ -105,8 +105,8 @@ impl MembershipState {
     }
 
     /// Returns the address flags that the user specified, or the resolved addresses if the file has no flags.
-    pub fn address_flags(&self) -> AddressFlags {
-        self.said.clone().unwrap_or_else(|| AddressFlags {
+    pub fn address_flags(&self) -> AddressSpec {
+        self.said.clone().unwrap_or_else(|| AddressSpec {
             listen: self.listen.to_string(),
             advertise: self.address.to_string(),
             data_path: self.data_path.map(|ip| ip.to_string()).unwrap_or_default(),
@@ -114,7 +114,7 @@ impl MembershipState {
     }
 
     /// Returns a copy of this membership with new addresses.
-    pub fn with_addresses(&self, flags: AddressFlags, addresses: Addresses) -> Self {
+    pub fn with_addresses(&self, flags: AddressSpec, addresses: Addresses) -> Self {
         let Addresses { listen, advertised: address, data_path } = addresses;
         let (before, now) = (self.address.to_string(), address.to_string());
         let managers = self.managers.iter().map(|manager| if *manager == before { &now } else { manager }.clone());
@@ -189,15 +189,10 @@ impl StateFiles {
     pub fn load(&self) -> Result<Option<MembershipState>> {
         let path = self.dir.join(FILE);
         let Some(text) = read(&path)? else { return Ok(None) };
-        let damaged = |reason: String| Error::Start { action: "load its cluster membership", reason };
-        let membership: MembershipState = serde_json::from_str(&text)
-            .map_err(|error| damaged(format!("{} is damaged ({error}); restore it from a backup", path.display())))?;
+        let membership: MembershipState =
+            serde_json::from_str(&text).map_err(|source| Error::MembershipDamaged { path: path.clone(), source })?;
         if membership.format != FORMAT {
-            let found = membership.format;
-            return Err(damaged(format!(
-                "{} has format version {found}; run the release that wrote it",
-                path.display()
-            )));
+            return Err(Error::MembershipVersion { path, found: membership.format });
         }
         Ok(Some(membership))
     }
@@ -209,7 +204,7 @@ impl StateFiles {
     /// Fails on an I/O error, and while the key is encrypted.
     pub fn key(&self) -> Result<NodeKey> {
         if self.encrypted_key()?.is_some() {
-            return Err(Error::Start { action: "load its private key", reason: manager::Error::Locked.to_string() });
+            return Err(Error::Failed { action: "load its private key", source: manager::Error::Locked.into() });
         }
         self.load_or_generate_key(KEY)
     }
@@ -254,7 +249,7 @@ impl StateFiles {
     /// Saves the membership atomically.
     pub fn save(&self, membership: &MembershipState) -> Result<()> {
         let text = serde_json::to_string_pretty(membership)
-            .map_err(|error| Error::Start { action: "save its cluster membership", reason: error.to_string() })?;
+            .map_err(|error| Error::Failed { action: "save its cluster membership", source: error.into() })?;
         self.write(FILE, text.as_bytes())
     }
 
@@ -307,7 +302,7 @@ mod tests {
         let files = StateFiles::new(dir.path());
         assert!(files.load().unwrap().is_none());
         let key = files.key().unwrap();
-        let flags = AddressFlags { listen: "10.0.0.1".into(), ..AddressFlags::default() };
+        let flags = AddressSpec { listen: "10.0.0.1".into(), ..AddressSpec::default() };
         let found = flags.resolve(&[], None).unwrap();
         let membership = MembershipState::new(ClusterId::from_random(1), flags, found);
         files.save(&membership).unwrap();

@@ -14,8 +14,8 @@ use tonic::transport::Server;
 use tonic::transport::server::Connected;
 use tower::layer::layer_fn;
 
-use super::router::Router;
-use crate::daemon::serve::server;
+use crate::grpc::server;
+use crate::router::Router;
 
 /// The maximum number of concurrent requests on a connection without a certificate. A join needs only one.
 const ANONYMOUS_STREAMS: u32 = 2;

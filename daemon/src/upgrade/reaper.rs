@@ -12,8 +12,7 @@ pub fn reap() -> Result<()> {
     if children.is_empty() {
         return Ok(());
     }
-    let sigchld = signal(SignalKind::child());
-    let mut sigchld = sigchld.map_err(|source| Error::Terminal { action: "watch for signals", source })?;
+    let mut sigchld = signal(SignalKind::child()).map_err(Error::Signals)?;
     tokio::spawn(async move {
         loop {
             children.retain(|child| matches!(waitpid(Some(*child), WaitOptions::NOHANG), Ok(None)));

@@ -13,7 +13,7 @@ use tonic::body::Body;
 use tonic::service::Routes;
 use tower_service::Service;
 
-use super::caller::UserNameCache;
+use crate::caller::UserNameCache;
 
 /// The error that a worker returns for cluster management requests.
 const NOT_A_MANAGER: &str = "this node is not a manager: worker nodes can't be used to view or modify cluster state. Run this command on a manager (`orca info` lists them), select one with --context or --host, or promote this node from a manager";

@@ -8,7 +8,7 @@
 
 use std::ffi::OsString;
 use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader};
+use std::io::{self, BufRead, BufReader, Write};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::os::unix::process::CommandExt;
@@ -22,7 +22,7 @@ use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal
 use crate::error::Error;
 
 /// The environment variable that passes the reason for a rollback to the previous binary.
-pub const ROLLBACK_REASON_VAR: &str = "ORCA_GONE_BACK";
+pub(super) const ROLLBACK_REASON_VAR: &str = "ORCA_GONE_BACK";
 /// The environment variable that names the service manager's readiness socket (sd_notify(3)).
 const NOTIFY_SOCKET_VAR: &str = "NOTIFY_SOCKET";
 
@@ -32,24 +32,24 @@ const TRIAL_TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Returns the path at which the new binary is staged, in the same directory as `program`.
-pub fn staging_path(program: &Path) -> PathBuf {
+pub(super) fn staging_path(program: &Path) -> PathBuf {
     let name = program.file_name().unwrap_or_default().to_string_lossy();
     program.with_file_name(format!(".{name}.next"))
 }
 
 /// Re-executes this process as the trampoline ([`main`]). Returns only if the exec fails.
-pub fn exec(next: &Path, program: &Path) -> Error {
+pub(crate) fn exec(next: &Path, program: &Path) -> Error {
     let mut args = std::env::args_os();
     let name = args.next().unwrap_or_default();
     let mut command = Command::new("/proc/self/exe");
     let source = command.arg0(name).arg("changeover").args([next, program]).args(args).exec();
-    Error::Start { action: "switch to the new binary", reason: source.to_string() }
+    Error::Failed { action: "switch to the new binary", source: source.into() }
 }
 
 /// Runs `orca changeover NEXT PROGRAM DAEMON-ARGUMENTS…`.
 pub fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
     let (Some(next), Some(program)) = (args.next().map(PathBuf::from), args.next().map(PathBuf::from)) else {
-        eprintln!("orca changeover: this is an internal command that the daemon runs during an upgrade");
+        log_line("orca changeover: this is an internal command that the daemon runs during an upgrade");
         return ExitCode::from(125);
     };
     let args: Vec<OsString> = args.collect();
@@ -68,8 +68,13 @@ pub fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
         }
     };
     let error = command.arg0(std::env::args_os().next().unwrap_or_default()).args(args).exec();
-    eprintln!("orca: cannot restart the daemon: {error}");
+    log_line(&format!("orca: cannot restart the daemon: {error}"));
     ExitCode::FAILURE
+}
+
+/// Writes a line to standard error. Unlike `eprintln!`, does not panic if the stream is closed.
+fn log_line(line: &str) {
+    let _ = io::stderr().write_all(format!("{line}\n").as_bytes());
 }
 
 /// Renames the new binary over the old one and syncs the directory.
@@ -144,7 +149,7 @@ fn forward_stderr(daemon: &mut Child) -> Receiver<String> {
         std::thread::spawn(move || {
             let mut last = String::new();
             for line in BufReader::new(stream).lines().map_while(Result::ok) {
-                eprintln!("{line}");
+                log_line(&line);
                 last = line;
             }
             let _ = sender.send(last.trim_start_matches("orca: ").to_owned());

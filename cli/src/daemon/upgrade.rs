@@ -1,14 +1,4 @@
-//! `orca daemon upgrade`: replaces the binary of a running daemon and keeps its PID. Containers, the overlay network
-//! and DNS keep working. If the new binary fails to start, the previous one is restored.
-//!
-//! - `service`: receives the new binary and checks that it supports this node's data formats (`compat`)
-//! - `trampoline`: the small process that runs between two daemons and tests the new one
-//! - `reaper`: reaps the children inherited from the previous daemon
-
-pub mod compat;
-mod reaper;
-mod service;
-pub mod trampoline;
+//! `orca daemon upgrade`: sends a new binary to a running daemon and reports whether the daemon switched to it.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -18,9 +8,6 @@ use api::swarm::GetSwarmRequest;
 use tokio::io::AsyncRead;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-
-pub use reaper::reap;
-pub use service::DaemonApi;
 
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};

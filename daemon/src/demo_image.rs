@@ -8,7 +8,7 @@ use image::Store;
 use image::builtin::import_static_binary;
 use image::manifest::RunConfig;
 
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, failed};
 
 const NAME: &str = "orca/demo";
 /// Increment this when the configuration below changes, so that an image created by an older daemon is rebuilt.
@@ -16,8 +16,8 @@ const REVISION: u32 = 1;
 
 /// Imports the demo image into the store unless it is already there.
 pub fn ensure(store: &Store, program: &Path) -> Result<()> {
-    let failed = |reason: String| Error::Start { action: "import the orca/demo image", reason };
-    let name = NAME.parse().map_err(|error: image::Error| failed(error.to_string()))?;
+    let action = "import the orca/demo image";
+    let name = NAME.parse().map_err(failed::<image::Error>(action))?;
     let file = File::open(program).map_err(|source| Error::File { action: "open", path: program.into(), source })?;
     let metadata = file.metadata().map_err(|source| Error::File { action: "read", path: program.into(), source })?;
     let marker = format!("{REVISION}-{}-{}-{}", metadata.size(), metadata.mtime(), metadata.mtime_nsec());
@@ -26,8 +26,6 @@ pub fn ensure(store: &Store, program: &Path) -> Result<()> {
         cmd: Some(vec!["whoami".into()]),
         ..RunConfig::default()
     };
-    let now = crate::clock::now().0 / 1_000_000_000;
-    import_static_binary(store, &name, file, metadata.size(), config, &marker, now)
-        .map(drop)
-        .map_err(|error| failed(error.to_string()))
+    let now = agent::clock::wall().0 / 1_000_000_000;
+    import_static_binary(store, &name, file, metadata.size(), config, &marker, now).map(drop).map_err(failed(action))
 }

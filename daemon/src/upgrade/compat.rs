@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
-use std::process::{ExitCode, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use tokio::process::Command;
@@ -17,34 +17,42 @@ const BUSY_RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// Returns the name of each format and the version that this release writes.
 fn current_formats() -> impl Iterator<Item = (&'static str, u32)> {
-    let lists = [agent::FORMATS, image::FORMATS, manager::FORMATS, net::FORMATS, super::super::cluster::FORMATS];
+    let lists = [agent::FORMATS, image::FORMATS, manager::FORMATS, net::FORMATS, crate::node::FORMATS];
     lists.into_iter().flatten().copied()
 }
 
-/// Runs `orca formats`, which prints the release and then one line per format.
-pub fn main() -> ExitCode {
+/// Returns the output of `orca formats`: the release, and then one line per format.
+pub fn report() -> String {
     let lines: String = current_formats().map(|(name, version)| format!("{version} {name}\n")).collect();
-    match crate::output::format::write(&format!("orca {}\n{lines}", env!("CARGO_PKG_VERSION"))) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(_) => ExitCode::FAILURE,
-    }
+    format!("orca {}\n{lines}", env!("CARGO_PKG_VERSION"))
+}
+
+/// The reason why a binary cannot replace the running daemon.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Incompatible {
+    #[error("the binary did not respond within {} s: is it orca?", QUERY_TIMEOUT.as_secs())]
+    Timeout,
+    #[error("cannot execute the binary on this machine ({0})")]
+    Exec(#[source] io::Error),
+    #[error("the binary does not report its supported formats: it is not orca, or it predates in-place upgrades")]
+    NotOrca,
+    #[error(
+        "orca {release} reads {name} up to version {supported}, but this node has version {needed}: use a newer release"
+    )]
+    OldFormat { release: String, name: &'static str, supported: u32, needed: u32 },
 }
 
 /// Checks that `program` supports all formats on this node, where the managers use the Raft log at feature level
-/// `level`. Returns the binary's release, or the reason why it is incompatible.
-pub async fn check(program: &Path, level: u32) -> Result<String, String> {
+/// `level`. Returns the binary's release.
+pub(super) async fn check(program: &Path, level: u32) -> Result<String, Incompatible> {
     let output = tokio::time::timeout(QUERY_TIMEOUT, query_formats(program)).await;
-    let output =
-        output.map_err(|_| format!("the binary did not respond within {} s: is it orca?", QUERY_TIMEOUT.as_secs()))?;
-    let output = output.map_err(|error| format!("cannot execute the binary on this machine ({error})"))?;
-    let not_orca = "the binary does not report its supported formats: it is not orca, or it predates in-place upgrades";
-    let text = output.status.success().then(|| String::from_utf8(output.stdout).ok()).flatten().ok_or(not_orca)?;
+    let output = output.map_err(|_| Incompatible::Timeout)?.map_err(Incompatible::Exec)?;
+    let text = output.status.success().then(|| String::from_utf8(output.stdout).ok()).flatten();
     compare(
-        &text,
+        &text.ok_or(Incompatible::NotOrca)?,
         current_formats()
             .map(|(name, version)| if name == manager::LOG_FORMAT_NAME { (name, level) } else { (name, version) }),
-    )?
-    .ok_or_else(|| not_orca.to_owned())
+    )
 }
 
 async fn query_formats(program: &Path) -> io::Result<std::process::Output> {
@@ -61,23 +69,20 @@ async fn query_formats(program: &Path) -> io::Result<std::process::Output> {
     }
 }
 
-/// Parses the output of `orca formats` and returns the release if it supports all `needed` formats. Returns `Ok(None)`
-/// if the output is not from Orca.
-fn compare(text: &str, needed: impl Iterator<Item = (&'static str, u32)>) -> Result<Option<String>, String> {
+/// Parses the output of `orca formats` and returns the release if it supports all `needed` formats.
+fn compare(text: &str, needed: impl Iterator<Item = (&'static str, u32)>) -> Result<String, Incompatible> {
     let mut lines = text.lines();
-    let Some(release) = lines.next().and_then(|line| line.strip_prefix("orca ")) else { return Ok(None) };
+    let release = lines.next().and_then(|line| line.strip_prefix("orca ")).ok_or(Incompatible::NotOrca)?;
     let read =
         lines.filter_map(|line| line.split_once(' ')).filter_map(|(version, name)| Some((name, version.parse().ok()?)));
     let read: BTreeMap<&str, u32> = read.collect();
     for (name, version) in needed {
-        let theirs = read.get(name).copied().unwrap_or(0);
-        if theirs < version {
-            return Err(format!(
-                "orca {release} reads {name} up to version {theirs}, but this node has version {version}: use a newer release"
-            ));
+        let supported = read.get(name).copied().unwrap_or(0);
+        if supported < version {
+            return Err(Incompatible::OldFormat { release: release.to_owned(), name, supported, needed: version });
         }
     }
-    Ok(Some(release.to_owned()))
+    Ok(release.to_owned())
 }
 
 #[cfg(test)]
@@ -87,11 +92,11 @@ mod tests {
     #[test]
     fn release_must_support_all_formats_in_use() {
         let compare = |text: &str| compare(text, [("the agent's database", 2), ("the log", 1)].into_iter());
-        assert_eq!(compare("orca 1.2.3\n2 the agent's database\n9 the log\n1 more\n").unwrap().unwrap(), "1.2.3");
-        let error = compare("orca 0.9.0\n1 the agent's database\n1 the log\n").unwrap_err();
+        assert_eq!(compare("orca 1.2.3\n2 the agent's database\n9 the log\n1 more\n").unwrap(), "1.2.3");
+        let error = compare("orca 0.9.0\n1 the agent's database\n1 the log\n").unwrap_err().to_string();
         assert!(error.contains("orca 0.9.0 reads the agent's database up to version 1"), "{error}");
-        assert!(compare("orca 0.9.0\n2 the agent's database\n").unwrap_err().contains("the log"));
-        assert_eq!(compare("hello\n").unwrap(), None);
+        assert!(compare("orca 0.9.0\n2 the agent's database\n").unwrap_err().to_string().contains("the log"));
+        assert!(matches!(compare("hello\n"), Err(Incompatible::NotOrca)));
     }
 
     #[test]
@@ -103,7 +108,7 @@ mod tests {
 
     #[tokio::test]
     async fn non_orca_binary_is_rejected() {
-        assert!(check(Path::new("/bin/true"), 1).await.unwrap_err().contains("not orca"));
-        assert!(check(Path::new("/etc/passwd"), 1).await.unwrap_err().contains("cannot execute"));
+        assert!(check(Path::new("/bin/true"), 1).await.unwrap_err().to_string().contains("not orca"));
+        assert!(check(Path::new("/etc/passwd"), 1).await.unwrap_err().to_string().contains("cannot execute"));
     }
 }

@@ -1,0 +1,29 @@
+//! The node address flags of `orca daemon` and of `orca swarm init|join|restore`.
+
+/// Node addresses as the user specified them: each is an IP address, a network interface name, or empty if not set
+#[derive(Debug, Clone, clap::Args)]
+pub struct AddressFlags {
+    /// Address advertised to other nodes: an IP address, or a network interface whose address may change
+    #[arg(long = "advertise-addr", value_name = "ADDRESS[:PORT]", default_value = "", hide_default_value = true)]
+    pub advertise: String,
+    /// Listen address for other nodes [default: 0.0.0.0:2377]
+    #[arg(
+        id = "listen_addr",
+        long = "listen-addr",
+        value_name = "ADDRESS[:PORT]",
+        default_value = "",
+        hide_default_value = true
+    )]
+    pub listen: String,
+    /// Address or interface to use for data path traffic, if different from the advertised address
+    #[arg(long = "data-path-addr", value_name = "ADDRESS", default_value = "", hide_default_value = true)]
+    pub data_path: String,
+}
+
+impl AddressFlags {
+    /// Converts the values back to command-line arguments.
+    pub fn to_args(&self) -> Vec<String> {
+        let given = [("advertise", &self.advertise), ("listen", &self.listen), ("data-path", &self.data_path)];
+        given.iter().filter(|(_, text)| !text.is_empty()).map(|(what, text)| format!("--{what}-addr={text}")).collect()
+    }
+}

@@ -1,0 +1,43 @@
+//! The daemon's configuration.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use agent::{Logging, UsernsConfig};
+use image::registry::Settings;
+
+use crate::node::AddressSpec;
+use crate::tcp::TcpConfig;
+
+/// Validated settings for [`run`](crate::run).
+pub struct Config {
+    /// The directory for state that must survive a reboot.
+    pub data_dir: PathBuf,
+    /// The directory for sockets and other state that need not survive a reboot.
+    pub run_dir: PathBuf,
+    /// The default logging configuration for containers.
+    pub logging: Logging,
+    /// The image registry settings.
+    pub registries: Settings,
+    /// Additional OCI runtimes, by name.
+    pub runtimes: BTreeMap<String, PathBuf>,
+    /// The user namespace remapping for containers.
+    pub users: Option<UsernsConfig>,
+    /// The CDI specification directories. `None` selects the default directories.
+    pub cdi: Option<Vec<PathBuf>>,
+    /// The node's engine labels.
+    pub labels: BTreeMap<String, String>,
+    /// The generic resources that services can request.
+    pub generic: BTreeMap<String, u64>,
+    /// The TCP listener for remote clients.
+    pub remote: Option<TcpConfig>,
+    /// The address of the Prometheus metrics endpoint.
+    pub metrics: Option<SocketAddr>,
+    /// The addresses that the node uses in a cluster.
+    pub addresses: AddressSpec,
+    /// The highest feature level that this node's manager supports.
+    pub feature_level: u32,
+    /// Whether to import the `orca/demo` image.
+    pub has_demo: bool,
+}

@@ -1,0 +1,57 @@
+//! The daemon's error type.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+/// A failure to start or run the daemon, with a message for the operator.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// A step of starting or running one of the daemon's components failed.
+    #[error("the daemon cannot {action}: {source}")]
+    Failed {
+        /// The step, such as `start its agent`.
+        action: &'static str,
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
+    #[error("cannot {action} {}: {source}", path.display())]
+    File {
+        /// The operation, such as `read`, `write` or `listen on`.
+        action: &'static str,
+        path: PathBuf,
+        source: io::Error,
+    },
+    #[error("cannot watch for signals: {0}")]
+    Signals(#[source] io::Error),
+    #[error(
+        "the daemon cannot listen: tcp://{address}: {source}; choose another port with -H, or stop the process that is using it"
+    )]
+    ListenTcp { address: SocketAddr, source: io::Error },
+    #[error(
+        "the daemon cannot listen: {address}: {source}; choose another address or port with --metrics-addr, or stop the process that is using it"
+    )]
+    ListenMetrics { address: SocketAddr, source: io::Error },
+    #[error(
+        "the daemon cannot load its cluster membership: {} is damaged ({source}); restore it from a backup",
+        path.display()
+    )]
+    MembershipDamaged { path: PathBuf, source: serde_json::Error },
+    #[error(
+        "the daemon cannot load its cluster membership: {} has format version {found}; run the release that wrote it",
+        path.display()
+    )]
+    MembershipVersion { path: PathBuf, found: u32 },
+    /// A key or certificate is invalid or cannot be generated.
+    #[error(transparent)]
+    Identity(#[from] api::Error),
+}
+
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Returns a function for `map_err` that wraps an error in [`Error::Failed`].
+pub(crate) fn failed<E>(action: &'static str) -> impl FnOnce(E) -> Error
+where
+    E: Into<Box<dyn std::error::Error + Send + Sync>>,
+{
+    move |error| Error::Failed { action, source: error.into() }
+}

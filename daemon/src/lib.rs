@@ -1,0 +1,30 @@
+//! Assembles a node from an agent and a manager, which communicate only through the API. [`run`] is the entry point.
+//!
+//! - `serve`: startup, wiring and shutdown
+//! - `node`: cluster membership, role changes and certificates
+//! - `router`, `caller`: route each request to the local manager or to the node's services
+//! - `socket`, `tcp`, `grpc`: listeners and gRPC servers
+//! - `metrics`: the Prometheus endpoint
+//! - [`upgrade`]: replaces the binary of a running daemon
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+mod caller;
+mod config;
+mod demo_image;
+mod error;
+mod grpc;
+mod metrics;
+mod node;
+mod reexec;
+mod router;
+mod sd_notify;
+mod serve;
+mod socket;
+mod tcp;
+pub mod upgrade;
+
+pub use config::Config;
+pub use error::{Error, Result};
+pub use node::AddressSpec;
+pub use serve::run;
+pub use tcp::TcpConfig;
