@@ -44,8 +44,8 @@ pub enum Error {
         "cannot rename container {name} because it belongs to a service: rename the service, or set its container_name"
     )]
     NamedByService { name: String },
-    #[error("unknown event filter {key:?}: expected one of {known}")]
-    EventFilter { key: String, known: String },
+    #[error(transparent)]
+    EventFilter(#[from] model::event::UnknownFilter),
     #[error("ps {option}: {reason}")]
     PsOption { option: String, reason: &'static str },
     #[error("container {name} is not running")]
@@ -223,7 +223,7 @@ impl Error {
             | Self::NoCommand
             | Self::SameName { .. }
             | Self::PsOption { .. }
-            | Self::EventFilter { .. }
+            | Self::EventFilter(_)
             | Self::Signal { .. }
             | Self::Capability { .. }
             | Self::Spec { .. }

@@ -3,6 +3,7 @@
 //! - [`wire`]: code generated from `proto/`, used only on the wire, in the Raft log and in the agent's database
 //! - [`convert`]: exhaustive conversions between model and wire types, so that a forgotten field does not compile
 //! - [`client`]: connections to a daemon
+//! - [`exec_fastpath`]: pipes that let exec I/O skip the daemon, written with [`blocking_io`]
 //! - [`remote`], [`tls`]: connections to a remote daemon over mutual TLS
 //! - [`tunnel`]: reverse tunnels to nodes that accept no inbound connections
 //! - [`feature_level`]: feature levels, which record the log fields that each release supports
@@ -14,12 +15,15 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod aead;
+pub mod blocking_io;
 pub mod client;
 pub mod convert;
 mod error;
+pub mod exec_fastpath;
 pub mod feature_level;
 pub mod identity;
 pub mod listener;
+mod network_requests;
 pub mod remote;
 pub mod tls;
 pub mod tunnel;

@@ -3,10 +3,10 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use agent::exec_fastpath::ClientPipes;
 use api::client::{CallPolicy, Endpoint, PolicyChannel};
 use api::control::control_client::ControlClient;
 use api::daemon::daemon_client::DaemonClient;
+use api::exec_fastpath::ClientPipes;
 use api::files::files_client::FilesClient;
 use api::image::images_client::ImagesClient;
 use api::network::networks_client::NetworksClient;

@@ -85,7 +85,7 @@ fn main() -> ExitCode {
             net::netd::main(args)
         }
         Some("unpack") => ::image::unpack_main(args),
-        Some("files") => agent::archive::main(args),
+        Some("files") => ::daemon::files_main(args),
         Some("changeover") => ::daemon::upgrade::trampoline::main(args),
         Some("formats") => daemon::print_formats(),
         Some("demo") => demo::main(args),

@@ -4,8 +4,8 @@ use std::fs::File;
 use std::io::Write;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-use agent::{blocking_io, exec_fastpath};
 use api::node::{StreamOutput, TerminalSize, stream_output::Output};
+use api::{blocking_io, exec_fastpath};
 use bytes::Bytes;
 use rustix::buffer::spare_capacity;
 use rustix::event::PollFlags;

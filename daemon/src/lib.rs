@@ -5,9 +5,11 @@
 //! - `router`, `caller`: route each request to the local manager or to the node's services
 //! - `socket`, `tcp`, `grpc`: listeners and gRPC servers
 //! - `metrics`: the Prometheus endpoint
+//! - [`backup`]: verifies backup files offline
 //! - [`upgrade`]: replaces the binary of a running daemon
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+pub mod backup;
 mod caller;
 mod config;
 mod demo_image;
@@ -23,6 +25,9 @@ mod socket;
 mod tcp;
 pub mod upgrade;
 
+pub use agent::archive::main as files_main;
+pub use agent::bundle::BUILT_IN_RUNTIME;
+pub use agent::{Logging, UsernsConfig};
 pub use config::Config;
 pub use error::{Error, Result};
 pub use node::AddressSpec;

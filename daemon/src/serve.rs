@@ -129,7 +129,7 @@ async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
 
     let reset = Arc::new(Notify::new());
     let socket = run_dir.join("orca.sock");
-    let pipe_listener = listen(&agent::exec_fastpath::broker_socket_path(&socket), Access::Group)?;
+    let pipe_listener = listen(&api::exec_fastpath::broker_socket_path(&socket), Access::Group)?;
     let incoming = UnixListenerStream::new(listen(&socket, Access::Group)?);
     let incoming = incoming.inspect_ok(api::client::grow_socket_buffers);
     let node = node_service(&agent, data_dir, Arc::clone(&reset));

@@ -125,9 +125,7 @@ pub enum Error {
     #[error("the public key is not a P-256 point: is the node running a different version of Orca?")]
     PublicKey,
     /// The manager's state is locked, and no unlock key was given.
-    #[error(
-        "Swarm is encrypted and needs to be unlocked before it can be used. Please use \"orca swarm unlock\" to unlock it."
-    )]
+    #[error("{}", model::SWARM_LOCKED_MESSAGE)]
     Locked,
     /// The given unlock key does not decrypt the manager's state.
     #[error(

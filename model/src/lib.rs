@@ -3,6 +3,8 @@
 //! - specs that users declare: [`ServiceSpec`], [`ContainerSpec`], [`NetworkSpec`], [`Stack`]
 //! - objects in the store: [`Service`], [`Task`], [`Network`], [`Node`], [`Secret`], [`Config`], [`Cluster`]
 //! - [`Assignments`], which a manager sends to an agent, and [`TaskStatus`], which the agent reports back
+//! - [`event`]: events and their filters
+//! - [`ipam`]: requests to create a network, and the choice of its subnets
 //! - [`shim`]: the protocol between the agent and a shim
 //! - [`user`]: resolution of user and group names to ids
 #![forbid(unsafe_code)]
@@ -18,9 +20,11 @@ pub mod csv;
 mod device;
 mod diff;
 mod endpoint_options;
+pub mod event;
 mod firewall;
 mod health;
 mod id;
+pub mod ipam;
 mod join_token;
 mod local_state;
 mod logging;

@@ -1,11 +1,12 @@
 //! Creates and removes local-scope networks, and connects containers to networks or disconnects them.
 
+use model::ipam::CreateNetwork;
 use model::{AttachmentSpec, ContainerId, LocalNetwork, NetworkId, NetworkMode};
 
 use super::create::resolve_links;
 use super::{ContainerManager, ContainerManagerInner, ContainerRecord, State};
 use crate::events::EventType;
-use crate::network::{CreateNetwork, NetworkView};
+use crate::network::NetworkView;
 use crate::task::ContainerState;
 use crate::{Error, Result};
 

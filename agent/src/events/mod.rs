@@ -1,17 +1,15 @@
 //! The node's events, in the format of `docker events`. Recent events are kept in memory, and new events are streamed
 //! to subscribers.
 //!
-//! Both submodules are pure:
-//! - [`transitions`]: derives events from container state transitions
-//! - [`filter`]: matches events against a subscriber's filters
+//! [`transitions`] derives events from container state transitions, and is pure.
 
-pub mod filter;
 pub mod transitions;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use model::Timestamp;
+pub use model::event::{EventType, NodeEvent};
 use tokio::sync::broadcast;
 
 use crate::clock;
@@ -25,83 +23,10 @@ const MAX_HISTORY_BYTES: usize = 16 << 20;
 /// The number of events that a slow subscriber can lag behind before it loses some.
 const BACKLOG: usize = 4096;
 
-/// The type of object that an event refers to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum EventType {
-    Container,
-    Image,
-    Volume,
-    Network,
-    /// A service. Only managers emit service, node, secret and config events.
-    Service,
-    Node,
-    Secret,
-    Config,
-    Daemon,
-}
-
-impl EventType {
-    /// Returns Docker's name for this event type.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Container => "container",
-            Self::Image => "image",
-            Self::Volume => "volume",
-            Self::Network => "network",
-            Self::Service => "service",
-            Self::Node => "node",
-            Self::Secret => "secret",
-            Self::Config => "config",
-            Self::Daemon => "daemon",
-        }
-    }
-
-    /// Parses Docker's name for an event type.
-    pub fn from_name(name: &str) -> Option<Self> {
-        let all = [
-            Self::Container,
-            Self::Image,
-            Self::Volume,
-            Self::Network,
-            Self::Service,
-            Self::Node,
-            Self::Secret,
-            Self::Config,
-            Self::Daemon,
-        ];
-        all.into_iter().find(|kind| kind.as_str() == name)
-    }
-
-    /// Returns Docker's scope for this event type: `local` or `swarm`.
-    pub fn scope(self) -> &'static str {
-        match self {
-            Self::Container | Self::Image | Self::Volume | Self::Network | Self::Daemon => "local",
-            Self::Service | Self::Node | Self::Secret | Self::Config => "swarm",
-        }
-    }
-}
-
-/// An event, as shown by `orca events`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NodeEvent {
-    /// The time at which the event occurred.
-    pub at: Timestamp,
-    /// The type of the affected object.
-    pub kind: EventType,
-    /// The action, such as `start`, `die` or `health_status: healthy`.
-    pub action: String,
-    /// The ID of the affected object.
-    pub id: String,
-    /// The object's name, image and labels, plus attributes specific to the action.
-    pub attributes: BTreeMap<String, String>,
-}
-
-impl NodeEvent {
-    /// Estimates the memory that the event occupies, in bytes.
-    fn size(&self) -> usize {
-        let entry = |(key, value): (&String, &String)| 2 * size_of::<String>() + key.len() + value.len();
-        self.action.len() + self.attributes.iter().map(entry).sum::<usize>()
-    }
+/// Estimates the memory that an event occupies, in bytes.
+fn event_size(event: &NodeEvent) -> usize {
+    let entry = |(key, value): (&String, &String)| 2 * size_of::<String>() + key.len() + value.len();
+    event.action.len() + event.attributes.iter().map(entry).sum::<usize>()
 }
 
 /// The most recent events, bounded in number and in bytes.
@@ -113,12 +38,12 @@ struct History {
 
 impl History {
     fn push(&mut self, event: Arc<NodeEvent>) {
-        self.bytes += event.size();
+        self.bytes += event_size(&event);
         self.events.push_back(event);
         while (self.events.len() > MAX_HISTORY_EVENTS || self.bytes > MAX_HISTORY_BYTES)
             && let Some(oldest) = self.events.pop_front()
         {
-            self.bytes -= oldest.size();
+            self.bytes -= event_size(&oldest);
         }
     }
 }

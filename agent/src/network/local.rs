@@ -4,33 +4,14 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use model::ipam::{self, CreateNetwork, UsedSubnet};
 use model::{AddressRange, DriverOptions, IpSubnet, LocalNetwork, NetworkDriver, NetworkId, NodeId};
-use net::plan::{Family, NodeKey};
+use net::plan::NodeKey;
 
-use super::ipam::{self, UsedSubnet};
 use super::{BRIDGE, NetworkController, predefined_id};
 use crate::containers::ContainerRecord;
 use crate::db::LoadedState;
 use crate::{Error, Result, clock, random};
-
-/// A request to create a network.
-#[derive(Debug, Clone, Default)]
-pub struct CreateNetwork {
-    pub name: String,
-    /// `bridge` (the default if empty), `macvlan` or `ipvlan`.
-    pub driver: String,
-    /// Driver-specific options.
-    pub options: BTreeMap<String, String>,
-    pub labels: BTreeMap<String, String>,
-    /// Whether the network has no external access.
-    pub internal: bool,
-    /// Informational for local networks, which standalone containers can always join.
-    pub attachable: bool,
-    /// The enabled IP address families.
-    pub families: Vec<Family>,
-    /// The requested subnets, ranges and gateways.
-    pub ipam: ipam::IpamRequest,
-}
 
 /// A network as shown by `network ls`.
 #[derive(Debug, Clone)]
@@ -127,7 +108,7 @@ impl NetworkController {
         model::check_object_name("network", &name)?;
         let invalid = |reason: String| Error::Network { name: name.clone(), reason };
         check_driver(&driver).map_err(|reason| invalid(reason.into()))?;
-        if families.contains(&Family::V6) && !net::netlink::has_ipv6() {
+        if families.ipv6 && !net::netlink::has_ipv6() {
             return Err(invalid(net::Error::NoIpv6.to_string()));
         }
         let driver = if PARENT_DRIVERS.contains(&driver.as_str()) { driver } else { String::new() };
@@ -140,7 +121,7 @@ impl NetworkController {
         if list.iter().any(|view| view.network.name == name) || name == "default" {
             return Err(Error::NetworkExists(name));
         }
-        let pools = ipam::pools(&families, &ipam, &used_subnets(&list, foreign), ula_prefix(self.local_id))
+        let pools = ipam::pools(families, &ipam, &used_subnets(&list, foreign), ula_prefix(self.local_id))
             .map_err(|refusal| invalid(refusal.to_string()))?;
         self.check_link(&link).map_err(invalid)?;
         let created_at = clock::wall();

@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use api::node as wire;
 use model::Timestamp;
+use model::event::{Filters, NodeEvent};
 use tokio::sync::{broadcast, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::{NodeService, ResponseStream};
-use crate::clock;
-use crate::events::NodeEvent;
-use crate::events::filter::Filters;
+use crate::{Error, clock};
 
 /// Number of messages buffered for a slow client. A client that also overruns the event backlog gets an error about
 /// missed events.
@@ -23,7 +22,8 @@ pub async fn events(
     request: wire::EventsRequest,
 ) -> Result<ResponseStream<wire::Event>, Status> {
     let wire::EventsRequest { since, until, filters } = request;
-    let filters = Filters::new(filters.into_iter().map(|(key, values)| (key, values.values)).collect())?;
+    let filters = Filters::new(filters.into_iter().map(|(key, values)| (key, values.values)).collect());
+    let filters = filters.map_err(Error::from)?;
     let (past, live) = service.containers().events().follow(since.map(Timestamp));
     let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
     tokio::spawn(async move {

@@ -31,11 +31,11 @@ mod volumes;
 pub use build::clean_up as clean_up_builds;
 pub use containers::is_up;
 pub use images::ImagesService;
-pub use networks::{matches_prune_filters, parse_create_request};
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use api::exec_fastpath::PipeBroker;
 use api::files::files_server::FilesServer;
 use api::node as wire;
 use api::node::node_server::{Node, NodeServer};
@@ -46,7 +46,6 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::Error;
 use crate::containers::ContainerManager;
-use crate::exec_fastpath::PipeBroker;
 use crate::network::NetworkController;
 
 /// A server-streaming response. The channel is bounded, so a slow client applies backpressure.

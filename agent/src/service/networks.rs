@@ -1,16 +1,14 @@
 //! The `orca.network.v1.Networks` service, which manages this node's networks.
 
-use std::collections::BTreeMap;
-
 use api::network as wire;
 use api::network::networks_server::{Networks, NetworksServer};
-use model::{IpSubnet, MacAddress, ServiceEndpoint, ServiceId, TaskId, Timestamp};
+use model::{MacAddress, ServiceEndpoint, ServiceId, TaskId};
 use net::plan::Family;
 use tonic::{Request, Response, Status};
 
 use super::{NodeService, RpcResult};
 use crate::containers::ContainerView;
-use crate::network::{CreateNetwork, Diagnosis, Finding, NetworkView, ipam};
+use crate::network::{Diagnosis, Finding, NetworkView};
 use crate::{Error, ErrorCategory, events};
 
 impl NodeService {
@@ -43,68 +41,10 @@ fn endpoint(container: &ContainerView, view: &NetworkView) -> wire::Endpoint {
     }
 }
 
-fn parse_all<T: std::str::FromStr<Err: std::fmt::Display>>(texts: &[String], what: &str) -> Result<Vec<T>, Status> {
-    let parse =
-        |text: &String| text.parse().map_err(|error| Status::invalid_argument(format!("{what} {text:?}: {error}")));
-    texts.iter().map(parse).collect()
-}
-
-/// Parses a request to create a network.
-///
-/// # Errors
-/// Returns `InvalidArgument` if a subnet, range or address is malformed.
-pub fn parse_create_request(request: wire::CreateRequest) -> Result<CreateNetwork, Status> {
-    let wire::CreateRequest {
-        name,
-        driver,
-        options,
-        labels,
-        internal,
-        attachable,
-        ipv6,
-        ipv4,
-        subnets,
-        ranges,
-        gateways,
-        auxiliary,
-    } = request;
-    let address = |(name, text): (String, String)| {
-        let address = parse_all(std::slice::from_ref(&text), "auxiliary address")?.into_iter().next();
-        Ok::<_, Status>(address.map(|address| (name, address)))
-    };
-    let auxiliary: Vec<_> = auxiliary.into_iter().map(address).collect::<Result<_, _>>()?;
-    let ipam = ipam::IpamRequest {
-        subnets: parse_all::<IpSubnet>(&subnets, "subnet")?,
-        ranges: parse_all(&ranges, "IP range")?,
-        gateways: parse_all(&gateways, "gateway")?,
-        auxiliary: auxiliary.into_iter().flatten().collect(),
-    };
-    let requested = [(Family::V4, ipv4.unwrap_or(true)), (Family::V6, ipv6)];
-    let families = requested.into_iter().filter(|(_, is_enabled)| *is_enabled).map(|(family, _)| family).collect();
-    Ok(CreateNetwork { name, driver, options, labels, internal, attachable, families, ipam })
-}
-
-fn matches_label_filter(labels: &BTreeMap<String, String>, filter: &wire::LabelFilter) -> bool {
-    let found = labels.get(&filter.key);
-    let has = found.is_some_and(|found| filter.value.as_ref().is_none_or(|value| value == found));
-    has != filter.negate
-}
-
-/// Returns whether a network with this creation time and these labels matches a prune request's filters.
-pub fn matches_prune_filters(
-    request: &wire::PruneRequest,
-    created_at: Timestamp,
-    labels: &BTreeMap<String, String>,
-) -> bool {
-    let wire::PruneRequest { until, labels: filters } = request;
-    until.is_none_or(|until| created_at < Timestamp(until))
-        && filters.iter().all(|filter| matches_label_filter(labels, filter))
-}
-
 #[tonic::async_trait]
 impl Networks for NodeService {
     async fn create_network(&self, request: Request<wire::CreateRequest>) -> RpcResult<wire::CreateResponse> {
-        let network = self.containers().create_network(parse_create_request(request.into_inner())?).await?;
+        let network = self.containers().create_network(request.into_inner().parse()?).await?;
         Ok(Response::new(wire::CreateResponse { id: network.id.to_string(), warnings: Vec::new() }))
     }
 
@@ -132,8 +72,7 @@ impl Networks for NodeService {
 
     async fn prune_networks(&self, request: Request<wire::PruneRequest>) -> RpcResult<wire::PruneResponse> {
         let request = request.into_inner();
-        let wanted =
-            |network: &model::LocalNetwork| matches_prune_filters(&request, network.created_at, &network.labels);
+        let wanted = |network: &model::LocalNetwork| request.matches(network.created_at, &network.labels);
         let names = self.containers().prune_networks(wanted).await?;
         self.containers().events().record(events::EventType::Network, "prune", "", &[("reclaimed", "0".into())]);
         Ok(Response::new(wire::PruneResponse { names }))
@@ -149,7 +88,7 @@ impl Networks for NodeService {
     }
 
     async fn diagnose(&self, request: Request<wire::DiagnoseRequest>) -> RpcResult<wire::DiagnoseResponse> {
-        let services = parse_all(&request.into_inner().services, "service")?.into_iter().collect();
+        let services = request.into_inner().service_ids()?.into_iter().collect();
         let views = self.containers().list().into_iter().filter(super::is_up).collect();
         let Diagnosis { findings, serving } = self.parts.networks.diagnose(views, services).await?;
         let finding = |Finding { hop, subject, message, advice }| wire::Finding {

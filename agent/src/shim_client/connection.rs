@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
+use api::exec_fastpath::{self, PipeEnds};
 use bytes::{Buf, Bytes, BytesMut};
 use model::shim::frame::{self, HEADER_LEN, Kind, SOCKET_BUFFER};
 use model::shim::{PROTOCOL_VERSION, Reply, Request, SOCKET_FILE};
@@ -12,7 +13,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::net::UnixStream;
 
 use super::error::{Result, ShimClientError};
-use crate::exec_fastpath::{self, PipeEnds};
 
 /// Maximum number of stdin bytes sent in one frame.
 const CHUNK_BYTES: usize = 256 * 1024;

@@ -2,13 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
+use api::exec_fastpath::PipeEnds;
 use bytes::Bytes;
 use model::shim::{ExecRequest, ExitRecord, Failure, Reply, Request, TerminalSize};
 
 use super::connection::{Incoming, Reader, Writer, connect, connect_with};
 use super::error::{Result, ShimClientError};
 use super::{REQUEST_TIMEOUT, START_TIMEOUT, with_timeout};
-use crate::exec_fastpath::PipeEnds;
 
 /// An event received on a shim session.
 #[derive(Debug, PartialEq, Eq)]

@@ -18,13 +18,14 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("shim", &["model"]),
     ("template", &[]),
     ("daemon", &["model", "api", "manager", "agent", "net", "image", "shim"]),
-    ("cli", &["model", "api", "compose-spec", "daemon", "manager", "agent", "net", "image", "shim", "template"]),
+    ("cli", &["model", "api", "compose-spec", "daemon", "net", "image", "shim", "template"]),
     ("chaos-tests", &["model", "manager", "agent"]),
     ("fuzz", &["model", "api", "compose-spec", "manager", "net", "image"]),
 ];
 
-/// Dependencies that are allowed only in a crate's tests. The agent's tests execute the real shim.
-const ALLOWED_IN_TESTS: &[(&str, &str)] = &[("agent", "shim")];
+/// Dependencies that are allowed only in a crate's tests. The agent's tests execute the real shim. The CLI's tests
+/// read backups and issue certificates.
+const ALLOWED_IN_TESTS: &[(&str, &str)] = &[("agent", "shim"), ("cli", "manager")];
 
 pub fn violations() -> Vec<String> {
     let mut found = Vec::new();

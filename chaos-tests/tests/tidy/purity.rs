@@ -29,7 +29,6 @@ const PURE: &[&str] = &[
     "agent/src/health.rs",
     "agent/src/mounts/templated.rs",
     "agent/src/templating.rs",
-    "agent/src/events/filter.rs",
     "agent/src/events/transitions.rs",
     "agent/src/cgroup/settings.rs",
     "agent/src/archive/path.rs",

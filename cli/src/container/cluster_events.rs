@@ -3,13 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use agent::events::filter::Filters;
-use agent::events::{EventType, NodeEvent};
 use api::control::{GetClusterRequest, WatchAuditLogRequest};
 use api::node::{Event, EventsRequest};
 use api::swarm::GetSwarmRequest;
 use api::types::AuditEvent;
 use model::Timestamp;
+use model::event::{EventType, Filters, NodeEvent};
 use tokio::sync::mpsc;
 
 use crate::client::Client;

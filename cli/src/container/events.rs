@@ -3,11 +3,11 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use agent::events::EventType;
 use api::node::{Event, EventsRequest};
 use api::types::StringList;
 use clap::Args;
 use model::Timestamp;
+use model::event::EventType;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 

@@ -132,7 +132,7 @@ fn parse_generic_resource(text: &str) -> Result<(String, u64), String> {
 fn parse_runtime(text: &str) -> Result<(String, PathBuf), String> {
     let (name, path) = text.split_once('=').ok_or("expected NAME=PATH")?;
     let path = PathBuf::from(path);
-    if name.is_empty() || name == agent::bundle::BUILT_IN_RUNTIME {
+    if name.is_empty() || name == daemon::BUILT_IN_RUNTIME {
         return Err(format!("{name:?} is reserved for the built-in runtime: choose another name"));
     }
     if !path.is_absolute() || !path.is_file() {
@@ -177,12 +177,12 @@ pub fn run(args: DaemonArgs) -> Result<()> {
         return Err(Error::Start { action: "run", reason: "root privileges are required; try sudo".into() });
     }
     logging::init(filter, std::io::IsTerminal::is_terminal(&std::io::stderr()));
-    let logging = agent::Logging { default, journal: args.journal_socket };
+    let logging = daemon::Logging { default, journal: args.journal_socket };
     let runtimes = args.add_runtime.into_iter().collect();
     let registries = args.registries.settings()?;
     let idmapped_binds = args.idmap_binds;
     let users =
-        args.userns_remap.map(|remap| agent::UsernsConfig { remap, idmapped_binds, databases: args.user_databases });
+        args.userns_remap.map(|remap| daemon::UsernsConfig { remap, idmapped_binds, databases: args.user_databases });
     let remote = args.remote.config()?;
     let cdi = Some(args.cdi_spec_dir).filter(|directories| !directories.is_empty());
     let (labels, generic) = (flags::labels(&args.label), args.node_generic_resource.into_iter().collect());

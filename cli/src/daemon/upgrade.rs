@@ -54,7 +54,7 @@ pub async fn upgrade(host: &DaemonTarget, args: UpgradeArgs) -> Result<()> {
 /// Formats the success message. Adds an unlock hint if the manager is locked, because it does nothing until it is
 /// unlocked.
 fn success_message(before: &str, now: &str, is_locked: bool) -> String {
-    let more = if is_locked { format!("{}\n", manager::Error::Locked) } else { String::new() };
+    let more = if is_locked { format!("{}\n", model::SWARM_LOCKED_MESSAGE) } else { String::new() };
     format!("Upgraded from orca {before} to {now}.\n{more}")
 }
 

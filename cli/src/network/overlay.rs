@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use agent::service::parse_create_request;
 use api::control::{CreateNetworkRequest, ListNetworksRequest, ListServicesRequest, ListTasksRequest};
 use api::network::{CreateRequest, InspectRequest, ListRequest, Network};
 use api::types::{AddressRange, EndpointNetwork, LocalNetwork, ServiceEndpoint};
@@ -121,7 +120,7 @@ fn service_endpoint(service: &Service, tasks: &[Task], network: &LocalNetwork) -
 /// that standalone containers can connect right away.
 pub async fn create(client: &mut Client, request: CreateRequest) -> Result<String> {
     let (name, attachable) = (request.name.clone(), request.attachable);
-    let spec = parse_create_request(request)?.into_swarm_spec().map_err(Status::from)?;
+    let spec = request.parse()?.into_swarm_spec().map_err(|error| Status::invalid_argument(error.to_string()))?;
     let own = client.networks.list_networks(ListRequest {}).await?.into_inner().networks;
     let mut own = own.into_iter().filter(|network| network.stack.is_none()).filter_map(|network| network.network);
     if own.any(|network| network.name == name) {

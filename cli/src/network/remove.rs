@@ -1,6 +1,5 @@
 //! `orca network rm` and `orca network prune`.
 
-use agent::service::matches_prune_filters;
 use api::control::RemoveNetworkRequest;
 use api::network::{LabelFilter, PruneRequest, RemoveRequest};
 use api::types::LocalNetwork;
@@ -81,8 +80,7 @@ pub async fn prune_now(client: &mut Client, request: PruneRequest) -> Result<()>
     let mut names = client.networks.prune_networks(request.clone()).await?.into_inner().names;
     let standalone =
         overlay::list_or_warn(client).await.into_iter().filter(|network| network.stack.as_deref() == Some(""));
-    let matches_filter =
-        |network: &LocalNetwork| matches_prune_filters(&request, Timestamp(network.created_at), &network.labels);
+    let matches_filter = |network: &LocalNetwork| request.matches(Timestamp(network.created_at), &network.labels);
     for LocalNetwork { id, name, .. } in standalone.filter_map(|network| network.network).filter(matches_filter) {
         match client.control.remove_network(RemoveNetworkRequest { network: id, wait: false }).await {
             Ok(_) => names.push(name),

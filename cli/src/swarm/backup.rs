@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use api::control::BackupRequest;
 use api::swarm::{RestoreHeader, RestoreRequest, restore_request};
-use manager::backup::{Backup, new_key, open};
-use model::{NodeRole, UnlockKey};
+use daemon::backup::{BackupSummary, new_key, verify};
+use model::UnlockKey;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -89,7 +89,7 @@ pub async fn backup(host: &DaemonTarget, args: BackupArgs) -> Result<()> {
         File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed)?;
         Ok(backup)
     };
-    let written: Result<Backup> = written.await;
+    let written: Result<BackupSummary> = written.await;
     if written.is_err() {
         // Ignore a cleanup failure, so that the original error is reported.
         let _ = std::fs::remove_file(&staged);
@@ -114,30 +114,26 @@ fn temp_path(path: &Path) -> PathBuf {
     name.into()
 }
 
-fn read(path: &Path, key: &UnlockKey) -> Result<Backup> {
+fn read(path: &Path, key: &UnlockKey) -> Result<BackupSummary> {
     let file = File::open(path).map_err(|source| Error::File { action: "open", path: path.into(), source })?;
-    let unusable = |error: manager::backup::BackupError| Error::Start {
-        action: "read the backup",
-        reason: format!("{}: {error}", path.display()),
-    };
-    open(BufReader::new(file), key).map_err(unusable)
+    verify(BufReader::new(file), key)
+        .map_err(|error| Error::Start { action: "read the backup", reason: format!("{}: {error}", path.display()) })
 }
 
-fn describe(path: &Path, backup: &Backup) -> String {
-    let Backup { metadata, state, external_ca_identity: _ } = backup;
+fn describe(path: &Path, backup: &BackupSummary) -> String {
+    let BackupSummary { metadata, nodes, managers, services, tasks, networks, secrets, configs } = backup;
     let digest: String = metadata.digest.iter().map(|byte| format!("{byte:02x}")).collect();
-    let managers = state.nodes.values().filter(|node| node.spec.role == NodeRole::Manager).count();
     let lines = [
         ("Backup", path.display().to_string()),
         ("Cluster", metadata.cluster.to_string()),
         ("Created", metadata.created_at.to_rfc3339()),
         ("Release", metadata.release.clone()),
         ("State", format!("version {}, sha256:{digest}", metadata.version)),
-        ("Nodes", format!("{} ({managers} managers)", state.nodes.len())),
-        ("Services", format!("{} ({} tasks)", state.services.len(), state.tasks.len())),
-        ("Networks", state.networks.len().to_string()),
-        ("Secrets", state.secrets.len().to_string()),
-        ("Configs", state.configs.len().to_string()),
+        ("Nodes", format!("{nodes} ({managers} managers)")),
+        ("Services", format!("{services} ({tasks} tasks)")),
+        ("Networks", networks.to_string()),
+        ("Secrets", secrets.to_string()),
+        ("Configs", configs.to_string()),
     ];
     lines.into_iter().map(|(name, value)| format!("{:<10}{value}\n", format!("{name}:"))).collect()
 }

@@ -1,10 +1,13 @@
 //! IP address management for local-scope networks: chooses or validates subnets, ranges and gateways. Pure.
 
+mod request;
+
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
-use model::{AddressRange, IpSubnet};
-use net::plan::Family;
+use crate::{AddressRange, IpSubnet};
+
+pub use request::{CreateNetwork, InvalidNetwork};
 
 /// The pool from which subnets are chosen when none is specified. It overlaps neither the managers' pool nor Docker's.
 const POOL: ([u8; 4], u8) = ([10, 64, 0, 0], 12);
@@ -12,6 +15,24 @@ const POOL: ([u8; 4], u8) = ([10, 64, 0, 0], 12);
 const DEFAULT_PREFIX_V4: u8 = 22;
 /// Prefix length of an automatically chosen IPv6 subnet, the standard size for a link (RFC 4291, section 2.5.1).
 const DEFAULT_PREFIX_V6: u8 = 64;
+
+/// The IP address families that are enabled on a network.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Families {
+    pub ipv4: bool,
+    pub ipv6: bool,
+}
+
+impl Families {
+    pub const NONE: Self = Self { ipv4: false, ipv6: false };
+    pub const V4: Self = Self { ipv4: true, ipv6: false };
+    pub const V6: Self = Self { ipv4: false, ipv6: true };
+    pub const BOTH: Self = Self { ipv4: true, ipv6: true };
+
+    fn allows(self, subnet: &IpSubnet) -> bool {
+        if subnet.is_ipv4() { self.ipv4 } else { self.ipv6 }
+    }
+}
 
 /// The addressing options requested for a new network.
 #[derive(Debug, Clone, Default)]
@@ -62,25 +83,28 @@ pub enum IpamError {
 /// Builds a network's address pools, one per family, from the requested options. The subnets do not overlap `taken`.
 /// IPv6 subnets are chosen from `ula`.
 pub fn pools(
-    families: &[Family],
+    families: Families,
     request: &IpamRequest,
     taken: &[UsedSubnet],
     ula: Option<IpSubnet>,
 ) -> Result<Vec<AddressRange>, IpamError> {
-    if families.is_empty() {
+    if families == Families::NONE {
         return Err(IpamError::NoFamily);
     }
-    let is_other = |subnet: &&IpSubnet| !families.iter().any(|family| family.matches(subnet));
+    let is_other = |subnet: &&IpSubnet| !families.allows(subnet);
     if let Some(subnet) = request.subnets.iter().find(is_other) {
         let [family, hint] = if subnet.is_ipv4() { ["IPv4", "omit --ipv4=false"] } else { ["IPv6", "add --ipv6"] };
         return Err(IpamError::FamilyDisabled(*subnet, family, hint));
     }
     let mut subnets = Vec::new();
-    for family in Family::ALL.into_iter().filter(|family| families.contains(family)) {
-        let mut given = request.subnets.iter().filter(|subnet| family.matches(subnet));
+    for family in [families.ipv4.then_some(Families::V4), families.ipv6.then_some(Families::V6)].into_iter().flatten() {
+        let mut given = request.subnets.iter().filter(|subnet| family.allows(subnet));
         let subnet = match given.next() {
             Some(subnet) => *subnet,
-            None => choose_subnet(family, taken, ula)?,
+            None if family.ipv4 => {
+                choose_subnet(IpSubnet::new(Ipv4Addr::from(POOL.0).into(), POOL.1), DEFAULT_PREFIX_V4, taken)?
+            }
+            None => choose_subnet(ula, DEFAULT_PREFIX_V6, taken)?,
         };
         if let Some(second) = given.next() {
             return Err(IpamError::DuplicateFamily(*second));
@@ -118,11 +142,7 @@ pub fn choose_bridge_subnet(default: IpSubnet, held: Option<IpAddr>, taken: &[Ip
     std::iter::once(default).chain(others).find(fits).unwrap_or(default)
 }
 
-fn choose_subnet(family: Family, taken: &[UsedSubnet], ula: Option<IpSubnet>) -> Result<IpSubnet, IpamError> {
-    let (pool, prefix) = match family {
-        Family::V4 => (IpSubnet::new(Ipv4Addr::from(POOL.0).into(), POOL.1), DEFAULT_PREFIX_V4),
-        Family::V6 => (ula, DEFAULT_PREFIX_V6),
-    };
+fn choose_subnet(pool: Option<IpSubnet>, prefix: u8, taken: &[UsedSubnet]) -> Result<IpSubnet, IpamError> {
     let parts = pool.iter().flat_map(|pool| (0..).map_while(move |index| pool.block(prefix, index)));
     let inside = |part: &IpSubnet| pool.is_some_and(|pool| pool.contains(part.network()));
     let free = |part: &IpSubnet| !taken.iter().any(|other| other.subnet.overlaps(part));
@@ -194,7 +214,7 @@ mod tests {
 
     /// Builds the pools of an IPv4-only network.
     fn pools(request: &IpamRequest, taken: &[UsedSubnet]) -> Result<Vec<AddressRange>, IpamError> {
-        super::pools(&[Family::V4], request, taken, None)
+        super::pools(Families::V4, request, taken, None)
     }
 
     #[test]
@@ -215,25 +235,25 @@ mod tests {
     #[test]
     fn pools_match_requested_families() {
         let ula = "fd12:3456:789a::/48".parse().ok();
-        let of = |families: &[Family], subnets: &[&str]| {
+        let of = |families: Families, subnets: &[&str]| {
             let request =
                 IpamRequest { subnets: subnets.iter().map(|text| subnet(text)).collect(), ..IpamRequest::default() };
             let taken = [taken("fd12:3456:789a::/64")];
             let texts = |pool: AddressRange| format!("{} {}", pool.subnet, pool.gateway);
             super::pools(families, &request, &taken, ula).map(|pools| pools.into_iter().map(texts).collect::<Vec<_>>())
         };
-        let chosen = of(&Family::ALL, &[]).unwrap();
+        let chosen = of(Families::BOTH, &[]).unwrap();
         assert_eq!(chosen, ["10.64.0.0/22 10.64.0.1", "fd12:3456:789a:1::/64 fd12:3456:789a:1::1"]);
-        assert_eq!(of(&[Family::V6], &["fd00:7::/64"]).unwrap(), ["fd00:7::/64 fd00:7::1"]);
-        assert_eq!(of(&Family::ALL, &["fd00:7::/64"]).unwrap().len(), 2);
+        assert_eq!(of(Families::V6, &["fd00:7::/64"]).unwrap(), ["fd00:7::/64 fd00:7::1"]);
+        assert_eq!(of(Families::BOTH, &["fd00:7::/64"]).unwrap().len(), 2);
         for (families, subnets, expected) in [
-            (&[Family::V4][..], &["fd00:7::/64"][..], "no IPv6: add --ipv6"),
-            (&[Family::V6], &["10.0.0.0/24"], "no IPv4"),
-            (&[], &[], "neither"),
-            (&[Family::V6], &["fe80::/64"], "link-local"),
-            (&[Family::V6], &["fd00:7::/127"], "too small"),
-            (&[Family::V6], &["fd12:3456:789a::/56"], "network front"),
-            (&[Family::V6], &["fd00:7::/64", "fd00:8::/64"], "one subnet per address family"),
+            (Families::V4, &["fd00:7::/64"][..], "no IPv6: add --ipv6"),
+            (Families::V6, &["10.0.0.0/24"], "no IPv4"),
+            (Families::NONE, &[], "neither"),
+            (Families::V6, &["fe80::/64"], "link-local"),
+            (Families::V6, &["fd00:7::/127"], "too small"),
+            (Families::V6, &["fd12:3456:789a::/56"], "network front"),
+            (Families::V6, &["fd00:7::/64", "fd00:8::/64"], "one subnet per address family"),
         ] {
             let error = of(families, subnets).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");

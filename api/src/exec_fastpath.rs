@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use model::shim::frame::{HEADER_LEN, Kind};
+use ring::rand::{SecureRandom, SystemRandom};
 use rustix::io::Errno;
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
@@ -63,7 +64,8 @@ impl PipeBroker {
     }
 
     async fn offer(self: Arc<Self>, mut client: UnixStream) -> Option<()> {
-        let ticket = crate::random::bits256().ok()?;
+        let mut ticket = Ticket::default();
+        SystemRandom::new().fill(&mut ticket).ok()?;
         let ((stdin, input_writer), (output_reader, output)) = (io::pipe().ok()?, io::pipe().ok()?);
         self.pending().insert(ticket, [stdin.into(), output.into()]);
         if send(&mut client, &ticket, [input_writer.into(), output_reader.into()]).await.is_ok() {
@@ -80,7 +82,10 @@ impl PipeBroker {
 }
 
 /// Sends `bytes` on `stream`, passing `ends` along with `SCM_RIGHTS`.
-pub(crate) async fn send(stream: &mut UnixStream, bytes: &[u8], ends: PipeEnds) -> io::Result<()> {
+///
+/// # Errors
+/// Returns the errors of sendmsg(2) and write(2).
+pub async fn send(stream: &mut UnixStream, bytes: &[u8], ends: PipeEnds) -> io::Result<()> {
     let attempt = || {
         let ends = ends.each_ref().map(AsFd::as_fd);
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];

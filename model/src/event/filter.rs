@@ -4,7 +4,11 @@
 use std::collections::BTreeMap;
 
 use super::{EventType, NodeEvent};
-use crate::{Error, Result};
+
+/// A filter key that `docker events` does not define.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("unknown event filter {0:?}: expected one of {known}", known = KEYS.join(", "))]
+pub struct UnknownFilter(pub String);
 
 /// A set of event filters: the accepted values for each key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -31,10 +35,10 @@ impl Filters {
     /// Validates and wraps the given filters.
     ///
     /// # Errors
-    /// Returns [`Error::EventFilter`] for an unknown key.
-    pub fn new(filters: BTreeMap<String, Vec<String>>) -> Result<Self> {
+    /// Returns [`UnknownFilter`] for an unknown key.
+    pub fn new(filters: BTreeMap<String, Vec<String>>) -> Result<Self, UnknownFilter> {
         match filters.keys().find(|key| !KEYS.contains(&key.as_str())) {
-            Some(key) => Err(Error::EventFilter { key: key.clone(), known: KEYS.join(", ") }),
+            Some(key) => Err(UnknownFilter(key.clone())),
             None => Ok(Self(filters)),
         }
     }
@@ -86,9 +90,8 @@ fn matches_filter(key: &str, value: &str, event: &NodeEvent) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use model::Timestamp;
-
     use super::*;
+    use crate::Timestamp;
 
     fn filters(pairs: &[(&str, &str)]) -> Filters {
         let mut map: BTreeMap<String, Vec<String>> = BTreeMap::new();

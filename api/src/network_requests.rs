@@ -1,0 +1,76 @@
+//! Interprets network requests. The agent does this for local networks, and the CLI for swarm networks.
+
+use std::collections::BTreeMap;
+
+use model::ipam::{CreateNetwork, Families, IpamRequest};
+use model::{IpSubnet, ServiceId, Timestamp};
+use tonic::Status;
+
+use crate::network as wire;
+
+fn parse_all<T: std::str::FromStr<Err: std::fmt::Display>>(texts: &[String], what: &str) -> Result<Vec<T>, Status> {
+    let parse =
+        |text: &String| text.parse().map_err(|error| Status::invalid_argument(format!("{what} {text:?}: {error}")));
+    texts.iter().map(parse).collect()
+}
+
+impl wire::CreateRequest {
+    /// Parses the addresses in the request.
+    ///
+    /// # Errors
+    /// Returns `InvalidArgument` if a subnet, range or address is malformed.
+    pub fn parse(self) -> Result<CreateNetwork, Status> {
+        let Self {
+            name,
+            driver,
+            options,
+            labels,
+            internal,
+            attachable,
+            ipv6,
+            ipv4,
+            subnets,
+            ranges,
+            gateways,
+            auxiliary,
+        } = self;
+        let address = |(name, text): (String, String)| {
+            let address = parse_all(std::slice::from_ref(&text), "auxiliary address")?.into_iter().next();
+            Ok::<_, Status>(address.map(|address| (name, address)))
+        };
+        let auxiliary: Vec<_> = auxiliary.into_iter().map(address).collect::<Result<_, _>>()?;
+        let ipam = IpamRequest {
+            subnets: parse_all::<IpSubnet>(&subnets, "subnet")?,
+            ranges: parse_all(&ranges, "IP range")?,
+            gateways: parse_all(&gateways, "gateway")?,
+            auxiliary: auxiliary.into_iter().flatten().collect(),
+        };
+        let families = Families { ipv4: ipv4.unwrap_or(true), ipv6 };
+        Ok(CreateNetwork { name, driver, options, labels, internal, attachable, families, ipam })
+    }
+}
+
+impl wire::DiagnoseRequest {
+    /// Parses the IDs of the services to diagnose.
+    ///
+    /// # Errors
+    /// Returns `InvalidArgument` if an ID is malformed.
+    pub fn service_ids(&self) -> Result<Vec<ServiceId>, Status> {
+        parse_all(&self.services, "service")
+    }
+}
+
+fn matches_label_filter(labels: &BTreeMap<String, String>, filter: &wire::LabelFilter) -> bool {
+    let found = labels.get(&filter.key);
+    let has = found.is_some_and(|found| filter.value.as_ref().is_none_or(|value| value == found));
+    has != filter.negate
+}
+
+impl wire::PruneRequest {
+    /// Returns whether a network with this creation time and these labels matches the request's filters.
+    pub fn matches(&self, created_at: Timestamp, labels: &BTreeMap<String, String>) -> bool {
+        let Self { until, labels: filters } = self;
+        until.is_none_or(|until| created_at < Timestamp(until))
+            && filters.iter().all(|filter| matches_label_filter(labels, filter))
+    }
+}
