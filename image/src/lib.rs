@@ -67,4 +67,4 @@ pub use snapshot::{Unpacker, unpack_main};
 pub use store::Store;
 
 /// The image store's on-disk formats, each with the version that this release writes. Earlier versions can be read too.
-pub const FORMATS: &[(&str, u32)] = &[("the catalog of images", catalog::VERSION as u32)];
+pub const FORMATS: &[(&str, u32)] = &[("image-catalog", catalog::VERSION as u32)];

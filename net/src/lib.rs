@@ -44,4 +44,4 @@ pub use network::{ItemError, Network, Overlap, Report};
 
 /// Protocols used with processes that outlive the daemon, each with its version in this release. Earlier versions are
 /// also supported.
-pub const FORMATS: &[(&str, u32)] = &[("netd", netd::protocol::VERSION)];
+pub const FORMATS: &[(&str, u32)] = &[("netd-protocol", netd::protocol::VERSION)];

@@ -77,9 +77,9 @@ fn daemon_upgrade_keeps_traffic_flowing_and_rolls_back_on_failure() {
     write_executable(&next, b"hello");
     let error = refused(&next);
     assert!(error.contains("nothing has changed"), "{error}");
-    write_executable(&next, b"#!/bin/sh\necho orca 0.0.1; echo '1 sealed records'\n");
+    write_executable(&next, b"#!/bin/sh\necho orca 0.0.1; echo '1 encrypted-records'\n");
     let error = refused(&next);
-    assert!(error.contains("orca 0.0.1 reads the node's identity up to version 0"), "{error}");
+    assert!(error.contains("orca 0.0.1 reads node-identity up to version 0"), "{error}");
     assert!(host.fails(&["daemon", "--log", "info", "upgrade"]).contains("--log with `daemon upgrade`"));
     // If the new binary fails to start, the previous one takes over again.
     let real = env!("CARGO_BIN_EXE_orca");

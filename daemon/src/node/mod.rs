@@ -49,7 +49,7 @@ pub use address::AddressSpec;
 pub use service::SwarmApi;
 
 /// The name of the membership file format and the version that this release writes. Earlier versions can be read too.
-pub const FORMATS: &[(&str, u32)] = &[("the node's place in a cluster", state_file::FORMAT)];
+pub const FORMATS: &[(&str, u32)] = &[("cluster-membership", state_file::FORMAT)];
 
 /// The channels that the agent and the cluster node share. Created before either is started.
 pub struct Channels {

@@ -91,11 +91,11 @@ mod tests {
 
     #[test]
     fn release_must_support_all_formats_in_use() {
-        let compare = |text: &str| compare(text, [("the agent's database", 2), ("the log", 1)].into_iter());
-        assert_eq!(compare("orca 1.2.3\n2 the agent's database\n9 the log\n1 more\n").unwrap(), "1.2.3");
-        let error = compare("orca 0.9.0\n1 the agent's database\n1 the log\n").unwrap_err().to_string();
-        assert!(error.contains("orca 0.9.0 reads the agent's database up to version 1"), "{error}");
-        assert!(compare("orca 0.9.0\n2 the agent's database\n").unwrap_err().to_string().contains("the log"));
+        let compare = |text: &str| compare(text, [("agent-database", 2), ("raft-log", 1)].into_iter());
+        assert_eq!(compare("orca 1.2.3\n2 agent-database\n9 raft-log\n1 more\n").unwrap(), "1.2.3");
+        let error = compare("orca 0.9.0\n1 agent-database\n1 raft-log\n").unwrap_err().to_string();
+        assert!(error.contains("orca 0.9.0 reads agent-database up to version 1"), "{error}");
+        assert!(compare("orca 0.9.0\n2 agent-database\n").unwrap_err().to_string().contains("raft-log"));
         assert!(matches!(compare("hello\n"), Err(Incompatible::NotOrca)));
     }
 
