@@ -11,14 +11,14 @@ use futures::TryStreamExt;
 use image::Unpacker;
 use shim::SealedBinary;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{Notify, mpsc};
 use tokio_stream::wrappers::UnixListenerStream;
 use tonic::service::Routes;
 use tonic::transport::Server;
 
 use crate::config::Config;
 use crate::error::{Error, Result, failed};
-use crate::grpc::server;
+use crate::grpc::{Servers, server};
 use crate::metrics::Metrics;
 use crate::node::{self, ClusterNode, NodeConfig, SwarmApi};
 use crate::reexec::SelfExec;
@@ -114,10 +114,10 @@ async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
     if let Some(address) = metrics {
         Metrics::new(agent.containers().clone(), data_dir.clone(), cluster.clone()).serve(address).await?;
     }
-    let (stop, stopped) = watch::channel(());
+    let mut servers = Servers::default();
     let dispatcher = Server::builder().layer(cluster.manager_layer()).add_routes(Routes::default());
     let incoming = UnixListenerStream::new(listen(&manager_socket, Access::Root)?);
-    let dispatcher = tokio::spawn(dispatcher.serve_with_incoming_shutdown(incoming, wait_for_stop(stopped.clone())));
+    servers.spawn("serve its agent", dispatcher.serve_with_incoming_shutdown(incoming, servers.stopped()));
 
     if has_demo {
         let (images, program) = (Arc::clone(agent.containers().images()), program.clone());
@@ -148,19 +148,11 @@ async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
         .add_service(images.into_server());
     let router = cluster.client_layer(services);
     let commands = server().layer(router.clone()).add_routes(Routes::default());
-    let mut api = tokio::spawn(commands.serve_with_incoming_shutdown(incoming, wait_for_stop(stopped.clone())));
-    let mut remote = tokio::spawn(async move {
-        match remote {
-            Some(remote) => {
-                let serving = server().layer(router).add_routes(Routes::default());
-                serving.serve_with_incoming_shutdown(remote.accept(), wait_for_stop(stopped)).await
-            }
-            None => {
-                wait_for_stop(stopped).await;
-                Ok(())
-            }
-        }
-    });
+    servers.spawn("serve its clients", commands.serve_with_incoming_shutdown(incoming, servers.stopped()));
+    if let Some(remote) = remote {
+        let serving = server().layer(router).add_routes(Routes::default());
+        servers.spawn("serve its clients", serving.serve_with_incoming_shutdown(remote.accept(), servers.stopped()));
+    }
     tracing::info!(run_dir = %run_dir.display(), "ready");
     sd_notify::ready();
     let mut successor = None;
@@ -171,8 +163,7 @@ async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
             tracing::info!("shutting down after a reset");
         }
         Some(next) = upgrade_rx.recv() => successor = Some(PendingUpgrade { next, program }),
-        result = &mut api => return Err(server_error(result)),
-        result = &mut remote => return Err(server_error(result)),
+        error = servers.failure() => return Err(error),
     }
     // Stop the agent first. It closes its session with the manager, whose open streams would otherwise block the server
     // shutdown.
@@ -180,9 +171,7 @@ async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
         tracing::error!(%error, "the agent failed to save its latest state; containers will still be adopted on the next start");
     }
     cluster.shutdown().await;
-    drop(stop);
-    let _ =
-        tokio::time::timeout(std::time::Duration::from_secs(2), async { tokio::join!(dispatcher, api, remote) }).await;
+    servers.shutdown().await;
     Ok(successor)
 }
 
@@ -205,15 +194,6 @@ fn node_service(agent: &Agent, data_dir: PathBuf, shutdown: Arc<Notify>) -> Node
     })
 }
 
-fn server_error(result: Result<Result<(), tonic::transport::Error>, tokio::task::JoinError>) -> Error {
-    let source = match result {
-        Ok(Ok(())) => "the server exited".into(),
-        Ok(Err(error)) => error.into(),
-        Err(error) => error.into(),
-    };
-    Error::Failed { action: "serve its clients", source }
-}
-
 /// Creates the run directory. Other users may traverse it to reach the socket, and each file in it has its own
 /// permissions.
 fn create_run_dir(path: &Path) -> Result<()> {
@@ -222,11 +202,6 @@ fn create_run_dir(path: &Path) -> Result<()> {
         path: path.into(),
         source,
     })
-}
-
-async fn wait_for_stop(mut stopped: watch::Receiver<()>) {
-    // The sender never sends a value. Dropping it is the stop signal.
-    while stopped.changed().await.is_ok() {}
 }
 
 /// The signals that shut down the daemon.
