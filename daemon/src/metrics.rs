@@ -1,5 +1,6 @@
 //! Serves the node's Prometheus metrics at `/metrics`. Uses plain HTTP, as Docker does.
 
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -8,18 +9,25 @@ use std::time::Duration;
 use agent::containers::ContainerManager;
 use agent::stats::Reader;
 use api::listener::{Admission, Slot, Socket, Stage};
+use axum::routing::get;
+use axum::{Extension, Router};
 use bytes::Bytes;
-use http::{Method, Request, Response, StatusCode, header};
-use http_body_util::{BodyExt, Full};
-use image::registry::server::{HttpResponse, serve_connection};
+use http::{Request, StatusCode, header};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
 use model::Metric;
 use tokio::net::TcpListener;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
+use tower::ServiceExt;
 
 use crate::error::{Error, Result};
 use crate::node::ClusterNode;
 
+/// The media type of the Prometheus text format.
+const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// Minimum pause between two collections, so that a flood of scrapes cannot keep a core busy.
 const COLLECTION_PAUSE: Duration = Duration::from_millis(100);
 
@@ -54,27 +62,8 @@ impl Metrics {
     pub async fn serve(self, address: SocketAddr) -> Result<()> {
         let listener = TcpListener::bind(address).await.map_err(|source| Error::ListenMetrics { address, source })?;
         tracing::info!(%address, "serving metrics at /metrics");
-        tokio::spawn(Admission::new("metrics").serve(listener, move |socket| self.clone().serve_connection(socket)));
+        tokio::spawn(serve_routes(listener, routes(move || self.clone().text())));
         Ok(())
-    }
-
-    async fn serve_connection(self, mut socket: Socket) {
-        if socket.has_data().await {
-            let slot = socket.slot().clone();
-            slot.enter(Stage::Anonymous);
-            serve_connection(socket, |request| self.respond(request, &slot)).await;
-        }
-    }
-
-    async fn respond<B>(&self, request: Request<B>, slot: &Slot) -> HttpResponse {
-        match (request.uri().path() == "/metrics", matches!(*request.method(), Method::GET | Method::HEAD)) {
-            (false, _) => text_response(StatusCode::NOT_FOUND, "Metrics are at /metrics.\n".into()),
-            (true, false) => text_response(StatusCode::METHOD_NOT_ALLOWED, "Metrics are read with GET.\n".into()),
-            (true, true) => {
-                slot.enter(Stage::Queued);
-                text_response(StatusCode::OK, self.clone().text().await)
-            }
-        }
     }
 
     /// Returns metrics that were collected after this call. Concurrent scrapes share one collection.
@@ -108,14 +97,41 @@ impl Metrics {
     }
 }
 
-fn text_response(status: StatusCode, text: Bytes) -> HttpResponse {
-    let mut response = Response::new(Full::new(text).map_err(|never| match never {}).boxed_unsync());
-    // The connection has a deadline, at which a client that reused it would lose a scrape.
-    response.headers_mut().insert(header::CONNECTION, header::HeaderValue::from_static("close"));
-    *response.status_mut() = status;
-    let kind = header::HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
-    response.headers_mut().insert(header::CONTENT_TYPE, kind);
-    response
+/// Returns the routes of the endpoint, which calls `collect` for each scrape.
+fn routes<F>(collect: impl Fn() -> F + Clone + Send + Sync + 'static) -> Router
+where
+    F: Future<Output = Bytes> + Send + 'static,
+{
+    let scrape = move |Extension(slot): Extension<Slot>| {
+        slot.enter(Stage::Queued);
+        let text = collect();
+        async move { ([(header::CONTENT_TYPE, CONTENT_TYPE)], text.await) }
+    };
+    let wrong_method = || async { (StatusCode::METHOD_NOT_ALLOWED, "Metrics are read with GET.\n") };
+    let wrong_path = || async { (StatusCode::NOT_FOUND, "Metrics are at /metrics.\n") };
+    Router::new().route("/metrics", get(scrape).fallback(wrong_method)).fallback(wrong_path)
+}
+
+/// Accepts connections under [`Admission`], which limits their number, lifetime and request size.
+async fn serve_routes(listener: TcpListener, routes: Router) -> Infallible {
+    Admission::new("metrics").serve(listener, move |socket| serve_connection(socket, routes.clone())).await
+}
+
+async fn serve_connection(mut socket: Socket, routes: Router) {
+    if !socket.has_data().await {
+        return;
+    }
+    let slot = socket.slot().clone();
+    slot.enter(Stage::Anonymous);
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(slot.clone());
+        routes.clone().oneshot(request)
+    });
+    // No keep-alive: the connection has a deadline, at which a client that reused it would lose a scrape.
+    let connection = http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(socket), service);
+    if let Err(error) = connection.await {
+        tracing::debug!(%error, "metrics client connection failed");
+    }
 }
 
 /// Returns the daemon's process metrics under the standard Prometheus names. Omits metrics that cannot be read.
@@ -152,7 +168,36 @@ fn process_metrics() -> Vec<Metric> {
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpStream;
+
     use super::*;
+
+    /// Sends `request` to a new endpoint, and returns all that it sends until it closes the connection.
+    async fn exchange(request: &str) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        tokio::spawn(serve_routes(listener, routes(|| async { Bytes::from("up 1\n") })));
+        client.write_all(request.as_bytes()).await.unwrap();
+        let mut response = String::new();
+        let closed = tokio::time::timeout(Duration::from_secs(120), client.read_to_string(&mut response)).await;
+        closed.expect("the server closes the connection").unwrap();
+        response
+    }
+
+    #[tokio::test]
+    async fn only_get_metrics_is_served() {
+        let scrape = exchange("GET /metrics HTTP/1.1\r\nHost: a\r\n\r\n").await;
+        assert!(scrape.starts_with("HTTP/1.1 200") && scrape.ends_with("\r\n\r\nup 1\n"), "{scrape}");
+        assert!(scrape.contains(CONTENT_TYPE) && scrape.contains("connection: close"), "{scrape}");
+        assert!(exchange("POST /metrics HTTP/1.1\r\nHost: a\r\n\r\n").await.starts_with("HTTP/1.1 405"));
+        assert!(exchange("GET / HTTP/1.1\r\nHost: a\r\n\r\n").await.starts_with("HTTP/1.1 404"));
+    }
+
+    #[tokio::test]
+    async fn silent_connection_is_closed() {
+        assert_eq!(exchange("").await, "");
+    }
 
     #[test]
     fn reports_process_metrics() {
