@@ -2,7 +2,7 @@
 
 use clap::Args;
 use tracing_subscriber::field::RecordFields;
-use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::filter::{EnvFilter, LevelFilter};
 use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::layer::SubscriberExt;
@@ -11,6 +11,10 @@ use tracing_subscriber::util::SubscriberInitExt;
 use crate::output::options;
 use crate::output::safe::SafeText;
 use crate::terminal;
+
+/// The crates that a bare log level applies to.
+const ORCA_CRATES: &[&str] =
+    &["agent", "builder", "compose", "daemon", "docker_api", "image", "manager", "net", "orca", "registry", "shim"];
 
 /// The logging flags of the CLI. Nothing is logged by default.
 #[derive(Debug, Clone, Default, Args)]
@@ -51,42 +55,46 @@ fn level(text: &str) -> Result<LevelFilter, String> {
     }
 }
 
-/// Returns a filter that applies `level` to Orca's crates and `WARN` to other crates. It suppresses openraft's warning
-/// that a caller has stopped waiting for a response.
-fn default_filter(level: LevelFilter) -> Targets {
-    let others = Targets::new().with_default(LevelFilter::WARN);
-    let others = others.with_target("openraft::raft::responder", LevelFilter::ERROR);
-    // h2 warns once per connection that resets too many streams, so any peer could fill the log.
-    let others = others.with_target("h2", LevelFilter::ERROR);
-    others.with_targets(["agent", "daemon", "image", "manager", "net", "orca", "shim"].map(|name| (name, level)))
+/// Returns a filter that applies `level` to Orca's crates and `WARN` to other crates.
+fn default_filter(level: LevelFilter) -> EnvFilter {
+    // openraft warns when a caller has stopped waiting for a response. h2 warns once per connection that resets too
+    // many streams, so any peer could fill the log.
+    let others = "warn,openraft::raft::responder=error,h2=error";
+    EnvFilter::new(ORCA_CRATES.iter().fold(others.to_owned(), |list, name| format!("{list},{name}={level}")))
 }
 
-/// Parses the daemon's `--log` value: either a level, or a list such as `info,openraft=debug`. In a list, a level
-/// without a module applies to all other modules.
+/// Parses the daemon's `--log` value: either a level, which applies to Orca's crates, or a list of [`EnvFilter`]
+/// directives such as `info,openraft=debug`. In a list, a level without a module applies to all other modules.
 ///
 /// # Errors
-/// Returns a message if a level or module name is invalid. `trace` is rejected, because release builds compile out the
-/// libraries' trace messages (ADR 43).
-pub fn parse_filter(text: &str) -> Result<Targets, String> {
-    let level = |level_name: &str| match level_name {
+/// Returns a message if a level or directive is invalid. A word without `=` must be a level: `EnvFilter` would read a
+/// misspelled level as a module name and log nothing.
+pub fn parse_filter(text: &str) -> Result<EnvFilter, String> {
+    let level = |name: &str| match name.to_ascii_lowercase().as_str() {
         "off" => Ok(LevelFilter::OFF),
-        _ => level(&level_name.to_ascii_lowercase())
-            .map_err(|_| format!("{level_name:?} is not a log level: expected off, error, warn, info or debug")),
+        "trace" => Ok(LevelFilter::TRACE),
+        other => level(other)
+            .map_err(|_| format!("{name:?} is not a log level: expected off, error, warn, info, debug or trace")),
     };
     if !text.contains([',', '=']) {
         return level(text).map(default_filter);
     }
-    let is_module =
-        |name: &str| !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"_:".contains(&b));
-    text.split(',').try_fold(Targets::new(), |filter, part| match part.split_once('=') {
-        None => Ok(filter.with_default(level(part)?)),
-        Some((module, level_name)) if is_module(module) => Ok(filter.with_target(module, level(level_name)?)),
+    // A module name, which may be followed or replaced by a `[span]`.
+    let is_selector = |selector: &str| {
+        let module = selector.split('[').next().unwrap_or_default();
+        !selector.is_empty() && module.bytes().all(|b| b.is_ascii_alphanumeric() || b"_:".contains(&b))
+    };
+    let directives = text.split(',').map(|part| match part.rsplit_once('=') {
+        None => Ok(level(part)?.to_string()),
+        Some((selector, name)) if is_selector(selector) => Ok(format!("{selector}={}", level(name)?)),
         Some((other, _)) => Err(format!("{other:?} is not a module name such as manager::raft")),
-    })
+    });
+    let directives = directives.collect::<Result<Vec<_>, String>>()?;
+    EnvFilter::try_new(directives.join(",")).map_err(|error| error.to_string())
 }
 
 /// Installs the global `tracing` subscriber, which writes the events that pass `filter` to standard error.
-pub fn init(filter: Targets, coloured: bool) {
+pub fn init(filter: EnvFilter, coloured: bool) {
     let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_ansi(coloured);
     tracing_subscriber::registry().with(lines.fmt_fields(EscapedFields)).with(filter).init();
 }
@@ -109,19 +117,34 @@ mod tests {
 
     use super::*;
 
+    /// Evaluates to whether the `--log` value `$filter` enables events of `$level` in the module `$target`.
+    macro_rules! enabled {
+        ($filter:literal, $target:literal, $level:ident) => {{
+            let subscriber = tracing_subscriber::registry().with(parse_filter($filter).unwrap());
+            tracing::subscriber::with_default(subscriber, || tracing::enabled!(target: $target, Level::$level))
+        }};
+    }
+
     #[test]
     fn bare_level_applies_to_orca_and_list_to_named_modules() {
-        let enabled = |text, module, level| parse_filter(text).unwrap().would_enable(module, &level);
-        assert!(enabled("debug", "manager::raft", Level::DEBUG) && !enabled("INFO", "manager::raft", Level::DEBUG));
-        assert!(enabled("debug", "hyper", Level::WARN) && !enabled("debug", "hyper", Level::INFO));
-        assert!(enabled("debug", "h2", Level::ERROR) && !enabled("debug", "h2", Level::WARN));
-        assert!(enabled("info,openraft=debug", "openraft::core", Level::DEBUG));
-        assert!(enabled("info,openraft=debug", "h2", Level::INFO) && !enabled("info,h2=off", "h2", Level::ERROR));
+        assert!(enabled!("debug", "manager::raft", DEBUG) && !enabled!("INFO", "manager::raft", DEBUG));
+        assert!(enabled!("info", "daemon::serve", INFO) && enabled!("info", "docker_api", INFO));
+        assert!(enabled!("debug", "hyper", WARN) && !enabled!("debug", "hyper", INFO));
+        assert!(enabled!("debug", "h2", ERROR) && !enabled!("debug", "h2", WARN));
+        assert!(enabled!("info,openraft=debug", "openraft::core", DEBUG));
+        assert!(enabled!("info,openraft=debug", "h2", INFO) && !enabled!("info,h2=off", "h2", ERROR));
+    }
+
+    #[test]
+    fn trace_level_and_span_directives_are_accepted() {
+        assert!(enabled!("trace", "agent", TRACE) && !enabled!("trace", "h2", TRACE));
+        assert!(enabled!("h2=trace", "h2", TRACE));
+        assert!(parse_filter("info,[span]=debug").is_ok());
     }
 
     #[test]
     fn invalid_filter_error_names_the_bad_part() {
-        for (text, named) in [("trace", "trace"), ("h2=trace", "trace"), ("loud", "loud"), ("[span]=debug", "[span]")] {
+        for (text, named) in [("loud", "loud"), ("h2=loud", "loud"), ("info,loud", "loud"), ("a b=debug", "a b")] {
             assert!(parse_filter(text).unwrap_err().starts_with(&format!("{named:?} is ")), "{text}");
         }
     }

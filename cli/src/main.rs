@@ -62,7 +62,7 @@ mod why;
 
 use std::process::ExitCode;
 
-use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::EnvFilter;
 
 fn main() -> ExitCode {
     std::panic::set_hook(Box::new(|panic| {
@@ -80,8 +80,7 @@ fn main() -> ExitCode {
         Some("netd") => {
             // netd logs to a file in the run directory. Silence boringtun, which would log every retry to an
             // unresponsive peer without naming the peer.
-            let filter = Targets::new().with_default(LevelFilter::WARN).with_target("boringtun", LevelFilter::OFF);
-            logging::init(filter, false);
+            logging::init(EnvFilter::new("warn,boringtun=off"), false);
             net::netd::main(args)
         }
         Some("unpack") => ::image::unpack_main(args),

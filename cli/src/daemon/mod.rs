@@ -34,7 +34,7 @@ pub struct DaemonArgs {
     /// Directory for the daemon's sockets
     #[arg(long, global = true, default_value = "/run/orca", value_name = "DIR")]
     run_dir: PathBuf,
-    /// Set the logging level: error, warn, info, debug, or a list such as info,openraft=debug
+    /// Set the logging level: error, warn, info, debug, trace, or a list such as info,openraft=debug
     #[arg(long, default_value = DEFAULT_LOG_FILTER, env = "ORCA_LOG", value_name = "LEVEL")]
     log: String,
     /// Default driver for container logs: json-file, local, journald, syslog, none
