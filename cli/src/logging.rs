@@ -1,5 +1,7 @@
 //! Sets up logging to standard error. CLI commands use `--debug` and `--log-level`, and the daemon uses `--log`.
 
+use std::path::Path;
+
 use clap::Args;
 use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::filter::{EnvFilter, LevelFilter};
@@ -8,9 +10,15 @@ use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
+use crate::log_rotation::LogRotation;
 use crate::output::options;
 use crate::output::safe::SafeText;
 use crate::terminal;
+
+/// The size at which the background daemon's log is rotated.
+const DAEMON_LOG_MAX_BYTES: u64 = 10 << 20;
+/// The size at which netd's log is rotated. The log is in the run directory, which is usually in RAM.
+const NETD_LOG_MAX_BYTES: u64 = 1 << 20;
 
 /// The crates that a bare log level applies to.
 const ORCA_CRATES: &[&str] =
@@ -36,7 +44,7 @@ impl LogArgs {
     /// Initializes logging if a logging flag was given.
     pub fn init(&self) {
         let Some(level) = self.level() else { return };
-        init(default_filter(level), options::is_coloured(terminal::stderr_is_terminal()));
+        init(default_filter(level), options::is_coloured(terminal::stderr_is_terminal()), None);
     }
 
     fn level(&self) -> Option<LevelFilter> {
@@ -93,9 +101,32 @@ pub fn parse_filter(text: &str) -> Result<EnvFilter, String> {
     EnvFilter::try_new(directives.join(",")).map_err(|error| error.to_string())
 }
 
+/// Initializes logging for the daemon. Rotates the log if standard error is the file `background_log`.
+pub fn init_daemon(filter: EnvFilter, background_log: &Path) {
+    let rotation = LogRotation::new(std::io::stderr(), background_log, DAEMON_LOG_MAX_BYTES);
+    init(filter, std::io::IsTerminal::is_terminal(&std::io::stderr()), rotation);
+}
+
+/// Initializes logging for netd. Rotates the log if standard error is a file named `log_name`.
+pub fn init_netd(log_name: &str) {
+    let log = std::fs::read_link("/proc/self/fd/2").ok().filter(|path| path.ends_with(log_name));
+    let rotation = log.and_then(|path| LogRotation::new(std::io::stderr(), &path, NETD_LOG_MAX_BYTES));
+    // Silence boringtun, which would log every retry to an unresponsive peer without naming the peer.
+    init(EnvFilter::new("warn,boringtun=off"), false, rotation);
+}
+
 /// Installs the global `tracing` subscriber, which writes the events that pass `filter` to standard error.
-pub fn init(filter: EnvFilter, coloured: bool) {
-    let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_ansi(coloured);
+fn init(filter: EnvFilter, coloured: bool, rotation: Option<LogRotation>) {
+    let writer = move || {
+        if let Some(rotation) = &rotation {
+            // The lock keeps other threads from writing between the copy and the truncation.
+            rotation.rotate_if_full(std::io::stderr().lock());
+        }
+        std::io::stderr()
+    };
+    // Also rotate at startup, for a process that fails repeatedly before it logs an event.
+    writer();
+    let lines = tracing_subscriber::fmt::layer().with_writer(writer).with_ansi(coloured);
     tracing_subscriber::registry().with(lines.fmt_fields(EscapedFields)).with(filter).init();
 }
 

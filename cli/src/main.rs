@@ -39,6 +39,7 @@ mod info;
 mod inspect;
 mod locate;
 mod log_driver;
+mod log_rotation;
 mod logging;
 mod manifest;
 mod manual;
@@ -62,8 +63,6 @@ mod why;
 
 use std::process::ExitCode;
 
-use tracing_subscriber::EnvFilter;
-
 fn main() -> ExitCode {
     std::panic::set_hook(Box::new(|panic| {
         eprintln!(
@@ -78,9 +77,7 @@ fn main() -> ExitCode {
         Some("init") => shim::init_main(args),
         Some("env") => shim::env_main(args),
         Some("netd") => {
-            // netd logs to a file in the run directory. Silence boringtun, which would log every retry to an
-            // unresponsive peer without naming the peer.
-            logging::init(EnvFilter::new("warn,boringtun=off"), false);
+            logging::init_netd(::daemon::NETD_LOG);
             net::netd::main(args)
         }
         Some("unpack") => ::image::unpack_main(args),

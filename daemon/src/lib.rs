@@ -31,5 +31,6 @@ pub use agent::{Logging, UsernsConfig};
 pub use config::Config;
 pub use error::{Error, Result};
 pub use node::AddressSpec;
+pub use reexec::NETD_LOG;
 pub use serve::run;
 pub use tcp::TcpConfig;

@@ -5,6 +5,9 @@ use std::process::{Command, Stdio};
 
 use shim::SealedBinary;
 
+/// The name of the file in the run directory that receives netd's standard error.
+pub const NETD_LOG: &str = "netd.log";
+
 /// A factory for the commands that start helper processes.
 pub struct SelfExec {
     /// Shims run from a sealed in-memory copy of the binary, so a container that escapes its namespaces finds no file
@@ -45,7 +48,7 @@ impl agent::Reexec for SelfExec {
         std::os::unix::process::CommandExt::arg0(&mut command, "orca");
         command.arg("netd").arg("--run-dir").arg(run_dir);
         command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null());
-        let log = image::permissions::open_private_log(&run_dir.join("netd.log"));
+        let log = image::permissions::open_private_log(&run_dir.join(NETD_LOG));
         command.stderr(log.map_or_else(|_| Stdio::null(), Stdio::from));
         command
     }

@@ -8,8 +8,8 @@ use std::time::Duration;
 use crate::client::{Client, DEFAULT_HOST, DaemonTarget};
 use crate::error::{Error, Result};
 
-/// The log file of an automatically started daemon.
-const LOG_PATH: &str = "/var/log/orca.log";
+/// The log file of an automatically started daemon, which rotates it.
+pub(super) const LOG_PATH: &str = "/var/log/orca.log";
 
 /// The maximum time to wait for the daemon to accept connections.
 const START_TIMEOUT: Duration = Duration::from_secs(15);

@@ -176,7 +176,7 @@ pub fn run(args: DaemonArgs) -> Result<()> {
     if !rustix::process::geteuid().is_root() {
         return Err(Error::Start { action: "run", reason: "root privileges are required; try sudo".into() });
     }
-    logging::init(filter, std::io::IsTerminal::is_terminal(&std::io::stderr()));
+    logging::init_daemon(filter, Path::new(autostart::LOG_PATH));
     let logging = daemon::Logging { default, journal: args.journal_socket };
     let runtimes = args.add_runtime.into_iter().collect();
     let registries = args.registries.settings()?;
