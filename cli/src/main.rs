@@ -1,7 +1,7 @@
 //! The `orca` binary: the Docker-compatible CLI, the daemon, and the daemon's hidden helper processes.
 //!
 //! - `container/ image/ registry/ volume/ compose/ system` implement commands, which call a daemon through [`client`]
-//! - [`daemon`] assembles a node from an agent and a manager, which communicate only through their API
+//! - [`mod@daemon`] is the `orca daemon` command, which runs a node using the `daemon` crate
 //! - [`surface`] lists Docker's full command line, with the reason for each unsupported part
 //! - [`template`] implements Go's `text/template` for `--format`
 //! - [`demo`] is the program that runs in the `orca/demo` image
@@ -15,6 +15,7 @@ macro_rules! eprintln {
     }};
 }
 
+mod address_flags;
 mod build;
 mod client;
 mod clock;
@@ -36,6 +37,7 @@ mod info;
 mod inspect;
 mod locate;
 mod log_driver;
+mod log_rotation;
 mod logging;
 mod manifest;
 mod manual;
@@ -59,8 +61,6 @@ mod why;
 
 use std::process::ExitCode;
 
-use tracing_subscriber::filter::{LevelFilter, Targets};
-
 fn main() -> ExitCode {
     std::panic::set_hook(Box::new(|panic| {
         eprintln!(
@@ -75,16 +75,13 @@ fn main() -> ExitCode {
         Some("init") => shim::init_main(args),
         Some("env") => shim::env_main(args),
         Some("netd") => {
-            // netd logs to a file in the run directory. Silence boringtun, which would log every retry to an
-            // unresponsive peer without naming the peer.
-            let filter = Targets::new().with_default(LevelFilter::WARN).with_target("boringtun", LevelFilter::OFF);
-            logging::init(filter, false);
+            logging::init_netd(::daemon::NETD_LOG);
             net::netd::main(args)
         }
         Some("unpack") => ::image::unpack_main(args),
-        Some("files") => agent::archive::main(args),
-        Some("changeover") => daemon::upgrade::trampoline::main(args),
-        Some("formats") => daemon::upgrade::compat::main(),
+        Some("files") => ::daemon::files_main(args),
+        Some("changeover") => ::daemon::upgrade::trampoline::main(args),
+        Some("formats") => daemon::print_formats(),
         Some("demo") => demo::main(args),
         Some("__complete") => surface::complete::main(args),
         _ => commands::main(),

@@ -27,12 +27,12 @@ mod upload;
 mod volumes;
 
 pub use images::{ImagesService, credentials};
-pub use networks::{matches_prune_filters, parse_create_request};
 pub use upload::Upload;
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use api::exec_fastpath::PipeBroker;
 use api::files::files_server::FilesServer;
 use api::node as wire;
 use api::node::node_server::{self, NodeServer};
@@ -42,7 +42,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::containers::ContainerManager;
-use crate::exec_fastpath::PipeBroker;
 use crate::node::Node;
 use crate::offload::blocking;
 

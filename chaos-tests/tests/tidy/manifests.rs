@@ -5,8 +5,8 @@ use std::fs;
 use super::source::{crates, location};
 
 /// The workspace crates that each crate may depend on. `manager` and `agent` communicate only through the API. Only the
-/// agent drives `net`. The shim is the parent of every container and depends only on `model`. `cli` wires everything
-/// together.
+/// agent drives `net`. The shim is the parent of every container and depends only on `model`. `daemon` assembles a node
+/// from these crates.
 const ALLOWED: &[(&str, &[&str])] = &[
     ("model", &[]),
     ("api", &["model"]),
@@ -20,29 +20,15 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("image", &["model"]),
     ("shim", &["model"]),
     ("template", &[]),
-    (
-        "cli",
-        &[
-            "model",
-            "api",
-            "compose-spec",
-            "docker-api",
-            "manager",
-            "agent",
-            "builder",
-            "net",
-            "registry",
-            "image",
-            "shim",
-            "template",
-        ],
-    ),
+    ("daemon", &["model", "api", "manager", "agent", "builder", "net", "registry", "image", "shim"]),
+    ("cli", &["model", "api", "compose-spec", "docker-api", "daemon", "builder", "net", "registry", "image", "shim", "template"]),
     ("chaos-tests", &["model", "manager", "agent"]),
     ("fuzz", &["model", "api", "compose-spec", "manager", "builder", "net", "image"]),
 ];
 
-/// Dependencies that are allowed only in a crate's tests. The agent's tests execute the real shim.
-const ALLOWED_IN_TESTS: &[(&str, &str)] = &[("agent", "shim")];
+/// Dependencies that are allowed only in a crate's tests. The agent's tests execute the real shim. The CLI's tests
+/// read backups and issue certificates.
+const ALLOWED_IN_TESTS: &[(&str, &str)] = &[("agent", "shim"), ("cli", "manager")];
 
 pub fn violations() -> Vec<String> {
     let mut found = Vec::new();

@@ -33,7 +33,6 @@ const PURE: &[&str] = &[
     "agent/src/mounts/templated.rs",
     "agent/src/network/ip_allocator.rs",
     "agent/src/templating.rs",
-    "agent/src/events/filter.rs",
     "agent/src/events/transitions.rs",
     "agent/src/cgroup/settings.rs",
     "agent/src/archive/path.rs",

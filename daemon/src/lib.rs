@@ -1,0 +1,36 @@
+//! Assembles a node from an agent and a manager, which communicate only through the API. [`run`] is the entry point.
+//!
+//! - `serve`: startup, wiring and shutdown
+//! - `node`: cluster membership, role changes and certificates
+//! - `router`, `caller`: route each request to the local manager or to the node's services
+//! - `socket`, `tcp`, `grpc`: listeners and gRPC servers
+//! - `metrics`: the Prometheus endpoint
+//! - [`backup`]: verifies backup files offline
+//! - [`upgrade`]: replaces the binary of a running daemon
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+pub mod backup;
+mod caller;
+mod config;
+mod demo_image;
+mod error;
+mod grpc;
+mod metrics;
+mod node;
+mod reexec;
+mod router;
+mod sd_notify;
+mod serve;
+mod socket;
+mod tcp;
+pub mod upgrade;
+
+pub use agent::archive::main as files_main;
+pub use agent::bundle::BUILT_IN_RUNTIME;
+pub use agent::{Logging, UsernsConfig};
+pub use config::Config;
+pub use error::{Error, Result};
+pub use node::AddressSpec;
+pub use reexec::NETD_LOG;
+pub use serve::run;
+pub use tcp::TcpConfig;

@@ -1,0 +1,228 @@
+//! Daemon startup, serving and shutdown.
+
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use agent::service::{ImagesService, NodeParts, NodeService};
+use agent::{Agent, AgentConfig, BRIDGE_SUBNET};
+use builder::BuilderService;
+use futures::TryStreamExt;
+use image::Unpacker;
+use shim::SealedBinary;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::{Notify, mpsc};
+use tokio_stream::wrappers::UnixListenerStream;
+use tonic::service::Routes;
+use tonic::transport::Server;
+
+use crate::config::Config;
+use crate::error::{Error, Result, failed};
+use crate::grpc::{Servers, server};
+use crate::metrics::Metrics;
+use crate::node::{self, ClusterNode, NodeConfig, SwarmApi};
+use crate::reexec::SelfExec;
+use crate::socket::{Access, listen};
+use crate::upgrade::{self, DaemonApi};
+use crate::{demo_image, sd_notify};
+
+/// A new binary that is to replace this daemon.
+struct PendingUpgrade {
+    /// The path of the new binary.
+    next: PathBuf,
+    /// The path of the running daemon's binary, which the new binary replaces.
+    program: PathBuf,
+}
+
+/// Runs the daemon until it is stopped by a signal or a reset. After an upgrade request, replaces this process with the
+/// new binary. Containers, published ports and DNS keep working after the daemon exits.
+///
+/// Requires root. Sets the process's umask, installs signal handlers and starts a Tokio runtime.
+///
+/// # Errors
+/// Fails if a component cannot start, or if one of the API servers exits.
+pub fn run(config: Config) -> Result<()> {
+    // With an inherited umask of 0, any user could connect to a socket between its bind(2) and chmod(2). With 077, the
+    // root directory of a container would be closed to its non-root users.
+    rustix::process::umask(rustix::fs::Mode::WGRP | rustix::fs::Mode::WOTH);
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+    let runtime = runtime.map_err(failed("run"))?;
+    match runtime.block_on(serve(config))? {
+        None => Ok(()),
+        Some(PendingUpgrade { next, program }) => Err(upgrade::trampoline::exec(&next, &program)),
+    }
+}
+
+/// Serves until shutdown. After an upgrade request, returns the binary to switch to.
+async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
+    let Config {
+        data_dir,
+        run_dir,
+        logging,
+        registries,
+        runtimes,
+        users,
+        cdi,
+        labels,
+        generic,
+        remote,
+        metrics,
+        addresses,
+        feature_level,
+        has_demo,
+    } = config;
+    // From here on, signals trigger a graceful shutdown, even during startup.
+    let mut signals = ShutdownSignals::new()?;
+    upgrade::reap()?;
+    create_run_dir(&run_dir)?;
+    let remote = match remote {
+        Some(remote) => Some(remote.bind().await?),
+        None => None,
+    };
+    let program = executable_path()?;
+    let manager_socket = run_dir.join("manager.sock");
+    // Adopt existing containers first, because they do not need a manager.
+    let channels = node::Channels::new(&manager_socket, &data_dir);
+    let sealed = SealedBinary::from_current_exe().map_err(failed("copy its executable into memory"))?;
+    let agent_config = AgentConfig {
+        data_dir: data_dir.clone(),
+        run_dir: run_dir.clone(),
+        managers: channels.managers.subscribe(),
+        session: channels.status.clone(),
+        unpacker: Unpacker::Child(program.clone()),
+        programs: Arc::new(SelfExec::new(sealed)),
+        bridge_subnet: BRIDGE_SUBNET.parse().map_err(failed("parse the subnet of the default bridge network"))?,
+        logging,
+        runtimes,
+        users,
+        cdi,
+        registries,
+        labels,
+        generic,
+    };
+    let agent = Agent::start(agent_config).await.map_err(failed("start its agent"))?;
+    let cluster = ClusterNode::start(NodeConfig {
+        local_id: agent.local_id(),
+        data_dir: data_dir.clone(),
+        socket: manager_socket.clone(),
+        channels,
+        images: agent.peer_image_server(),
+        addresses,
+        feature_level,
+    })
+    .await?;
+    if let Some(address) = metrics {
+        Metrics::new(Arc::clone(agent.node()), data_dir.clone(), cluster.clone()).serve(address).await?;
+    }
+    let mut servers = Servers::default();
+    let dispatcher = Server::builder().layer(cluster.manager_layer()).add_routes(Routes::default());
+    let incoming = UnixListenerStream::new(listen(&manager_socket, Access::Root)?);
+    servers.spawn("serve its agent", dispatcher.serve_with_incoming_shutdown(incoming, servers.stopped()));
+
+    if has_demo {
+        let (images, program) = (Arc::clone(&agent.node().images), program.clone());
+        // A full disk must not prevent the node from running its existing containers.
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || demo_image::ensure(&images, &program)).await {
+            tracing::error!(%error, "failed to import the built-in demo image");
+        }
+    }
+
+    let reset = Arc::new(Notify::new());
+    let socket = run_dir.join("orca.sock");
+    let pipe_listener = listen(&api::exec_fastpath::broker_socket_path(&socket), Access::Group)?;
+    let incoming = UnixListenerStream::new(listen(&socket, Access::Group)?);
+    let incoming = incoming.inspect_ok(api::client::grow_socket_buffers);
+    let node = node_service(&agent, data_dir, Arc::clone(&reset));
+    tokio::spawn(node.pipe_broker().serve(pipe_listener));
+    let (upgrade_tx, mut upgrade_rx) = mpsc::channel(1);
+    let daemon_api = DaemonApi::new(program.clone(), cluster.clone(), upgrade_tx);
+    let proxied_routes = Routes::new(node.files_server()).add_service(node.networks_server());
+    let images = ImagesService::new(Arc::clone(agent.node()));
+    let proxied_routes = proxied_routes.add_service(images.clone().into_server());
+    agent.set_tunnel_services(proxied_routes.add_service(node.clone().into_server()).add_service(daemon_api.server()));
+    let services = Routes::new(SwarmApi::server(cluster.clone()))
+        .add_service(daemon_api.server())
+        .add_service(node.files_server())
+        .add_service(node.networks_server())
+        .add_service(node.into_server())
+        .add_service(BuilderService::new(images.clone()).into_server())
+        .add_service(images.into_server());
+    let router = cluster.client_layer(services);
+    let commands = server().layer(router.clone()).add_routes(Routes::default());
+    servers.spawn("serve its clients", commands.serve_with_incoming_shutdown(incoming, servers.stopped()));
+    if let Some(remote) = remote {
+        let serving = server().layer(router).add_routes(Routes::default());
+        servers.spawn("serve its clients", serving.serve_with_incoming_shutdown(remote.accept(), servers.stopped()));
+    }
+    tracing::info!(run_dir = %run_dir.display(), "ready");
+    sd_notify::ready();
+    let mut successor = None;
+    tokio::select! {
+        () = signals.wait() => tracing::info!("shutting down; containers keep running"),
+        () = reset.notified() => {
+            agent.clean_up();
+            tracing::info!("shutting down after a reset");
+        }
+        Some(next) = upgrade_rx.recv() => successor = Some(PendingUpgrade { next, program }),
+        error = servers.failure() => return Err(error),
+    }
+    // Stop the agent first. It closes its session with the manager, whose open streams would otherwise block the server
+    // shutdown.
+    if let Err(error) = agent.shutdown().await {
+        tracing::error!(%error, "the agent failed to save its latest state; containers will still be adopted on the next start");
+    }
+    cluster.shutdown().await;
+    servers.shutdown().await;
+    Ok(successor)
+}
+
+/// Returns the path that this binary was started from. The file at that path may have been replaced since.
+fn executable_path() -> Result<PathBuf> {
+    let program = std::env::current_exe().map_err(failed("find its own executable"))?;
+    let name = program.as_os_str().to_string_lossy();
+    // The kernel appends this suffix to the path of a file that was replaced (proc(5)).
+    Ok(name.strip_suffix(" (deleted)").map_or_else(|| program.clone(), PathBuf::from))
+}
+
+fn node_service(agent: &Agent, data_dir: PathBuf, shutdown: Arc<Notify>) -> NodeService {
+    NodeService::new(NodeParts {
+        node: Arc::clone(agent.node()),
+        id: agent.current_id(),
+        description: agent.description().clone(),
+        data_dir,
+        shutdown,
+        apply_change: builder::dockerfile::apply_change,
+    })
+}
+
+/// Creates the run directory. Other users may traverse it to reach the socket, and each file in it has its own
+/// permissions.
+fn create_run_dir(path: &Path) -> Result<()> {
+    std::fs::DirBuilder::new().recursive(true).mode(0o711).create(path).map_err(|source| Error::File {
+        action: "create",
+        path: path.into(),
+        source,
+    })
+}
+
+/// The signals that shut down the daemon.
+struct ShutdownSignals {
+    terminate: tokio::signal::unix::Signal,
+    interrupt: tokio::signal::unix::Signal,
+}
+
+impl ShutdownSignals {
+    fn new() -> Result<Self> {
+        Ok(Self {
+            terminate: signal(SignalKind::terminate()).map_err(Error::Signals)?,
+            interrupt: signal(SignalKind::interrupt()).map_err(Error::Signals)?,
+        })
+    }
+
+    async fn wait(&mut self) {
+        tokio::select! {
+            _ = self.terminate.recv() => {}
+            _ = self.interrupt.recv() => {}
+        }
+    }
+}
