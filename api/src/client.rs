@@ -1,5 +1,8 @@
 //! Connections to a daemon.
 
+mod connection;
+pub mod retry;
+
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -11,7 +14,7 @@ use tonic::metadata::AsciiMetadataValue;
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint as Target, Uri};
-use tonic::{GrpcMethod, Request, Status};
+use tonic::{Code, GrpcMethod, Request, Status};
 
 use crate::Error;
 use crate::control::control_client::ControlClient;
@@ -22,6 +25,8 @@ use crate::files::files_client::FilesClient;
 use crate::image::images_client::ImagesClient;
 use crate::network::networks_client::NetworksClient;
 use crate::node::node_client::NodeClient;
+
+pub use connection::Connection;
 
 /// The maximum size in bytes of a message that clients and servers decode. It fits whole stacks and assignment sets.
 /// tonic's default is 4 MiB.
@@ -219,6 +224,20 @@ fn connect_error(path: &Path, source: std::io::Error) -> Error {
         ErrorKind::NotFound => Error::NoSocket { path },
         ErrorKind::ConnectionRefused => Error::Refused { path },
         _ => Error::Connect { path, source },
+    }
+}
+
+/// Describes a failed request for the user. Names the node if the error came from a node other than the one that the
+/// client is connected to.
+pub fn status_message(status: &Status) -> String {
+    let message = match status.code() {
+        Code::Unavailable => format!("the daemon went away: {}", status.message()),
+        Code::Unimplemented => format!("the daemon's version does not support this request: {}", status.message()),
+        _ => status.message().to_owned(),
+    };
+    match status.metadata().get(crate::tunnel::NODE_HEADER).and_then(|node| node.to_str().ok()) {
+        Some(node) => format!("node {node}: {message}"),
+        None => message,
     }
 }
 

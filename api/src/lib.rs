@@ -2,7 +2,7 @@
 //!
 //! - [`wire`]: code generated from `proto/`, used only on the wire, in the Raft log and in the agent's database
 //! - [`convert`]: exhaustive conversions between model and wire types, so that a forgotten field does not compile
-//! - [`client`]: connections to a daemon
+//! - [`client`]: connections to a daemon, and retries while the managers are unavailable
 //! - [`remote`], [`tls`]: connections to a remote daemon over mutual TLS
 //! - [`tunnel`]: reverse tunnels to nodes that accept no inbound connections
 //! - [`feature_level`]: feature levels, which record the log fields that each release supports

@@ -1,17 +1,11 @@
 //! The CLI's connection to a daemon.
 
 use std::net::SocketAddr;
+use std::ops::{Deref, DerefMut};
 use std::path::Path;
 
 use agent::exec_fastpath::ClientPipes;
-use api::client::{CallPolicy, Endpoint, PolicyChannel};
-use api::control::control_client::ControlClient;
-use api::daemon::daemon_client::DaemonClient;
-use api::files::files_client::FilesClient;
-use api::image::images_client::ImagesClient;
-use api::network::networks_client::NetworksClient;
-use api::node::node_client::NodeClient;
-use api::swarm::swarm_client::SwarmClient;
+use api::client::{Connection, Endpoint};
 use api::tls::Identity;
 use tonic::transport::Channel;
 
@@ -67,63 +61,40 @@ async fn channel(host: &DaemonTarget) -> Result<Channel> {
     Ok(api::remote::connect(name, addresses, identity).await?)
 }
 
-/// A connection to a daemon's node APIs and, on a manager, the cluster control API.
+/// A [`Connection`] together with the address that it was opened for.
 #[derive(Debug, Clone)]
 pub struct Client {
-    /// The API for containers, images and volumes.
-    pub node: NodeClient<PolicyChannel>,
-    /// The API for files in containers.
-    pub files: FilesClient<PolicyChannel>,
-    /// The API for the node's networks.
-    pub networks: NetworksClient<PolicyChannel>,
-    /// The API for the cluster's desired state.
-    pub control: ControlClient<PolicyChannel>,
-    /// The API for registries, image tags and image archives.
-    pub images: ImagesClient<PolicyChannel>,
-    /// The API for the node's cluster membership.
-    pub swarm: SwarmClient<Channel>,
-    /// The API for the daemon process.
-    pub daemon: DaemonClient<PolicyChannel>,
-    channel: Channel,
+    connection: Connection,
     address: String,
-    read_only: bool,
     target_node: Option<String>,
+}
+
+impl Deref for Client {
+    type Target = Connection;
+
+    fn deref(&self) -> &Connection {
+        &self.connection
+    }
+}
+
+impl DerefMut for Client {
+    fn deref_mut(&mut self) -> &mut Connection {
+        &mut self.connection
+    }
 }
 
 impl Client {
     /// Connects to a running daemon.
     pub async fn connect(host: &DaemonTarget) -> Result<Self> {
-        let channel = channel(host).await?;
-        let policy = CallPolicy { read_only: host.dry_run, node: None };
-        Ok(Self {
-            node: api::client::node_client(channel.clone(), policy.clone()),
-            files: api::client::files_client(channel.clone(), policy.clone()),
-            networks: api::client::networks_client(channel.clone(), policy.clone()),
-            control: api::client::control_client(channel.clone(), policy.clone()),
-            images: api::client::images_client(channel.clone(), policy.clone()),
-            // Dry runs never use this API, so it needs no read-only check.
-            swarm: SwarmClient::new(channel.clone()),
-            daemon: api::client::daemon_client(channel.clone(), policy),
-            channel,
-            address: host.address.clone(),
-            read_only: host.dry_run,
-            target_node: None,
-        })
+        let connection = Connection::new(channel(host).await?, host.dry_run);
+        Ok(Self { connection, address: host.address.clone(), target_node: None })
     }
 
     /// Returns a client on the same connection whose node-level requests are forwarded to another cluster node.
     pub fn for_node(&self, node: &str) -> Result<Self> {
         let id = node.parse().map_err(|_| Error::NotFound { kind: "node", name: node.to_owned() })?;
-        let policy = CallPolicy { read_only: self.read_only, node: Some(id) };
-        Ok(Self {
-            node: api::client::node_client(self.channel.clone(), policy.clone()),
-            files: api::client::files_client(self.channel.clone(), policy.clone()),
-            daemon: api::client::daemon_client(self.channel.clone(), policy.clone()),
-            images: api::client::images_client(self.channel.clone(), policy.clone()),
-            networks: api::client::networks_client(self.channel.clone(), policy),
-            target_node: Some(node.to_owned()),
-            ..self.clone()
-        })
+        let connection = self.connection.for_node(id);
+        Ok(Self { connection, address: self.address.clone(), target_node: Some(node.to_owned()) })
     }
 
     /// Returns the proxy environment variables that Docker's `config.json` sets for this daemon's containers.

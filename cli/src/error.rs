@@ -121,19 +121,18 @@ pub const EXIT_CODE_KEY: &str = "orca-exit-code";
 impl From<tonic::Status> for Error {
     fn from(status: tonic::Status) -> Self {
         let code = status.metadata().get(EXIT_CODE_KEY).and_then(|value| value.to_str().ok()?.parse().ok());
-        let message = match status.code() {
-            tonic::Code::Unavailable => format!("the daemon went away: {}", status.message()),
-            tonic::Code::Unimplemented => {
-                format!("the daemon's version does not support this request: {}", status.message())
-            }
-            _ => status.message().to_owned(),
-        };
-        // Name the node if the error came from a node other than the one that the client is connected to.
-        let message = match status.metadata().get(api::tunnel::NODE_HEADER).and_then(|node| node.to_str().ok()) {
-            Some(node) => format!("node {node}: {message}"),
-            None => message,
-        };
+        let message = api::client::status_message(&status);
         Self::Daemon { message, code, missing: status.code() == tonic::Code::NotFound }
+    }
+}
+
+impl From<compose::Error> for Error {
+    fn from(error: compose::Error) -> Self {
+        match error {
+            compose::Error::Request(status) => status.into(),
+            compose::Error::Api(error) => Self::Connect(error),
+            other => Self::NotConverged(other.to_string()),
+        }
     }
 }
 

@@ -58,7 +58,7 @@ fn default_filter(level: LevelFilter) -> Targets {
     let others = others.with_target("openraft::raft::responder", LevelFilter::ERROR);
     // h2 warns once per connection that resets too many streams, so any peer could fill the log.
     let others = others.with_target("h2", LevelFilter::ERROR);
-    others.with_targets(["agent", "image", "manager", "net", "orca", "shim"].map(|name| (name, level)))
+    others.with_targets(["agent", "compose", "image", "manager", "net", "orca", "shim"].map(|name| (name, level)))
 }
 
 /// Parses the daemon's `--log` value: either a level, or a list such as `info,openraft=debug`. In a list, a level

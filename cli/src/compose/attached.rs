@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::node::LogsRequest;
+use compose::{ProjectState, Session, StateWatch, lifecycle};
 use model::{ContainerId, ContainerPhase, Service, ServiceId, ServiceSpec, Stack, Task, Timestamp};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use super::lifecycle;
+use super::interrupt::INTERRUPTED;
 use super::logs::{LogPrinter, label};
-use super::state::{ProjectState, StateWatch};
-use super::up;
 use crate::client::Client;
 use crate::container::log_mux::{LogEvent, LogMux, StartTimes};
 use crate::error::{Error, Result};
+use crate::reporter;
 
 /// Options for attached mode.
 #[derive(Debug, Clone)]
@@ -60,9 +60,6 @@ impl AttachOptions {
     }
 }
 
-/// The exit code after Ctrl-C: 128 + SIGINT.
-pub const INTERRUPTED: u8 = 130;
-
 /// How long to wait for more log output after all containers have exited.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long to wait for more log output from an exited container that is known to have unread logs.
@@ -85,6 +82,7 @@ struct PendingExit {
 /// An application that `orca up` is attached to.
 pub struct AttachedApp {
     client: Client,
+    session: Session,
     project: String,
     keys: Vec<String>,
     /// The subset of `keys` that Ctrl-C stops.
@@ -119,6 +117,7 @@ impl AttachedApp {
         Ok(Self {
             stop_keys: stack.services.iter().filter(is_named).map(|service| service.key().to_owned()).collect(),
             client: client.clone(),
+            session: reporter::session(client),
             project: stack.name.clone(),
             keys: stack.services.iter().map(|service| service.key().to_owned()).collect(),
             printer: LogPrinter::new(options.prefix, options.colour),
@@ -134,9 +133,9 @@ impl AttachedApp {
     }
 
     /// Waits until all containers are created. Stops the application on SIGINT or SIGTERM.
-    pub async fn wait_created(&mut self, created: impl Future<Output = Result<()>>) -> Result<()> {
+    pub async fn wait_created(&mut self, created: impl Future<Output = compose::Result<()>>) -> Result<()> {
         tokio::select! {
-            created = created => created,
+            created = created => Ok(created?),
             _ = self.interrupts.recv() => self.stop_or_kill().await,
             _ = self.terminations.recv() => self.stop_or_kill().await,
         }
@@ -144,15 +143,16 @@ impl AttachedApp {
 
     /// Prints logs until all containers have started, which can take a while if some wait for dependencies. Stops the
     /// application on SIGINT or SIGTERM.
-    pub async fn wait_started(&mut self, started: impl Future<Output = Result<()>>) -> Result<()> {
-        let mut watch =
-            StateWatch::open_for_logs(&mut self.client, &self.project).await.map_err(up::with_detached_notice)?;
+    pub async fn wait_started(&mut self, started: impl Future<Output = compose::Result<()>>) -> Result<()> {
+        let mut watch = StateWatch::open_for_logs(&self.session, &self.project)
+            .await
+            .map_err(compose::Error::with_detached_notice)?;
         let mut started = std::pin::pin!(started);
         loop {
             tokio::select! {
-                started = &mut started => return started,
+                started = &mut started => return Ok(started?),
                 event = self.outputs.next() => self.print_event(event),
-                view = watch.next() => self.follow(&view.map_err(up::with_detached_notice)?),
+                view = watch.next() => self.follow(&view.map_err(compose::Error::with_detached_notice)?),
                 _ = self.interrupts.recv() => return self.stop_or_kill().await,
                 _ = self.terminations.recv() => return self.stop_or_kill().await,
             }
@@ -161,13 +161,14 @@ impl AttachedApp {
 
     /// Prints logs until every awaited container has exited. Stops the application on SIGINT or SIGTERM.
     pub async fn run(mut self) -> Result<()> {
-        let mut watch =
-            StateWatch::open_for_logs(&mut self.client, &self.project).await.map_err(up::with_detached_notice)?;
+        let mut watch = StateWatch::open_for_logs(&self.session, &self.project)
+            .await
+            .map_err(compose::Error::with_detached_notice)?;
         loop {
             tokio::select! {
                 event = self.outputs.next() => self.print_event(event),
                 view = watch.next() => {
-                    if let Some(end) = self.update(view.map_err(up::with_detached_notice)?) {
+                    if let Some(end) = self.update(view.map_err(compose::Error::with_detached_notice)?) {
                         return self.finish(end).await;
                     }
                 }
@@ -299,9 +300,9 @@ impl AttachedApp {
             return self.result(0);
         };
         eprintln!("Aborting on container exit...");
-        let (mut client, project, keys) = (self.client.clone(), self.project.clone(), self.keys.clone());
+        let (session, project, keys) = (self.session.clone(), self.project.clone(), self.keys.clone());
         let timeout = self.options.timeout;
-        let mut stop = std::pin::pin!(lifecycle::stop_in_order(&mut client, &project, &keys, timeout));
+        let mut stop = std::pin::pin!(lifecycle::stop_in_order(&session, &project, &keys, timeout));
         loop {
             tokio::select! {
                 result = &mut stop => {
@@ -312,7 +313,7 @@ impl AttachedApp {
             }
         }
         self.drain().await;
-        self.view = StateWatch::open(&mut self.client, &self.project).await?.next().await?;
+        self.view = StateWatch::open(&self.session, &self.project).await?.next().await?;
         self.result(code)
     }
 
@@ -334,12 +335,13 @@ impl AttachedApp {
     async fn stop_or_kill(&mut self) -> Result<()> {
         eprintln!("Gracefully stopping... (press Ctrl+C again to force)");
         let (project, keys, timeout) = (self.project.clone(), self.stop_keys.clone(), self.options.timeout);
-        let mut client = self.client.clone();
+        let session = self.session.clone();
         let mut stop = std::pin::pin!(async {
             // Wait for pending replacements, which would otherwise start after the stop.
-            let mut watch = StateWatch::open_for_logs(&mut client, &project).await.map_err(up::with_detached_notice)?;
+            let mut watch =
+                StateWatch::open_for_logs(&session, &project).await.map_err(compose::Error::with_detached_notice)?;
             while !watch.next().await?.has_all_tasks(&keys) {}
-            lifecycle::stop_in_order(&mut client, &project, &keys, timeout).await
+            lifecycle::stop_in_order(&session, &project, &keys, timeout).await
         });
         let mut killed = false;
         loop {
@@ -355,9 +357,9 @@ impl AttachedApp {
                         break;
                     }
                     eprintln!("Killing...");
-                    let watch = StateWatch::open_for_logs(&mut self.client, &project).await;
-                    let view = watch.map_err(up::with_detached_notice)?.next().await?;
-                    lifecycle::kill(&self.client, &view, &keys).await;
+                    let watch = StateWatch::open_for_logs(&self.session, &project).await;
+                    let view = watch.map_err(compose::Error::with_detached_notice)?.next().await?;
+                    lifecycle::kill(&self.session, &view, &keys).await;
                 }
             }
         }

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::image::{BuildDone, BuildStart};
 use clap::Args;
+use compose::DryRunStep;
 use compose_spec::{BuildConfig, Service};
 
-use super::dry_run;
 use super::project::{LoadMode, LoadedProject, ProjectArgs};
 use crate::build::{
     BuildJob, BuildProgress, BuildSources, CacheLocation, CacheTo, Dockerfile, NamedContexts, Output, ProgressMode,
@@ -15,6 +15,7 @@ use crate::build::{
 use crate::client::{Client, DaemonTarget};
 use crate::container::flags;
 use crate::error::{Error, Result};
+use crate::output::dry_run;
 use crate::output::progress;
 use crate::registry;
 
@@ -112,7 +113,7 @@ pub async fn build(host: &DaemonTarget, project: &ProjectArgs, args: BuildArgs) 
         return Ok(());
     }
     if host.dry_run {
-        dry_run::print(builds.into_iter().map(|(_, build)| dry_run::DryRunStep::new("Image", build.image, "Built")));
+        dry_run::print(builds.into_iter().map(|(_, build)| DryRunStep::new("Image", build.image, "Built")));
         return Ok(());
     }
     let mut client = Client::connect_or_start(host).await?;

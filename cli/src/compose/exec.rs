@@ -1,13 +1,15 @@
 //! `orca compose exec`.
 
 use clap::Args;
+use compose::DryRunStep;
 
 use super::project::ProjectArgs;
-use super::{dry_run, ps};
+use super::select;
 use crate::client::{Client, DaemonTarget};
 use crate::container::attach::DetachKeysArgs;
 use crate::container::exec::{Exec, ProcessArgs, run};
 use crate::error::Result;
+use crate::output::dry_run;
 use crate::terminal;
 
 /// Arguments of `orca compose exec`.
@@ -41,10 +43,10 @@ pub struct ExecArgs {
 pub async fn exec(host: &DaemonTarget, project: &ProjectArgs, args: ExecArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let container =
-        ps::containers_of_service(&mut client, project, &args.service, args.index, false).await?.swap_remove(0);
+        select::containers_of_service(&mut client, project, &args.service, args.index, false).await?.swap_remove(0);
     if host.dry_run {
         let command = args.command.join(" ");
-        dry_run::print([dry_run::DryRunStep::new("Command", format!("{command:?} in {}", container.name), "Executed")]);
+        dry_run::print([DryRunStep::new("Command", format!("{command:?} in {}", container.name), "Executed")]);
         return Ok(());
     }
     let interactive_terminal = terminal::stdin_is_terminal() && terminal::stdout_is_terminal();

@@ -8,7 +8,7 @@ use model::Timestamp;
 use serde_json::{Value, json};
 
 use super::project::ProjectArgs;
-use super::ps::containers_of_services;
+use super::select;
 use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::error::Result;
@@ -41,7 +41,7 @@ struct Row {
 /// Lists the images used by the project's containers.
 pub async fn images(host: &DaemonTarget, project: &ProjectArgs, args: ImagesArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
-    let containers = containers_of_services(&mut client, project, &args.services, true).await?;
+    let containers = select::containers_of_services(&mut client, project, &args.services, true).await?;
     let mut known: BTreeMap<String, Image> = BTreeMap::new();
     let mut rows = Vec::new();
     for container in containers {

@@ -5,17 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::node::{Container, LogsRequest};
 use api::swarm::GetSwarmRequest;
 use clap::Args;
+use compose::{ProjectState, StateWatch, containers};
 use model::{ContainerStatus, Task, Timestamp};
 
 use super::project::ProjectArgs;
-use super::ps;
-use super::state::{ProjectState, StateWatch};
+use super::select;
 use crate::client::{Client, DaemonTarget};
 use crate::container::log_mux::{self, LogEvent, LogMux, StartTimes};
 use crate::container::logs::{LogsFlags, wait_until};
 use crate::error::{Error, Result};
 use crate::output::safe::SafeText;
 use crate::output::{human, options};
+use crate::reporter;
 use crate::terminal;
 
 /// Arguments of `orca compose logs`.
@@ -42,7 +43,7 @@ pub async fn logs(host: &DaemonTarget, project: &ProjectArgs, args: LogsArgs) ->
     let name = project.name()?;
     let request = args.flags.request(String::new())?;
     let mut client = Client::connect(host).await?;
-    let mut containers = ps::containers_of_services(&mut client, project, &args.services, true).await?;
+    let mut containers = select::containers_of_services(&mut client, project, &args.services, true).await?;
     let slot = |container: &Container| container.task.as_ref().map(|task| task.slot);
     containers.retain(|container| args.index.is_none_or(|index| slot(container) == Some(index)));
     // As in Compose, the logs of a service with `attach: false` are shown only if it is named explicitly.
@@ -50,7 +51,7 @@ pub async fn logs(host: &DaemonTarget, project: &ProjectArgs, args: LogsArgs) ->
         true => project.load_all_profiles()?.unattached_services(),
         false => BTreeSet::new(),
     };
-    containers.retain(|container| !silent.contains(ps::service(container)));
+    containers.retain(|container| !silent.contains(containers::service(container)));
     let mut watch = open_watch(&mut client, &name, request.follow).await;
     let local_node = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner().node;
     let printer = LogPrinter::new(!args.no_log_prefix, !args.no_color);
@@ -87,7 +88,7 @@ async fn open_watch(client: &mut Client, project: &str, follow: bool) -> Option<
     if !follow {
         return None;
     }
-    let watch = StateWatch::open(client, project).await;
+    let watch = StateWatch::open(&reporter::session(client), project).await.map_err(Error::from);
     watch.inspect_err(warn_watch_failed).ok()
 }
 
@@ -99,7 +100,7 @@ fn warn_watch_failed(error: &Error) {
 
 async fn next(watch: &mut Option<StateWatch>) -> Result<ProjectState> {
     match watch {
-        Some(watch) => watch.next().await,
+        Some(watch) => Ok(watch.next().await?),
         None => std::future::pending().await,
     }
 }

@@ -1,26 +1,27 @@
 //! `orca compose`, and the shortcuts `orca up` and `orca down`.
 
+mod attach;
 mod attached;
 mod build;
-mod commands;
+mod commit;
 mod config;
 mod consent;
-mod converge;
+mod cp;
 mod create;
 mod digests;
-mod diverged_volumes;
 mod down;
-mod dry_run;
+mod events;
 mod exec;
-mod failure_logs;
-mod files;
+mod export;
 mod git;
 mod images;
-mod lifecycle;
+mod interrupt;
+mod kill;
 mod logs;
 mod ls;
 mod models;
-mod name_conflict;
+mod pause;
+mod port;
 mod project;
 mod provider;
 mod ps;
@@ -28,12 +29,21 @@ mod publish;
 mod pull;
 mod push;
 mod remote;
-mod remove;
+mod restart;
+mod rm;
 mod run;
+mod scale;
 mod secret_scan;
-mod stale_images;
-mod state;
+mod select;
+mod start;
+mod stats;
+mod stop;
+mod top;
+mod unpause;
 mod up;
+mod version;
+mod volumes;
+mod wait;
 mod watch;
 
 use clap::{Args, Subcommand};
@@ -44,10 +54,8 @@ use crate::error::Result;
 pub use config::canonical_yaml;
 pub use consent::{WithYes, assume_yes};
 pub use create::prepare_request;
-pub use down::{DownArgs, anonymous_volumes, remove_anonymous, wait as wait_until_gone, wait_for_containers};
-pub use dry_run::DryRunStep;
+pub use down::DownArgs;
 pub use project::ProjectArgs;
-pub use state::{ProjectState, StateWatch};
 pub use up::UpArgs;
 
 /// Arguments of `orca compose`.
@@ -84,43 +92,43 @@ enum Command {
     /// Execute a command in a running container
     Exec(exec::ExecArgs),
     /// Copy files/folders between a service container and the local filesystem
-    Cp(files::CopyArgs),
+    Cp(cp::CopyArgs),
     /// Export a service container's filesystem as a tar archive
-    Export(files::ExportArgs),
+    Export(export::ExportArgs),
     /// Create a new image from a service container's changes
-    Commit(files::CommitArgs),
+    Commit(commit::CommitArgs),
     /// Stop services without removing their containers
-    Stop(WithYes<lifecycle::ServicesArgs>),
+    Stop(WithYes<stop::StopArgs>),
     /// Start stopped services
-    Start(lifecycle::StartArgs),
+    Start(start::StartArgs),
     /// Restart services
-    Restart(lifecycle::RestartArgs),
+    Restart(restart::RestartArgs),
     /// Pause services
-    Pause(commands::ServiceNames),
+    Pause(select::ServiceNames),
     /// Unpause services
-    Unpause(commands::ServiceNames),
+    Unpause(select::ServiceNames),
     /// Force stop service containers, or send them a signal
-    Kill(commands::KillArgs),
+    Kill(kill::KillArgs),
     /// Display the running processes
-    Top(commands::ServiceNames),
+    Top(select::ServiceNames),
     /// Display a live stream of container resource usage statistics
-    Stats(commands::StatsArgs),
+    Stats(stats::StatsArgs),
     /// Print the public port for a port binding
-    Port(commands::PortArgs),
+    Port(port::PortArgs),
     /// Receive real-time events from containers
-    Events(commands::EventsArgs),
+    Events(events::EventsArgs),
     /// Attach local standard input, output, and error streams to a service's running container
-    Attach(commands::AttachArgs),
+    Attach(attach::AttachArgs),
     /// Block until service containers stop
-    Wait(commands::WaitArgs),
+    Wait(wait::WaitArgs),
     /// Run a one-off command on a service
     Run(Box<WithYes<run::RunArgs>>),
     /// Remove stopped service containers
-    Rm(remove::RemoveArgs),
+    Rm(rm::RemoveArgs),
     /// Scale services
-    Scale(WithYes<up::ScaleArgs>),
+    Scale(WithYes<scale::ScaleArgs>),
     /// List volumes
-    Volumes(commands::VolumesArgs),
+    Volumes(volumes::VolumesArgs),
     /// List Compose projects
     Ls(ls::LsArgs),
     /// Parse, resolve and render the Compose file in canonical format
@@ -130,18 +138,7 @@ enum Command {
     /// Alias for config
     Convert(WithYes<config::ConfigArgs>),
     /// Show version information
-    Version(VersionArgs),
-}
-
-/// Arguments of `orca compose version`.
-#[derive(Debug, Args)]
-struct VersionArgs {
-    /// Show only the version number
-    #[arg(long)]
-    short: bool,
-    /// Format the output: pretty or json
-    #[arg(short, long, default_value = "pretty", value_parser = ["pretty", "json"])]
-    format: String,
+    Version(version::VersionArgs),
 }
 
 /// Runs an `orca compose` subcommand.
@@ -161,29 +158,29 @@ pub async fn run(host: &DaemonTarget, args: ComposeArgs) -> Result<()> {
         Command::Publish(args) => publish::publish(host, &project, args).await,
         Command::Logs(args) => logs::logs(host, &project, args).await,
         Command::Exec(args) => exec::exec(host, &project, args).await,
-        Command::Cp(args) => files::copy(host, &project, args).await,
-        Command::Export(args) => files::export(host, &project, args).await,
-        Command::Commit(args) => files::commit(host, &project, args).await,
-        Command::Stop(args) => lifecycle::stop(host, &project, args.apply()).await,
-        Command::Start(args) => lifecycle::start(host, &project, args).await,
-        Command::Restart(args) => lifecycle::restart(host, &project, args).await,
-        Command::Pause(args) => commands::pause(host, &project, args).await,
-        Command::Unpause(args) => commands::unpause(host, &project, args).await,
-        Command::Kill(args) => commands::kill(host, &project, args).await,
-        Command::Top(args) => commands::top(host, &project, args).await,
-        Command::Stats(args) => commands::stats(host, &project, args).await,
-        Command::Port(args) => commands::port(host, &project, args).await,
-        Command::Events(args) => commands::events(host, &project, args).await,
-        Command::Attach(args) => commands::attach(host, &project, args).await,
-        Command::Wait(args) => commands::wait(host, &project, args).await,
+        Command::Cp(args) => cp::copy(host, &project, args).await,
+        Command::Export(args) => export::export(host, &project, args).await,
+        Command::Commit(args) => commit::commit(host, &project, args).await,
+        Command::Stop(args) => stop::stop(host, &project, args.apply()).await,
+        Command::Start(args) => start::start(host, &project, args).await,
+        Command::Restart(args) => restart::restart(host, &project, args).await,
+        Command::Pause(args) => pause::pause(host, &project, args).await,
+        Command::Unpause(args) => unpause::unpause(host, &project, args).await,
+        Command::Kill(args) => kill::kill(host, &project, args).await,
+        Command::Top(args) => top::top(host, &project, args).await,
+        Command::Stats(args) => stats::stats(host, &project, args).await,
+        Command::Port(args) => port::port(host, &project, args).await,
+        Command::Events(args) => events::events(host, &project, args).await,
+        Command::Attach(args) => attach::attach(host, &project, args).await,
+        Command::Wait(args) => wait::wait(host, &project, args).await,
         Command::Run(args) => run::run(host, &project, args.apply()).await,
-        Command::Rm(args) => remove::remove(host, &project, args).await,
-        Command::Scale(args) => up::scale_services(host, &project, args.apply()).await,
-        Command::Volumes(args) => commands::volumes(host, &project, args).await,
+        Command::Rm(args) => rm::remove(host, &project, args).await,
+        Command::Scale(args) => scale::scale(host, &project, args.apply()).await,
+        Command::Volumes(args) => volumes::volumes(host, &project, args).await,
         Command::Ls(args) => ls::ls(host, args).await,
         Command::Config(args) | Command::Convert(args) => config::config(host, &project, args.apply()).await,
         Command::Watch(args) => watch::watch(host, &project, args.apply()).await,
-        Command::Version(args) => version(&args),
+        Command::Version(args) => version::version(&args),
     }
 }
 
@@ -197,13 +194,4 @@ pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Res
 pub async fn down(host: &DaemonTarget, project: &ProjectArgs, args: DownArgs) -> Result<()> {
     project.configure_output()?;
     down::down(&project.host(host), project, args).await
-}
-
-fn version(args: &VersionArgs) -> Result<()> {
-    let version = env!("CARGO_PKG_VERSION");
-    crate::output::format::write(&match (args.short, args.format.as_str()) {
-        (true, _) => format!("{version}\n"),
-        (false, "json") => format!("{}\n", serde_json::json!({ "version": format!("v{version}") })),
-        (false, _) => format!("Orca Compose version v{version}\n"),
-    })
 }

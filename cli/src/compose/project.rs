@@ -7,14 +7,16 @@ use std::sync::{Mutex, PoisonError};
 
 use api::node::Container;
 use clap::Args;
+use compose::create::Application;
+use compose::{DryRunStep, containers};
 use compose_spec::{FileError, Files, LoadOptions, Project, TranslateOptions};
 use model::{Stack, VolumeSpec};
 
 use super::consent::{self, Inputs};
-use super::dry_run::{self, DryRunStep};
 use super::{models, provider, remote};
 use crate::client::DaemonTarget;
 use crate::error::{Error, Result};
+use crate::output::dry_run;
 use crate::output::options::{self, OutputArgs};
 
 /// The maximum size of a Compose file, secret or config, in bytes.
@@ -253,7 +255,7 @@ impl ProjectArgs {
     pub fn retain_declared(&self, containers: &mut Vec<Container>) -> Result<()> {
         if self.has_file()? {
             let cached = self.load_all_profiles()?.all_services();
-            containers.retain(|container| cached.contains(super::ps::service(container)));
+            containers.retain(|container| cached.contains(containers::service(container)));
         }
         Ok(())
     }
@@ -335,6 +337,17 @@ impl LoadedProject {
         &self.project.name
     }
 
+    /// Returns whether the project's directory is in the cache of remote Compose files.
+    pub fn is_remote(&self) -> bool {
+        remote::cache_path("").is_ok_and(|cache| self.project.directory.starts_with(cache))
+    }
+
+    /// Returns the project in the form that the create workflow takes.
+    pub fn application(&self) -> Result<Application<'_>> {
+        let (unused_volumes, kept_replicas) = (self.unused_volumes()?, self.kept_replicas()?);
+        Ok(Application { project: &self.project, is_remote: self.is_remote(), unused_volumes, kept_replicas })
+    }
+
     /// Returns the keys of the services with `attach: false`.
     pub fn unattached_services(&self) -> BTreeSet<String> {
         let is_silent = |service: &compose_spec::Service<'_>| {
@@ -381,7 +394,7 @@ impl LoadedProject {
     }
 
     /// Returns the names and specs of the volumes that no service uses. The result is empty without `--all-resources`.
-    pub fn unused_volumes(&self) -> Result<Vec<(String, VolumeSpec)>> {
+    fn unused_volumes(&self) -> Result<Vec<(String, VolumeSpec)>> {
         if !self.all_resources {
             return Ok(Vec::new());
         }

@@ -7,17 +7,16 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
+use compose::{DryRunStep, Session, lifecycle};
 use compose_spec::{Project, Provider, ServiceVariables};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{ChildStdin, Command};
 
-use super::dry_run::{self, DryRunStep};
-use super::lifecycle;
 use super::project::{LoadedProject, ProjectArgs};
-use crate::client::Client;
 use crate::docker_config;
 use crate::error::{Error, Result};
+use crate::output::dry_run;
 use crate::output::table::printable;
 
 /// The maximum size of a message from a provider, in bytes.
@@ -251,13 +250,13 @@ pub struct ServiceSplit {
 impl ServiceSplit {
     /// Stops or removes the providers that depend on containers, while those containers still run. Each provider's
     /// dependents are stopped first.
-    pub async fn shut_down_dependent_providers(&mut self, client: &mut Client, action: ProviderAction) -> Result<()> {
+    pub async fn shut_down_dependent_providers(&mut self, session: &Session, action: ProviderAction) -> Result<()> {
         let Some((loaded, providers)) = &mut self.providers else { return Ok(()) };
         let (early, late) = std::mem::take(providers).into_iter().partition(|provider| !provider.depends_on.is_empty());
         *providers = late;
         for provider in Vec::<Provider>::into_iter(early).rev() {
             let dependents = compose_spec::all_dependents(&loaded.project, &provider.service);
-            lifecycle::stop_in_order(client, &loaded.project.name, &dependents, None).await?;
+            lifecycle::stop_in_order(session, &loaded.project.name, &dependents, None).await?;
             run(&loaded.project, &provider, action).await?;
         }
         Ok(())

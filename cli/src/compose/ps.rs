@@ -1,11 +1,13 @@
 //! `orca compose ps`.
 
-use api::node::{Container, ListContainersRequest};
+use api::node::Container;
 use clap::Args;
+use compose::containers::{is_one_off, service};
 use model::Timestamp;
 use serde_json::{Value as Json, json};
 
 use super::project::ProjectArgs;
+use super::select;
 use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::container::ps::row;
@@ -47,9 +49,6 @@ pub struct PsArgs {
     only: Vec<String>,
 }
 
-/// The label that marks containers created by `compose run`.
-pub const ONE_OFF_LABEL: &str = "com.docker.compose.oneoff";
-
 const STATES: &[&str] = &["paused", "restarting", "removing", "running", "dead", "created", "exited"];
 
 const LISTING: Listing<'_> = Listing {
@@ -71,7 +70,7 @@ pub async fn ps(host: &DaemonTarget, project: &ProjectArgs, args: PsArgs) -> Res
     filters.check_values("status", STATES)?;
     let mut client = Client::connect(host).await?;
     let all = args.all || filters.has("status");
-    let mut containers = containers_of_services(&mut client, project, &args.only, all).await?;
+    let mut containers = select::containers_of_services(&mut client, project, &args.only, all).await?;
     containers.retain(|container| {
         let state = container.status.as_ref().map_or("created", human::state);
         (all || !is_one_off(container)) && filters.any("status", |wanted| wanted == state)
@@ -93,78 +92,6 @@ pub async fn ps(host: &DaemonTarget, project: &ProjectArgs, args: PsArgs) -> Res
     };
     let format = listing_format(args.format, false, |config| &config.ps_format)?;
     LISTING.print(&format, &containers.iter().map(row).collect::<Vec<_>>())
-}
-
-/// Returns the containers of the named services, sorted by name.
-///
-/// # Errors
-/// Fails if a named service has no containers and is not in the Compose file.
-pub async fn containers_of_services(
-    client: &mut Client,
-    project: &ProjectArgs,
-    only: &[String],
-    all: bool,
-) -> Result<Vec<Container>> {
-    let found = containers(client, &project.name()?, only, all).await?;
-    let is_missing = |name: &&String| !found.iter().any(|container| service(container) == name.as_str());
-    project.require_services(only.iter().filter(is_missing))?;
-    Ok(found)
-}
-
-/// Returns a service's containers sorted by index, with one-off containers last. A non-zero `index` selects only that
-/// container.
-///
-/// # Errors
-/// Fails if no container matches.
-pub async fn containers_of_service(
-    client: &mut Client,
-    project: &ProjectArgs,
-    name: &str,
-    index: u32,
-    all: bool,
-) -> Result<Vec<Container>> {
-    let mut found = containers_of_services(client, project, &[name.to_owned()], all).await?;
-    found.retain(|container| !is_step(container) && (index == 0 || replica_index(container) == index));
-    found.sort_by_key(|container| (is_one_off(container), replica_index(container)));
-    if found.is_empty() {
-        let what = match (index, all) {
-            (0, true) => "has no container".to_owned(),
-            (0, false) => "is not running".to_owned(),
-            _ => format!("has no container {index}"),
-        };
-        return Err(Error::NotConverged(format!("service {name:?} {what}")));
-    }
-    Ok(found)
-}
-
-/// Returns the containers of a project, or only of the services in `only`, sorted by name.
-pub async fn containers(client: &mut Client, project: &str, only: &[String], all: bool) -> Result<Vec<Container>> {
-    let labels = [("com.docker.compose.project".to_owned(), project.to_owned())].into();
-    let mut containers =
-        client.node.list_containers(ListContainersRequest { all, labels, size: false }).await?.into_inner().containers;
-    containers.retain(|container| only.is_empty() || only.iter().any(|name| name == service(container)));
-    containers.sort_by(|a, b| a.name.cmp(&b.name));
-    Ok(containers)
-}
-
-/// Returns the container's index within its service, or 0 for a one-off container.
-pub fn replica_index(container: &Container) -> u32 {
-    container.task.as_ref().map_or(0, |task| task.slot)
-}
-
-/// Returns whether a container was created by `compose run`.
-pub fn is_one_off(container: &Container) -> bool {
-    container.labels.get(ONE_OFF_LABEL).is_some_and(|value| value == "True")
-}
-
-/// Returns whether a container runs a `pre_start` step.
-pub fn is_step(container: &Container) -> bool {
-    container.labels.contains_key("com.docker.compose.hook")
-}
-
-/// Returns the name of the Compose service that a container belongs to.
-pub fn service(container: &Container) -> &str {
-    container.labels.get("com.docker.compose.service").map_or("", String::as_str)
 }
 
 fn to_json(container: &Container, now: Timestamp, no_trunc: bool) -> Json {

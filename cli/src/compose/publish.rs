@@ -5,6 +5,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use compose::DryRunStep;
 use compose_spec::publish::{FileReference, FileSummary, rewrite_references, summarize};
 use image::manifest::{Descriptor, MEDIA_INDEX};
 use image::registry::artifact::{ArtifactLayer, ArtifactType, NewArtifact};
@@ -18,9 +19,10 @@ use super::remote::{
     FILE_NAME_ANNOTATION, PROJECT_ARTIFACT_TYPE,
 };
 use super::secret_scan::find_secrets;
-use super::{digests, dry_run, push};
+use super::{digests, push};
 use crate::client::DaemonTarget;
 use crate::error::{Error, Result};
+use crate::output::dry_run;
 use crate::{clock, registry, terminal};
 
 /// The maximum size of a published file, in bytes.
@@ -90,7 +92,7 @@ pub async fn publish(host: &DaemonTarget, project: &ProjectArgs, args: PublishAr
         parts.push(compose_file("image-digests.yaml", text));
     }
     if host.dry_run {
-        dry_run::print([dry_run::DryRunStep::new("Application", args.repository, "Published")]);
+        dry_run::print([DryRunStep::new("Application", args.repository, "Published")]);
         return Ok(());
     }
     eprintln!(" {} publishing", args.repository);

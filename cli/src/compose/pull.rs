@@ -5,16 +5,17 @@ use std::time::Duration;
 
 use api::image::{Progress, progress};
 use clap::{Args, ValueEnum};
+use compose::DryRunStep;
 use compose_spec::Service;
 use futures::stream::{FuturesUnordered, StreamExt};
 use model::Timestamp;
 use tokio::sync::mpsc;
 
-use super::dry_run::{self, DryRunStep};
 use super::project::{LoadMode, LoadedProject, ProjectArgs};
 use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::error::{Error, Result};
+use crate::output::dry_run;
 use crate::output::options;
 use crate::registry::{self, ProgressBars};
 

@@ -1,11 +1,12 @@
 //! `orca compose push`.
 
 use clap::Args;
+use compose::DryRunStep;
 
-use super::dry_run;
 use super::project::{LoadMode, LoadedProject, ProjectArgs};
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
+use crate::output::dry_run;
 use crate::output::options::{self, Style};
 use crate::registry;
 
@@ -62,7 +63,7 @@ async fn push_all(host: &DaemonTarget, loaded: &LoadedProject, quiet: bool) -> R
             continue;
         };
         if host.dry_run {
-            dry_run::print([dry_run::DryRunStep::new("Image", image, "Pushed")]);
+            dry_run::print([DryRunStep::new("Image", image, "Pushed")]);
             continue;
         }
         report(service.name, "Pushing");

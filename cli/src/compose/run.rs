@@ -8,19 +8,20 @@ use api::control::plan_request::Change;
 use api::control::{ApplyStackRequest, ListServicesRequest, Recreate};
 use api::node::{AttachStart, CreateContainerRequest, CreateContainerResponse, StartContainerRequest};
 use clap::Args;
+use compose::orphans::{self, OrphanPolicy};
+use compose::{DryRunStep, WaitCondition, containers, local_node, version_skew, wait};
 use model::{AttachConfig, AttachmentSpec, ContainerSpec, NetworkMode, RestartPolicy, ServiceMode, ServiceSpec, Stack};
 
-use super::converge::WaitCondition;
-use super::dry_run::{self, DryRunStep};
 use super::project::{LoadedProject, ProjectArgs};
-use super::{build, create, ps, pull, up};
+use super::{build, create, pull};
 use crate::client::{Client, DaemonTarget};
 use crate::container::run::remove_after_failure;
 use crate::container::{attach, flags, mounts};
 use crate::error::{Error, Result};
+use crate::output::dry_run;
 use crate::output::format;
 use crate::output::progress::Progress;
-use crate::plan::version_skew;
+use crate::reporter;
 use crate::stdio;
 use crate::terminal;
 
@@ -112,7 +113,7 @@ pub struct RunArgs {
 /// Runs a command in a one-off container.
 pub async fn run(host: &DaemonTarget, project: &ProjectArgs, args: RunArgs) -> Result<()> {
     let loaded = project.load(std::slice::from_ref(&args.service))?;
-    let create_options = create::CreateOptions::default();
+    let create_options = create::CreateFlags::default();
     let before = async |part: Stack, provider: &compose_spec::Provider| {
         create_options.start_provider_deps(&mut Client::connect_or_start(host).await?, &loaded, part, provider).await
     };
@@ -218,12 +219,13 @@ async fn start_dependencies(
     args: &RunArgs,
     dry_run: bool,
 ) -> Result<()> {
-    create::pin_to_local_node(client, &mut stack).await?;
-    create::resolve_local_networks(client, &mut stack).await?;
+    let session = reporter::session(client);
+    local_node::pin(&session, &mut stack).await?;
+    local_node::resolve_networks(&session, &mut stack).await?;
     ensure_images(client, loaded, &stack, args, dry_run).await?;
     match (args.remove_orphans, dry_run) {
-        (true, true) => create::dry_run_orphans(client, loaded, true).await?,
-        (true, false) => create::handle_orphans(client, loaded, true).await?,
+        (true, true) => orphans::dry_run(&session, &loaded.project, OrphanPolicy::Remove).await?,
+        (true, false) => orphans::handle(&session, &loaded.project, OrphanPolicy::Remove).await?,
         (false, _) => {}
     }
     let own = stack.services.iter().find(|service| service.key() == args.service);
@@ -248,15 +250,15 @@ async fn start_dependencies(
         ..ApplyStackRequest::default()
     };
     if dry_run {
-        dry_run::print(dry_run::plan(client, Change::ApplyStack(request)).await?);
+        dry_run::print(compose::dry_run::steps(&session, Change::ApplyStack(request)).await?);
         return Ok(());
     }
-    version_skew::warn_for_stack(client, &request).await?;
+    version_skew::warn_for_stack(&session, &request).await?;
     let since = client.control.apply_stack(request).await?.into_inner().version;
     let mut progress = Progress::new();
-    up::converge(client, &mut progress, &stack.name, &started, WaitCondition::Started, since).await?;
+    wait::converge(&session, &mut progress, &stack.name, &started, WaitCondition::Started, since).await?;
     let needs = needs.into_iter().filter(|(key, _)| started.contains(key)).collect();
-    create::wait_for_dependencies(client, &mut progress, &stack.name, needs, since).await
+    Ok(wait::wait_for_dependencies(&session, &mut progress, &stack.name, needs, since).await?)
 }
 
 /// Pulls and builds the required images, or prints those steps in a dry run.
@@ -271,7 +273,7 @@ async fn ensure_images(
     if dry_run {
         let images = pull::images_to_pull(client, loaded, &needed, args.pull).await?;
         dry_run::print(images.into_iter().map(|image| DryRunStep::new("Image", image, "Pulled")));
-        dry_run::print(dry_run::new_volumes(client, stack).await?);
+        dry_run::print(compose::dry_run::new_volumes(&reporter::session(client), stack).await?);
         let built = build::images_to_build(client, loaded, &needed, build::BuildFlags::default()).await?;
         dry_run::print(built.into_iter().map(|image| DryRunStep::new("Image", image, "Built")));
     } else {
@@ -380,7 +382,7 @@ fn apply_overrides(
     spec.user = args.user.clone().or(spec.user);
     spec.working_dir = args.workdir.clone().or(spec.working_dir);
     spec.labels.extend(flags::labels(&args.label));
-    spec.labels.insert(ps::ONE_OFF_LABEL.into(), "True".into());
+    spec.labels.insert(containers::ONE_OFF_LABEL.into(), "True".into());
     spec.cap_add.extend(args.cap_add.iter().cloned());
     spec.cap_drop.extend(args.cap_drop.iter().cloned());
     (spec.tty, spec.open_stdin) = (tty, args.interactive);

@@ -3,22 +3,20 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::control::plan_request::Change;
-use api::control::{ApplyStackRequest, Recreate};
 use clap::Args;
+use compose::create::RecreateOptions;
+use compose::{WaitCondition, wait};
 use model::Stack;
 
-use super::attached::{AttachedApp, INTERRUPTED};
-use super::converge::{WaitCondition, WaitStatus, evaluate};
-use super::create::{CreateOptions, RecreateOptions, pin_to_local_node, preflight, reject_provider_deps};
+use super::attached::{self, AttachedApp};
+use super::create::{CreateFlags, reject_provider_deps};
+use super::interrupt::unless_interrupted;
 use super::project::{LoadedProject, ProjectArgs};
-use super::state::StateWatch;
 use super::watch::{RebuildOptions, WatchSession};
-use super::{attached, dry_run, failure_logs};
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::progress::Progress;
-use crate::plan::version_skew;
+use crate::reporter;
 
 /// Arguments of `orca up`.
 #[derive(Debug, Args)]
@@ -33,7 +31,7 @@ pub struct UpArgs {
     #[arg(long, value_name = "SECONDS")]
     wait_timeout: Option<u64>,
     #[command(flatten)]
-    making: CreateOptions,
+    making: CreateFlags,
     /// Don't start the services that the named services depend on
     #[arg(long)]
     no_deps: bool,
@@ -85,56 +83,6 @@ pub struct UpArgs {
     services: Vec<String>,
 }
 
-/// Arguments of `orca compose scale`.
-#[derive(Debug, Args)]
-pub struct ScaleArgs {
-    /// Don't start the services that the named services depend on
-    #[arg(long)]
-    no_deps: bool,
-    /// Number of containers for each service
-    #[arg(required = true, value_name = "SERVICE=NUMBER", value_parser = parse_scale)]
-    scale: Vec<(String, u32)>,
-}
-
-/// Changes the number of containers of services.
-pub async fn scale_services(host: &DaemonTarget, project: &ProjectArgs, args: ScaleArgs) -> Result<()> {
-    let services: Vec<String> = args.scale.iter().map(|(service, _)| service.clone()).collect();
-    let loaded = project.load(&services)?;
-    let mut stack = loaded.stack(&services, args.no_deps, &args.scale)?;
-    let mut client = Client::connect_or_start(host).await?;
-    pin_to_local_node(&mut client, &mut stack).await?;
-    preflight(&mut client, &stack).await?;
-    let keys: Vec<String> = stack.services.iter().map(|service| service.key().to_owned()).collect();
-    let request = ApplyStackRequest {
-        stack: Some(stack.clone().into()),
-        recreate: Recreate::Never.into(),
-        remove_orphans: false,
-        start_stopped: true,
-        no_start: false,
-        keep_replicas: stack
-            .services
-            .iter()
-            .filter(|spec| !services.iter().any(|key| key == spec.owner()))
-            .map(|spec| spec.key().to_owned())
-            .collect(),
-        ..ApplyStackRequest::default()
-    };
-    if host.dry_run {
-        dry_run::print(dry_run::plan(&mut client, Change::ApplyStack(request)).await?);
-        return Ok(());
-    }
-    version_skew::warn_for_stack(&mut client, &request).await?;
-    let since = client.control.apply_stack(request).await?.into_inner().version;
-    unless_interrupted(wait(&mut client, &stack.name, &keys, WaitCondition::Started, since, None)).await
-}
-
-/// Parses `SERVICE=NUMBER`.
-pub fn parse_scale(text: &str) -> Result<(String, u32), String> {
-    let (service, number) = text.split_once('=').ok_or("expected SERVICE=NUMBER")?;
-    let number = number.parse().map_err(|_| format!("invalid number of containers {number:?}"))?;
-    Ok((service.to_owned(), number))
-}
-
 /// Creates and starts the application.
 pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Result<()> {
     super::consent::assume_yes(args.making.yes);
@@ -172,10 +120,10 @@ pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Res
         (_, true) => WaitCondition::Serving,
         _ => WaitCondition::Started,
     };
-    let mut wait_client = client.clone();
+    let session = reporter::session(&client);
     if args.detach || args.wait || args.no_start {
         let wait_timeout = args.wait_timeout.map(Duration::from_secs);
-        return unless_interrupted(deployment.wait(&mut wait_client, condition, wait_timeout)).await;
+        return unless_interrupted(deployment.wait(&session, condition, wait_timeout)).await;
     }
     let options = attached::AttachOptions {
         awaited: awaited_services(&args, &shown, &deployment.stack),
@@ -195,8 +143,8 @@ pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Res
     };
     let mut foreground = AttachedApp::new(&client, &deployment.stack, options)?;
     let mut progress = Progress::new();
-    let created = converge(
-        &mut wait_client,
+    let created = wait::converge(
+        &session,
         &mut progress,
         &deployment.stack.name,
         &deployment.keys,
@@ -206,35 +154,13 @@ pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Res
     foreground.wait_created(created).await?;
     // Wait only for the start, because the attached output reports containers that fail.
     progress.stop_redrawing();
-    foreground.wait_started(deployment.start(&mut wait_client, &mut progress, condition)).await?;
+    foreground.wait_started(deployment.start(&session, &mut progress, condition)).await?;
     let Some(watching) = watching else { return foreground.run().await };
     let quiet_build = args.making.quiet_build();
     tokio::select! {
         ended = foreground.run() => ended,
         failed = watching.run(&mut client, &loaded, RebuildOptions { quiet: quiet_build, prune: true }) => failed,
     }
-}
-
-/// Creates and starts the given services without attaching to them.
-pub async fn start(client: &mut Client, loaded: &LoadedProject, services: &[String], quiet_build: bool) -> Result<()> {
-    let create_options = CreateOptions::with_quiet_build(quiet_build);
-    let mut provider_client = client.clone();
-    let before = async |part: Stack, provider: &compose_spec::Provider| {
-        create_options.start_provider_deps(&mut provider_client, loaded, part, provider).await
-    };
-    let stack = loaded.stack_with_providers(services, false, &[], false, before).await?;
-    let recreate_options = RecreateOptions { services, ..RecreateOptions::default() };
-    let deployment = create_options.create(client, loaded, stack, true, &recreate_options).await?;
-    deployment.wait(client, WaitCondition::Started, None).await
-}
-
-/// Prints what [`start`] would do.
-pub async fn dry_run_start(client: &mut Client, loaded: &LoadedProject, services: &[String]) -> Result<()> {
-    let noop = async |_: Stack, _: &compose_spec::Provider| Ok(());
-    let stack = loaded.stack_with_providers(services, false, &[], true, noop).await?;
-    CreateOptions::with_quiet_build(true)
-        .dry_run(client, loaded, stack, true, &RecreateOptions { services, ..RecreateOptions::default() })
-        .await
 }
 
 /// Returns the services whose logs are shown, which includes their `pre_start` steps.
@@ -270,73 +196,4 @@ fn awaited_services(args: &UpArgs, shown: &BTreeSet<String>, stack: &Stack) -> B
         true => stack.services.iter().map(|service| service.owner().to_owned()).collect(),
         false => selected,
     }
-}
-
-/// Shows progress until the wait condition is met or the timeout expires.
-pub async fn wait(
-    client: &mut Client,
-    stack: &str,
-    keys: &[String],
-    condition: WaitCondition,
-    since: u64,
-    wait_timeout: Option<Duration>,
-) -> Result<()> {
-    let mut progress = Progress::new();
-    let result = with_timeout(wait_timeout, converge(client, &mut progress, stack, keys, condition, since)).await;
-    progress.finish();
-    result
-}
-
-/// Waits until the condition is met, reporting to an existing progress display.
-pub async fn converge(
-    client: &mut Client,
-    progress: &mut Progress,
-    stack: &str,
-    keys: &[String],
-    condition: WaitCondition,
-    since: u64,
-) -> Result<()> {
-    let mut watch = StateWatch::open(client, stack).await.map_err(with_detached_notice)?;
-    loop {
-        let view = watch.next().await.map_err(with_detached_notice)?;
-        progress.update(&view.tasks, &view.waiting);
-        match evaluate(&view, keys, condition, since) {
-            WaitStatus::Pending => {}
-            WaitStatus::Reached => return Ok(()),
-            WaitStatus::Failed(reason) => {
-                return Err(Error::NotConverged(failure_logs::append_logs(client, stack, reason).await));
-            }
-        }
-    }
-}
-
-/// The notice printed when the client stops waiting. The managers keep starting new containers in dependency order, but
-/// do not start stopped ones.
-const DETACHED_NOTICE: &str = "The operation is continuing in background: run `orca ps -a` to see its progress, and `orca up -d` to start any containers that are still stopped";
-
-/// Appends a notice to a connection error, saying that the operation continues in the background.
-pub fn with_detached_notice(error: Error) -> Error {
-    match error {
-        Error::Connect(error) => Error::NotConverged(format!("{error}. {DETACHED_NOTICE}")),
-        other => other,
-    }
-}
-
-/// Waits for an operation that runs in the background. Ctrl-C ends only the wait, and the returned error says so.
-pub async fn unless_interrupted(wait: impl Future<Output = Result<()>>) -> Result<()> {
-    tokio::select! {
-        done = wait => done,
-        Ok(()) = tokio::signal::ctrl_c() => {
-            Err(Error::WaitFailed { reason: DETACHED_NOTICE.into(), code: INTERRUPTED, outcome: "interrupted" })
-        }
-    }
-}
-
-/// Runs `work` with an optional timeout.
-pub async fn with_timeout(wait_timeout: Option<Duration>, work: impl Future<Output = Result<()>>) -> Result<()> {
-    let Some(wait_timeout) = wait_timeout else { return work.await };
-    tokio::time::timeout(wait_timeout, work).await.unwrap_or_else(|_| {
-        let seconds = wait_timeout.as_secs();
-        Err(Error::NotConverged(format!("the application was not ready within {seconds} s; see `orca ps -a`")))
-    })
 }

@@ -10,7 +10,7 @@ use model::{Service, Task, TaskState};
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::output::human::is_up;
-use crate::{compose, service};
+use crate::{reporter, service};
 
 /// A project's service with all of its containers, including those of its `pre_start` steps.
 pub type ServiceContainers<'a> = (&'a Service, Vec<&'a Container>);
@@ -58,18 +58,19 @@ pub async fn remove(client: &mut Client, services: &[ServiceContainers<'_>], vol
     for member in services.iter().filter_map(|(service, _)| service.spec.stack.as_ref()) {
         stacks.entry(&member.stack).or_default().push(member.key.clone());
     }
+    let session = reporter::session(client);
     let mut anonymous = Vec::new();
     for (stack, keys) in &stacks {
         if volumes {
-            anonymous.extend(compose::anonymous_volumes(client, stack, keys).await?);
+            anonymous.extend(compose::down::anonymous_volumes(&session, stack, keys).await?);
         }
         let request = RemoveStackRequest { stack: (*stack).to_owned(), services: keys.clone() };
         client.control.remove_stack(request).await?;
     }
     for (stack, keys) in &stacks {
-        compose::wait_for_containers(client, stack, keys).await?;
+        compose::down::wait_for_containers(&session, stack, keys).await?;
     }
-    compose::remove_anonymous(client, anonymous).await
+    Ok(compose::down::remove_anonymous(&session, anonymous).await?)
 }
 
 /// Removes the stopped project services whose containers are all selected. Returns the removed containers.

@@ -57,7 +57,7 @@ pub async fn events(host: &DaemonTarget, args: EventsArgs) -> Result<()> {
         };
         return print_cluster_events(items, &format, sort_window).await;
     }
-    let mut node = client.node;
+    let mut node = client.node.clone();
     let mut events = node.events(request).await?.into_inner();
     while let Some(event) = events.message().await? {
         format::write_safe(&format_event(&event, &format)?)?;

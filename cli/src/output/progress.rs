@@ -104,9 +104,6 @@ impl Progress {
             self.style = Style::Quiet;
         }
     }
-
-    /// Closes the display. The lines already drawn stay on the screen.
-    pub fn finish(self) {}
 }
 
 impl Default for Progress {

@@ -5,10 +5,11 @@ use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use compose::Plan;
 use serde_json::{Value, json};
 
 use super::images::{MissingImage, ResolvedImages};
-use super::{Plan, render};
+use super::render;
 use crate::error::{Error, Result};
 
 /// The file format version that this binary writes.

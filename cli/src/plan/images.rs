@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::node::{GetNodeRequest, MissingImagesRequest};
+use compose::Plan;
 use futures::StreamExt;
 
-use super::Plan;
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::registry;

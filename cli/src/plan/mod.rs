@@ -4,24 +4,19 @@
 mod file;
 mod images;
 mod render;
-pub mod version_skew;
 
 use std::path::PathBuf;
 
-use api::control::plan_request::Change;
-use api::control::{ApplyPlanRequest, ApplyStackRequest, GetClusterRequest, PlanRequest, PlanResponse};
-use api::types::Node;
+use api::control::{ApplyPlanRequest, GetClusterRequest, PlanResponse};
+use compose::{Plan, dry_run};
 use model::Service;
 
 use crate::client::{Client, DaemonTarget};
-use crate::compose::{self, ProjectArgs};
+use crate::compose::{ProjectArgs, assume_yes, prepare_request};
 use crate::error::{Error, Result};
-use crate::output::options::{self, Style};
-use crate::output::{format, progress};
+use crate::output::format;
 use crate::registry::ResolveImage;
-use crate::{service, stack};
-
-pub use render::changes;
+use crate::{plan_summary, reporter, service, stack};
 
 /// Exit code of `orca plan` when the plan contains changes.
 const EXIT_CHANGES: u8 = 2;
@@ -60,49 +55,9 @@ pub struct ApplyArgs {
     file: PathBuf,
 }
 
-/// The changes that deploying a stack or project would make.
-pub struct Plan {
-    /// The name of the stack or project.
-    pub name: String,
-    /// The result of the managers' dry run.
-    pub reply: PlanResponse,
-    /// The cluster's nodes, used to show hostnames.
-    pub nodes: Vec<Node>,
-}
-
-impl Plan {
-    /// Requests a plan from the managers. With `save`, the response includes an encrypted copy for `orca apply`.
-    pub async fn request(client: &mut Client, request: ApplyStackRequest, save: bool) -> Result<Self> {
-        let name = request.stack.as_ref().map(|stack| stack.name.clone()).unwrap_or_default();
-        version_skew::warn_for_stack(client, &request).await?;
-        let request = PlanRequest { change: Some(Change::ApplyStack(request)), save };
-        let reply = client.control.plan(request).await?.into_inner();
-        let nodes = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().nodes;
-        Ok(Self { name, reply, nodes })
-    }
-
-    /// Prints a one-line summary of the pending changes for each service.
-    pub fn print_summary(&self) -> Result<()> {
-        for service in &self.reply.services {
-            match options::style() {
-                Style::Json => progress::report("Service", &service.name, &render::changes(self, service), false),
-                _ => format::write(&render::progress_line(self, service))?,
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns the hostname of a node, or its ID if the hostname is unknown.
-    fn node_name<'a>(&'a self, id: &'a str) -> &'a str {
-        let node = self.nodes.iter().find(|node| node.id == id);
-        let name = node.and_then(|node| node.description.as_ref()).map(|description| description.hostname.as_str());
-        name.filter(|name| !name.is_empty()).unwrap_or(id)
-    }
-}
-
 /// Prints the changes that a deployment would make. Exits with code 2 if there are any.
 pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
-    compose::assume_yes(args.yes);
+    assume_yes(args.yes);
     args.project.configure_output()?;
     let host = args.project.host(host);
     let mut client = Client::connect_or_start(&host).await?;
@@ -115,7 +70,7 @@ pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
                 Vec::new(),
             )
         }
-        None => compose::prepare_request(&mut client, &args.project).await?,
+        None => prepare_request(&mut client, &args.project).await?,
     };
     if let (true, Some(step)) = (saves, pre_steps.first()) {
         return Err(Error::Unsupported {
@@ -125,7 +80,7 @@ pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
                     .into(),
         });
     }
-    let planned = Plan::request(&mut client, request, saves).await?;
+    let planned = dry_run::plan(&reporter::session(&client), request, saves).await?;
     let images = images::missing(&client, &planned).await?;
     if let Some(path) = &args.output {
         // The images of a stack are already pinned to digests.
@@ -162,7 +117,7 @@ pub async fn apply(host: &DaemonTarget, args: ApplyArgs) -> Result<()> {
         reply: PlanResponse { services: reply.services, ..PlanResponse::default() },
         nodes,
     };
-    plan.print_summary()?;
+    plan_summary::print(&plan)?;
     let is_declared = |service: &Service| reply.declared.contains(&service.spec.name);
     let operation = service::Operation::Update;
     service::wait_for_stack(&mut client, &reply.stack, is_declared, reply.version, operation, &args.wait).await

@@ -11,8 +11,8 @@ use super::{combine_errors, fetch, find, list_all, progress};
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::format;
-use crate::plan::version_skew;
 use crate::registry::{pin_image, pull_private};
+use crate::reporter;
 
 /// Arguments of `orca service rm`.
 #[derive(Debug, clap::Args)]
@@ -64,7 +64,7 @@ pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
         pull_private(&mut client, [spec.container.image.clone()].into(), !wait.shows_progress()).await?;
     }
     let spec: api::types::ServiceSpec = spec.into();
-    version_skew::warn_for_services(&mut client, std::slice::from_ref(&spec)).await?;
+    compose::version_skew::warn_for_services(&reporter::session(&client), std::slice::from_ref(&spec)).await?;
     let reply = client.control.create_service(CreateServiceRequest { spec: Some(spec) }).await;
     let reply = reply.map_err(change_failed)?.into_inner();
     format::write(&format!("{}\n", reply.id))?;

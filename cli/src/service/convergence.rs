@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use compose::ProjectState;
 use model::{Availability, Node, NodeState, Service, ServiceId, Task, TaskId, TaskState, Timestamp, UpdateState};
 
 use super::task_progress::{TaskCriteria, TaskProgress};
 use super::wait::WaitError;
-use crate::compose::ProjectState;
 
 /// The convergence status of a task or a set of services.
 #[derive(Debug, Clone, PartialEq, Eq)]

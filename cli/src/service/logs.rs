@@ -5,15 +5,16 @@ use std::collections::BTreeMap;
 use api::control::{GetClusterRequest, ListTasksRequest};
 use api::node::LogsRequest;
 use api::swarm::GetSwarmRequest;
+use compose::{ProjectState, StateWatch};
 use model::{ContainerStatus, Node, NodeId, Service, ServiceId, Task, TaskId};
 
 use super::{combine_errors, find, list_all, ps};
 use crate::client::{Client, DaemonTarget};
-use crate::compose::{ProjectState, StateWatch};
 use crate::container::log_mux::{self, LogEvent, LogMux, StartTimes};
 use crate::container::logs::{LogsFlags, wait_until};
 use crate::error::{Error, Result};
 use crate::output::table::printable;
+use crate::reporter;
 
 /// Arguments of `orca service logs`.
 #[derive(Debug, clap::Args)]
@@ -45,7 +46,7 @@ pub async fn logs(host: &DaemonTarget, args: Args) -> Result<()> {
     let request = LogsRequest { details: args.details, ..args.flags.request(String::new())? };
     let mut client = Client::connect(host).await?;
     let (service, task) = resolve_target(&mut client, &args.service).await?;
-    let mut watch = StateWatch::services(&mut client, vec![service.to_string()]).await?;
+    let mut watch = StateWatch::services(&reporter::session(&client), vec![service.to_string()]).await?;
     let local_node = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner().node;
     let mut deadline = std::pin::pin!(wait_until(request.until));
     let (nodes, prefixes, failed) = Default::default();

@@ -3,19 +3,20 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use api::client::retry::RETRY_TIMEOUT;
 use api::control::{GetClusterRequest, WatchAuditLogRequest};
 use api::types::AuditEvent;
+use compose::{ProjectState, StateWatch};
 use model::{Node, Service, ServiceId, Task, TaskState, Timestamp, UpdateState};
 use tonic::Status;
 
 use super::convergence::{Convergence, ConvergenceTracker};
 use super::wait::{WaitError, WaitFlags};
 use crate::client::Client;
-use crate::compose::{ProjectState, StateWatch};
 use crate::error::Result;
 use crate::output::options::{self, Style};
 use crate::output::progress::{self, Progress};
-use crate::retry::{RETRY_TIMEOUT, RetryWindow};
+use crate::reporter;
 
 /// The kind of change that a command is waiting for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,7 +82,7 @@ pub async fn wait_for_stack(
     }
     let mut services = Vec::new();
     let first = async {
-        services = StateWatch::open(client, stack).await?.next().await?.services;
+        services = StateWatch::open(&reporter::session(client), stack).await?.next().await?.services;
         Ok(None)
     };
     if let Some(error) = flags.wait_for(first).await {
@@ -100,7 +101,8 @@ async fn converge(
     show_progress: bool,
     view: &mut ProjectState,
 ) -> Result<Option<WaitError>> {
-    let mut watch = StateWatch::services(client, ids.iter().map(ToString::to_string).collect()).await?;
+    let mut watch =
+        StateWatch::services(&reporter::session(client), ids.iter().map(ToString::to_string).collect()).await?;
     *view = watch.next().await?;
     let before = earlier_rollbacks(view, &audit_events(client, since).await?);
     let nodes = match view.services.iter().any(|service| service.spec.mode.is_global()) {
@@ -159,14 +161,14 @@ async fn nodes(client: &mut Client) -> Vec<Node> {
 
 /// Returns the audit events after the state version `since`. Retries while no manager responds.
 async fn audit_events(client: &mut Client, since: u64) -> Result<Vec<AuditEvent>> {
-    let mut retry = RetryWindow::new(RETRY_TIMEOUT);
+    let mut retry = reporter::session(client).retry_window(RETRY_TIMEOUT);
     loop {
         match read_audit_events(client, since).await {
             Ok(events) => {
                 retry.reset();
                 return Ok(events);
             }
-            Err(status) => retry.wait_to_retry(status).await?,
+            Err(status) => retry.wait_to_retry(status).await.map_err(compose::Error::from)?,
         }
     }
 }

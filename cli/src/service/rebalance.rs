@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 
 use api::control::{RebalanceRequest, RebalanceResponse};
+use compose::StateWatch;
 
 use super::wait::{WaitFlags, change_failed};
 use super::{find, list_all};
 use crate::client::{Client, DaemonTarget};
-use crate::compose::StateWatch;
 use crate::error::{Error, Result};
 use crate::output::format;
+use crate::reporter;
 
 /// Arguments of `orca service rebalance`.
 #[derive(Debug, clap::Args)]
@@ -51,7 +52,7 @@ pub async fn rebalance(host: &DaemonTarget, args: Args) -> Result<()> {
 async fn wait_for_rebalance(client: &mut Client, services: Vec<String>, args: &Args) -> Result<()> {
     let status_command = format!("orca service ps {}", services.join(" "));
     let settled = async {
-        let mut watch = StateWatch::services(client, services).await?;
+        let mut watch = StateWatch::services(&reporter::session(client), services).await?;
         while watch.next().await?.services.iter().any(|service| service.rebalances) {}
         Ok(None)
     };

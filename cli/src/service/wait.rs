@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
+use api::client::retry;
 use tonic::Status;
 
 use crate::container::flags;
 use crate::error::{Error, Result};
 use crate::output::options::{self, ProgressMode};
-use crate::retry;
 
 /// Exit code for services that have not converged and will not without intervention.
 const FAILED: u8 = 122;

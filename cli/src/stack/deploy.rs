@@ -10,9 +10,8 @@ use crate::client::{Client, DaemonTarget};
 use crate::compose::{ProjectArgs, assume_yes, canonical_yaml};
 use crate::error::{Error, Result};
 use crate::output::format;
-use crate::plan::Plan;
 use crate::registry::{ResolveImage, pin_images, pull_private};
-use crate::service;
+use crate::{plan_summary, reporter, service};
 
 /// Arguments of `orca stack deploy`.
 #[derive(Debug, clap::Args)]
@@ -113,7 +112,7 @@ pub async fn deploy(host: &DaemonTarget, args: DeployArgs) -> Result<()> {
     let request = build_request(&mut client, &files, &args.stack, args.prune, args.resolve_image).await?;
     let names: Vec<String> =
         request.stack.iter().flat_map(|stack| &stack.services).map(|service| service.name.clone()).collect();
-    let plan = Plan::request(&mut client, request.clone(), false).await?;
+    let plan = compose::dry_run::plan(&reporter::session(&client), request.clone(), false).await?;
     if args.with_registry_auth {
         let containers =
             request.stack.iter().flat_map(|stack| &stack.services).filter_map(|service| service.container.as_ref());
@@ -121,7 +120,7 @@ pub async fn deploy(host: &DaemonTarget, args: DeployArgs) -> Result<()> {
         pull_private(&mut client, images, !args.wait.shows_progress()).await?;
     }
     let reply = client.control.apply_stack(request).await.map_err(service::change_failed)?.into_inner();
-    plan.print_summary()?;
+    plan_summary::print(&plan)?;
     let is_declared = |service: &Service| names.contains(&service.spec.name);
     let operation = service::Operation::Update;
     service::wait_for_stack(&mut client, &args.stack, is_declared, reply.version, operation, &args.wait).await

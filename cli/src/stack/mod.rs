@@ -10,9 +10,9 @@ use serde_json::json;
 use std::collections::BTreeMap;
 
 use crate::client::{Client, DaemonTarget};
-use crate::compose::wait_until_gone;
 use crate::error::{Error, Result};
 use crate::output::format::{self, Format, Listing};
+use crate::reporter;
 use crate::service::{self, ListFlags, TaskFlags, WaitFlags};
 pub use deploy::build_request;
 use template::Value;
@@ -150,7 +150,7 @@ async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
             format::write(&format!("Removing service {}\n", service.spec.name))?;
         }
         if args.detach != Some(true) {
-            wait_until_gone(&mut client, &stack, &keys, since).await?;
+            compose::down::wait_until_gone(&reporter::session(&client), &stack, &keys, since).await?;
         }
     }
     Ok(())

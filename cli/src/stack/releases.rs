@@ -1,6 +1,7 @@
 //! `orca stack history|rollback`.
 
 use api::control::{ListReleasesRequest, PlanAction, PlanResponse, ReleaseSummary, RollbackStackRequest};
+use compose::Plan;
 use model::{Service, Timestamp};
 use serde_json::json;
 
@@ -9,7 +10,7 @@ use crate::clock;
 use crate::error::{Error, Result};
 use crate::output::format::{self, Format, Listing};
 use crate::output::human;
-use crate::plan::{self, Plan};
+use crate::plan_summary;
 use crate::service;
 use template::Value;
 
@@ -62,7 +63,7 @@ fn row(release: &ReleaseSummary, stack: &str) -> Value {
             PlanAction::Removed => "-",
             _ => "",
         };
-        format!("{sign}{name}{}", plan::changes(&planned, service))
+        format!("{sign}{name}{}", plan_summary::changes(&planned, service))
     };
     let mut changes: Vec<String> = release.services.iter().map(describe).collect();
     if release.rollback_of > 0 {

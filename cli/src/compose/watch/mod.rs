@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
+use compose::{DryRunStep, lifecycle};
 use compose_spec::Service;
 use compose_spec::node::Node;
 use compose_spec::watch::{Action, Trigger};
@@ -24,12 +25,13 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::attached::INTERRUPTED;
-use super::dry_run::{self, DryRunStep};
+use super::create;
+use super::interrupt::INTERRUPTED;
 use super::project::{LoadedProject, LocalFiles, ProjectArgs};
-use super::{lifecycle, up};
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
+use crate::output::dry_run;
+use crate::reporter;
 use debounce::Batch;
 pub use rebuild::RebuildOptions;
 use rules::{Context, Plan, Rule, initial_plan, plan};
@@ -65,9 +67,9 @@ pub async fn watch(host: &DaemonTarget, project: &ProjectArgs, args: WatchArgs) 
     let mut terminations = signal(SignalKind::terminate()).map_err(error)?;
     let work = async {
         if !args.no_up && host.dry_run {
-            up::dry_run_start(&mut client, &loaded, &args.services).await?;
+            create::dry_run_start(&mut client, &loaded, &args.services).await?;
         } else if !args.no_up {
-            up::start(&mut client, &loaded, &args.services, args.quiet).await?;
+            create::start(&mut client, &loaded, &args.services, args.quiet).await?;
         }
         watching.run(&mut client, &loaded, RebuildOptions { quiet: args.quiet, prune: args.prune }).await
     };
@@ -164,7 +166,7 @@ async fn apply_plan(
     }
     let restarts = plan.restarts();
     if !restarts.is_empty() {
-        lifecycle::restart_services(client, project, &restarts, false, None).await?;
+        lifecycle::restart_services(&reporter::session(client), project, &restarts, false, None).await?;
         print_line(&format!("service(s) {} restarted", quoted(&restarts)));
     }
     for trigger in plan.exec.iter().filter_map(|index| Some(&rules.get(*index)?.trigger)) {

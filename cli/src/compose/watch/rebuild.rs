@@ -6,7 +6,7 @@ use api::image::PruneRequest;
 
 use crate::client::Client;
 use crate::compose::project::LoadedProject;
-use crate::compose::{build, up};
+use crate::compose::{build, create};
 use crate::error::{Error, Result};
 
 /// Checks that each of these services has a `build` section.
@@ -38,7 +38,7 @@ pub async fn rebuild(
 ) -> Result<()> {
     build::build_services(client, loaded, services, options.quiet).await?;
     let services: Vec<String> = services.iter().cloned().collect();
-    up::start(client, loaded, &services, options.quiet).await?;
+    create::start(client, loaded, &services, options.quiet).await?;
     if options.prune {
         let filters = vec![format!("label=com.docker.compose.project={}", loaded.name())];
         client.images.prune(PruneRequest { all: false, filters }).await?;

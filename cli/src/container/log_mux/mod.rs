@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::time::Duration;
 
+use api::client::retry;
 use api::node::LogsRequest;
 use model::Timestamp;
 use tokio::sync::{mpsc, watch};
@@ -19,7 +20,6 @@ use tonic::{Code, Status};
 use crate::client::Client;
 use crate::clock;
 use crate::error::Error;
-use crate::retry;
 use lines::{LineSplitter, LogCursor};
 use merge::LineMerger;
 

@@ -46,7 +46,7 @@ pub async fn upgrade(host: &DaemonTarget, args: UpgradeArgs) -> Result<()> {
     let path = args.file.as_deref().unwrap_or(Path::new("/proc/self/exe"));
     let failed = |source| Error::File { action: "read", path: path.into(), source };
     let program = tokio::fs::File::open(path).await.map_err(failed)?;
-    let mut client = Client::connect(host).await?.daemon;
+    let mut client = Client::connect(host).await?.daemon.clone();
     let before = client.get_daemon(GetDaemonRequest {}).await?.into_inner();
     let (chunks, stream) = mpsc::channel(4);
     let (sent, accepted) = tokio::join!(send(program, chunks), client.upgrade(ReceiverStream::new(stream)));

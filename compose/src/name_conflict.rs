@@ -4,25 +4,22 @@
 use std::path::Path;
 
 use api::node::Container;
+use compose_spec::Project;
 
-use super::project::LoadedProject;
-use super::{ps, remote};
-use crate::client::Client;
+use crate::containers;
 use crate::error::{Error, Result};
+use crate::session::Session;
 
 /// Fails if the project is named after its directory and a project of that name from another directory is running.
-pub async fn check(client: &mut Client, loaded: &LoadedProject) -> Result<()> {
-    let (name, directory) = (loaded.name(), &loaded.project.directory);
-    // A remote project has a different cache directory for each version.
-    let is_fetched = remote::cache_path("").is_ok_and(|cache| directory.starts_with(cache));
-    if !loaded.project.named_by_directory || is_fetched {
+/// Remote projects are exempt, because each version is fetched into a different directory.
+pub async fn check(session: &Session, project: &Project, is_remote: bool) -> Result<()> {
+    let (name, directory) = (&project.name, &project.directory);
+    if !project.named_by_directory || is_remote {
         return Ok(());
     }
-    match conflicting_directory(&ps::containers(client, name, &[], false).await?, directory) {
+    match conflicting_directory(&containers::list(session, name, &[], false).await?, directory) {
         None => Ok(()),
-        Some(other) => Err(Error::NotConverged(format!(
-            "a project named {name} is already running from {other}: rename this one with `name:` in its Compose file or -p NAME, or use -p {name} to operate on the running project"
-        ))),
+        Some(other) => Err(Error::NameConflict { name: name.clone(), directory: other.to_owned() }),
     }
 }
 

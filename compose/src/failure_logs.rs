@@ -4,33 +4,34 @@
 use api::node::{Container, LogsRequest};
 use api::types::{ContainerPhase, Health};
 
-use super::ps;
-use crate::client::Client;
-use crate::output::table::printable;
+use crate::containers;
+use crate::session::Session;
 
 /// The number of log lines shown per container.
 const TAIL_LINES: usize = 3;
 
 /// Appends the last log lines of the containers that `reason` mentions. If the logs cannot be fetched, returns `reason`
 /// unchanged.
-pub async fn append_logs(client: &mut Client, project: &str, reason: String) -> String {
-    let containers = ps::containers(client, project, &[], true).await.unwrap_or_default();
+pub async fn append_logs(session: &Session, project: &str, reason: String) -> String {
+    let containers = containers::list(session, project, &[], true).await.unwrap_or_default();
     let mut text = reason.clone();
     for container in containers.iter().filter(|container| is_mentioned(container, &reason)) {
         let state = container.status.clone().unwrap_or_default();
         let output = match (state.phase(), state.health()) {
             (ContainerPhase::Running, Health::Unhealthy) => healthcheck_output(container),
-            (ContainerPhase::Exited, _) if state.exit_code != Some(0) => log_tail(client, container).await,
+            (ContainerPhase::Exited, _) if state.exit_code != Some(0) => log_tail(session, container).await,
             _ => continue,
         };
-        text.extend(last_lines(&output).map(|line| format!("\n{} | {}", container.name, printable(line))));
+        text.extend(
+            last_lines(&output).map(|line| format!("\n{} | {}", container.name, session.reporter().sanitize(line))),
+        );
     }
     text
 }
 
 /// Returns whether `reason` mentions the container or its service by name.
 fn is_mentioned(container: &Container, reason: &str) -> bool {
-    reason.split([' ', ':']).any(|word| word == container.name || word == ps::service(container))
+    reason.split([' ', ':']).any(|word| word == container.name || word == containers::service(container))
 }
 
 fn last_lines(text: &str) -> impl Iterator<Item = &str> {
@@ -45,11 +46,11 @@ fn healthcheck_output(container: &Container) -> String {
     failed.map(|run| run.output.clone()).unwrap_or_default()
 }
 
-async fn log_tail(client: &mut Client, container: &Container) -> String {
+async fn log_tail(session: &Session, container: &Container) -> String {
     let (container, tail) = (container.id.clone(), Some(TAIL_LINES as u64));
     let request = LogsRequest { container, tail, stdout: true, stderr: true, ..LogsRequest::default() };
     let mut text = Vec::new();
-    if let Ok(reply) = client.node.logs_batched(request).await {
+    if let Ok(reply) = session.node().logs_batched(request).await {
         let mut batches = reply.into_inner();
         while let Ok(Some(batch)) = batches.message().await {
             batch.runs.iter().for_each(|run| text.extend_from_slice(&run.text));

@@ -3,13 +3,14 @@
 use api::control::RemoveStackRequest;
 use api::control::plan_request::Change;
 use clap::Args;
+use compose::{DryRunStep, containers, down, lifecycle};
 
 use super::project::ProjectArgs;
-use super::{down, dry_run, lifecycle, ps};
+use super::select;
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
-use crate::output::{format, human};
-use crate::terminal;
+use crate::output::{dry_run, format, human};
+use crate::{reporter, terminal};
 
 /// Arguments of `orca compose rm`.
 #[derive(Debug, Args)]
@@ -31,34 +32,37 @@ pub struct RemoveArgs {
 pub async fn remove(host: &DaemonTarget, project: &ProjectArgs, args: RemoveArgs) -> Result<()> {
     let name = project.name()?;
     let mut client = Client::connect(host).await?;
+    let session = reporter::session(&client);
     if args.stop {
-        lifecycle::stop_services(&mut client, &name, &args.services, host.dry_run).await?;
+        lifecycle::stop_services(&session, &name, &args.services, host.dry_run).await?;
     }
-    let mut containers = ps::containers_of_services(&mut client, project, &args.services, true).await?;
+    let mut containers = select::containers_of_services(&mut client, project, &args.services, true).await?;
     containers.retain(|container| container.task.is_some());
-    let mut keys: Vec<String> = containers.iter().map(|container| ps::service(container).to_owned()).collect();
+    let mut keys: Vec<String> = containers.iter().map(|container| containers::service(container).to_owned()).collect();
     keys.sort_unstable();
     keys.dedup();
     let would_run = |container| human::is_up(container) && !(host.dry_run && args.stop);
-    keys.retain(|key| !containers.iter().any(|container| ps::service(container) == key && would_run(container)));
+    keys.retain(|key| {
+        !containers.iter().any(|container| containers::service(container) == key && would_run(container))
+    });
     if keys.is_empty() {
         eprintln!("No stopped containers");
         return Ok(());
     }
     if host.dry_run {
         let anonymous = match args.volumes {
-            true => down::anonymous_volumes(&mut client, &name, &keys).await?,
+            true => down::anonymous_volumes(&session, &name, &keys).await?,
             false => Vec::new(),
         };
         let request = RemoveStackRequest { stack: name, services: keys };
-        let steps = dry_run::plan(&mut client, Change::RemoveStack(request)).await?;
+        let steps = compose::dry_run::steps(&session, Change::RemoveStack(request)).await?;
         // The containers would already be stopped, so omit the stop steps.
         dry_run::print(steps.into_iter().filter(|step| !step.is_stop()));
-        dry_run::print(anonymous.into_iter().map(|volume| dry_run::DryRunStep::new("Volume", volume, "Removed")));
+        dry_run::print(anonymous.into_iter().map(|volume| DryRunStep::new("Volume", volume, "Removed")));
         return Ok(());
     }
-    let to_remove = containers.iter().filter(|container| !ps::is_step(container));
-    let to_remove = to_remove.filter(|container| keys.iter().any(|key| key == ps::service(container)));
+    let to_remove = containers.iter().filter(|container| !containers::is_step(container));
+    let to_remove = to_remove.filter(|container| keys.iter().any(|key| key == containers::service(container)));
     let names: Vec<&str> = to_remove.map(|container| container.name.as_str()).collect();
     let question = format!("Going to remove {}", names.join(", "));
     if args.force {
@@ -67,12 +71,9 @@ pub async fn remove(host: &DaemonTarget, project: &ProjectArgs, args: RemoveArgs
         return Ok(());
     }
     let anonymous = match args.volumes {
-        true => down::anonymous_volumes(&mut client, &name, &keys).await?,
+        true => down::anonymous_volumes(&session, &name, &keys).await?,
         false => Vec::new(),
     };
-    let request = RemoveStackRequest { stack: name.clone(), services: keys.clone() };
-    let version = client.control.remove_stack(request).await?.into_inner().version;
-    down::wait(&mut client, &name, &keys, version).await?;
-    down::wait_for_containers(&mut client, &name, &keys).await?;
-    down::remove_anonymous(&mut client, anonymous).await
+    down::remove_services(&session, &name, &keys).await?;
+    Ok(down::remove_anonymous(&session, anonymous).await?)
 }

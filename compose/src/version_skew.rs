@@ -1,31 +1,30 @@
-//! Warns about service settings that are dropped while any manager runs the previous version. The CLI must print the
+//! Warns about service settings that are dropped while any manager runs the previous version. The client must report the
 //! warning, because a leader on that version does not see the settings at all.
 
 use api::control::{ApplyStackRequest, GetClusterRequest};
 use api::types::ServiceSpec;
 
-use crate::client::Client;
 use crate::error::Result;
-use crate::output::options;
+use crate::session::Session;
 
 /// The first feature level that supports unsetting an image's environment variables.
 const UNSET_ENV_LEVEL: u32 = 2;
 
 /// Warns about settings of a stack's services that the cluster does not support yet.
-pub async fn warn_for_stack(client: &mut Client, request: &ApplyStackRequest) -> Result<()> {
+pub async fn warn_for_stack(session: &Session, request: &ApplyStackRequest) -> Result<()> {
     let Some(stack) = &request.stack else { return Ok(()) };
-    warn_for_services(client, &stack.services).await
+    warn_for_services(session, &stack.services).await
 }
 
 /// Warns about settings of `services` that the cluster does not support yet.
-pub async fn warn_for_services(client: &mut Client, services: &[ServiceSpec]) -> Result<()> {
+pub async fn warn_for_services(session: &Session, services: &[ServiceSpec]) -> Result<()> {
     let warnings: Vec<String> = services.iter().filter_map(warning).collect();
     if warnings.is_empty() {
         return Ok(());
     }
-    let cluster = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().cluster;
+    let cluster = session.control().get_cluster(GetClusterRequest {}).await?.into_inner().cluster;
     if cluster.is_some_and(|cluster| cluster.level < UNSET_ENV_LEVEL) {
-        warnings.iter().for_each(|warning| options::warn(warning));
+        warnings.iter().for_each(|warning| session.reporter().warn(warning));
     }
     Ok(())
 }

@@ -5,26 +5,45 @@ use std::time::{Duration, Instant};
 
 use tonic::{Code, Status};
 
-use crate::error::{Error, Result};
-use crate::output::progress;
+use crate::Error;
 
 /// How long to keep retrying. Leader elections and daemon restarts both finish within seconds.
 pub const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The delay between retries.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
+/// A change in the managers' availability that lasts long enough to tell the user about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ConnectionEvent {
+    /// A request and its immediate retry have both failed.
+    Lost,
+    /// A request has succeeded after [`Lost`](Self::Lost).
+    Restored,
+}
+
+/// The reason why a failed request is not retried.
+#[derive(Debug, thiserror::Error)]
+pub enum RetryError {
+    /// The failure is not transient.
+    #[error("{}", super::status_message(.0))]
+    Permanent(#[source] Status),
+    /// The managers stayed unavailable for the whole window. Holds the last failure.
+    #[error(transparent)]
+    TimedOut(Error),
+}
+
 /// Tracks how long the managers have been unavailable, to limit retries.
-#[derive(Debug)]
 pub struct RetryWindow {
     timeout: Duration,
     since: Option<Instant>,
     reported: bool,
+    report: Box<dyn Fn(ConnectionEvent) + Send + Sync>,
 }
 
 impl RetryWindow {
-    /// Creates a window that allows retries for up to `timeout`.
-    pub fn new(timeout: Duration) -> Self {
-        Self { timeout, since: None, reported: false }
+    /// Creates a window that allows retries for up to `timeout`, and calls `report` when an outage begins or ends.
+    pub fn new(timeout: Duration, report: impl Fn(ConnectionEvent) + Send + Sync + 'static) -> Self {
+        Self { timeout, since: None, reported: false, report: Box::new(report) }
     }
 
     /// Waits until the failed request may be retried: immediately after the first failure, and after a short delay
@@ -32,19 +51,19 @@ impl RetryWindow {
     ///
     /// # Errors
     /// Returns `status` as an error if it is not transient or the timeout has expired.
-    pub async fn wait_to_retry(&mut self, status: Status) -> Result<()> {
+    pub async fn wait_to_retry(&mut self, status: Status) -> Result<(), RetryError> {
         if !is_transient(&status) {
-            return Err(status.into());
+            return Err(RetryError::Permanent(status));
         }
         let Some(since) = self.since else {
             self.since = Some(Instant::now());
             return Ok(());
         };
         if since.elapsed() >= self.timeout {
-            return Err(Error::Connect(status.into()));
+            return Err(RetryError::TimedOut(status.into()));
         }
         if !std::mem::replace(&mut self.reported, true) {
-            progress::report("Connection", "to the managers", "Lost, retrying", false);
+            (self.report)(ConnectionEvent::Lost);
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
         Ok(())
@@ -54,7 +73,7 @@ impl RetryWindow {
     pub fn reset(&mut self) {
         self.since = None;
         if std::mem::take(&mut self.reported) {
-            progress::done("Connection", "to the managers", "Restored");
+            (self.report)(ConnectionEvent::Restored);
         }
     }
 }
@@ -81,15 +100,18 @@ mod tests {
 
     #[tokio::test]
     async fn retries_immediately_then_times_out() {
-        let mut window = RetryWindow::new(Duration::ZERO);
+        let mut window = RetryWindow::new(Duration::ZERO, |_| {});
         window.wait_to_retry(broken_pipe()).await.unwrap();
         let error = window.wait_to_retry(broken_pipe()).await.unwrap_err();
-        assert!(matches!(error, Error::Connect(_)) && error.to_string().contains("lost the connection"), "{error}");
+        assert!(
+            matches!(error, RetryError::TimedOut(_)) && error.to_string().contains("lost the connection"),
+            "{error}"
+        );
         window.reset();
         window.wait_to_retry(broken_pipe()).await.unwrap();
         assert!(matches!(
             window.wait_to_retry(Status::not_found("gone")).await,
-            Err(Error::Daemon { missing: true, .. })
+            Err(RetryError::Permanent(status)) if status.code() == Code::NotFound
         ));
     }
 }

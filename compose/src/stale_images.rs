@@ -4,26 +4,30 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::node::Container;
+use compose_spec::Project;
 
-use super::project::LoadedProject;
-use super::ps;
-use crate::client::Client;
+use crate::containers;
 use crate::error::Result;
-use crate::registry;
+use crate::hooks::Hooks;
+use crate::session::Session;
 
 /// Returns the services whose containers use a different image than their image name now resolves to. Services whose
 /// image no longer exists locally are not included.
-pub async fn services(client: &mut Client, loaded: &LoadedProject) -> Result<BTreeSet<String>> {
-    let containers = ps::containers(client, loaded.name(), &[], true).await?;
-    let deployed: BTreeSet<&str> = containers.iter().map(ps::service).collect();
+pub async fn services<H: Hooks>(
+    session: &Session,
+    hooks: &mut H,
+    project: &Project,
+) -> Result<BTreeSet<String>, H::Error> {
+    let containers = containers::list(session, &project.name, &[], true).await?;
+    let deployed: BTreeSet<&str> = containers.iter().map(containers::service).collect();
     let mut images: BTreeMap<String, Vec<&str>> = BTreeMap::new();
-    for service in loaded.project.services().filter(|service| deployed.contains(service.name)) {
-        images.entry(loaded.project.image_name(service)).or_default().push(service.name);
+    for service in project.services().filter(|service| deployed.contains(service.name)) {
+        images.entry(project.image_name(service)).or_default().push(service.name);
     }
     let mut current_ids = BTreeMap::new();
     for (image, services) in images {
-        if let Some(found) = registry::find_image(client, &image).await? {
-            current_ids.extend(services.into_iter().map(|service| (service, found.id.clone())));
+        if let Some(id) = hooks.image_id(&image).await? {
+            current_ids.extend(services.into_iter().map(|service| (service, id.clone())));
         }
     }
     Ok(with_stale_image(&containers, &current_ids))
@@ -32,13 +36,14 @@ pub async fn services(client: &mut Client, loaded: &LoadedProject) -> Result<BTr
 /// Returns the services that have a container whose image differs from `current_ids`, the image ID of each service.
 /// Ignores `pre_start` steps, which may use other images, and one-off containers, which are never recreated.
 fn with_stale_image(containers: &[Container], current_ids: &BTreeMap<&str, String>) -> BTreeSet<String> {
-    let replicas = containers.iter().filter(|container| !ps::is_step(container) && !ps::is_one_off(container));
+    let replicas =
+        containers.iter().filter(|container| !containers::is_step(container) && !containers::is_one_off(container));
     let stale = replicas.filter(|container| {
         // A container that has no image yet will use the current one.
         let has_image = !container.image_id.is_empty();
-        has_image && current_ids.get(ps::service(container)).is_some_and(|id| container.image_id != *id)
+        has_image && current_ids.get(containers::service(container)).is_some_and(|id| container.image_id != *id)
     });
-    stale.map(|container| ps::service(container).to_owned()).collect()
+    stale.map(|container| containers::service(container).to_owned()).collect()
 }
 
 #[cfg(test)]
@@ -55,7 +60,7 @@ mod tests {
         let containers = [
             container("pulled", "old", None),
             container("same", "new", None),
-            container("same", "old", Some((ps::ONE_OFF_LABEL, "True"))),
+            container("same", "old", Some((containers::ONE_OFF_LABEL, "True"))),
             container("same", "old", Some(("com.docker.compose.hook", "pre_start"))),
             container("unmade", "", None),
             container("gone", "old", None),

@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::client::PolicyChannel;
+use api::client::retry::{RETRY_TIMEOUT, RetryWindow};
 use api::control::control_client::ControlClient;
 use api::control::{StackState, WatchStackRequest};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use model::{DependencyCondition, Service, SlotKey, Task, TaskId};
 use tonic::{Status, Streaming};
 
-use crate::client::Client;
 use crate::error::{Error, Result};
-use crate::retry::{RETRY_TIMEOUT, RetryWindow};
+use crate::session::Session;
 
 /// A snapshot of a project's services and tasks.
 #[derive(Debug, Clone, Default)]
@@ -101,24 +101,24 @@ pub struct StateWatch(BoxStream<'static, Result<ProjectState>>);
 
 impl StateWatch {
     /// Starts watching a project.
-    pub async fn open(client: &mut Client, stack: &str) -> Result<Self> {
-        Self::start(client, WatchStackRequest { stack: stack.into(), services: Vec::new() }, RETRY_TIMEOUT).await
+    pub async fn open(session: &Session, stack: &str) -> Result<Self> {
+        Self::start(session, WatchStackRequest { stack: stack.into(), services: Vec::new() }, RETRY_TIMEOUT).await
     }
 
     /// Starts watching the services with the given IDs.
-    pub async fn services(client: &mut Client, services: Vec<String>) -> Result<Self> {
-        Self::start(client, WatchStackRequest { stack: String::new(), services }, RETRY_TIMEOUT).await
+    pub async fn services(session: &Session, services: Vec<String>) -> Result<Self> {
+        Self::start(session, WatchStackRequest { stack: String::new(), services }, RETRY_TIMEOUT).await
     }
 
     /// Starts watching a project for a command that also streams container logs. The log streams end when the daemon
     /// exits, so this watch does not wait for the daemon to return either.
-    pub async fn open_for_logs(client: &mut Client, stack: &str) -> Result<Self> {
-        Self::start(client, WatchStackRequest { stack: stack.into(), services: Vec::new() }, Duration::ZERO).await
+    pub async fn open_for_logs(session: &Session, stack: &str) -> Result<Self> {
+        Self::start(session, WatchStackRequest { stack: stack.into(), services: Vec::new() }, Duration::ZERO).await
     }
 
-    async fn start(client: &mut Client, request: WatchStackRequest, timeout: Duration) -> Result<Self> {
-        let retry = RetryWindow::new(timeout);
-        let mut watcher = Watcher { control: client.control.clone(), request, states: None, retry };
+    async fn start(session: &Session, request: WatchStackRequest, timeout: Duration) -> Result<Self> {
+        let retry = session.retry_window(timeout);
+        let mut watcher = Watcher { control: session.control(), request, states: None, retry };
         let first = watcher.next().await?;
         let rest = stream::try_unfold(watcher, |mut watcher| async move {
             let next = watcher.next().await?;

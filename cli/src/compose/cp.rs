@@ -1,17 +1,14 @@
-//! `orca compose cp`, `export` and `commit`, which operate on the files of a service's containers.
-
-use std::path::PathBuf;
+//! `orca compose cp`.
 
 use clap::Args;
+use compose::{DryRunStep, containers};
 
-use super::dry_run::{self, DryRunStep};
 use super::project::ProjectArgs;
-use super::ps::{containers_of_service, is_one_off};
+use super::select;
 use crate::client::{Client, DaemonTarget};
-use crate::container::commit::{CommitOptions, commit_container};
 use crate::container::copy::{self, CopyOptions, container_path};
-use crate::container::export::export_to;
 use crate::error::{Error, Result};
+use crate::output::dry_run;
 
 /// Arguments of `orca compose cp`.
 #[derive(Debug, Args)]
@@ -30,40 +27,14 @@ pub struct CopyArgs {
     target: String,
 }
 
-/// Arguments of `orca compose export`.
-#[derive(Debug, Args)]
-pub struct ExportArgs {
-    /// Index of the container if the service has multiple replicas
-    #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "NUMBER")]
-    index: u32,
-    /// Write to a file instead of standard output
-    #[arg(short, long, value_name = "FILE")]
-    output: Option<PathBuf>,
-    /// Service name
-    service: String,
-}
-
-/// Arguments of `orca compose commit`.
-#[derive(Debug, Args)]
-pub struct CommitArgs {
-    #[command(flatten)]
-    options: CommitOptions,
-    /// Index of the container if the service has multiple replicas
-    #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "NUMBER")]
-    index: u32,
-    /// Service name
-    service: String,
-    /// Name of the new image
-    reference: Option<String>,
-}
-
 /// Copies local files to all of a service's containers, or copies files from one container to the local filesystem.
 pub async fn copy(host: &DaemonTarget, project: &ProjectArgs, args: CopyArgs) -> Result<()> {
     let CopyArgs { options, all, index, source, target } = args;
     let mut client = Client::connect(host).await?;
     match (container_path(&source), container_path(&target)) {
         (Some((service, path)), None) => {
-            let container = containers_of_service(&mut client, project, service, index, true).await?.swap_remove(0);
+            let container =
+                select::containers_of_service(&mut client, project, service, index, true).await?.swap_remove(0);
             if host.dry_run {
                 dry_run::print([DryRunStep::new("File", format!("{}:{path} to {target}", container.name), "Copied")]);
                 return Ok(());
@@ -71,9 +42,9 @@ pub async fn copy(host: &DaemonTarget, project: &ProjectArgs, args: CopyArgs) ->
             copy::from_container(&mut client, options, &container.id, path, &target).await.map(drop)
         }
         (None, Some((service, path))) => {
-            let mut found = containers_of_service(&mut client, project, service, index, true).await?;
+            let mut found = select::containers_of_service(&mut client, project, service, index, true).await?;
             // One-off containers from `compose run` are sorted last.
-            let replicas = found.iter().filter(|container| !is_one_off(container)).count();
+            let replicas = found.iter().filter(|container| !containers::is_one_off(container)).count();
             found.truncate(if all || replicas == 0 { found.len() } else { replicas });
             if source == "-" && found.len() > 1 {
                 return Err(Error::Unsupported {
@@ -103,26 +74,4 @@ pub async fn copy(host: &DaemonTarget, project: &ProjectArgs, args: CopyArgs) ->
             Err(Error::Flag { flag: "the source", value: source, reason })
         }
     }
-}
-
-/// Exports the filesystem of a service's container as a tar archive.
-pub async fn export(host: &DaemonTarget, project: &ProjectArgs, args: ExportArgs) -> Result<()> {
-    let mut client = Client::connect(host).await?;
-    let container = containers_of_service(&mut client, project, &args.service, args.index, true).await?.swap_remove(0);
-    if host.dry_run {
-        dry_run::print([DryRunStep::new("Container", container.name, "Exported")]);
-        return Ok(());
-    }
-    export_to(&mut client, container.id, args.output.as_deref()).await
-}
-
-/// Creates an image from a service's container.
-pub async fn commit(host: &DaemonTarget, project: &ProjectArgs, args: CommitArgs) -> Result<()> {
-    let mut client = Client::connect(host).await?;
-    let container = containers_of_service(&mut client, project, &args.service, args.index, true).await?.swap_remove(0);
-    if host.dry_run {
-        dry_run::print([DryRunStep::new("Container", container.name, "Committed")]);
-        return Ok(());
-    }
-    commit_container(&mut client, container.id, args.reference, args.options).await
 }

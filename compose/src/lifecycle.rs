@@ -1,4 +1,4 @@
-//! `orca compose stop`, `start` and `restart`, which operate on existing containers.
+//! Stops, starts and restarts existing containers in dependency order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -6,125 +6,59 @@ use std::time::Duration;
 use api::control::plan_request::Change;
 use api::control::{ControlTasksRequest, IntentAction};
 use api::node::{KillContainerRequest, StopContainerRequest};
-use clap::Args;
 use futures::future::join_all;
 use model::{
     ContainerPhase, ContainerStatus, Dependency, DependencyCondition, NetworkMode, Service, ServiceSpec, Stack, Task,
     TaskId, TaskState, Timestamp,
 };
 
-use super::converge::WaitCondition;
-use super::project::ProjectArgs;
-use super::state::{ProjectState, StateWatch};
-use super::up;
-use super::{create, dry_run, provider};
-use crate::client::{Client, DaemonTarget};
+use crate::converge::WaitCondition;
 use crate::error::{Error, Result};
-use crate::output::progress::Progress;
+use crate::reporter::TaskProgress;
+use crate::session::Session;
+use crate::state::{ProjectState, StateWatch};
+use crate::{dry_run, wait};
 
-/// Arguments of `orca compose stop`, shared with `restart`.
-#[derive(Debug, Args)]
-pub struct ServicesArgs {
-    /// Seconds to wait after the stop signal before sending SIGKILL
-    #[arg(short, long, value_name = "SECONDS")]
-    timeout: Option<u64>,
-    /// Service names (default: all)
-    services: Vec<String>,
-}
-
-/// Stops services, dependents first.
-pub async fn stop(host: &DaemonTarget, project: &ProjectArgs, args: ServicesArgs) -> Result<()> {
-    let name = project.name()?;
-    let mut client = Client::connect(host).await?;
-    let view = StateWatch::open(&mut client, &name).await?.next().await?;
-    let mut split = provider::split(project, &args.services)?;
-    project.require_services(undeployed(&view, &split.container_services))?;
-    let keys = if split.only_providers { Vec::new() } else { selected_keys(&view, &split.container_services) };
-    if host.dry_run {
-        dry_run_stop(&mut client, &view, &keys).await?;
-    } else {
-        if args.services.is_empty() {
-            split.shut_down_dependent_providers(&mut client, provider::ProviderAction::Stop).await?;
-        }
-        stop_in_order(&mut client, &name, &keys, args.timeout.map(Duration::from_secs)).await?;
-    }
-    split.shut_down_providers(provider::ProviderAction::Stop, host.dry_run).await
-}
-
-/// Stops the given services, or all services if none are given. With `dry_run`, only prints the steps.
-pub async fn stop_services(client: &mut Client, project: &str, services: &[String], dry_run: bool) -> Result<()> {
-    let view = StateWatch::open(client, project).await?.next().await?;
+/// Stops the given services, or all services if none are given. With `dry_run`, only reports the steps.
+pub async fn stop_services(session: &Session, project: &str, services: &[String], dry_run: bool) -> Result<()> {
+    let view = StateWatch::open(session, project).await?.next().await?;
     let keys = selected_keys(&view, services);
     if dry_run {
-        return dry_run_stop(client, &view, &keys).await;
+        return dry_run_stop(session, &view, &keys).await;
     }
-    stop_in_order(client, project, &keys, None).await
+    stop_in_order(session, project, &keys, None).await
 }
 
-/// Arguments of `orca compose restart`.
-#[derive(Debug, Args)]
-pub struct RestartArgs {
-    /// Don't restart dependent services
-    #[arg(long)]
-    no_deps: bool,
-    #[command(flatten)]
-    services: ServicesArgs,
+/// Starts the stopped tasks of the services in `keys` in dependency order. With `until_serving`, also waits until they
+/// are running and healthy.
+pub async fn start(session: &Session, project: &str, keys: &[String], since: u64, until_serving: bool) -> Result<()> {
+    let mut progress = session.reporter().task_progress();
+    let since = start_in_order(session, &mut *progress, project, keys, since).await?;
+    match until_serving {
+        true => wait::converge(session, &mut *progress, project, keys, WaitCondition::Serving, since).await,
+        false => Ok(()),
+    }
 }
 
-/// Arguments of `orca compose start`.
-#[derive(Debug, Args)]
-pub struct StartArgs {
-    /// Wait for services to be running and healthy
-    #[arg(long)]
-    wait: bool,
-    /// Maximum time to wait, in seconds
-    #[arg(long, value_name = "SECONDS")]
-    wait_timeout: Option<u64>,
-    /// Services to start (default: all)
-    services: Vec<String>,
-}
-
-/// Starts stopped or exited services, along with their dependencies.
-pub async fn start(host: &DaemonTarget, project: &ProjectArgs, args: StartArgs) -> Result<()> {
-    let name = project.name()?;
-    let mut client = Client::connect(host).await?;
-    let view = StateWatch::open(&mut client, &name).await?.next().await?;
-    project.require_services(undeployed(&view, &args.services))?;
-    let subject = undeployed(&view, &args.services).next().map(|service| format!("service {service:?}"));
-    if let Some(subject) = subject.or_else(|| view.services.is_empty().then(|| format!("project {name:?}"))) {
-        return Err(Error::NotConverged(format!("{subject} has no container to start")));
+/// Reports what [`start`] would do.
+pub async fn dry_run_start(session: &Session, view: &ProjectState, keys: &[String]) -> Result<()> {
+    for level in dependency_levels(&view.services, keys) {
+        dry_run_action(session, startable_tasks(view, &level), IntentAction::Start).await?;
     }
-    let mut keys = selected_keys(&view, &args.services);
-    let file = project.has_file()?.then(|| project.load_all_profiles()).transpose()?;
-    add_dependencies(&view, file.as_ref().map(|file| &file.project), &mut keys);
-    if host.dry_run {
-        for level in dependency_levels(&view.services, &keys) {
-            dry_run_action(&mut client, startable_tasks(&view, &level), IntentAction::Start).await?;
-        }
-        return Ok(());
-    }
-    let mut progress = Progress::new();
-    let work = async {
-        let since = start_in_order(&mut client, &mut progress, &name, &keys, view.version).await?;
-        match args.wait {
-            true => up::converge(&mut client, &mut progress, &name, &keys, WaitCondition::Serving, since).await,
-            false => Ok(()),
-        }
-    };
-    up::with_timeout(args.wait_timeout.map(Duration::from_secs), work).await
+    Ok(())
 }
 
 /// Starts the stopped tasks of these services, each once its `depends_on` conditions are met.
 ///
 /// `since` is the state version in which the services were declared. Returns the version of the last start request.
-pub async fn start_in_order(
-    client: &mut Client,
-    progress: &mut Progress,
+pub(crate) async fn start_in_order(
+    session: &Session,
+    progress: &mut dyn TaskProgress,
     project: &str,
     keys: &[String],
     mut since: u64,
 ) -> Result<u64> {
-    let mut watch = StateWatch::open(client, project).await?;
+    let mut watch = StateWatch::open(session, project).await?;
     let mut view = watch.next().await?;
     // Wait for replacement tasks, because a task that replaces a stopped task is also stopped.
     while view.version < since || !view.has_all_tasks(keys) {
@@ -133,17 +67,17 @@ pub async fn start_in_order(
     for level in dependency_levels(&view.services, keys) {
         let services = level.iter().filter_map(|key| view.service(key));
         let needs = services.flat_map(|service| &service.spec.depends_on).filter(|(key, _)| keys.contains(key));
-        create::wait_for_dependencies(
-            client,
+        wait::wait_for_dependencies(
+            session,
             progress,
             project,
             needs.map(|(key, on)| (key.clone(), *on)).collect(),
             since,
         )
         .await?;
-        since = since.max(control_tasks(client, &startable_tasks(&view, &level), IntentAction::Start).await?);
-        wait_for_new_runs(client, project, &stopped_runs(&view, &level), since).await?;
-        up::converge(client, progress, project, &level, WaitCondition::Started, since).await?;
+        since = since.max(control_tasks(session, &startable_tasks(&view, &level), IntentAction::Start).await?);
+        wait_for_new_runs(session, project, &stopped_runs(&view, &level), since).await?;
+        wait::converge(session, progress, project, &level, WaitCondition::Started, since).await?;
     }
     Ok(since)
 }
@@ -160,7 +94,7 @@ fn stopped_runs(view: &ProjectState, keys: &[String]) -> BTreeMap<TaskId, Timest
 /// Waits until each task in `before` has started a new run or can no longer start. The task state alone is not enough,
 /// because a stopped task still counts as running.
 async fn wait_for_new_runs(
-    client: &mut Client,
+    session: &Session,
     project: &str,
     before: &BTreeMap<TaskId, Timestamp>,
     since: u64,
@@ -169,9 +103,9 @@ async fn wait_for_new_runs(
         let is_old = |container: &ContainerStatus| before.get(&task.id) == Some(&container.started_at);
         is_up(task) && task.status.error.is_none() && task.status.container.as_ref().is_some_and(is_old)
     };
-    let mut watch = StateWatch::open(client, project).await.map_err(up::with_detached_notice)?;
+    let mut watch = StateWatch::open(session, project).await.map_err(Error::with_detached_notice)?;
     loop {
-        let view = watch.next().await.map_err(up::with_detached_notice)?;
+        let view = watch.next().await.map_err(Error::with_detached_notice)?;
         if view.version >= since && !view.tasks.iter().any(is_pending) {
             return Ok(());
         }
@@ -180,32 +114,24 @@ async fn wait_for_new_runs(
 
 /// Returns whether the stack must be started in dependency order. That is the case if a task was stopped, or if a task
 /// that is not running has a `depends_on` condition other than `service_started`.
-pub async fn needs_ordered_start(client: &mut Client, stack: &Stack) -> Result<bool> {
+pub(crate) async fn needs_ordered_start(session: &Session, stack: &Stack) -> Result<bool> {
     let is_stricter = |on: &Dependency| on.condition != DependencyCondition::ServiceStarted;
     let waits = |spec: &&ServiceSpec| spec.depends_on.values().any(is_stricter);
     let key = |spec: &ServiceSpec| spec.key().to_owned();
     let all: Vec<String> = stack.services.iter().map(key).collect();
     let waiting: Vec<String> = stack.services.iter().filter(waits).map(key).collect();
-    let view = StateWatch::open(client, &stack.name).await?.next().await?;
+    let view = StateWatch::open(session, &stack.name).await?.next().await?;
     Ok(!stopped_runs(&view, &all).is_empty() || !startable_tasks(&view, &waiting).is_empty())
 }
 
-/// Restarts services.
-pub async fn restart(host: &DaemonTarget, project: &ProjectArgs, args: RestartArgs) -> Result<()> {
-    let RestartArgs { no_deps, services: args } = args;
-    let name = project.name()?;
-    let mut client = Client::connect(host).await?;
-    let view = StateWatch::open(&mut client, &name).await?.next().await?;
-    project.require_services(undeployed(&view, &args.services))?;
-    if host.dry_run {
-        let keys = to_restart(&view, &args.services, no_deps);
-        for level in dependency_levels(&view.services, &keys) {
-            let tasks = tasks_where(&view, &level, |task| !is_completed_step(&view, task));
-            dry_run_action(&mut client, tasks, IntentAction::Restart).await?;
-        }
-        return Ok(());
+/// Reports what [`restart_services`] would do.
+pub async fn dry_run_restart(session: &Session, view: &ProjectState, services: &[String], no_deps: bool) -> Result<()> {
+    let keys = to_restart(view, services, no_deps);
+    for level in dependency_levels(&view.services, &keys) {
+        let tasks = tasks_where(view, &level, |task| !is_completed_step(view, task));
+        dry_run_action(session, tasks, IntentAction::Restart).await?;
     }
-    restart_services(&mut client, &name, &args.services, no_deps, args.timeout.map(Duration::from_secs)).await
+    Ok(())
 }
 
 fn to_restart(view: &ProjectState, services: &[String], no_deps: bool) -> Vec<String> {
@@ -219,16 +145,16 @@ fn to_restart(view: &ProjectState, services: &[String], no_deps: bool) -> Vec<St
 /// Restarts the given services, or all services if none are given. Unless `no_deps` is set, also restarts dependents
 /// that have `restart: true`.
 pub async fn restart_services(
-    client: &mut Client,
+    session: &Session,
     project: &str,
     services: &[String],
     no_deps: bool,
     timeout: Option<Duration>,
 ) -> Result<()> {
-    let mut watch = StateWatch::open(client, project).await?;
+    let mut watch = StateWatch::open(session, project).await?;
     let view = watch.next().await?;
     let keys = to_restart(&view, services, no_deps);
-    let mut progress = Progress::new();
+    let mut progress = session.reporter().task_progress();
     // Restart dependencies first, because dependents may share their namespaces.
     for level in dependency_levels(&view.services, &keys) {
         let tasks = tasks_where(&view, &level, |task| !is_completed_step(&view, task));
@@ -236,9 +162,9 @@ pub async fn restart_services(
             continue;
         }
         if let Some(timeout) = timeout {
-            stop_with_timeout(client, running_containers(&view, &level), timeout).await?;
+            stop_with_timeout(session, running_containers(&view, &level), timeout).await?;
         }
-        let since = control_tasks(client, &tasks, IntentAction::Restart).await?;
+        let since = control_tasks(session, &tasks, IntentAction::Restart).await?;
         loop {
             let view = watch.next().await?;
             progress.update(&view.tasks, &view.waiting);
@@ -248,7 +174,6 @@ pub async fn restart_services(
             }
         }
     }
-    progress.finish();
     Ok(())
 }
 
@@ -268,7 +193,7 @@ fn add_dependents(view: &ProjectState, keys: &mut Vec<String>) {
 
 /// Adds the deployed dependencies of these services. For a service created with `--no-deps`, only the Compose file
 /// lists them.
-fn add_dependencies(view: &ProjectState, file: Option<&compose_spec::Project>, keys: &mut Vec<String>) {
+pub fn add_dependencies(view: &ProjectState, file: Option<&compose_spec::Project>, keys: &mut Vec<String>) {
     let needs = |keys: &[String]| {
         let services = keys.iter().filter_map(|key| view.service(key));
         let declared = services.flat_map(|service| service.spec.depends_on.keys().cloned());
@@ -292,13 +217,13 @@ fn has_restarted(task: &Task) -> bool {
 
 /// Returns the keys of the requested services, or of all services if none are requested. Services that are not deployed
 /// are omitted.
-fn selected_keys(view: &ProjectState, services: &[String]) -> Vec<String> {
+pub fn selected_keys(view: &ProjectState, services: &[String]) -> Vec<String> {
     let named = |service: &&Service| services.is_empty() || services.iter().any(|key| key == service.spec.owner());
     view.services.iter().filter(named).map(|service| service.spec.key().to_owned()).collect()
 }
 
 /// Returns the requested services that are not deployed.
-fn undeployed<'a>(view: &'a ProjectState, services: &'a [String]) -> impl Iterator<Item = &'a String> {
+pub fn undeployed<'a>(view: &'a ProjectState, services: &'a [String]) -> impl Iterator<Item = &'a String> {
     services.iter().filter(move |key| view.service(key).is_none())
 }
 
@@ -328,41 +253,41 @@ fn tasks_where(view: &ProjectState, keys: &[String], predicate: impl Fn(&Task) -
     tasks.filter(|task| predicate(task)).map(|task| task.id.to_string()).collect()
 }
 
-async fn control_tasks(client: &mut Client, tasks: &[String], action: IntentAction) -> Result<u64> {
+async fn control_tasks(session: &Session, tasks: &[String], action: IntentAction) -> Result<u64> {
     if tasks.is_empty() {
         return Ok(0);
     }
     let request = ControlTasksRequest { tasks: tasks.to_vec(), action: action.into() };
-    Ok(client.control.control_tasks(request).await?.into_inner().version)
+    Ok(session.control().control_tasks(request).await?.into_inner().version)
 }
 
-/// Prints what starting, stopping or restarting these tasks would do.
-async fn dry_run_action(client: &mut Client, tasks: Vec<String>, action: IntentAction) -> Result<()> {
+/// Reports what starting, stopping or restarting these tasks would do.
+async fn dry_run_action(session: &Session, tasks: Vec<String>, action: IntentAction) -> Result<()> {
     if !tasks.is_empty() {
         let change = Change::ControlTasks(ControlTasksRequest { tasks, action: action.into() });
-        dry_run::print(dry_run::plan(client, change).await?);
+        session.report_dry_run(dry_run::steps(session, change).await?);
     }
     Ok(())
 }
 
-/// Prints what stopping these services would do.
-async fn dry_run_stop(client: &mut Client, view: &ProjectState, keys: &[String]) -> Result<()> {
+/// Reports what stopping these services would do.
+pub async fn dry_run_stop(session: &Session, view: &ProjectState, keys: &[String]) -> Result<()> {
     for level in dependency_levels(&view.services, keys).into_iter().rev() {
-        dry_run_action(client, tasks_where(view, &level, is_up), IntentAction::Stop).await?;
+        dry_run_action(session, tasks_where(view, &level, is_up), IntentAction::Stop).await?;
     }
     Ok(())
 }
 
 /// Stops the services in `keys`, each after its dependents have stopped.
-pub async fn stop_in_order(client: &mut Client, stack: &str, keys: &[String], timeout: Option<Duration>) -> Result<()> {
-    let mut watch = StateWatch::open(client, stack).await?;
+pub async fn stop_in_order(session: &Session, stack: &str, keys: &[String], timeout: Option<Duration>) -> Result<()> {
+    let mut watch = StateWatch::open(session, stack).await?;
     let mut view = watch.next().await?;
-    let mut progress = Progress::new();
+    let mut progress = session.reporter().task_progress();
     for level in dependency_levels(&view.services, keys).into_iter().rev() {
         let tasks = tasks_where(&view, &level, is_up);
-        let since = control_tasks(client, &tasks, IntentAction::Stop).await?;
+        let since = control_tasks(session, &tasks, IntentAction::Stop).await?;
         if let Some(timeout) = timeout {
-            stop_with_timeout(client, running_containers(&view, &level), timeout).await?;
+            stop_with_timeout(session, running_containers(&view, &level), timeout).await?;
         }
         loop {
             progress.update(&view.tasks, &view.waiting);
@@ -373,7 +298,6 @@ pub async fn stop_in_order(client: &mut Client, stack: &str, keys: &[String], ti
             view = watch.next().await?;
         }
     }
-    progress.finish();
     Ok(())
 }
 
@@ -389,10 +313,10 @@ fn is_stopped(task: &Task) -> bool {
 
 /// Stops containers with a timeout that overrides their spec. The requests are sent concurrently, because a container
 /// that had to wait for its request could be killed before it arrives.
-pub async fn stop_with_timeout(client: &Client, containers: Vec<String>, timeout: Duration) -> Result<()> {
+pub(crate) async fn stop_with_timeout(session: &Session, containers: Vec<String>, timeout: Duration) -> Result<()> {
     let timeout = Some(u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX));
     let stops = containers.into_iter().map(|container| {
-        let mut node = client.node.clone();
+        let mut node = session.node();
         async move { node.stop_container(StopContainerRequest { container, timeout, signal: None }).await }
     });
     for stopped in join_all(stops).await {
@@ -402,9 +326,9 @@ pub async fn stop_with_timeout(client: &Client, containers: Vec<String>, timeout
 }
 
 /// Sends SIGKILL to the running containers of these services.
-pub async fn kill(client: &Client, view: &ProjectState, keys: &[String]) {
+pub async fn kill(session: &Session, view: &ProjectState, keys: &[String]) {
     let kills = running_containers(view, keys).into_iter().map(|container| {
-        let mut node = client.node.clone();
+        let mut node = session.node();
         async move { node.kill_container(KillContainerRequest { container, signal: "SIGKILL".into() }).await }
     });
     // Ignore errors: a container that has just exited needs no kill.

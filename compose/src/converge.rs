@@ -2,7 +2,7 @@
 
 use model::{ContainerPhase, Health, Service, Task, TaskState};
 
-use super::state::ProjectState;
+use crate::state::ProjectState;
 
 /// The container state to wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

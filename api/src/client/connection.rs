@@ -1,0 +1,68 @@
+//! The typed clients that share one channel to a daemon.
+
+use tonic::metadata::AsciiMetadataValue;
+use tonic::transport::Channel;
+
+use super::{
+    CallPolicy, PolicyChannel, control_client, daemon_client, files_client, images_client, networks_client, node_client,
+};
+use crate::control::control_client::ControlClient;
+use crate::daemon::daemon_client::DaemonClient;
+use crate::files::files_client::FilesClient;
+use crate::image::images_client::ImagesClient;
+use crate::network::networks_client::NetworksClient;
+use crate::node::node_client::NodeClient;
+use crate::swarm::swarm_client::SwarmClient;
+
+/// A connection to a daemon's node APIs and, on a manager, the cluster control API.
+#[derive(Debug, Clone)]
+pub struct Connection {
+    /// The API for containers, images and volumes.
+    pub node: NodeClient<PolicyChannel>,
+    /// The API for files in containers.
+    pub files: FilesClient<PolicyChannel>,
+    /// The API for the node's networks.
+    pub networks: NetworksClient<PolicyChannel>,
+    /// The API for the cluster's desired state.
+    pub control: ControlClient<PolicyChannel>,
+    /// The API for registries, image tags and image archives.
+    pub images: ImagesClient<PolicyChannel>,
+    /// The API for the node's cluster membership.
+    pub swarm: SwarmClient<Channel>,
+    /// The API for the daemon process.
+    pub daemon: DaemonClient<PolicyChannel>,
+    channel: Channel,
+    read_only: bool,
+}
+
+impl Connection {
+    /// Creates the clients. With `read_only`, they reject mutating requests before sending them.
+    pub fn new(channel: Channel, read_only: bool) -> Self {
+        let policy = CallPolicy { read_only, node: None };
+        Self {
+            node: node_client(channel.clone(), policy.clone()),
+            files: files_client(channel.clone(), policy.clone()),
+            networks: networks_client(channel.clone(), policy.clone()),
+            control: control_client(channel.clone(), policy.clone()),
+            images: images_client(channel.clone(), policy.clone()),
+            // Dry runs never use this API, so it needs no read-only check.
+            swarm: SwarmClient::new(channel.clone()),
+            daemon: daemon_client(channel.clone(), policy),
+            channel,
+            read_only,
+        }
+    }
+
+    /// Returns clients on the same channel whose node-level requests are forwarded to the node with this ID.
+    pub fn for_node(&self, node: AsciiMetadataValue) -> Self {
+        let policy = CallPolicy { read_only: self.read_only, node: Some(node) };
+        Self {
+            node: node_client(self.channel.clone(), policy.clone()),
+            files: files_client(self.channel.clone(), policy.clone()),
+            daemon: daemon_client(self.channel.clone(), policy.clone()),
+            images: images_client(self.channel.clone(), policy.clone()),
+            networks: networks_client(self.channel.clone(), policy),
+            ..self.clone()
+        }
+    }
+}

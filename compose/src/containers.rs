@@ -1,0 +1,43 @@
+//! Lists the containers of a project, and reads their Compose labels.
+
+use api::node::{Container, ListContainersRequest};
+
+use crate::error::Result;
+use crate::session::Session;
+
+/// The label that marks containers created by `compose run`.
+pub const ONE_OFF_LABEL: &str = "com.docker.compose.oneoff";
+
+/// Returns the containers of a project, or only of the services in `only`, sorted by name.
+pub async fn list(session: &Session, project: &str, only: &[String], all: bool) -> Result<Vec<Container>> {
+    let labels = [("com.docker.compose.project".to_owned(), project.to_owned())].into();
+    let mut containers = session
+        .node()
+        .list_containers(ListContainersRequest { all, labels, size: false })
+        .await?
+        .into_inner()
+        .containers;
+    containers.retain(|container| only.is_empty() || only.iter().any(|name| name == service(container)));
+    containers.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(containers)
+}
+
+/// Returns the container's index within its service, or 0 for a one-off container.
+pub fn replica_index(container: &Container) -> u32 {
+    container.task.as_ref().map_or(0, |task| task.slot)
+}
+
+/// Returns whether a container was created by `compose run`.
+pub fn is_one_off(container: &Container) -> bool {
+    container.labels.get(ONE_OFF_LABEL).is_some_and(|value| value == "True")
+}
+
+/// Returns whether a container runs a `pre_start` step.
+pub fn is_step(container: &Container) -> bool {
+    container.labels.contains_key("com.docker.compose.hook")
+}
+
+/// Returns the name of the Compose service that a container belongs to.
+pub fn service(container: &Container) -> &str {
+    container.labels.get("com.docker.compose.service").map_or("", String::as_str)
+}

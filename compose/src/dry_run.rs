@@ -1,0 +1,50 @@
+//! Determines what a workflow would do. The managers plan the changes to services, and the client determines the rest.
+//!
+//! This module is not what prevents changes: a dry-run connection rejects every mutating call.
+
+use std::collections::BTreeSet;
+
+use api::control::plan_request::Change;
+use api::control::{ApplyStackRequest, GetClusterRequest, PlanRequest};
+use api::node::ListVolumesRequest;
+use model::{MountSource, Stack};
+
+use crate::error::Result;
+use crate::plan::{DryRunStep, Plan};
+use crate::session::Session;
+use crate::version_skew;
+
+/// Requests from the managers the steps that a change would cause.
+pub async fn steps(session: &Session, change: Change) -> Result<Vec<DryRunStep>> {
+    if let Change::ApplyStack(request) = &change {
+        version_skew::warn_for_stack(session, request).await?;
+    }
+    let reply = session.control().plan(PlanRequest { change: Some(change), save: false }).await?.into_inner();
+    Ok(reply.steps.into_iter().map(DryRunStep::from).collect())
+}
+
+/// Requests a plan from the managers. With `save`, the response includes an encrypted copy for `orca apply`.
+pub async fn plan(session: &Session, request: ApplyStackRequest, save: bool) -> Result<Plan> {
+    let name = request.stack.as_ref().map(|stack| stack.name.clone()).unwrap_or_default();
+    version_skew::warn_for_stack(session, &request).await?;
+    let request = PlanRequest { change: Some(Change::ApplyStack(request)), save };
+    let reply = session.control().plan(request).await?.into_inner();
+    let nodes = session.control().get_cluster(GetClusterRequest {}).await?.into_inner().nodes;
+    Ok(Plan { name, reply, nodes })
+}
+
+/// Returns a step for each named volume of the stack that does not exist yet. The node that runs the containers would
+/// create it.
+pub async fn new_volumes(session: &Session, stack: &Stack) -> Result<Vec<DryRunStep>> {
+    let mounts = stack.services.iter().flat_map(|service| &service.container.mounts);
+    let named = mounts.filter_map(|mount| match &mount.source {
+        MountSource::Volume { name: Some(name), .. } => Some(name.clone()),
+        _ => None,
+    });
+    let mut names: BTreeSet<String> = named.collect();
+    let request = ListVolumesRequest { labels: Default::default(), size: false };
+    for volume in session.node().list_volumes(request).await?.into_inner().volumes {
+        names.remove(&volume.name);
+    }
+    Ok(names.into_iter().map(|name| DryRunStep::new("Volume", name, "Created")).collect())
+}

@@ -1,0 +1,52 @@
+//! The connection and the reporter that every workflow uses.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::client::retry::RetryWindow;
+use api::client::{Connection, PolicyChannel};
+use api::control::control_client::ControlClient;
+use api::network::networks_client::NetworksClient;
+use api::node::node_client::NodeClient;
+
+use crate::plan::DryRunStep;
+use crate::reporter::Reporter;
+
+/// A connection to a daemon, and the [`Reporter`] for the work done over it.
+#[derive(Clone)]
+pub struct Session {
+    connection: Connection,
+    reporter: Arc<dyn Reporter>,
+}
+
+impl Session {
+    pub fn new(connection: Connection, reporter: Arc<dyn Reporter>) -> Self {
+        Self { connection, reporter }
+    }
+
+    /// Returns a window that allows retries for up to `timeout`, and reports outages to the reporter.
+    pub fn retry_window(&self, timeout: Duration) -> RetryWindow {
+        let reporter = Arc::clone(&self.reporter);
+        RetryWindow::new(timeout, move |event| reporter.connection(event))
+    }
+
+    pub(crate) fn node(&self) -> NodeClient<PolicyChannel> {
+        self.connection.node.clone()
+    }
+
+    pub(crate) fn control(&self) -> ControlClient<PolicyChannel> {
+        self.connection.control.clone()
+    }
+
+    pub(crate) fn networks(&self) -> NetworksClient<PolicyChannel> {
+        self.connection.networks.clone()
+    }
+
+    pub(crate) fn reporter(&self) -> &dyn Reporter {
+        &*self.reporter
+    }
+
+    pub(crate) fn report_dry_run(&self, steps: impl IntoIterator<Item = DryRunStep>) {
+        steps.into_iter().for_each(|step| self.reporter.dry_run_step(&step));
+    }
+}
