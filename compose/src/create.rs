@@ -202,9 +202,11 @@ async fn submit(
     let ordered_start = start && lifecycle::needs_ordered_start(session, &stack).await?;
     let request = ApplyStackRequest { start_stopped: start && !ordered_start, ..request };
     let since = session.control().apply_stack(request).await?.into_inner().version;
-    if let Some(timeout) = recreate_options.timeout {
-        // Ignore errors: a container that has already exited needs no stop.
-        let _ = lifecycle::stop_with_timeout(session, to_stop, timeout).await;
+    if let Some(timeout) = recreate_options.timeout
+        && let Err(error) = lifecycle::stop_with_timeout(session, to_stop, timeout).await
+    {
+        // Only warn: the managers have accepted the stack, and still stop the container with its own grace period.
+        session.reporter().warn(&format!("failed to stop a container with the given timeout: {error}"));
     }
     session.reporter().submitted(&planned);
     let keys = stack.services.iter().map(|service| service.key().to_owned()).collect();

@@ -11,6 +11,7 @@ use model::{
     ContainerPhase, ContainerStatus, Dependency, DependencyCondition, NetworkMode, Service, ServiceSpec, Stack, Task,
     TaskId, TaskState, Timestamp,
 };
+use tonic::{Code, Status};
 
 use crate::converge::WaitCondition;
 use crate::error::{Error, Result};
@@ -319,20 +320,29 @@ pub(crate) async fn stop_with_timeout(session: &Session, containers: Vec<String>
         let mut node = session.node();
         async move { node.stop_container(StopContainerRequest { container, timeout, signal: None }).await }
     });
-    for stopped in join_all(stops).await {
-        stopped?;
-    }
-    Ok(())
+    ignore_exited(join_all(stops).await)
 }
 
-/// Sends SIGKILL to the running containers of these services.
+/// Sends SIGKILL to the running containers of these services. A failure is reported as a warning, because the stop
+/// that is already in progress continues.
 pub async fn kill(session: &Session, view: &ProjectState, keys: &[String]) {
     let kills = running_containers(view, keys).into_iter().map(|container| {
         let mut node = session.node();
         async move { node.kill_container(KillContainerRequest { container, signal: "SIGKILL".into() }).await }
     });
-    // Ignore errors: a container that has just exited needs no kill.
-    let _ = join_all(kills).await;
+    if let Err(error) = ignore_exited(join_all(kills).await) {
+        session.reporter().warn(&format!("failed to kill a container: {error}"));
+    }
+}
+
+/// Returns the first failure among the results of stop or kill requests, except those that mean that the container has
+/// already exited (`FailedPrecondition`) or been removed (`NotFound`).
+fn ignore_exited<T>(results: Vec<Result<T, Status>>) -> Result<()> {
+    let mut failures = results.into_iter().filter_map(Result::err);
+    match failures.find(|status| !matches!(status.code(), Code::NotFound | Code::FailedPrecondition)) {
+        Some(status) => Err(status.into()),
+        None => Ok(()),
+    }
 }
 
 fn running_containers(view: &ProjectState, keys: &[String]) -> Vec<String> {
@@ -364,4 +374,20 @@ fn dependency_levels(services: &[Service], keys: &[String]) -> Vec<Vec<String>> 
         levels.push(level.into_iter().map(str::to_owned).collect());
     }
     levels
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stop_and_kill_ignore_only_exited_and_removed_containers() {
+        let harmless = || vec![Ok(()), Err(Status::not_found("removed")), Err(Status::failed_precondition("exited"))];
+        ignore_exited(harmless()).unwrap();
+        for code in [Code::Internal, Code::Unavailable, Code::PermissionDenied, Code::DeadlineExceeded] {
+            let mut results = harmless();
+            results.push(Err(Status::new(code, "failed")));
+            assert!(matches!(ignore_exited(results), Err(Error::Request(status)) if status.code() == code), "{code}");
+        }
+    }
 }
