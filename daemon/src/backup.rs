@@ -3,7 +3,8 @@
 
 use std::io::Read;
 
-use manager::backup::{Backup, BackupError, BackupMetadata, open};
+use manager::BackupError;
+use manager::backup::{Backup, BackupMetadata, open};
 use model::{NodeRole, UnlockKey};
 
 pub use manager::backup::new_key;

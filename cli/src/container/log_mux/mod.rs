@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::time::Duration;
 
+use api::client::retry;
 use api::node::LogsRequest;
 use model::{Timestamp, rfc3339};
 use tokio::sync::{mpsc, watch};
@@ -18,7 +19,6 @@ use tonic::{Code, Status};
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::retry;
 use lines::{LineSplitter, LogCursor};
 use merge::LineMerger;
 
