@@ -19,12 +19,12 @@
 //! - [`error_pipe`]: the pipe on which a process reports a failed exec
 //! - [`serve`]: the event loop for exit, output, the control socket and execs
 //! - [`log`]: container logs
-//! - [`terminal`]: pseudo-terminals
+//! - [`terminal`]: handles pseudo-terminals
 //! - [`init`]: PID 1 for containers created with `--init`
 //! - [`env_exec`]: runs a command with environment variables read from files
 //! - [`selinux`]: SELinux labels that mount options cannot set
 //! - [`cgroup`]: freezes, signals, reads and removes cgroups
-//! - [`time`]: timestamps
+//! - [`time`]: produces timestamps
 //! - [`error`]: the error type
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 

@@ -11,7 +11,7 @@
 //! - [`graph`]: finds and orders the stages that a target needs
 //! - [`scope`]: the variables of a stage
 //! - [`lint`]: build checks (lint rules)
-//! - [`ignore`]: `.dockerignore`
+//! - [`ignore`]: the rules of `.dockerignore`
 
 mod apply;
 mod device;
