@@ -1,6 +1,6 @@
 //! The `orca.image.v1.Builder` service.
 
-use agent::service::ImagesService;
+use agent::server::ImagesService;
 use api::image as wire;
 use api::image::builder_server::{Builder, BuilderServer};
 use tonic::{Request, Response, Status, Streaming};

@@ -4,7 +4,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use agent::service::{ImagesService, NodeParts, NodeService};
+use agent::server::{ImagesService, NodeParts, NodeService};
 use agent::{Agent, AgentConfig, BRIDGE_SUBNET};
 use builder::BuilderService;
 use futures::TryStreamExt;

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use agent::Node;
 use agent::images::is_cluster_image;
 use agent::offload::blocking;
-use agent::service::ImagesService;
+use agent::server::ImagesService;
 use agent::{Error, clock};
 use api::image as wire;
 use api::image::images_server::Images;
@@ -191,7 +191,7 @@ impl BuildJob {
             }
             let location = RemoteRef {
                 reference: named.clone(),
-                credentials: credentials.clone().map(agent::service::credentials),
+                credentials: credentials.clone().map(agent::server::credentials),
             };
             let found =
                 self.node.image_sources.registries().remote_image(&location, platform).await.map_err(Error::from)?;

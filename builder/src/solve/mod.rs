@@ -32,7 +32,7 @@ use std::sync::Arc;
 
 use agent::Error;
 use agent::offload::blocking;
-use agent::service::ImagesService;
+use agent::server::ImagesService;
 use api::image as wire;
 use image::Reference;
 use tokio::sync::mpsc;

@@ -10,7 +10,7 @@ use agent::executor::resolve_build_devices;
 use agent::mounts::SecretPayloads;
 use agent::offload::blocking;
 use agent::record::BUILD_LABEL;
-use agent::service::Upload;
+use agent::server::Upload;
 use agent::shim_client::{self, Event};
 use api::image as wire;
 use futures::FutureExt;

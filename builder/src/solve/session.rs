@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use agent::offload::blocking;
-use agent::service::Upload;
+use agent::server::Upload;
 use api::image as wire;
 use image::Store;
 use image::manifest::Platform;
