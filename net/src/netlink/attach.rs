@@ -6,7 +6,8 @@ use model::{IpSubnet, NetworkDriver as NetworkLink};
 
 use super::bridge::{attach_on_parent, enable_ipv6};
 use super::message::Batch;
-use super::rtnetlink::{self, Link, Route};
+use super::route::{self, Route};
+use super::rtnetlink::{self, Link};
 use super::socket::Netlink;
 use super::{netns, sysctl_if_present};
 use crate::Error;
@@ -150,7 +151,7 @@ fn host_routes(index: u32, network: &NetworkPlan, attachment: &AttachmentPlan) -
             );
         }
         let source = network.subnet(family).map(|side| side.gateway);
-        rtnetlink::add_route(&mut batch, &Route { source, ..Route::to(rtnetlink::host_subnet(address)?, index) });
+        route::add_route(&mut batch, &Route { source, ..Route::to(rtnetlink::host_subnet(address)?, index) });
     }
     Ok(batch)
 }
@@ -185,12 +186,12 @@ fn container_side(index: u32, network: &NetworkPlan, attachment: &AttachmentPlan
         if is_routed && family == Family::V4 {
             // Every interface has a route to the next hop. Prefer the interface that has the default route.
             let metric = if is_default_route { 0 } else { 100 + index };
-            rtnetlink::add_route(&mut batch, &Route { metric, ..Route::to(rtnetlink::host_subnet(next_hop)?, index) });
+            route::add_route(&mut batch, &Route { metric, ..Route::to(rtnetlink::host_subnet(next_hop)?, index) });
         }
         let source = Some(address);
         if is_routed {
             let via = Some(next_hop);
-            rtnetlink::add_route(&mut batch, &Route { via, source, ..Route::to(side.subnet, index) });
+            route::add_route(&mut batch, &Route { via, source, ..Route::to(side.subnet, index) });
         }
         if network.internal {
             continue;
@@ -200,7 +201,7 @@ fn container_side(index: u32, network: &NetworkPlan, attachment: &AttachmentPlan
         // If another interface has the default route, use policy routing so that packets with this source address still
         // leave through this interface.
         let table = (!is_default_route).then_some(ROUTE_TABLE_BASE + index);
-        rtnetlink::add_route(&mut batch, &Route { via, source, table, ..Route::to(all, index) });
+        route::add_route(&mut batch, &Route { via, source, table, ..Route::to(all, index) });
         if let Some(table) = table {
             rtnetlink::add_source_rule(&mut batch, address, table);
         }

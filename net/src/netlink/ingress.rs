@@ -6,7 +6,8 @@ use model::IpSubnet;
 
 use super::attach::host_side_conf;
 use super::message::Batch;
-use super::rtnetlink::{self, MarkRule, Route};
+use super::route::{self, Route};
+use super::rtnetlink::{self, MarkRule};
 use super::socket::Netlink;
 use super::sysctl_if_present;
 use crate::Error;
@@ -57,7 +58,7 @@ fn zone_routes(device: u32, zone: ConntrackZone, family: Family) -> Result<Batch
     if let Some(next_hop) = via {
         rtnetlink::add_neighbour(&mut batch, device, next_hop, zone.mac());
     }
-    rtnetlink::add_route(&mut batch, &Route { via, table: Some(zone.mark()), ..Route::to(all, device) });
+    route::add_route(&mut batch, &Route { via, table: Some(zone.mark()), ..Route::to(all, device) });
     Ok(batch)
 }
 

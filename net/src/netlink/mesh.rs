@@ -6,7 +6,8 @@ use model::IpSubnet;
 
 use super::attach::HOST_SIDE_CONF;
 use super::message::Batch;
-use super::rtnetlink::{self, Route};
+use super::route::{self, Route};
+use super::rtnetlink;
 use super::socket::Netlink;
 use super::sysctl_if_present;
 use crate::Error;
@@ -47,7 +48,7 @@ fn try_create_wireguard(socket: &Netlink, device: &str) -> bool {
 pub fn add_remote_route(prefix: IpSubnet, source: IpAddr, device: &str) -> Result<(), Error> {
     let socket = Netlink::route()?;
     let found = rtnetlink::find(&socket, device)?.ok_or_else(|| Error::NoDevice { name: device.into() })?;
-    rtnetlink::add_host_route(&socket, &Route { source: Some(source), ..Route::to(prefix, found.index) })
+    route::add_host_route(&socket, &Route { source: Some(source), ..Route::to(prefix, found.index) })
 }
 
 /// Removes a route added by [`add_remote_route`]. Succeeds if the route does not exist.
@@ -55,6 +56,6 @@ pub fn remove_remote_route(prefix: IpSubnet, device: &str) -> Result<(), Error> 
     let socket = Netlink::route()?;
     let Some(found) = rtnetlink::find(&socket, device)? else { return Ok(()) };
     let mut batch = Batch::default();
-    rtnetlink::remove_route(&mut batch, &Route::to(prefix, found.index));
+    route::remove_route(&mut batch, &Route::to(prefix, found.index));
     socket.execute(&batch, &[libc::ESRCH])
 }

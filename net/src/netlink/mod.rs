@@ -15,6 +15,7 @@ pub(crate) mod message;
 mod monitor;
 pub mod netns;
 mod reinject;
+mod route;
 mod rtnetlink;
 mod sock_diag;
 pub(crate) mod socket;
@@ -74,14 +75,14 @@ pub fn remove_loopback_address(address: IpAddr) -> Result<(), Error> {
 /// Routes a subnet to the loopback interface, with the host's address in that subnet as the preferred source. For IPv6,
 /// this is an unreachable route for a subnet and a local route for a single address.
 pub fn add_subnet_route(subnet: IpSubnet, source: IpAddr) -> Result<(), Error> {
-    let route = rtnetlink::Route { source: Some(source), ..rtnetlink::Route::to(subnet, rtnetlink::LOOPBACK) };
-    rtnetlink::add_host_route(&Netlink::route()?, &route)
+    let route = route::Route { source: Some(source), ..route::Route::to(subnet, rtnetlink::LOOPBACK) };
+    route::add_host_route(&Netlink::route()?, &route)
 }
 
 /// Removes a route added by [`add_subnet_route`]. Succeeds if the route does not exist.
 pub fn remove_subnet_route(subnet: IpSubnet) -> Result<(), Error> {
     let mut batch = Batch::default();
-    rtnetlink::remove_route(&mut batch, &rtnetlink::Route::to(subnet, rtnetlink::LOOPBACK));
+    route::remove_route(&mut batch, &route::Route::to(subnet, rtnetlink::LOOPBACK));
     Netlink::route()?.execute(&batch, &[libc::ESRCH])
 }
 

@@ -5,7 +5,8 @@ use std::path::Path;
 
 use super::attach::HOST_SIDE_CONF;
 use super::message::Batch;
-use super::rtnetlink::{self, Route};
+use super::route::{self, Route};
+use super::rtnetlink;
 use super::socket::Netlink;
 use super::{netns, sysctl_if_present};
 use crate::Error;
@@ -58,7 +59,7 @@ pub fn ensure_reinject_veth(key: &NodeKey) -> Result<bool, Error> {
         // Another daemon on the same kernel has the same route through its own interface, so each uses a different
         // metric.
         let (via, metric) = (Some(next_hop), key.rule_priority());
-        rtnetlink::add_route(&mut batch, &Route { via, metric, ..Route::to(rtnetlink::host_subnet(to)?, near.index) });
+        route::add_route(&mut batch, &Route { via, metric, ..Route::to(rtnetlink::host_subnet(to)?, near.index) });
         socket.execute(&batch, &[])?;
     }
     Ok(is_new)

@@ -19,8 +19,6 @@ const NEWLINKPROP: u16 = 108;
 const NEWADDR: u16 = 20;
 const DELADDR: u16 = 21;
 pub(super) const GETADDR: u16 = 22;
-const NEWROUTE: u16 = 24;
-const DELROUTE: u16 = 25;
 pub(super) const GETROUTE: u16 = 26;
 
 const IFLA_ADDRESS: u16 = 1;
@@ -58,7 +56,7 @@ pub(super) const fn family_number(family: Family) -> u8 {
 }
 
 /// Returns the bytes of an address in network byte order.
-fn octets(address: IpAddr) -> Vec<u8> {
+pub(super) fn octets(address: IpAddr) -> Vec<u8> {
     match address {
         IpAddr::V4(address) => address.octets().to_vec(),
         IpAddr::V6(address) => address.octets().to_vec(),
@@ -465,103 +463,6 @@ pub(super) fn remove_address(batch: &mut Batch, index: u32, address: IpAddr) {
 fn address_header(family: Family, index: u32, prefix: u8, scope: u8) -> [u8; ADDRESS_HEADER_LEN] {
     let index = index.to_ne_bytes();
     [family_number(family), prefix, 0, scope, index[0], index[1], index[2], index[3]]
-}
-
-/// A route to add or remove.
-pub(super) struct Route {
-    pub(super) destination: IpSubnet,
-    pub(super) device: u32,
-    /// The next hop. It is treated as on-link, regardless of other routes.
-    pub(super) via: Option<IpAddr>,
-    pub(super) source: Option<IpAddr>,
-    /// The route metric. Lower values are preferred.
-    pub(super) metric: u32,
-    /// The routing table, or `None` for the main table.
-    pub(super) table: Option<u32>,
-}
-
-impl Route {
-    /// Creates an on-link route to `destination` through the interface with index `device`.
-    pub(super) const fn to(destination: IpSubnet, device: u32) -> Self {
-        Self { destination, device, via: None, source: None, metric: 0, table: None }
-    }
-}
-
-/// Adds a route or replaces the one with the same destination and metric.
-pub(super) fn add_route(batch: &mut Batch, route: &Route) {
-    let label = format!("add the route to {}", route.destination);
-    route_message(batch, label, NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, route);
-}
-
-/// Adds a route on the host, or replaces an Orca route with the same destination.
-///
-/// # Errors
-/// Returns [`Error::RouteConflict`] if a route that Orca did not create is in the way. That route is left unchanged.
-pub(super) fn add_host_route(socket: &Netlink, route: &Route) -> Result<(), Error> {
-    let mut batch = Batch::default();
-    let label = format!("add the route to {}", route.destination);
-    route_message(&mut batch, label, NEWROUTE, NLM_F_CREATE | NLM_F_EXCL, route);
-    match socket.execute(&batch, &[]) {
-        Err(Error::KernelRejected { source, .. }) if source.raw_os_error() == Some(libc::EEXIST) => {}
-        result => return result,
-    }
-    if let Some(device) = super::dump::foreign_route_device(socket, route.destination)? {
-        return Err(Error::RouteConflict { subnet: route.destination, device });
-    }
-    let mut batch = Batch::default();
-    add_route(&mut batch, route);
-    socket.execute(&batch, &[])
-}
-
-/// Removes a route.
-pub(super) fn remove_route(batch: &mut Batch, route: &Route) {
-    route_message(batch, format!("remove the route to {}", route.destination), DELROUTE, 0, route);
-}
-
-fn route_message(batch: &mut Batch, label: String, kind: u16, flags: u16, route: &Route) {
-    const RTNH_F_ONLINK: u32 = 4;
-    const RTN_UNICAST: u8 = 1;
-    const RTN_LOCAL: u8 = 2;
-    const RTN_UNREACHABLE: u8 = 7;
-    let family = Family::of(route.destination.network());
-    let scope = if route.via.is_some() { 0 } else { SCOPE_LINK };
-    // An IPv6 next hop is link-local, so it is always on-link.
-    let onlink = if route.via.is_some() && family == Family::V4 { RTNH_F_ONLINK } else { 0 };
-    // IPv6 routes packets to the loopback interface only if they are for a local address.
-    let route_type =
-        match (family == Family::V6 && route.device == LOOPBACK, route.destination.prefix() == family.width()) {
-            (false, _) => RTN_UNICAST,
-            (true, true) => RTN_LOCAL,
-            (true, false) => RTN_UNREACHABLE,
-        };
-    let mut header = [0; ROUTE_HEADER_LEN];
-    header[..8].copy_from_slice(&[
-        family_number(family),
-        route.destination.prefix(),
-        0,
-        0,
-        if route.table.is_some() { 0 } else { TABLE_MAIN },
-        ROUTE_PROTOCOL,
-        scope,
-        route_type,
-    ]);
-    header[8..].copy_from_slice(&onlink.to_ne_bytes());
-    batch.message(label, kind, flags | NLM_F_ACK, &header, |a| {
-        a.bytes(1, &octets(route.destination.network())); // RTA_DST
-        a.number(4, route.device); // RTA_OIF
-        if let Some(via) = route.via {
-            a.bytes(5, &octets(via)); // RTA_GATEWAY
-        }
-        if route.metric != 0 {
-            a.number(6, route.metric); // RTA_PRIORITY
-        }
-        if let Some(source) = route.source {
-            a.bytes(7, &octets(source)); // RTA_PREFSRC
-        }
-        if let Some(table) = route.table {
-            a.number(15, table); // RTA_TABLE
-        }
-    });
 }
 
 /// Returns the /32 or /128 subnet that contains only `address`.
