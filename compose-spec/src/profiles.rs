@@ -2,7 +2,6 @@
 
 use std::collections::HashSet;
 
-
 use crate::error::Error;
 use crate::project::{Project, Services};
 use crate::service::Service;

@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use indexmap::IndexMap;
 
 use crate::config;
-use model::glob;
 use crate::node::{Map, Node, SourceFiles, Span, Value};
 use crate::service::Service;
 use crate::typed;
+use model::glob;
 
 /// Services by name.
 pub type Services = IndexMap<String, Node>;

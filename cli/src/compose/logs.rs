@@ -6,6 +6,7 @@ use api::node::{Container, LogsRequest};
 use api::swarm::GetSwarmRequest;
 use clap::Args;
 use compose::{ProjectState, StateWatch, containers};
+use docker_api::convert::summary;
 use model::{ContainerStatus, Task, Timestamp};
 
 use super::project::ProjectArgs;
@@ -14,8 +15,8 @@ use crate::client::{Client, DaemonTarget};
 use crate::container::log_mux::{self, LogEvent, LogMux, StartTimes};
 use crate::container::logs::{LogsFlags, wait_until};
 use crate::error::{Error, Result};
+use crate::output::options;
 use crate::output::safe::SafeText;
-use crate::output::{human, options};
 use crate::reporter;
 use crate::terminal;
 
@@ -137,7 +138,7 @@ impl LogReader {
         for container in containers {
             if self.runs.contains_key(&container.id) {
                 let label = label(&container.name, &self.project).to_owned();
-                self.read(container.id.clone(), label, !human::is_up(container));
+                self.read(container.id.clone(), label, !summary::is_up(container));
             }
         }
         // `--tail` does not apply to containers that start later, because all their lines are new.

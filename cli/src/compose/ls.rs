@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use api::node::{Container, ListContainersRequest};
 use clap::Args;
+use docker_api::convert::summary;
 use serde_json::{Value, json};
 
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
 use crate::filter::Filters;
 use crate::output::format::{self, Format};
-use crate::output::human;
 use crate::output::table::Table;
 
 /// Arguments of `orca compose ls`.
@@ -69,7 +69,7 @@ fn projects(containers: &[Container]) -> BTreeMap<&str, Project> {
     for container in containers {
         let Some(name) = container.labels.get("com.docker.compose.project") else { continue };
         let project = projects.entry(name).or_default();
-        let state = container.status.as_ref().map_or("created", human::state);
+        let state = container.status.as_ref().map_or("created", summary::state);
         *project.states.entry(state).or_default() += 1;
         if let Some(files) = container.labels.get("com.docker.compose.project.config_files") {
             project.files.clone_from(files);

@@ -3,6 +3,7 @@
 use api::node::Container;
 use clap::Args;
 use compose::containers::{is_one_off, service};
+use docker_api::convert::summary;
 use model::Timestamp;
 use serde_json::{Value as Json, json};
 
@@ -15,7 +16,6 @@ use crate::docker_config::listing_format;
 use crate::error::{Error, Result};
 use crate::filter::Filters;
 use crate::output::format::{self, Format, Listing};
-use crate::output::human;
 use template::Value;
 
 /// Arguments of `orca compose ps`.
@@ -72,7 +72,7 @@ pub async fn ps(host: &DaemonTarget, project: &ProjectArgs, args: PsArgs) -> Res
     let all = args.all || filters.has("status");
     let mut containers = select::containers_of_services(&mut client, project, &args.only, all).await?;
     containers.retain(|container| {
-        let state = container.status.as_ref().map_or("created", human::state);
+        let state = container.status.as_ref().map_or("created", summary::state);
         (all || !is_one_off(container)) && filters.any("status", |wanted| wanted == state)
     });
     if !args.orphans && args.only.is_empty() {
@@ -100,13 +100,13 @@ fn to_json(container: &Container, now: Timestamp, no_trunc: bool) -> Json {
     let publishers: Vec<Json> = container
         .ports
         .iter()
-        .flat_map(|port| human::host_addresses(container, port).into_iter().map(move |ip| (port, ip)))
+        .flat_map(|port| summary::host_addresses(container, port).into_iter().map(move |ip| (port, ip)))
         .map(|(port, ip)| {
             json!({
                 "URL": ip,
                 "TargetPort": port.target,
                 "PublishedPort": port.published.unwrap_or(0),
-                "Protocol": human::protocol(port),
+                "Protocol": summary::protocol(port),
             })
         })
         .collect();
@@ -114,7 +114,7 @@ fn to_json(container: &Container, now: Timestamp, no_trunc: bool) -> Json {
     value["Project"] = json!(container.labels.get("com.docker.compose.project"));
     value["Service"] = json!(service(container));
     value["ExitCode"] = json!(state.exit_code.unwrap_or(0));
-    value["Health"] = json!(human::health(&state));
+    value["Health"] = json!(summary::health(&state));
     value["Publishers"] = json!(publishers);
     value
 }

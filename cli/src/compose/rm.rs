@@ -4,12 +4,13 @@ use api::control::RemoveStackRequest;
 use api::control::plan_request::Change;
 use clap::Args;
 use compose::{DryRunStep, containers, down, lifecycle};
+use docker_api::convert::summary;
 
 use super::project::ProjectArgs;
 use super::select;
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
-use crate::output::{dry_run, format, human};
+use crate::output::{dry_run, format};
 use crate::{reporter, terminal};
 
 /// Arguments of `orca compose rm`.
@@ -41,7 +42,7 @@ pub async fn remove(host: &DaemonTarget, project: &ProjectArgs, args: RemoveArgs
     let mut keys: Vec<String> = containers.iter().map(|container| containers::service(container).to_owned()).collect();
     keys.sort_unstable();
     keys.dedup();
-    let would_run = |container| human::is_up(container) && !(host.dry_run && args.stop);
+    let would_run = |container| summary::is_up(container) && !(host.dry_run && args.stop);
     keys.retain(|key| {
         !containers.iter().any(|container| containers::service(container) == key && would_run(container))
     });

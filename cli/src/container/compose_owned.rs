@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 
 use api::control::{ListTasksRequest, RemoveStackRequest};
 use api::node::{Container, KillContainerRequest};
+use docker_api::convert::summary::is_up;
 use model::{Service, Task, TaskState};
 
 use crate::client::Client;
 use crate::error::{Error, Result};
-use crate::output::human::is_up;
 use crate::{reporter, service};
 
 /// A project's service with all of its containers, including those of its `pre_start` steps.

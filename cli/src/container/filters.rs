@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use api::node::{Container, Image};
 use api::types::{ContainerPhase, PortSpec};
+use docker_api::convert::summary;
 
 use crate::error::{Error, Result};
 use crate::filter::Filters;
-use crate::output::human;
 
 /// The supported `--filter` keys.
 pub const KEYS: &[&str] = &[
@@ -73,7 +73,7 @@ impl Selection {
         let ancestors = self.ancestors(images);
         let shows_all = self.all || self.last.is_some() || self.filters.has("status");
         containers.retain(|container| {
-            (shows_all || human::is_up(container))
+            (shows_all || summary::is_up(container))
                 && before.is_none_or(|time| container.created_at < time)
                 && since.is_none_or(|time| container.created_at > time)
                 && (!self.filters.has("ancestor") || ancestors.contains(container.image_id.as_str()))
@@ -110,7 +110,7 @@ impl Selection {
     fn matches(&self, container: &Container) -> bool {
         let filters = &self.filters;
         let status = container.status.clone().unwrap_or_default();
-        let health = match human::health(&status) {
+        let health = match summary::health(&status) {
             "" => "none",
             health => health,
         };
@@ -123,7 +123,7 @@ impl Selection {
         filters.matches("id", &container.id)
             && (filters.matches("name", &container.name) || filters.matches("name", &format!("/{}", container.name)))
             && filters.matches_labels(&labels)
-            && filters.any("status", |expected| expected == human::state(&status))
+            && filters.any("status", |expected| expected == summary::state(&status))
             && filters.any("health", |expected| expected == health)
             && filters.any("exited", exited)
             && filters
@@ -161,12 +161,12 @@ fn has_port(container: &Container, expected: &str, number: impl Fn(&PortSpec) ->
     container
         .ports
         .iter()
-        .any(|port| human::protocol(port) == protocol && number(port).is_some_and(|number| range.contains(&number)))
+        .any(|port| summary::protocol(port) == protocol && number(port).is_some_and(|number| range.contains(&number)))
 }
 
 fn exposes(container: &Container, expected: &str) -> bool {
     let Some((range, protocol)) = ports(expected) else { return false };
-    human::exposed(container).iter().filter_map(|text| text.split_once('/')).any(|(number, port_protocol)| {
+    summary::exposed(container).iter().filter_map(|text| text.split_once('/')).any(|(number, port_protocol)| {
         port_protocol == protocol && number.parse::<u32>().is_ok_and(|number| range.contains(&number))
     })
 }

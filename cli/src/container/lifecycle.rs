@@ -11,6 +11,7 @@ use api::node::{
 };
 use api::types::ContainerPhase;
 use clap::Args;
+use docker_api::convert::summary::is_up;
 use futures::stream::{self, Stream, StreamExt};
 
 use super::attach::{self, DetachKeysArgs};
@@ -18,7 +19,6 @@ use super::flags;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::format;
-use crate::output::human::is_up;
 
 /// A list of containers
 #[derive(Debug, Args)]

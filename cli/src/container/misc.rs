@@ -4,6 +4,7 @@ use api::node::{
     Container, PauseContainerRequest, RenameContainerRequest, TopContainerRequest, UnpauseContainerRequest,
 };
 use clap::Args;
+use docker_api::convert::summary;
 
 use super::flags;
 use super::lifecycle::{ContainerNames, MAX_CONCURRENT, for_each_container, inspect};
@@ -81,10 +82,10 @@ pub fn format_ports(container: &Container, private: Option<&str>) -> Result<Stri
     });
     let private = private.transpose()?;
     let mut lines = Vec::new();
-    for port in container.ports.iter().filter(|_| human::is_up(container)) {
+    for port in container.ports.iter().filter(|_| summary::is_up(container)) {
         let Some(published) = port.published else { continue };
-        let target = (port.target, human::protocol(port));
-        for host_ip in human::host_addresses(container, port) {
+        let target = (port.target, summary::protocol(port));
+        for host_ip in summary::host_addresses(container, port) {
             let address = format!("{}:{published}", human::bracketed(&host_ip));
             match &private {
                 None => lines.push(format!("{}/{} -> {address}", target.0, target.1)),

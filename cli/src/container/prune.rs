@@ -2,6 +2,7 @@
 
 use api::node::{Container, ListContainersRequest, RemoveContainerRequest};
 use clap::Args;
+use docker_api::convert::summary;
 use model::Timestamp;
 use model::filter::{self, FilterError};
 
@@ -54,7 +55,7 @@ impl PruneFilter {
     /// Returns whether a container is stopped and matches the filter.
     pub fn matches(&self, container: &Container) -> bool {
         let labelled = |label: &String| filter::has_label(&container.labels, label);
-        !human::is_up(container)
+        !summary::is_up(container)
             && self.until.is_none_or(|until| container.created_at < until.0)
             && self.labels.iter().all(labelled)
             && !self.not_labels.iter().any(labelled)

@@ -2,6 +2,7 @@
 
 use api::node::{Container, ListContainersRequest, ListImagesRequest};
 use clap::Args;
+use docker_api::convert::summary;
 use model::Timestamp;
 use serde_json::{Value as Json, json};
 
@@ -101,7 +102,7 @@ fn display_id(id: &str, no_trunc: bool) -> String {
 pub fn row(container: &Container, now: Timestamp, no_trunc: bool) -> Json {
     let created = Timestamp(container.created_at);
     let attached = container.attachments.iter().map(|attachment| attachment.network.as_str());
-    let networks: Vec<&str> = attached.chain(human::addressless_network(container)).collect();
+    let networks: Vec<&str> = attached.chain(summary::addressless_network(container)).collect();
     let mount = |mount: &api::node::MountPoint| {
         let name = if mount.name.is_empty() { &mount.source } else { &mount.name };
         match no_trunc || name.chars().count() <= 15 {
@@ -125,7 +126,7 @@ pub fn row(container: &Container, now: Timestamp, no_trunc: bool) -> Json {
         "Ports": ports::ports(container),
         "RunningFor": human::ago(created, now),
         "Size": size(container),
-        "State": container.status.as_ref().map_or("created", human::state),
+        "State": container.status.as_ref().map_or("created", summary::state),
         "Status": status(container, now),
     })
 }

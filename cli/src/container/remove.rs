@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use api::node::{Container, ListContainersRequest, RemoveContainerRequest};
 use clap::Args;
+use docker_api::convert::summary::is_up;
 use futures::stream::{self, StreamExt};
 
 use super::compose_owned;
 use super::lifecycle::{MAX_CONCURRENT, inspect, report_results};
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
-use crate::output::human::is_up;
 use crate::service;
 
 /// Arguments of `orca rm`.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use api::image::BuildCacheEntry;
 use api::node::{Container, Image, ListContainersRequest, ListImagesRequest, ListVolumesRequest, Volume};
 use clap::Args;
+use docker_api::convert::summary;
 use model::Timestamp;
 use serde_json::{Value as Json, json};
 
@@ -87,10 +88,10 @@ fn summary(disk_usage: &DiskUsage) -> Vec<Json> {
     let layers = Layers::from_images(&disk_usage.images);
     let used = disk_usage.images.iter().filter(|image| image.containers > 0).count();
     let size_rw = |container: &&Container| container.size_rw.unwrap_or(0);
-    let stopped = disk_usage.containers.iter().filter(|container| !human::is_up(container));
+    let stopped = disk_usage.containers.iter().filter(|container| !summary::is_up(container));
     let bytes = |volume: &&Volume| volume.size.unwrap_or(0);
     let unused = disk_usage.volumes.iter().filter(|volume| volume.used_by.is_empty());
-    let active = disk_usage.containers.iter().filter(|container| human::is_up(container)).count();
+    let active = disk_usage.containers.iter().filter(|container| summary::is_up(container)).count();
     vec![
         row("Images", disk_usage.images.len(), used, layers.size(), layers.unused_size()),
         row(

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use api::types::{ContainerPhase, ContainerStatus, Health};
-pub use docker_api::convert::summary::{addressless_network, exposed, health, host_addresses, is_up, protocol, state};
 use model::Timestamp;
 
 /// Formats a duration like Docker's go-units, such as `About a minute` or `3 hours`.

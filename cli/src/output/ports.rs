@@ -2,8 +2,9 @@
 
 use api::node::Container;
 use api::types::PortSpec;
+use docker_api::convert::summary::{exposed, host_addresses, is_up, protocol};
 
-use super::human::{bracketed, exposed, host_addresses, is_up, protocol};
+use super::human::bracketed;
 
 /// A range of consecutive ports that have the same numbers in the container and on the host. An empty address means
 /// that they are not published.
