@@ -36,7 +36,7 @@ pub type SharedCell<T> = Arc<OnceCell<T>>;
 /// The state of one build, shared by all its platforms.
 pub struct BuildJob {
     /// Pulls base images and pushes results.
-    images: ImagesService,
+    service: ImagesService,
     pub(super) node: Arc<Node>,
     pub(super) store: Arc<Store>,
     pub(super) client: BuildSession,
@@ -67,7 +67,7 @@ pub struct BuildJob {
 
 impl BuildJob {
     /// Parses the Dockerfile and the build options.
-    pub fn new(images: ImagesService, client: BuildSession, mut start: wire::BuildStart) -> Result<BuildJob> {
+    pub fn new(service: ImagesService, client: BuildSession, mut start: wire::BuildStart) -> Result<BuildJob> {
         let text = String::from_utf8(std::mem::take(&mut start.dockerfile));
         let text = text.map_err(|_| BuildError::invalid(format!("{} is not UTF-8", start.name)))?;
         let file =
@@ -79,13 +79,13 @@ impl BuildJob {
         let template = start.container.take().map(TryInto::try_into).transpose();
         let template =
             template.map_err(|error: api::Error| BuildError::invalid(error.to_string()))?.unwrap_or_default();
-        let node = images.node().clone();
+        let node = service.node().clone();
         let store = node.images.clone();
         Ok(BuildJob {
             platforms: parse_platforms(start.platform.as_deref().unwrap_or_default())?,
             scratch: store.scratch()?,
             now: start.source_date_epoch.unwrap_or_else(|| clock::wall().0.div_euclid(1_000_000_000)),
-            images,
+            service,
             node,
             store,
             client,
@@ -200,7 +200,7 @@ impl BuildJob {
         let wanted = Some(platform.to_string());
         let request =
             wire::PullRequest { reference: reference.clone(), platform: wanted, all_tags: false, credentials };
-        self.forward_progress(step, self.images.pull(Request::new(request)).await?.into_inner()).await?;
+        self.forward_progress(step, self.service.pull(Request::new(request)).await?.into_inner()).await?;
         let missing = || BuildError::invalid(format!("{name}: not found for {platform}"));
         self.find_local(&reference, platform).await?.ok_or_else(missing)
     }
@@ -229,7 +229,7 @@ impl BuildJob {
     pub(super) async fn push(&self, step: u32, name: &str, images: Vec<String>) -> Result<Option<String>> {
         let (reference, credentials) = (name.to_owned(), self.client.credentials(name).await?);
         let request = wire::PushRequest { reference, credentials, images, ..wire::PushRequest::default() };
-        self.forward_progress(step, self.images.push(Request::new(request)).await?.into_inner()).await
+        self.forward_progress(step, self.service.push(Request::new(request)).await?.into_inner()).await
     }
 
     /// Forwards layer progress to the client. Returns the digest of the last completed image.
