@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use image::Unpacker;
+use model::event::EventType;
 use model::{Assignments, IpSubnet, NodeDescription, NodeId};
 use net::netlink::netns;
 use net::plan::NodeKey;
@@ -15,7 +16,7 @@ use tonic::service::Routes;
 
 use crate::containers::ContainerManager;
 use crate::db::{Db, startable_assignments};
-use crate::events::{EventType, Events};
+use crate::events::Events;
 use crate::executor::{self, Executor, ExecutorDeps, Logging, UsernsConfig};
 use crate::identity::Identity;
 use crate::images::{ImagePeers, ImageSources, PeerImageServer, TagReplicator};

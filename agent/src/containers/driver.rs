@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::event::EventType;
 use model::{ContainerId, PortSpec};
 
 use super::create::{complete_record, policy, volumes_pending_removal};
 use super::state::{Entry, State};
 use super::{ContainerEvent, ContainerManager, ContainerManagerInner, volumes_from};
-use crate::events::EventType;
 use crate::events::transitions::{self, StateSnapshot};
 use crate::executor::{Recovered, StartFailure, StartedRun};
 use crate::record::{BUILD_LABEL, ContainerRecord};

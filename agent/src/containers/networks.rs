@@ -1,11 +1,11 @@
 //! Creates and removes local-scope networks, and connects containers to networks or disconnects them.
 
+use model::event::EventType;
 use model::ipam::CreateNetwork;
 use model::{AttachmentSpec, ContainerId, LocalNetwork, NetworkId, NetworkMode};
 
 use super::create::resolve_links;
 use super::{ContainerManager, ContainerManagerInner, State};
-use crate::events::EventType;
 use crate::network::NetworkView;
 use crate::record::{ContainerRecord, ContainerView};
 use crate::task::ContainerState;

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use model::Timestamp;
-pub use model::event::{EventType, NodeEvent};
+use model::event::{EventType, NodeEvent};
 use tokio::sync::broadcast;
 
 use crate::clock;

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use model::event::EventType;
 use model::{Metric, NodeId};
 use net::plan::{Drift, DriftKind};
 
-use crate::events::{EventType, Events};
+use crate::events::Events;
 
 /// Reports network repairs as events and counts them since the daemon started.
 pub struct DriftReporter {

@@ -2,6 +2,7 @@
 
 use api::network as wire;
 use api::network::networks_server::{Networks, NetworksServer};
+use model::event::EventType;
 use model::{MacAddress, ServiceEndpoint, ServiceId, TaskId};
 use net::plan::Family;
 use tonic::{Request, Response, Status};
@@ -9,7 +10,7 @@ use tonic::{Request, Response, Status};
 use super::{NodeService, RpcResult};
 use crate::network::{Diagnosis, Finding, NetworkView};
 use crate::record::ContainerView;
-use crate::{Error, ErrorCategory, events};
+use crate::{Error, ErrorCategory};
 
 impl NodeService {
     /// Returns a tonic server for `orca.network.v1.Networks`.
@@ -74,7 +75,7 @@ impl Networks for NodeService {
         let request = request.into_inner();
         let wanted = |network: &model::LocalNetwork| request.matches(network.created_at, &network.labels);
         let names = self.containers().prune_networks(wanted).await?;
-        self.node().events.record(events::EventType::Network, "prune", "", &[("reclaimed", "0".into())]);
+        self.node().events.record(EventType::Network, "prune", "", &[("reclaimed", "0".into())]);
         Ok(Response::new(wire::PruneResponse { names }))
     }
 

@@ -1,12 +1,12 @@
 //! RPC handlers for volumes.
 
 use api::node as wire;
+use model::event::EventType;
 use tonic::Status;
 
 use super::containers::has_labels;
 use super::{NodeService, blocking};
 use crate::Error;
-use crate::events::EventType;
 use crate::mounts::{VolumeRecord, Volumes};
 use crate::node::Node;
 use crate::record::VolumeOwner;

@@ -4,11 +4,11 @@ use std::io::{self, Write};
 use std::sync::Arc;
 
 use agent::Node;
-use agent::events::EventType;
 use agent::offload::blocking;
 use api::image as wire;
 use image::manifest::{ImageConfig, Platform};
 use image::{Digest, Reference, Store};
+use model::event::EventType;
 use tokio::sync::mpsc;
 use tonic::Status;
 use wire::build_output::Output;

@@ -16,6 +16,7 @@ use image::catalog::Removal;
 use image::manifest::{Platform, RunConfig};
 use image::store::{Image, ImageDetails, ImportOptions};
 use image::{Reference, Store};
+use model::event::EventType;
 use model::rfc3339;
 use tonic::{Status, Streaming};
 
@@ -25,7 +26,6 @@ pub use server::ImagesService;
 use super::upload::Upload;
 use super::{NodeService, blocking};
 use crate::containers::ContainerManager;
-use crate::events::EventType;
 use crate::images::is_cluster_image;
 use crate::{Error, Result, clock};
 

@@ -4,13 +4,13 @@ use api::image as wire;
 use image::Reference;
 use image::catalog::{PruneOptions, Removal};
 use image::store::HistoryEntry;
+use model::event::EventType;
 use model::filter::PruneFilter;
 use model::rfc3339;
 use tonic::Status;
 
 use super::server::ImagesService;
 use super::{blocking, now_seconds, platform};
-use crate::events::EventType;
 use crate::{Error, Result};
 
 pub async fn tag(service: &ImagesService, request: wire::TagRequest) -> Result<wire::TagResponse, Status> {

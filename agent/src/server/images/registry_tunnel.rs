@@ -5,13 +5,13 @@ use std::sync::Arc;
 use api::dispatcher::TunnelData;
 use api::tunnel::{self, QUEUED_CHUNKS};
 use image::{Digest, Reference};
+use model::event::EventType;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use super::now_seconds;
 use super::server::{ImagesService, ResponseStream};
-use crate::events::EventType;
 
 pub async fn registry_tunnel(
     service: &ImagesService,

@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 
 use api::image as wire;
+use model::event::EventType;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
@@ -10,7 +11,6 @@ use tonic::Status;
 use super::platform;
 use super::server::{ImagesService, ResponseStream};
 use crate::Error;
-use crate::events::EventType;
 
 /// Maximum size in bytes of one message.
 const CHUNK_BYTES: usize = 256 << 10;
