@@ -12,7 +12,6 @@ const PURE: &[&str] = &[
     "docker-api/src/convert",
     "manager/src/state",
     "manager/src/orchestrator",
-    "manager/src/scheduler.rs",
     "manager/src/scheduler",
     "manager/src/allocator",
     "manager/src/authz.rs",

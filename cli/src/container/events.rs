@@ -8,7 +8,6 @@ use api::types::StringList;
 use clap::Args;
 use docker_api::convert::event_message;
 use model::Timestamp;
-use model::event::EventType;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
