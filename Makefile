@@ -61,7 +61,7 @@ test-all: test test-external ## Run every test
 sim: ## Run the simulator: make sim [SEED=n] [SEEDS=n] [NODES=n]
 	cargo run $(if $(NODES),--release) --locked -q -p chaos-tests --bin sim -- $(if $(SEED),--seed $(SEED)) $(if $(SEEDS),--seeds $(SEEDS)) $(if $(NODES),--nodes $(NODES))
 
-sim-scale: ## Time and memory of a leader that brings 10,000 to 1,000,000 tasks to run, as JSON lines
+sim-scale: ## Measure a simulated leader's time and memory to start 10,000 to 1,000,000 tasks
 	for tasks in 10000 100000 1000000; do cargo run --release --locked -q -p chaos-tests --bin sim -- --scale $$tasks || exit 1; done
 
 fuzz: ## Run the coverage-guided fuzz targets: make fuzz [TARGETS="dns compose"] [FUZZ_SECONDS=n]
@@ -73,35 +73,41 @@ mutate: ## Run the seeded mutation tests for longer: make mutate [SEED=n] [FUZZ_
 	SEED=$(or $(SEED),$$(date +%s)) FUZZ_ROUNDS=$(or $(FUZZ_ROUNDS),100) cargo test --locked -p net --test integration -- --nocapture interop::
 	FUZZ_ROUNDS=$(or $(FUZZ_ROUNDS),100) cargo test --locked -p compose-spec --test integration properties::mutated
 
-bench: build ## Print ratios against peers as JSON lines
-	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES) docker.io
-	@scripts/bench $(ORCA)
+# benches/run appends its results to target/bench/results.jsonl. Selecting `orca` as well keeps the dependencies' features
+# the same as in `make build`, so they are not compiled again.
+BUILD_BENCHES := cargo build --release --locked -q -p orca -p orca-benches
 
-bench-net: build ## Print how the network compares with its peers as JSON lines
-	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES) docker.io
-	@scripts/bench-net $(ORCA)
+bench: build ## Benchmark one node against Docker and crun (needs root): make bench [ARGS="run_rm parallel_50"]
+	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) docker.io
+	$(if $(filter compose_load,$(or $(ARGS),compose_load)),$(BUILD_BENCHES) --bin compose_load)
+	@benches/run engine $(ORCA) $(ARGS)
 
-bench-swarm: build ## Print ratios against Docker Swarm, on hosts of their own, as JSON lines
+bench-net: build ## Benchmark networking against wireguard-go, VXLAN and Docker (needs root)
 	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES) docker.io
-	cargo build --release --locked -q -p api --example commits
-	@scripts/bench-swarm $(ORCA)
+	$(BUILD_BENCHES) --bin net_apply --bin net_load
+	@benches/run net $(ORCA) $(ARGS)
 
-bench-images: build ## Print what builds, pulls and images between nodes take as JSON lines
+bench-swarm: build ## Benchmark a cluster against Docker Swarm (needs root)
+	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES) docker.io
+	$(BUILD_BENCHES) --bin commits
+	@benches/run swarm $(ORCA) $(ARGS)
+
+bench-images: build ## Benchmark builds, pulls and image distribution (needs root)
 	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES) docker.io
 	cargo build --locked -q -p chaos-tests --bin cluster
-	@scripts/bench-images $(ORCA) $(TARGET)/debug/cluster
+	@benches/run images $(ORCA) $(ARGS)
 
-leaks: ## Start and remove 200 containers and count what is left
+leaks: ## Start and remove 200 containers and check for leaked resources
 	ORCA_LEAKS=200 cargo test --locked -q -p orca --test e2e -- leaks::
 
-partition: ## Ping while session keys change, then cut a node off for an hour: make partition [SECONDS=n] [PING_SECONDS=n]
+partition: ## Ping across WireGuard rekeying, then partition a node for an hour: make partition [SECONDS=n] [PING_SECONDS=n]
 	ORCA_PING_SECONDS=$(or $(PING_SECONDS),140) cargo test --locked -q -p net --test integration -- --nocapture interop::
 	ORCA_PARTITION_SECONDS=$(or $(SECONDS),3600) cargo test --locked -q -p orca --test e2e -- --nocapture partition::node_restarts_tasks_after_boot
 
-faults: ## Kill daemon, netd and shims before every step of create, start, stop and rm: make faults [FAULTS=n] [SEED=n]
+faults: ## Kill the daemon, netd and shims at each step of create, start, stop and rm: make faults [FAULTS=n] [SEED=n]
 	ORCA_FAULTS=$(or $(FAULTS),all) ORCA_SEED=$(or $(SEED),1) cargo test --locked -q -p orca --test e2e -- --nocapture faults::
 
-man: build ## Write manual pages into target/man
+man: build ## Write man pages into target/man
 	$(ORCA) man target/man
 
 deny: ## Check dependencies for licences, sources and security advisories

@@ -19,6 +19,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("template", &[]),
     ("cli", &["model", "api", "compose-spec", "manager", "agent", "net", "image", "shim", "template"]),
     ("chaos-tests", &["model", "manager", "agent"]),
+    ("benches", &["model", "api", "compose-spec", "net"]),
     ("fuzz", &["model", "api", "compose-spec", "manager", "net", "image"]),
 ];
 

@@ -1,16 +1,16 @@
-"""Builds: a Dockerfile of ten stages and forty steps, with Orca and with buildah."""
+"""Builds a Dockerfile of ten stages and forty steps with Orca and with buildah."""
 
 import os
 
-from bench_figures import ratios, spread, timed
-from bench_sandbox import without_hybrid
+from .measure import ratios, spread, timed
+from .sandbox import without_hybrid
 
 STAGES = 10
 WARM, COLD = 20, 3
 
 
 def context(directory):
-    """A directory with the Dockerfile: nine stages beside each other, each with four steps, and one that takes from all of them."""
+    """Writes a build context with nine independent stages and a final stage that copies from all of them."""
     directory.mkdir(exist_ok=True)
     lines = []
     for stage in range(1, STAGES):
@@ -23,15 +23,15 @@ def context(directory):
 
 
 def warm(orca):
-    """Milliseconds of a build that finds every step in the cache."""
+    """Times a fully cached build."""
     source = context(orca.sandbox.dir / "context")
-    orca.ask("build", "-q", "-t", "built", source)
+    orca.run("build", "-q", "-t", "built", source)
     costs = [orca.timed("build", "-q", "-t", "built", source) for _ in range(WARM)]
     return {"wall_ms": spread([cost.wall_ms for cost in costs]), "cpu_ms": spread([cost.cpu_ms for cost in costs])}
 
 
 def scratch(orca, archive):
-    """What a build without a cache takes, in turns with buildah: as it does by itself, and keeping layers, as Orca does."""
+    """Times an uncached build, alternating with buildah in its default mode and with `--layers`."""
     source = context(orca.sandbox.dir / "context")
     store = orca.sandbox.dir / "buildah"
     buildah = ["buildah", "--root", store / "root", "--runroot", store / "run", "--storage-driver", "overlay"]
@@ -41,7 +41,7 @@ def scratch(orca, archive):
     os.link(archive, root / "busybox.tar")
     (root / "Dockerfile").write_text("FROM scratch\nADD busybox.tar /\n")
     timed([*buildah, "bud", "-q", "-t", "busybox", root], environment)
-    # Stages beside each other, as Orca has them.
+    # `--jobs=0` builds stages in parallel, as Orca does.
     build = [*buildah, "bud", "-q", "--pull-never", "--no-cache", "--jobs=0", "--net=host", "-t", "built"]
     ours, plain, layered = [], [], []
     for _ in range(COLD):
@@ -49,6 +49,6 @@ def scratch(orca, archive):
         with without_hybrid():
             plain.append(timed([*build, source], environment).wall_ms)
             layered.append(timed([*build, "--layers", source], environment).wall_ms)
-    orca.ask("rmi", "-f", "built")
-    figures = {"orca_ms": spread(ours), "buildah_ms": spread(plain), "buildah_layers_ms": spread(layered)}
-    return {**figures, **ratios(ours, plain), "ratio_layers": ratios(ours, layered)["ratio_median"]}
+    orca.run("rmi", "-f", "built")
+    metrics = {"orca_ms": spread(ours), "buildah_ms": spread(plain), "buildah_layers_ms": spread(layered)}
+    return {**metrics, **ratios(ours, plain), "ratio_layers": ratios(ours, layered)["ratio_median"]}

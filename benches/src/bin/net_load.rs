@@ -1,10 +1,10 @@
 //! Load generator for `make bench-net`. It runs in the network namespace in which it is started.
 //!
-//! - `load answer PORT`: accepts TCP connections and closes them immediately.
-//! - `load connect ADDRESS:PORT SECONDS`: opens connections sequentially and reports connections per second.
-//! - `load ask SERVER:PORT NAME IN-FLIGHT SECONDS`: sends DNS A queries as fast as possible, with `IN-FLIGHT` queries
-//!   outstanding.
-//! - `load ask SERVER:PORT NAME RATE/s SECONDS`: sends DNS A queries at a fixed rate, without waiting for responses.
+//! - `net_load serve PORT`: accepts TCP connections and closes them immediately.
+//! - `net_load connect ADDRESS:PORT SECONDS`: opens connections sequentially and reports connections per second.
+//! - `net_load dns SERVER:PORT NAME IN-FLIGHT SECONDS`: sends DNS A queries as fast as possible, with `IN-FLIGHT`
+//!   queries outstanding.
+//! - `net_load dns SERVER:PORT NAME RATE/s SECONDS`: sends DNS A queries at a fixed rate, without waiting for responses.
 //!
 //! The result is printed as one JSON line.
 #![allow(clippy::unwrap_used)]
@@ -138,13 +138,13 @@ fn run_dns_load(server: SocketAddr, name: &str, pace: &Pace, time: Duration) {
 }
 
 fn main() {
-    let args: Vec<String> = std::env::args().skip(1).filter(|arg| arg != "--bench").collect();
+    let args: Vec<String> = std::env::args().skip(1).collect();
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     let seconds = |text: &str| Duration::from_secs_f64(text.parse().unwrap());
     match args.as_slice() {
-        ["answer", port] => accept_and_close(port.parse().unwrap()),
+        ["serve", port] => accept_and_close(port.parse().unwrap()),
         ["connect", to, time] => connect(to.parse().unwrap(), seconds(time)),
-        ["ask", server, name, pace, time] => {
+        ["dns", server, name, pace, time] => {
             let pace = match pace.strip_suffix("/s") {
                 Some(rate) => Pace::PerSecond(rate.parse().unwrap()),
                 None => Pace::InFlight(pace.parse().unwrap()),
@@ -152,7 +152,7 @@ fn main() {
             run_dns_load(server.parse().unwrap(), name, &pace, seconds(time));
         }
         _ => eprintln!(
-            "usage: load answer PORT | connect ADDRESS:PORT SECONDS | ask SERVER:PORT NAME IN-FLIGHT|RATE/s SECONDS"
+            "usage: net_load serve PORT | connect ADDRESS:PORT SECONDS | dns SERVER:PORT NAME IN-FLIGHT|RATE/s SECONDS"
         ),
     }
 }

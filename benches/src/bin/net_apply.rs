@@ -1,7 +1,7 @@
 //! Benchmarks applying a network plan of 1,000 services with ten tasks each, and prints the result as one JSON line.
 //! Must run as root in a separate network namespace.
 //!
-//! `unshare --net cargo bench -p net --bench balance`
+//! `make bench-net ARGS=thousand_services`
 #![allow(clippy::unwrap_used)]
 
 use std::net::Ipv4Addr;

@@ -1,26 +1,26 @@
-"""What passes through the engines: standard streams of `exec`, published ports, and the watching of many containers."""
+"""Measures `exec` streams, published ports, and the overhead of `stats` and `events`."""
 
 import os
 import subprocess
 import time
 
-from bench_figures import Failed, rounded
-from bench_hosts import Host, gigabits, join
+from .measure import Failed, rounded
+from .hosts import Host, gigabits, join
 
 STREAM_BYTES = 1 << 30
 ROUNDS = 3
-FLEET = 200
+CONTAINERS = 200
 WATCHED_SECONDS = 20
 PORT = 8080
 
 
 def exec_rate(engine, directory):
-    """Megabytes a second into and out of a container through `exec -i`; the best of some rounds each."""
-    # A sparse file: reading it costs the kernel a clearing of pages, not a disk.
+    """Returns the best throughput through `exec`, in MB/s."""
+    # Reading a sparse file needs no disk I/O.
     source = directory / "stream"
     with source.open("wb") as file:
         file.truncate(STREAM_BYTES)
-    name = engine.ask("run", "-d", "-v", f"{source}:/stream", "busybox", "sleep", "10000").strip()
+    name = engine.run("run", "-d", "-v", f"{source}:/stream", "busybox", "sleep", "10000").strip()
     into, out = [], []
     for _ in range(ROUNDS):
         with source.open("rb") as file:
@@ -28,7 +28,7 @@ def exec_rate(engine, directory):
         out.append(_seconds(engine, subprocess.DEVNULL, ["exec", name, "cat", "/stream"]))
     engine.remove_all()
     source.unlink()
-    # What `cat` reads it writes again: both ways at once.
+    # `cat` echoes its input, so that case transfers data in both directions.
     return {"both_ways_mb_per_s": _rate(into), "out_mb_per_s": _rate(out)}
 
 
@@ -44,23 +44,23 @@ def _seconds(engine, stdin, argv):
     while got := os.readv(child.stdout.fileno(), [buffer]):
         count += got
     if child.wait() != 0 or count != STREAM_BYTES:
-        raise Failed(f"`{engine.name} {' '.join(argv)}` gave {count} bytes and ended with {child.returncode}")
+        raise Failed(f"`{engine.name} {' '.join(argv)}` wrote {count} bytes and exited with {child.returncode}")
     return time.perf_counter() - begin
 
 
 def watch_cost(engine):
-    """Share of one core that daemon and client need while `stats` and `events` watch a fleet that rests."""
-    for _ in range(FLEET):
-        engine.ask("run", "-d", "busybox", "sleep", "10000")
+    """Returns the fraction of a core that daemon and client use while `stats` or `events` watches idle containers."""
+    for _ in range(CONTAINERS):
+        engine.run("run", "-d", "busybox", "sleep", "10000")
     time.sleep(3)
     shares = {}
     for name, argv in [("idle", None), ("stats", ["stats"]), ("events", ["events"])]:
-        shares[name] = _share(engine, argv)
+        shares[name] = _core_fraction(engine, argv)
     engine.remove_all()
     return shares
 
 
-def _share(engine, argv):
+def _core_fraction(engine, argv):
     client = None
     if argv:
         client = subprocess.Popen(
@@ -71,17 +71,17 @@ def _share(engine, argv):
             stderr=subprocess.DEVNULL,
         )
         time.sleep(2)
-    before = engine.meter.milliseconds() + _own(client)
+    before = engine.meter.milliseconds() + _cpu_ms(client)
     time.sleep(WATCHED_SECONDS)
-    used = engine.meter.milliseconds() + _own(client) - before
+    used = engine.meter.milliseconds() + _cpu_ms(client) - before
     if client:
         client.terminate()
         client.wait()
     return float(f"{used / WATCHED_SECONDS / 1000:.4f}")
 
 
-def _own(client):
-    """CPU time of a running process, in milliseconds: fields 14 and 15 of proc_pid_stat(5)."""
+def _cpu_ms(client):
+    """Returns the CPU time of a running process in milliseconds (fields 14 and 15 of proc_pid_stat(5))."""
     if not client:
         return 0
     with open(f"/proc/{client.pid}/stat") as file:
@@ -90,40 +90,40 @@ def _own(client):
 
 
 class Peer(Host):
-    """A host beside an engine's, joined to it by a cable, whose users come through published ports."""
+    """An external host that connects to an engine's published ports."""
 
-    HERE, THERE = "10.99.0.2", "10.99.0.1"
+    ADDRESS, ENGINE_ADDRESS = "10.99.0.2", "10.99.0.1"
 
     def __init__(self, engine):
         super().__init__(engine.sandbox)
-        join((engine.daemon.pid, f"{self.THERE}/24"), (self.pid, f"{self.HERE}/24"), "cable")
+        join((engine.daemon.pid, f"{self.ENGINE_ADDRESS}/24"), (self.pid, f"{self.ADDRESS}/24"), "cable")
 
 
 def serve(engine, program, *arguments):
-    """Publishes a program of this machine from a container. Orca and Docker both bind `/` as it is."""
+    """Runs a host binary in a container, through a bind mount of `/`, and publishes its port."""
     chroot = ["chroot", "/host", program, *arguments]
     # iperf3 writes into /tmp.
     mounts = ["-v", "/:/host:ro", "--tmpfs", "/host/tmp"]
-    engine.ask("run", "-d", "-p", f"{PORT}:{PORT}", *mounts, "busybox", *chroot)
+    engine.run("run", "-d", "-p", f"{PORT}:{PORT}", *mounts, "busybox", *chroot)
     time.sleep(1)
 
 
 def throughput(peer):
-    """Gigabits a second of one connection through the port."""
-    return gigabits(peer.pid, Peer.THERE, PORT)
+    """Returns the throughput of one TCP connection in Gbit/s."""
+    return gigabits(peer.pid, Peer.ENGINE_ADDRESS, PORT)
 
 
-ANSWER = f"""
+SERVER_SCRIPT = f"""
 import socket
 server = socket.create_server(("", {PORT}), backlog=1024)
 while True:
     server.accept()[0].close()
 """
-CONNECT = f"""
+CLIENT_SCRIPT = f"""
 import socket, time
 end, count = time.monotonic() + 4, 0
 while time.monotonic() < end:
-    connection = socket.create_connection(("{Peer.THERE}", {PORT}))
+    connection = socket.create_connection(("{Peer.ENGINE_ADDRESS}", {PORT}))
     connection.recv(1)
     connection.close()
     count += 1
@@ -132,16 +132,16 @@ print(count / 4)
 
 
 def connections(peer):
-    """Connections a second, one after another."""
-    return float(peer.run("python3", "-c", CONNECT))
+    """Returns sequential connections per second."""
+    return float(peer.run("python3", "-c", CLIENT_SCRIPT))
 
 
 def port_rate(engines):
-    """Both figures of each engine, in alternating rounds."""
-    found = {}
-    for name, figure, server in [
+    """Measures the throughput and connection rate of each engine in alternating rounds."""
+    results = {}
+    for name, metric, server in [
         ("gbit_per_s", throughput, ["iperf3", "--server", "--port", str(PORT)]),
-        ("connections_per_s", connections, ["python3", "-c", ANSWER]),
+        ("connections_per_s", connections, ["python3", "-c", SERVER_SCRIPT]),
     ]:
         best = {}
         for engine in engines:
@@ -149,11 +149,11 @@ def port_rate(engines):
         peers = [(engine.name, Peer(engine)) for engine in engines]
         for _ in range(ROUNDS):
             for engine, peer in peers:
-                best[engine] = max(best.get(engine, 0), figure(peer))
+                best[engine] = max(best.get(engine, 0), metric(peer))
         for _, peer in peers:
             peer.close()
         for engine in engines:
             engine.remove_all()
         ours, theirs = best["orca"], best["docker"]
-        found[name] = {"orca": rounded(ours), "docker": rounded(theirs), "ratio": rounded(ours / theirs)}
-    return found
+        results[name] = {"orca": rounded(ours), "docker": rounded(theirs), "ratio": rounded(ours / theirs)}
+    return results

@@ -1,4 +1,4 @@
-"""Hosts beside those of the engines: network namespaces with cables between them, and the programs that run there."""
+"""Simulated hosts: network namespaces connected by veth pairs."""
 
 import json
 import os
@@ -6,29 +6,29 @@ import subprocess
 import threading
 import time
 
-from bench_figures import COMMAND, Failed, within, words
+from .measure import COMMAND_TIMEOUT, Failed, timeout, format_command
 
-# Seconds until a program that was started is ready, or something else works that needs a moment.
-READY = 30
+# Timeout for a server or namespace to become ready, in seconds.
+READY_TIMEOUT = 30
 
 
 def enter(pid, argv):
-    """The command that runs another one in the network namespace of a process."""
+    """Wraps a command so that it runs in the network namespace of `pid`."""
     return ["nsenter", "--net", "--target", str(pid), "--", *map(str, argv)]
 
 
 def run(pid, *argv):
-    """What a program prints there, which must succeed."""
-    with within(COMMAND, f"the end of {words(argv)}"):
-        done = subprocess.run(enter(pid, argv), stdin=subprocess.DEVNULL, capture_output=True, text=True)
-    if done.returncode != 0:
-        raise Failed(f"{words(argv)} ended with {done.returncode}: {done.stderr.strip() or done.stdout[-500:]}")
-    return done.stdout
+    """Runs a command in the network namespace of `pid` and returns its stdout."""
+    with timeout(COMMAND_TIMEOUT, f"{format_command(argv)} to exit"):
+        process = subprocess.run(enter(pid, argv), stdin=subprocess.DEVNULL, capture_output=True, text=True)
+    if process.returncode != 0:
+        raise Failed(f"{format_command(argv)} exited with {process.returncode}: {process.stderr.strip() or process.stdout[-500:]}")
+    return process.stdout
 
 
-def patiently(attempt):
-    """Tries something again until it works."""
-    deadline = time.monotonic() + READY
+def retry(attempt):
+    """Retries `attempt` until it succeeds or the timeout expires."""
+    deadline = time.monotonic() + READY_TIMEOUT
     while True:
         try:
             return attempt()
@@ -39,24 +39,24 @@ def patiently(attempt):
 
 
 def start(sandbox, pid, *argv):
-    """Starts a program there that says when it is ready, and ends with the benchmark."""
+    """Starts a server in the network namespace of `pid` and waits for its first line of output."""
     child = subprocess.Popen(enter(pid, argv), stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True)
     sandbox.at_exit(lambda: (child.kill(), child.wait()))
-    with within(READY, f"{words(argv)}, ready"):
+    with timeout(READY_TIMEOUT, f"{format_command(argv)} to become ready"):
         line = child.stdout.readline()
     if not line:
-        raise Failed(f"{words(argv)} ended before it was ready")
-    # Nobody asks for the rest, which must go somewhere.
+        raise Failed(f"{format_command(argv)} exited before it was ready")
+    # Drain the remaining output so that the server does not block.
     threading.Thread(target=child.stdout.read, daemon=True).start()
 
 
 def serve_iperf(sandbox, pid, port=5201):
-    """Has iperf3 answer there."""
+    """Starts an iperf3 server in the network namespace of `pid`."""
     start(sandbox, pid, "iperf3", "--server", "--forceflush", "--port", port)
 
 
 def iperf(pid, address, *options, port=5201, size=None):
-    """The report of iperf3 about a transfer from there to an address: of so many bytes, or for two seconds."""
+    """Transfers `size` bytes, or for two seconds, and returns iperf3's summary."""
     limit = ["--bytes", size] if size else ["--time", 2]
     argv = ["iperf3", "--json", *limit, "--client", address, "--port", port, *options]
     report = json.loads(run(pid, *argv))
@@ -66,34 +66,34 @@ def iperf(pid, address, *options, port=5201, size=None):
 
 
 def gigabits(pid, address, port=5201, size=None):
-    """Gigabits a second of one connection."""
+    """Returns the throughput of one TCP connection in Gbit/s."""
     return iperf(pid, address, port=port, size=size)["sum_received"]["bits_per_second"] / 1e9
 
 
 class Host:
-    """A machine of its own, as far as the network goes."""
+    """A separate network namespace."""
 
     def __init__(self, sandbox):
         self.holder = subprocess.Popen(["unshare", "--net", "sleep", "infinity"])
         self.pid = self.holder.pid
         sandbox.at_exit(self.close)
-        with within(READY, "a new network namespace"):
+        with timeout(READY_TIMEOUT, "a new network namespace"):
             while os.readlink(f"/proc/{self.pid}/ns/net") == os.readlink("/proc/self/ns/net"):
                 time.sleep(0.01)
         self.run("ip", "link", "set", "lo", "up")
 
     def close(self):
-        """Ends it, and with it its cables."""
+        """Deletes the namespace and its interfaces."""
         self.holder.kill()
         self.holder.wait()
 
     def run(self, *argv):
-        """What a program prints on it."""
+        """Runs a command on this host and returns its stdout."""
         return run(self.pid, *argv)
 
 
 def join(one, other, device):
-    """Lays a cable between the network namespaces of two processes, each of which has an address with a prefix."""
+    """Connects two network namespaces with a veth pair. Each end is a (PID, CIDR address or None) tuple."""
     (one, here), (other, there) = one, other
     run(one, "ip", "link", "add", device, "type", "veth", "peer", "name", device, "netns", other)
     for pid, address in ((one, here), (other, there)):
@@ -103,7 +103,7 @@ def join(one, other, device):
 
 
 class Switch(Host):
-    """A host whose only work is to connect others."""
+    """A host with a bridge that connects other hosts."""
 
     def __init__(self, sandbox):
         super().__init__(sandbox)
@@ -111,7 +111,7 @@ class Switch(Host):
         self.run("ip", "link", "set", "switch", "up")
 
     def plug(self, number, pid):
-        """Gives the network of a process an address on the switch; which."""
+        """Connects the network namespace of `pid` to the bridge and returns its address."""
         port, address = f"port{number}", f"10.98.0.{number}"
         join((pid, f"{address}/24"), (self.pid, None), port)
         self.run("ip", "link", "set", port, "master", "switch")

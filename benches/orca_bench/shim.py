@@ -1,4 +1,4 @@
-"""`shim_cpu`: the shim alone against crun, both given a ready bundle whose root is a mounted overlay."""
+"""Compares Orca's shim with crun. Both run a prepared bundle whose root is an overlay mount."""
 
 import json
 import os
@@ -6,12 +6,12 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from bench_figures import Failed, ratios, spread, timed
-from bench_sandbox import busybox, without_hybrid
+from .measure import Failed, ratios, spread, timed
+from .sandbox import busybox, without_hybrid
 
 PAIRS = 30
 TARGET = 1.5
-PROFILE = Path(__file__).parent.parent / "agent/data/seccomp.json"
+PROFILE = Path(__file__).resolve().parents[2] / "agent/data/seccomp.json"
 
 CAPABILITIES = [
     f"CAP_{name}"
@@ -23,21 +23,21 @@ CAPABILITIES = [
 
 
 def measure(sandbox, orca):
-    """CPU time to create, start, see the end of, and delete a container that runs `true`, in alternating pairs."""
+    """Measures the CPU time to create, start, wait for and delete a container that runs `true`."""
     lower = busybox(sandbox.dir / "shim-lower")
     with without_hybrid():
         plain = compare(sandbox, lower, orca, None)
         filtered = compare(sandbox, lower, orca, seccomp())
-    # Creating a container reads the host's whole mount table, crun more seldom than we do.
+    # Creating a container reads the host's mount table, and Orca reads it more often than crun.
     mounts = len(Path("/proc/self/mountinfo").read_text().splitlines())
     return {"pairs": PAIRS, "host_mounts": mounts, **plain, "target": TARGET, "with_seccomp_profile": filtered}
 
 
 def compare(sandbox, lower, orca, profile):
-    """The figures with one seccomp profile, or none."""
+    """Runs alternating pairs with the given seccomp profile, or without one if `profile` is None."""
     competitors = ((orca, run_shim), ("crun", run_crun))
-    pairs = [[run(sandbox, lower, pair, profile, *way) for way in competitors] for pair in range(PAIRS + 1)]
-    # The first of each warms the page cache.
+    pairs = [[run(sandbox, lower, pair, profile, *runner) for runner in competitors] for pair in range(PAIRS + 1)]
+    # The first pair warms the page cache.
     ours, theirs = zip(*pairs[1:])
     cpu = [[cost.cpu_ms for cost in costs] for costs in (ours, theirs)]
     wall = [[cost.wall_ms for cost in costs] for costs in (ours, theirs)]
@@ -49,8 +49,8 @@ def compare(sandbox, lower, orca, profile):
     }
 
 
-def run(sandbox, lower, number, profile, program, way):
-    """Makes a bundle, has it run to its end, and takes it away again; only the run itself is measured."""
+def run(sandbox, lower, number, profile, program, runner):
+    """Creates, runs and removes a bundle. Only the run is timed."""
     bundle = sandbox.dir / "bundle"
     for name in ("rootfs", "upper", "work"):
         (bundle / name).mkdir(parents=True)
@@ -60,14 +60,14 @@ def run(sandbox, lower, number, profile, program, way):
     try:
         cgroup = f"/{sandbox.prefix}/shim-{number}"
         (bundle / "config.json").write_text(json.dumps(configuration(root, cgroup, profile)))
-        return way(program, bundle, cgroup, sandbox.run_dir / "state")
+        return runner(program, bundle, cgroup, sandbox.run_dir / "state")
     finally:
         subprocess.run(["umount", root], check=True)
         shutil.rmtree(bundle)
 
 
 def run_shim(orca, bundle, cgroup, state):
-    """Has `orca shim` run the bundle; its log is kept, as a daemon would have it."""
+    """Runs the bundle with `orca shim`, with logging enabled as it is under the daemon."""
     spec = {
         "version": 1,
         "container_id": "0" * 64,
@@ -82,20 +82,20 @@ def run_shim(orca, bundle, cgroup, state):
     cost = timed([orca, "shim", "--bundle", bundle])
     record = json.loads((bundle / "exit.json").read_text())
     if record["exit_code"] != 0:
-        raise Failed(f"`true` ended with {record} in a shim")
+        raise Failed(f"`true` failed under the shim: {record}")
     return cost
 
 
 def run_crun(crun, bundle, cgroup, state):
-    """Has `crun run` run the bundle: it creates, starts, waits and deletes."""
+    """Runs the bundle with `crun run`, which creates, starts, waits for and deletes the container."""
     name = f"{Path(cgroup).parent.name}-{Path(cgroup).name}"
     return timed([crun, "--root", state, "run", "--bundle", bundle, name])
 
 
 def configuration(root, cgroup, profile):
-    """An OCI runtime configuration (config.md of the specification) as Docker's defaults make one."""
+    """Returns an OCI runtime configuration that matches Docker's defaults."""
     kinds = ["pid", "ipc", "uts", "mount", "network", "cgroup"]
-    quiet = ["nosuid", "noexec", "nodev"]
+    restricted = ["nosuid", "noexec", "nodev"]
     pts = ["nosuid", "noexec", "newinstance", "ptmxmode=0666", "mode=0620", "gid=5"]
     linux = {
         "cgroupsPath": cgroup,
@@ -117,22 +117,22 @@ def configuration(root, cgroup, profile):
             "capabilities": {name: CAPABILITIES for name in ("bounding", "effective", "permitted")},
         },
         "mounts": [
-            {"destination": "/proc", "type": "proc", "source": "proc", "options": quiet},
+            {"destination": "/proc", "type": "proc", "source": "proc", "options": restricted},
             {"destination": "/dev", "type": "tmpfs", "source": "tmpfs", "options": ["nosuid", "mode=755"]},
             {"destination": "/dev/pts", "type": "devpts", "source": "devpts", "options": pts},
-            {"destination": "/sys", "type": "sysfs", "source": "sysfs", "options": [*quiet, "ro"]},
+            {"destination": "/sys", "type": "sysfs", "source": "sysfs", "options": [*restricted, "ro"]},
         ],
         "linux": linux | ({"seccomp": profile} if profile else {}),
     }
 
 
 def seccomp():
-    """Docker's default system call filter, of its published form, for a container with the default capabilities."""
+    """Converts Docker's default seccomp profile to OCI format for the default capabilities."""
     machine = os.uname().machine
     arch = {"x86_64": "amd64", "aarch64": "arm64"}[machine]
     profile = json.loads(PROFILE.read_text())
 
-    def counts(rule):
+    def applies(rule):
         includes, excludes = rule.get("includes", {}), rule.get("excludes", {})
         return (
             set(includes.get("caps", [])) <= set(CAPABILITIES)
@@ -144,7 +144,7 @@ def seccomp():
     own = f"SCMP_ARCH_{machine.upper()}"
     maps = [entry for entry in profile["archMap"] if entry["architecture"] == own]
     kept = ("names", "action", "errnoRet", "args")
-    rules = [rule for rule in profile["syscalls"] if counts(rule)]
+    rules = [rule for rule in profile["syscalls"] if applies(rule)]
     return {
         "defaultAction": profile["defaultAction"],
         "defaultErrnoRet": profile["defaultErrnoRet"],

@@ -1,4 +1,4 @@
-"""The encrypted network between nodes beside Debian's wireguard-go and plain VXLAN, over one cable."""
+"""Compares the WireGuard mesh with wireguard-go and plain VXLAN over one veth pair."""
 
 import json
 import os
@@ -7,23 +7,23 @@ import statistics
 import struct
 import subprocess
 
-from bench_figures import Failed, rounded
-from bench_hosts import Host, enter, gigabits, iperf, join, patiently, serve_iperf
+from .measure import Failed, rounded
+from .hosts import Host, enter, gigabits, iperf, join, retry, serve_iperf
 
 ROUNDS = 4
 PINGS = 400
-# Seconds between two of them.
-EVERY = 0.002
-SMALL = 200
+# Seconds between pings.
+PING_INTERVAL = 0.002
+DATAGRAM_BYTES = 200
 MTU = 1420
-# What a large cluster has.
+# Size of the simulated large cluster.
 PEERS, ADDRESSES = 64, 5000
-CABLE = ("10.99.0.1", "10.99.0.2")
+UNDERLAY = ("10.99.0.1", "10.99.0.2")
 QUIET = {"stdin": subprocess.DEVNULL, "stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
 
 
 class Netd:
-    """`orca netd` on a host, which carries the mesh; told what the agent would tell it."""
+    """Runs `orca netd` on a host and configures it in place of the agent."""
 
     def __init__(self, orca, sandbox, host, number):
         self.directory = sandbox.run_dir / f"netd{number}"
@@ -33,18 +33,18 @@ class Netd:
         host.run("ip", "link", "set", "orca0", "mtu", MTU, "up")
         self.start()
         self.socket = socket.socket(socket.AF_UNIX)
-        patiently(lambda: self.socket.connect(str(self.directory / "netd.sock")))
-        self.tell({"hello": {"version": 1}})
+        retry(lambda: self.socket.connect(str(self.directory / "netd.sock")))
+        self.send({"hello": {"version": 1}})
         self.key = self.set_peers([])
 
     def start(self, *options):
-        """Starts one, which may take over from the one before."""
+        """Starts a netd process. With `--takeover`, it replaces the running one."""
         command = enter(self.host.pid, [self.program, "netd", "--run-dir", self.directory, *options])
         child = subprocess.Popen(command, stdin=subprocess.DEVNULL)
         self.sandbox.at_exit(lambda: (child.terminate(), child.wait()))
 
-    def tell(self, request):
-        """One message and its answer: a length, and so much JSON."""
+    def send(self, request):
+        """Sends a length-prefixed JSON request and returns the response."""
         text = json.dumps(request).encode()
         self.socket.sendall(struct.pack(">I", len(text)) + text)
         with self.socket.makefile("rb") as answer:
@@ -52,22 +52,22 @@ class Netd:
             return json.loads(answer.read(length))
 
     def set_peers(self, peers):
-        """Has it speak to these; its own key."""
+        """Configures the peers and returns this node's public key."""
         mesh = {"device": "orca0", "port": 2378, "mtu": MTU, "peers": peers}
         tables = {"dns": {"zones": {}, "askers": {}}, "ports": [], "mesh": mesh}
-        report = self.tell({"set_tables": tables})["report"]["mesh"]
+        report = self.send({"set_tables": tables})["report"]["mesh"]
         if "up" not in report:
-            raise Failed(f"the mesh: {report}")
+            raise Failed(f"the mesh is not up: {report}")
         return report["up"]
 
 
 def peer(number, key, endpoint, prefixes):
-    """Another node as netd knows it."""
+    """Returns a peer entry in netd's format."""
     return {"node": f"{number:025}", "key": key, "endpoint": f"{endpoint}:2378", "prefixes": prefixes}
 
 
-def strangers():
-    """The other nodes of a large cluster, none of which answers, each with its share of all addresses."""
+def unreachable_peers():
+    """Yields unreachable peers that simulate a large cluster, each with an equal share of the addresses."""
     share = ADDRESSES // PEERS
     for number in range(2, PEERS + 1):
         prefixes = [f"10.6.{at // 250}.{at % 250 + 1}/32" for at in range(number * share, (number + 1) * share)]
@@ -75,8 +75,8 @@ def strangers():
 
 
 def wireguard_go(sandbox, hosts):
-    """Debian's, configured by wg(8); the devices."""
-    # Their sockets lie in one directory whatever the network namespace.
+    """Sets up a wireguard-go tunnel and returns its interface names."""
+    # The control sockets share one directory across network namespaces, so the names must be unique.
     devices = [f"wg{os.getpid()}{letter}" for letter in "ab"]
     secrets, keys = [], []
     for host, device in zip(hosts, devices):
@@ -86,96 +86,96 @@ def wireguard_go(sandbox, hosts):
         secrets[-1].write_bytes(subprocess.run(["wg", "genkey"], check=True, capture_output=True).stdout)
         with secrets[-1].open() as secret:
             keys.append(subprocess.run(["wg", "pubkey"], stdin=secret, check=True, capture_output=True).stdout.decode())
-        patiently(lambda host=host, device=device: host.run("wg", "show", device))
+        retry(lambda host=host, device=device: host.run("wg", "show", device))
     for number, (host, device) in enumerate(zip(hosts, devices)):
         other = 1 - number
-        far = f"peer {keys[other].strip()} allowed-ips 0.0.0.0/0 endpoint {CABLE[other]}:51820"
-        host.run("wg", "set", device, "listen-port", "51820", "private-key", secrets[number], *far.split())
+        remote = f"peer {keys[other].strip()} allowed-ips 0.0.0.0/0 endpoint {UNDERLAY[other]}:51820"
+        host.run("wg", "set", device, "listen-port", "51820", "private-key", secrets[number], *remote.split())
         host.run("ip", "link", "set", device, "mtu", MTU)
     return devices
 
 
 def vxlan(hosts):
-    """The kernel's, which encrypts nothing; the devices."""
-    for host, other in zip(hosts, reversed(CABLE)):
+    """Sets up an unencrypted kernel VXLAN tunnel and returns its interface names."""
+    for host, other in zip(hosts, reversed(UNDERLAY)):
         kind = f"type vxlan id 7 dstport 4789 dev cable remote {other}"
         host.run("ip", "link", "add", "vxlan0", *kind.split())
     return ["vxlan0"] * 2
 
 
-def number(line, name):
-    """What ping says of something in a line."""
+def ping_field(line, name):
+    """Parses a numeric field from a line of ping output."""
     return float(line.split(f"{name}=")[1].split()[0])
 
 
 class Tunnels:
-    """Two hosts with a cable, and every kind of tunnel over it. Each kind has an address at the far end."""
+    """Two hosts connected by a veth pair and by each kind of tunnel. `remote` maps each kind to its remote address."""
 
     def __init__(self, orca, sandbox):
         self.hosts = [Host(sandbox), Host(sandbox)]
         here, there = self.hosts
-        join((here.pid, f"{CABLE[0]}/16"), (there.pid, f"{CABLE[1]}/16"), "cable")
+        join((here.pid, f"{UNDERLAY[0]}/16"), (there.pid, f"{UNDERLAY[1]}/16"), "cable")
         self.netds = [Netd(orca, sandbox, host, number) for number, host in enumerate(self.hosts)]
-        self.tell_peers([])
+        self.configure_peers([])
         kinds = {"orca": ["orca0"] * 2, "wireguard_go": wireguard_go(sandbox, self.hosts), "vxlan": vxlan(self.hosts)}
-        self.far = {"direct": CABLE[1]}
+        self.remote = {"direct": UNDERLAY[1]}
         for number, (kind, devices) in enumerate(kinds.items(), 5):
             for last, (host, device) in enumerate(zip(self.hosts, devices), 1):
                 host.run("ip", "address", "add", f"10.{number}.0.{last}/24", "dev", device)
                 host.run("ip", "link", "set", device, "up")
-            self.far[kind] = f"10.{number}.0.2"
+            self.remote[kind] = f"10.{number}.0.2"
         serve_iperf(sandbox, there.pid)
-        for address in self.far.values():
-            patiently(lambda address=address: here.run("ping", "-c", "1", "-W", "1", address))
+        for address in self.remote.values():
+            retry(lambda address=address: here.run("ping", "-c", "1", "-W", "1", address))
 
-    def tell_peers(self, others):
-        """Has both ends know each other, and others beside."""
+    def configure_peers(self, others):
+        """Configures both ends as peers of each other and of `others`."""
         for number, netd in enumerate(self.netds):
             other = 1 - number
-            own = peer(other, self.netds[other].key, CABLE[other], [f"10.5.0.{other + 1}/32"])
+            own = peer(other, self.netds[other].key, UNDERLAY[other], [f"10.5.0.{other + 1}/32"])
             netd.set_peers([own, *others])
 
-    def best(self, kinds, figure, choose=max):
-        """The best of some rounds for each kind, which take turns."""
-        rounds = [{kind: figure(self.far[kind]) for kind in kinds} for _ in range(ROUNDS)]
-        return {kind: choose(found[kind] for found in rounds) for kind in kinds}
+    def best(self, kinds, metric, choose=max):
+        """Measures the kinds in alternating rounds and returns the best result for each."""
+        rounds = [{kind: metric(self.remote[kind]) for kind in kinds} for _ in range(ROUNDS)]
+        return {kind: choose(results[kind] for results in rounds) for kind in kinds}
 
-    def of_orca(self):
-        """Throughput and latency of the mesh alone."""
+    def measure_orca(self):
+        """Returns the throughput and latency of Orca's mesh."""
         return self.best(["orca"], self.gigabits)["orca"], self.best(["orca"], self.microseconds, min)["orca"]
 
     def gigabits(self, address):
-        """Of one connection."""
+        """Returns the throughput of one TCP connection in Gbit/s."""
         return gigabits(self.hosts[0].pid, address)
 
     def datagrams(self, address):
-        """Thousands of small datagrams a second that arrive."""
-        end = iperf(self.hosts[0].pid, address, "--udp", "--bitrate", "0", "--length", SMALL)["sum"]
+        """Returns the rate of small datagrams received, in thousands per second."""
+        end = iperf(self.hosts[0].pid, address, "--udp", "--bitrate", "0", "--length", DATAGRAM_BYTES)["sum"]
         return (end["packets"] - end["lost_packets"]) / end["seconds"] / 1000
 
     def microseconds(self, address):
-        """Median time there and back."""
-        lines = self.hosts[0].run("ping", "-c", PINGS, "-i", EVERY, address).splitlines()
+        """Returns the median round-trip time."""
+        lines = self.hosts[0].run("ping", "-c", PINGS, "-i", PING_INTERVAL, address).splitlines()
         return statistics.median(float(line.split("time=")[1].split()[0]) for line in lines if "time=" in line) * 1000
 
-
     def handover(self):
-        """Milliseconds for which nothing is answered while another netd takes over, at the far end."""
-        command = ["ping", "-c", PINGS * 4, "-i", EVERY, self.far["orca"]]
+        """Returns the longest gap between ping replies, in milliseconds, while the remote netd is replaced."""
+        command = ["ping", "-c", PINGS * 4, "-i", PING_INTERVAL, self.remote["orca"]]
         with subprocess.Popen(enter(self.hosts[0].pid, command), stdout=subprocess.PIPE, text=True) as pings:
             pings.stdout.readline()
             self.netds[1].start("--takeover")
             lines = pings.stdout.readlines()
-        came = sorted(number(line, "icmp_seq") * EVERY * 1000 + number(line, "time") for line in lines if "time=" in line)
-        return max(after - before for before, after in zip(came, came[1:]))
+        replies = [line for line in lines if "time=" in line]
+        arrivals = sorted(ping_field(r, "icmp_seq") * PING_INTERVAL * 1000 + ping_field(r, "time") for r in replies)
+        return max(after - before for before, after in zip(arrivals, arrivals[1:]))
 
 
 def measure(orca, sandbox):
-    """Throughput, small datagrams and latency, the first and the last again beside the peers of a large cluster, and an upgrade."""
+    """Yields throughput, datagram rate, latency, the effect of a large peer table, and upgrade downtime."""
     tunnels = Tunnels(orca, sandbox)
-    bulk = tunnels.best(tunnels.far, tunnels.gigabits)
+    bulk = tunnels.best(tunnels.remote, tunnels.gigabits)
     small = tunnels.best(["orca", "wireguard_go", "vxlan"], tunnels.datagrams)
-    latency = tunnels.best(tunnels.far, tunnels.microseconds, min)
+    latency = tunnels.best(tunnels.remote, tunnels.microseconds, min)
     yield "throughput", {
         "gbit_per_s": rounded_all(bulk),
         "to_wireguard_go": rounded(bulk["orca"] / bulk["wireguard_go"]),
@@ -184,7 +184,7 @@ def measure(orca, sandbox):
         "target_to_vxlan": 0.3,
     }
     yield "datagrams", {
-        "bytes": SMALL,
+        "bytes": DATAGRAM_BYTES,
         "thousands_per_s": rounded_all(small),
         "to_wireguard_go": rounded(small["orca"] / small["wireguard_go"]),
         "target": 2.5,
@@ -194,9 +194,9 @@ def measure(orca, sandbox):
         "added": rounded(latency["orca"] - latency["direct"]),
         "target_added": 200,
     }
-    few = tunnels.of_orca()
-    tunnels.tell_peers(list(strangers()))
-    many = tunnels.of_orca()
+    few = tunnels.measure_orca()
+    tunnels.configure_peers(list(unreachable_peers()))
+    many = tunnels.measure_orca()
     yield "large_cluster", {
         "peers": PEERS,
         "addresses": ADDRESSES,
@@ -207,6 +207,5 @@ def measure(orca, sandbox):
     yield "handover", {"milliseconds": rounded(tunnels.handover()), "target": 300}
 
 
-def rounded_all(figures):
-    """Each of them, rounded."""
-    return {name: rounded(value) for name, value in figures.items()}
+def rounded_all(metrics):
+    return {name: rounded(value) for name, value in metrics.items()}

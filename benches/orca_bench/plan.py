@@ -1,17 +1,17 @@
-"""What it costs to be told what a large Compose file would change."""
+"""Measures `orca plan` on a large Compose file."""
 
 import time
 
-from bench_figures import Failed, spread
+from .measure import Failed, spread
 
 SERVICES = 500
 ROUNDS = 10
-# Exit code of a plan that changes something.
+# Exit code of a plan that has changes.
 CHANGES = 2
 
 
 def compose_file(path):
-    """So many services: one in ten publishes a port, and each but the first depends on one before it."""
+    """Writes a Compose file in which every tenth service publishes a port and each depends on an earlier one."""
     lines = ["services:"]
     for number in range(SERVICES):
         lines += [f"  s{number}:", "    image: busybox", f"    command: sleep {number}", "    environment:"]
@@ -25,16 +25,16 @@ def compose_file(path):
 
 
 def measure(engine, directory):
-    """Milliseconds until `orca plan` has told what all of its services would become: as this node's project, and as a stack."""
+    """Times `orca plan` for a local project and for a stack."""
     file = compose_file(directory / "plan.yml")
-    found = {"services": SERVICES}
+    results = {"services": SERVICES}
     for name, more in [("project", []), ("stack", ["--stack", "shop"])]:
         samples = []
         for _ in range(ROUNDS):
             begin = time.perf_counter()
-            done = engine.quietly("plan", "-f", file, *more)
+            process = engine.try_run("plan", "-f", file, *more)
             samples.append((time.perf_counter() - begin) * 1000)
-            if done.returncode != CHANGES or done.stdout.count("Create service") != SERVICES:
-                raise Failed(f"`orca plan` ended with {done.returncode}: {done.stderr.strip()[-500:]}")
-        found[f"{name}_ms"] = spread(samples)
-    return {**found, "target_ms": 500}
+            if process.returncode != CHANGES or process.stdout.count("Create service") != SERVICES:
+                raise Failed(f"`orca plan` exited with {process.returncode}: {process.stderr.strip()[-500:]}")
+        results[f"{name}_ms"] = spread(samples)
+    return {**results, "target_ms": 500}

@@ -1,0 +1,126 @@
+"""Timing, memory usage and summary statistics."""
+
+import contextlib
+import json
+import os
+import signal
+import statistics
+import subprocess
+import tempfile
+import time
+from pathlib import Path
+from typing import NamedTuple
+
+MIB = 1 << 20
+# Timeout for one command, in seconds.
+COMMAND_TIMEOUT = 300
+
+
+class Failed(Exception):
+    """A measurement could not be completed."""
+
+
+class Cost(NamedTuple):
+    """Wall time of a command, and the user and system CPU time of the command and the children it waited for."""
+
+    wall_ms: float
+    cpu_ms: float
+
+
+@contextlib.contextmanager
+def timeout(seconds, what):
+    """Raises Failed if the block runs for more than `seconds`. Works only on the main thread."""
+
+    def on_alarm(*_):
+        raise Failed(f"timed out after {seconds} s waiting for {what}")
+
+    outer, _ = signal.getitimer(signal.ITIMER_REAL)
+    if outer and outer < seconds:
+        # The enclosing timeout expires first.
+        yield
+        return
+    begin, before = time.monotonic(), signal.signal(signal.SIGALRM, on_alarm)
+    signal.setitimer(signal.ITIMER_REAL, seconds)
+    try:
+        yield
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        signal.signal(signal.SIGALRM, before)
+        if outer:
+            signal.setitimer(signal.ITIMER_REAL, max(outer - (time.monotonic() - begin), 0.001))
+
+
+def format_command(argv):
+    """Formats a command for an error message."""
+    return f"`{' '.join(map(str, argv))}`"
+
+
+def timed(argv, env=None):
+    """Runs a command and returns its Cost. Raises Failed if the command fails."""
+    with tempfile.TemporaryFile() as errors:
+        begin = time.perf_counter()
+        child = subprocess.Popen(
+            argv, env=env, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=errors
+        )
+        try:
+            with timeout(COMMAND_TIMEOUT, f"{format_command(argv)} to exit"):
+                # wait4(2) reports this child only, whereas getrusage(RUSAGE_CHILDREN) sums all children.
+                _, status, usage = os.wait4(child.pid, 0)
+        except BaseException:
+            child.kill()
+            child.wait()
+            raise
+        wall = time.perf_counter() - begin
+        child.returncode = os.waitstatus_to_exitcode(status)
+        if child.returncode != 0:
+            errors.seek(0)
+            text = errors.read().decode(errors="replace").strip()
+            raise Failed(f"{format_command(argv)} exited with {child.returncode}: {text}")
+    return Cost(wall * 1000, (usage.ru_utime + usage.ru_stime) * 1000)
+
+
+def bench_binary(orca, name):
+    """Returns the path of an `orca-benches` binary, which Cargo builds next to the `orca` binary."""
+    path = orca.with_name(name)
+    if not path.is_file():
+        raise Failed(f"{path} does not exist; run: cargo build --release -p orca -p orca-benches")
+    return path
+
+
+def run_json(argv):
+    """Runs a command and parses its stdout as JSON. Raises Failed if the command fails."""
+    process = subprocess.run(argv, capture_output=True, text=True)
+    if process.returncode != 0:
+        raise Failed(f"{format_command(argv)} exited with {process.returncode}: {process.stderr.strip()[-500:]}")
+    return json.loads(process.stdout)
+
+
+def spread(samples):
+    """Returns the minimum and the median."""
+    return {"min": rounded(min(samples)), "median": rounded(statistics.median(samples))}
+
+
+def ratios(ours, theirs):
+    """Returns the ratio of the medians and the ratio of the minima, which is less sensitive to background load."""
+    return {
+        "ratio_median": rounded(statistics.median(ours) / statistics.median(theirs)),
+        "ratio_min": rounded(min(ours) / min(theirs)),
+    }
+
+
+def rounded(number):
+    """Rounds to three significant digits."""
+    return float(f"{number:.3g}")
+
+
+def pss_bytes(pid):
+    """Returns the proportional set size of a process (proc_pid_smaps(5))."""
+    for line in Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines():
+        if line.startswith("Pss:"):
+            return int(line.split()[1]) * 1024
+    raise Failed(f"/proc/{pid}/smaps_rollup has no Pss line")
+
+
+def pss_mib(pids):
+    """Returns the total proportional set size of the processes, in MiB."""
+    return rounded(sum(map(pss_bytes, pids)) / MIB)

@@ -1,0 +1,138 @@
+"""Compares a single Orca node with Docker and crun."""
+
+import functools
+import json
+import statistics
+import time
+from pathlib import Path
+
+from .. import engines, plan, scaling, shim, streams
+from ..measure import MIB, bench_binary, pss_bytes, pss_mib, ratios, rounded, run_json, spread
+from .base import SingleHostSuite
+
+PAIRS = 20
+CONTAINERS = 50
+LOG_BYTES = 1 << 30
+# Seconds for a daemon to become idle after starting or importing an image.
+SETTLE_SECONDS = 3
+
+
+class Suite(SingleHostSuite):
+    @functools.cached_property
+    def concurrent_start(self):
+        """Starts 50 containers concurrently on each engine. Maps its name to the elapsed time and each shim's memory.
+        """
+        results = {}
+        for engine in (self.orca, self.docker):
+            wall = engine.run_concurrently(CONTAINERS)
+            results[engine.name] = (wall, [pss_bytes(pid) for pid in engine.shims()])
+            engine.remove_all()
+        return results
+
+    def binary_bytes(self):
+        """Size of the release binary."""
+        return {"bytes": self.orca_binary.stat().st_size, "target": 25_000_000}
+
+    def shim_cpu(self):
+        return shim.measure(self.sandbox, self.orca_binary)
+
+    def run_rm(self):
+        """`run --rm busybox true` on each engine's default network, in alternating pairs."""
+        command = ["run", "--rm", "busybox", "true"]
+        pairs = [(self.orca.timed(*command), self.docker.timed(*command)) for _ in range(PAIRS + 1)]
+        # The first pair warms the caches.
+        ours, theirs = zip(*pairs[1:])
+        wall = [[cost.wall_ms for cost in costs] for costs in (ours, theirs)]
+        cpu = [[cost.cpu_ms for cost in costs] for costs in (ours, theirs)]
+        return {
+            "pairs": PAIRS,
+            "docker": engines.version(),
+            "orca_ms": spread(wall[0]),
+            "docker_ms": spread(wall[1]),
+            **ratios(*wall),
+            "target": 0.2,
+            "orca_cpu_ms": spread(cpu[0]),
+            "docker_cpu_ms": spread(cpu[1]),
+            "cpu_ratio_median": ratios(*cpu)["ratio_median"],
+        }
+
+    def parallel_50(self):
+        """Time until 50 concurrent `run -d` commands have started their containers."""
+        ours, theirs = self.concurrent_start["orca"][0], self.concurrent_start["docker"][0]
+        return {"orca_ms": rounded(ours), "docker_ms": rounded(theirs), "ratio": rounded(ours / theirs)}
+
+    def idle_pss(self):
+        """Memory of the idle daemons, and the median memory of 50 shims."""
+        engines = (self.orca, self.docker)
+        time.sleep(SETTLE_SECONDS)
+        idle = {engine.name: pss_mib(engine.daemons()) for engine in engines}
+        shims = {name: statistics.median(sizes) / MIB for name, (_, sizes) in self.concurrent_start.items()}
+        return {
+            "orca_mib": idle["orca"],
+            "docker_mib": idle["docker"],
+            "ratio": rounded(idle["orca"] / idle["docker"]),
+            "target_mib": 40,
+            "orca_shim_mib": rounded(shims["orca"]),
+            "docker_shim_mib": rounded(shims["docker"]),
+            "shim_ratio": rounded(shims["orca"] / shims["docker"]),
+            "shim_target_mib": 1,
+        }
+
+    def compose_load(self):
+        """Time to load a project of 1,000 services, compared with only parsing its YAML."""
+        return run_json([bench_binary(self.orca_binary, "compose_load")])
+
+    def plan(self):
+        """`orca plan` of a Compose file with 500 services."""
+        return plan.measure(self.orca, self.sandbox.dir)
+
+    def create_cost(self):
+        """`run -d` with 10 and with 500 running containers, with and without published ports."""
+        return {**scaling.measure(self.orca), "published": scaling.measure(self.orca, "-p", "80")}
+
+    def logs_rate(self):
+        """Throughput of `logs` on a 1 GiB json-file log with 100-byte lines."""
+        name = self.orca.run("run", "-d", "busybox", "true").strip()
+        self.orca.run("wait", name)
+        path = Path(json.loads(self.orca.run("inspect", name))[0]["LogPath"])
+        fields = {"log": "x" * 99 + "\n", "stream": "stdout", "time": "2026-01-02T15:04:05.123456789Z"}
+        block = (json.dumps(fields, separators=(",", ":")) + "\n").encode() * 10000
+        with path.open("wb") as file:
+            while file.tell() < LOG_BYTES:
+                file.write(block)
+        costs = [self.orca.timed("logs", name) for _ in range(3)]
+        tail = self.orca.timed("logs", "-n", "10", name)
+        size = path.stat().st_size
+        self.orca.remove_all()
+        rate = size / 1e6 / (min(cost.wall_ms for cost in costs) / 1000)
+        return {"mb_per_s": rounded(rate), "target": 300, "tail_10_ms": rounded(tail.wall_ms)}
+
+    def exec_rate(self):
+        """Throughput of stdin and stdout through `exec`."""
+        ours, theirs = (streams.exec_rate(engine, self.sandbox.run_dir) for engine in (self.orca, self.docker))
+        return {"orca": ours, "docker": theirs, "target": 500}
+
+    def watch_cost(self):
+        """CPU usage of `stats` and `events` with 200 containers, as a fraction of one core."""
+        return {"containers": streams.CONTAINERS, **streams.watch_cost(self.orca), "target": 0.05}
+
+    def port_rate(self):
+        """Throughput and connection rate through a published port, compared with Docker's NAT."""
+        return {**streams.port_rate([self.orca, self.docker]), "target": 0.95}
+
+
+# `idle_pss` must run before any measurement that uses the daemons.
+MEASUREMENTS = [
+    Suite.binary_bytes,
+    Suite.shim_cpu,
+    Suite.idle_pss,
+    Suite.run_rm,
+    Suite.parallel_50,
+    Suite.create_cost,
+    Suite.logs_rate,
+    Suite.compose_load,
+    Suite.plan,
+    Suite.exec_rate,
+    Suite.watch_cost,
+    Suite.port_rate,
+]

@@ -1,0 +1,34 @@
+"""Measures builds, pulls and image distribution between nodes."""
+
+from .. import build, distribution, pull
+from ..measure import Failed
+from .base import SingleHostSuite
+
+
+class Suite(SingleHostSuite):
+    def build_warm(self):
+        """A fully cached build of ten stages and forty steps."""
+        return {**build.warm(self.orca), "target_ms": 150}
+
+    def build_scratch(self):
+        """The same build without a cache, compared with `buildah bud`."""
+        return {**build.scratch(self.orca, self.archive), "target_ratio": 1}
+
+    def pull(self):
+        """Pulling and unpacking 200 MB compared with dockerd, and the peak memory of unpacking."""
+        return {**pull.pull(self.orca, self.docker), "target_ratio": 0.667, "target_unpack_mib": 64}
+
+    def spread(self):
+        """Distributing an image to four nodes, compared with distributing it to one."""
+        harness = self.orca_binary.parent.parent / "debug/cluster"
+        if not harness.is_file():
+            raise Failed(f"{harness} does not exist; run: cargo build -p chaos-tests --bin cluster")
+        return {**distribution.measure(self.sandbox, self.orca_binary, harness), "target_ratio": 2}
+
+
+MEASUREMENTS = [
+    Suite.build_warm,
+    Suite.build_scratch,
+    Suite.pull,
+    Suite.spread,
+]
