@@ -1,4 +1,5 @@
-# What the pipeline beside it deploys: a release that fails goes back by itself, and the number of replicas is theirs who scale it.
+# The stack that ./pipeline deploys. A failed update rolls back automatically, and redeploying keeps the current replica
+# count.
 services:
   check:
     image: app:${VERSION}

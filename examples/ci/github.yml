@@ -1,5 +1,5 @@
-# The pipeline as a workflow of GitHub Actions: copy it to .github/workflows. The secrets hold the certificate of a client
-# (docs/guides/install.md, "Over TLS"); whose name it has is in `orca system audit`.
+# Runs the pipeline on GitHub Actions. Copy this file to .github/workflows. The secrets hold a TLS client certificate
+# (see docs/guides/install.md), whose name appears in `orca system audit`.
 name: deploy
 on:
   push:

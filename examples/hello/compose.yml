@@ -1,5 +1,5 @@
-# A page in two copies behind one published port, and a counter that keeps its number in a volume.
-# The image is one that Orca provides by itself, so this runs without a registry.
+# Two web replicas behind one published port, and a counter that stores its value in a volume. The image is built into
+# Orca, so no registry is needed.
 services:
   web:
     image: orca/demo

@@ -1,5 +1,6 @@
-# nginx before two databases: health checks, an order of start, volumes, a secret, a config, two networks, published ports.
-# The images come from Debian packages: scripts/rootfs DIR nginx postgres redis, then `orca import DIR/NAME.tar NAME`.
+# nginx in front of two databases. Shows health checks, startup order, volumes, a secret, a config, two networks and
+# published ports. To create the images from Debian packages, run `scripts/rootfs DIR nginx postgres redis`, then
+# `orca import DIR/NAME.tar NAME` for each.
 name: shop
 
 x-check: &check

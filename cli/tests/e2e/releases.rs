@@ -174,6 +174,6 @@ fn example_pipeline_deploys_and_rolls_back() {
     );
     assert!(combined_output(&run("1", &[])).contains("nothing to deploy"));
     let bad = run("2", &[("URL", "http://127.0.0.1:8080/nothing")]);
-    assert!(exit_code(&bad) == Some(1) && combined_output(&bad).contains("== go back"), "{}", combined_output(&bad));
+    assert!(exit_code(&bad) == Some(1) && combined_output(&bad).contains("== rollback"), "{}", combined_output(&bad));
     assert_eq!(page().as_deref(), Some("version 1\n"));
 }

@@ -1,5 +1,5 @@
-# Somebody sets the clock a day ahead, and back: while what must not run twice runs, restarts are counted, and a release is watched.
-# Containers tell what they do, and are told what to do, by files: a command takes its time here.
+# Steps the clock a day forward and back while a singleton runs, restarts are counted and an update is monitored. The
+# script and the containers communicate through files, because commands are slow in this VM.
 ip addr add 10.9.0.1/24 dev lo
 s=$vm/shared; mkdir "$s"; echo planted >"$vm/key"
 lines() { until [ "$(cat "$s/$1" 2>/dev/null | wc -l)" = "$2" ]; do sleep 0.1; done; }
@@ -45,12 +45,12 @@ cat "$s/only" "$s/crashes"
 orca ps --filter name=s_only --format '{{.Status}}'
 orca logs --since 2s "$(orca ps -q --filter name=s_only)" | sort -u
 section clock-apart
-# A manager whose clock is a day ahead of the other's; then the only one, by whom both nodes are certified.
+# Joins as a manager whose clock is a day ahead, then becomes the only manager and issues both nodes' certificates.
 orca swarm leave --force >/dev/null
 ip addr add 10.77.0.9/24 dev vec0; ip link set vec0 up
 day 1
 orca swarm join --advertise-addr 10.77.0.9 --token "$(cat "$own/token")" 10.77.0.1
-# Each runs a task of `steady`, and something is written under each leader.
+# Each node runs one task of `steady`. The script makes one write under each leader.
 write() { orca node update --label-add "$1=yes" host1 >"$vm/written" || cat "$vm/written"; }
 tasks() { orca service ps --format '{{.CurrentState}}' steady | cut -d ' ' -f 1; }
 tries=0

@@ -1,6 +1,6 @@
 #!/bin/sh
-# Process 1 of a User-Mode Linux with cgroup v2: runs the daemon and containers, and says what it sees in sections that
-# the test reads. Only file systems in memory are written to; the host's is mounted read-only.
+# PID 1 of a User-Mode Linux guest with cgroup v2. Runs the daemon and containers, and prints the results in sections
+# that the test parses. Writes only to tmpfs; the host's file system is mounted read-only.
 section() { echo "== $1"; }
 own=$(dirname "$0") vm=$(dirname "$0")/vm
 mount -t proc proc /proc && mount -t sysfs sysfs /sys && mount -t tmpfs tmpfs /run && mount -t tmpfs tmpfs "$vm"

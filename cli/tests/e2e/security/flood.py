@@ -5,7 +5,7 @@ Usage: flood.py HOST KIND:PORT...   Prints one line per flood, then holds the co
 import base64, resource, select, socket, ssl, sys
 
 HOST = sys.argv[1]
-# More than one source may have in any stage.
+# Exceeds the per-source connection limit of every stage.
 COUNT = 700
 PREFACE = b'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n' + bytes([0, 0, 0, 4, 0, 0, 0, 0, 0])
 resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
@@ -72,6 +72,6 @@ for flood in sys.argv[2:]:
         continue
     streams = [KINDS[kind](int(port), number) for number in range(COUNT)]
     held += streams
-    # The first guesses are answered, and the rest wait for bcrypt.
+    # The server responds to the first password guesses, and the rest queue for bcrypt.
     print(flood, 'sent' if kind == 'guess' else 'oldest closed' if is_closed(streams[0]) else 'all open', flush=True)
 sys.stdin.read()

@@ -1,5 +1,5 @@
 #!/bin/sh
-# A node as most are: cgroup v2, AppArmor; devices of every kind, a file server.
+# Tests a typical node with cgroup v2 and AppArmor, including network drivers and NFS volumes.
 . "$(dirname "$0")/start.sh"
 mount -t cgroup2 cgroup2 /sys/fs/cgroup
 mount -t nfsd nfsd /proc/fs/nfsd && mount -t tmpfs tmpfs /var/lib/nfs && mkdir -p /var/lib/nfs/sm /run/rpcbind "$vm/export"

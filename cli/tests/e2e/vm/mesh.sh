@@ -1,8 +1,8 @@
 #!/bin/sh
-# Two nodes, one of which has the kernel's WireGuard: the other has IPv6 off, and carries the mesh itself.
+# Tests two nodes: one uses kernel WireGuard, and the other has IPv6 disabled and uses userspace WireGuard.
 . "$(dirname "$0")/start.sh"
 mount -t cgroup2 cgroup2 /sys/fs/cgroup
-# As udev does it.
+# Normally udev does this.
 modprobe tun; mkdir -p /dev/net; [ -c /dev/net/tun ] || mknod /dev/net/tun c 10 200
 mkdir -p /run/netns && touch /run/netns/two
 unshare --net="/run/netns/two" true
@@ -30,7 +30,7 @@ services:
 S
 section deployed
 orca stack deploy -c "$vm/stack.yml" shop
-# Each node asks the container of the other, and each of the two at both published ports: half of the answers cross.
+# Requests go to both containers and to both nodes' published ports, so half of them cross the mesh.
 ask() { curl -sm 5 "http://$1/passwd" | head -n 1; }
 until_heard() { tries=0; until [ -n "$("$@")" ] || [ $tries = 20 ]; do tries=$((tries + 1)); sleep 0.2; done; }
 there() { orca exec "$(orca ps -q | head -n 1)" sh -c "nslookup -type=a tasks.web | sed -n 's/^Address: //p' | grep -v 127.0.0.11"; }
@@ -43,11 +43,11 @@ for address in $(there); do
   until_heard from_within "$address"
   from_within "$address"
 done
-# By what those have crossed.
+# Check which type of interface each node uses for the mesh.
 section devices
 ip -o -d link show type wireguard | grep -c mesh
 two ip -o -d link show type tun | grep -c mesh
-# Whatever somebody does to the kernel's peer or device is undone with the next change of anything, or soon.
+# External changes to the WireGuard peer or interface are repaired on the next network update, or periodically.
 section mended
 device() { ip -o link show type wireguard | sed 's/^[0-9]*: \([^:]*\):.*/\1/'; }
 allowed() { wg show "$(device)" allowed-ips | tr ' \t' '\n\n' | sort; }
@@ -68,7 +68,7 @@ section published
 for address in 10.9.0.1 10.9.0.2; do
   for n in 1 2 3 4 5 6 7 8; do ask $address:8080; two curl -sm 5 "http://$address:8080/passwd" | head -n 1; done
 done
-# Beside the servers of both containers one that speaks SCTP; asked by one of them at the nodes' ports and at the virtual address.
+# Runs an SCTP server in both containers, and connects from one of them to each node's published port and to the VIP.
 cat >"$vm/sctp.py" <<'P'
 import socket, sys
 s = socket.socket(socket.AF_INET, socket.SOCK_STREAM, 132)
@@ -86,7 +86,8 @@ sctp "$here" & sctp "$(pid on_two)" &
 vip=$(orca exec "$id" sh -c "nslookup -type=a web | sed -n 's/^Address: //p' | grep -v 127.0.0.11")
 for address in $(there); do until_heard sctp "$here" "$address" >/dev/null; done
 for address in 10.9.0.1 10.9.0.2 "$vip"; do sctp "$here" "$address"; done
-# The kernel has no room for another connection: what stands goes on, it is told by who is asked and unasked, and with room all is well.
+# Fills the conntrack table. Established connections must survive, `net doctor` and an event must report the problem,
+# and new connections must work once the limit is restored.
 section full
 export own
 python3 <<'P'

@@ -1,5 +1,5 @@
 #!/bin/sh
-# A node with SELinux, which enforces the little policy beside, and with cgroups of both versions (hybrid).
+# Tests a node with hybrid cgroups and with SELinux enforcing policy.cil.
 . "$(dirname "$0")/start.sh"
 mount -t tmpfs tmpfs /sys/fs/cgroup
 for controllers in cpu,cpuacct cpuset memory devices freezer blkio pids; do
@@ -16,7 +16,7 @@ mkdir /sys/fs/cgroup/unified && mount -t cgroup2 cgroup2 /sys/fs/cgroup/unified
 } >"$vm/policy.cil"
 secilc -M true -o "$vm/policy" -f /dev/null "$vm/policy.cil"
 mount -t selinuxfs selinuxfs /sys/fs/selinux
-# A policy is one write.
+# The kernel requires the policy in a single write.
 busybox dd if="$vm/policy" of=/sys/fs/selinux/load bs=4M 2>/dev/null && echo 1 >/sys/fs/selinux/enforce
 mkdir "$vm/shared" "$vm/private" "$vm/closed"
 for place in shared private closed; do echo "$place" >"$vm/$place/file"; done

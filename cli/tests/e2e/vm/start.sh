@@ -1,4 +1,4 @@
-# Read first by the first process of a virtual machine. Only file systems in memory are written to.
+# Setup that PID 1 of each test VM sources first. Writes only to in-memory file systems.
 section() { echo "== $1"; }
 own=$(dirname "$0") vm=$(dirname "$0")/vm
 mount -t proc proc /proc && mount -t sysfs sysfs /sys && mount -t tmpfs tmpfs /run && mount -t tmpfs tmpfs "$vm"
@@ -8,7 +8,7 @@ ip link set lo up
 export ORCA_HOST=unix:///run/orca/orca.sock NO_COLOR=1 ORCA_NO_DEMO_IMAGE=true
 orca() { "$own/orca" "$@" 2>&1; }
 run() { orca run --rm --network host "$@"; }
-# Its output is in lines of its own.
+# Prints the exit code of the previous command on a separate line.
 code() { echo "code $?"; }
 daemon() {
   "$own/orca" daemon --log debug "$@" --data-dir "$vm/data" --run-dir /run/orca >>"$vm/log" 2>&1 &
