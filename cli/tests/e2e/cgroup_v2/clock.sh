@@ -61,7 +61,7 @@ until orca node demote host1 >"$vm/demoted"; do sleep 0.5; done
 orca swarm ca --rotate -q >/dev/null; echo "code $?"
 write leads
 orca node ls --format '{{.Status}}/{{.ManagerStatus}}' | sort
-grep -c 'next certificate' "$vm/log"
+grep -c 'renewing the node certificate' "$vm/log"
 section clock-kept
 orca node inspect -f '{{json .Spec.Labels}}' host1
 tasks
