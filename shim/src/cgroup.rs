@@ -143,8 +143,8 @@ impl Cgroup {
         Ok(Self { mode, dirs })
     }
 
-    /// Applies the settings in `config` that libcontainer skips: the device filter on cgroup v2, and disabling the OOM
-    /// killer on v1.
+    /// Applies the settings in `config` that libcontainer skips: the device filter on cgroup v2, and denying the host's
+    /// console and disabling the OOM killer on v1.
     ///
     /// # Errors
     /// Fails if a device rule is invalid or the kernel rejects a setting.
@@ -152,6 +152,9 @@ impl Cgroup {
         let config: Config = serde_json::from_slice(config)
             .map_err(|source| ShimError::Json { path: "linux.resources of config.json".into(), source })?;
         let resources = config.linux.resources.unwrap_or_default();
+        if let (CgroupMode::Hybrid, Some(dir)) = (self.mode, self.directory("devices")) {
+            devices::deny_console(dir, &resources.devices)?;
+        }
         match (self.mode, self.directory("memory")) {
             (CgroupMode::Unified, Some(dir)) => devices::apply_filter(dir, &resources.devices),
             (CgroupMode::Hybrid, Some(dir)) if resources.memory.disable_oom_killer == Some(true) => {

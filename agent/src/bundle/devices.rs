@@ -28,19 +28,11 @@ pub struct HostDevice {
     pub access: String,
 }
 
-/// The character devices that every container may use: null, zero, full, random, urandom, tty, console, ptmx and all
-/// pseudo-terminals.
-const CHARACTER_DEVICES: [(i64, Option<i64>); 9] = [
-    (1, Some(3)),
-    (1, Some(5)),
-    (1, Some(7)),
-    (1, Some(8)),
-    (1, Some(9)),
-    (5, Some(0)),
-    (5, Some(1)),
-    (5, Some(2)),
-    (136, None),
-];
+/// The character devices that every container may use: null, zero, full, random, urandom, tty, ptmx and all
+/// pseudo-terminals. The console (5:1) is excluded because it is the host's. With a terminal, a container's
+/// `/dev/console` is a pseudo-terminal.
+const CHARACTER_DEVICES: [(i64, Option<i64>); 8] =
+    [(1, Some(3)), (1, Some(5)), (1, Some(7)), (1, Some(8)), (1, Some(9)), (5, Some(0)), (5, Some(2)), (136, None)];
 
 fn kind(device: &HostDevice) -> LinuxDeviceType {
     if device.block { LinuxDeviceType::B } else { LinuxDeviceType::C }

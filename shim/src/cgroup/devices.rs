@@ -61,6 +61,34 @@ fn instruction(code: u8, destination: u8, source: u8, offset: i16, immediate: i3
     Instruction { code, registers: source << 4 | destination, offset, immediate }
 }
 
+/// Revokes the access to the host's console that `rules` do not grant, in the cgroup v1 directory `dir`. libcontainer
+/// allows the console in addition to the configured rules.
+///
+/// # Errors
+/// Fails if `devices.deny` cannot be written.
+pub fn deny_console(dir: &Path, rules: &[Rule]) -> Result<()> {
+    let access = denied_console_access(rules);
+    if access.is_empty() {
+        return Ok(());
+    }
+    let path = dir.join("devices.deny");
+    std::fs::write(&path, format!("c 5:1 {access}")).map_err(ShimError::io("write", &path))
+}
+
+/// Returns which of `r` and `w` the rules deny for the console, character device 5:1.
+fn denied_console_access(rules: &[Rule]) -> String {
+    let is_denied = |access: &char| {
+        let applies = |rule: &&Rule| {
+            rule.kind != Some('b')
+                && matches!(rule.major, None | Some(-1 | 5))
+                && matches!(rule.minor, None | Some(-1 | 1))
+                && rule.access.as_ref().is_none_or(|listed| listed.contains(*access))
+        };
+        rules.iter().rfind(applies).is_some_and(|rule| !rule.allow)
+    };
+    ['r', 'w'].into_iter().filter(is_denied).collect()
+}
+
 impl Rule {
     /// Returns `BPF_DEVCG_DEV_BLOCK` or `BPF_DEVCG_DEV_CHAR`, or `None` if the rule matches both.
     fn kind(&self) -> Result<Option<i32>> {
@@ -334,5 +362,17 @@ mod tests {
                 prop_assert!(code[at - 1].code != RETURN || targets.contains(&at), "unreachable {at}");
             }
         }
+    }
+
+    #[test]
+    fn console_is_denied_unless_a_rule_allows_it() {
+        let denied = |rule: &str| {
+            let rules = format!(r#"[{{"allow": false, "access": "rwm"}}, {{"allow": true, {rule}}}]"#);
+            denied_console_access(&serde_json::from_str::<Vec<Rule>>(&rules).unwrap())
+        };
+        assert_eq!(denied(r#""type": "c", "access": "m""#), "rw");
+        assert_eq!(denied(r#""type": "c", "major": 5, "minor": 2, "access": "rwm""#), "rw");
+        assert_eq!(denied(r#""type": "c", "major": 5, "minor": 1, "access": "r""#), "w");
+        assert_eq!(denied(r#""type": "a", "access": "rwm""#), "");
     }
 }

@@ -121,3 +121,15 @@ fn daemon_does_not_read_an_unbounded_hosts_file() {
     node.ok(&["exec", "box", "truncate", "-s", "20000000", "/etc/hostname"]);
     assert_rejected(&node, 125, &join, "the container has made it larger than");
 }
+
+#[test]
+fn host_console_cannot_be_opened() {
+    let node = Node::start_with(&["--add-runtime", "runc=/usr/sbin/runc"]).with_busybox();
+    let script = "mknod /dev/host c 5 1 || exit; (exec 3>/dev/host) 2>&1; (exec 3</dev/host) 2>&1; true";
+    for runtime in RUNTIMES {
+        let output = node.ok(&["run", "--rm", runtime, "busybox", "sh", "-c", script]);
+        assert_eq!(output.matches("Operation not permitted").count(), 2, "{runtime}: {output}");
+    }
+    let output = node.ok(&["run", "--rm", "-t", "busybox", "sh", "-c", "test -t 1 && echo terminal"]);
+    assert_eq!(output.trim(), "terminal");
+}
