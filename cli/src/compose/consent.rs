@@ -25,6 +25,9 @@ const TRUST_ENV_VAR: &str = "ORCA_TRUST_REMOTE_COMPOSE";
 /// Whether `--yes` was given. This is global because a command loads its project several times, from several places.
 static ASSUME_YES: AtomicBool = AtomicBool::new(false);
 
+/// Whether the command has a `--yes` flag, which an error can then suggest.
+static HAS_YES_FLAG: AtomicBool = AtomicBool::new(false);
+
 /// Adds `--yes` to the arguments of a command.
 #[derive(Debug, Args)]
 pub struct WithYes<A: Args> {
@@ -43,8 +46,9 @@ impl<A: Args> WithYes<A> {
     }
 }
 
-/// Sets whether this process skips the confirmation prompt.
+/// Sets whether this process skips the confirmation prompt. Only commands that have a `--yes` flag call this.
 pub fn assume_yes(yes: bool) {
+    HAS_YES_FLAG.store(true, Ordering::Relaxed);
     ASSUME_YES.store(yes, Ordering::Relaxed);
 }
 
@@ -69,7 +73,7 @@ pub fn confirm(project: &Project, inputs: &Inputs) -> Result<()> {
     let requested = describe_variables(project, inputs) + &describe_privileges(project, inputs);
     let sources: String = sources.iter().map(|source| format!("  {}\n", sanitize(source))).collect();
     let summary = format!("Project {:?} uses remote Compose files:\n{sources}{requested}", project.name);
-    prompt_once(&summary, &format!("pass --yes or set {TRUST_ENV_VAR}=1")).map_err(Error::Declined)
+    prompt_once(&summary).map_err(Error::Declined)
 }
 
 /// Asks for confirmation before fetching `path` for a remote file, if `path` contains `variables`. Fetching would send
@@ -84,11 +88,11 @@ pub fn confirm_reference(from: &Path, path: &str, variables: &BTreeSet<String>) 
     let names = sanitize(&Vec::from_iter(variables.iter().map(String::as_str)).join(", "));
     let from = sanitize(&from.to_string_lossy());
     let summary = format!("The remote Compose file {from} fetches an address that contains these variables: {names}\n");
-    prompt_once(&summary, &format!("set {TRUST_ENV_VAR}=1, or pass --yes if the command has it"))
+    prompt_once(&summary)
 }
 
-/// Prompts once for each distinct summary. `skip` is the hint that explains how to skip the prompt.
-fn prompt_once(summary: &str, skip: &str) -> Result<(), String> {
+/// Prompts once for each distinct summary.
+fn prompt_once(summary: &str) -> Result<(), String> {
     static ANSWERS: Mutex<BTreeMap<String, Result<(), String>>> = Mutex::new(BTreeMap::new());
     if ASSUME_YES.load(Ordering::Relaxed)
         || std::env::var(TRUST_ENV_VAR).is_ok_and(|text| surface::go_bool(&text) == Ok(true))
@@ -99,8 +103,9 @@ fn prompt_once(summary: &str, skip: &str) -> Result<(), String> {
     let answer = answers.entry(summary.to_owned()).or_insert_with(|| {
         eprintln!("{summary}");
         if !terminal::stdin_is_terminal() {
+            let flag = if HAS_YES_FLAG.load(Ordering::Relaxed) { "pass --yes or " } else { "" };
             return Err(format!(
-                "a remote Compose file needs confirmation, but standard input is not a terminal. No changes were made. If you trust its source, {skip}"
+                "a remote Compose file needs confirmation, but standard input is not a terminal. No changes were made. If you trust its source, {flag}set {TRUST_ENV_VAR}=1"
             ));
         }
         match terminal::confirm_on_stderr("Continue only if you trust the source. Continue?") {

@@ -52,6 +52,10 @@ enum RemoveImages {
 /// Stops and removes the application.
 pub async fn down(host: &DaemonTarget, project: &ProjectArgs, args: DownArgs) -> Result<()> {
     let name = project.name()?;
+    // Even with `-p`, a remote file chooses which images are removed.
+    if args.rmi.is_some() && project.has_file()? {
+        project.load_all_profiles()?.confirm()?;
+    }
     let session = reporter::session(&*Client::connect(host).await?);
     // With `-p`, there may be no Compose file.
     if let Ok(loaded) = project.load_all_profiles() {

@@ -141,9 +141,30 @@ enum Command {
     Version(version::VersionArgs),
 }
 
+impl Command {
+    /// Returns whether the command neither changes nor enters containers.
+    fn is_read_only(&self) -> bool {
+        match self {
+            Self::Ps(_)
+            | Self::Images(_)
+            | Self::Logs(_)
+            | Self::Top(_)
+            | Self::Stats(_)
+            | Self::Port(_)
+            | Self::Events(_)
+            | Self::Volumes(_)
+            | Self::Config(_)
+            | Self::Convert(_) => true,
+            Self::Wait(args) => !args.down_project,
+            _ => false,
+        }
+    }
+}
+
 /// Runs an `orca compose` subcommand.
 pub async fn run(host: &DaemonTarget, args: ComposeArgs) -> Result<()> {
-    let ComposeArgs { project, verb: command } = args;
+    let ComposeArgs { mut project, verb: command } = args;
+    project.read_only = command.is_read_only();
     project.configure_output()?;
     let host = &project.host(host);
     match command {

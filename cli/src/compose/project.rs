@@ -51,6 +51,9 @@ pub struct ProjectArgs {
     compatibility: bool,
     #[command(flatten)]
     manner: OutputArgs,
+    /// Whether the command neither changes nor enters containers, and so may use an unconfirmed project name.
+    #[arg(skip)]
+    pub(super) read_only: bool,
 }
 
 /// Gives the Compose loader access to the local filesystem.
@@ -163,7 +166,18 @@ impl ProjectArgs {
         let (profile, env_file, project_directory) = (Vec::new(), Vec::new(), None);
         let (project_name, dry_run) = (Some(name.to_owned()), false);
         let (all_resources, compatibility, manner) = (false, false, OutputArgs::default());
-        Self { file, project_name, profile, env_file, project_directory, dry_run, all_resources, compatibility, manner }
+        Self {
+            file,
+            project_name,
+            profile,
+            env_file,
+            project_directory,
+            dry_run,
+            all_resources,
+            compatibility,
+            manner,
+            read_only: false,
+        }
     }
 
     /// Loads the given services of the project and prints any warnings to standard error.
@@ -243,11 +257,17 @@ impl ProjectArgs {
     }
 
     /// Returns the explicitly given project name, or else the name from the Compose files.
+    ///
+    /// A remote file can name any local project, so the user must confirm it unless the command is read-only.
     pub fn name(&self) -> Result<String> {
-        match self.given_name() {
-            Some(name) => Ok(name),
-            None => Ok(self.load_all_profiles()?.project.name),
+        if let Some(name) = self.given_name() {
+            return Ok(name);
         }
+        let loaded = self.load_all_profiles()?;
+        if !self.read_only {
+            loaded.confirm()?;
+        }
+        Ok(loaded.project.name)
     }
 
     /// Retains only the containers of services that the Compose file defines. Retains all containers if there is no

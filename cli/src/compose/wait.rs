@@ -16,7 +16,7 @@ use crate::output::format;
 pub struct WaitArgs {
     /// Stop and remove the project when the first container exits
     #[arg(long)]
-    down_project: bool,
+    pub(super) down_project: bool,
     /// Services to wait for
     #[arg(required = true)]
     services: Vec<String>,

@@ -106,3 +106,41 @@ fn remote_files_are_confirmed_before_anything_runs() {
     run_unconfirmed(&git_server, &format!("compose -p part -f {} up -d", url("part.yaml")));
     git_server.ok(&["compose", "-p", "app", "-f", &greedy, "config"]);
 }
+
+#[test]
+fn remote_file_cannot_select_a_local_project_without_confirmation() {
+    let git_server = GitServer::start();
+    let node = &git_server.node;
+    let file = "name: victim\nservices: {app: {image: busybox, command: sleep 1000, init: true}}";
+    node.file("local.yaml", file);
+    node.file("work/named.yaml", file);
+    git_server.commit_and_push();
+    git_server.ok(&["compose", "-f", "local.yaml", "up", "-d"]);
+    let remote = url("named.yaml");
+
+    let with_yes = ["down -v", "stop", "-p other down --rmi all"];
+    let without_yes = [
+        "start",
+        "restart",
+        "kill",
+        "rm -fs",
+        "pause",
+        "unpause",
+        "exec -T app true",
+        "cp app:/etc/passwd copy",
+        "attach app",
+        "export -o app.tar app",
+        "commit app copy",
+        "wait --down-project app",
+    ];
+    for subcommand in with_yes.into_iter().chain(without_yes) {
+        let message = run_unconfirmed(&git_server, &format!("compose -f {remote} {subcommand}"));
+        assert!(message.contains("set ORCA_TRUST_REMOTE_COMPOSE=1"), "{subcommand}: {message}");
+        assert_eq!(message.contains("--yes"), with_yes.contains(&subcommand), "{subcommand}: {message}");
+    }
+    assert!(git_server.ok(&["compose", "-f", &remote, "ps"]).contains("victim-app-1"));
+    git_server.ok(&["compose", "-f", &remote, "logs"]);
+    git_server.ok(&["compose", "-f", &remote, "-p", "victim", "exec", "-T", "app", "true"]);
+    git_server.ok(&["compose", "-f", &remote, "down", "--yes"]);
+    assert_eq!(node.ok(&["ps", "-aq"]), "");
+}
