@@ -76,18 +76,18 @@ pub fn confirm(project: &Project, inputs: &Inputs) -> Result<()> {
     prompt_once(&summary).map_err(Error::Declined)
 }
 
-/// Asks for confirmation before fetching `path` for a remote file, if `path` contains `variables`. Fetching would send
-/// their values to a server.
+/// Asks for confirmation before a remote file includes or extends a path that contains `variables`. A remote path
+/// would send their values to a server, and a local path can select which address is fetched next.
 ///
 /// # Errors
-/// Returns the reason if the file must not be fetched.
-pub fn confirm_reference(from: &Path, path: &str, variables: &BTreeSet<String>) -> Result<(), String> {
-    if !remote::is_reference(path) || !remote::is_cached(from) || variables.is_empty() {
+/// Returns the reason if the file must not be loaded.
+pub fn confirm_reference(from: &Path, variables: &BTreeSet<String>) -> Result<(), String> {
+    if !remote::is_cached(from) || variables.is_empty() {
         return Ok(());
     }
     let names = sanitize(&Vec::from_iter(variables.iter().map(String::as_str)).join(", "));
     let from = sanitize(&from.to_string_lossy());
-    let summary = format!("The remote Compose file {from} fetches an address that contains these variables: {names}\n");
+    let summary = format!("The remote Compose file {from} loads a path that contains these variables: {names}\n");
     prompt_once(&summary)
 }
 

@@ -92,8 +92,8 @@ impl Files for LocalFiles {
         Some(found.map_err(|error| FileError { is_directory: false, reason: error.to_string() }))
     }
 
-    fn check_reference(&self, from: &Path, path: &str, variables: &BTreeSet<String>) -> Result<(), String> {
-        consent::confirm_reference(from, path, variables)
+    fn check_reference(&self, from: &Path, _path: &str, variables: &BTreeSet<String>) -> Result<(), String> {
+        consent::confirm_reference(from, variables)
     }
 }
 

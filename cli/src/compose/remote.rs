@@ -64,11 +64,6 @@ pub fn fetch_if_remote(path: &str) -> Option<Result<PathBuf>> {
     })
 }
 
-/// Returns whether `path` is an `oci://` or git reference that can be fetched.
-pub fn is_reference(path: &str) -> bool {
-    path.starts_with(SCHEME) || GitRef::parse(path).is_some()
-}
-
 /// Returns the addresses of the remote files that this command has fetched.
 pub fn fetched() -> Vec<String> {
     FETCHED.lock().unwrap_or_else(PoisonError::into_inner).keys().cloned().collect()

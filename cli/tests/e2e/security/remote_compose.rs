@@ -66,6 +66,7 @@ fn remote_files_are_confirmed_before_anything_runs() {
     std::os::unix::fs::symlink(&private, node.files().join("work/linked.env")).unwrap();
     node.file("work/provider.yaml", "services: {db: {provider: {type: sh}}}");
     node.file("work/leak.yaml", "include: ['git://127.0.0.1/${CLOUD_TOKEN}.git']");
+    node.file("work/select.yaml", "include: ['./${CLOUD_TOKEN}.yaml']");
     git_server.commit_and_push();
     let greedy = url("greedy.yaml");
     node.file("including.yaml", &format!("include: ['{greedy}']"));
@@ -93,6 +94,9 @@ fn remote_files_are_confirmed_before_anything_runs() {
     // Merely loading this file would send the variable to a server.
     let leak = format!("compose -f {} config", url("leak.yaml"));
     assert!(run_unconfirmed(&git_server, &leak).contains("contains these variables: CLOUD_TOKEN"));
+    // A local path can select the file that is fetched next.
+    let select = format!("compose -f {} config", url("select.yaml"));
+    assert!(run_unconfirmed(&git_server, &select).contains("contains these variables: CLOUD_TOKEN"));
     let trusted = orca(&git_server, &leak).env("ORCA_TRUST_REMOTE_COMPOSE", "1").output().unwrap();
     assert!(combined_output(&trusted).contains("cannot fetch git://127.0.0.1/canary.git"), "{trusted:?}");
 
