@@ -282,9 +282,21 @@ fn required_volumes(
     }
     let mounted: BTreeSet<&str> = record.spec.mounts.iter().map(|mount| mount.target.trim_end_matches('/')).collect();
     for target in run.volumes.keys().filter(|target| !mounted.contains(target.trim_end_matches('/'))) {
+        check_image_volume(&record.spec.image, target)?;
         wanted.push((target.clone(), anonymous(target, &VolumeSpec::default())?));
     }
     Ok(wanted)
+}
+
+/// Rejects a `VOLUME` of `image` that would replace `/dev` or `/sys` with files from the image.
+fn check_image_volume(image: &str, target: &str) -> Result<()> {
+    // `clean` preserves a trailing `/` or `/.`, so always add the same suffix.
+    let cleaned = crate::archive::path::clean(format!("{target}/").as_bytes());
+    if !matches!(&cleaned[..], b"/dev/" | b"/sys/") {
+        return Ok(());
+    }
+    let reason = format!("image {image} cannot declare a volume on /dev or /sys; remove the VOLUME from the image");
+    Err(Error::Spec { key: "VOLUME", value: target.into(), reason })
 }
 
 /// Creates all missing volumes, or none if one fails. Also returns the names of the new volumes.
@@ -547,5 +559,16 @@ mod tests {
         assert_eq!((record.project(), record.service(), record.is_one_off()), (None, None, false));
         record.spec.labels = labels;
         assert_eq!((record.project(), record.service(), record.is_one_off()), (Some("shop"), Some("db"), true));
+    }
+
+    #[test]
+    fn image_volume_on_dev_or_sys_is_rejected() {
+        for target in ["/dev", "/sys/", "dev", "//dev/.", "/data/../sys", "/../dev"] {
+            let error = check_image_volume("app:1", target).unwrap_err().to_string();
+            assert!(error.contains("image app:1 cannot declare a volume"), "{target}: {error}");
+        }
+        for target in ["/devices", "/dev/shm", "/sys/fs/cgroup", "/data/dev"] {
+            check_image_volume("app:1", target).unwrap();
+        }
     }
 }

@@ -89,8 +89,8 @@ fn mount_targets_are_resolved_and_validated() {
         ("/proc/self/attr", RUNTIMES[0], "it is inside /proc"),
         ("/dev/null", RUNTIMES[0], "only the null device"),
         ("/dev/pts", RUNTIMES[1], "its source is not on devpts"),
-        ("/dev", RUNTIMES[1], "its source has no null device"),
-        ("/sys", RUNTIMES[0], "it is a masked or read-only path"),
+        ("/dev", RUNTIMES[1], "volume:4 cannot declare a volume on /dev or /sys"),
+        ("/sys", RUNTIMES[0], "volume:5 cannot declare a volume on /dev or /sys"),
     ]
     .into_iter()
     .enumerate()
@@ -99,9 +99,17 @@ fn mount_targets_are_resolved_and_validated() {
         load(&node, &image, &json!({"Volumes": {volume: {}}}), &fakes);
         assert_rejected(&node, 125, &["run", "--rm", runtime, &image, "true"], expected);
     }
+    // The user may ask for these volumes, but their contents are still validated.
+    assert_rejected(
+        &node,
+        125,
+        &["run", "--rm", RUNTIMES[1], "-v", "/dev", "volume:4", "true"],
+        "its source has no null device",
+    );
+    assert_rejected(&node, 125, &["run", "--rm", "-v", "/sys", "volume:5", "true"], "it is a masked or read-only path");
     // The embedded runtime masks paths before it mounts the volume on /dev.
     let masks = "grep ' /proc/keys ' /proc/self/mountinfo | cut -d' ' -f4";
-    assert_eq!(node.ok(&["run", "--rm", "volume:4", "sh", "-c", masks]), "/null\n");
+    assert_eq!(node.ok(&["run", "--rm", "-v", "/dev", "volume:4", "sh", "-c", masks]), "/null\n");
 
     // A container changes its own writable layer and is restarted.
     let mount = format!("{source}:/a/sys");
