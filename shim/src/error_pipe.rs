@@ -4,6 +4,8 @@
 //! libcontainer's errors lose their causes when they are passed to the parent process, but libcontainer logs the
 //! causes. [`capture_causes`] sends those log events through the same pipe.
 
+mod cause;
+
 use std::io::{self, Read};
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::sync::atomic::{AtomicI32, Ordering};
@@ -16,6 +18,8 @@ use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber};
 
 use crate::error::{Result, ShimError};
+
+pub use cause::MOUNT_FAILED;
 
 /// The descriptor that receives log events from this process and its forks, or -1 to discard them.
 static CAUSES_FD: AtomicI32 = AtomicI32::new(-1);
@@ -99,8 +103,8 @@ impl Reader {
             };
             Some((class, line[1..].to_owned()))
         });
-        reported
-            .or_else(|| Some((ErrorClass::Runtime, text.lines().find_map(|line| line.strip_prefix('T'))?.to_owned())))
+        let events: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix('T')).collect();
+        reported.or_else(|| Some((ErrorClass::Runtime, cause::describe(&events)?)))
     }
 }
 
@@ -154,7 +158,7 @@ impl Visit for EventText {
         if field.name() == "message" {
             self.message = format!("{value:?}");
         } else {
-            self.fields.push_str(&format!(" {}={value:?}", field.name()));
+            self.fields.push_str(&format!("{}{}={value:?}", cause::SEPARATOR, field.name()));
         }
     }
 }

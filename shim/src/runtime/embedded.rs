@@ -154,12 +154,7 @@ impl Runtime for Embedded {
                 // The failed process may still hold the pipe open, but it has already written its error.
                 error_pipe.poll();
                 Err(match error_pipe.failure() {
-                    Some((ErrorClass::Runtime, cause)) if error.to_string().contains(&cause) => {
-                        ShimError::Runtime { action: "create", message: cause }
-                    }
-                    Some((ErrorClass::Runtime, cause)) => {
-                        ShimError::Runtime { action: "create", message: format!("{error}: {cause}") }
-                    }
+                    Some((ErrorClass::Runtime, cause)) => with_cause(error, cause),
                     Some((class, message)) => ShimError::Process { class, message },
                     None => error,
                 })
@@ -213,6 +208,16 @@ impl Runtime for Embedded {
     }
 }
 
+/// Combines the error from creating a container with the `cause` that libcontainer logged.
+fn with_cause(error: ShimError, cause: String) -> ShimError {
+    let summary = match error {
+        ShimError::Runtime { message, .. } => message,
+        other => other.to_string(),
+    };
+    let is_complete = cause.starts_with(error_pipe::MOUNT_FAILED) || summary.contains(&cause);
+    ShimError::Runtime { action: "create", message: if is_complete { cause } else { format!("{summary}: {cause}") } }
+}
+
 /// Runs each hook in turn. A failure is logged and does not stop the remaining hooks.
 fn run_hooks_best_effort(hooks: Vec<Hook>, state: &State) {
     for hook in hooks {
@@ -251,5 +256,20 @@ fn clone_flag(kind: LinuxNamespaceType) -> CloneFlags {
         LinuxNamespaceType::Network => CloneFlags::CLONE_NEWNET,
         // CLONE_NEWTIME from linux/sched.h, which nix does not define.
         LinuxNamespaceType::Time => CloneFlags::from_bits_retain(0x80),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn create_error_has_one_prefix() {
+        let message = |cause: &str| {
+            let error = ShimError::Runtime { action: "create", message: "init failed".into() };
+            with_cause(error, cause.into()).to_string()
+        };
+        assert_eq!(message("no memory"), "the runtime cannot create the container: init failed: no memory");
+        assert_eq!(message("cannot mount /a: busy"), "the runtime cannot create the container: cannot mount /a: busy");
     }
 }
