@@ -1,15 +1,19 @@
 //! Sets up logging to standard error. CLI commands use `--debug` and `--log-level`, and the daemon uses `--log`.
 
+mod rate_limit;
+
 use std::path::Path;
 
 use clap::Args;
+use tracing_subscriber::Registry;
 use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::filter::{EnvFilter, LevelFilter};
-use tracing_subscriber::fmt::FormatFields;
-use tracing_subscriber::fmt::format::{DefaultFields, Writer};
+use tracing_subscriber::fmt::format::{DefaultFields, Format, Writer};
+use tracing_subscriber::fmt::{FormatEvent, FormatFields};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
+use self::rate_limit::RateLimitedFormat;
 use crate::log_rotation::LogRotation;
 use crate::output::options;
 use crate::output::safe::SafeText;
@@ -44,7 +48,7 @@ impl LogArgs {
     /// Initializes logging if a logging flag was given.
     pub fn init(&self) {
         let Some(level) = self.level() else { return };
-        init(default_filter(level), options::is_coloured(terminal::stderr_is_terminal()), None);
+        init(default_filter(level), options::is_coloured(terminal::stderr_is_terminal()), None, Format::default());
     }
 
     fn level(&self) -> Option<LevelFilter> {
@@ -104,7 +108,8 @@ pub fn parse_filter(text: &str) -> Result<EnvFilter, String> {
 /// Initializes logging for the daemon. Rotates the log if standard error is the file `background_log`.
 pub fn init_daemon(filter: EnvFilter, background_log: &Path) {
     let rotation = LogRotation::new(std::io::stderr(), background_log, DAEMON_LOG_MAX_BYTES);
-    init(filter, std::io::IsTerminal::is_terminal(&std::io::stderr()), rotation);
+    let coloured = std::io::IsTerminal::is_terminal(&std::io::stderr());
+    init(filter, coloured, rotation, RateLimitedFormat::new(coloured));
 }
 
 /// Initializes logging for netd. Rotates the log if standard error is a file named `log_name`.
@@ -112,11 +117,16 @@ pub fn init_netd(log_name: &str) {
     let log = std::fs::read_link("/proc/self/fd/2").ok().filter(|path| path.ends_with(log_name));
     let rotation = log.and_then(|path| LogRotation::new(std::io::stderr(), &path, NETD_LOG_MAX_BYTES));
     // Silence boringtun, which would log every retry to an unresponsive peer without naming the peer.
-    init(EnvFilter::new("warn,boringtun=off"), false, rotation);
+    init(EnvFilter::new("warn,boringtun=off"), false, rotation, RateLimitedFormat::new(false));
 }
 
 /// Installs the global `tracing` subscriber, which writes the events that pass `filter` to standard error.
-fn init(filter: EnvFilter, coloured: bool, rotation: Option<LogRotation>) {
+fn init(
+    filter: EnvFilter,
+    coloured: bool,
+    rotation: Option<LogRotation>,
+    format: impl FormatEvent<Registry, EscapedFields> + Send + Sync + 'static,
+) {
     let writer = move || {
         if let Some(rotation) = &rotation {
             // The lock keeps other threads from writing between the copy and the truncation.
@@ -127,7 +137,7 @@ fn init(filter: EnvFilter, coloured: bool, rotation: Option<LogRotation>) {
     // Also rotate at startup, for a process that fails repeatedly before it logs an event.
     writer();
     let lines = tracing_subscriber::fmt::layer().with_writer(writer).with_ansi(coloured);
-    tracing_subscriber::registry().with(lines.fmt_fields(EscapedFields)).with(filter).init();
+    tracing_subscriber::registry().with(lines.fmt_fields(EscapedFields).event_format(format)).with(filter).init();
 }
 
 /// Escapes control characters and newlines in messages and fields, so that a peer's text can neither control the
