@@ -125,7 +125,7 @@ pub(super) fn spec(
         contexts,
         depends_on,
         secrets: secrets(project, &fields, files, errors),
-        ssh: ssh_agents(&fields),
+        ssh: fields.texts("ssh"),
         cache_from: fields.texts("cache_from"),
         cache_to: fields.texts("cache_to"),
         container,
@@ -155,11 +155,6 @@ fn reject_unsupported(fields: &Fields, errors: &mut Vec<Error>) {
     if fields.text("isolation").is_some_and(|isolation| isolation != "default") {
         fields.unsupported("isolation", Some("it applies only to Windows containers"), errors);
     }
-}
-
-fn ssh_agents(fields: &Fields) -> Vec<String> {
-    let agents = fields.take("ssh").and_then(Node::as_map).into_iter().flatten();
-    agents.map(|(id, socket)| format!("{id}={}", socket.as_str().unwrap_or_default())).collect()
 }
 
 fn contexts(project: &Project, fields: &Fields) -> (BTreeMap<String, String>, BTreeSet<String>) {

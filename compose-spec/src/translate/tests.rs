@@ -532,3 +532,15 @@ fn stack_networks_are_not_attachable_by_default() {
     assert_eq!(networks(true), [(false, false), (true, true)]);
     assert_eq!(networks(false), [(true, false), (true, true)]);
 }
+
+#[test]
+fn build_ssh_is_translated_from_list_and_map() {
+    for text in [
+        "services: {app: {build: {context: ., ssh: [default, key=/keys/id]}}}",
+        "services: {app: {build: {context: ., ssh: {default: null, key: /keys/id}}}}",
+    ] {
+        let project = project(text).unwrap();
+        let build = crate::build(&project, project.any_service("app").unwrap(), &SingleFile(text)).unwrap();
+        assert_eq!(build.unwrap().ssh, ["default", "key=/keys/id"], "{text}");
+    }
+}
