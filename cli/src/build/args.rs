@@ -329,20 +329,25 @@ pub fn keeps_git_dir(args: &BTreeMap<String, String>) -> bool {
     args.get("BUILDKIT_CONTEXT_KEEP_GIT_DIR").is_some_and(|value| matches!(value.as_str(), "1" | "true"))
 }
 
-/// Parses a `--secret` value, `id=ID[,src=FILE|,env=NAME]`, and returns the secret's ID and data.
+/// Parses a `--secret` value, `id=ID[,src=FILE|,env=NAME]`, and returns the secret's ID and data. With `type=env`,
+/// `src` names a variable.
 fn read_secret(text: &str) -> Result<(String, Vec<u8>)> {
     let invalid = |reason: String| Error::Flag { flag: "--secret", value: text.to_owned(), reason };
     let (mut id, mut source, mut variable) = (None, None, None);
+    let mut is_env = false;
     for field in model::csv::fields(text).map_err(invalid)? {
         match field.split_once('=') {
             Some(("id", value)) => id = Some(value.to_owned()),
             Some(("src" | "source", value)) => source = Some(value.to_owned()),
             Some(("env", value)) => variable = Some(value.to_owned()),
-            Some(("type", "file" | "env")) => {}
+            Some(("type", kind @ ("file" | "env"))) => is_env = kind == "env",
             _ => return Err(invalid(format!("unknown field {field:?}: expected id=, src= or env="))),
         }
     }
     let id = id.filter(|id| !id.is_empty()).ok_or_else(|| invalid("id is required".into()))?;
+    if is_env && variable.is_none() {
+        variable = Some(source.take().unwrap_or_else(|| id.clone()));
+    }
     let from_env = |name: &str| std::env::var_os(name).map(std::os::unix::ffi::OsStringExt::into_vec);
     let data = match (source, variable) {
         (_, Some(name)) => from_env(&name).ok_or_else(|| invalid(format!("{name} is not set")))?,
@@ -378,5 +383,13 @@ mod tests {
         let epoch = |text: &str| source_date_epoch(&BTreeMap::from([("SOURCE_DATE_EPOCH".into(), text.into())]));
         assert_eq!((epoch("17").unwrap(), epoch("").unwrap()), (Some(17), None));
         assert!(epoch("today").unwrap_err().to_string().contains("seconds since 1970"));
+    }
+
+    #[test]
+    fn env_secret_is_never_read_from_a_file() {
+        assert_eq!(read_secret("type=env,id=x,src=PATH").unwrap().1, std::env::var("PATH").unwrap().into_bytes());
+        for text in ["type=env,id=x,src=/etc/passwd", "type=env,id=/etc/passwd"] {
+            assert!(read_secret(text).unwrap_err().to_string().contains("is not set"), "{text}");
+        }
     }
 }
