@@ -9,7 +9,6 @@ use std::process::ExitCode;
 
 use nix::errno::Errno;
 use nix::sys::signal::{SigSet, SigmaskHow, sigprocmask};
-use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{ForkResult, Pid, execvp, fork, getpgrp, setpgid};
 
 /// Runs the command in `args` as a child and returns its exit code.
@@ -73,14 +72,17 @@ fn supervise(child: Pid, all: &SigSet) -> ExitCode {
 fn reap(child: Pid) -> Option<u8> {
     let mut code = None;
     loop {
-        let (pid, status) = match waitpid(None, Some(WaitPidFlag::WNOHANG)) {
-            Ok(WaitStatus::Exited(pid, status)) => (pid, status),
-            Ok(WaitStatus::Signaled(pid, signal, _)) => (pid, 128 + signal as i32),
-            Ok(WaitStatus::StillAlive) | Err(_) => return code,
-            Ok(_) => continue,
-        };
-        if pid == child {
-            code = Some(u8::try_from(status & 0xff).unwrap_or(u8::MAX));
+        let mut status = 0;
+        // nix's wrapper reaps a process that was killed by a real-time signal, but then returns an error.
+        // SAFETY: waitpid(2) writes to one valid integer.
+        let pid = unsafe { libc::waitpid(-1, &raw mut status, libc::WNOHANG) };
+        if pid <= 0 {
+            return code;
+        }
+        if pid == child.as_raw() {
+            let value =
+                if libc::WIFSIGNALED(status) { 128 + libc::WTERMSIG(status) } else { libc::WEXITSTATUS(status) };
+            code = Some(u8::try_from(value).unwrap_or(u8::MAX));
         }
     }
 }

@@ -148,3 +148,9 @@ fn ps_shows_health_status() {
     node.wait_for("healthy", || node.ok(&["ps"]).contains("(healthy)"));
     node.ok(&["rm", "-f", "sick"]);
 }
+
+#[test]
+fn init_exits_when_a_real_time_signal_kills_the_command() {
+    let node = Node::start().with_busybox();
+    node.fails(128 + 40, &["run", "--rm", "--init", "busybox", "sh", "-c", "kill -40 $$"]);
+}
