@@ -7,9 +7,14 @@ use crate::error::{Error, Result};
 /// Parses `--log-driver` and `--log-opt`, and validates each option. Their combination can only be validated after
 /// merging with the daemon's defaults.
 pub fn config(driver: Option<&str>, options: &[String]) -> Result<LogConfig> {
+    updated_config(LogDriver::Default, driver, options)
+}
+
+/// Like [`config`], but keeps the `current` driver if `--log-driver` is not given.
+pub fn updated_config(current: LogDriver, driver: Option<&str>, options: &[String]) -> Result<LogConfig> {
     let invalid = |flag, value: &str, reason: String| Error::Flag { flag, value: value.into(), reason };
     let driver = match driver {
-        None => LogDriver::Default,
+        None => current,
         Some(name) => LogDriver::parse(name).map_err(|error| invalid("--log-driver", name, error.to_string()))?,
     };
     let pair = |option: &String| match option.split_once('=') {

@@ -68,7 +68,8 @@ impl CommonFlags {
         set_if_given(&mut resources.reservations.nano_cpus, self.reserve_cpu);
         set_if_given(&mut resources.reservations.memory, self.reserve_memory);
         if self.log_driver.is_some() || !self.log_opt.is_empty() {
-            container.log = crate::log_driver::config(self.log_driver.as_deref(), &self.log_opt)?;
+            container.log =
+                crate::log_driver::updated_config(container.log.driver, self.log_driver.as_deref(), &self.log_opt)?;
         }
         let restart = &mut container.restart;
         set_if_given(&mut restart.condition, self.restart_condition);

@@ -424,4 +424,11 @@ mod tests {
         assert_eq!(edited(unset.clone(), "--env-add NOBODYS=1").unwrap(), set);
         assert!(edited(unset, "--env-rm NOBODYS").unwrap().container.unset_env.is_empty());
     }
+
+    #[test]
+    fn log_opt_keeps_the_log_driver() {
+        let spec = edited(ServiceSpec::default(), "--log-driver local").unwrap();
+        let log = edited(spec, "--log-opt max-size=1m").unwrap().container.log;
+        assert_eq!((log.driver, log.options.len()), (model::LogDriver::Local, 1));
+    }
 }
