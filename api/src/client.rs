@@ -253,11 +253,17 @@ const READ_ONLY_METHODS: &[&str] = &[
     "orca.control.v1.Control/ListServices",
     "orca.control.v1.Control/ListTasks",
     "orca.control.v1.Control/ListNetworks",
+    "orca.control.v1.Control/ListSecrets",
+    "orca.control.v1.Control/ListConfigs",
+    "orca.control.v1.Control/ListImports",
     "orca.control.v1.Control/WatchStack",
+    "orca.daemon.v1.Daemon/GetDaemon",
+    "orca.daemon.v1.Daemon/GetState",
     "orca.files.v1.Files/StatPath",
     "orca.files.v1.Files/CopyFrom",
     "orca.files.v1.Files/ListChanges",
     "orca.files.v1.Files/Export",
+    "orca.image.v1.Builder/ListBuildCache",
     "orca.image.v1.Images/History",
     "orca.image.v1.Images/Save",
     "orca.image.v1.Images/Resolve",
@@ -366,7 +372,17 @@ mod tests {
             request
         };
         let mut policy = CallPolicy { read_only: true, node: None };
-        assert!(policy.call(request("orca.control.v1.Control", "Plan")).is_ok());
+        for (service, method) in [
+            ("orca.control.v1.Control", "Plan"),
+            ("orca.control.v1.Control", "ListSecrets"),
+            ("orca.control.v1.Control", "ListConfigs"),
+            ("orca.control.v1.Control", "ListImports"),
+            ("orca.daemon.v1.Daemon", "GetDaemon"),
+            ("orca.daemon.v1.Daemon", "GetState"),
+            ("orca.image.v1.Builder", "ListBuildCache"),
+        ] {
+            assert!(policy.call(request(service, method)).is_ok(), "{method}");
+        }
         for (service, method) in [("orca.control.v1.Control", "ApplyStack"), ("orca.node.v1.Node", "Exec"), ("", "")] {
             assert!(policy.call(request(service, method)).is_err(), "{method}");
         }
