@@ -194,7 +194,7 @@ pub enum ApplyError {
     /// The service dependencies form a cycle.
     #[error("dependency cycle: service {service} depends on itself through {through}")]
     DependencyCycle {
-        /// A service that is blocked by the cycle.
+        /// A service in the cycle.
         service: String,
         /// The direct dependency that blocks the service.
         through: String,

@@ -61,14 +61,24 @@ impl Draft<'_> {
             let blocked: BTreeMap<&str, String> =
                 waiting.iter().filter_map(|(key, service)| Some((*key, first_of(service)?))).collect();
             if blocked.len() == waiting.len() {
-                let cycle = blocked.into_iter().next();
-                return cycle.map_or(Ok(()), |(service, through)| {
+                return find_cycle_edge(&blocked).map_or(Ok(()), |(service, through)| {
                     Err(ApplyError::DependencyCycle { service: service.to_owned(), through })
                 });
             }
             waiting.retain(|key, _| blocked.contains_key(key));
         }
     }
+}
+
+/// Returns a service that is in a cycle, and its dependency. `blocked` maps each service to a dependency that is also
+/// blocked. The first service may only depend on a cycle, so this follows the dependencies until one repeats.
+fn find_cycle_edge<'a>(blocked: &BTreeMap<&'a str, String>) -> Option<(&'a str, String)> {
+    let mut visited = BTreeSet::new();
+    let (mut service, mut through) = blocked.first_key_value()?;
+    while visited.insert(*service) {
+        (service, through) = blocked.get_key_value(through.as_str())?;
+    }
+    Some((*service, through.clone()))
 }
 
 #[cfg(test)]
@@ -147,5 +157,11 @@ mod tests {
         world.up(stack([depending_on("a", &["b"])])).unwrap();
         assert_eq!(world.up(stack([depending_on("b", &["a"])])).unwrap_err().to_string(), text);
         world.up(stack([depending_on("b", &["c"]), service("c"), depending_on("d", &["a", "b", "c"])])).unwrap();
+    }
+
+    #[test]
+    fn cycle_error_names_a_service_in_the_cycle() {
+        let services = [depending_on("a", &["b"]), depending_on("b", &["c"]), depending_on("c", &["b"])];
+        assert_eq!(deploy_error(stack(services)), "dependency cycle: service b depends on itself through c");
     }
 }
