@@ -113,6 +113,13 @@ pub enum Error {
         action: &'static str,
         reason: String,
     },
+    /// An operation that the CLI performs itself, without a daemon, failed.
+    #[error("cannot {action}: {reason}")]
+    Local {
+        /// The operation that failed.
+        action: &'static str,
+        reason: String,
+    },
     /// The daemon that runs in this process failed.
     #[error(transparent)]
     Server(Box<dyn std::error::Error + Send + Sync>),

@@ -69,7 +69,7 @@ pub async fn run(command: RegistryCommand) -> Result<()> {
 }
 
 fn start_error<E: std::fmt::Display>(action: &'static str) -> impl FnOnce(E) -> Error {
-    move |error| Error::Start { action, reason: error.to_string() }
+    move |error| Error::Local { action, reason: error.to_string() }
 }
 
 /// Runs the registry until it receives SIGTERM or SIGINT.
@@ -182,14 +182,31 @@ fn tls_config(cert: &Path, key: &Path) -> Result<ServerConfig> {
     let text = crate::client::read_pem(cert)?;
     let chain: Vec<CertificateDer<'static>> = CertificateDer::pem_slice_iter(text.as_bytes())
         .collect::<Result<_, _>>()
-        .map_err(|error| pem_error(cert, error))?;
+        .map_err(|_| pem_error(cert, "certificate"))?;
     let key_text = crate::client::read_pem(key)?;
-    let private_key = PrivateKeyDer::from_pem_slice(key_text.as_bytes()).map_err(|error| pem_error(key, error))?;
+    let private_key = PrivateKeyDer::from_pem_slice(key_text.as_bytes()).map_err(|_| pem_error(key, "private key"))?;
     let builder = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
     let builder = builder.with_safe_default_protocol_versions().map_err(start_error("use TLS"))?;
     builder.with_no_client_auth().with_single_cert(chain, private_key).map_err(start_error("load the TLS certificate"))
 }
 
-fn pem_error(path: &Path, error: impl std::fmt::Debug) -> Error {
-    Error::Start { action: "load the TLS certificate", reason: format!("{}: {error:?}", path.display()) }
+fn pem_error(path: &Path, what: &str) -> Error {
+    Error::Local {
+        action: "load the TLS certificate",
+        reason: format!("{} contains no valid PEM {what}", path.display()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn invalid_certificate_error_names_the_file_and_not_the_daemon() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), "-----BEGIN CERTIFICATE-----\n").unwrap();
+        let error = tls_config(file.path(), file.path()).unwrap_err().to_string();
+        let path = file.path().display();
+        assert_eq!(error, format!("cannot load the TLS certificate: {path} contains no valid PEM certificate"));
+    }
 }

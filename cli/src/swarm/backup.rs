@@ -69,7 +69,7 @@ pub async fn backup(host: &DaemonTarget, args: BackupArgs) -> Result<()> {
     let key = match given {
         Some(key) => key,
         None => {
-            new_key().map_err(|error| Error::Start { action: "generate a backup key", reason: error.to_string() })?
+            new_key().map_err(|error| Error::Local { action: "generate a backup key", reason: error.to_string() })?
         }
     };
     let mut client = Client::connect(host).await?;
@@ -117,7 +117,7 @@ fn temp_path(path: &Path) -> PathBuf {
 fn read(path: &Path, key: &UnlockKey) -> Result<BackupSummary> {
     let file = File::open(path).map_err(|source| Error::File { action: "open", path: path.into(), source })?;
     verify(BufReader::new(file), key)
-        .map_err(|error| Error::Start { action: "read the backup", reason: format!("{}: {error}", path.display()) })
+        .map_err(|error| Error::Local { action: "read the backup", reason: format!("{}: {error}", path.display()) })
 }
 
 fn describe(path: &Path, backup: &BackupSummary) -> String {
