@@ -137,7 +137,7 @@ fn certificates(what: &'static str, text: &str) -> Result<Vec<CertificateDer<'st
     match found {
         Ok(found) if !found.is_empty() => Ok(found),
         Ok(_) => Err(identity_error(what)("no PEM certificate found".into())),
-        Err(error) => Err(identity_error(what)(format!("cannot parse PEM certificates: {error:?}"))),
+        Err(_) => Err(identity_error(what)("cannot parse PEM certificates: a section is malformed".into())),
     }
 }
 
@@ -308,5 +308,11 @@ mod tests {
         assert!(
             explain(rustls::Error::AlertReceived(AlertDescription::UnknownCA)).contains("does not trust this client")
         );
+    }
+
+    #[test]
+    fn malformed_pem_error_has_no_debug_output() {
+        let error = certificates("CA", "-----BEGIN CERTIFICATE-----\n").unwrap_err().to_string();
+        assert!(error.contains("a section is malformed") && !error.contains(['{', '[']), "{error}");
     }
 }

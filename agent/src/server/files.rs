@@ -39,7 +39,7 @@ impl Files for NodeService {
         let task = self.containers().files(id, FileScope::Read, FileOperation::Stat { path }).await?;
         match task.process.wait().await? {
             ArchiveResponse::Stat(stat) => Ok(Response::new(path_stat(name, stat))),
-            other => Err(Status::internal(format!("unexpected response to a stat request: {other:?}"))),
+            _ => Err(Status::internal("unexpected response to a stat request")),
         }
     }
 
@@ -96,7 +96,7 @@ impl Files for NodeService {
                     dropped_attributes: done.dropped_attributes,
                 }))
             }
-            other => Err(Status::internal(format!("unexpected response to a copy request: {other:?}"))),
+            _ => Err(Status::internal("unexpected response to a copy request")),
         }
     }
 

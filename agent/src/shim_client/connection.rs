@@ -126,7 +126,9 @@ impl Reader {
     }
 
     pub(super) fn unexpected(&self, request: &'static str, reply: &Reply) -> ShimClientError {
-        let reply = format!("{reply:?}").chars().take(120).collect();
+        // Name the reply by its tag in the protocol.
+        let message = serde_json::to_value(reply).unwrap_or_default();
+        let reply = message["reply"].as_str().unwrap_or("unknown").to_owned();
         ShimClientError::Unexpected { bundle: self.bundle.clone(), request, reply }
     }
 

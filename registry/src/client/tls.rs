@@ -68,8 +68,7 @@ impl HostCerts {
                 Some("cert") => {
                     let key = path.with_extension("key");
                     let read = PrivateKeyDer::from_pem_slice(&read(&key)?);
-                    let read = read
-                        .map_err(|error| failed(&key, format!("the file contains no valid private key: {error:?}")))?;
+                    let read = read.map_err(|_| failed(&key, "the file contains no valid private key".to_owned()))?;
                     host_certs.client = Some((certificates(&path)?, read));
                 }
                 _ => {}
@@ -94,7 +93,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
     match found {
         Ok(found) if found.is_empty() => Err(failed("the file contains no certificate".to_owned())),
         Ok(found) => Ok(found),
-        Err(error) => Err(failed(format!("the file is not a valid PEM certificate file: {error:?}"))),
+        Err(_) => Err(failed("the file is not a valid PEM certificate file".to_owned())),
     }
 }
 
