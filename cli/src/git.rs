@@ -15,6 +15,7 @@ use crate::watchdog::{KILL_GROUP, Watchdog};
 
 /// The timeout for one git command.
 const GIT_TIMEOUT: Duration = Duration::from_secs(300);
+
 /// The maximum number of bytes of git's output that are captured.
 const OUTPUT_MAX: u64 = 64 << 10;
 

@@ -1,10 +1,16 @@
 //! The `orca` binary: the Docker-compatible CLI, the daemon, and the daemon's hidden helper processes.
 //!
-//! - `container/ image/ registry/ volume/ compose/ system` implement commands, which call a daemon through [`client`]
-//! - [`mod@daemon`] is the `orca daemon` command, which runs a node using the `daemon` crate
-//! - [`surface`] lists Docker's full command line, with the reason for each unsupported part
-//! - [`template`] implements Go's `text/template` for `--format`
-//! - [`demo`] is the program that runs in the `orca/demo` image
+//! - [`commands`]: the command tree and its dispatch, with one module per command group
+//! - [`opts`]: parsers for flag values, and shared flag groups
+//! - [`output`]: tables, `--format`, progress and terminal handling
+//! - [`client`]: the connection to a daemon, which [`context`] selects
+//! - [`mod@registry`]: registry credentials, pulls and pushes
+//! - [`stdio`] and [`log_mux`]: the streams and logs of containers
+//! - [`compat`]: Docker's full command line, with the reason for each unsupported part
+//! - [`demo`]: the program that runs in the `orca/demo` image
+//!
+//! Only `main` depends on [`commands`]. Neither the top-level modules nor the command groups depend on each other
+//! cyclically.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 /// Replaces std's macro: escapes control characters, and does not panic if standard error is closed.
@@ -15,50 +21,22 @@ macro_rules! eprintln {
     }};
 }
 
-mod address_flags;
-mod build;
 mod client;
 mod clock;
 mod commands;
-mod compose;
-mod container;
+mod compat;
 mod context;
-mod daemon;
 mod demo;
-mod detach_keys;
 mod docker_config;
 mod error;
-mod filter;
-mod firewall;
 mod git;
-mod groups;
-mod image;
-mod info;
-mod inspect;
-mod locate;
-mod log_driver;
-mod log_rotation;
+mod log_mux;
 mod logging;
-mod manifest;
-mod manual;
-mod network;
-mod node;
+mod opts;
 mod output;
-mod plan;
-mod plan_summary;
 mod registry;
-mod reporter;
-mod secret;
-mod service;
-mod stack;
 mod stdio;
-mod surface;
-mod swarm;
-mod system;
-mod terminal;
-mod volume;
 mod watchdog;
-mod why;
 
 use std::process::ExitCode;
 
@@ -76,15 +54,15 @@ fn main() -> ExitCode {
         Some("init") => shim::init_main(args),
         Some("env") => shim::env_main(args),
         Some("netd") => {
-            logging::init_netd(::daemon::NETD_LOG);
+            logging::init_netd(daemon::NETD_LOG);
             net::netd::main(args)
         }
-        Some("unpack") => ::image::unpack_main(args),
-        Some("files") => ::daemon::files_main(args),
-        Some("changeover") => ::daemon::upgrade::trampoline::main(args),
-        Some("formats") => daemon::print_formats(),
+        Some("unpack") => image::unpack_main(args),
+        Some("files") => daemon::files_main(args),
+        Some("changeover") => daemon::upgrade::trampoline::main(args),
+        Some("formats") => commands::daemon::print_formats(),
         Some("demo") => demo::main(args),
-        Some("__complete") => surface::complete::main(args),
+        Some("__complete") => commands::completion::dynamic::main(args),
         _ => commands::main(),
     }
 }

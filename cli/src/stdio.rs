@@ -2,9 +2,11 @@
 
 use std::fs::File;
 use std::io::Write;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::AsFd;
+use std::os::fd::{BorrowedFd, OwnedFd};
 
-use api::node::{StreamOutput, TerminalSize, stream_output::Output};
+use api::node::stream_output::Output;
+use api::node::{StreamOutput, TerminalSize};
 use api::{blocking_io, exec_fastpath};
 use bytes::Bytes;
 use rustix::buffer::spare_capacity;
@@ -17,9 +19,10 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tonic::Streaming;
 
-use crate::detach_keys::DetachKeys;
+use crate::docker_config::DockerConfig;
 use crate::error::{Error, Result};
-use crate::terminal::{self, RawMode};
+use crate::opts::detach_keys::{self, DetachKeys};
+use crate::output::terminal::{self, RawMode};
 
 /// A message from the CLI to the container.
 #[derive(Debug)]
@@ -71,8 +74,10 @@ pub enum AttachEnd {
 /// The number of SIGINTs or SIGTERMs after which the CLI exits even though the container's process is still running.
 /// Same as in Docker.
 const FORCE_EXIT_SIGNALS: u8 = 3;
+
 /// Maximum size of one standard input message, in bytes.
 const CHUNK: usize = 256 * 1024;
+
 /// The capacity to request for an output pipe, which is the unprivileged maximum (pipe(7)). A large pipe matters
 /// because no input is forwarded while a write blocks on the reader.
 const PIPE_SIZE: usize = 1 << 20;
@@ -339,6 +344,13 @@ pub async fn read_chunk(reader: &mut (dyn tokio::io::AsyncRead + Unpin + Send)) 
     let length = reader.read(&mut chunk).await?;
     chunk.truncate(length);
     Ok((length > 0).then_some(chunk))
+}
+
+/// Returns the detach key sequence from the flag, from Docker's configuration file, or Docker's default, in that order.
+pub fn detach_keys(flag: Option<&str>) -> Result<DetachKeys> {
+    let configured = || DockerConfig::read().detach_keys.as_deref().filter(|keys| !keys.is_empty());
+    let text = flag.or_else(configured).unwrap_or(detach_keys::DEFAULT);
+    DetachKeys::parse(text).map_err(|reason| Error::Flag { flag: "--detach-keys", value: text.into(), reason })
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 
 /// A watchdog script that terminates all processes in the watchdog's process group.
 pub const KILL_GROUP: &str = "trap '' TERM; read -r end; kill -TERM 0";
+
 /// A watchdog script that removes a directory. It retries once, because a process that is still writing there may need
 /// a moment to exit.
 pub const REMOVE_DIRECTORY: &str = "read -r end; rm -rf -- \"$1\" || { sleep 1; rm -rf -- \"$1\"; }";

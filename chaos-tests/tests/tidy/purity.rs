@@ -56,12 +56,12 @@ const PURE: &[&str] = &[
     "registry/src/client/search.rs",
     "registry/src/server/route.rs",
     "template/src",
-    "cli/src/filter.rs",
-    "cli/src/detach_keys.rs",
-    "cli/src/manifest/list.rs",
-    "cli/src/compose/secret_scan.rs",
-    "cli/src/compose/watch/debounce.rs",
-    "cli/src/compose/watch/rules.rs",
+    "cli/src/opts/filter.rs",
+    "cli/src/opts/detach_keys.rs",
+    "cli/src/commands/manifest/list.rs",
+    "cli/src/commands/compose/secret_scan.rs",
+    "cli/src/commands/compose/watch/debounce.rs",
+    "cli/src/commands/compose/watch/rules.rs",
     "chaos-tests/src",
 ];
 

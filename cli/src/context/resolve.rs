@@ -47,6 +47,7 @@ pub struct TlsOptions {
 
 /// Environment variables in order of precedence: Orca's first, then Docker's.
 const HOST_VARS: [&str; 2] = ["ORCA_HOST", "DOCKER_HOST"];
+
 const CONTEXT_VARS: [&str; 2] = ["ORCA_CONTEXT", "DOCKER_CONTEXT"];
 
 fn variable(name: &str) -> Option<String> {

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value as Json;
+use template::{FunctionMode, MissingField, Template, Value};
 
 use super::safe::{SafeText, is_plain};
 use super::table::{Table, align, printable};
 use crate::error::{Error, Result};
-use template::{FunctionMode, MissingField, Template, Value};
 
 /// The output format of a list command.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -244,6 +244,27 @@ pub fn deleted(kind: &str, names: &[String]) -> String {
 pub fn labels<'a>(labels: impl IntoIterator<Item = (&'a String, &'a String)>) -> String {
     let sorted: BTreeMap<&String, &String> = labels.into_iter().collect();
     sorted.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(",")
+}
+
+/// Prints the objects that `find` returns for `names`, and reports each failed lookup on stderr.
+pub async fn print_all<F>(format: Option<&str>, names: &[String], mut find: F) -> Result<()>
+where
+    F: AsyncFnMut(&str) -> Result<Json>,
+{
+    validate_template(format)?;
+    let mut found = Vec::new();
+    let mut failures = 0;
+    for name in names {
+        match find(name).await {
+            Ok(object) => found.push(object),
+            Err(error) => {
+                failures += 1;
+                eprintln!("orca: {error}");
+            }
+        }
+    }
+    print_inspected(format, &found)?;
+    if failures == 0 { Ok(()) } else { Err(Error::Exit(1)) }
 }
 
 #[cfg(test)]

@@ -30,6 +30,7 @@ pub fn ago(at: Timestamp, now: Timestamp) -> String {
 }
 
 const DECIMAL: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
+
 const BINARY: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
 
 /// Formats a size with three significant digits and decimal units, as Docker's tables do.
@@ -97,6 +98,14 @@ pub fn command(args: &[String], no_trunc: bool) -> String {
     }
     let short: String = text.chars().take(19).collect();
     format!("{:?}", short + "…")
+}
+
+/// Returns an image reference for display. The digest is omitted if the reference has a tag.
+pub fn display_name(image: &str) -> &str {
+    match image.split_once('@') {
+        Some((name, _)) if name.rsplit('/').next().is_some_and(|last| last.contains(':')) => name,
+        _ => image,
+    }
 }
 
 #[cfg(test)]

@@ -6,8 +6,8 @@ use std::sync::OnceLock;
 
 use clap::{Args, ValueEnum};
 
+use super::terminal;
 use crate::error::{Error, Result};
-use crate::terminal;
 
 /// Default number of images to pull concurrently.
 const DEFAULT_PARALLEL: usize = 4;

@@ -8,7 +8,7 @@ use model::{ContainerPhase, Health, Task, TaskId, TaskState};
 use super::options::{self, Style};
 use super::safe::SafeText;
 use super::table::printable;
-use crate::terminal;
+use super::terminal;
 
 /// A display of task progress on standard error.
 #[derive(Debug)]

@@ -1,7 +1,10 @@
 //! Docker-style tables: no borders, and columns that are padded with three spaces and at least ten characters wide.
 
+use super::safe;
+
 /// Minimum width of a column, including its padding.
 const WIDTH_MIN: usize = 10;
+
 const PADDING: usize = 3;
 
 /// A table with a header row.
@@ -69,7 +72,7 @@ fn line(cells: &[&str], widths: &[usize]) -> String {
 
 /// Replaces control characters with `?`. Names and labels are untrusted and must not move the cursor.
 pub fn printable(text: &str) -> String {
-    text.chars().map(|c| if super::safe::is_control(c) { '?' } else { c }).collect()
+    text.chars().map(|c| if safe::is_control(c) { '?' } else { c }).collect()
 }
 
 #[cfg(test)]

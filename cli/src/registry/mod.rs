@@ -1,16 +1,15 @@
-//! `orca pull|push|login|logout`, and implicit pulls for `run` and `up`.
+//! Registry access shared by the commands: credentials, pulls, pushes and digest pinning.
 //!
 //! The daemon contacts the registries. The CLI reads the credentials from the user's Docker configuration and passes
 //! them to the daemon.
 
-mod login;
 mod pin_digest;
 mod progress;
-mod pull;
+pub mod pull;
 mod pull_policy;
 mod push;
-mod search;
-mod serve;
+pub mod remote;
+pub mod tunnel;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -21,18 +20,14 @@ use registry::credentials::DockerConfig;
 use registry::login::CredentialStore;
 use registry::{InsecureRegistry, Proxies, Registries, Settings};
 
-pub use login::{LoginArgs, LogoutArgs, login, logout};
-pub use pin_digest::{ResolveImage, display_name, pin_image, pin_images, pull_private};
-pub use progress::ProgressBars;
-pub use pull::{PullArgs, pull, pull_image, pull_request, resolve_digest};
-pub use pull_policy::{PullFlags, create_container, find_image};
-pub use push::{PushArgs, push, push_image};
-pub use search::{SearchArgs, search};
-pub use serve::{RegistryCommand, run as run_registry};
-
-use crate::daemon::registries::CERT_DIRS;
 use crate::docker_config;
 use crate::error::{Error, Result};
+
+pub use pin_digest::{ResolveImage, pin_image, pin_images, pull_private};
+pub use progress::ProgressBars;
+pub use pull::{pull_request, resolve_digest};
+pub use pull_policy::{PullFlags, create_container, find_image};
+pub use push::push_image;
 
 /// How long to wait for a registry that sends no data.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -70,7 +65,7 @@ pub fn block_on<T: Send>(work: impl Future<Output = Result<T>> + Send) -> Result
 }
 
 /// Opens the user's credential store.
-fn logins() -> Result<CredentialStore> {
+pub fn logins() -> Result<CredentialStore> {
     let dir = docker_config::directory().ok_or_else(|| {
         Error::Registry("cannot locate the registry credentials: set --config, DOCKER_CONFIG or HOME".into())
     })?;
@@ -99,7 +94,7 @@ pub fn credentials(reference: &Reference) -> Result<Option<Credentials>> {
     Ok(lookup_credentials(reference)?.map(to_proto))
 }
 
-fn to_proto(credentials: registry::Credentials) -> Credentials {
+pub fn to_proto(credentials: registry::Credentials) -> Credentials {
     match credentials {
         registry::Credentials::Password { username, password } => {
             Credentials { username, password, identity_token: None }
@@ -114,3 +109,6 @@ fn to_proto(credentials: registry::Credentials) -> Credentials {
 pub fn parse(text: &str) -> Result<Reference> {
     text.parse::<Reference>().map_err(|error| Error::Registry(error.to_string()))
 }
+
+/// The default directories for registry certificates.
+pub const CERT_DIRS: [&str; 2] = ["/etc/orca/certs.d", "/etc/docker/certs.d"];

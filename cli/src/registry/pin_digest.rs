@@ -10,7 +10,8 @@ use futures::{StreamExt, TryStreamExt};
 use image::Reference;
 use model::ServiceSpec;
 
-use super::{credentials, pull_image};
+use super::credentials;
+use super::pull::pull_image;
 use crate::client::Client;
 use crate::error::{Error, Result};
 
@@ -141,17 +142,10 @@ fn is_pinned_form_of(pinned: &str, written: &str) -> bool {
     name(before).is_ok_and(|before| before == written)
 }
 
-/// Returns an image reference for display. The digest is omitted if the reference has a tag.
-pub fn display_name(image: &str) -> &str {
-    match image.split_once('@') {
-        Some((name, _)) if name.rsplit('/').next().is_some_and(|last| last.contains(':')) => name,
-        _ => image,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::output::human::display_name;
 
     #[test]
     fn pinned_references_compare_and_display_without_digest() {

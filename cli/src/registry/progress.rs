@@ -5,11 +5,10 @@ use api::image::{LayerProgress, LayerState, Progress, progress};
 use tonic::Streaming;
 
 use crate::error::Result;
-use crate::output::human;
 use crate::output::options::{self, Style};
 use crate::output::safe::SafeText;
 use crate::output::table::printable;
-use crate::terminal;
+use crate::output::{human, terminal};
 
 /// Width of a progress bar, in characters.
 const BAR_WIDTH: usize = 50;

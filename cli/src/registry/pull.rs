@@ -1,48 +1,11 @@
-//! `orca pull`.
+//! Pulls images through the daemon.
 
 use api::image::{PullRequest, ResolveRequest};
-use clap::Args;
 
-use super::{ProgressBars, credentials, parse};
-use crate::client::{Client, DaemonTarget};
+use super::progress::ProgressBars;
+use super::{credentials, parse};
+use crate::client::Client;
 use crate::error::Result;
-use crate::output::format;
-
-/// Arguments of `orca pull`.
-#[derive(Debug, Args)]
-pub struct PullArgs {
-    /// Download all tagged images in the repository
-    #[arg(short, long)]
-    all_tags: bool,
-    /// Set platform if the image is multi-platform
-    #[arg(long, env = "DOCKER_DEFAULT_PLATFORM")]
-    platform: Option<String>,
-    /// Suppress verbose output and only print the image name
-    #[arg(short, long)]
-    quiet: bool,
-    /// Image to pull: NAME[:TAG|@DIGEST]
-    image: String,
-}
-
-/// Pulls an image.
-pub async fn pull(host: &DaemonTarget, args: PullArgs) -> Result<()> {
-    let reference = parse(&args.image)?;
-    let with_tag = reference.tag().is_none() && reference.digest().is_none() && !args.all_tags;
-    let mut client = Client::connect_or_start(host).await?;
-    let mut bars = ProgressBars::stdout(args.quiet, false);
-    if with_tag {
-        bars.print_message("Using default tag: latest");
-    }
-    let request = PullRequest {
-        reference: args.image,
-        platform: args.platform,
-        all_tags: args.all_tags,
-        credentials: credentials(&reference)?,
-    };
-    pull_with(&mut client, request, &mut bars).await?;
-    let name = if args.all_tags { reference } else { reference.with_default_tag() };
-    format::write(&format!("{name}\n"))
-}
 
 /// Pulls `image`, with progress on standard error.
 pub async fn pull_image(client: &mut Client, image: &str, platform: Option<&str>, quiet: bool) -> Result<()> {
@@ -63,7 +26,7 @@ pub async fn resolve_digest(client: &mut Client, image: &str) -> Result<String> 
     Ok(client.images.resolve(request).await?.into_inner().digest)
 }
 
-async fn pull_with(client: &mut Client, request: PullRequest, bars: &mut ProgressBars) -> Result<()> {
+pub async fn pull_with(client: &mut Client, request: PullRequest, bars: &mut ProgressBars) -> Result<()> {
     let reference = parse(&request.reference)?;
     let name = if request.all_tags { reference } else { reference.with_default_tag() };
     let done = bars.follow(client.images.pull(request).await?.into_inner()).await?;

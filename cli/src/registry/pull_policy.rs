@@ -4,7 +4,7 @@ use api::node::{CreateContainerRequest, CreateContainerResponse, InspectImageReq
 use clap::{Args, ValueEnum};
 use tonic::Code;
 
-use super::pull_image;
+use super::pull::pull_image;
 use crate::client::Client;
 use crate::error::{Error, Result};
 

@@ -1,52 +1,11 @@
-//! `orca push`.
+//! Pushes images through the daemon.
 
 use api::image::PushRequest;
-use clap::Args;
 
-use super::{ProgressBars, credentials, parse};
-use crate::client::{Client, DaemonTarget};
+use super::progress::ProgressBars;
+use super::{credentials, parse};
+use crate::client::Client;
 use crate::error::Result;
-use crate::output::format;
-
-/// Arguments of `orca push`.
-#[derive(Debug, Args)]
-pub struct PushArgs {
-    /// Push all tags of an image to the repository
-    #[arg(short, long)]
-    all_tags: bool,
-    /// Push the image only if it matches this platform
-    #[arg(long)]
-    platform: Option<String>,
-    /// Suppress verbose output and only print the image name
-    #[arg(short, long)]
-    quiet: bool,
-    /// Image to push: NAME[:TAG]
-    image: String,
-}
-
-/// Pushes an image.
-pub async fn push(host: &DaemonTarget, args: PushArgs) -> Result<()> {
-    let reference = parse(&args.image)?;
-    let with_tag = reference.tag().is_none() && !args.all_tags;
-    let mut client = Client::connect(host).await?;
-    let mut bars = ProgressBars::stdout(args.quiet, true);
-    if with_tag {
-        bars.print_message("Using default tag: latest");
-    }
-    let request = PushRequest {
-        credentials: credentials(&reference)?,
-        reference: args.image,
-        all_tags: args.all_tags,
-        platform: args.platform,
-        images: Vec::new(),
-    };
-    bars.follow(client.images.push(request).await?.into_inner()).await?;
-    if args.quiet {
-        let name = if args.all_tags { reference } else { reference.with_default_tag() };
-        format::write(&format!("{name}\n"))?;
-    }
-    Ok(())
-}
 
 /// Pushes `image`, with progress on standard error.
 pub async fn push_image(client: &mut Client, image: &str, quiet: bool) -> Result<()> {

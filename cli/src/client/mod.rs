@@ -1,0 +1,149 @@
+//! The CLI's connection to a daemon.
+
+pub mod autostart;
+pub mod locate;
+pub mod services;
+
+use std::net::SocketAddr;
+use std::ops::{Deref, DerefMut};
+use std::path::Path;
+
+use api::client::{Connection, Endpoint};
+use api::exec_fastpath::ClientPipes;
+use api::tls::Identity;
+use tonic::transport::Channel;
+
+use crate::docker_config::DockerConfig;
+use crate::error::{Error, Result};
+
+/// The default daemon address.
+pub const DEFAULT_HOST: &str = "unix:///run/orca/orca.sock";
+
+/// The daemon to connect to, and the connection options.
+#[derive(Debug, Clone)]
+pub struct DaemonTarget {
+    /// The address: `unix://PATH`, `ssh://[USER@]HOST[:PORT]` or `tcp://HOST[:PORT]`.
+    pub address: String,
+    /// Whether the user specified the daemon. If so, Orca does not start one automatically.
+    pub explicit: bool,
+    /// The name of the context that the address came from.
+    pub context: String,
+    /// The TLS certificates for `tcp://` addresses.
+    pub identity: Option<Identity>,
+    /// Whether to report what would be done instead of making changes.
+    pub dry_run: bool,
+}
+
+/// The maximum size of a certificate or key file, in bytes.
+const PEM_MAX: u64 = 1 << 20;
+
+/// Reads a PEM file that contains certificates or a key.
+pub fn read_pem(path: &Path) -> Result<String> {
+    use std::io::Read;
+    let mut text = String::new();
+    let read = std::fs::File::open(path).and_then(|file| file.take(PEM_MAX).read_to_string(&mut text));
+    read.map_err(|source| Error::File { action: "read", path: path.into(), source })?;
+    Ok(text)
+}
+
+/// Opens a gRPC channel to the daemon's address.
+async fn channel(host: &DaemonTarget) -> Result<Channel> {
+    let endpoint = Endpoint::parse(&host.address)?;
+    let Endpoint::Tcp { host: name, port } = &endpoint else {
+        return Ok(api::client::connect(&endpoint).await?);
+    };
+    let remote = |reason: String| api::Error::Remote { address: host.address.clone(), reason };
+    let identity = host.identity.as_ref().ok_or_else(|| {
+        remote(
+            "TLS certificates are required to authenticate and encrypt the connection: set ORCA_TLS_VERIFY=1 and ORCA_CERT_PATH (ca.pem, cert.pem, key.pem), pass --tlsverify, or create a context with ca=, cert= and key="
+                .into(),
+        )
+    })?;
+    let found = registry::lookup(name).await.map_err(|error| remote(error.to_string()))?;
+    let addresses = found.into_iter().map(|address| SocketAddr::new(address, *port)).collect();
+    Ok(api::remote::connect(name, addresses, identity).await?)
+}
+
+/// A [`Connection`] together with the address that it was opened for.
+#[derive(Debug, Clone)]
+pub struct Client {
+    connection: Connection,
+    address: String,
+    target_node: Option<String>,
+}
+
+impl Deref for Client {
+    type Target = Connection;
+
+    fn deref(&self) -> &Connection {
+        &self.connection
+    }
+}
+
+impl DerefMut for Client {
+    fn deref_mut(&mut self) -> &mut Connection {
+        &mut self.connection
+    }
+}
+
+impl Client {
+    /// Connects to a running daemon.
+    pub async fn connect(host: &DaemonTarget) -> Result<Self> {
+        let connection = Connection::new(channel(host).await?, host.dry_run);
+        Ok(Self { connection, address: host.address.clone(), target_node: None })
+    }
+
+    /// Returns a client on the same connection whose node-level requests are forwarded to another cluster node.
+    pub fn for_node(&self, node: &str) -> Result<Self> {
+        let id = node.parse().map_err(|_| Error::NotFound { kind: "node", name: node.to_owned() })?;
+        let connection = self.connection.for_node(id);
+        Ok(Self { connection, address: self.address.clone(), target_node: Some(node.to_owned()) })
+    }
+
+    /// Returns the proxy environment variables that Docker's `config.json` sets for this daemon's containers.
+    pub fn proxies(&self) -> Vec<(String, String)> {
+        DockerConfig::read().proxies(&self.address)
+    }
+
+    /// Fetches pipes for direct exec I/O, if the target node is on this machine.
+    pub async fn exec_pipes(&self) -> Option<ClientPipes> {
+        match Endpoint::parse(&self.address).ok()? {
+            Endpoint::Unix(socket) if self.target_node.is_none() => ClientPipes::fetch(&socket).await,
+            _ => None,
+        }
+    }
+
+    /// Returns the node that requests are forwarded to, if any.
+    pub fn target_node(&self) -> Option<&str> {
+        self.target_node.as_deref()
+    }
+
+    /// Connects to the daemon. If none is running at the default address, starts one in the background first, except in
+    /// a dry run.
+    pub async fn connect_or_start(host: &DaemonTarget) -> Result<Self> {
+        match Self::connect(host).await {
+            Err(Error::Connect(api::Error::NoSocket { .. } | api::Error::Refused { .. }))
+                if !host.explicit && !host.dry_run =>
+            {
+                autostart::start().await?;
+                Self::connect(host).await
+            }
+            result => result,
+        }
+    }
+}
+
+/// Proxies standard input and output to the daemon's socket until both sides have closed.
+pub async fn dial_stdio(host: &DaemonTarget) -> Result<()> {
+    let Endpoint::Unix(path) = Endpoint::parse(&host.address)? else {
+        let instead = "this command is meant to be run through ssh on the daemon's host, with a unix:// address".into();
+        return Err(Error::Unsupported { what: format!("dial-stdio to {}", host.address), instead });
+    };
+    let socket = tokio::net::UnixStream::connect(&path).await;
+    let mut socket = socket.map_err(|source| api::Error::Connect { path, source })?;
+    let mut stdio = tokio::io::join(tokio::io::stdin(), tokio::io::stdout());
+    let copied = tokio::io::copy_bidirectional(&mut stdio, &mut socket).await;
+    copied
+        .map(drop)
+        .map_err(|source| Error::Terminal { action: "proxy standard input and output to the daemon", source })
+}

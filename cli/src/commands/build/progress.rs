@@ -1,0 +1,266 @@
+//! Build progress in BuildKit's format: `#5 [2/3] RUN make`, then its output prefixed with the elapsed time, then `#5
+//! DONE 1.2s`.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use api::image::build_output::Output as BuildEvent;
+use api::image::{BuildDone, LayerProgress};
+
+use super::layer_progress::{format_transferred, status};
+use super::rawjson::RawJson;
+use crate::clock;
+use crate::error::{Error, Result};
+use crate::log_mux::write_raw;
+use crate::output::options::{self, Style};
+use crate::output::safe::SafeText;
+use crate::output::table::printable;
+use crate::output::{format, terminal};
+
+/// The format of build progress output.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ProgressMode {
+    /// Plain text that includes every line of output.
+    Plain,
+    /// One line per step, redrawn in place.
+    Terminal,
+    /// BuildKit's `SolveStatus` JSON objects.
+    Json,
+    /// No output.
+    Quiet,
+}
+
+impl ProgressMode {
+    /// Parses a `--progress` value.
+    pub fn parse(text: &str) -> Result<ProgressMode, String> {
+        match text {
+            "auto" if terminal::stderr_is_terminal() => Ok(ProgressMode::Terminal),
+            "auto" | "plain" => Ok(ProgressMode::Plain),
+            "tty" if terminal::stderr_is_terminal() => Ok(ProgressMode::Terminal),
+            "tty" => Err("standard error is not a terminal".to_owned()),
+            "quiet" | "none" => Ok(ProgressMode::Quiet),
+            "rawjson" => Ok(ProgressMode::Json),
+            other => Err(format!("unknown progress type {other:?}: expected auto, plain, tty, quiet or rawjson")),
+        }
+    }
+
+    /// Returns whether human-readable output is suppressed.
+    pub fn is_quiet(self) -> bool {
+        matches!(self, ProgressMode::Quiet | ProgressMode::Json)
+    }
+
+    /// Returns the mode that matches the progress style of the current `compose` command.
+    pub fn from_compose_style() -> ProgressMode {
+        match options::style() {
+            Style::Tty => ProgressMode::Terminal,
+            Style::Plain => ProgressMode::Plain,
+            Style::Json => ProgressMode::Json,
+            Style::Quiet => ProgressMode::Quiet,
+        }
+    }
+}
+
+/// Prints the warnings found by `--check`.
+///
+/// # Errors
+/// Returns exit code 1 if there are any warnings.
+pub fn report_check(prefix: &str, done: &BuildDone, mode: ProgressMode) -> Result<()> {
+    let found = match done.warnings.len() {
+        0 => "no warnings found.".to_owned(),
+        1 => "1 warning has been found!".to_owned(),
+        count => format!("{count} warnings have been found!"),
+    };
+    if mode != ProgressMode::Quiet {
+        let warnings: String = done.warnings.iter().map(|warning| format!("\n{warning}\n")).collect();
+        format::write(&format!("{prefix}Check complete, {found}\n{warnings}"))?;
+    }
+    if done.warnings.is_empty() { Ok(()) } else { Err(Error::Exit(1)) }
+}
+
+/// The display state of one build step.
+#[derive(Debug)]
+struct Step {
+    name: String,
+    started_at: Instant,
+    /// Output received after the last newline.
+    partial: Vec<u8>,
+    /// The final status (`DONE`, `CACHED` or `ERROR`), or `None` while the step is running.
+    state: Option<String>,
+    /// The most recent line of output.
+    last_line: String,
+    /// The start time, progress text and completion flag of each layer operation.
+    layers: BTreeMap<String, (Instant, String, bool)>,
+}
+
+/// Prints the progress of one build to standard error.
+#[derive(Debug)]
+pub struct BuildProgress {
+    mode: ProgressMode,
+    /// The name that distinguishes this build from others, such as a Compose service name.
+    name: Option<String>,
+    steps: BTreeMap<u32, Step>,
+    started_at: Instant,
+    lines_drawn: usize,
+    raw: RawJson,
+}
+
+impl BuildProgress {
+    /// Creates a progress display. If given, `name` is shown before each step.
+    pub fn new(mode: ProgressMode, name: Option<&str>) -> BuildProgress {
+        let (steps, raw, name) = (BTreeMap::new(), RawJson::default(), name.map(str::to_owned));
+        BuildProgress { mode, name, steps, started_at: Instant::now(), lines_drawn: 0, raw }
+    }
+
+    /// Returns the prefix for step names: `[name] `, or an empty string.
+    fn prefix(&self) -> String {
+        self.name.as_ref().map(|name| format!("[{name}] ")).unwrap_or_default()
+    }
+
+    /// Displays a build event from the daemon.
+    pub fn handle_event(&mut self, event: &BuildEvent) {
+        if self.mode == ProgressMode::Json {
+            let (prefix, now) = (self.prefix(), clock::now().to_rfc3339());
+            if let Some(line) = self.raw.encode(event, &prefix, &now) {
+                self.write(&format!("{line}\n"));
+            }
+            return;
+        }
+        match event {
+            BuildEvent::Step(step) => {
+                let (name, started_at) = (step.name.clone(), Instant::now());
+                self.print_plain(&format!("\n#{} {}", step.step, printable(&format!("{}{name}", self.prefix()))));
+                let (partial, state, last_line, layers) = Default::default();
+                self.steps.insert(step.step, Step { name, started_at, partial, state, last_line, layers });
+            }
+            BuildEvent::Log(log) => self.on_log(log.step, &log.text),
+            BuildEvent::Layer(layer) => layer.layer.iter().for_each(|progress| self.on_layer(layer.step, progress)),
+            BuildEvent::Ended(end) => self.on_step_end(end.step, end.cached, end.error.as_deref()),
+            BuildEvent::Warning(text) => self.print_line(&printable(text)),
+            _ => {}
+        }
+        self.draw();
+    }
+
+    fn on_log(&mut self, number: u32, text: &[u8]) {
+        let Some(step) = self.steps.get_mut(&number) else { return };
+        step.partial.extend_from_slice(text);
+        let seconds = step.started_at.elapsed().as_secs_f64();
+        let mut lines = Vec::new();
+        while let Some(end) = step.partial.iter().position(|byte| *byte == b'\n') {
+            let line: Vec<u8> = step.partial.drain(..=end).collect();
+            let line = String::from_utf8_lossy(&line[..end]);
+            lines.push(line.trim_end_matches('\r').to_owned());
+        }
+        if let Some(last) = lines.last() {
+            step.last_line = printable(last);
+        }
+        lines.iter().for_each(|line| self.print_output(number, seconds, line));
+    }
+
+    fn on_layer(&mut self, number: u32, layer: &LayerProgress) {
+        let (Some(step), Some((id, is_done))) = (self.steps.get_mut(&number), status(layer)) else { return };
+        let (started_at, transferred, was_done) =
+            step.layers.entry(id.clone()).or_insert((Instant::now(), String::new(), false));
+        *transferred = format_transferred(layer);
+        let done_line = (is_done && !*was_done)
+            .then(|| format!("#{number} {id}{transferred} {:.1}s done", started_at.elapsed().as_secs_f64()));
+        *was_done = is_done;
+        done_line.iter().for_each(|line| self.print_plain(&printable(line)));
+    }
+
+    fn on_step_end(&mut self, number: u32, cached: bool, error: Option<&str>) {
+        let Some(step) = self.steps.get_mut(&number) else { return };
+        let seconds = step.started_at.elapsed().as_secs_f64();
+        let rest = String::from_utf8_lossy(&std::mem::take(&mut step.partial)).into_owned();
+        let state = match error {
+            Some(error) => format!("ERROR: {}", printable(error)),
+            None if cached => "CACHED".to_owned(),
+            None => format!("DONE {seconds:.1}s"),
+        };
+        step.state = Some(state.clone());
+        if !rest.is_empty() {
+            self.print_output(number, seconds, &rest);
+        }
+        self.print_plain(&format!("#{number} {state}"));
+    }
+
+    /// Prints a line that a `RUN` wrote. As in Docker, plain progress passes it through unchanged.
+    fn print_output(&self, number: u32, seconds: f64, line: &str) {
+        if self.mode == ProgressMode::Plain {
+            write_raw(true, format!("#{number} {seconds:.3} {line}\n").as_bytes());
+        }
+    }
+
+    /// Prints a line in plain mode only.
+    fn print_plain(&self, line: &str) {
+        match self.mode {
+            ProgressMode::Plain => self.write(&format!("{line}\n")),
+            ProgressMode::Terminal | ProgressMode::Json | ProgressMode::Quiet => {}
+        }
+    }
+
+    /// Prints a line that is not part of any step, in plain and terminal modes.
+    fn print_line(&mut self, line: &str) {
+        self.print_plain(line);
+        if self.mode == ProgressMode::Terminal {
+            self.lines_drawn = 0;
+            self.write(&format!("{line}\n"));
+        }
+    }
+
+    /// Redraws all steps over the previous frame, in terminal mode only.
+    fn draw(&mut self) {
+        if self.mode != ProgressMode::Terminal {
+            return;
+        }
+        let size = terminal::size();
+        let columns = size.map_or(80, |size| size.columns as usize).max(30);
+        let rows = size.map_or(24, |size| size.rows as usize).max(5) - 2;
+        let mut lines = vec![format!(
+            "[+] Building {:.1}s ({}/{})",
+            self.started_at.elapsed().as_secs_f64(),
+            self.finished_steps(),
+            self.steps.len()
+        )];
+        for step in self.steps.values() {
+            let state =
+                step.state.clone().unwrap_or_else(|| format!("{:.1}s", step.started_at.elapsed().as_secs_f64()));
+            lines.push(format!(" => {} {}", printable(&format!("{}{}", self.prefix(), step.name)), state));
+            if step.state.is_some() {
+                continue;
+            }
+            for (id, (started_at, transferred, _)) in step.layers.iter().filter(|(_, (_, _, is_done))| !is_done) {
+                lines.push(printable(&format!(" => => {id}{transferred} {:.1}s", started_at.elapsed().as_secs_f64())));
+            }
+            if !step.last_line.is_empty() {
+                lines.push(format!(" => => # {}", step.last_line));
+            }
+        }
+        let overflow = lines.len().saturating_sub(rows);
+        lines.drain(1..=overflow.min(lines.len() - 1));
+        let mut text = SafeText::default();
+        if self.lines_drawn > 0 {
+            text.cursor_up(self.lines_drawn).control("\x1b[J");
+        }
+        for line in &lines {
+            text.push(&line.chars().take(columns - 1).collect::<String>()).push("\n");
+        }
+        self.lines_drawn = lines.len();
+        text.eprint();
+    }
+
+    fn finished_steps(&self) -> usize {
+        self.steps.values().filter(|step| step.state.is_some()).count()
+    }
+
+    /// Draws the final frame and leaves it on the screen.
+    pub fn finish(&mut self) {
+        self.draw();
+        self.lines_drawn = 0;
+    }
+
+    /// Writes to standard error. Write errors are ignored so that a closed pipe does not abort the build.
+    fn write(&self, text: &str) {
+        SafeText::new(text).eprint();
+    }
+}

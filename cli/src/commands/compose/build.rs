@@ -1,0 +1,322 @@
+//! `orca compose build`, and the implicit builds of `up`, `create`, `run` and `watch`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::image::{BuildDone, BuildStart};
+use clap::Args;
+use compose::DryRunStep;
+use compose_spec::{BuildConfig, Service};
+
+use super::project::{LoadMode, LoadedProject, ProjectArgs};
+use crate::client::{Client, DaemonTarget};
+use crate::commands::build::{
+    BuildJob, BuildProgress, BuildSources, CacheLocation, CacheTo, Dockerfile, NamedContexts, Output, ProgressMode,
+    SshAgent, execute, keeps_git_dir, report_check, source_date_epoch,
+};
+use crate::error::{Error, Result};
+use crate::opts::flags;
+use crate::output::{dry_run, progress};
+use crate::registry;
+
+/// Arguments of `orca compose build`.
+#[derive(Debug, Args)]
+pub struct BuildArgs {
+    /// Set a build-time variable for all services; KEY alone takes its value from the environment
+    #[arg(long, value_name = "KEY[=VALUE]")]
+    build_arg: Vec<String>,
+    /// Check the Dockerfiles for problems without building
+    #[arg(long)]
+    check: bool,
+    /// Memory limit for RUN instructions
+    #[arg(short, long, value_name = "BYTES", value_parser = flags::bytes)]
+    memory: Option<u64>,
+    /// Do not use the cache when building images
+    #[arg(long)]
+    no_cache: bool,
+    /// Always attempt to pull newer versions of base images
+    #[arg(long)]
+    pull: bool,
+    /// Push service images after building them
+    #[arg(long)]
+    push: bool,
+    /// Suppress the build output
+    #[arg(short, long)]
+    quiet: bool,
+    /// SSH agent socket or keys to expose to RUN --mount=type=ssh: default, ID=SOCKET or ID=KEY[,KEY]
+    #[arg(long, value_name = "ID[=SOCKET|KEY]")]
+    ssh: Vec<String>,
+    /// Also build dependencies (transitively)
+    #[arg(long)]
+    with_dependencies: bool,
+    /// Services to build (default: all)
+    services: Vec<String>,
+}
+
+/// Flags that control whether images are built before containers are created.
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub struct BuildFlags {
+    /// Build images before creating containers, even if they exist
+    #[arg(long, conflicts_with = "no_build")]
+    pub build: bool,
+    /// Do not build an image, even if it is missing
+    #[arg(long)]
+    pub no_build: bool,
+    /// Suppress the build output
+    #[arg(long)]
+    pub quiet_build: bool,
+}
+
+/// Command-line options that apply to every build in one invocation.
+#[derive(Debug, Default)]
+struct BuildOverrides {
+    args: BTreeMap<String, String>,
+    check: bool,
+    memory: Option<u64>,
+    no_cache: bool,
+    pull: bool,
+    push: bool,
+    quiet: bool,
+    ssh: Vec<String>,
+    /// Whether to build every listed platform instead of only the platform that the containers run on.
+    all_platforms: bool,
+}
+
+impl BuildOverrides {
+    fn mode(&self) -> ProgressMode {
+        if self.quiet { ProgressMode::Quiet } else { ProgressMode::from_compose_style() }
+    }
+}
+
+/// Runs `orca compose build`.
+pub async fn build(host: &DaemonTarget, project: &ProjectArgs, args: BuildArgs) -> Result<()> {
+    let no_deps = !args.with_dependencies;
+    let loaded = project.load_with(LoadMode { services: args.services.clone(), no_deps, ..LoadMode::default() })?;
+    let keys: BTreeSet<&str> = loaded.project.services().map(|service| service.name).collect();
+    let overrides = BuildOverrides {
+        args: flags::environment(&args.build_arg, |name| std::env::var(name).ok())
+            .map_err(|reason| Error::Flag { flag: "--build-arg", value: args.build_arg.join(" "), reason })?
+            .into_iter()
+            .collect(),
+        check: args.check,
+        memory: args.memory,
+        no_cache: args.no_cache,
+        pull: args.pull,
+        push: args.push,
+        quiet: args.quiet,
+        ssh: args.ssh,
+        all_platforms: true,
+    };
+    let builds = ordered_builds(&loaded, |service| keys.contains(service.name))?;
+    if builds.is_empty() {
+        eprintln!("No services to build");
+        return Ok(());
+    }
+    if host.dry_run {
+        dry_run::print(builds.into_iter().map(|(_, build)| DryRunStep::new("Image", build.image, "Built")));
+        return Ok(());
+    }
+    let mut client = Client::connect_or_start(host).await?;
+    let mut checked = Ok(());
+    for (service, build) in &builds {
+        let done = build_service(&mut client, &loaded, service, build, &overrides).await?;
+        if overrides.check {
+            checked = checked.and(report_check(&format!("[{service}] "), &done, overrides.mode()));
+        }
+    }
+    checked
+}
+
+/// Builds the missing images of these services, or all their buildable images with `--build`.
+pub async fn ensure_images(
+    client: &mut Client,
+    loaded: &LoadedProject,
+    keys: &BTreeSet<&str>,
+    flags: BuildFlags,
+) -> Result<()> {
+    let to_build = services_to_build(client, loaded, keys, flags).await?;
+    build_services(client, loaded, &to_build, flags.quiet_build).await
+}
+
+/// Returns the images that would be built for these services, without building them.
+pub async fn images_to_build(
+    client: &mut Client,
+    loaded: &LoadedProject,
+    keys: &BTreeSet<&str>,
+    flags: BuildFlags,
+) -> Result<BTreeSet<String>> {
+    let to_build = services_to_build(client, loaded, keys, flags).await?;
+    let services = loaded.project.services().filter(|service| to_build.contains(service.name));
+    Ok(services.map(|service| loaded.project.image_name(service)).collect())
+}
+
+async fn services_to_build(
+    client: &mut Client,
+    loaded: &LoadedProject,
+    keys: &BTreeSet<&str>,
+    flags: BuildFlags,
+) -> Result<BTreeSet<String>> {
+    let mut to_build = BTreeSet::new();
+    for service in loaded
+        .project
+        .services()
+        .filter(|candidate| keys.contains(candidate.name) && candidate.node.get("build").is_some())
+    {
+        let always = flags.build || service.text("pull_policy") == Some("build");
+        if flags.no_build {
+            continue;
+        }
+        let image = loaded.project.image_name(service);
+        if always || registry::find_image(client, &image).await?.is_none() {
+            to_build.insert(service.name.to_owned());
+        }
+    }
+    Ok(to_build)
+}
+
+/// Builds the images of these services, after any service images that they are based on.
+pub async fn build_services(
+    client: &mut Client,
+    loaded: &LoadedProject,
+    to_build: &BTreeSet<String>,
+    quiet: bool,
+) -> Result<()> {
+    let overrides = BuildOverrides { quiet, ..BuildOverrides::default() };
+    for (service, build) in ordered_builds(loaded, |service| to_build.contains(service.name))? {
+        build_service(client, loaded, &service, &build, &overrides).await?;
+    }
+    Ok(())
+}
+
+/// Returns the build definitions of the selected services, each ordered after the builds whose images it uses.
+fn ordered_builds(
+    loaded: &LoadedProject,
+    is_selected: impl Fn(&Service<'_>) -> bool,
+) -> Result<Vec<(String, BuildConfig)>> {
+    let mut wanted: Vec<String> = Vec::new();
+    let mut found: BTreeMap<String, BuildConfig> = BTreeMap::new();
+    let mut pending: Vec<String> = loaded
+        .project
+        .services()
+        .filter(|service| is_selected(service))
+        .map(|service| service.name.to_owned())
+        .collect();
+    while let Some(name) = pending.pop() {
+        if found.contains_key(&name) {
+            continue;
+        }
+        if let Some(build) = loaded.build(&name)? {
+            pending.extend(build.depends_on.iter().cloned());
+            wanted.push(name.clone());
+            found.insert(name, build);
+        }
+    }
+    wanted.sort();
+    let mut order: Vec<(String, BuildConfig)> = Vec::new();
+    while !found.is_empty() {
+        let done = |need: &String| !found.contains_key(need);
+        let Some(next) =
+            wanted.iter().find(|name| found.get(*name).is_some_and(|candidate| candidate.depends_on.iter().all(done)))
+        else {
+            let names: Vec<&str> = found.keys().map(String::as_str).collect();
+            return Err(Error::Compose(format!(
+                "circular dependency between the builds of these services: {}",
+                names.join(", ")
+            )));
+        };
+        let next = next.clone();
+        if let Some(build) = found.remove(&next) {
+            order.push((next, build));
+        }
+    }
+    Ok(order)
+}
+
+async fn build_service(
+    client: &mut Client,
+    loaded: &LoadedProject,
+    service: &str,
+    build: &BuildConfig,
+    overrides: &BuildOverrides,
+) -> Result<BuildDone> {
+    let job = build_job(loaded, service, build, overrides)?;
+    let failed = |error: Error| Error::NotConverged(format!("service {service}: {error}"));
+    let done = execute(client, job, &mut BuildProgress::new(overrides.mode(), Some(service))).await.map_err(failed)?;
+    if !overrides.quiet && !overrides.check {
+        progress::done("Image", &build.image, "Built");
+    }
+    Ok(done)
+}
+
+fn build_job(
+    loaded: &LoadedProject,
+    service: &str,
+    build: &BuildConfig,
+    overrides: &BuildOverrides,
+) -> Result<BuildJob> {
+    let invalid = |key: &str, reason: String| Error::Compose(format!("services.{service}.build.{key}: {reason}"));
+    let inline = build.dockerfile_inline.clone().map(String::into_bytes);
+    let inline = inline.map(|text| Dockerfile { name: "dockerfile_inline".into(), text, path: None });
+    let mut args = build.args.clone();
+    args.extend(overrides.args.clone());
+    let BuildSources { dockerfile, context, no_context_reason } =
+        BuildSources::resolve(&build.context, &build.dockerfile, inline, keeps_git_dir(&args))?;
+    let contexts = build.contexts.iter().map(|(name, source)| (name.as_str(), source.as_str()));
+    let NamedContexts { sources: contexts, files: mut trees, layouts } =
+        NamedContexts::read(contexts, build.cache_from.len())?;
+    trees.extend(context.map(|context| (String::new(), context)));
+    let agents =
+        build.ssh.iter().chain(&overrides.ssh).map(|text| SshAgent::parse(text)).collect::<Result<Vec<_>>>()?;
+    let mut labels = build.labels.clone();
+    labels.insert("com.docker.compose.project".into(), loaded.name().to_owned());
+    labels.insert("com.docker.compose.service".into(), service.to_owned());
+    let mut container = build.container.clone();
+    container.resources.limits.memory = overrides.memory;
+    let source_date_epoch = source_date_epoch(&args)?;
+    let start = BuildStart {
+        dockerfile: dockerfile.text,
+        name: dockerfile.name,
+        target: build.target.clone().unwrap_or_default(),
+        args,
+        tags: std::iter::once(&build.image).chain(&build.tags).cloned().collect(),
+        labels,
+        no_cache: build.no_cache || overrides.no_cache,
+        no_cache_filter: build.no_cache_filter.clone(),
+        platform: match build.platforms.as_slice() {
+            several if overrides.all_platforms && !several.is_empty() => Some(several.join(",")),
+            _ => build.platform.clone(),
+        },
+        contexts,
+        secrets: build.secrets.iter().map(|(id, data)| (id.clone(), data.reveal().to_vec())).collect(),
+        network: build.network.clone(),
+        container: Some(container.into()),
+        source_date_epoch,
+        export: 0,
+        insecure: build.insecure,
+        host_network: build.host_network,
+        devices: build.devices,
+        check: overrides.check,
+        context_error: no_context_reason,
+        pull: build.pull || overrides.pull,
+        ssh: agents.iter().map(|agent| agent.id.clone()).collect(),
+        cache_from: Vec::new(),
+        cache_to: 0,
+        push: false,
+    };
+    let cache_from = build.cache_from.iter().map(|text| CacheLocation::parse(text)).collect::<Result<_, _>>();
+    let cache_from = cache_from.map_err(|reason| invalid("cache_from", reason))?;
+    let cache_to = build.cache_to.iter().map(|text| CacheTo::parse(text)).collect::<Result<_, _>>();
+    let cache_to = cache_to.map_err(|reason| invalid("cache_to", reason))?;
+    // As in Compose, an image is pushed only if the service has an explicit `image` name.
+    let is_named = loaded.project.services().any(|candidate| candidate.name == service && candidate.image().is_some());
+    let output = if overrides.push && is_named { Output::Pushed(None) } else { Output::Image };
+    Ok(BuildJob {
+        start,
+        contexts: trees,
+        layouts,
+        agents,
+        cache_from,
+        cache_to,
+        output,
+        quiet: overrides.mode().is_quiet(),
+    })
+}

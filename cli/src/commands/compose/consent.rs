@@ -1,0 +1,182 @@
+//! Asks for confirmation before a project with remote Compose files (`oci://`, git) gets access to the user's
+//! variables, files or host privileges.
+//!
+//! Source: `checksForRemoteStack` in Docker Compose's `cmd/compose/options.go`. Orca also lists privileges, covers
+//! `include` or `extends` in a local file, and never prints the value of a variable. Unlike Compose, it asks even if the
+//! list is empty, so that a gap in the list cannot skip the question.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+use clap::Args;
+use compose_spec::Project;
+
+use super::remote;
+use crate::compat;
+use crate::error::{Error, Result};
+use crate::output::table::Table;
+use crate::output::terminal;
+
+/// The environment variable that skips the prompt in every command. It is read only from the process environment, so
+/// that a remote `.env` cannot set it.
+const TRUST_ENV_VAR: &str = "ORCA_TRUST_REMOTE_COMPOSE";
+
+/// Whether `--yes` was given. This is global because a command loads its project several times, from several places.
+static ASSUME_YES: AtomicBool = AtomicBool::new(false);
+
+/// Adds `--yes` to the arguments of a command.
+#[derive(Debug, Args)]
+pub struct WithYes<A: Args> {
+    #[command(flatten)]
+    args: A,
+    /// Use remote Compose files without asking for confirmation
+    #[arg(short, long)]
+    yes: bool,
+}
+
+impl<A: Args> WithYes<A> {
+    /// Applies `--yes` to this process, and returns the other arguments.
+    pub fn apply(self) -> A {
+        assume_yes(self.yes);
+        self.args
+    }
+}
+
+/// Sets whether this process skips the confirmation prompt.
+pub fn assume_yes(yes: bool) {
+    ASSUME_YES.store(yes, Ordering::Relaxed);
+}
+
+/// The variables and files that the loader read for a project.
+#[derive(Debug)]
+pub struct Inputs {
+    /// The names of the variables that the Compose files refer to.
+    pub variables: BTreeSet<String>,
+    /// The files that the Compose files refer to.
+    pub files: BTreeSet<PathBuf>,
+}
+
+/// Prints the variables, files and privileges that a project with remote files needs, and asks whether to continue.
+///
+/// # Errors
+/// Returns [`Error::Declined`] if the user declines, or if there is no terminal and no `--yes`.
+pub fn confirm(project: &Project, inputs: &Inputs) -> Result<()> {
+    let sources = remote::fetched();
+    if sources.is_empty() {
+        return Ok(());
+    }
+    let requested = describe_variables(project, inputs) + &describe_privileges(project, inputs);
+    let sources: String = sources.iter().map(|source| format!("  {}\n", sanitize(source))).collect();
+    let summary = format!("Project {:?} uses remote Compose files:\n{sources}{requested}", project.name);
+    prompt_once(&summary, &format!("pass --yes or set {TRUST_ENV_VAR}=1")).map_err(Error::Declined)
+}
+
+/// Asks for confirmation before fetching `path` for a remote file, if `path` contains `variables`. Fetching would send
+/// their values to a server.
+///
+/// # Errors
+/// Returns the reason if the file must not be fetched.
+pub fn confirm_reference(from: &Path, path: &str, variables: &BTreeSet<String>) -> Result<(), String> {
+    if !remote::is_reference(path) || !remote::is_cached(from) || variables.is_empty() {
+        return Ok(());
+    }
+    let names = sanitize(&Vec::from_iter(variables.iter().map(String::as_str)).join(", "));
+    let from = sanitize(&from.to_string_lossy());
+    let summary = format!("The remote Compose file {from} fetches an address that contains these variables: {names}\n");
+    prompt_once(&summary, &format!("set {TRUST_ENV_VAR}=1, or pass --yes if the command has it"))
+}
+
+/// Prompts once for each distinct summary. `skip` is the hint that explains how to skip the prompt.
+fn prompt_once(summary: &str, skip: &str) -> Result<(), String> {
+    static ANSWERS: Mutex<BTreeMap<String, Result<(), String>>> = Mutex::new(BTreeMap::new());
+    if ASSUME_YES.load(Ordering::Relaxed)
+        || std::env::var(TRUST_ENV_VAR).is_ok_and(|text| compat::go_bool(&text) == Ok(true))
+    {
+        return Ok(());
+    }
+    let mut answers = ANSWERS.lock().unwrap_or_else(PoisonError::into_inner);
+    let answer = answers.entry(summary.to_owned()).or_insert_with(|| {
+        eprintln!("{summary}");
+        if !terminal::stdin_is_terminal() {
+            return Err(format!(
+                "a remote Compose file needs confirmation, but standard input is not a terminal. No changes were made. If you trust its source, {skip}"
+            ));
+        }
+        match terminal::confirm_on_stderr("Continue only if you trust the source. Continue?") {
+            Ok(true) => Ok(()),
+            Ok(false) => Err("cancelled: the remote Compose file was not confirmed".into()),
+            Err(error) => Err(error.to_string()),
+        }
+    });
+    answer.clone()
+}
+
+fn describe_variables(project: &Project, inputs: &Inputs) -> String {
+    // The loader sets the project name itself.
+    let mut names = inputs.variables.iter().filter(|name| *name != "COMPOSE_PROJECT_NAME").peekable();
+    if names.peek().is_none() {
+        return String::new();
+    }
+    let process: BTreeSet<_> = std::env::vars_os().map(|(name, _)| name).collect();
+    let mut table = Table::new(&["  VARIABLE", "SOURCE"]);
+    for name in names {
+        let source = match project.environment.contains_key(name) {
+            _ if process.contains(std::ffi::OsStr::new(name)) => "your environment",
+            true => "env file",
+            false => "not set",
+        };
+        table.row([format!("  {}", sanitize(name)), source.to_owned()]);
+    }
+    format!("\nIt reads these variables:\n{}", table.render())
+}
+
+fn describe_privileges(project: &Project, inputs: &Inputs) -> String {
+    let mut lines = Vec::new();
+    for privilege in compose_spec::privileges(project) {
+        let prefix = format!("{}: {}", privilege.owner, privilege.description);
+        lines.extend(match &privilege.read_path {
+            None => Some(prefix),
+            Some(path) => local_path(path).map(|path| format!("{prefix}: {path}")),
+        });
+    }
+    // A repository's `.env` can be a symlink to one of the user's files.
+    let dot_env = Some(project.directory.join(".env")).filter(|_| remote::is_fetched(&project.directory));
+    let files = inputs.files.iter().chain(dot_env.iter().filter(|path| path.exists()));
+    lines.extend(files.filter_map(|path| local_path(path)).map(|path| format!("reads the file {path}")));
+    if lines.is_empty() {
+        return String::new();
+    }
+    let lines: String = lines.iter().map(|line| format!("  {}\n", sanitize(line))).collect();
+    format!("\nIt requests these privileges and local files:\n{lines}")
+}
+
+/// Returns `path` with symlinks resolved, or `None` if the result is inside the fetched content.
+fn local_path(path: &Path) -> Option<String> {
+    match path.canonicalize() {
+        Ok(real) => (!remote::is_fetched(&real)).then(|| real.to_string_lossy().into_owned()),
+        Err(_) => Some(path.to_string_lossy().into_owned()),
+    }
+}
+
+/// Escapes text from a remote file for the terminal, and redacts any URL credentials in it.
+fn sanitize(text: &str) -> String {
+    let redacted = text.split_once("://").and_then(|(scheme, rest)| {
+        let authority = rest.split(['/', '?', '#']).next()?;
+        Some(format!("{scheme}://***{}", &rest[authority.rfind('@')?..]))
+    });
+    redacted.as_deref().unwrap_or(text).escape_debug().to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sanitize_removes_credentials_and_escape_sequences() {
+        assert_eq!(sanitize("https://ann:hunter2@host/app.git#main"), "https://***@host/app.git#main");
+        assert_eq!(sanitize("oci://host/app@sha256:00"), "oci://host/app@sha256:00");
+        assert_eq!(sanitize("a\u{1b}[2J\nb"), "a\\u{1b}[2J\\nb");
+    }
+}

@@ -1,0 +1,285 @@
+//! `orca compose create`, and the flags that it shares with `up`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::control::ApplyStackRequest;
+use clap::Args;
+use compose::create::{CreateOptions, Deployment, RecreateOptions};
+use compose::orphans::OrphanPolicy;
+use compose::{DryRunStep, Hooks, PendingImages, WaitCondition, wait};
+use model::{Dependency, DependencyCondition, Stack};
+
+use super::interrupt::unless_interrupted;
+use super::project::{LoadedProject, ProjectArgs};
+use super::{build, consent, pull, scale};
+use crate::client::{Client, DaemonTarget};
+use crate::error::{Error, Result};
+use crate::output::progress::Progress;
+use crate::output::{reporter, terminal};
+use crate::{compat, registry};
+
+/// Flags that control container creation, shared by `up` and `create`.
+#[derive(Debug, Default, Args)]
+pub struct CreateFlags {
+    /// Pull images before creating containers: always, missing, never, or policy (use each service's pull_policy)
+    #[arg(long, value_enum, default_value_t, value_name = "POLICY", hide_possible_values = true)]
+    pull: pull::PullFlag,
+    /// Pull without printing progress information
+    #[arg(long)]
+    quiet_pull: bool,
+    #[command(flatten)]
+    build: build::BuildFlags,
+    /// Scale a service to the given number of containers
+    #[arg(long, value_name = "SERVICE=NUMBER", value_parser = scale::parse_scale)]
+    pub scale: Vec<(String, u32)>,
+    /// Recreate containers even if their configuration and image haven't changed
+    #[arg(long, conflicts_with = "no_recreate")]
+    force_recreate: bool,
+    /// Don't recreate existing containers, even if their configuration has changed
+    #[arg(long)]
+    no_recreate: bool,
+    /// Remove containers for services not defined in the Compose file
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = compat::go_bool)]
+    remove_orphans: Option<bool>,
+    /// Assume yes to all prompts: use remote Compose files, and recreate volumes whose definition has changed (their
+    /// data is lost)
+    #[arg(short, long, alias = "y")]
+    pub yes: bool,
+}
+
+/// Arguments of `orca compose create`.
+#[derive(Debug, Args)]
+pub struct CreateArgs {
+    #[command(flatten)]
+    making: CreateFlags,
+    /// Services to create (default: all)
+    services: Vec<String>,
+}
+
+/// Creates the application's containers without starting them.
+pub async fn create(host: &DaemonTarget, project: &ProjectArgs, args: CreateArgs) -> Result<()> {
+    consent::assume_yes(args.making.yes);
+    let loaded = project.load(&args.services)?;
+    let args = CreateArgs { services: loaded.project.expand(&args.services), ..args };
+    let stack = loaded
+        .stack_with_providers(&args.services, false, &args.making.scale, host.dry_run, reject_provider_deps)
+        .await?;
+    let mut client = Client::connect_or_start(host).await?;
+    let recreate_options = RecreateOptions { services: &args.services, ..RecreateOptions::default() };
+    if host.dry_run {
+        return args.making.dry_run(&mut client, &loaded, stack, false, &recreate_options).await;
+    }
+    let deployment = args.making.create(&mut client, &loaded, stack, false, &recreate_options).await?;
+    let session = reporter::session(&client);
+    let created =
+        wait::until(&session, &deployment.stack.name, &deployment.keys, WaitCondition::Created, deployment.since);
+    unless_interrupted(created).await
+}
+
+/// Returns the request that `up` would send for a project, and the steps that would precede it. Makes no changes.
+pub async fn prepare_request(
+    client: &mut Client,
+    project: &ProjectArgs,
+) -> Result<(ApplyStackRequest, Vec<DryRunStep>)> {
+    let loaded = project.load(&[])?;
+    let needs_providers = !loaded.providers()?.is_empty() || !compose_spec::models(&loaded.project).is_empty();
+    if needs_providers {
+        let instead =
+            "their results are known only when they run; use `orca up --dry-run` to preview the other changes".into();
+        return Err(Error::Unsupported { what: "a plan with providers or models".into(), instead });
+    }
+    let stack = loaded.stack(&[], false, &[])?;
+    let flags = CreateFlags { yes: true, ..CreateFlags::default() };
+    let (session, recreate) = (reporter::session(client), RecreateOptions::default());
+    let (app, options) = (loaded.application()?, flags.options(&loaded, true, &recreate));
+    let mut hooks = CliHooks { client, loaded: &loaded, flags: &flags };
+    let prepared = compose::create::prepare(&session, &mut hooks, app, stack, &options).await?;
+    Ok((prepared.request, prepared.before))
+}
+
+/// Rejects a provider that depends on containers. Used by commands that start no containers.
+pub async fn reject_provider_deps(_: Stack, provider: &compose_spec::Provider) -> Result<()> {
+    let needs: Vec<&str> = provider.depends_on.iter().map(|(service, _)| service.as_str()).collect();
+    Err(Error::Unsupported {
+        what: format!(
+            "running the provider of service {} without starting the containers that it depends on ({})",
+            provider.service,
+            needs.join(", ")
+        ),
+        instead: "use `orca compose up`, which starts them first".into(),
+    })
+}
+
+/// Creates and starts the given services without attaching to them.
+pub async fn start(client: &mut Client, loaded: &LoadedProject, services: &[String], quiet_build: bool) -> Result<()> {
+    let create_options = CreateFlags::with_quiet_build(quiet_build);
+    let mut provider_client = client.clone();
+    let before = async |part: Stack, provider: &compose_spec::Provider| {
+        create_options.start_provider_deps(&mut provider_client, loaded, part, provider).await
+    };
+    let stack = loaded.stack_with_providers(services, false, &[], false, before).await?;
+    let recreate_options = RecreateOptions { services, ..RecreateOptions::default() };
+    let deployment = create_options.create(client, loaded, stack, true, &recreate_options).await?;
+    Ok(deployment.wait(&reporter::session(client), WaitCondition::Started, None).await?)
+}
+
+/// Prints what [`start`] would do.
+pub async fn dry_run_start(client: &mut Client, loaded: &LoadedProject, services: &[String]) -> Result<()> {
+    let noop = async |_: Stack, _: &compose_spec::Provider| Ok(());
+    let stack = loaded.stack_with_providers(services, false, &[], true, noop).await?;
+    CreateFlags::with_quiet_build(true)
+        .dry_run(client, loaded, stack, true, &RecreateOptions { services, ..RecreateOptions::default() })
+        .await
+}
+
+impl CreateFlags {
+    /// Starts the containers that a provider depends on, and waits until its `depends_on` conditions are met.
+    pub async fn start_provider_deps(
+        &self,
+        client: &mut Client,
+        loaded: &LoadedProject,
+        part: Stack,
+        provider: &compose_spec::Provider,
+    ) -> Result<()> {
+        let services: Vec<String> = provider.depends_on.iter().map(|(service, _)| service.clone()).collect();
+        // Forced recreation happens later, with the rest of the project.
+        let options = Self {
+            pull: self.pull,
+            quiet_pull: self.quiet_pull,
+            build: self.build,
+            remove_orphans: Some(false),
+            no_recreate: self.no_recreate,
+            yes: self.yes,
+            ..Self::default()
+        };
+        let recreate_options = RecreateOptions { services: &services, ..RecreateOptions::default() };
+        let deployment = options.create(client, loaded, part, true, &recreate_options).await?;
+        let session = reporter::session(client);
+        deployment.wait(&session, WaitCondition::Started, None).await?;
+        let need = |(service, condition): &(String, DependencyCondition)| {
+            (service.clone(), Dependency { condition: *condition, restart: false, required: true })
+        };
+        let needs = provider.depends_on.iter().map(need).collect();
+        let name = &deployment.stack.name;
+        Ok(wait::wait_for_dependencies(&session, &mut Progress::new(), name, needs, deployment.since).await?)
+    }
+
+    /// Returns default options that keep orphans and optionally suppress build output.
+    pub fn with_quiet_build(quiet_build: bool) -> Self {
+        let build = build::BuildFlags { quiet_build, ..build::BuildFlags::default() };
+        Self { build, remove_orphans: Some(false), ..Self::default() }
+    }
+
+    /// Returns whether to remove orphans: the flag if given, or else `COMPOSE_REMOVE_ORPHANS` from the project's
+    /// environment, including `.env`.
+    fn removes_orphans(&self, environment: &BTreeMap<String, String>) -> bool {
+        let variable = || environment.get("COMPOSE_REMOVE_ORPHANS").is_some_and(|value| compat::compose_bool(value));
+        self.remove_orphans.unwrap_or_else(variable)
+    }
+
+    /// Returns whether build output is suppressed.
+    pub fn quiet_build(&self) -> bool {
+        self.build.quiet_build
+    }
+
+    /// Prepares images and volumes, then submits the stack to the managers. With `start`, its containers are also
+    /// started.
+    pub async fn create(
+        &self,
+        client: &mut Client,
+        loaded: &LoadedProject,
+        stack: Stack,
+        start: bool,
+        recreate: &RecreateOptions<'_>,
+    ) -> Result<Deployment> {
+        let session = reporter::session(client);
+        let (app, options) = (loaded.application()?, self.options(loaded, start, recreate));
+        let mut hooks = CliHooks { client, loaded, flags: self };
+        compose::create::create(&session, &mut hooks, app, stack, &options).await
+    }
+
+    /// Prints the steps that creating the stack would take.
+    pub async fn dry_run(
+        &self,
+        client: &mut Client,
+        loaded: &LoadedProject,
+        stack: Stack,
+        start: bool,
+        recreate: &RecreateOptions<'_>,
+    ) -> Result<()> {
+        let session = reporter::session(client);
+        let (app, options) = (loaded.application()?, self.options(loaded, start, recreate));
+        let mut hooks = CliHooks { client, loaded, flags: self };
+        compose::create::dry_run(&session, &mut hooks, app, stack, &options).await
+    }
+
+    fn options<'a>(
+        &'a self,
+        loaded: &LoadedProject,
+        start: bool,
+        recreate: &'a RecreateOptions<'a>,
+    ) -> CreateOptions<'a> {
+        let environment = &loaded.project.environment;
+        let orphans = if self.removes_orphans(environment) {
+            OrphanPolicy::Remove
+        } else if environment.get("COMPOSE_IGNORE_ORPHANS").is_some_and(|value| compat::compose_bool(value)) {
+            OrphanPolicy::Ignore
+        } else {
+            OrphanPolicy::Warn
+        };
+        CreateOptions {
+            start,
+            force_recreate: self.force_recreate,
+            no_recreate: self.no_recreate,
+            scale: &self.scale,
+            orphans,
+            assume_yes: self.yes,
+            recreate,
+        }
+    }
+}
+
+/// Pulls, builds and prompts on behalf of the create workflow.
+struct CliHooks<'a> {
+    client: &'a mut Client,
+    loaded: &'a LoadedProject,
+    flags: &'a CreateFlags,
+}
+
+impl Hooks for CliHooks<'_> {
+    type Error = Error;
+
+    async fn ensure_images(&mut self, keys: &BTreeSet<&str>) -> Result<()> {
+        pull::ensure_images(self.client, self.loaded, keys, self.flags.pull, self.flags.quiet_pull).await?;
+        build::ensure_images(self.client, self.loaded, keys, self.flags.build).await
+    }
+
+    async fn pending_images(&mut self, keys: &BTreeSet<&str>) -> Result<PendingImages> {
+        let to_pull = pull::images_to_pull(self.client, self.loaded, keys, self.flags.pull).await?;
+        let to_build = build::images_to_build(self.client, self.loaded, keys, self.flags.build).await?;
+        Ok(PendingImages { to_pull, to_build })
+    }
+
+    async fn image_id(&mut self, image: &str) -> Result<Option<String>> {
+        Ok(registry::find_image(self.client, image).await?.map(|found| found.id))
+    }
+
+    fn confirm(&mut self, question: &str) -> Result<bool> {
+        Ok(terminal::stdin_is_terminal() && terminal::confirm(question)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn remove_orphans_flag_overrides_environment() {
+        let environment = |value: &str| BTreeMap::from([("COMPOSE_REMOVE_ORPHANS".to_owned(), value.to_owned())]);
+        let removes = |remove_orphans, environment: BTreeMap<String, String>| {
+            CreateFlags { remove_orphans, ..CreateFlags::default() }.removes_orphans(&environment)
+        };
+        assert!(removes(None, environment("1")) && !removes(None, environment("0")) && !removes(None, BTreeMap::new()));
+        assert!(removes(Some(true), environment("0")) && !removes(Some(false), environment("1")));
+    }
+}

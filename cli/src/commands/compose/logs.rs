@@ -1,0 +1,259 @@
+//! `orca compose logs`, and the printer that interleaves the log lines of several containers.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::node::{Container, LogsRequest};
+use api::swarm::GetSwarmRequest;
+use clap::Args;
+use compose::{ProjectState, StateWatch, containers};
+use docker_api::convert::summary;
+use model::{ContainerStatus, Task, Timestamp};
+
+use super::project::ProjectArgs;
+use super::select;
+use crate::client::{Client, DaemonTarget};
+use crate::commands::container::logs::{LogsFlags, wait_until};
+use crate::error::{Error, Result};
+use crate::log_mux::{self, LogEvent, LogMux, StartTimes};
+use crate::output::safe::SafeText;
+use crate::output::{options, reporter, terminal};
+
+/// Arguments of `orca compose logs`.
+#[derive(Debug, Args)]
+pub struct LogsArgs {
+    #[command(flatten)]
+    flags: LogsFlags,
+    /// Don't print the container name before each line
+    #[arg(long)]
+    no_log_prefix: bool,
+    /// Produce monochrome output
+    #[arg(long)]
+    no_color: bool,
+    /// Index of the container if the service has multiple replicas
+    #[arg(long, value_name = "NUMBER")]
+    index: Option<u32>,
+    /// Services to show logs for (default: all)
+    services: Vec<String>,
+}
+
+/// Prints the logs of a project's containers. With `--follow`, also prints those of containers that start later, until
+/// all have stopped.
+pub async fn logs(host: &DaemonTarget, project: &ProjectArgs, args: LogsArgs) -> Result<()> {
+    let name = project.name()?;
+    let request = args.flags.request(String::new())?;
+    let mut client = Client::connect(host).await?;
+    let mut containers = select::containers_of_services(&mut client, project, &args.services, true).await?;
+    let slot = |container: &Container| container.task.as_ref().map(|task| task.slot);
+    containers.retain(|container| args.index.is_none_or(|index| slot(container) == Some(index)));
+    // As in Compose, the logs of a service with `attach: false` are shown only if it is named explicitly.
+    let silent = match args.services.is_empty() && project.has_file()? {
+        true => project.load_all_profiles()?.unattached_services(),
+        false => BTreeSet::new(),
+    };
+    containers.retain(|container| !silent.contains(containers::service(container)));
+    let mut watch = open_watch(&mut client, &name, request.follow).await;
+    let local_node = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner().node;
+    let printer = LogPrinter::new(!args.no_log_prefix, !args.no_color);
+    let (runs, labels, outputs) = (containers.iter().filter_map(last_run).collect(), Vec::new(), LogMux::new());
+    let mut reader =
+        LogReader { args, silent, client, project: name, local_node, request, runs, labels, outputs, printer };
+    reader.start(&containers, watch.is_some());
+    let mut deadline = std::pin::pin!(wait_until(reader.request.until));
+    // Containers that outlive all services, such as those of `compose run`, are followed until they exit.
+    while watch.is_some() || reader.outputs.is_active() {
+        let is_watched = watch.is_some();
+        tokio::select! {
+            event = reader.outputs.next() => if !reader.print_event(event) {
+                return Ok(());
+            },
+            view = next(&mut watch) => if !view.inspect_err(warn_watch_failed).is_ok_and(|view| reader.update(&view)) {
+                watch = None;
+            },
+            () = &mut deadline, if is_watched => {
+                reader.outputs.set_expected(StartTimes::new(), false);
+                watch = None;
+            }
+        }
+    }
+    match reader.outputs.is_complete() {
+        true => Ok(()),
+        // The missing logs have already been reported.
+        false => Err(Error::Exit(1)),
+    }
+}
+
+/// Opens a watch on the project. Returns `None` without `--follow` or if the watch cannot be opened.
+async fn open_watch(client: &mut Client, project: &str, follow: bool) -> Option<StateWatch> {
+    if !follow {
+        return None;
+    }
+    let watch = StateWatch::open(&reporter::session(client), project).await.map_err(Error::from);
+    watch.inspect_err(warn_watch_failed).ok()
+}
+
+/// Warns that new containers will be missed. The logs of running containers do not depend on the managers, so they
+/// continue.
+fn warn_watch_failed(error: &Error) {
+    eprintln!("orca: logs of containers that start later will not be shown: {error}");
+}
+
+async fn next(watch: &mut Option<StateWatch>) -> Result<ProjectState> {
+    match watch {
+        Some(watch) => Ok(watch.next().await?),
+        None => std::future::pending().await,
+    }
+}
+
+/// Returns a container's ID and the start time of its last run, or `None` if it has never run.
+fn last_run(container: &Container) -> Option<(String, Timestamp)> {
+    let started_at = container.status.as_ref().map(|status| Timestamp(status.started_at)).filter(|at| at.is_set())?;
+    Some((container.id.clone(), started_at))
+}
+
+/// Reads and prints the logs of the selected containers.
+struct LogReader {
+    args: LogsArgs,
+    /// The services whose logs are hidden (`attach: false`).
+    silent: BTreeSet<String>,
+    client: Client,
+    project: String,
+    /// The ID of the local node.
+    local_node: String,
+    request: LogsRequest,
+    /// The last run of each known container. This includes containers that existed when the command started and belong
+    /// to no service.
+    runs: StartTimes,
+    /// The name of each container whose logs are read, without the project prefix.
+    labels: Vec<String>,
+    outputs: LogMux,
+    printer: LogPrinter,
+}
+
+impl LogReader {
+    /// Starts reading the logs of existing containers. `may_continue` is whether more runs may start later.
+    fn start(&mut self, containers: &[Container], may_continue: bool) {
+        self.outputs.set_expected(self.runs.clone(), may_continue);
+        for container in containers {
+            if self.runs.contains_key(&container.id) {
+                let label = label(&container.name, &self.project).to_owned();
+                self.read(container.id.clone(), label, !summary::is_up(container));
+            }
+        }
+        // `--tail` does not apply to containers that start later, because all their lines are new.
+        self.request.tail = None;
+    }
+
+    fn read(&mut self, container: String, label: String, has_exited: bool) {
+        self.printer.add(label.clone());
+        self.labels.push(label);
+        self.outputs.add_reader(self.client.clone(), LogsRequest { container, ..self.request.clone() }, has_exited);
+    }
+
+    /// Starts reading the logs of the containers that are new in `view`. Returns whether more runs may start.
+    fn update(&mut self, view: &ProjectState) -> bool {
+        let only = &self.args.services;
+        let is_named = |owner: &str| only.is_empty() || only.iter().any(|name| name == owner);
+        let is_wanted = |owner: &str| is_named(owner) && !self.silent.contains(owner);
+        let services: Vec<_> = view.services.iter().filter(|service| is_wanted(service.spec.owner())).collect();
+        let keys: Vec<String> = services.iter().map(|service| service.spec.key().to_owned()).collect();
+        let is_local = |task: &&Task| task.node.is_none_or(|node| node.to_string() == self.local_node);
+        let tasks = services.iter().flat_map(|service| view.current_tasks(service)).filter(is_local);
+        let tasks: Vec<&Task> = tasks.filter(|task| self.args.index.is_none_or(|index| task.slot == index)).collect();
+        let has_ended = |task: &Task| task.status.state.is_terminal() || task.intent.stopped;
+        // Keep following in the gap between a container and its replacement.
+        let may_continue = !view.has_all_tasks(&keys) || !tasks.iter().all(|task| has_ended(task));
+        let containers = tasks.into_iter().filter_map(|task| Some((task, task.status.container.as_ref()?)));
+        let runs: Vec<(&Task, &ContainerStatus)> = containers.filter(|(_, it)| it.started_at.is_set()).collect();
+        self.runs.extend(runs.iter().map(|(_, it)| (it.id.to_string(), it.started_at)));
+        self.outputs.set_expected(self.runs.clone(), may_continue);
+        for (task, container) in runs {
+            let id = container.id.to_string();
+            if !self.outputs.contains(&id) {
+                self.read(id, label(&task.name, &self.project).to_owned(), task.status.state.is_terminal());
+            }
+        }
+        may_continue
+    }
+
+    /// Prints a log event. Returns `false` if standard output is closed.
+    fn print_event(&mut self, event: LogEvent) -> bool {
+        match event {
+            LogEvent::Lines(lines) => {
+                let texts = lines.iter().map(|(number, line)| {
+                    let text = if self.request.timestamps { line.with_timestamp() } else { line.text() };
+                    (&*self.labels[*number], text)
+                });
+                // As in Compose, both streams go to standard output.
+                self.printer.print(false, texts)
+            }
+            LogEvent::Unavailable(number, error) => {
+                eprintln!("orca: the logs of {} are incomplete: {error}", self.labels[number]);
+                true
+            }
+        }
+    }
+}
+
+/// Returns a container's name without the project prefix, such as `web-1`.
+pub fn label<'a>(name: &'a str, project: &str) -> &'a str {
+    name.strip_prefix(project).and_then(|rest| rest.strip_prefix('-')).unwrap_or(name)
+}
+
+/// The ANSI colours in Docker Compose's order: cyan, yellow, green, magenta, blue, then their bright variants.
+const COLOURS: [u8; 10] = [36, 33, 32, 35, 34, 96, 93, 92, 95, 94];
+
+/// Prints log lines prefixed with the container name.
+#[derive(Debug)]
+pub struct LogPrinter {
+    prefix: bool,
+    colour: bool,
+    colours: BTreeMap<String, u8>,
+    width: usize,
+}
+
+impl LogPrinter {
+    /// Creates a printer with no registered containers.
+    pub fn new(prefix: bool, colour: bool) -> Self {
+        let colour = colour && options::is_coloured(terminal::stdout_is_terminal());
+        Self { prefix, colour, colours: BTreeMap::new(), width: 0 }
+    }
+
+    /// Registers a container name and assigns it a colour.
+    pub fn add(&mut self, label: String) {
+        self.width = self.width.max(label.len());
+        let next = COLOURS[self.colours.len() % COLOURS.len()];
+        self.colours.entry(label).or_insert(next);
+    }
+
+    /// Prints complete lines, each prefixed with its container name. Returns `false` if the output is closed.
+    pub fn print<'a>(&self, stderr: bool, lines: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> bool {
+        let mut text = Vec::new();
+        for (label, line) in lines {
+            text.extend_from_slice(self.line_prefix(label).to_string().as_bytes());
+            text.extend_from_slice(line);
+        }
+        log_mux::write_raw(stderr, &text)
+    }
+
+    /// Prints a status message about a container, such as its exit code.
+    pub fn print_status(&mut self, label: &str, message: &str) {
+        let _ = self.styled(label, &format!("{label} {message}")).push("\n").print();
+    }
+
+    fn line_prefix(&self, label: &str) -> SafeText {
+        match self.prefix {
+            true => self.styled(label, &format!("{label:width$}  | ", width = self.width)),
+            false => SafeText::default(),
+        }
+    }
+
+    /// Returns `text` in the colour of the container with this label, if colours are enabled.
+    fn styled(&self, label: &str, text: &str) -> SafeText {
+        let mut styled = SafeText::default();
+        match self.colour {
+            true => styled.coloured(self.colours.get(label).copied().unwrap_or(0), text),
+            false => styled.push(text),
+        };
+        styled
+    }
+}

@@ -1,0 +1,120 @@
+//! `orca compose ps`.
+
+use api::node::Container;
+use clap::Args;
+use compose::containers::{is_one_off, service};
+use docker_api::convert::summary;
+use model::Timestamp;
+use serde_json::{Value as Json, json};
+use template::Value;
+
+use super::project::ProjectArgs;
+use super::select;
+use crate::client::{Client, DaemonTarget};
+use crate::clock;
+use crate::commands::container::ps::row;
+use crate::docker_config::listing_format;
+use crate::error::{Error, Result};
+use crate::opts::filter::Filters;
+use crate::output::format::{self, Format, Listing};
+
+/// Arguments of `orca compose ps`.
+#[derive(Debug, Args)]
+pub struct PsArgs {
+    /// Show all containers, including stopped ones
+    #[arg(short, long)]
+    all: bool,
+    /// Filter containers by a property: status=STATE
+    #[arg(long, value_name = "KEY=VALUE")]
+    filter: Vec<String>,
+    /// Filter containers by status
+    #[arg(long, value_name = "STATE")]
+    status: Vec<String>,
+    /// Include containers of services not defined in the Compose file (enabled by default)
+    #[arg(long, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    orphans: bool,
+    /// Only display IDs
+    #[arg(short, long)]
+    quiet: bool,
+    /// Only display service names
+    #[arg(long)]
+    services: bool,
+    /// Don't truncate output
+    #[arg(long)]
+    no_trunc: bool,
+    /// Format the output: table, json, a Go template, or "table TEMPLATE" to include headers
+    #[arg(long, value_parser = format::parse)]
+    format: Option<Format>,
+    /// Services to list (default: all)
+    only: Vec<String>,
+}
+
+const STATES: &[&str] = &["paused", "restarting", "removing", "running", "dead", "created", "exited"];
+
+const LISTING: Listing<'_> = Listing {
+    kind: "*formatter.ContainerContext",
+    columns: "{{.Name}}\t{{.Image}}\t{{.Command}}\t{{.Service}}\t{{.RunningFor}}\t{{.Status}}\t{{.Ports}}",
+    headers: &[("ID", "CONTAINER ID"), ("RunningFor", "CREATED")],
+};
+
+/// Lists a project's containers, sorted by name.
+pub async fn ps(host: &DaemonTarget, project: &ProjectArgs, args: PsArgs) -> Result<()> {
+    let mut filters = Filters::parse(&args.filter, &["status"])?;
+    for status in &args.status {
+        filters.add("status", status).map_err(|reason| Error::Flag {
+            flag: "--status",
+            value: status.clone(),
+            reason,
+        })?;
+    }
+    filters.check_values("status", STATES)?;
+    let mut client = Client::connect(host).await?;
+    let all = args.all || filters.has("status");
+    let mut containers = select::containers_of_services(&mut client, project, &args.only, all).await?;
+    containers.retain(|container| {
+        let state = container.status.as_ref().map_or("created", summary::state);
+        (all || !is_one_off(container)) && filters.any("status", |wanted| wanted == state)
+    });
+    if !args.orphans && args.only.is_empty() {
+        project.retain_declared(&mut containers)?;
+    }
+    let now = clock::now();
+    if args.services {
+        let names: std::collections::BTreeSet<&str> = containers.iter().map(service).collect();
+        return format::write(&names.iter().map(|name| format!("{name}\n")).collect::<String>());
+    }
+    if args.quiet {
+        return format::write(&containers.iter().map(|container| format!("{}\n", container.id)).collect::<String>());
+    }
+    let row = |container: &Container| {
+        let labels = container.labels.iter().map(|(key, value)| (key.clone(), value.clone())).collect();
+        Value::row(&to_json(container, now, args.no_trunc), labels)
+    };
+    let format = listing_format(args.format, false, |config| &config.ps_format)?;
+    LISTING.print(&format, &containers.iter().map(row).collect::<Vec<_>>())
+}
+
+fn to_json(container: &Container, now: Timestamp, no_trunc: bool) -> Json {
+    let mut value = row(container, now, no_trunc);
+    let state = container.status.clone().unwrap_or_default();
+    let publishers: Vec<Json> = container
+        .ports
+        .iter()
+        .flat_map(|port| summary::host_addresses(container, port).into_iter().map(move |ip| (port, ip)))
+        .map(|(port, ip)| {
+            json!({
+                "URL": ip,
+                "TargetPort": port.target,
+                "PublishedPort": port.published.unwrap_or(0),
+                "Protocol": summary::protocol(port),
+            })
+        })
+        .collect();
+    value["Name"] = json!(container.name);
+    value["Project"] = json!(container.labels.get("com.docker.compose.project"));
+    value["Service"] = json!(service(container));
+    value["ExitCode"] = json!(state.exit_code.unwrap_or(0));
+    value["Health"] = json!(summary::health(&state));
+    value["Publishers"] = json!(publishers);
+    value
+}

@@ -1,0 +1,351 @@
+//! `orca compose pull`, and the implicit pulls of `up`.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use api::image::{Progress, progress};
+use clap::{Args, ValueEnum};
+use compose::DryRunStep;
+use compose_spec::Service;
+use futures::stream::{FuturesUnordered, StreamExt};
+use model::Timestamp;
+use tokio::sync::mpsc;
+
+use super::project::{LoadMode, LoadedProject, ProjectArgs};
+use crate::client::{Client, DaemonTarget};
+use crate::clock;
+use crate::error::{Error, Result};
+use crate::output::{dry_run, options};
+use crate::registry::{self, ProgressBars};
+
+/// The number of progress events that can be queued for display.
+const QUEUE_CAPACITY: usize = 64;
+
+/// Arguments of `orca compose pull`.
+#[derive(Debug, Args)]
+pub struct PullArgs {
+    /// Ignore images that can be built
+    #[arg(long)]
+    ignore_buildable: bool,
+    /// Pull what is available, and only warn about images that fail
+    #[arg(long)]
+    ignore_pull_failures: bool,
+    /// Also pull services declared as dependencies
+    #[arg(long)]
+    include_deps: bool,
+    /// Apply a pull policy: missing (only images that the node doesn't have) or always
+    #[arg(long, value_name = "POLICY", value_parser = ["missing", "always"])]
+    policy: Option<String>,
+    /// Pull without printing progress information
+    #[arg(short, long)]
+    quiet: bool,
+    /// Services to pull (default: all)
+    services: Vec<String>,
+}
+
+/// The values of the `--pull` flag of `up`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
+pub enum PullFlag {
+    /// Always pull the image
+    Always,
+    /// Pull the image only if the node doesn't have it
+    Missing,
+    /// Never pull the image
+    Never,
+    /// Use each service's pull_policy
+    #[default]
+    Policy,
+}
+
+/// The condition under which an image is pulled, ordered from least to most frequent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum PullPolicy {
+    Never,
+    Missing,
+    OlderThan(Duration),
+    Always,
+}
+
+impl PullPolicy {
+    /// Parses a `is_pull_policy` value that the loader has already validated.
+    fn parse(text: Option<&str>, refresh_after: Option<&str>) -> Self {
+        const DAY: u64 = 24 * 60 * 60;
+        match text {
+            Some("always") => Self::Always,
+            Some("never" | "build") => Self::Never,
+            Some("daily") => Self::OlderThan(Duration::from_secs(DAY)),
+            Some("refresh") => refresh_after.and_then(parse_period).map_or(Self::Missing, Self::OlderThan),
+            Some("weekly") => Self::OlderThan(Duration::from_secs(7 * DAY)),
+            Some(text) => text.strip_prefix("every_").and_then(parse_period).map_or(Self::Missing, Self::OlderThan),
+            None => Self::Missing,
+        }
+    }
+
+    /// Returns whether the image must be pulled. `pulled_at` is when it was last pulled, or `None` if it is missing.
+    fn should_pull(self, pulled_at: Option<Timestamp>, now: Timestamp) -> bool {
+        match (self, pulled_at) {
+            (Self::Always, _) => true,
+            (Self::Never, _) => false,
+            (_, None) => true,
+            (Self::Missing, Some(_)) => false,
+            (Self::OlderThan(period), Some(pulled_at)) => now.since(pulled_at) >= period,
+        }
+    }
+}
+
+/// Parses a period such as `1w2d12h30m10s`, in which every unit is optional.
+fn parse_period(text: &str) -> Option<Duration> {
+    let mut seconds: u64 = 0;
+    let mut rest = text;
+    while !rest.is_empty() {
+        let digits = rest.find(|c: char| !c.is_ascii_digit())?;
+        let unit = match rest[digits..].chars().next()? {
+            'w' => 7 * 86_400,
+            'd' => 86_400,
+            'h' => 3600,
+            'm' => 60,
+            's' => 1,
+            _ => return None,
+        };
+        seconds = seconds.checked_add(rest[..digits].parse::<u64>().ok()?.checked_mul(unit)?)?;
+        rest = &rest[digits + 1..];
+    }
+    (!text.is_empty()).then(|| Duration::from_secs(seconds))
+}
+
+/// An image that one or more services require.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct RequiredImage {
+    /// The first service that requires the image.
+    service: String,
+    image: String,
+    platform: Option<String>,
+    policy: PullPolicy,
+}
+
+impl PullFlag {
+    /// Returns the pull policy that `up` applies to a service.
+    fn policy_for(self, service: &Service<'_>) -> PullPolicy {
+        match self {
+            Self::Always => PullPolicy::Always,
+            Self::Missing => PullPolicy::Missing,
+            Self::Never => PullPolicy::Never,
+            Self::Policy if service.text("pull_policy") == Some("build") => PullPolicy::Missing,
+            Self::Policy => PullPolicy::parse(service.text("pull_policy"), service.text("pull_refresh_after")),
+        }
+    }
+}
+
+/// Returns the pull policy that `compose pull` applies to a service. Existing images are pulled again unless `policy`
+/// or the service's `is_pull_policy` prevents it.
+fn explicit_pull_policy(policy: Option<&str>, service: &Service<'_>) -> PullPolicy {
+    match policy.or(service.text("pull_policy")) {
+        Some("missing" | "if_not_present") => PullPolicy::Missing,
+        Some("never" | "build") => PullPolicy::Never,
+        _ => PullPolicy::Always,
+    }
+}
+
+/// Returns the distinct images that these services require, each with the most frequent policy among them. The images
+/// of services with a `build` section are included only if `built` is set.
+fn required_images(
+    loaded: &LoadedProject,
+    keys: &BTreeSet<&str>,
+    policy_of: impl Fn(&Service<'_>) -> PullPolicy,
+    built: bool,
+) -> Vec<RequiredImage> {
+    let mut needs: Vec<RequiredImage> = Vec::new();
+    for service in loaded.project.services().filter(|service| keys.contains(service.name)) {
+        let is_built = service.node.get("build").is_some();
+        let service_image = service.image().filter(|_| built || !is_built).map(str::to_owned);
+        let policy = policy_of(&service);
+        let platform = service.text("platform").map(str::to_owned);
+        // Images that are mounted as volumes are pulled only if they are missing.
+        let mounted = mounted_images(&service).into_iter().map(|image| (image, policy.min(PullPolicy::Missing)));
+        let steps = service.list(&["pre_start"]).iter().filter_map(|step| step.get("image")?.as_str());
+        let steps = steps.filter(|image| Some(*image) != service.image()).map(|image| (image.to_owned(), policy));
+        for (image, policy) in service_image.map(|image| (image, policy)).into_iter().chain(mounted).chain(steps) {
+            match needs.iter_mut().find(|need| need.image == image && need.platform == platform) {
+                Some(need) => need.policy = need.policy.max(policy),
+                None => needs.push(RequiredImage {
+                    service: service.name.to_owned(),
+                    image,
+                    platform: platform.clone(),
+                    policy,
+                }),
+            }
+        }
+    }
+    needs
+}
+
+fn mounted_images(service: &Service<'_>) -> Vec<String> {
+    let text =
+        |mount: &compose_spec::node::Node, key: &str| mount.get(key).and_then(|node| node.as_str()).map(str::to_owned);
+    let mounts = service.node.get("volumes").and_then(|node| node.as_list()).unwrap_or_default();
+    let images = mounts.iter().filter(|mount| text(mount, "type").as_deref() == Some("image"));
+    images.filter_map(|mount| text(mount, "source")).collect()
+}
+
+/// Pulls the images that `up` requires for these services.
+pub async fn ensure_images(
+    client: &Client,
+    loaded: &LoadedProject,
+    keys: &BTreeSet<&str>,
+    flag: PullFlag,
+    quiet: bool,
+) -> Result<()> {
+    let failures =
+        pull_due(client, required_images(loaded, keys, |service| flag.policy_for(service), false), quiet).await?;
+    if failures.is_empty() { Ok(()) } else { Err(Error::NotConverged(failures.join("\n"))) }
+}
+
+/// Returns the images that `up` would pull for these services, without pulling them.
+pub async fn images_to_pull(
+    client: &Client,
+    loaded: &LoadedProject,
+    keys: &BTreeSet<&str>,
+    flag: PullFlag,
+) -> Result<BTreeSet<String>> {
+    let due = filter_due(client, required_images(loaded, keys, |service| flag.policy_for(service), false)).await?;
+    Ok(due.into_iter().map(|need| need.image).collect())
+}
+
+/// Runs `orca compose pull`.
+pub async fn pull(host: &DaemonTarget, project: &ProjectArgs, args: PullArgs) -> Result<()> {
+    let mode = LoadMode { services: args.services.clone(), no_deps: !args.include_deps, ..LoadMode::default() };
+    let loaded = project.load_with(mode)?;
+    let wanted = |service: &Service<'_>| !args.ignore_buildable || service.node.get("build").is_none();
+    let keys: BTreeSet<&str> = loaded.project.services().filter(wanted).map(|service| service.name).collect();
+    let client = Client::connect_or_start(host).await?;
+    let needs = required_images(&loaded, &keys, |service| explicit_pull_policy(args.policy.as_deref(), service), true);
+    if host.dry_run {
+        let due = filter_due(&client, needs).await?;
+        let images: BTreeSet<String> = due.into_iter().map(|need| need.image).collect();
+        dry_run::print(images.into_iter().map(|image| DryRunStep::new("Image", image, "Pulled")));
+        return Ok(());
+    }
+    let failures = pull_due(&client, needs, args.quiet).await?;
+    if failures.is_empty() {
+        return Ok(());
+    }
+    if args.ignore_pull_failures {
+        failures.iter().for_each(|failure| options::warn(failure));
+        return Ok(());
+    }
+    Err(Error::NotConverged(failures.join("\n")))
+}
+
+/// Returns the images whose policy requires a pull now.
+async fn filter_due(client: &Client, needs: Vec<RequiredImage>) -> Result<Vec<RequiredImage>> {
+    let now = clock::now();
+    let mut due = Vec::new();
+    for need in needs {
+        if need.policy == PullPolicy::Never {
+            continue;
+        }
+        let found = registry::find_image(&mut client.clone(), &need.image).await?;
+        let matching = found.filter(|found| matches_platform(found, need.platform.as_deref()));
+        if need.policy.should_pull(matching.map(|found| Timestamp(found.tagged_at)), now) {
+            due.push(need);
+        }
+    }
+    Ok(due)
+}
+
+/// Pulls the images whose policy requires it, concurrently. Returns a message for each failed pull.
+async fn pull_due(client: &Client, needs: Vec<RequiredImage>, quiet: bool) -> Result<Vec<String>> {
+    let due = filter_due(client, needs).await?;
+    let mut bars = ProgressBars::compose(quiet, false);
+    let (progress_tx, mut progress_rx) = mpsc::channel::<(String, Progress)>(QUEUE_CAPACITY);
+    let mut waiting = due.into_iter();
+    let mut running = FuturesUnordered::new();
+    let mut failures = Vec::new();
+    let start_pull = |need: RequiredImage| pull_image(client.clone(), need, progress_tx.clone());
+    for need in waiting.by_ref().take(options::max_parallel()) {
+        bars.update_line(&need.service, "Pulling".into(), true);
+        running.push(start_pull(need));
+    }
+    while !running.is_empty() {
+        tokio::select! {
+            Some((service, progress)) = progress_rx.recv() => show_progress(&mut bars, &service, &progress),
+            Some((service, image, result)) = running.next() => {
+                let status = if result.is_ok() { "Pulled" } else { "Error" };
+                bars.update_line(&service, status.into(), true);
+                failures.extend(result.err().map(|error| format!("service {service}: cannot pull {image}: {error}")));
+                if let Some(need) = waiting.next() {
+                    bars.update_line(&need.service, "Pulling".into(), true);
+                    running.push(start_pull(need));
+                }
+            }
+        }
+    }
+    Ok(failures)
+}
+
+fn matches_platform(image: &api::node::Image, wanted: Option<&str>) -> bool {
+    let Some(wanted) = wanted.and_then(|text| text.parse::<image::manifest::Platform>().ok()) else { return true };
+    wanted.os == image.os && wanted.architecture == image.architecture
+}
+
+async fn pull_image(
+    mut client: Client,
+    need: RequiredImage,
+    progress_tx: mpsc::Sender<(String, Progress)>,
+) -> (String, String, Result<()>) {
+    let service = need.service.clone();
+    let result = async {
+        let request = registry::pull_request(&need.image, need.platform)?;
+        let mut stream = client.images.pull(request).await?.into_inner();
+        while let Some(progress) = stream.message().await? {
+            // The receiver outlives this task, so sending cannot fail.
+            let _ = progress_tx.send((service.clone(), progress)).await;
+        }
+        Ok(())
+    };
+    let result = result.await;
+    (need.service, need.image, result)
+}
+
+fn show_progress(bars: &mut ProgressBars, service: &str, progress: &Progress) {
+    match &progress.event {
+        Some(progress::Event::Layer(layer)) => {
+            bars.update_layer(layer);
+            if layer.state() == api::image::LayerState::Retrying {
+                let why = layer.detail.clone().unwrap_or_default();
+                bars.update_line(service, format!("Retrying: {why}"), true);
+            }
+        }
+        Some(progress::Event::Message(_) | progress::Event::Done(_)) | None => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pull_policies_decide_by_image_age() {
+        let (day, now) = (86_400, Timestamp(1_000_000 * 1_000_000_000));
+        let ago = |seconds: i64| Some(Timestamp(now.0 - seconds * 1_000_000_000));
+        for (policy, missing, fresh, old) in [
+            (None, true, false, false),
+            (Some("missing"), true, false, false),
+            (Some("always"), true, true, true),
+            (Some("never"), false, false, false),
+            (Some("daily"), true, false, true),
+            (Some("weekly"), true, false, false),
+            (Some("every_12h"), true, false, true),
+            (Some("refresh"), true, false, true),
+            (Some("every_1d1h"), true, false, false),
+        ] {
+            let when = PullPolicy::parse(policy, Some("12h"));
+            let due = (when.should_pull(None, now), when.should_pull(ago(60), now), when.should_pull(ago(day), now));
+            assert_eq!(due, (missing, fresh, old), "{policy:?}");
+        }
+        assert_eq!(parse_period("1w2d3h4m5s"), Some(Duration::from_secs(604_800 + 172_800 + 10_800 + 240 + 5)));
+        for bad in ["", "1", "h", "1y", "99999999999999999999s"] {
+            assert_eq!(parse_period(bad), None, "{bad}");
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! Selects the containers that a command operates on, and applies an action to them.
+
+use api::node::Container;
+use api::types::ContainerPhase;
+use clap::Args;
+use compose::{DryRunStep, containers};
+
+use super::project::ProjectArgs;
+use crate::client::{Client, DaemonTarget};
+use crate::error::{Error, Result};
+use crate::output::{dry_run, progress, reporter};
+
+/// Arguments of commands that take only a list of services.
+#[derive(Debug, Args)]
+pub struct ServiceNames {
+    /// Service names (default: all)
+    pub services: Vec<String>,
+}
+
+/// Selects one container of a service.
+#[derive(Debug, Args)]
+pub struct ContainerSelector {
+    /// Index of the container if the service has multiple replicas
+    #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "NUMBER")]
+    pub index: u32,
+}
+
+/// Returns the containers of the named services, sorted by name.
+///
+/// # Errors
+/// Fails if a named service has no containers and is not in the Compose file.
+pub async fn containers_of_services(
+    client: &mut Client,
+    project: &ProjectArgs,
+    only: &[String],
+    all: bool,
+) -> Result<Vec<Container>> {
+    let found = containers::list(&reporter::session(client), &project.name()?, only, all).await?;
+    let is_missing = |name: &&String| !found.iter().any(|container| containers::service(container) == name.as_str());
+    project.require_services(only.iter().filter(is_missing))?;
+    Ok(found)
+}
+
+/// Returns a service's containers sorted by index, with one-off containers last. A non-zero `index` selects only that
+/// container.
+///
+/// # Errors
+/// Fails if no container matches.
+pub async fn containers_of_service(
+    client: &mut Client,
+    project: &ProjectArgs,
+    name: &str,
+    index: u32,
+    all: bool,
+) -> Result<Vec<Container>> {
+    let mut found = containers_of_services(client, project, &[name.to_owned()], all).await?;
+    found.retain(|container| {
+        !containers::is_step(container) && (index == 0 || containers::replica_index(container) == index)
+    });
+    found.sort_by_key(|container| (containers::is_one_off(container), containers::replica_index(container)));
+    if found.is_empty() {
+        let what = match (index, all) {
+            (0, true) => "has no container".to_owned(),
+            (0, false) => "is not running".to_owned(),
+            _ => format!("has no container {index}"),
+        };
+        return Err(Error::NotConverged(format!("service {name:?} {what}")));
+    }
+    Ok(found)
+}
+
+/// Connects to the daemon and returns the client and the running containers of these services.
+pub async fn running_containers(
+    host: &DaemonTarget,
+    project: &ProjectArgs,
+    services: &[String],
+) -> Result<(Client, Vec<Container>)> {
+    let mut client = Client::connect(host).await?;
+    let containers = containers_of_services(&mut client, project, services, false).await?;
+    Ok((client, containers))
+}
+
+/// Returns the container's phase, or `Created` if it has no status yet.
+pub fn phase(container: &Container) -> ContainerPhase {
+    container.status.as_ref().map_or(ContainerPhase::Created, |status| status.phase())
+}
+
+/// Applies `action` to each container, and prints the status `done` or the error for each. A dry run only prints the
+/// steps.
+pub async fn for_each_container<F>(
+    host: &DaemonTarget,
+    client: &mut Client,
+    containers: Vec<Container>,
+    done: &'static str,
+    mut action: F,
+) -> Result<()>
+where
+    F: AsyncFnMut(&mut Client, String) -> Result<()>,
+{
+    if host.dry_run {
+        dry_run::print(containers.into_iter().map(|container| DryRunStep::new("Container", container.name, done)));
+        return Ok(());
+    }
+    let mut failures = 0;
+    for container in containers {
+        match action(client, container.id).await {
+            Ok(()) => progress::done("Container", &container.name, done),
+            Err(error) => {
+                failures += 1;
+                eprintln!("orca: {}: {error}", container.name);
+            }
+        }
+    }
+    if failures == 0 { Ok(()) } else { Err(Error::Exit(1)) }
+}

@@ -1,0 +1,200 @@
+//! `orca compose up`: reconciles the application with its Compose file, and attaches to its containers unless detached.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use clap::Args;
+use compose::create::RecreateOptions;
+use compose::{WaitCondition, wait};
+use model::Stack;
+
+use super::attached::{self, AttachedApp};
+use super::consent;
+use super::create::{CreateFlags, reject_provider_deps};
+use super::interrupt::unless_interrupted;
+use super::project::{LoadedProject, ProjectArgs};
+use super::watch::{RebuildOptions, WatchSession};
+use crate::client::{Client, DaemonTarget};
+use crate::error::{Error, Result};
+use crate::output::progress::Progress;
+use crate::output::reporter;
+
+/// Arguments of `orca up`.
+#[derive(Debug, Args)]
+pub struct UpArgs {
+    /// Detached mode: run containers in the background
+    #[arg(short, long)]
+    detach: bool,
+    /// Wait for services to be running and healthy; implies --detach
+    #[arg(long)]
+    wait: bool,
+    /// Maximum time to wait, in seconds
+    #[arg(long, value_name = "SECONDS")]
+    wait_timeout: Option<u64>,
+    #[command(flatten)]
+    making: CreateFlags,
+    /// Don't start the services that the named services depend on
+    #[arg(long)]
+    no_deps: bool,
+    /// Recreate the dependencies of the named services, even if they haven't changed
+    #[arg(long, conflicts_with = "no_recreate")]
+    always_recreate_deps: bool,
+    /// Recreate anonymous volumes instead of reusing those of the previous containers; the old volumes are kept
+    #[arg(short = 'V', long, conflicts_with = "no_recreate")]
+    renew_anon_volumes: bool,
+    /// Don't start the services after creating them
+    #[arg(long, conflicts_with_all = ["wait", "abort_on_container_exit", "abort_on_container_failure", "exit_code_from"])]
+    no_start: bool,
+    /// Stop all containers if any container exits
+    #[arg(long, conflicts_with_all = ["detach", "wait"])]
+    abort_on_container_exit: bool,
+    /// Stop all containers if any container exits with a non-zero code
+    #[arg(long, conflicts_with_all = ["detach", "wait", "abort_on_container_exit"])]
+    abort_on_container_failure: bool,
+    /// Return the exit code of the selected service's container; implies --abort-on-container-exit unless
+    /// --abort-on-container-failure is given
+    #[arg(long, value_name = "SERVICE", conflicts_with_all = ["detach", "wait"])]
+    exit_code_from: Option<String>,
+    /// Seconds to wait after the stop signal before sending SIGKILL, when containers are replaced or stopped with
+    /// Ctrl-C
+    #[arg(short, long, value_name = "SECONDS")]
+    timeout: Option<u64>,
+    /// Restrict attaching to the specified services, even if their `attach` is false
+    #[arg(long, value_name = "SERVICE", conflicts_with_all = ["detach", "wait", "attach_dependencies"])]
+    attach: Vec<String>,
+    /// Also attach to the log output of dependencies
+    #[arg(long, conflicts_with_all = ["detach", "wait"])]
+    attach_dependencies: bool,
+    /// Do not attach (stream logs) to the specified services
+    #[arg(long, value_name = "SERVICE")]
+    no_attach: Vec<String>,
+    /// Watch local files and update the containers as configured in `develop.watch`
+    #[arg(short, long, conflicts_with_all = ["detach", "wait", "no_start"])]
+    watch: bool,
+    /// Don't print the container name before each log line
+    #[arg(long)]
+    no_log_prefix: bool,
+    /// Produce monochrome output
+    #[arg(long)]
+    no_color: bool,
+    /// Show timestamps
+    #[arg(long)]
+    timestamps: bool,
+    /// Services to start (default: all)
+    services: Vec<String>,
+}
+
+/// Creates and starts the application.
+pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Result<()> {
+    consent::assume_yes(args.making.yes);
+    let loaded = project.load(&args.services)?;
+    if loaded.project.services.is_empty() && !loaded.all_resources {
+        let reason = "no service selected: the Compose file has no service without a profile; enable a profile with --profile NAME";
+        return Err(Error::NotConverged(reason.into()));
+    }
+    let args = UpArgs { services: loaded.project.expand(&args.services), ..args };
+    let before = async |part: Stack, provider: &compose_spec::Provider| match args.no_start {
+        true => reject_provider_deps(part, provider).await,
+        false => {
+            args.making.start_provider_deps(&mut Client::connect_or_start(host).await?, &loaded, part, provider).await
+        }
+    };
+    let stack =
+        loaded.stack_with_providers(&args.services, args.no_deps, &args.making.scale, host.dry_run, before).await?;
+    if let Some(service) = &args.exit_code_from
+        && !stack.services.iter().any(|spec| spec.key() == service)
+    {
+        return Err(Error::NotFound { kind: "service", name: service.clone() });
+    }
+    let shown = attached_services(&args, &loaded, &stack)?;
+    let watching = if args.watch { Some(WatchSession::new(&loaded)?) } else { None };
+    let mut client = Client::connect_or_start(host).await?;
+    let timeout = args.timeout.map(Duration::from_secs);
+    let (dependencies, volumes) = (args.always_recreate_deps, args.renew_anon_volumes);
+    let recreate_options = RecreateOptions { services: &args.services, dependencies, volumes, timeout };
+    if host.dry_run {
+        return args.making.dry_run(&mut client, &loaded, stack, !args.no_start, &recreate_options).await;
+    }
+    let deployment = args.making.create(&mut client, &loaded, stack, !args.no_start, &recreate_options).await?;
+    let condition = match (args.no_start, args.wait) {
+        (true, _) => WaitCondition::Created,
+        (_, true) => WaitCondition::Serving,
+        _ => WaitCondition::Started,
+    };
+    let session = reporter::session(&client);
+    if args.detach || args.wait || args.no_start {
+        let wait_timeout = args.wait_timeout.map(Duration::from_secs);
+        return unless_interrupted(deployment.wait(&session, condition, wait_timeout)).await;
+    }
+    let options = attached::AttachOptions {
+        awaited: awaited_services(&args, &shown, &deployment.stack),
+        abort: match (args.abort_on_container_failure, args.abort_on_container_exit || args.exit_code_from.is_some()) {
+            (true, _) => Some(attached::Abort::OnFailure),
+            (_, true) => Some(attached::Abort::OnExit),
+            _ => None,
+        },
+        exit_code_from: args.exit_code_from,
+        prefix: !args.no_log_prefix,
+        colour: !args.no_color,
+        timestamps: args.timestamps,
+        timeout,
+        started_at: deployment.submitted_at,
+        shown,
+        named: args.services,
+    };
+    let mut foreground = AttachedApp::new(&client, &deployment.stack, options)?;
+    let mut progress = Progress::new();
+    let created = wait::converge(
+        &session,
+        &mut progress,
+        &deployment.stack.name,
+        &deployment.keys,
+        WaitCondition::Created,
+        deployment.since,
+    );
+    foreground.wait_created(created).await?;
+    // Wait only for the start, because the attached output reports containers that fail.
+    progress.stop_redrawing();
+    foreground.wait_started(deployment.start(&session, &mut progress, condition)).await?;
+    let Some(watching) = watching else { return foreground.run().await };
+    let quiet_build = args.making.quiet_build();
+    tokio::select! {
+        ended = foreground.run() => ended,
+        failed = watching.run(&mut client, &loaded, RebuildOptions { quiet: quiet_build, prune: true }) => failed,
+    }
+}
+
+/// Returns the services whose logs are shown, which includes their `pre_start` steps.
+///
+/// These are the `--attach` services if any are given. Otherwise they are the named services (or all), except those
+/// with `attach: false`. `--no-attach` services are always excluded.
+fn attached_services(args: &UpArgs, loaded: &LoadedProject, stack: &Stack) -> Result<BTreeSet<String>> {
+    let keys: BTreeSet<String> = stack.services.iter().map(|service| service.owner().to_owned()).collect();
+    if let Some(other) = args.attach.iter().find(|service| !keys.contains(*service)) {
+        let reason = "not one of the services being started".into();
+        return Err(Error::Flag { flag: "--attach", value: other.clone(), reason });
+    }
+    let mut shown = keys;
+    if !args.attach.is_empty() {
+        shown.retain(|key| args.attach.contains(key));
+    } else {
+        let silent = loaded.unattached_services();
+        let named = |key: &String| args.services.is_empty() || args.attach_dependencies || args.services.contains(key);
+        shown.retain(|key| named(key) && !silent.contains(key));
+    }
+    shown.retain(|key| !args.no_attach.contains(key));
+    Ok(shown)
+}
+
+/// Returns the services whose exit ends an attached `up`. As in Compose, these are the named services, or else the
+/// attached ones, or else all. Their dependencies keep running.
+fn awaited_services(args: &UpArgs, shown: &BTreeSet<String>, stack: &Stack) -> BTreeSet<String> {
+    let mut selected: BTreeSet<String> = args.services.iter().chain(&args.exit_code_from).cloned().collect();
+    if args.services.is_empty() {
+        selected.extend(shown.iter().cloned());
+    }
+    match selected.is_empty() {
+        true => stack.services.iter().map(|service| service.owner().to_owned()).collect(),
+        false => selected,
+    }
+}

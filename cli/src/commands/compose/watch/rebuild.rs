@@ -1,0 +1,47 @@
+//! `action: rebuild`: rebuilds images and recreates containers when watched files change.
+
+use std::collections::BTreeSet;
+
+use api::image::PruneRequest;
+
+use crate::client::Client;
+use crate::commands::compose::project::LoadedProject;
+use crate::commands::compose::{build, create};
+use crate::error::{Error, Result};
+
+/// Checks that each of these services has a `build` section.
+pub fn check(loaded: &LoadedProject, services: &BTreeSet<String>) -> Result<()> {
+    for service in services {
+        if loaded.build(service)?.is_none() {
+            let what = format!("develop.watch with the action rebuild (service {service})");
+            return Err(Error::Unsupported { what, instead: "the service has no build section".into() });
+        }
+    }
+    Ok(())
+}
+
+/// Options for rebuilds triggered by file changes.
+#[derive(Debug, Clone, Copy)]
+pub struct RebuildOptions {
+    /// Whether to suppress build output.
+    pub quiet: bool,
+    /// Whether to remove the project's dangling images after a rebuild.
+    pub prune: bool,
+}
+
+/// Builds the images of these services and recreates their containers.
+pub async fn rebuild(
+    client: &mut Client,
+    loaded: &LoadedProject,
+    services: &BTreeSet<String>,
+    options: RebuildOptions,
+) -> Result<()> {
+    build::build_services(client, loaded, services, options.quiet).await?;
+    let services: Vec<String> = services.iter().cloned().collect();
+    create::start(client, loaded, &services, options.quiet).await?;
+    if options.prune {
+        let filters = vec![format!("label=com.docker.compose.project={}", loaded.name())];
+        client.images.prune(PruneRequest { all: false, filters }).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,126 @@
+//! `orca attach`, and the attach logic shared with `run` and `start`.
+
+use api::node::{AttachInput, AttachStart, Container, WaitCondition, WaitContainerRequest, attach_input};
+use api::types::ContainerPhase;
+use clap::Args;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+
+use super::batch::inspect;
+use crate::client::{Client, DaemonTarget, locate};
+use crate::error::{Error, Result};
+use crate::output::terminal;
+use crate::stdio::{self, AttachEnd};
+
+/// Arguments of `orca attach`.
+#[derive(Debug, Args)]
+pub struct AttachArgs {
+    #[command(flatten)]
+    keys: DetachKeysArgs,
+    /// Do not attach standard input
+    #[arg(long)]
+    no_stdin: bool,
+    #[command(flatten)]
+    proxy: SigProxyArgs,
+    /// Container name or ID
+    container: String,
+}
+
+/// The `--detach-keys` flag.
+#[derive(Debug, Clone, Args)]
+pub struct DetachKeysArgs {
+    /// Override the key sequence for detaching from a container (default: detachKeys in ~/.docker/config.json, or
+    /// ctrl-p,ctrl-q)
+    #[arg(long, value_name = "KEYS")]
+    pub detach_keys: Option<String>,
+}
+
+/// The `--sig-proxy` flag.
+#[derive(Debug, Clone, Args)]
+pub struct SigProxyArgs {
+    /// Proxy received signals to the process
+    #[arg(long, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub sig_proxy: bool,
+}
+
+/// Attaches the terminal to a running container. The command exits with the container's exit code.
+pub async fn attach(host: &DaemonTarget, args: AttachArgs) -> Result<()> {
+    let (mut client, container) = locate::find(&Client::connect(host).await?, &args.container).await?;
+    let container = inspect(&mut client, &container).await?;
+    let start = AttachStart { container: container.id.clone(), stdin: !args.no_stdin, ..AttachStart::default() };
+    attach_to(&mut client, &container, start, &args.keys, args.proxy.sig_proxy).await
+}
+
+/// Attaches the terminal to a container. Standard input is forwarded only if the container has it open.
+pub async fn attach_to(
+    client: &mut Client,
+    container: &Container,
+    start: AttachStart,
+    keys: &DetachKeysArgs,
+    signals: bool,
+) -> Result<()> {
+    let spec = container.spec.clone().unwrap_or_default();
+    let stdin = start.stdin && spec.open_stdin;
+    if !start.start_container {
+        check_attachable(container)?;
+    }
+    if spec.tty && stdin {
+        terminal::require_tty()?;
+    }
+    let detach = Some(stdio::detach_keys(keys.detach_keys.as_deref())?);
+    // As in Docker, do not proxy signals to a TTY container: terminating a client that attached later must not stop the
+    // container.
+    let signals = signals && !spec.tty;
+    let options = stdio::AttachOptions { stdin, tty: spec.tty, signals, detach, ..stdio::AttachOptions::default() };
+    let size = if spec.tty { terminal::size() } else { None };
+    let code = attach_streams(client, AttachStart { stdin, size, ..start }, options).await?;
+    exit_result(code)
+}
+
+fn check_attachable(container: &Container) -> Result<()> {
+    let name = &container.name;
+    match container.status.as_ref().map(api::types::ContainerStatus::phase) {
+        Some(ContainerPhase::Running) => Ok(()),
+        Some(ContainerPhase::Paused) => {
+            Err(Error::NotConverged(format!("cannot attach to {name}: it is paused; unpause it first")))
+        }
+        Some(ContainerPhase::Restarting) => {
+            Err(Error::NotConverged(format!("cannot attach to {name}: it is restarting; wait until it is running")))
+        }
+        _ => Err(Error::NotConverged(format!("cannot attach to {name}: it is not running; start it first"))),
+    }
+}
+
+/// Converts a container's exit code into the command's result. `None` means that the user detached, which is a success.
+pub fn exit_result(code: Option<i32>) -> Result<()> {
+    match code {
+        None | Some(0) => Ok(()),
+        Some(code) => Err(Error::Exit(u8::try_from(code).unwrap_or(255))),
+    }
+}
+
+/// Connects the terminal to a container's streams until the container exits or the user detaches. Returns the exit
+/// code, or `None` after detaching.
+pub async fn attach_streams(
+    client: &mut Client,
+    start: AttachStart,
+    options: stdio::AttachOptions,
+) -> Result<Option<i32>> {
+    let (inputs, requests) = mpsc::channel::<AttachInput>(8);
+    let id = start.container.clone();
+    // The channel is empty, so this cannot fail.
+    let _ = inputs.try_send(AttachInput { input: Some(attach_input::Input::Start(start)) });
+    // Start waiting before the container starts, so that the exit code of an auto-removed container is not missed.
+    let mut waiter = client.node.clone();
+    let wait = WaitContainerRequest { container: id, condition: WaitCondition::NextExit.into() };
+    let exit = tokio::spawn(async move { waiter.wait_container(wait).await });
+    let outputs = client.node.attach(ReceiverStream::new(requests)).await?.into_inner();
+    match stdio::attach(outputs, inputs, None, options).await? {
+        AttachEnd::Exited(code) => Ok(Some(code)),
+        AttachEnd::Detached => Ok(None),
+        AttachEnd::OutputEnded => match exit.await {
+            Ok(reply) => Ok(Some(reply?.into_inner().exit_code)),
+            Err(error) => Err(Error::NotConverged(format!("failed to wait for the container: {error}"))),
+        },
+    }
+}

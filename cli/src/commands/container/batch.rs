@@ -1,0 +1,71 @@
+//! Runs an operation on several named containers and reports the result for each.
+
+use api::node::{Container, InspectContainerRequest};
+use clap::Args;
+use futures::stream::{self, Stream, StreamExt};
+
+use crate::client::{Client, DaemonTarget};
+use crate::error::{Error, Result};
+use crate::output::format;
+
+/// A list of containers
+#[derive(Debug, Args)]
+pub struct ContainerNames {
+    /// Container names or IDs
+    #[arg(required = true)]
+    pub containers: Vec<String>,
+}
+
+impl ContainerNames {
+    pub fn names(&self) -> &[String] {
+        &self.containers
+    }
+}
+
+/// The maximum number of containers processed concurrently, as in Docker. Containers are started one at a time instead,
+/// because each may depend on those named before it.
+pub const MAX_CONCURRENT: usize = 50;
+
+/// Runs `action` on each named container. Prints the name on success and the error on failure, in the order of `names`.
+pub async fn for_each_container<F>(
+    host: &DaemonTarget,
+    names: &[String],
+    verb: &str,
+    concurrency: usize,
+    action: F,
+) -> Result<()>
+where
+    F: AsyncFn(&mut Client, Container) -> Result<()>,
+{
+    let client = Client::connect(host).await?;
+    let (client, action) = (&client, &action);
+    let results = stream::iter(names).map(|name| async move {
+        let mut client = client.clone();
+        let container = inspect(&mut client, name).await?;
+        action(&mut client, container).await
+    });
+    report_results(verb, stream::iter(names).zip(results.buffered(concurrency))).await
+}
+
+/// Prints the container name for each success and an error message for each failure. Returns exit code 1 if any
+/// operation failed.
+pub async fn report_results<'a>(verb: &str, results: impl Stream<Item = (&'a String, Result<()>)>) -> Result<()> {
+    let mut results = std::pin::pin!(results);
+    let mut failures = 0;
+    while let Some((name, result)) = results.next().await {
+        match result {
+            Ok(()) => drop(format::write(&format!("{name}\n"))),
+            Err(error) => {
+                failures += 1;
+                eprintln!("orca: cannot {verb} {name}: {error}");
+            }
+        }
+    }
+    if failures == 0 { Ok(()) } else { Err(Error::Exit(1)) }
+}
+
+/// Inspects a container by name or ID, without computing its size.
+pub async fn inspect(client: &mut Client, name: &str) -> Result<Container> {
+    let request = InspectContainerRequest { container: name.into(), size: false };
+    Ok(client.node.inspect_container(request).await?.into_inner())
+}

@@ -1,0 +1,75 @@
+//! `orca container inspect`, which prints Docker's JSON format.
+
+use api::node::{InspectContainerRequest, InspectImageRequest};
+use clap::Args;
+use docker_api::convert;
+use serde_json::{Value as Json, json};
+
+use crate::client::{Client, DaemonTarget, locate};
+use crate::error::Result;
+use crate::output::format;
+
+/// Arguments of `orca container inspect`.
+#[derive(Debug, Args)]
+pub struct InspectArgs {
+    /// Format output as json or with a Go template
+    #[arg(short, long)]
+    format: Option<String>,
+    /// Display total file sizes
+    #[arg(short, long)]
+    size: bool,
+    /// Container names or IDs
+    #[arg(required = true)]
+    containers: Vec<String>,
+}
+
+/// Prints a JSON array with one object per container. Reports unknown containers on stderr.
+pub async fn inspect(host: &DaemonTarget, args: InspectArgs) -> Result<()> {
+    let mut client = Client::connect(host).await?;
+    let InspectArgs { format, size, containers } = args;
+    format::print_all(format.as_deref(), &containers, async |name| find(&mut client, name, size).await).await
+}
+
+/// Looks up a container by name or ID and returns its Docker inspect object.
+pub async fn find(client: &mut Client, name: &str, size: bool) -> Result<Json> {
+    let (mut client, container) = locate::find(client, name).await?;
+    let request = InspectContainerRequest { container, size };
+    let container = client.node.inspect_container(request).await?.into_inner();
+    // The image config supplies defaults for what the user did not set. The image may have been force-removed.
+    let image = InspectImageRequest { image: container.image_id.clone() };
+    let image = client.node.inspect_image(image).await.map(tonic::Response::into_inner).unwrap_or_default();
+    Ok(json!(convert::container_inspect(&container, &image)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use api::node::Container;
+    use model::ContainerSpec;
+
+    use super::*;
+    use crate::opts::mounts::{parse_mount, volume};
+
+    #[test]
+    fn long_syntax_mounts_are_listed_apart_from_binds() {
+        let root = std::path::Path::new("/");
+        let mounts = [
+            volume("/host:/a:ro", root),
+            volume("data:/b", root),
+            volume("/own", root),
+            parse_mount("type=bind,source=/host,target=/c,bind-propagation=rslave", root),
+            parse_mount("source=data,target=/d,volume-subpath=x,volume-opt=type=tmpfs", root),
+        ];
+        let spec = ContainerSpec { mounts: mounts.map(Result::unwrap).to_vec(), ..ContainerSpec::default() };
+        let object = json!(convert::host_config(&Container::default(), &spec));
+        assert_eq!(object["Binds"], json!(["/host:/a:ro", "data:/b"]));
+        let driver = json!({ "Name": "local", "Options": { "type": "tmpfs" } });
+        assert_eq!(
+            object["Mounts"],
+            json!([
+                { "Type": "bind", "Source": "/host", "Target": "/c", "BindOptions": { "Propagation": "rslave" } },
+                { "Type": "volume", "Source": "data", "Target": "/d",
+                    "VolumeOptions": { "Subpath": "x", "DriverConfig": driver } },
+            ])
+        );
+    }
+}

@@ -1,0 +1,29 @@
+//! `orca container kill`.
+
+use api::node::KillContainerRequest;
+use clap::Args;
+
+use super::batch::{MAX_CONCURRENT, for_each_container};
+use crate::client::DaemonTarget;
+use crate::error::Result;
+
+/// Arguments of `orca kill`.
+#[derive(Debug, Args)]
+pub struct KillArgs {
+    /// Signal to send to the container
+    #[arg(short, long, default_value = "SIGKILL")]
+    signal: String,
+    /// Container names or IDs
+    #[arg(required = true)]
+    containers: Vec<String>,
+}
+
+/// Runs `orca kill`.
+pub async fn kill(host: &DaemonTarget, args: KillArgs) -> Result<()> {
+    for_each_container(host, &args.containers, "kill", MAX_CONCURRENT, async |client, container| {
+        let kill = KillContainerRequest { container: container.id, signal: args.signal.clone() };
+        client.node.kill_container(kill).await?;
+        Ok(())
+    })
+    .await
+}

@@ -1,0 +1,76 @@
+//! Resource limit flags shared by `run`, `create` and `update`.
+
+use clap::Args;
+use model::{BlockIo, Limits};
+
+use crate::opts::flags;
+
+/// Limits on CPU, memory, processes and block IO
+#[derive(Debug, Default, Args)]
+pub struct LimitArgs {
+    /// Memory limit
+    #[arg(short, long, value_name = "BYTES", value_parser = flags::bytes)]
+    memory: Option<u64>,
+    /// Memory soft limit
+    #[arg(long, value_name = "BYTES", value_parser = flags::bytes)]
+    pub memory_reservation: Option<u64>,
+    /// Swap limit equal to memory plus swap (-1 for unlimited swap)
+    #[arg(long, value_name = "BYTES", value_parser = memory_swap, allow_hyphen_values = true)]
+    memory_swap: Option<i64>,
+    /// Number of CPUs
+    #[arg(long, value_name = "NUMBER", value_parser = flags::nano_cpus)]
+    cpus: Option<u64>,
+    /// CPU shares (relative weight)
+    #[arg(short, long, value_name = "WEIGHT")]
+    cpu_shares: Option<u64>,
+    /// Limit CPU CFS (Completely Fair Scheduler) period
+    #[arg(long, value_name = "MICROSECONDS")]
+    cpu_period: Option<u64>,
+    /// Limit CPU CFS (Completely Fair Scheduler) quota
+    #[arg(long, value_name = "MICROSECONDS", allow_hyphen_values = true)]
+    cpu_quota: Option<i64>,
+    /// Limit CPU real-time period in microseconds
+    #[arg(long, value_name = "MICROSECONDS")]
+    cpu_rt_period: Option<u64>,
+    /// Limit CPU real-time runtime in microseconds
+    #[arg(long, value_name = "MICROSECONDS", allow_hyphen_values = true)]
+    cpu_rt_runtime: Option<i64>,
+    /// CPUs in which to allow execution, such as 0-2,4
+    #[arg(long, value_name = "CPUS")]
+    cpuset_cpus: Option<String>,
+    /// Memory nodes in which to allow execution, such as 0-1
+    #[arg(long, value_name = "NODES")]
+    cpuset_mems: Option<String>,
+    /// Block IO (relative weight), between 10 and 1000
+    #[arg(long, value_name = "WEIGHT")]
+    blkio_weight: Option<u16>,
+    /// Limit the number of processes and threads (-1 for unlimited)
+    #[arg(long, value_name = "NUMBER", allow_hyphen_values = true)]
+    pids_limit: Option<i64>,
+}
+
+impl LimitArgs {
+    /// Returns the limits set by flags. All other limits are unset.
+    pub fn limits(&self) -> Limits {
+        Limits {
+            nano_cpus: self.cpus,
+            cpu_shares: self.cpu_shares,
+            cpuset: self.cpuset_cpus.clone().filter(|cpus| !cpus.is_empty()),
+            memory: self.memory,
+            memory_swap: self.memory_swap,
+            pids: self.pids_limit,
+            cpu_period: self.cpu_period,
+            cpu_quota: self.cpu_quota,
+            cpu_rt_period: self.cpu_rt_period,
+            cpu_rt_runtime: self.cpu_rt_runtime,
+            cpuset_mems: self.cpuset_mems.clone().filter(|nodes| !nodes.is_empty()),
+            block_io: BlockIo { weight: self.blkio_weight.filter(|weight| *weight > 0), ..BlockIo::default() },
+            ..Limits::default()
+        }
+    }
+}
+
+/// Parses a `--memory-swap` value: a size such as `512m`, or -1 for unlimited.
+fn memory_swap(text: &str) -> Result<i64, String> {
+    if text == "-1" { Ok(-1) } else { Ok(i64::try_from(flags::bytes(text)?).unwrap_or(i64::MAX)) }
+}

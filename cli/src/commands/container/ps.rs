@@ -1,0 +1,143 @@
+//! The `orca ps` command.
+
+use api::node::{Container, ListContainersRequest, ListImagesRequest};
+use clap::Args;
+use docker_api::convert::summary;
+use model::Timestamp;
+use serde_json::{Value as Json, json};
+use template::Value;
+
+use super::filters::{self, Selection};
+use crate::client::{Client, DaemonTarget};
+use crate::clock;
+use crate::docker_config::listing_format;
+use crate::error::Result;
+use crate::opts::filter::Filters;
+use crate::output::format::{self, Format, Listing};
+use crate::output::{human, ports};
+
+/// Arguments of `orca ps`.
+#[derive(Debug, Args)]
+pub struct PsArgs {
+    /// Show all containers (default shows just running)
+    #[arg(short, long)]
+    all: bool,
+    /// Filter output based on conditions provided, such as status=exited or label=KEY
+    #[arg(short, long, value_name = "KEY=VALUE")]
+    filter: Vec<String>,
+    /// Format output: table, json, a Go template, or "table TEMPLATE" for a template with column headers
+    #[arg(long, value_parser = format::parse)]
+    format: Option<Format>,
+    /// Show the n last created containers (includes all states)
+    #[arg(short = 'n', long, value_name = "NUMBER", default_value_t = -1, allow_negative_numbers = true)]
+    last: i64,
+    /// Show the latest created container (includes all states)
+    #[arg(short, long)]
+    latest: bool,
+    /// Don't truncate output
+    #[arg(long)]
+    no_trunc: bool,
+    /// Only display container IDs
+    #[arg(short, long)]
+    quiet: bool,
+    /// Display total file sizes
+    #[arg(short, long)]
+    size: bool,
+}
+
+const HEADERS: &[(&str, &str)] = &[("ID", "CONTAINER ID"), ("RunningFor", "CREATED")];
+
+const KIND: &str = "*formatter.ContainerContext";
+
+const COLUMNS: &str = "{{.ID}}\t{{.Image}}\t{{.Command}}\t{{.RunningFor}}\t{{.Status}}\t{{.Ports}}\t{{.Names}}";
+
+/// Lists containers, newest first.
+pub async fn ps(host: &DaemonTarget, args: PsArgs) -> Result<()> {
+    let last = if args.latest && args.last == -1 { 1 } else { args.last };
+    let last = usize::try_from(last).ok().filter(|last| *last > 0);
+    let selection = Selection { all: args.all, last, filters: Filters::parse(&args.filter, filters::KEYS)? };
+    selection.check()?;
+    if args.quiet && args.format.is_some() {
+        eprintln!("WARNING: --format is ignored because --quiet is also set");
+    }
+    let format = listing_format(args.format, args.quiet, |config| &config.ps_format)?;
+    let mut client = Client::connect(host).await?;
+    let size = args.size || format.mentions(".Size");
+    let request = ListContainersRequest { all: selection.needs_all(), size, ..Default::default() };
+    let containers = client.node.list_containers(request).await?.into_inner().containers;
+    let images = match selection.filters.has("ancestor") {
+        true => client.node.list_images(ListImagesRequest { all: true, reference: None }).await?.into_inner().images,
+        false => Vec::new(),
+    };
+    let containers = selection.apply(containers, &images)?;
+    let now = clock::now();
+    let rows: Vec<Value> = containers.iter().map(|container| value(container, now, args.no_trunc)).collect();
+    if args.quiet {
+        return Listing::default().print(&Format::Template("{{.ID}}".into()), &rows);
+    }
+    let columns = format!("{COLUMNS}\t{{{{.Size}}}}");
+    Listing { kind: KIND, headers: HEADERS, columns: if args.size { &columns } else { COLUMNS } }.print(&format, &rows)
+}
+
+/// Returns a container's table row as a template value that includes its labels.
+pub fn value(container: &Container, now: Timestamp, no_trunc: bool) -> Value {
+    let labels = container.labels.iter().map(|(key, value)| (key.clone(), value.clone())).collect();
+    Value::row(&row(container, now, no_trunc), labels)
+}
+
+/// Returns the image reference as the user specified it.
+pub fn image(container: &Container) -> String {
+    container.spec.as_ref().map(|spec| spec.image.clone()).unwrap_or_default()
+}
+
+/// Returns the text of the STATUS column.
+pub fn status(container: &Container, now: Timestamp) -> String {
+    container.status.as_ref().map_or_else(|| "Created".into(), |status| human::status(status, now))
+}
+
+fn display_id(id: &str, no_trunc: bool) -> String {
+    if no_trunc { id.into() } else { id.chars().take(12).collect() }
+}
+
+/// Returns the fields that Docker's `ps --format` provides for a container.
+pub fn row(container: &Container, now: Timestamp, no_trunc: bool) -> Json {
+    let created = Timestamp(container.created_at);
+    let attached = container.attachments.iter().map(|attachment| attachment.network.as_str());
+    let networks: Vec<&str> = attached.chain(summary::addressless_network(container)).collect();
+    let mount = |mount: &api::node::MountPoint| {
+        let name = if mount.name.is_empty() { &mount.source } else { &mount.name };
+        match no_trunc || name.chars().count() <= 15 {
+            true => name.clone(),
+            false => name.chars().take(14).chain(['…']).collect(),
+        }
+    };
+    let mounts: Vec<String> = container.mounts.iter().filter(|mount| mount.kind != "tmpfs").map(mount).collect();
+    let volumes = container.mounts.iter().filter(|mount| mount.kind == "volume").count();
+    json!({
+        "Command": human::command(&container.args, no_trunc),
+        "CreatedAt": clock::docker_time(created),
+        "ID": display_id(&container.id, no_trunc),
+        "Image": if no_trunc { image(container) } else { human::display_name(&image(container)).to_owned() },
+        "Labels": format::labels(&container.labels),
+        "LocalVolumes": volumes.to_string(),
+        "Mounts": mounts.join(","),
+        "Names": container.name,
+        "Networks": networks.join(","),
+        "Platform": null,
+        "Ports": ports::ports(container),
+        "RunningFor": human::ago(created, now),
+        "Size": size(container),
+        "State": container.status.as_ref().map_or("created", summary::state),
+        "Status": status(container, now),
+    })
+}
+
+/// Formats the SIZE column, such as `2B (virtual 4.3MB)`: the size of the writable layer, then the total including the
+/// image.
+fn size(container: &Container) -> String {
+    let size_rw = human::size(container.size_rw.unwrap_or(0));
+    match container.size_root_fs {
+        Some(all) => format!("{size_rw} (virtual {})", human::size(all)),
+        None => size_rw,
+    }
+}

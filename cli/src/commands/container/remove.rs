@@ -1,0 +1,89 @@
+//! The `orca rm` command.
+
+use std::collections::BTreeSet;
+
+use api::node::{Container, ListContainersRequest, RemoveContainerRequest};
+use clap::Args;
+use docker_api::convert::summary::is_up;
+use futures::stream::{self, StreamExt};
+
+use super::batch::{MAX_CONCURRENT, inspect, report_results};
+use super::compose_owned;
+use crate::client::{Client, DaemonTarget, services};
+use crate::error::{Error, Result};
+
+/// Arguments of `orca rm`.
+#[derive(Debug, Args)]
+pub struct RemoveArgs {
+    /// Force the removal of a running container (uses SIGKILL)
+    #[arg(short, long)]
+    force: bool,
+    /// Remove anonymous volumes associated with the container
+    #[arg(short, long)]
+    volumes: bool,
+    /// Container names or IDs
+    #[arg(required = true)]
+    containers: Vec<String>,
+}
+
+/// Removes the named containers. Prints the name of each removed container and reports each failure.
+pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
+    let mut client = Client::connect(host).await?;
+    let (mut found, mut failures) = (Vec::new(), 0);
+    let mut failed = |name: &str, error: Error| {
+        failures += 1;
+        eprintln!("orca: cannot remove {name}: {error}");
+    };
+    for name in &args.containers {
+        match inspect(&mut client, name).await {
+            Ok(container) => found.push((name, container)),
+            // As in Docker, `rm --force` succeeds if the container does not exist.
+            Err(Error::Daemon { message, missing: true, .. }) if args.force => eprintln!("orca: {message}"),
+            Err(error) => failed(name, error),
+        }
+    }
+    let removed_ids = remove_with_services(&mut client, found.iter().map(|(_, container)| container), &args).await;
+    let removed_ids = removed_ids.unwrap_or_else(|error| {
+        failed("containers of Compose projects", error);
+        BTreeSet::new()
+    });
+    let (client, removed_ids, args) = (&client, &removed_ids, &args);
+    let removals = stream::iter(found).map(|(name, container)| async move {
+        let is_removed = removed_ids.contains(&container.id);
+        (name, if is_removed { Ok(()) } else { remove_one(&mut client.clone(), container, args).await })
+    });
+    let removed = report_results("remove", removals.buffered(MAX_CONCURRENT)).await;
+    if failures == 0 { removed } else { Err(Error::Exit(1)) }
+}
+
+/// Removes each Compose service whose containers are all in `named`, together with those containers. Returns the IDs of
+/// the removed containers.
+async fn remove_with_services<'a>(
+    client: &mut Client,
+    named: impl Iterator<Item = &'a Container>,
+    args: &RemoveArgs,
+) -> Result<BTreeSet<String>> {
+    let is_removable =
+        |container: &&Container| compose_owned::removal_error(container).is_some() && (args.force || !is_up(container));
+    let ids: BTreeSet<&str> = named.filter(is_removable).map(|container| container.id.as_str()).collect();
+    if ids.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    let request = ListContainersRequest { all: true, ..ListContainersRequest::default() };
+    let containers = client.node.list_containers(request).await?.into_inner().containers;
+    let services = services::list_all(client, None).await?;
+    let selected =
+        compose_owned::fully_selected(&services, &containers, |container| ids.contains(container.id.as_str()));
+    compose_owned::remove(client, &selected, args.volumes).await?;
+    Ok(selected.into_iter().flat_map(|(_, containers)| containers).map(|container| container.id.clone()).collect())
+}
+
+async fn remove_one(client: &mut Client, container: Container, args: &RemoveArgs) -> Result<()> {
+    // Without `--force`, let the node reject a running container with its own error.
+    if let Some(error) = compose_owned::removal_error(&container).filter(|_| args.force || !is_up(&container)) {
+        return Err(error);
+    }
+    let remove = RemoveContainerRequest { container: container.id, force: args.force, volumes: args.volumes };
+    client.node.remove_container(remove).await?;
+    Ok(())
+}

@@ -1,0 +1,116 @@
+//! `orca container run`.
+
+use api::node::{AttachStart, RemoveContainerRequest, StartContainerRequest};
+use clap::Args;
+use model::AttachConfig;
+
+use super::attach::{self, DetachKeysArgs, SigProxyArgs};
+use super::cidfile::Cidfile;
+use super::create::{CreateArgs, create_container};
+use crate::client::{Client, DaemonTarget};
+use crate::error::{Error, Result};
+use crate::output::{format, terminal};
+use crate::stdio;
+
+/// Arguments of `orca run`.
+#[derive(Debug, Args)]
+pub struct RunArgs {
+    /// Run container in background and print container ID
+    #[arg(short, long, conflicts_with = "attach")]
+    detach: bool,
+    #[command(flatten)]
+    keys: DetachKeysArgs,
+    #[command(flatten)]
+    proxy: SigProxyArgs,
+    #[command(flatten)]
+    create: CreateArgs,
+}
+
+/// Options for attaching to a new container and recording its ID
+#[derive(Debug, Args)]
+pub struct StreamArgs {
+    /// Attach only to these streams: stdin, stdout, stderr
+    #[arg(short, long, value_name = "STREAM", value_parser = ["stdin", "stdout", "stderr"], ignore_case = true)]
+    pub attach: Vec<String>,
+    /// Write the container ID to the file, which must not exist
+    #[arg(long, value_name = "FILE")]
+    pub cidfile: Option<std::path::PathBuf>,
+}
+
+impl StreamArgs {
+    /// Returns the streams to attach and the container ID file. With `detached`, no stream is attached.
+    pub fn attach_config(&self, interactive: bool, detached: bool) -> AttachConfig {
+        let attaches = |stream: &str| !detached && self.attach.iter().any(|name| name.eq_ignore_ascii_case(stream));
+        let all = !detached && self.attach.is_empty();
+        let id_file = self.cidfile.as_ref().map(|path| path.display().to_string()).unwrap_or_default();
+        AttachConfig {
+            stdin: !detached && interactive || attaches("stdin"),
+            stdout: all || attaches("stdout"),
+            stderr: all || attaches("stderr"),
+            id_file,
+        }
+    }
+}
+
+/// Creates and starts a container. Unless detached, stays attached until the container exits, then exits with its exit
+/// code.
+pub async fn run(host: &DaemonTarget, args: RunArgs) -> Result<()> {
+    let streams = &args.create.streams;
+    let AttachConfig { stdout, stderr, .. } = streams.attach_config(args.create.interactive, args.detach);
+    let options = stdio::AttachOptions {
+        stdin: args.create.interactive,
+        stdout,
+        stderr,
+        tty: args.create.tty,
+        signals: args.proxy.sig_proxy,
+        detach: Some(stdio::detach_keys(args.keys.detach_keys.as_deref())?),
+    };
+    if options.tty && options.stdin && !args.detach {
+        terminal::require_tty()?;
+    }
+    let cidfile = streams.cidfile.clone();
+    let pull = args.create.pull.clone();
+    let request = args.create.request(args.detach)?;
+    let auto_remove = request.auto_remove;
+    let mut cidfile = cidfile.map(Cidfile::create).transpose()?;
+    let mut client = Client::connect_or_start(host).await?;
+    let id = create_container(&mut client, request, &pull, cidfile.as_mut()).await?;
+    let result = if args.detach {
+        let started = client.node.start_container(StartContainerRequest { container: id.clone() }).await;
+        started.map(|_| None).map_err(Error::from)
+    } else {
+        start_and_attach(&mut client, &id, options.clone()).await
+    };
+    match result {
+        Ok(_) if args.detach => format::write(&format!("{id}\n")),
+        Ok(code) => attach::exit_result(code),
+        Err(error) => {
+            remove_after_failure(&mut client, auto_remove, &id).await;
+            Err(error)
+        }
+    }
+}
+
+async fn start_and_attach(client: &mut Client, id: &str, options: stdio::AttachOptions) -> Result<Option<i32>> {
+    if !options.stdout && !options.stderr {
+        // No output is attached, so print the ID instead.
+        format::write(&format!("{id}\n"))?;
+    }
+    let start = AttachStart {
+        container: id.into(),
+        stdin: options.stdin,
+        start_container: true,
+        logs: false,
+        size: if options.tty { terminal::size() } else { None },
+    };
+    attach::attach_streams(client, start, options).await
+}
+
+/// Removes an auto-remove container that failed to start. If only attaching failed and the container is running, it
+/// keeps running until it exits.
+pub async fn remove_after_failure(client: &mut Client, auto_remove: bool, id: &str) {
+    if auto_remove {
+        let remove = RemoveContainerRequest { container: id.into(), force: false, volumes: true };
+        let _ = client.node.remove_container(remove).await;
+    }
+}

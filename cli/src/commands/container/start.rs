@@ -1,0 +1,85 @@
+//! `orca container start`.
+
+use api::control::IntentAction;
+use api::node::{AttachStart, Container, StartContainerRequest};
+use api::types::ContainerPhase;
+use clap::Args;
+use docker_api::convert::summary::is_up;
+
+use super::attach::{self, DetachKeysArgs};
+use super::batch::{for_each_container, inspect};
+use super::intent::{set_intent_and_wait, task_of};
+use crate::client::{Client, DaemonTarget};
+use crate::error::{Error, Result};
+
+/// Arguments of `orca start`.
+#[derive(Debug, Args)]
+pub struct StartArgs {
+    /// Attach STDOUT/STDERR and forward signals
+    #[arg(short, long)]
+    attach: bool,
+    /// Attach container's STDIN
+    #[arg(short, long)]
+    interactive: bool,
+    #[command(flatten)]
+    keys: DetachKeysArgs,
+    /// Container names or IDs
+    #[arg(required = true)]
+    containers: Vec<String>,
+}
+
+fn phase(container: &Container) -> ContainerPhase {
+    container.status.as_ref().map_or(ContainerPhase::Created, |status| status.phase())
+}
+
+/// Runs `orca start`.
+pub async fn start(host: &DaemonTarget, args: StartArgs) -> Result<()> {
+    if args.attach || args.interactive {
+        return start_attached(host, &args).await;
+    }
+    for_each_container(host, &args.containers, "start", 1, async |client, container| {
+        if is_up(&container) && phase(&container) != ContainerPhase::Paused {
+            return Ok(());
+        }
+        // A paused container goes to the node API, which reports that it is paused.
+        match task_of(&container).filter(|_| !is_up(&container)) {
+            Some(task) => set_intent_and_wait(client, task, start_action(&container), &container).await,
+            None => {
+                client.node.start_container(StartContainerRequest { container: container.id }).await?;
+                Ok(())
+            }
+        }
+    })
+    .await
+}
+
+/// Starts one container and stays attached until it exits.
+async fn start_attached(host: &DaemonTarget, args: &StartArgs) -> Result<()> {
+    let [name] = &args.containers[..] else {
+        return Err(Error::Unsupported {
+            what: "attaching to multiple containers".into(),
+            instead: "start them without --attach and --interactive, then `orca attach` to one".into(),
+        });
+    };
+    let mut client = Client::connect(host).await?;
+    let container = inspect(&mut client, name).await?;
+    let mut start = AttachStart { container: container.id.clone(), stdin: args.interactive, ..AttachStart::default() };
+    match task_of(&container) {
+        Some(task) if !is_up(&container) => {
+            set_intent_and_wait(&mut client, task, start_action(&container), &container).await?
+        }
+        Some(_) => {}
+        None => start.start_container = !is_up(&container),
+    }
+    let container = inspect(&mut client, name).await?;
+    attach::attach_to(&mut client, &container, start, &args.keys, true).await
+}
+
+/// Returns the action that starts a container's task.
+///
+/// The managers may still consider a container running just after it has exited on its own. They would treat `Start` as
+/// a no-op, but they handle a `Restart` that races with the exit.
+fn start_action(container: &Container) -> IntentAction {
+    let has_exited = phase(container) == ContainerPhase::Exited && !container.stopped_by_user;
+    if has_exited { IntentAction::Restart } else { IntentAction::Start }
+}

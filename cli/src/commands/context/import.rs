@@ -1,0 +1,25 @@
+//! `orca context import`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use super::print_success;
+use crate::context::archive;
+use crate::context::store::Store;
+use crate::error::Result;
+
+/// Arguments of `orca context import`.
+#[derive(Debug, Args)]
+pub struct ImportArgs {
+    /// Name for the imported context
+    name: String,
+    /// File to read, or - for STDIN
+    file: PathBuf,
+}
+
+pub fn import_context(store: &Store, args: ImportArgs) -> Result<()> {
+    let context = archive::import(&args.name, &args.file)?;
+    store.add(&context)?;
+    print_success(&args.name, "Successfully imported context")
+}

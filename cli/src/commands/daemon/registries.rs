@@ -1,0 +1,76 @@
+//! The daemon's registry flags.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use registry::{InsecureRegistry, Proxies, Settings, endpoint};
+
+use crate::error::{Error, Result};
+use crate::registry::CERT_DIRS;
+
+/// The default idle timeout for registry connections, in seconds.
+const DEFAULT_TIMEOUT_SECS: u64 = 30;
+
+/// Registry options of the daemon
+#[derive(Debug, Args)]
+pub struct RegistryArgs {
+    /// Preferred mirror for docker.io images: an http:// or https:// URL
+    #[arg(long, value_name = "URL")]
+    registry_mirror: Vec<String>,
+    /// Allow plain HTTP or unverified TLS for a registry: HOST[:PORT] or ADDRESS/PREFIX
+    #[arg(long, value_name = "REGISTRY")]
+    insecure_registry: Vec<String>,
+    /// Directory with registry CA and client certificates, laid out as HOST[:PORT]/ca.crt
+    #[arg(long, value_name = "DIR", default_values = CERT_DIRS)]
+    registry_certs: Vec<PathBuf>,
+    /// Seconds to wait for data from a registry before timing out
+    #[arg(long, value_name = "SECONDS", default_value_t = DEFAULT_TIMEOUT_SECS, value_parser = clap::value_parser!(u64).range(1..=3600))]
+    registry_timeout: u64,
+}
+
+impl RegistryArgs {
+    /// Returns the non-default settings as command-line arguments for the systemd unit.
+    pub fn to_args(&self) -> Vec<String> {
+        let texts =
+            |flag: &str, values: &[String]| values.iter().map(|value| format!("{flag}={value}")).collect::<Vec<_>>();
+        let mut args = texts("--registry-mirror", &self.registry_mirror);
+        args.extend(texts("--insecure-registry", &self.insecure_registry));
+        if !self.registry_certs.iter().map(PathBuf::as_path).eq(CERT_DIRS.map(Path::new)) {
+            args.extend(self.registry_certs.iter().map(|dir| format!("--registry-certs={}", super::absolute(dir))));
+        }
+        if self.registry_timeout != DEFAULT_TIMEOUT_SECS {
+            args.push(format!("--registry-timeout={}", self.registry_timeout));
+        }
+        args
+    }
+
+    /// Validates the flags and converts them to registry settings.
+    pub fn settings(&self) -> Result<Settings> {
+        let mirrors = self
+            .registry_mirror
+            .iter()
+            .map(|text| endpoint::parse_mirror(text).map_err(invalid_flag("--registry-mirror", text)));
+        let insecure = self
+            .insecure_registry
+            .iter()
+            .map(|text| InsecureRegistry::parse(text).map_err(invalid_flag("--insecure-registry", text)));
+        Ok(Settings {
+            mirrors: mirrors.collect::<Result<_>>()?,
+            insecure: insecure.collect::<Result<_>>()?,
+            certificates: self.registry_certs.clone(),
+            timeout: Duration::from_secs(self.registry_timeout),
+            proxies: Proxies::from_environment(),
+        })
+    }
+}
+
+fn invalid_flag<'a>(flag: &'static str, value: &'a str) -> impl FnOnce(registry::Error) -> Error + 'a {
+    move |error| {
+        let reason = match error {
+            registry::Error::InvalidSetting { reason, .. } => reason.to_owned(),
+            other => other.to_string(),
+        };
+        Error::Flag { flag, value: value.to_owned(), reason }
+    }
+}

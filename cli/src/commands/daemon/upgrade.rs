@@ -1,0 +1,101 @@
+//! `orca daemon upgrade`: sends a new binary to a running daemon and reports whether the daemon switched to it.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use api::daemon::{GetDaemonRequest, GetDaemonResponse, UpgradeRequest};
+use api::swarm::GetSwarmRequest;
+use tokio::io::AsyncRead;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+
+use crate::client::{Client, DaemonTarget};
+use crate::error::{Error, Result};
+use crate::output::format;
+use crate::stdio::read_chunk;
+
+/// The maximum time to wait for the daemon to respond again. Longer than the time after which a new binary that fails
+/// to start is rolled back.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// The interval at which the restarting daemon is polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Arguments of `orca daemon upgrade`.
+#[derive(Debug, clap::Args)]
+pub struct UpgradeArgs {
+    /// The new binary to run [default: the binary that runs this command]
+    #[arg(value_name = "FILE")]
+    file: Option<PathBuf>,
+}
+
+/// Sends a new binary to a running daemon and waits for the result of the upgrade.
+pub async fn upgrade(host: &DaemonTarget, args: UpgradeArgs) -> Result<()> {
+    let path = args.file.as_deref().unwrap_or(Path::new("/proc/self/exe"));
+    let failed = |source| Error::File { action: "read", path: path.into(), source };
+    let program = tokio::fs::File::open(path).await.map_err(failed)?;
+    let mut client = Client::connect(host).await?.daemon.clone();
+    let before = client.get_daemon(GetDaemonRequest {}).await?.into_inner();
+    let (chunks, stream) = mpsc::channel(4);
+    let (sent, accepted) = tokio::join!(send(program, chunks), client.upgrade(ReceiverStream::new(stream)));
+    let release = accepted?.into_inner().release;
+    sent.map_err(failed)?;
+    let now = wait_for_restart(host, &before).await?;
+    if !now.rollback_reason.is_empty() {
+        let message = format!(
+            "orca {release} failed to start, so orca {} is still running: {}",
+            now.release, now.rollback_reason
+        );
+        return Err(Error::Daemon { message, code: None, missing: false });
+    }
+    let is_locked = Client::connect(host).await?.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner().locked;
+    format::write(&success_message(&before.release, &now.release, is_locked))
+}
+
+/// Formats the success message. Adds an unlock hint if the manager is locked, because it does nothing until it is
+/// unlocked.
+fn success_message(before: &str, now: &str, is_locked: bool) -> String {
+    let more = if is_locked { format!("{}\n", model::SWARM_LOCKED_MESSAGE) } else { String::new() };
+    format!("Upgraded from orca {before} to {now}.\n{more}")
+}
+
+async fn send(mut program: impl AsyncRead + Unpin + Send, chunks: mpsc::Sender<UpgradeRequest>) -> std::io::Result<()> {
+    while let Some(chunk) = read_chunk(&mut program).await? {
+        if chunks.send(UpgradeRequest { chunk }).await.is_err() {
+            // The daemon has stopped reading, and its response contains the reason.
+            return Ok(());
+        }
+    }
+    Ok(())
+}
+
+/// Waits until the daemon is running again with the same PID and a new start time. The trial run of the new binary has
+/// a different PID and is ignored.
+async fn wait_for_restart(host: &DaemonTarget, before: &GetDaemonResponse) -> Result<GetDaemonResponse> {
+    let again = async {
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let Ok(mut client) = Client::connect(host).await else { continue };
+            let Ok(now) = client.daemon.get_daemon(GetDaemonRequest {}).await else { continue };
+            let now = now.into_inner();
+            if now.pid == before.pid && now.started_at != before.started_at {
+                return now;
+            }
+        }
+    };
+    tokio::time::timeout(RESTART_TIMEOUT, again).await.map_err(|_| Error::Start {
+        action: "be reached after the upgrade",
+        reason: format!("no response for {} s; see the daemon's log", RESTART_TIMEOUT.as_secs()),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn upgrade_of_locked_manager_prints_unlock_hint() {
+        assert_eq!(success_message("1.0.0", "1.1.0", false), "Upgraded from orca 1.0.0 to 1.1.0.\n");
+        assert!(success_message("1.0.0", "1.1.0", true).contains("Please use \"orca swarm unlock\" to unlock it."));
+    }
+}

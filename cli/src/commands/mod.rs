@@ -1,0 +1,452 @@
+//! Defines the top-level commands and dispatches them.
+
+mod build;
+pub mod completion;
+mod compose;
+mod container;
+mod context;
+pub mod daemon;
+mod firewall;
+mod image;
+mod inspect;
+mod manifest;
+mod network;
+mod node;
+mod plan;
+mod registry;
+mod secret;
+mod service;
+mod stack;
+mod swarm;
+mod system;
+mod volume;
+mod why;
+
+use std::process::ExitCode;
+
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+
+use crate::client::DaemonTarget;
+use crate::context::ConnectionOptions;
+use crate::error::{Error, Result};
+use crate::logging::LogArgs;
+use crate::{compat, docker_config};
+use container::ContainerCommand;
+use image::ImageCommand;
+use system::SystemCommand;
+use volume::VolumeCommand;
+
+/// A Docker-compatible container orchestrator in one binary, from a laptop to a cluster.
+#[derive(Debug, Parser)]
+#[command(
+    name = "orca",
+    version,
+    disable_help_subcommand = true,
+    disable_version_flag = true,
+    arg_required_else_help = true
+)]
+struct Cli {
+    /// Daemon to connect to: unix://PATH, ssh://[USER@]HOST[:PORT] or tcp://HOST[:PORT] (default: ORCA_HOST or
+    /// DOCKER_HOST)
+    #[arg(short = 'H', long, value_name = "ADDRESS")]
+    host: Option<String>,
+    /// Name of the context to use to connect to the daemon (default: ORCA_CONTEXT, DOCKER_CONTEXT or the context set
+    /// with `orca context use`)
+    #[arg(short, long, value_name = "NAME")]
+    context: Option<String>,
+    /// Location of contexts, credentials and Docker's config.json (default: ORCA_CONFIG or ~/.orca for contexts,
+    /// DOCKER_CONFIG or ~/.docker for the rest)
+    #[arg(long, value_name = "DIR")]
+    config: Option<std::path::PathBuf>,
+    #[command(flatten)]
+    log: LogArgs,
+    #[command(flatten)]
+    tls: crate::context::TlsOptions,
+    /// Print version information and quit
+    #[arg(short, long, action = clap::ArgAction::Version)]
+    version: Option<bool>,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Create and start a Compose application
+    Up(Box<Up>),
+    /// Stop and remove a Compose application
+    Down(Down),
+    /// Manage Compose applications
+    Compose(Box<compose::ComposeArgs>),
+    /// Create and run a new container from an image
+    #[command(disable_help_flag = true)]
+    #[command(override_usage = "orca run [OPTIONS] IMAGE [COMMAND] [ARG...]")]
+    Run(Box<container::run::RunArgs>),
+    /// Create a container without starting it
+    #[command(disable_help_flag = true)]
+    #[command(override_usage = "orca create [OPTIONS] IMAGE [COMMAND] [ARG...]")]
+    Create(Box<container::create::CreateArgs>),
+    /// List containers
+    Ps(container::ps::PsArgs),
+    /// Fetch the logs of a container
+    Logs(container::logs::LogsArgs),
+    /// Execute a command in a running container
+    Exec(container::exec::ExecArgs),
+    /// Attach local standard input, output, and error streams to a running container
+    Attach(container::attach::AttachArgs),
+    /// Start one or more stopped containers
+    Start(container::start::StartArgs),
+    /// Stop one or more running containers
+    Stop(container::stop::StopArgs),
+    /// Restart one or more containers
+    Restart(container::stop::StopArgs),
+    /// Kill one or more running containers
+    Kill(container::kill::KillArgs),
+    /// Pause all processes within one or more containers
+    Pause(container::batch::ContainerNames),
+    /// Unpause all processes within one or more containers
+    Unpause(container::batch::ContainerNames),
+    /// Update configuration of one or more containers
+    Update(container::update::UpdateArgs),
+    /// Rename a container
+    Rename(container::rename::RenameArgs),
+    /// List port mappings or a specific mapping for the container
+    Port(container::port::PortArgs),
+    /// Display a live stream of container resource usage statistics
+    Stats(container::stats::StatsArgs),
+    /// Display the running processes of a container
+    Top(container::top::TopArgs),
+    /// Remove one or more containers
+    Rm(container::remove::RemoveArgs),
+    /// Block until one or more containers stop, then print their exit codes
+    Wait(container::batch::ContainerNames),
+    /// Return low-level information on Orca objects
+    Inspect(inspect::InspectArgs),
+    /// Copy files/folders between a container and the local filesystem
+    Cp(container::copy::CopyArgs),
+    /// Inspect changes to files or directories on a container's filesystem
+    Diff(container::diff::DiffArgs),
+    /// Export a container's filesystem as a tar archive
+    Export(container::export::ExportArgs),
+    /// Create a new image from a container's changes
+    Commit(container::commit::CommitArgs),
+    /// Manage containers
+    #[command(subcommand)]
+    Container(ContainerCommand),
+    /// Build an image from a Dockerfile
+    Build(Box<build::BuildArgs>),
+    /// Manage builds
+    #[command(subcommand)]
+    Builder(build::BuilderCommand),
+    /// Build images and manage the build cache
+    #[command(subcommand)]
+    Buildx(build::BuildxCommand),
+    /// List images
+    Images(image::ListArgs),
+    /// Import the contents from a tarball to create a filesystem image
+    Import(image::ImportArgs),
+    /// Load images from a tar archive or standard input
+    Load(image::LoadArgs),
+    /// Pull an image from a registry
+    Pull(image::PullArgs),
+    /// Push an image to a registry
+    Push(image::PushArgs),
+    /// Search a registry for images
+    Search(registry::SearchArgs),
+    /// Log in to a registry
+    Login(registry::LoginArgs),
+    /// Log out from a registry
+    Logout(registry::LogoutArgs),
+    /// Save one or more images to a tar archive
+    Save(image::SaveArgs),
+    /// Create a tag that refers to an existing image
+    Tag(image::TagArgs),
+    /// Show the history of an image
+    History(image::HistoryArgs),
+    /// Remove one or more images
+    Rmi(image::RemoveArgs),
+    /// Manage images
+    #[command(subcommand)]
+    Image(ImageCommand),
+    /// Manage image manifests and manifest lists
+    #[command(subcommand)]
+    Manifest(manifest::ManifestCommand),
+    /// Run a self-hosted image registry
+    #[command(subcommand)]
+    Registry(registry::RegistryCommand),
+    /// Manage volumes
+    #[command(subcommand)]
+    Volume(VolumeCommand),
+    /// Get real-time events from the node
+    Events(system::events::EventsArgs),
+    /// Manage networks
+    #[command(subcommand, alias = "net")]
+    Network(network::Command),
+    /// Manage access to published ports
+    #[command(subcommand)]
+    Firewall(firewall::FirewallCommand),
+    /// Manage cluster nodes
+    #[command(subcommand)]
+    Node(node::Command),
+    /// Manage cluster secrets
+    #[command(subcommand)]
+    Secret(secret::SecretCommand),
+    /// Manage cluster configs
+    #[command(subcommand)]
+    Config(secret::ConfigCommand),
+    /// Show the changes that a Compose file would make; exit with code 2 if there are any
+    Plan(Box<plan::PlanArgs>),
+    /// Apply a saved plan, unless the changes it would make are now different
+    Apply(plan::ApplyArgs),
+    /// Explain the current state of a service, task or node
+    Why(why::Args),
+    /// Manage cluster services
+    #[command(subcommand)]
+    Service(service::Command),
+    /// Manage stacks (Compose files deployed to the cluster)
+    #[command(subcommand)]
+    Stack(stack::Command),
+    /// Manage the cluster
+    #[command(subcommand)]
+    Swarm(swarm::Command),
+    /// Manage this node
+    #[command(subcommand)]
+    System(SystemCommand),
+    /// Run the daemon, or install it as a service
+    Daemon(Box<daemon::DaemonArgs>),
+    /// Manage contexts (named daemon connections)
+    #[command(subcommand)]
+    Context(context::ContextCommand),
+    /// Display system-wide information
+    Info(system::InfoArgs),
+    /// Show the client and daemon versions
+    Version(system::VersionArgs),
+    /// Generate a shell completion script
+    Completion(completion::CompletionArgs),
+    /// Generate man pages in a directory
+    #[command(hide = true)]
+    Man {
+        /// Output directory
+        directory: std::path::PathBuf,
+    },
+}
+
+/// Arguments of `orca up`.
+#[derive(Debug, Args)]
+struct Up {
+    #[command(flatten)]
+    project: compose::ProjectArgs,
+    #[command(flatten)]
+    up: compose::UpArgs,
+}
+
+/// Arguments of `orca down`.
+#[derive(Debug, Args)]
+struct Down {
+    #[command(flatten)]
+    project: compose::ProjectArgs,
+    #[command(flatten)]
+    down: compose::WithYes<compose::DownArgs>,
+}
+
+/// Returns the command tree used for parsing, including the Docker compatibility flags.
+pub fn command() -> clap::Command {
+    compat::with_noop_flags(compat::with_docker_flag_syntax(help_command()))
+}
+
+/// Returns the command tree without the Docker compatibility additions, for help and documentation.
+pub fn help_command() -> clap::Command {
+    Cli::command()
+}
+
+/// Parses the command line. On failure, prints the error and returns the exit code.
+fn parse_args() -> Result<Cli, u8> {
+    let args: Vec<std::ffi::OsString> = std::env::args_os().skip(1).collect();
+    let matches = compat::parse_args(command(), &args).map_err(|usage_error| {
+        usage_error.print(help_command());
+        usage_error.code
+    })?;
+    if let Some(what) = daemon::unused_startup_flag(&matches) {
+        let instead = "an upgraded daemon keeps its current flags; to select the daemon, put -H before `daemon`".into();
+        crate::output::options::print_error(
+            &Error::Unsupported { what: format!("{what} with `daemon upgrade`"), instead },
+            compat::BAD_FLAG,
+        );
+        return Err(compat::BAD_FLAG);
+    }
+    Cli::from_arg_matches(&matches).map_err(|error| {
+        let _ = error.print();
+        compat::BAD_FLAG
+    })
+}
+
+/// Parses the command line, runs the command and reports any error.
+pub fn main() -> ExitCode {
+    let cli = match parse_args() {
+        Ok(cli) => cli,
+        Err(code) => return ExitCode::from(code),
+    };
+    let Cli { host, context, config, log, tls, command, version: _ } = cli;
+    if let Some(directory) = &config {
+        docker_config::set_directory(directory.clone());
+    }
+    let choice = ConnectionOptions { host, context, config, tls, ..ConnectionOptions::default() }.with_environment();
+    // These commands do not connect to a daemon.
+    let command = match command {
+        Command::Daemon(args) if args.is_client_command() => Command::Daemon(args),
+        Command::Daemon(_) if choice.host.is_some() || choice.tls.has_flags() => {
+            let instead = "put these flags after `daemon`; before it, they select the daemon to connect to".into();
+            return report_and_exit_code(
+                Err(Error::Unsupported { what: "passing an address or certificates before `daemon`".into(), instead }),
+                1,
+            );
+        }
+        Command::Daemon(_) if log.is_given() => {
+            let instead = "use --log LEVEL after `daemon`; before it, these flags apply only to client commands".into();
+            return report_and_exit_code(
+                Err(Error::Unsupported { what: "passing --debug or --log-level before `daemon`".into(), instead }),
+                1,
+            );
+        }
+        Command::Daemon(args) => return report_and_exit_code(daemon::run(*args), 1),
+        Command::Completion(args) => return report_and_exit_code(completion::completion(&args), 1),
+        Command::Man { directory } => return report_and_exit_code(completion::write_man_pages(&directory), 1),
+        command => command,
+    };
+    log.init();
+    let wait_flags = match &command {
+        Command::Service(subcommand) => subcommand.wait_flags(),
+        Command::Stack(subcommand) => subcommand.wait_flags(),
+        Command::Apply(args) => Some(&args.wait),
+        _ => None,
+    };
+    if let Some(flags) = wait_flags {
+        flags.init_output();
+    }
+    let default_code = match command {
+        Command::Run(_)
+        | Command::Create(_)
+        | Command::Container(ContainerCommand::Run(_) | ContainerCommand::Create(_)) => compat::BAD_FLAG,
+        // These commands use the other exit codes to report the outcome of the services, including a job's exit code.
+        _ if wait_flags.is_some() => compat::BAD_FLAG,
+        _ => 1,
+    };
+    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(source) => {
+            eprintln!("orca: cannot start: {source}");
+            return ExitCode::FAILURE;
+        }
+    };
+    let result = runtime.block_on(async {
+        match command {
+            Command::Context(subcommand) => context::run(&choice, subcommand).await,
+            command => {
+                let host = crate::context::resolve(&choice)?;
+                tracing::debug!(address = host.address, context = host.context, "selected daemon");
+                run(&host, command).await
+            }
+        }
+    });
+    // A thread may still be blocked reading standard input. Do not wait for it.
+    runtime.shutdown_background();
+    report_and_exit_code(result, default_code)
+}
+
+fn report_and_exit_code(result: Result<()>, default_code: u8) -> ExitCode {
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            let code = error.exit_code(default_code);
+            if !matches!(error, Error::Exit(_)) {
+                crate::output::options::print_error(&error, code);
+            }
+            ExitCode::from(code)
+        }
+    }
+}
+
+async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
+    match command {
+        Command::Up(args) => compose::up(host, &args.project, args.up).await,
+        Command::Down(args) => compose::down(host, &args.project, args.down.apply()).await,
+        Command::Compose(args) => compose::run(host, *args).await,
+        Command::Run(args) => container::run::run(host, *args).await,
+        Command::Create(args) => container::create::create(host, *args).await,
+        Command::Ps(args) => container::ps::ps(host, args).await,
+        Command::Logs(args) => container::logs::logs(host, args).await,
+        Command::Exec(args) => container::exec::exec(host, args).await,
+        Command::Attach(args) => container::attach::attach(host, args).await,
+        Command::Start(args) => container::start::start(host, args).await,
+        Command::Stop(args) => container::stop::stop(host, args).await,
+        Command::Restart(args) => container::restart::restart(host, args).await,
+        Command::Kill(args) => container::kill::kill(host, args).await,
+        Command::Pause(args) => container::pause::pause(host, args).await,
+        Command::Unpause(args) => container::unpause::unpause(host, args).await,
+        Command::Update(args) => container::update::update(host, args).await,
+        Command::Rename(args) => container::rename::rename(host, args).await,
+        Command::Port(args) => container::port::port(host, args).await,
+        Command::Stats(args) => container::stats::stats(host, args).await,
+        Command::Top(args) => container::top::top(host, args).await,
+        Command::Rm(args) => container::remove::remove(host, args).await,
+        Command::Wait(args) => container::wait::wait(host, args).await,
+        Command::Inspect(args) => inspect::inspect(host, args).await,
+        Command::Cp(args) => container::copy::copy(host, args).await,
+        Command::Diff(args) => container::diff::diff(host, args).await,
+        Command::Export(args) => container::export::export(host, args).await,
+        Command::Commit(args) => container::commit::commit(host, args).await,
+        Command::Container(subcommand) => container::run_container(host, subcommand).await,
+        Command::Build(args) => build::build(host, *args).await,
+        Command::Builder(subcommand) => build::builder(host, subcommand).await,
+        Command::Buildx(subcommand) => build::buildx(host, subcommand).await,
+        Command::Images(args) => image::list(host, args).await,
+        Command::Import(args) => image::import(host, args).await,
+        Command::Load(args) => image::load(host, args).await,
+        Command::Pull(args) => image::pull(host, args).await,
+        Command::Push(args) => image::push(host, args).await,
+        Command::Login(args) => registry::login(host, args).await,
+        Command::Logout(args) => registry::logout(args).await,
+        Command::Save(args) => image::save(host, args).await,
+        Command::Tag(args) => image::tag(host, args).await,
+        Command::Search(args) => registry::search(args).await,
+        Command::History(args) => image::history(host, args).await,
+        Command::Rmi(args) => image::remove(host, args).await,
+        Command::Image(subcommand) => image::run_image(host, subcommand).await,
+        Command::Network(subcommand) => network::run(host, subcommand).await,
+        Command::Firewall(subcommand) => firewall::run(host, subcommand).await,
+        Command::Node(subcommand) => node::run(host, subcommand).await,
+        Command::Secret(subcommand) => secret::run_secret(host, subcommand).await,
+        Command::Config(subcommand) => secret::run_config(host, subcommand).await,
+        Command::Plan(args) => plan::plan(host, *args).await,
+        Command::Apply(args) => plan::apply(host, args).await,
+        Command::Why(args) => why::why(host, args).await,
+        Command::Service(subcommand) => service::run(host, subcommand).await,
+        Command::Stack(subcommand) => stack::run(host, subcommand).await,
+        Command::Swarm(subcommand) => swarm::run(host, subcommand).await,
+        Command::Manifest(subcommand) => manifest::run(host, subcommand).await,
+        Command::Registry(subcommand) => registry::run_registry(subcommand).await,
+        Command::Volume(subcommand) => volume::run_volume(host, subcommand).await,
+        Command::Events(args) => system::events::events(host, args).await,
+        Command::System(subcommand) => system::run_system(host, subcommand).await,
+        Command::Daemon(args) => daemon::run_client_command(host, *args).await,
+        Command::Context(_) | Command::Completion(_) | Command::Man { .. } => Ok(()),
+        Command::Info(args) => system::info(host, args).await,
+        Command::Version(args) => system::version(host, args).await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clap_definition_is_valid() {
+        command().debug_assert();
+    }
+
+    #[test]
+    fn run_accepts_command_flags_after_image() {
+        let cli = Cli::try_parse_from(["orca", "run", "--rm", "-it", "-p", "80:80", "busybox", "ls", "-l", "--color"]);
+        let Command::Run(args) = cli.unwrap().command else { panic!("expected the run command") };
+        drop(args);
+    }
+}

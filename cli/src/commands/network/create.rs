@@ -1,0 +1,80 @@
+//! `orca network create`.
+
+use api::network::CreateRequest;
+
+use super::{flag_error, overlay};
+use crate::client::{Client, DaemonTarget};
+use crate::error::Result;
+use crate::opts::flags;
+use crate::output::format;
+
+/// Arguments of `orca network create`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Driver to manage the network: bridge, macvlan, ipvlan, or overlay for a cluster-wide network
+    #[arg(short, long, default_value = "bridge")]
+    driver: String,
+    /// Subnet in CIDR format, such as 10.7.0.0/24 (default: allocated automatically)
+    #[arg(long, value_name = "SUBNET", value_delimiter = ',')]
+    subnet: Vec<String>,
+    /// IPv4 or IPv6 gateway for the subnet
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
+    gateway: Vec<String>,
+    /// Allocate container IPs from a sub-range
+    #[arg(long, value_name = "SUBNET", value_delimiter = ',')]
+    ip_range: Vec<String>,
+    /// Reserve an auxiliary IPv4 or IPv6 address for another device: NAME=ADDRESS
+    #[arg(long, value_name = "NAME=ADDRESS")]
+    aux_address: Vec<String>,
+    /// Restrict external access to the network
+    #[arg(long)]
+    internal: bool,
+    /// Allow standalone containers to attach to an overlay network (other networks always allow this)
+    #[arg(long)]
+    attachable: bool,
+    /// Enable IPv6 address assignment
+    #[arg(long)]
+    ipv6: bool,
+    /// Enable or disable IPv4 address assignment (default true)
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    ipv4: Option<bool>,
+    /// Set metadata on a network
+    #[arg(long, value_name = "KEY[=VALUE]", value_parser = flags::label)]
+    label: Vec<String>,
+    /// Set driver specific options
+    #[arg(short, long, value_name = "KEY=VALUE")]
+    opt: Vec<String>,
+    /// Name of the network
+    network: String,
+}
+
+/// Creates a network and prints its ID.
+pub async fn create(host: &DaemonTarget, args: Args) -> Result<()> {
+    if let Some(text) = args.aux_address.iter().find(|text| !text.contains('=')) {
+        return Err(flag_error("--aux-address", text, "expected NAME=ADDRESS"));
+    }
+    let mut client = Client::connect_or_start(host).await?;
+    let request = CreateRequest {
+        name: args.network,
+        driver: args.driver,
+        options: flags::labels(&args.opt),
+        labels: flags::labels(&args.label),
+        internal: args.internal,
+        attachable: args.attachable,
+        ipv6: args.ipv6,
+        ipv4: args.ipv4,
+        subnets: args.subnet,
+        ranges: args.ip_range,
+        gateways: args.gateway,
+        auxiliary: flags::labels(&args.aux_address),
+    };
+    if request.driver == overlay::OVERLAY {
+        let id = overlay::create(&mut client, request).await?;
+        return format::write(&format!("{id}\n"));
+    }
+    let reply = client.networks.create_network(request).await?.into_inner();
+    for warning in reply.warnings {
+        eprintln!("WARNING: {warning}");
+    }
+    format::write(&format!("{}\n", reply.id))
+}

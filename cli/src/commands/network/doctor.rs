@@ -1,0 +1,234 @@
+//! `orca network doctor`: checks every hop of the network path between containers, from each node.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::control::{GetClusterRequest, ListTasksRequest};
+use api::network::{DiagnoseRequest, DiagnoseResponse, Finding, ServiceBackends};
+use api::swarm::GetSwarmRequest;
+use futures::future::join_all;
+use model::{Backend, Node, NodeState, Service, Task};
+use serde_json::json;
+use template::Value;
+
+use crate::client::{Client, DaemonTarget, services};
+use crate::commands::node;
+use crate::error::{Error, Result};
+use crate::output::format::{self, Format, Listing};
+
+/// Arguments of `orca network doctor`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Only show failed checks
+    #[arg(short, long)]
+    quiet: bool,
+    /// Format output using 'table', 'json', a Go template, or 'table TEMPLATE' to add headers
+    #[arg(long, default_value = "table", value_parser = format::parse)]
+    format: Format,
+    /// Check only this node, or only this service on all nodes (default: check everything)
+    #[arg(value_name = "NODE|SERVICE")]
+    name: Option<String>,
+}
+
+const LISTING: Listing<'_> = Listing {
+    kind: "*formatter.findingContext",
+    columns: "{{.State}}\t{{.Node}}\t{{.Hop}}\t{{.Of}}\t{{.Finding}}",
+    headers: &[],
+};
+
+/// The IDs of the tasks that should receive traffic, by service ID.
+type ServingTasks = BTreeMap<String, BTreeSet<String>>;
+
+/// The cluster state as reported by the managers.
+struct ClusterView {
+    nodes: Vec<Node>,
+    services: Vec<Service>,
+    serving: ServingTasks,
+}
+
+impl ClusterView {
+    async fn fetch(client: &mut Client) -> Result<Self> {
+        let nodes = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().nodes;
+        Ok(Self {
+            nodes: nodes.into_iter().map(Node::try_from).collect::<Result<_, _>>()?,
+            services: services::list_all(client, None).await?,
+            serving: serving_tasks(client).await?,
+        })
+    }
+
+    fn name_of(&self, id: &str) -> String {
+        let node = self.nodes.iter().find(|node| node.id.to_string() == id);
+        node.map(|node| node.description.hostname.clone()).filter(|name| !name.is_empty()).unwrap_or_else(|| id.into())
+    }
+
+    /// Returns a finding for each node that advertises the same address as another node.
+    fn duplicate_addresses(&self) -> Vec<(String, Finding)> {
+        let check = |node: &Node| {
+            let (other, at) = node::find_duplicate_address(&self.nodes, node)?;
+            let finding = Finding {
+                hop: "mesh".into(),
+                subject: display_name(other),
+                message: format!("both nodes advertise the address {at}"),
+                advice: node::DUPLICATE_ADDRESS_HINT.into(),
+            };
+            Some((display_name(node), finding))
+        };
+        self.nodes.iter().filter_map(check).collect()
+    }
+
+    /// Returns a finding for each service whose backends on a node (`has`) differ from the serving tasks. `now` is the
+    /// managers' view after the node was queried. Services that changed in the meantime are skipped.
+    fn stale_backends(&self, now: &ServingTasks, has: &[ServiceBackends]) -> Vec<Finding> {
+        let finding = |has: &ServiceBackends| {
+            let service = self.services.iter().find(|service| service.id.to_string() == has.service)?;
+            let expected = self.serving.get(&has.service);
+            let has = Some(BTreeSet::from_iter(has.tasks.iter().cloned())).filter(|tasks| !tasks.is_empty());
+            let is_stale = expected == now.get(&service.id.to_string()) && expected != has.as_ref();
+            is_stale.then(|| Finding {
+                hop: "endpoint".into(),
+                subject: service.spec.name.clone(),
+                message: "the node does not route traffic to the tasks that currently serve this service".into(),
+                advice:
+                    "check the node's daemon log for a session with a manager: the node catches up as soon as it has one"
+                        .into(),
+            })
+        };
+        has.iter().filter_map(finding).collect()
+    }
+}
+
+/// Fetches the tasks that should receive traffic from the managers.
+async fn serving_tasks(client: &mut Client) -> Result<ServingTasks> {
+    let mut serving = ServingTasks::new();
+    for task in client.control.list_tasks(ListTasksRequest::default()).await?.into_inner().tasks {
+        let task = Task::try_from(task)?;
+        if Backend::from_task(&task).is_some_and(|backend| backend.serves) {
+            serving.entry(task.service.to_string()).or_default().insert(task.id.to_string());
+        }
+    }
+    Ok(serving)
+}
+
+/// Runs the network checks on the selected nodes and prints the findings. Fails if any check failed.
+pub async fn doctor(host: &DaemonTarget, args: Args) -> Result<()> {
+    let mut client = Client::connect(host).await?;
+    let swarm = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner();
+    let (own, is_worker) = (swarm.node, swarm.role == i32::from(api::types::NodeRole::Worker));
+    let cluster = match ClusterView::fetch(&mut client).await {
+        Ok(cluster) => cluster,
+        Err(_) if is_worker => return diagnose_local_node(&mut client, args, None).await,
+        Err(error) => return diagnose_local_node(&mut client, args, Some(error)).await,
+    };
+    let (nodes, services) = select_targets(&cluster, args.name.as_deref(), &own)?;
+    let requests = nodes.into_iter().map(|node| {
+        let (client, services) = (client.clone(), services.clone());
+        let is_local = node.id.to_string() == own;
+        async move { (display_name(node), diagnose_node(client, node, is_local, services).await) }
+    });
+    let mut findings = cluster.duplicate_addresses();
+    let replies = join_all(requests).await;
+    let now = serving_tasks(&mut client).await?;
+    for (node, reply) in replies {
+        let stale = cluster.stale_backends(&now, &reply.services);
+        let found = reply.findings.into_iter().chain(stale);
+        let found = found.map(|finding| Finding { subject: cluster.name_of(&finding.subject), ..finding });
+        findings.extend(found.map(|finding| (node.clone(), finding)));
+    }
+    print(&args, findings)
+}
+
+/// Runs the checks on this node only. Used on a worker, and on a manager that cannot query the cluster. In the second
+/// case, that error is reported as an additional finding.
+async fn diagnose_local_node(client: &mut Client, args: Args, manager_error: Option<Error>) -> Result<()> {
+    if let Some(name) = args.name.filter(|name| name != "self") {
+        let instead =
+            "run the command on a manager of a cluster that has a leader, or omit the name to check only this node"
+                .into();
+        return Err(Error::Unsupported { what: format!("checking {name:?} from this node"), instead });
+    }
+    let reply = client.networks.diagnose(DiagnoseRequest::default()).await?.into_inner();
+    let manager_error = manager_error.map(|error| Finding {
+        hop: "managers".into(),
+        subject: String::new(),
+        message: error.to_string(),
+        advice: "start the managers that are down and check that they can reach each other on the manager port (2377 by default); only this node was checked".into(),
+    });
+    let findings = manager_error.into_iter().chain(reply.findings);
+    print(&Args { name: None, ..args }, findings.map(|finding| ("self".to_owned(), finding)).collect())
+}
+
+fn display_name(node: &Node) -> String {
+    match node.description.hostname.as_str() {
+        "" => node.id.to_string(),
+        name => name.to_owned(),
+    }
+}
+
+/// Returns the nodes to query and the IDs of the services to check. An empty service list means all services.
+fn select_targets<'a>(cluster: &'a ClusterView, name: Option<&str>, own: &str) -> Result<(Vec<&'a Node>, Vec<String>)> {
+    let members: Vec<&Node> =
+        cluster.nodes.iter().filter(|node| !node.key.is_empty() || node.id.to_string() == own).collect();
+    let Some(name) = name else { return Ok((members, Vec::new())) };
+    let name = if name == "self" { own } else { name };
+    let is_named = |node: &&&Node| node.id.to_string() == name || node.description.hostname == name;
+    let named: Vec<&Node> = members.iter().filter(is_named).copied().collect();
+    if !named.is_empty() {
+        return Ok((named, Vec::new()));
+    }
+    match services::find(&cluster.services, name) {
+        Ok(service) => Ok((members, vec![service.id.to_string()])),
+        Err(Error::NotFound { name, .. }) => Err(Error::NotFound { kind: "node or service", name }),
+        Err(error) => Err(error),
+    }
+}
+
+/// Runs the checks on one node. An unreachable node is reported as a finding.
+async fn diagnose_node(client: Client, node: &Node, is_local: bool, services: Vec<String>) -> DiagnoseResponse {
+    let unreachable = |message: String| {
+        let advice = "check that the machine is up, that its daemon is running, and that it can reach a manager".into();
+        DiagnoseResponse {
+            findings: vec![Finding { hop: "node".into(), message, advice, ..Finding::default() }],
+            ..DiagnoseResponse::default()
+        }
+    };
+    if node.state == NodeState::Down && !is_local {
+        return unreachable("the node is down: no heartbeat received".into());
+    }
+    let client = if is_local { Ok(client) } else { client.for_node(&node.id.to_string()) };
+    let requests =
+        async { Ok::<_, Error>(client?.networks.diagnose(DiagnoseRequest { services }).await?.into_inner()) };
+    requests.await.unwrap_or_else(|error| unreachable(error.to_string()))
+}
+
+fn print(args: &Args, findings: Vec<(String, Finding)>) -> Result<()> {
+    let is_broken = |finding: &Finding| !finding.advice.is_empty();
+    let broken: Vec<_> = findings.iter().filter(|(_, finding)| is_broken(finding)).collect();
+    let row = |(node, finding): &(String, Finding)| {
+        Value::row(
+            &json!({
+                "Advice": finding.advice,
+                "Finding": finding.message,
+                "Hop": finding.hop,
+                "Node": node,
+                "Of": finding.subject,
+                "State": if is_broken(finding) { "BROKEN" } else { "ok" },
+            }),
+            BTreeMap::new(),
+        )
+    };
+    let shown = findings.iter().filter(|(_, finding)| !args.quiet || is_broken(finding));
+    let rows: Vec<Value> = shown.map(row).collect();
+    if !rows.is_empty() || !args.quiet {
+        LISTING.print(&args.format, &rows)?;
+    }
+    if broken.is_empty() {
+        return Ok(());
+    }
+    if args.format == Format::Table {
+        let advice = |(node, finding): &&(String, Finding)| {
+            let of = if finding.subject.is_empty() { String::new() } else { format!(" {}", finding.subject) };
+            format!("\n{node}, {}{of}: {}\n  {}\n", finding.hop, finding.message, finding.advice)
+        };
+        format::write(&broken.iter().map(advice).collect::<String>())?;
+    }
+    Err(Error::NotConverged(format!("{} of {} checks failed", broken.len(), findings.len())))
+}

@@ -1,0 +1,195 @@
+//! `orca network ls`.
+
+use api::network::{InspectRequest, Network};
+use api::types::{LocalNetwork, ServiceEndpoint};
+use docker_api::convert::{has_ip_family, network_scope};
+use model::Timestamp;
+use serde_json::{Value, json};
+use template::Value as Row;
+use tonic::Code;
+
+use super::{list_all, overlay};
+use crate::client::{Client, DaemonTarget};
+use crate::clock;
+use crate::docker_config::listing_format;
+use crate::error::Result;
+use crate::opts::filter::Filters;
+use crate::output::format::{self, Format, Listing};
+
+/// Arguments of `orca network ls`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Filter output: driver=, id=, name=, label=, scope=, type=custom|builtin, dangling=true|false
+    #[arg(short, long, value_name = "KEY=VALUE")]
+    filter: Vec<String>,
+    /// Do not truncate the output
+    #[arg(long)]
+    no_trunc: bool,
+    /// Only display network IDs
+    #[arg(short, long)]
+    quiet: bool,
+    /// Also show the number of containers on this node, the serving tasks on all nodes, the state version, and VIPs
+    #[arg(short, long)]
+    verbose: bool,
+    /// Format output using 'table', 'json', a Go template, or 'table TEMPLATE' to add headers
+    #[arg(long, value_parser = format::parse)]
+    format: Option<Format>,
+}
+
+/// Lists networks, sorted by name.
+pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
+    let filter = NetworkFilter::parse(&args.filter)?;
+    let format = listing_format(args.format, args.quiet || args.verbose, |config| &config.networks_format)?;
+    let mut client = Client::connect_or_start(host).await?;
+    let mut networks = list_all(&mut client).await?;
+    networks.retain(|network| filter.matches(network));
+    if args.verbose {
+        for network in networks.iter_mut().filter(|network| network.stack.is_some()) {
+            find_services(&mut client, network).await?;
+        }
+    }
+    let length = if args.no_trunc { usize::MAX } else { 12 };
+    let id = |network: &LocalNetwork| network.id.chars().take(length).collect::<String>();
+    let local = || networks.iter().filter_map(|network| Some((network, network.network.as_ref()?)));
+    let rows: Vec<Row> = local()
+        .map(|(network, local)| {
+            let labels = local.labels.iter().map(|(key, value)| (key.clone(), value.clone())).collect();
+            let mut row = row(network, local, id(local));
+            if args.verbose {
+                add_summary(&mut row, network);
+            }
+            Row::row(&row, labels)
+        })
+        .collect();
+    if args.quiet && format == Format::Table {
+        return LISTING.print(&Format::Template("{{.ID}}".into()), &rows);
+    }
+    let listing = if args.verbose { VERBOSE } else { LISTING };
+    listing.print(&format, &rows)
+}
+
+const LISTING: Listing<'_> = Listing {
+    kind: "*formatter.networkContext",
+    columns: "{{.ID}}\t{{.Name}}\t{{.Driver}}\t{{.Scope}}",
+    headers: &[("ID", "NETWORK ID")],
+};
+
+const VERBOSE: Listing<'_> = Listing {
+    columns: "{{.ID}}\t{{.Name}}\t{{.Driver}}\t{{.Scope}}\t{{.Attachments}}\t{{.Backends}}\t{{.Version}}\t{{.VIPs}}",
+    ..LISTING
+};
+
+/// Fetches the services of a network. This needs a separate request, because a node reports services only when a single
+/// network is inspected.
+async fn find_services(client: &mut Client, network: &mut Network) -> Result<()> {
+    let request = InspectRequest { network: super::id(network).to_owned() };
+    match client.networks.inspect_network(request).await {
+        Ok(reply) => network.services = reply.into_inner().services,
+        Err(status) if status.code() == Code::NotFound => {}
+        Err(status) => return Err(status.into()),
+    }
+    overlay::add_services(client, network).await
+}
+
+/// Adds the `--verbose` columns, which summarize the output of `inspect --verbose`.
+fn add_summary(row: &mut Value, network: &Network) {
+    let backends = || network.services.iter().flat_map(|service| &service.backends);
+    let vips = |service: &ServiceEndpoint| {
+        let on = service.networks.iter().find(|on| on.network == super::id(network) && !on.vips.is_empty())?;
+        Some(format!("{}={}", service.name, on.vips.join(",")))
+    };
+    let mut vips: Vec<String> = network.services.iter().filter_map(vips).collect();
+    vips.sort();
+    let version = network.services.iter().map(|service| service.version).max();
+    row["Attachments"] = json!(network.endpoints.len().to_string());
+    row["Backends"] = json!(format!("{}/{}", backends().filter(|backend| backend.serves).count(), backends().count()));
+    row["VIPs"] = json!(vips.join(" "));
+    row["Version"] = json!(version.map(|version| version.to_string()).unwrap_or_default());
+}
+
+fn row(network: &Network, local: &LocalNetwork, id: String) -> Value {
+    let labels: Vec<String> = local.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+    json!({
+        "CreatedAt": clock::docker_time(Timestamp(local.created_at)),
+        "Driver": network.driver,
+        "ID": id,
+        "IPv4": has_ip_family(local, false).to_string(),
+        "IPv6": has_ip_family(local, true).to_string(),
+        "Internal": local.internal.to_string(),
+        "Labels": labels.join(","),
+        "Name": local.name,
+        "Scope": network_scope(network),
+    })
+}
+
+/// The parsed `--filter` flags of `orca network ls`.
+#[derive(Debug)]
+struct NetworkFilter {
+    filters: Filters,
+    dangling: Option<bool>,
+}
+
+impl NetworkFilter {
+    fn parse(texts: &[String]) -> Result<Self> {
+        let filters = Filters::parse(texts, &["dangling", "driver", "id", "label", "name", "scope", "type"])?;
+        filters.check_values("type", &["custom", "builtin"])?;
+        Ok(Self { dangling: filters.bool_value("dangling")?, filters })
+    }
+
+    fn matches(&self, network: &Network) -> bool {
+        let Some(local) = &network.network else { return false };
+        let filters = &self.filters;
+        let builtin = network.stack.is_none() && ["bridge", "host", "none"].contains(&local.name.as_str());
+        let is_dangling = !builtin && network.endpoints.is_empty();
+        filters.any("driver", |value| network.driver == value)
+            && filters.matches("id", &local.id)
+            && filters.matches("name", &local.name)
+            && filters.any("scope", |value| value == network_scope(network))
+            && filters.any("type", |value| (value == "builtin") == builtin)
+            && self.dangling.is_none_or(|dangling| dangling == is_dangling)
+            && filters.matches_labels(&local.labels)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn filters_match_by_each_key() {
+        let local = LocalNetwork {
+            id: "abc".into(),
+            name: "front".into(),
+            labels: [("tier".to_owned(), "web".to_owned())].into(),
+            ..LocalNetwork::default()
+        };
+        let network = Network { network: Some(local), driver: "bridge".into(), ..Network::default() };
+        let matches = |texts: &[&str]| {
+            let texts: Vec<String> = texts.iter().map(|text| (*text).to_owned()).collect();
+            NetworkFilter::parse(&texts).map(|filter| filter.matches(&network))
+        };
+        for yes in [
+            &[][..],
+            &["name=ron"],
+            &["name=^front$"],
+            &["label=tier"],
+            &["label=tier=web", "driver=bridge"],
+            &["id=x", "id=ab"],
+            &["type=custom", "dangling=true"],
+        ] {
+            assert!(matches(yes).unwrap(), "{yes:?}");
+        }
+        for no in [
+            &["name=back"][..],
+            &["label=tier=db"],
+            &["label=tier", "label=other"],
+            &["type=builtin"],
+            &["scope=swarm"],
+        ] {
+            assert!(!matches(no).unwrap(), "{no:?}");
+        }
+        for bad in ["colour=red", "type=odd", "dangling=perhaps"] {
+            assert!(matches(&[bad]).is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Queries and creates cluster networks through the managers.
+
+use std::time::Duration;
+
+use api::control::{CreateNetworkRequest, ListNetworksRequest, ListServicesRequest, ListTasksRequest};
+use api::network::{CreateRequest, InspectRequest, ListRequest, Network};
+use api::types::{AddressRange, EndpointNetwork, LocalNetwork, ServiceEndpoint};
+use model::{Backend, IpSubnet, Service, Task};
+use tonic::{Code, Status};
+
+use crate::client::Client;
+use crate::error::{Error, Result};
+
+/// Name of the driver for networks that span the nodes of a cluster.
+pub const OVERLAY: &str = "overlay";
+
+/// The number of attempts and the interval when polling for a new network on this node. Their product is the time for
+/// which an agent can be disconnected without this being detected.
+const CREATE_POLL: (u32, Duration) = (100, Duration::from_millis(50));
+
+/// Returns the cluster's networks in the node API's format, or an empty list if this node is not a manager. A failure
+/// only prints a warning, so that local networks can still be listed.
+pub async fn list_or_warn(client: &mut Client) -> Vec<Network> {
+    list(client).await.unwrap_or_else(|error| {
+        eprintln!("WARNING: failed to list cluster networks, so some may be missing: {error}");
+        Vec::new()
+    })
+}
+
+async fn list(client: &mut Client) -> Result<Vec<Network>> {
+    let networks = match client.control.list_networks(ListNetworksRequest::default()).await {
+        Ok(reply) => reply.into_inner().networks,
+        Err(status) if status.code() == Code::FailedPrecondition => return Ok(Vec::new()),
+        Err(status) => return Err(status.into()),
+    };
+    let networks: Result<Vec<model::Network>, api::Error> = networks.into_iter().map(TryInto::try_into).collect();
+    // Skip the managers' `bridge` network, because each node has a local one.
+    Ok(networks?.into_iter().filter(|network| network.spec.name != "bridge").map(to_node_network).collect())
+}
+
+fn to_node_network(network: model::Network) -> Network {
+    let model::Network { id, meta, spec, subnets, leases: _, claims: _ } = network;
+    let pool = |subnet: &IpSubnet| AddressRange {
+        subnet: subnet.to_string(),
+        range: spec.ipam.ranges.iter().find(|range| subnet.contains(range.network())).map(ToString::to_string),
+        // Empty if no gateway was specified. Each node then uses a different one.
+        gateway: spec
+            .ipam
+            .gateways
+            .iter()
+            .find(|gateway| subnet.contains(**gateway))
+            .map(ToString::to_string)
+            .unwrap_or_default(),
+        auxiliary: spec
+            .ipam
+            .auxiliary
+            .iter()
+            .filter(|(_, address)| subnet.contains(**address))
+            .map(|(name, address)| (name.clone(), address.to_string()))
+            .collect(),
+    };
+    let pools = subnets.iter().map(pool).collect();
+    let driver = if spec.driver.is_empty() { "bridge".to_owned() } else { spec.driver.clone() };
+    let network = LocalNetwork {
+        id: id.to_string(),
+        name: spec.name,
+        created_at: meta.created_at.0,
+        labels: spec.labels,
+        options: spec.options,
+        internal: spec.internal,
+        attachable: spec.attachable,
+        pools,
+        driver: spec.driver,
+    };
+    Network { network: Some(network), driver, stack: Some(spec.stack.unwrap_or_default()), ..Network::default() }
+}
+
+/// Fetches the services on a cluster network from the managers, if this node reported none.
+pub async fn add_services(client: &mut Client, network: &mut Network) -> Result<()> {
+    let needs_lookup = network.services.is_empty() && network.stack.is_some();
+    if let Some(local) = network.network.as_ref().filter(|_| needs_lookup) {
+        network.services = services(client, local).await?;
+    }
+    Ok(())
+}
+
+/// Fetches the services on a network, with their tasks, from the managers. A node that does not participate in the
+/// network has no record of them. Returns an empty list if this node is not a manager.
+async fn services(client: &mut Client, network: &LocalNetwork) -> Result<Vec<ServiceEndpoint>> {
+    let services = match client.control.list_services(ListServicesRequest::default()).await {
+        Ok(reply) => reply.into_inner().services,
+        Err(status) if status.code() == Code::FailedPrecondition => return Ok(Vec::new()),
+        Err(status) => return Err(status.into()),
+    };
+    let services: Result<Vec<Service>, api::Error> = services.into_iter().map(Service::try_from).collect();
+    let tasks = client.control.list_tasks(ListTasksRequest::default()).await?.into_inner().tasks;
+    let tasks: Result<Vec<Task>, api::Error> = tasks.into_iter().map(Task::try_from).collect();
+    let (services, tasks) = (services?, tasks?);
+    let is_attached = |service: &&Service| {
+        service.spec.network.attachments().iter().any(|on| on.network == network.name && !on.local)
+    };
+    Ok(services.iter().filter(is_attached).map(|service| service_endpoint(service, &tasks, network)).collect())
+}
+
+fn service_endpoint(service: &Service, tasks: &[Task], network: &LocalNetwork) -> ServiceEndpoint {
+    let own = || tasks.iter().filter(|task| task.service == service.id);
+    let vips = service.endpoint.vips.iter().filter(|vip| vip.network.to_string() == network.id);
+    let vips = vips.map(|vip| vip.address.to_string()).collect();
+    ServiceEndpoint {
+        service: service.id.to_string(),
+        name: service.spec.name.clone(),
+        networks: vec![EndpointNetwork { network: network.id.clone(), vips, ..EndpointNetwork::default() }],
+        ports: service.endpoint.ports.iter().cloned().map(Into::into).collect(),
+        backends: own().filter_map(Backend::from_task).map(Into::into).collect(),
+        version: own().map(|task| task.meta.version).fold(service.meta.version, u64::max),
+        ..ServiceEndpoint::default()
+    }
+}
+
+/// Creates a cluster network and returns its ID. For an attachable network, waits until it appears on this node, so
+/// that standalone containers can connect right away.
+pub async fn create(client: &mut Client, request: CreateRequest) -> Result<String> {
+    let (name, attachable) = (request.name.clone(), request.attachable);
+    let spec = request.parse()?.into_swarm_spec().map_err(|error| Status::invalid_argument(error.to_string()))?;
+    let own = client.networks.list_networks(ListRequest {}).await?.into_inner().networks;
+    let mut own = own.into_iter().filter(|network| network.stack.is_none()).filter_map(|network| network.network);
+    if own.any(|network| network.name == name) {
+        return Err(Error::NotConverged(format!("network with name {name} already exists on this node")));
+    }
+    let request = CreateNetworkRequest { spec: Some(spec.into()) };
+    let id = client.control.create_network(request).await?.into_inner().id;
+    let (attempts, interval) = CREATE_POLL;
+    for _ in 0..if attachable { attempts } else { 0 } {
+        if client.networks.inspect_network(InspectRequest { network: id.clone() }).await.is_ok() {
+            break;
+        }
+        tokio::time::sleep(interval).await;
+    }
+    Ok(id)
+}

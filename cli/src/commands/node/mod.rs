@@ -1,0 +1,152 @@
+//! `orca node ls|inspect|ps|promote|demote|update|rm`.
+
+pub mod inspect;
+mod list;
+mod ps;
+mod remove;
+mod role;
+mod update;
+
+use std::net::SocketAddr;
+
+use api::control::{GetClusterRequest, GetClusterResponse};
+use clap::Subcommand;
+use model::{Node, NodeRole};
+
+use crate::client::{Client, DaemonTarget};
+use crate::error::{Error, Result};
+
+pub use ps::row as task_row;
+
+/// Subcommands of `orca node`.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Demote one or more nodes from manager in the swarm
+    Demote(role::RoleArgs),
+    /// Display detailed information on one or more nodes
+    Inspect(inspect::Args),
+    /// List nodes in the swarm
+    #[command(alias = "list")]
+    Ls(list::Args),
+    /// Promote one or more nodes to manager in the swarm
+    Promote(role::RoleArgs),
+    /// List tasks running on one or more nodes, defaults to current node
+    Ps(ps::Args),
+    /// Remove one or more nodes from the swarm
+    #[command(alias = "remove")]
+    Rm(remove::RemoveArgs),
+    /// Update a node
+    Update(update::UpdateArgs),
+}
+
+/// Runs an `orca node` subcommand.
+pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
+    match command {
+        Command::Demote(args) => role::set_role(host, args, NodeRole::Worker).await,
+        Command::Inspect(args) => inspect::inspect(host, args).await,
+        Command::Ls(args) => list::list(host, args).await,
+        Command::Promote(args) => role::set_role(host, args, NodeRole::Manager).await,
+        Command::Ps(args) => ps::list(host, args).await,
+        Command::Rm(args) => remove::remove(host, args).await,
+        Command::Update(args) => update::update(host, args).await,
+    }
+}
+
+/// The nodes of the cluster and their status, as reported by the leader.
+struct ClusterNodes {
+    nodes: Vec<Node>,
+    leader: String,
+    unreachable: Vec<String>,
+    /// The ID of the node that the CLI is connected to.
+    self_id: String,
+    /// The reason why tasks on down nodes have not been rescheduled yet. Empty if no tasks are waiting.
+    reschedule_notice: String,
+}
+
+/// Finds a node by ID, ID prefix or hostname. The name `self` refers to the node with the ID `own`.
+///
+/// # Errors
+/// Fails if no node or more than one node matches.
+pub fn find<'a>(nodes: &'a [Node], own: &str, name: &str) -> Result<&'a Node> {
+    let id = |node: &&Node| node.id.to_string() == if name == "self" { own } else { name };
+    if let Some(node) = nodes.iter().find(id) {
+        return Ok(node);
+    }
+    // A worker chooses its own hostname, so a hostname must not take precedence over another node's ID prefix. Names
+    // under three characters are exempt, because they match IDs by chance.
+    let is_prefix = |node: &Node| name.len() >= 3 && node.id.to_string().starts_with(name);
+    let named: Vec<&Node> = nodes.iter().filter(|node| node.description.hostname == name || is_prefix(node)).collect();
+    let by_prefix = || nodes.iter().filter(|node| node.id.to_string().starts_with(name)).collect::<Vec<_>>();
+    let found = if named.is_empty() && !name.is_empty() { by_prefix() } else { named };
+    match found.as_slice() {
+        [] => Err(Error::NotFound { kind: "node", name: name.into() }),
+        [node] => Ok(node),
+        several => {
+            let count = several.len();
+            Err(Error::NotConverged(format!("node {name} is ambiguous ({count} matches found): use the node ID")))
+        }
+    }
+}
+
+/// Returns another node that advertises the same WireGuard endpoint as `node`, together with that address.
+pub fn find_duplicate_address<'a>(nodes: &'a [Node], node: &Node) -> Option<(&'a Node, SocketAddr)> {
+    let mesh_endpoint = |node: &Node| {
+        node.description.mesh.filter(|_| !node.key.is_empty()).map(|mesh_endpoint| mesh_endpoint.endpoint())
+    };
+    let own = mesh_endpoint(node)?;
+    let other = nodes.iter().find(|other| other.id != node.id && mesh_endpoint(other) == Some(own))?;
+    Some((other, own))
+}
+
+/// The hint shown when two nodes advertise the same address.
+pub const DUPLICATE_ADDRESS_HINT: &str = "if one of the nodes no longer exists, remove it with `orca node rm`; otherwise give each machine a unique address, or specify one with `--data-path-addr` when joining";
+
+/// Finds a node by name and returns it with a client whose requests are routed to that node.
+pub async fn connect_to(client: &mut Client, name: &str) -> Result<(Client, Node)> {
+    let nodes = ClusterNodes::fetch(client).await?;
+    let node = nodes.find(name)?.clone();
+    let id = node.id.to_string();
+    Ok((if id == nodes.self_id { client.clone() } else { client.for_node(&id)? }, node))
+}
+
+impl ClusterNodes {
+    async fn fetch(client: &mut Client) -> Result<Self> {
+        let reply = client.control.get_cluster(GetClusterRequest {}).await?.into_inner();
+        let GetClusterResponse { cluster, nodes, leader, unreachable, waiting: reschedule_notice, version: _ } = reply;
+        if cluster.is_none_or(|cluster| cluster.identity.is_none()) {
+            return Err(Error::NotConverged(
+                "this node is not part of a cluster: use `orca swarm init` or `orca swarm join` first".into(),
+            ));
+        }
+        let nodes: Result<Vec<Node>, api::Error> = nodes.into_iter().map(Node::try_from).collect();
+        let self_id = client.swarm.get_swarm(api::swarm::GetSwarmRequest {}).await?.into_inner().node;
+        Ok(Self { nodes: nodes?, leader, unreachable, self_id, reschedule_notice })
+    }
+
+    /// Finds a node by ID, ID prefix, hostname or `self`.
+    fn find(&self, name: &str) -> Result<&Node> {
+        find(&self.nodes, &self.self_id, name)
+    }
+
+    /// Returns the value of Docker's MANAGER STATUS column, which is empty for a worker.
+    fn manager_status(&self, node: &Node) -> &'static str {
+        let id = node.id.to_string();
+        match (&node.manager, self.unreachable.contains(&id)) {
+            (None, _) => "",
+            (Some(_), _) if id == self.leader => "Leader",
+            (Some(_), true) => "Unreachable",
+            (Some(_), false) => "Reachable",
+        }
+    }
+}
+
+/// Converts the first letter to upper case: `ready` becomes `Ready`.
+fn capitalize(word: &str) -> String {
+    let mut letters = word.chars();
+    letters.next().map_or_else(String::new, |first| first.to_uppercase().collect::<String>() + letters.as_str())
+}
+
+/// Combines the collected error messages into one error. Returns `Ok` if there are none.
+fn combine_errors(failed: Vec<String>) -> Result<()> {
+    if failed.is_empty() { Ok(()) } else { Err(Error::Multiple(failed.join("\n"))) }
+}

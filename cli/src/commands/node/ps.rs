@@ -1,0 +1,112 @@
+//! `orca node ps`.
+
+use std::time::Duration;
+
+use api::control::ListTasksRequest;
+use model::{Task, TaskState, Timestamp};
+use serde_json::{Value as Json, json};
+use template::Value;
+
+use super::{ClusterNodes, capitalize, combine_errors};
+use crate::client::{Client, DaemonTarget};
+use crate::clock;
+use crate::docker_config::listing_format;
+use crate::error::Result;
+use crate::opts::filter::Filters;
+use crate::output::format::{self, Format, Listing};
+use crate::output::human;
+
+/// Arguments of `orca node ps`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Filter output: desired-state=running|shutdown|accepted, id=, name=
+    #[arg(short, long, value_name = "KEY=VALUE")]
+    filter: Vec<String>,
+    /// Do not map IDs to names
+    #[arg(long)]
+    no_resolve: bool,
+    /// Do not truncate output
+    #[arg(long)]
+    no_trunc: bool,
+    /// Only display task IDs
+    #[arg(short, long)]
+    quiet: bool,
+    /// Format output using 'table', 'json', a Go template, or 'table TEMPLATE' to add headers
+    #[arg(long, value_parser = format::parse)]
+    format: Option<Format>,
+    /// Node IDs or hostnames (default: the current node)
+    nodes: Vec<String>,
+}
+
+const LISTING: Listing<'_> = Listing {
+    kind: "*formatter.taskContext",
+    columns: "{{.ID}}\t{{.Name}}\t{{.Image}}\t{{.Node}}\t{{.DesiredState}}\t{{.CurrentState}}\t{{.Error}}\t{{.Ports}}",
+    headers: &[("DesiredState", "DESIRED STATE"), ("CurrentState", "CURRENT STATE")],
+};
+
+/// Lists the tasks on the given nodes.
+pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
+    let filters = Filters::parse(&args.filter, &["desired-state", "id", "name"])?;
+    filters.check_values("desired-state", &["running", "shutdown", "accepted"])?;
+    let format = listing_format(args.format, args.quiet, |config| &config.tasks_format)?;
+    let mut client = Client::connect(host).await?;
+    let nodes = ClusterNodes::fetch(&mut client).await?;
+    let names = if args.nodes.is_empty() { vec!["self".to_owned()] } else { args.nodes };
+    let (mut wanted, mut failed) = (Vec::new(), Vec::new());
+    for name in &names {
+        match nodes.find(name) {
+            Ok(node) => wanted.push(node),
+            Err(error) => failed.push(error.to_string()),
+        }
+    }
+    let tasks = client.control.list_tasks(ListTasksRequest::default()).await?.into_inner().tasks;
+    let tasks: Result<Vec<Task>, api::Error> = tasks.into_iter().map(Task::try_from).collect();
+    let mut rows = Vec::new();
+    for task in tasks? {
+        let Some(node) = wanted.iter().find(|node| task.node == Some(node.id)) else { continue };
+        let matches = filters.any("id", |wanted| task.id.to_string().starts_with(wanted))
+            && filters.matches("name", &task.name)
+            && filters.any("desired-state", |wanted| desired_state(&task) == wanted);
+        if matches {
+            let node = if args.no_resolve { node.id.to_string() } else { node.description.hostname.clone() };
+            rows.push(row(&task, &node, args.no_trunc, clock::now()));
+        }
+    }
+    rows.sort_by(|a, b| a["Name"].as_str().map(format::natural_key).cmp(&b["Name"].as_str().map(format::natural_key)));
+    let rows: Vec<Value> = rows.iter().map(|row| Value::row(row, Default::default())).collect();
+    if args.quiet && format == Format::Table {
+        LISTING.print(&Format::Template("{{.ID}}".into()), &rows)?;
+    } else {
+        LISTING.print(&format, &rows)?;
+    }
+    combine_errors(failed)
+}
+
+fn desired_state(task: &Task) -> &'static str {
+    match task.desired {
+        TaskState::Ready => "accepted",
+        state if state <= TaskState::Running => "running",
+        _ => "shutdown",
+    }
+}
+
+/// Returns the table row of a task, with Docker's field names.
+pub fn row(task: &Task, node: &str, no_trunc: bool, now: Timestamp) -> Json {
+    let image = &task.spec.container.image;
+    let length = if no_trunc { usize::MAX } else { 12 };
+    let error = task.status.error.clone().unwrap_or_default();
+    let error =
+        if no_trunc || error.chars().count() <= 30 { error } else { error.chars().take(29).chain(['…']).collect() };
+    let state = capitalize(&task.status.state.to_string().to_lowercase());
+    let since: Duration = now.since(task.status.at);
+    json!({
+        "CurrentState": format!("{state} {} ago", human::duration(since)),
+        "DesiredState": capitalize(desired_state(task)),
+        "Error": if error.is_empty() { error } else { format!("\"{error}\"") },
+        "ID": task.id.to_string().chars().take(length).collect::<String>(),
+        "Image": if no_trunc { image.as_str() } else { human::display_name(image) },
+        "Name": task.name,
+        "Node": node,
+        "Ports": "",
+    })
+}

@@ -1,0 +1,40 @@
+//! `orca node rm`.
+
+use api::control::RemoveNodeRequest;
+
+use super::{ClusterNodes, combine_errors};
+use crate::client::{Client, DaemonTarget};
+use crate::error::{Error, Result};
+use crate::output::format;
+
+/// Arguments of `orca node rm`.
+#[derive(Debug, clap::Args)]
+pub struct RemoveArgs {
+    /// Force remove a node that is still up; it loses access to the swarm
+    #[arg(short, long)]
+    force: bool,
+    /// Node IDs or hostnames
+    #[arg(required = true)]
+    nodes: Vec<String>,
+}
+
+/// Removes nodes from the cluster.
+pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
+    let mut client = Client::connect(host).await?;
+    let nodes = ClusterNodes::fetch(&mut client).await?;
+    let mut failed = Vec::new();
+    for name in &args.nodes {
+        let removed = match nodes.find(name) {
+            Ok(node) => {
+                let request = RemoveNodeRequest { node: node.id.to_string(), force: args.force };
+                client.control.remove_node(request).await.map(drop).map_err(Error::from)
+            }
+            Err(error) => Err(error),
+        };
+        match removed {
+            Ok(()) => format::write(&format!("{name}\n"))?,
+            Err(error) => failed.push(error.to_string()),
+        }
+    }
+    combine_errors(failed)
+}

@@ -1,0 +1,88 @@
+//! `orca node update`.
+
+use api::control::UpdateNodeRequest;
+use model::{Availability, Node, NodeRole, NodeSpec};
+
+use super::ClusterNodes;
+use super::role::wait_for_demotion;
+use crate::client::{Client, DaemonTarget};
+use crate::error::{Error, Result};
+use crate::output::format;
+
+/// Arguments of `orca node update`.
+#[derive(Debug, clap::Args)]
+pub struct UpdateArgs {
+    /// Availability of the node: active (accept new tasks), pause (keep existing tasks only), drain (move tasks to
+    /// other nodes)
+    #[arg(long, value_name = "WORD")]
+    availability: Option<Availability>,
+    /// Add or update a node label
+    #[arg(long, value_name = "KEY=VALUE")]
+    label_add: Vec<String>,
+    /// Remove a node label
+    #[arg(long, value_name = "KEY")]
+    label_rm: Vec<String>,
+    /// Role of the node: worker or manager
+    #[arg(long, value_name = "ROLE")]
+    role: Option<NodeRole>,
+    /// Node ID, hostname, or self
+    node: String,
+}
+
+/// Maximum number of retries when an update conflicts with a concurrent one.
+const MAX_RETRIES: u32 = 5;
+
+/// Applies `edit` to a node's spec, and retries on a version conflict. Returns `false` if `edit` made no change.
+pub async fn update_spec(client: &mut Client, name: &str, edit: impl Fn(&Node) -> Option<NodeSpec>) -> Result<bool> {
+    let mut retries = 0;
+    loop {
+        let nodes = ClusterNodes::fetch(client).await?;
+        let node = nodes.find(name)?;
+        let Some(spec) = edit(node) else { return Ok(false) };
+        let request = UpdateNodeRequest {
+            node: node.id.to_string(),
+            spec: Some(spec.into()),
+            expected_version: node.meta.version,
+        };
+        match client.control.update_node(request).await {
+            Ok(_) => return Ok(true),
+            Err(status) if status.code() == tonic::Code::Aborted && retries < MAX_RETRIES => retries += 1,
+            Err(status) => return Err(status.into()),
+        }
+    }
+}
+
+/// Updates the availability, labels and role of a node.
+pub async fn update(host: &DaemonTarget, args: UpdateArgs) -> Result<()> {
+    let mut added = Vec::new();
+    for label in &args.label_add {
+        let (key, value) = label.split_once('=').unwrap_or((label, ""));
+        if key.is_empty() {
+            let reason = "expected KEY=VALUE".into();
+            return Err(Error::Flag { flag: "--label-add", value: label.clone(), reason });
+        }
+        added.push((key.to_owned(), value.to_owned()));
+    }
+    let mut client = Client::connect(host).await?;
+    if !args.label_rm.is_empty() {
+        let nodes = ClusterNodes::fetch(&mut client).await?;
+        let node = nodes.find(&args.node)?;
+        if let Some(missing) = args.label_rm.iter().find(|key| !node.spec.labels.contains_key(*key)) {
+            let reason = "the node has no such label".into();
+            return Err(Error::Flag { flag: "--label-rm", value: missing.clone(), reason });
+        }
+    }
+    let edit = |node: &Node| {
+        let mut spec = node.spec.clone();
+        spec.availability = args.availability.unwrap_or(spec.availability);
+        spec.role = args.role.unwrap_or(spec.role);
+        spec.labels.retain(|key, _| !args.label_rm.contains(key));
+        spec.labels.extend(added.iter().cloned());
+        Some(spec)
+    };
+    update_spec(&mut client, &args.node, edit).await?;
+    if args.role == Some(NodeRole::Worker) {
+        wait_for_demotion(&mut client, &args.node).await;
+    }
+    format::write(&format!("{}\n", args.node))
+}

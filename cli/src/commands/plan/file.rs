@@ -1,0 +1,97 @@
+//! The plan file, which holds a human-readable plan and the encrypted plan for the managers.
+
+use std::io::Read;
+use std::path::Path;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use compose::Plan;
+use serde_json::{Value, json};
+
+use super::images::{MissingImage, ResolvedImages};
+use super::render;
+use crate::error::{Error, Result};
+
+/// The file format version that this binary writes.
+const FORMAT: u64 = 1;
+
+/// Maximum size of a plan file, in bytes. It must fit a base64-encoded API message and the human-readable plan.
+const FILE_MAX: u64 = 128 << 20;
+
+/// The parts of a plan file that `orca apply` needs.
+#[derive(Debug, PartialEq, Eq)]
+pub struct SavedPlan {
+    /// The plan as encrypted by the managers.
+    pub encrypted: Vec<u8>,
+    /// The image IDs that the image names resolved to at planning time. Empty in files from older versions.
+    pub image_ids: ResolvedImages,
+}
+
+/// Writes a plan file.
+pub fn write(path: &Path, plan: &Plan, images: &[MissingImage], image_ids: &ResolvedImages) -> Result<()> {
+    let document = json!({
+        "orcaPlan": FORMAT,
+        "plan": render::json(plan, images, &[]),
+        "imageIds": image_ids,
+        "sealed": STANDARD.encode(&plan.reply.saved),
+    });
+    let text = format!("{document:#}\n");
+    std::fs::write(path, text).map_err(|source| Error::File { action: "write", path: path.into(), source })
+}
+
+/// Reads a plan file.
+///
+/// # Errors
+/// Fails if the file cannot be read, is not a plan, has another format version, or is corrupt.
+pub fn read(path: &Path) -> Result<SavedPlan> {
+    let error = |source| Error::File { action: "read", path: path.into(), source };
+    let mut text = String::new();
+    std::fs::File::open(path).and_then(|file| file.take(FILE_MAX).read_to_string(&mut text)).map_err(error)?;
+    let invalid = |reason: &str| error(std::io::Error::other(format!("{reason}: create one with `orca plan -o FILE`")));
+    let document: Value = serde_json::from_str(&text).map_err(|_| invalid("not a plan file"))?;
+    match document["orcaPlan"].as_u64() {
+        Some(FORMAT) => {}
+        Some(other) => {
+            return Err(invalid(&format!("unsupported plan format {other} (this version reads format {FORMAT})")));
+        }
+        None => return Err(invalid("not a plan file")),
+    }
+    let encrypted = document["sealed"].as_str().and_then(|text| STANDARD.decode(text).ok());
+    let image_ids = serde_json::from_value::<Option<ResolvedImages>>(document["imageIds"].clone());
+    match (encrypted.filter(|encrypted| !encrypted.is_empty()), image_ids) {
+        (Some(encrypted), Ok(image_ids)) => Ok(SavedPlan { encrypted, image_ids: image_ids.unwrap_or_default() }),
+        _ => Err(invalid("the plan file is corrupt")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use api::control::PlanResponse;
+
+    #[test]
+    fn plan_file_round_trips_and_invalid_files_are_rejected() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("plan");
+        let reply = PlanResponse { saved: vec![1, 2, 255], ..PlanResponse::default() };
+        let image_ids = ResolvedImages::from([("node".to_owned(), [("web".to_owned(), "sha256:1".to_owned())].into())]);
+        write(&path, &Plan { name: "shop".into(), reply, nodes: Vec::new() }, &[], &image_ids).unwrap();
+        assert_eq!(read(&path).unwrap(), SavedPlan { encrypted: vec![1, 2, 255], image_ids });
+        std::fs::write(&path, "{\"orcaPlan\":1,\"sealed\":\"AQ==\"}").unwrap();
+        assert_eq!(
+            read(&path).unwrap(),
+            SavedPlan { encrypted: vec![1], image_ids: ResolvedImages::new() },
+            "file from an older version"
+        );
+        for (text, reason) in [
+            ("", "not a plan file"),
+            ("{}", "not a plan file"),
+            ("{\"orcaPlan\":2}", "format 2"),
+            ("{\"orcaPlan\":1,\"sealed\":\"?\"}", "the plan file is corrupt"),
+            ("{\"orcaPlan\":1,\"sealed\":\"AQ==\",\"imageIds\":1}", "the plan file is corrupt"),
+        ] {
+            std::fs::write(&path, text).unwrap();
+            assert!(read(&path).unwrap_err().to_string().contains(reason), "{text}");
+        }
+    }
+}

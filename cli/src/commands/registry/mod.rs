@@ -1,0 +1,11 @@
+//! `orca registry`, and the top-level commands `orca login`, `orca logout` and `orca search`.
+
+mod login;
+mod logout;
+mod search;
+mod serve;
+
+pub use login::{LoginArgs, login};
+pub use logout::{LogoutArgs, logout};
+pub use search::{SearchArgs, search};
+pub use serve::{RegistryCommand, run as run_registry};

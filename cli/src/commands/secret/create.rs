@@ -1,0 +1,83 @@
+//! The `orca secret create` and `orca config create` commands.
+
+use std::path::{Path, PathBuf};
+
+use api::control::{CreateConfigRequest, CreateSecretRequest};
+use model::{ConfigSpec, SecretData, SecretSpec};
+use tokio::io::AsyncReadExt;
+
+use super::Kind;
+use crate::client::{Client, DaemonTarget};
+use crate::error::{Error, Result};
+use crate::opts::flags;
+use crate::output::format;
+
+/// Arguments of `orca secret create` and `orca config create`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Set a label
+    #[arg(short, long, value_name = "KEY[=VALUE]", value_parser = flags::label)]
+    label: Vec<String>,
+    /// Expand the data as a template for each task, using this driver: golang
+    #[arg(long, value_name = "DRIVER", value_parser = ["golang"])]
+    template_driver: Option<String>,
+    /// Read the data from this environment variable instead of a file
+    #[arg(long, value_name = "VARIABLE", conflicts_with = "file")]
+    environment: Option<String>,
+    /// Name of the secret or config
+    name: String,
+    /// File to read the data from, or - for STDIN
+    #[arg(value_name = "FILE|-", required_unless_present = "environment")]
+    file: Option<PathBuf>,
+}
+
+/// Creates a secret or config and prints its ID.
+pub async fn create(host: &DaemonTarget, kind: Kind, args: Args) -> Result<()> {
+    let limit = match kind {
+        Kind::Secret => SecretSpec::MAX_SIZE,
+        Kind::Config => ConfigSpec::MAX_SIZE,
+    };
+    let data = match (&args.environment, &args.file) {
+        (Some(variable), _) => read_env_var(variable)?,
+        (None, Some(file)) => read(file, limit).await?,
+        (None, None) => Vec::new(),
+    };
+    let (name, labels, template) = (args.name, flags::labels(&args.label), args.template_driver.is_some());
+    let mut client = Client::connect_or_start(host).await?;
+    let id = match kind {
+        Kind::Secret => {
+            let spec = SecretSpec { name, labels, stack: None, data: SecretData::new(data), template };
+            client.control.create_secret(CreateSecretRequest { spec: Some(spec.into()) }).await?.into_inner().id
+        }
+        Kind::Config => {
+            let spec = ConfigSpec { name, labels, stack: None, data, template };
+            client.control.create_config(CreateConfigRequest { spec: Some(spec.into()) }).await?.into_inner().id
+        }
+    };
+    format::write(&format!("{id}\n"))
+}
+
+fn read_env_var(variable: &str) -> Result<Vec<u8>> {
+    use std::os::unix::ffi::OsStringExt;
+    let value = std::env::var_os(variable).ok_or_else(|| Error::Flag {
+        flag: "--environment",
+        value: variable.to_owned(),
+        reason: "the environment variable is not set".into(),
+    })?;
+    Ok(value.into_vec())
+}
+
+/// Reads at most `limit + 1` bytes, which is enough for the managers to reject oversized data.
+async fn read(file: &Path, limit: usize) -> Result<Vec<u8>> {
+    let failed = |source| Error::File { action: "read", path: file.into(), source };
+    let max_bytes = limit as u64 + 1;
+    let mut data = Vec::new();
+    match file == Path::new("-") {
+        true => tokio::io::stdin().take(max_bytes).read_to_end(&mut data).await.map_err(failed)?,
+        false => {
+            let opened = tokio::fs::File::open(file).await.map_err(failed)?;
+            opened.take(max_bytes).read_to_end(&mut data).await.map_err(failed)?
+        }
+    };
+    Ok(data)
+}

@@ -1,0 +1,83 @@
+//! The `orca secret ls` and `orca config ls` commands.
+
+use model::Timestamp;
+use serde_json::{Value as Json, json};
+use template::Value;
+
+use super::{Kind, SecretOrConfig, list_all};
+use crate::client::{Client, DaemonTarget};
+use crate::docker_config::listing_format;
+use crate::error::Result;
+use crate::opts::filter::Filters;
+use crate::output::format::{self, Format, Listing};
+use crate::output::human;
+
+/// Arguments of `orca secret ls` and `orca config ls`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Filter output based on conditions provided: id=, label=, name=
+    #[arg(short, long, value_name = "KEY=VALUE")]
+    filter: Vec<String>,
+    /// Only display IDs
+    #[arg(short, long)]
+    quiet: bool,
+    /// Format output: table, json, a Go template, or "table TEMPLATE" for a template with column headers
+    #[arg(long, value_parser = format::parse)]
+    format: Option<Format>,
+}
+
+const HEADERS: &[(&str, &str)] = &[("ID", "ID"), ("CreatedAt", "CREATED"), ("UpdatedAt", "UPDATED")];
+
+const SECRETS: Listing<'_> = Listing {
+    kind: "*formatter.secretContext",
+    columns: "{{.ID}}\t{{.Name}}\t{{.Driver}}\t{{.CreatedAt}}\t{{.UpdatedAt}}",
+    headers: HEADERS,
+};
+
+const CONFIGS: Listing<'_> = Listing {
+    kind: "*formatter.configContext",
+    columns: "{{.ID}}\t{{.Name}}\t{{.CreatedAt}}\t{{.UpdatedAt}}",
+    headers: HEADERS,
+};
+
+/// Lists secrets or configs, sorted by name.
+pub async fn list(host: &DaemonTarget, kind: Kind, args: Args) -> Result<()> {
+    let filters = Filters::parse(&args.filter, &["id", "label", "name"])?;
+    let format = listing_format(args.format, args.quiet, |config| match kind {
+        Kind::Secret => &config.secret_format,
+        Kind::Config => &config.config_format,
+    })?;
+    let mut client = Client::connect(host).await?;
+    let is_match = |content: &SecretOrConfig| {
+        filters.any("id", |prefix| content.id.starts_with(prefix))
+            && filters.matches("name", &content.name)
+            && filters.matches_labels(&content.labels)
+    };
+    let now = crate::clock::now();
+    let found: Vec<SecretOrConfig> = list_all(&mut client, kind).await?.into_iter().filter(is_match).collect();
+    let rows: Vec<Value> =
+        found.iter().map(|content| Value::row(&row(kind, content, now), content.labels.clone())).collect();
+    let listing = match kind {
+        Kind::Secret => SECRETS,
+        Kind::Config => CONFIGS,
+    };
+    if args.quiet && format == Format::Table {
+        return listing.print(&Format::Template("{{.ID}}".into()), &rows);
+    }
+    listing.print(&format, &rows)
+}
+
+fn row(kind: Kind, content: &SecretOrConfig, now: Timestamp) -> Json {
+    let mut row = json!({
+        "CreatedAt": human::ago(content.meta.created_at, now),
+        "ID": content.id,
+        "Labels": format::labels(&content.labels),
+        "Name": content.name,
+        "UpdatedAt": human::ago(content.meta.updated_at, now),
+    });
+    if kind == Kind::Secret {
+        // In Docker, `Driver` names a plugin. Orca's secrets are always stored by the managers.
+        row["Driver"] = "".into();
+    }
+    row
+}

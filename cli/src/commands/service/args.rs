@@ -1,0 +1,268 @@
+//! Command-line flags that define a service.
+
+use std::time::Duration;
+
+use model::{EndpointMode, FailureAction, HostEntry, RestartCondition, Ulimit, UpdateOrder};
+
+use super::wait;
+use crate::opts::{flags, service_flags};
+
+/// Flags shared by `orca service create` and `orca service update`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
+pub struct CommonFlags {
+    #[command(flatten)]
+    pub wait: wait::WaitFlags,
+    /// Endpoint mode (vip or dnsrr)
+    #[arg(long, value_name = "MODE", value_parser = endpoint_mode)]
+    pub endpoint_mode: Option<EndpointMode>,
+    /// Overwrite the default ENTRYPOINT of the image
+    #[arg(long, value_name = "COMMAND", value_parser = service_flags::argv)]
+    pub entrypoint: Option<Argv>,
+    /// Shell command to run to check health
+    #[arg(long, value_name = "COMMAND")]
+    pub health_cmd: Option<String>,
+    /// Time between running the check
+    #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
+    pub health_interval: Option<Duration>,
+    /// Maximum time to allow one check to run
+    #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
+    pub health_timeout: Option<Duration>,
+    /// Consecutive failures needed to report unhealthy
+    #[arg(long, value_name = "NUMBER")]
+    pub health_retries: Option<u32>,
+    /// Start period for the container to initialize before failed checks are counted
+    #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
+    pub health_start_period: Option<Duration>,
+    /// Time between running the check during the start period
+    #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
+    pub health_start_interval: Option<Duration>,
+    /// Disable any container-specified HEALTHCHECK
+    #[arg(long)]
+    pub no_healthcheck: bool,
+    /// Container hostname
+    #[arg(long)]
+    pub hostname: Option<String>,
+    /// Use an init inside each service container to forward signals and reap processes
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
+    pub init: Option<bool>,
+    /// Limit CPUs per container
+    #[arg(long, value_name = "CPUS", value_parser = flags::nano_cpus)]
+    pub limit_cpu: Option<u64>,
+    /// Limit memory per container
+    #[arg(long, value_name = "BYTES", value_parser = flags::bytes)]
+    pub limit_memory: Option<u64>,
+    /// Limit the number of processes and threads per container (0 = unlimited)
+    #[arg(long, value_name = "NUMBER", allow_hyphen_values = true)]
+    pub limit_pids: Option<i64>,
+    /// Reserve CPUs per container
+    #[arg(long, value_name = "CPUS", value_parser = flags::nano_cpus)]
+    pub reserve_cpu: Option<u64>,
+    /// Reserve memory per container
+    #[arg(long, value_name = "BYTES", value_parser = flags::bytes)]
+    pub reserve_memory: Option<u64>,
+    /// Logging driver for service: json-file, local, journald, syslog, none
+    #[arg(long, value_name = "DRIVER")]
+    pub log_driver: Option<String>,
+    /// Logging driver options
+    #[arg(long, value_name = "KEY=VALUE")]
+    pub log_opt: Vec<String>,
+    /// Number of job tasks to run concurrently
+    #[arg(long, value_name = "NUMBER")]
+    pub max_concurrent: Option<u32>,
+    /// Do not resolve the image to a digest; each node uses its local image of that name
+    #[arg(long)]
+    pub no_resolve_image: bool,
+    /// Pull the image to this node with your registry credentials if no node has it; other nodes then fetch it from
+    /// this node
+    #[arg(long, conflicts_with = "no_resolve_image")]
+    pub with_registry_auth: bool,
+    /// Tune host's OOM preferences (-1000 to 1000)
+    #[arg(long, value_name = "SCORE", allow_hyphen_values = true)]
+    pub oom_score_adj: Option<i32>,
+    /// Mount the container's root filesystem as read only
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
+    pub read_only: Option<bool>,
+    /// Number of tasks
+    #[arg(long, value_name = "NUMBER")]
+    pub replicas: Option<u32>,
+    /// Maximum number of tasks per node (0 = unlimited)
+    #[arg(long, value_name = "NUMBER")]
+    pub replicas_max_per_node: Option<u32>,
+    /// Restart when condition is met: none, on-failure or any
+    #[arg(long, value_name = "CONDITION", value_parser = service_flags::condition)]
+    pub restart_condition: Option<RestartCondition>,
+    /// Delay between restart attempts
+    #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
+    pub restart_delay: Option<Duration>,
+    /// Maximum number of restarts before giving up (0 = unlimited)
+    #[arg(long, value_name = "NUMBER")]
+    pub restart_max_attempts: Option<u64>,
+    /// Reset the restart count once a container has run for this long
+    #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
+    pub restart_window: Option<Duration>,
+    #[command(flatten)]
+    pub update: UpdateFlags,
+    #[command(flatten)]
+    pub rollback: RollbackFlags,
+    /// Never run two containers of the service at the same time, even during node or network failures
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
+    pub singleton: Option<bool>,
+    /// Time to wait before force killing a container
+    #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
+    pub stop_grace_period: Option<Duration>,
+    /// Signal to stop the container
+    #[arg(long, value_name = "SIGNAL")]
+    pub stop_signal: Option<String>,
+    /// Allocate a pseudo-TTY
+    #[arg(short, long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
+    pub tty: Option<bool>,
+    /// Username or UID, optionally with a group name or GID
+    #[arg(short, long, value_name = "USER[:GROUP]")]
+    pub user: Option<String>,
+    /// Working directory inside the container
+    #[arg(short, long, value_name = "DIR")]
+    pub workdir: Option<String>,
+}
+
+/// A command line that is given as one flag value and split into arguments.
+pub type Argv = Vec<String>;
+
+/// Flags that configure rolling updates.
+#[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
+pub struct UpdateFlags {
+    /// Delay between updates
+    #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
+    pub update_delay: Option<Duration>,
+    /// Action on update failure: pause, continue or rollback
+    #[arg(long, value_name = "ACTION")]
+    pub update_failure_action: Option<FailureAction>,
+    /// Failure rate to tolerate during an update, from 0 to 1
+    #[arg(long, value_name = "RATIO", value_parser = service_flags::ratio)]
+    pub update_max_failure_ratio: Option<u32>,
+    /// Duration after each task update to monitor for failure
+    #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
+    pub update_monitor: Option<Duration>,
+    /// Update order: start-first or stop-first
+    #[arg(long, value_name = "ORDER")]
+    pub update_order: Option<UpdateOrder>,
+    /// Maximum number of tasks updated simultaneously (0 = all tasks)
+    #[arg(long, value_name = "NUMBER")]
+    pub update_parallelism: Option<u32>,
+}
+
+/// Flags that configure rollbacks.
+#[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
+pub struct RollbackFlags {
+    /// Delay between task rollbacks
+    #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
+    pub rollback_delay: Option<Duration>,
+    /// Action on rollback failure: pause or continue
+    #[arg(long, value_name = "ACTION", value_parser = rollback_action)]
+    pub rollback_failure_action: Option<FailureAction>,
+    /// Failure rate to tolerate during a rollback, from 0 to 1
+    #[arg(long, value_name = "RATIO", value_parser = service_flags::ratio)]
+    pub rollback_max_failure_ratio: Option<u32>,
+    /// Duration after each task rollback to monitor for failure
+    #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
+    pub rollback_monitor: Option<Duration>,
+    /// Rollback order: start-first or stop-first
+    #[arg(long, value_name = "ORDER")]
+    pub rollback_order: Option<UpdateOrder>,
+    /// Maximum number of tasks rolled back simultaneously (0 = all tasks)
+    #[arg(long, value_name = "NUMBER")]
+    pub rollback_parallelism: Option<u32>,
+}
+
+/// Arguments of `orca service create`.
+#[derive(Debug, clap::Args)]
+pub struct CreateArgs {
+    #[command(flatten)]
+    pub common: CommonFlags,
+    /// Add Linux capabilities
+    #[arg(long, value_name = "CAPABILITY")]
+    pub cap_add: Vec<String>,
+    /// Drop Linux capabilities
+    #[arg(long, value_name = "CAPABILITY")]
+    pub cap_drop: Vec<String>,
+    /// Specify configurations to expose to the service: NAME, or source=NAME,target=PATH,uid=,gid=,mode=
+    #[arg(long, value_name = "CONFIG", value_parser = service_flags::config)]
+    pub config: Vec<model::ConfigFile>,
+    /// Placement constraints, such as node.role==worker
+    #[arg(long, value_name = "CONSTRAINT")]
+    pub constraint: Vec<model::Constraint>,
+    /// Container labels
+    #[arg(long, value_name = "KEY[=VALUE]", value_parser = flags::label)]
+    pub container_label: Vec<String>,
+    /// Set custom DNS servers
+    #[arg(long, value_name = "ADDRESS")]
+    pub dns: Vec<std::net::IpAddr>,
+    /// Set DNS options
+    #[arg(long, value_name = "OPTION")]
+    pub dns_option: Vec<String>,
+    /// Set custom DNS search domains
+    #[arg(long, value_name = "DOMAIN")]
+    pub dns_search: Vec<String>,
+    /// Set environment variables; a KEY without a value is taken from the current environment
+    #[arg(short, long, value_name = "KEY[=VALUE]")]
+    pub env: Vec<String>,
+    /// Read in a file of environment variables
+    #[arg(long, value_name = "FILE")]
+    pub env_file: Vec<std::path::PathBuf>,
+    /// Reserve user defined resources on the node: KIND=COUNT
+    #[arg(long, value_name = "KIND=COUNT", value_parser = service_flags::generic)]
+    pub generic_resource: Vec<(String, u64)>,
+    /// Set one or more supplementary user groups for the container
+    #[arg(long, value_name = "GROUP")]
+    pub group: Vec<String>,
+    /// Set one or more custom host-to-IP mappings (host:ip)
+    #[arg(long, value_name = "HOST:ADDRESS", value_parser = flags::extra_host)]
+    pub host: Vec<HostEntry>,
+    /// Service labels
+    #[arg(short, long, value_name = "KEY[=VALUE]", value_parser = flags::label)]
+    pub label: Vec<String>,
+    /// Service mode: replicated, global, replicated-job or global-job
+    #[arg(long, default_value = "replicated")]
+    pub mode: String,
+    /// Attach a filesystem mount to the service, such as type=volume,source=NAME,target=PATH
+    #[arg(long, value_name = "MOUNT")]
+    pub mount: Vec<String>,
+    /// Service name
+    #[arg(long)]
+    pub name: Option<String>,
+    /// Network attachments: NAME, or name=NAME,alias=ALIAS
+    #[arg(long, value_name = "NETWORK", value_parser = service_flags::network)]
+    pub network: Vec<model::AttachmentSpec>,
+    /// Add a placement preference: spread=node.labels.KEY
+    #[arg(long, value_name = "PREFERENCE", value_parser = service_flags::preference)]
+    pub placement_pref: Vec<model::Attribute>,
+    /// Publish a port as a node port: PUBLISHED:TARGET[/PROTOCOL], or published=,target=,protocol=,mode=
+    #[arg(short, long, value_name = "PORT")]
+    pub publish: Vec<String>,
+    /// Specify secrets to expose to the service: NAME, or source=NAME,target=PATH,uid=,gid=,mode=
+    #[arg(long, value_name = "SECRET", value_parser = service_flags::secret)]
+    pub secret: Vec<model::SecretFile>,
+    /// Set namespaced kernel parameters (sysctls)
+    #[arg(long, value_name = "KEY=VALUE")]
+    pub sysctl: Vec<String>,
+    /// Ulimit options: NAME=SOFT[:HARD]
+    #[arg(long, value_name = "LIMIT", value_parser = flags::ulimit)]
+    pub ulimit: Vec<(String, Ulimit)>,
+    /// Image, followed by an optional command and its arguments
+    #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true, value_name = "IMAGE")]
+    pub image_and_command: Vec<String>,
+}
+
+fn endpoint_mode(value: &str) -> Result<EndpointMode, String> {
+    match value {
+        "vip" => Ok(EndpointMode::Vip),
+        "dnsrr" => Ok(EndpointMode::Dnsrr),
+        _ => Err("expected vip or dnsrr".into()),
+    }
+}
+
+fn rollback_action(value: &str) -> Result<FailureAction, String> {
+    match value.parse() {
+        Ok(action @ (FailureAction::Pause | FailureAction::Continue)) => Ok(action),
+        _ => Err("expected pause or continue".into()),
+    }
+}

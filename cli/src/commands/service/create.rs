@@ -1,0 +1,56 @@
+//! `orca service create`.
+
+use api::control::CreateServiceRequest;
+use model::{Service, ServiceId};
+
+use super::args::CreateArgs;
+use super::progress::{self, Operation};
+use super::wait::change_failed;
+use crate::client::services::list_all;
+use crate::client::{Client, DaemonTarget};
+use crate::error::{Error, Result};
+use crate::output::{format, reporter};
+use crate::registry::{pin_image, pull_private};
+
+/// Creates a service and waits for it to converge.
+pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
+    let wait = args.common.wait.clone();
+    let mut client = Client::connect_or_start(host).await?;
+    let name = match &args.name {
+        Some(name) => name.clone(),
+        None => generate_name(
+            &list_all(&mut client, None).await?,
+            args.image_and_command.first().map_or("", String::as_str),
+        ),
+    };
+    let (resolves, with_registry_auth) = (!args.common.no_resolve_image, args.common.with_registry_auth);
+    let mut spec = args.spec(name)?;
+    if resolves {
+        pin_image(&mut client, &mut spec).await?;
+    }
+    if with_registry_auth {
+        pull_private(&mut client, [spec.container.image.clone()].into(), !wait.shows_progress()).await?;
+    }
+    let spec: api::types::ServiceSpec = spec.into();
+    compose::version_skew::warn_for_services(&reporter::session(&client), std::slice::from_ref(&spec)).await?;
+    let reply = client.control.create_service(CreateServiceRequest { spec: Some(spec) }).await;
+    let reply = reply.map_err(change_failed)?.into_inner();
+    format::write(&format!("{}\n", reply.id))?;
+    progress::wait(&mut client, parse_service_id(&reply.id)?, reply.version, Operation::Update, &wait).await
+}
+
+fn parse_service_id(id: &str) -> Result<ServiceId> {
+    id.parse().map_err(|_| Error::NotConverged(format!("the daemon returned an invalid service ID {id:?}")))
+}
+
+/// Derives a service name from the image name, and appends a number if that name is already in use.
+fn generate_name(services: &[Service], image: &str) -> String {
+    let image = image.split('@').next().unwrap_or_default();
+    let last = image.rsplit('/').next().unwrap_or_default();
+    let base: String =
+        last.split(':').next().unwrap_or_default().chars().filter(|c| c.is_ascii_alphanumeric() || *c == '-').collect();
+    let base = if base.is_empty() { "service".to_owned() } else { base };
+    let taken = |name: &str| services.iter().any(|service| service.spec.name == name);
+    let mut names = (1..).map(|number| if number == 1 { base.clone() } else { format!("{base}-{number}") });
+    names.find(|name| !taken(name)).unwrap_or(base)
+}

@@ -1,0 +1,51 @@
+//! `orca service inspect`.
+
+use docker_api::convert;
+use serde_json::{Value as Json, json};
+
+use super::{combine_errors, pretty};
+use crate::client::services::{self, list_all};
+use crate::client::{Client, DaemonTarget};
+use crate::error::Result;
+use crate::output::format;
+
+/// Arguments of `orca service inspect`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Format output using 'json' or a Go template
+    #[arg(short, long)]
+    format: Option<String>,
+    /// Print the information in a human friendly format
+    #[arg(long, conflicts_with = "format")]
+    pretty: bool,
+    /// Service names or IDs
+    #[arg(required = true)]
+    services: Vec<String>,
+}
+
+/// Prints detailed information on services.
+pub async fn inspect(host: &DaemonTarget, args: Args) -> Result<()> {
+    format::validate_template(args.format.as_deref())?;
+    let mut client = Client::connect(host).await?;
+    let services = list_all(&mut client, None).await?;
+    let (mut found, mut failed) = (Vec::new(), Vec::new());
+    for name in &args.services {
+        match services::find(&services, name) {
+            Ok(service) => found.push(service),
+            Err(error) => failed.push(error.to_string()),
+        }
+    }
+    if args.pretty {
+        let texts: Vec<String> = found.iter().map(|service| pretty::pretty(service)).collect();
+        format::write(&texts.join("\n"))?;
+    } else {
+        let objects: Vec<Json> = found.iter().map(|service| json!(convert::service(service))).collect();
+        format::print_inspected(args.format.as_deref(), &objects)?;
+    }
+    combine_errors(failed)
+}
+
+/// Looks up a service and returns its `inspect` object in Docker's format.
+pub async fn find(client: &mut Client, name: &str) -> Result<Json> {
+    Ok(json!(convert::service(&services::fetch(client, name).await?)))
+}

@@ -1,0 +1,120 @@
+//! `orca service ls`.
+
+use api::control::ListTasksRequest;
+use model::{PortSpec, PublishMode, Service, ServiceMode, Task, TaskState};
+use serde_json::{Value as Json, json};
+use template::Value;
+
+use crate::client::services::list_all;
+use crate::client::{Client, DaemonTarget};
+use crate::docker_config::listing_format;
+use crate::error::Result;
+use crate::opts::filter::Filters;
+use crate::output::format::{self, Format, Listing};
+use crate::output::human::display_name;
+
+/// Flags shared by `orca service ls` and `orca stack services`.
+#[derive(Debug, Clone, clap::Args)]
+pub struct ListFlags {
+    /// Filter output: id=, label=, mode=, name=
+    #[arg(short, long, value_name = "KEY=VALUE")]
+    pub filter: Vec<String>,
+    /// Only display IDs
+    #[arg(short, long)]
+    pub quiet: bool,
+    /// Format output using 'table', 'json', a Go template, or 'table TEMPLATE' to add headers
+    #[arg(long, value_parser = format::parse)]
+    pub format: Option<Format>,
+}
+
+/// Arguments of `orca service ls`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    #[command(flatten)]
+    flags: ListFlags,
+}
+
+const LISTING: Listing<'_> = Listing {
+    kind: "*formatter.serviceContext",
+    columns: "{{.ID}}\t{{.Name}}\t{{.Mode}}\t{{.Replicas}}\t{{.Image}}\t{{.Ports}}",
+    headers: &[],
+};
+
+/// Lists the cluster's services.
+pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
+    let mut client = Client::connect(host).await?;
+    print_services(&mut client, None, &args.flags).await
+}
+
+/// Prints the services of `stack`, or all services if it is `None`.
+pub async fn print_services(client: &mut Client, stack: Option<String>, flags: &ListFlags) -> Result<()> {
+    let filters = Filters::parse(&flags.filter, &["id", "label", "mode", "name"])?;
+    filters.check_values("mode", &["replicated", "global", "replicated-job", "global-job"])?;
+    let format = listing_format(flags.format.clone(), flags.quiet, |config| &config.services_format)?;
+    let services = list_all(client, stack.clone()).await?;
+    let tasks = client.control.list_tasks(ListTasksRequest { stack, services: Vec::new() }).await?.into_inner().tasks;
+    let tasks: Result<Vec<Task>, api::Error> = tasks.into_iter().map(Task::try_from).collect();
+    let tasks = tasks?;
+    let matches = |service: &&Service| {
+        let spec = &service.spec;
+        filters.any("id", |wanted| service.id.to_string().starts_with(wanted))
+            && filters.any("name", |wanted| spec.name.starts_with(wanted))
+            && filters.any("mode", |wanted| spec.mode.as_str() == wanted)
+            && filters.matches_labels(&spec.labels)
+    };
+    let rows: Vec<Value> = services
+        .iter()
+        .filter(matches)
+        .map(|service| Value::row(&row(service, &tasks, flags.quiet), service.spec.labels.clone()))
+        .collect();
+    if flags.quiet && format == Format::Table {
+        return LISTING.print(&Format::Template("{{.ID}}".into()), &rows);
+    }
+    LISTING.print(&format, &rows)
+}
+
+fn row(service: &Service, tasks: &[Task], no_trunc: bool) -> Json {
+    let length = if no_trunc { usize::MAX } else { 12 };
+    json!({
+        "ID": service.id.to_string().chars().take(length).collect::<String>(),
+        "Image": display_name(&service.spec.container.image),
+        "Mode": service.spec.mode.as_str().replace("-job", " job"),
+        "Name": service.spec.name,
+        "Ports": ports(service),
+        "Replicas": replicas(service, tasks),
+    })
+}
+
+/// Formats the REPLICAS column, such as `2/3`, with the per-node limit or the completions of a job.
+fn replicas(service: &Service, tasks: &[Task]) -> String {
+    let live = || tasks.iter().filter(|task| task.service == service.id && task.is_live());
+    let running = live().filter(|task| task.status.state == TaskState::Running).count();
+    let current = |task: &&Task| task.spec_version == service.spec_version;
+    let done = live().filter(current).filter(|task| task.status.state == TaskState::Complete).count();
+    let max = service.spec.placement.max_replicas;
+    match service.spec.mode {
+        ServiceMode::Replicated { replicas } if max > 0 => format!("{running}/{replicas} (max {max} per node)"),
+        ServiceMode::Replicated { replicas } => format!("{running}/{replicas}"),
+        ServiceMode::Global => format!("{running}/{}", live().filter(current).count()),
+        ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
+            let wanted = max_concurrent.min(total_completions.saturating_sub(u32::try_from(done).unwrap_or(u32::MAX)));
+            format!("{running}/{wanted} ({done}/{total_completions} completed)")
+        }
+        ServiceMode::GlobalJob => {
+            let all = live().filter(current).count();
+            format!("{running}/{} ({done}/{all} completed)", all - done)
+        }
+    }
+}
+
+/// Formats the PORTS column, such as `*:8080->80/tcp`. Only ingress ports are shown.
+fn ports(service: &Service) -> String {
+    let given = if service.endpoint.ports.is_empty() { &service.spec.ports } else { &service.endpoint.ports };
+    let shown = given.iter().filter(|port| port.mode == PublishMode::Ingress);
+    shown.map(port).collect::<Vec<_>>().join(", ")
+}
+
+fn port(port: &PortSpec) -> String {
+    let published = port.published.map_or_else(|| "0".to_owned(), |published| published.to_string());
+    format!("*:{published}->{}/{}", port.target, port.protocol)
+}

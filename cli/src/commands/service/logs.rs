@@ -1,0 +1,209 @@
+//! `orca service logs`: prints the logs of a service's tasks, with each line prefixed by its task.
+
+use std::collections::BTreeMap;
+
+use api::control::{GetClusterRequest, ListTasksRequest};
+use api::node::LogsRequest;
+use api::swarm::GetSwarmRequest;
+use compose::{ProjectState, StateWatch};
+use model::{ContainerStatus, Node, NodeId, Service, ServiceId, Task, TaskId};
+
+use super::{combine_errors, ps};
+use crate::client::services::{find, list_all};
+use crate::client::{Client, DaemonTarget};
+use crate::commands::container::logs::{LogsFlags, wait_until};
+use crate::error::{Error, Result};
+use crate::log_mux::{self, LogEvent, LogMux, StartTimes};
+use crate::output::reporter;
+use crate::output::table::printable;
+
+/// Arguments of `orca service logs`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    #[command(flatten)]
+    flags: LogsFlags,
+    /// Show extra details provided to logs: labels, environment variables and tag
+    #[arg(long)]
+    details: bool,
+    /// Do not map IDs to names in output
+    #[arg(long)]
+    no_resolve: bool,
+    /// Do not include task IDs in output
+    #[arg(long)]
+    no_task_ids: bool,
+    /// Do not truncate output
+    #[arg(long)]
+    no_trunc: bool,
+    /// Do not prefix log lines with their task
+    #[arg(long)]
+    raw: bool,
+    /// Name or ID of a service or task
+    service: String,
+}
+
+/// Prints the logs of a service's tasks from all nodes. With `--follow`, also includes tasks that start later, until
+/// the service is removed.
+pub async fn logs(host: &DaemonTarget, args: Args) -> Result<()> {
+    let request = LogsRequest { details: args.details, ..args.flags.request(String::new())? };
+    let mut client = Client::connect(host).await?;
+    let (service, task) = resolve_target(&mut client, &args.service).await?;
+    let mut watch = StateWatch::services(&reporter::session(&client), vec![service.to_string()]).await?;
+    let local_node = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner().node;
+    let mut deadline = std::pin::pin!(wait_until(request.until));
+    let (nodes, prefixes, failed) = Default::default();
+    let mut printer =
+        LogPrinter { args, client, local_node, request, task, nodes, outputs: LogMux::new(), prefixes, failed };
+    let mut following = printer.update(&watch.next().await?).await;
+    while following || printer.outputs.is_active() {
+        tokio::select! {
+            event = printer.outputs.next(), if printer.outputs.is_active() => if !printer.print(event) {
+                return Ok(());
+            },
+            view = watch.next(), if following => following = printer.update(&view?).await,
+            () = &mut deadline, if following => {
+                printer.outputs.set_expected(StartTimes::new(), false);
+                following = false;
+            }
+        }
+    }
+    match printer.request.follow {
+        // Warnings about the incomplete streams have already been printed.
+        true if !printer.outputs.is_complete() => Err(Error::Exit(1)),
+        _ => {
+            printer.failed.sort();
+            combine_errors(printer.failed)
+        }
+    }
+}
+
+/// Resolves a name to a service, or else to a single task by name or ID prefix.
+async fn resolve_target(client: &mut Client, name: &str) -> Result<(ServiceId, Option<TaskId>)> {
+    if let Ok(service) = find(&list_all(client, None).await?, name) {
+        return Ok((service.id, None));
+    }
+    let tasks = client.control.list_tasks(ListTasksRequest::default()).await?.into_inner().tasks;
+    let tasks: Result<Vec<Task>, api::Error> = tasks.into_iter().map(Task::try_from).collect();
+    let mut tasks = tasks?;
+    tasks.retain(|task| task.name == name || name.len() > 3 && task.id.to_string().starts_with(name));
+    match tasks.as_slice() {
+        [task] => Ok((task.service, Some(task.id))),
+        _ => Err(Error::NotFound { kind: "service or task", name: name.to_owned() }),
+    }
+}
+
+/// The state of `orca service logs`: the log streams being read and how to print them.
+struct LogPrinter {
+    args: Args,
+    client: Client,
+    /// The ID of the node that the CLI is connected to.
+    local_node: String,
+    request: LogsRequest,
+    /// The only task to show, if the user named a task.
+    task: Option<TaskId>,
+    /// Cached node names.
+    nodes: BTreeMap<NodeId, String>,
+    outputs: LogMux,
+    /// The line prefix of each log stream, by stream index.
+    prefixes: Vec<LinePrefix>,
+    /// Errors of incomplete streams, which are reported at the end unless `--follow` is set.
+    failed: Vec<String>,
+}
+
+struct LinePrefix {
+    text: String,
+    /// A description of the task and its node, for warnings.
+    source: String,
+}
+
+impl LogPrinter {
+    /// Starts reading the logs of containers that are new in `view`. Returns whether more containers may follow.
+    async fn update(&mut self, view: &ProjectState) -> bool {
+        let mut tasks: Vec<&Task> = view.tasks.iter().filter(|task| self.task.is_none_or(|id| id == task.id)).collect();
+        tasks.sort_by_key(|task| (task.slot_key(), task.meta.created_at));
+        let has_ended = |task: &Task| task.status.state.is_terminal();
+        let following = self.request.follow
+            && match self.task {
+                Some(_) => !tasks.iter().all(|task| has_ended(task)),
+                None => !view.services.is_empty(),
+            };
+        let containers = tasks.into_iter().filter_map(|task| Some((task, task.status.container.as_ref()?)));
+        let runs: Vec<(&Task, &ContainerStatus)> = containers.filter(|(_, it)| it.started_at.is_set()).collect();
+        self.outputs.set_expected(runs.iter().map(|(_, it)| (it.id.to_string(), it.started_at)).collect(), following);
+        for (task, container) in runs {
+            let (id, service) = (container.id.to_string(), view.services.iter().find(|it| it.id == task.service));
+            let (Some(service), Some(node), false) = (service, task.node, self.outputs.contains(&id)) else { continue };
+            let client = match node.to_string() {
+                node if node == self.local_node => Ok(self.client.clone()),
+                node => self.client.for_node(&node),
+            };
+            // This cannot fail, because `node` is a valid node ID.
+            let Ok(client) = client else { continue };
+            let line_prefix = self.line_prefix(service, task, node).await;
+            self.prefixes.push(line_prefix);
+            self.outputs.add_reader(client, LogsRequest { container: id, ..self.request.clone() }, has_ended(task));
+        }
+        // `--tail` does not apply to containers that start later, because all of their lines are new.
+        self.request.tail = None;
+        following
+    }
+
+    async fn line_prefix(&mut self, service: &Service, task: &Task, node: NodeId) -> LinePrefix {
+        if !self.nodes.contains_key(&node)
+            && let Ok(reply) = self.client.control.get_cluster(GetClusterRequest {}).await
+        {
+            let nodes = reply.into_inner().nodes.into_iter().filter_map(|node| Node::try_from(node).ok());
+            self.nodes = nodes.map(|node| (node.id, node.name())).collect();
+        }
+        // Fall back to the ID. The name of a new node is unknown while no manager responds.
+        let host = self.nodes.get(&node).cloned().unwrap_or_else(|| node.to_string());
+        let name = ps::short_name(service, task);
+        let source = format!("{name} on node {host}");
+        let text = if self.args.raw { String::new() } else { prefix(&self.args, service, task, (&name, &host)) };
+        LinePrefix { text: printable(&text), source }
+    }
+
+    /// Prints log lines to standard output or standard error, according to their origin. Returns `false` if the output
+    /// has been closed.
+    fn print(&mut self, event: LogEvent) -> bool {
+        let lines = match event {
+            LogEvent::Lines(lines) => lines,
+            LogEvent::Unavailable(number, error) => {
+                let warning = format!("warning: incomplete log stream: {}: {error}", self.prefixes[number].source);
+                match self.request.follow {
+                    true => eprintln!("{warning}"),
+                    false => self.failed.push(warning),
+                }
+                return true;
+            }
+        };
+        lines.chunk_by(|(_, one), (_, next)| one.stderr == next.stderr).all(|lines| {
+            let mut text = Vec::new();
+            for (number, line) in lines {
+                if self.request.timestamps {
+                    text.extend_from_slice(line.time());
+                    text.push(b' ');
+                }
+                text.extend_from_slice(self.prefixes[*number].text.as_bytes());
+                text.extend_from_slice(line.text());
+            }
+            log_mux::write_raw(lines[0].1.stderr, &text)
+        })
+    }
+}
+
+/// Formats Docker's `SERVICE.SLOT.TASK@NODE    | ` prefix. Slot numbers with fewer digits are padded so that the lines
+/// align.
+fn prefix(args: &Args, service: &Service, task: &Task, (name, host): (&str, &str)) -> String {
+    let id = match (args.no_task_ids, args.no_trunc) {
+        (true, _) => String::new(),
+        (_, true) => format!(".{}", task.id),
+        _ => format!(".{:.12}", task.id),
+    };
+    let source = match (args.no_resolve, task.node) {
+        (true, Some(node)) => format!("{}.{}{id}@{node}", service.id, task.slot),
+        _ => format!("{name}{id}@{host}"),
+    };
+    let digits = |slot: u32| slot.checked_ilog10().unwrap_or_default() as usize;
+    let padding = service.spec.mode.slots().map_or(0, digits).saturating_sub(digits(task.slot));
+    format!("{source}{:padding$}    | ", "")
+}

@@ -1,0 +1,92 @@
+//! `orca service`: manages individual services across the cluster.
+
+mod args;
+mod create;
+pub mod inspect;
+mod list;
+mod logs;
+mod pretty;
+mod progress;
+mod ps;
+mod rebalance;
+mod remove;
+mod rollback;
+mod scale;
+mod spec;
+pub mod task;
+mod update;
+mod update_spec;
+mod wait;
+
+use clap::Subcommand;
+
+use crate::client::DaemonTarget;
+use crate::error::{Error, Result};
+
+pub use list::{ListFlags, print_services};
+pub use progress::{Operation, wait_for_stack};
+pub use ps::{TaskFlags, print_tasks, short_name};
+pub use wait::{WaitFlags, change_failed};
+
+/// Subcommands of `orca service`.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Create a new service
+    Create(Box<args::CreateArgs>),
+    /// Display detailed information on one or more services
+    Inspect(inspect::Args),
+    /// Fetch the logs of a service or task
+    Logs(logs::Args),
+    /// List services
+    #[command(alias = "list")]
+    Ls(list::Args),
+    /// List the tasks of one or more services
+    Ps(ps::Args),
+    /// Move tasks to less loaded nodes
+    Rebalance(rebalance::Args),
+    /// Remove one or more services
+    #[command(alias = "remove")]
+    Rm(remove::RemoveArgs),
+    /// Revert changes to a service's configuration
+    Rollback(rollback::RollbackArgs),
+    /// Scale one or multiple replicated services
+    Scale(scale::ScaleArgs),
+    /// Update a service
+    Update(Box<update_spec::UpdateArgs>),
+}
+
+impl Command {
+    /// Returns the wait flags if the subcommand waits for convergence. The exit code of such a command also indicates
+    /// how the wait ended.
+    pub fn wait_flags(&self) -> Option<&WaitFlags> {
+        match self {
+            Self::Create(args) => Some(&args.common.wait),
+            Self::Update(args) => Some(&args.common.wait),
+            Self::Scale(args) => Some(&args.wait),
+            Self::Rollback(args) => Some(&args.wait),
+            Self::Rebalance(args) => Some(&args.wait),
+            _ => None,
+        }
+    }
+}
+
+/// Runs an `orca service` subcommand.
+pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
+    match command {
+        Command::Create(args) => create::create(host, *args).await,
+        Command::Inspect(args) => inspect::inspect(host, args).await,
+        Command::Logs(args) => logs::logs(host, args).await,
+        Command::Ls(args) => list::list(host, args).await,
+        Command::Ps(args) => ps::list(host, args).await,
+        Command::Rebalance(args) => rebalance::rebalance(host, args).await,
+        Command::Rm(args) => remove::remove(host, args).await,
+        Command::Rollback(args) => rollback::rollback(host, args).await,
+        Command::Scale(args) => scale::scale(host, args).await,
+        Command::Update(args) => update::update(host, *args).await,
+    }
+}
+
+/// Combines the collected error messages into one error. Returns `Ok` if there are none.
+fn combine_errors(failed: Vec<String>) -> Result<()> {
+    if failed.is_empty() { Ok(()) } else { Err(Error::Multiple(failed.join("\n"))) }
+}

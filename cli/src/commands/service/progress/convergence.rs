@@ -1,0 +1,378 @@
+//! Decides whether services have converged to their desired state. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use compose::ProjectState;
+use model::{Availability, Node, NodeState, Service, ServiceId, Task, TaskId, TaskState, Timestamp, UpdateState};
+
+use super::task::{TaskCriteria, TaskProgress};
+use crate::commands::service::wait::WaitError;
+
+/// The convergence status of a task or a set of services.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Convergence {
+    /// Every task is in its desired state.
+    Converged,
+    /// Not converged yet. Holds the time at which to evaluate again even if nothing changes, if there is one.
+    Pending(Option<Duration>),
+    /// The services will not converge without intervention.
+    Failed(WaitError),
+}
+
+impl Convergence {
+    /// Returns a failed status with the given reason.
+    pub fn failed(reason: String) -> Self {
+        Self::Failed(WaitError::Failed(reason))
+    }
+
+    /// Combines two statuses. The worse one wins.
+    fn and(self, other: Self) -> Self {
+        match (self, other) {
+            (Self::Pending(one), Self::Pending(other)) => Self::Pending(one.into_iter().chain(other).min()),
+            (one, other) if other.severity() > one.severity() => other,
+            (one, _) => one,
+        }
+    }
+
+    fn severity(&self) -> u8 {
+        match self {
+            Self::Converged => 0,
+            Self::Pending(_) => 1,
+            // A failed job ranks highest, because it is the reason why its dependents do not start.
+            Self::Failed(WaitError::JobFailed(..)) => 3,
+            Self::Failed(_) => 2,
+        }
+    }
+}
+
+/// Tracks the convergence of services across successive views. Times are relative to the start of the wait.
+#[derive(Debug)]
+pub struct ConvergenceTracker {
+    /// The state version that includes the command's change.
+    since: u64,
+    /// Whether the command requested a rollback.
+    is_rollback: bool,
+    task_progress: BTreeMap<TaskId, TaskProgress>,
+    /// The reasons for which the managers rolled updates back.
+    rollback_reasons: BTreeMap<ServiceId, String>,
+    /// The completion times of updates that are known to have finished and do not count as a failure of this change.
+    finished_updates: BTreeMap<ServiceId, Timestamp>,
+    /// Global services for which no node is eligible.
+    unschedulable: BTreeSet<ServiceId>,
+}
+
+impl ConvergenceTracker {
+    /// Creates a tracker for the change in state version `since`.
+    pub fn new(since: u64, is_rollback: bool) -> Self {
+        let (task_progress, rollback_reasons, finished_updates, unschedulable) = Default::default();
+        Self { since, is_rollback, task_progress, rollback_reasons, finished_updates, unschedulable }
+    }
+
+    /// Sets the completion times of updates that finished before the change. Their outcome is ignored.
+    pub fn with_finished_updates(self, finished_updates: BTreeMap<ServiceId, Timestamp>) -> Self {
+        Self { finished_updates, ..self }
+    }
+
+    /// Records the global services for which none of `nodes` is eligible. Such a service has converged with zero tasks.
+    pub fn with_nodes(self, services: &[Service], nodes: &[Node]) -> Self {
+        // A node that has not reported its description yet may turn out to be eligible.
+        let is_eligible = |service: &Service, node: &Node| {
+            let meets_constraints = || service.spec.placement.unmet(node).is_none();
+            node.state == NodeState::Unknown || node.spec.availability == Availability::Active && meets_constraints()
+        };
+        let is_unschedulable = |service: &&Service| {
+            service.spec.mode.is_global() && !nodes.is_empty() && !nodes.iter().any(|node| is_eligible(service, node))
+        };
+        Self { unschedulable: services.iter().filter(is_unschedulable).map(|service| service.id).collect(), ..self }
+    }
+
+    /// Returns the minimum number of tasks that a converged service has.
+    fn min_tasks(&self, service: &Service) -> usize {
+        let global_min = usize::from(!self.unschedulable.contains(&service.id));
+        service.spec.mode.slots().map_or(global_min, |slots| slots as usize)
+    }
+
+    /// Evaluates the services `ids` in `view` and returns their combined status.
+    pub fn evaluate(&mut self, view: &ProjectState, ids: &[ServiceId], now: Duration) -> Convergence {
+        if view.version < self.since {
+            return Convergence::Pending(None);
+        }
+        ids.iter().fold(Convergence::Converged, |convergence, id| convergence.and(self.check_service(view, *id, now)))
+    }
+
+    fn check_service(&mut self, view: &ProjectState, id: ServiceId, now: Duration) -> Convergence {
+        let Some(service) = view.services.iter().find(|service| service.id == id && !service.removing) else {
+            return Convergence::failed("the service was removed".into());
+        };
+        if let Some(convergence) = self.check_update(service) {
+            return convergence;
+        }
+        let is_current = |task: &&Task| task.service == id && task.spec_version == service.spec_version;
+        let tasks: Vec<&Task> = view.tasks.iter().filter(is_current).collect();
+        if service.spec.mode.is_job() {
+            self.check_job(view, service, &tasks, now)
+        } else {
+            self.check_tasks(view, service, &tasks, now)
+        }
+    }
+
+    /// Returns the status that follows from an update that is in progress, paused or rolled back. Returns `None` if the
+    /// tasks decide the status.
+    fn check_update(&mut self, service: &Service) -> Option<Convergence> {
+        let update = service.update.as_ref()?;
+        let name = &service.spec.name;
+        match update.state {
+            UpdateState::Updating => Some(Convergence::Pending(None)),
+            UpdateState::RollbackStarted => {
+                let reason = update.message.split_once(": ").map(|(_, reason)| reason.to_owned());
+                self.rollback_reasons.extend(reason.map(|reason| (service.id, reason)));
+                Some(Convergence::Pending(None))
+            }
+            UpdateState::Paused | UpdateState::RollbackPaused => {
+                Some(Convergence::failed(format!("service {name}: {}", update.message)))
+            }
+            // A rollback that finished before this change is not a failure of this change.
+            UpdateState::RollbackCompleted
+                if !self.is_rollback
+                    && service.meta.version > self.since
+                    && self.finished_updates.get(&service.id) != Some(&update.completed_at) =>
+            {
+                let why =
+                    self.rollback_reasons.get(&service.id).map(|reason| format!(": {reason}")).unwrap_or_default();
+                let message = format!("service {name}: the update failed and was rolled back{why}");
+                Some(Convergence::Failed(WaitError::RolledBack(message)))
+            }
+            UpdateState::Completed | UpdateState::RollbackCompleted => {
+                self.finished_updates.insert(service.id, update.completed_at);
+                None
+            }
+        }
+    }
+
+    fn check_tasks(&mut self, view: &ProjectState, service: &Service, tasks: &[&Task], now: Duration) -> Convergence {
+        let slots = service.spec.mode.slots();
+        let live = || tasks.iter().filter(|task| task.is_live());
+        let is_surplus = |task: &&Task| slots.is_some_and(|slots| task.slot > slots);
+        let count_matches = live().count() >= self.min_tasks(service) && !live().any(is_surplus);
+        let initial = if count_matches { Convergence::Converged } else { Convergence::Pending(None) };
+        live().fold(initial, |convergence, task| convergence.and(self.check_task(view, service, task, now)))
+    }
+
+    fn check_job(&mut self, view: &ProjectState, service: &Service, tasks: &[&Task], now: Duration) -> Convergence {
+        let mut next = Convergence::Pending(None);
+        for task in tasks.iter().filter(|task| task.is_live()) {
+            next = match self.check_task(view, service, task, now) {
+                Convergence::Failed(WaitError::Failed(reason)) => {
+                    let code = task.status.container.as_ref().and_then(|container| container.exit_code);
+                    let code = code.and_then(|code| u8::try_from(code).ok()).filter(|code| *code > 0).unwrap_or(1);
+                    let message = format!("job {} failed: {reason}", service.spec.name);
+                    return Convergence::Failed(WaitError::JobFailed(message, code));
+                }
+                convergence => next.and(convergence),
+            };
+        }
+        let done = tasks.iter().filter(|task| task.status.state == TaskState::Complete).count();
+        let wanted = service.spec.mode.slots().map_or(tasks.len(), |_| 0).max(self.min_tasks(service));
+        if done >= wanted { Convergence::Converged } else { next }
+    }
+
+    fn check_task(&mut self, view: &ProjectState, service: &Service, task: &Task, now: Duration) -> Convergence {
+        let why = || view.waiting.get(&task.id).map_or("a dependency has failed", String::as_str);
+        let criteria = TaskCriteria {
+            runs_to_completion: service.spec.mode.is_job() || view.is_awaited_to_complete(service),
+            monitor: service.spec.update.unwrap_or_default().monitor,
+            monitored_until: service.update.as_ref().map_or(Timestamp::NEVER, |update| update.completed_at),
+            blocked_reason: view.blocked.contains(&task.id).then(why),
+        };
+        self.task_progress.entry(task.id).or_insert_with(|| TaskProgress::new(task)).observe(task, &criteria, now)
+    }
+}
+
+#[cfg(test)]
+pub mod tests {
+    use super::*;
+    use model::{Meta, NodeDescription, NodeId, ServiceMode, ServiceSpec, UpdateConfig, UpdateStatus};
+
+    const ID: ServiceId = ServiceId::from_random(1);
+
+    fn service(mode: ServiceMode) -> Service {
+        let spec =
+            ServiceSpec { name: "web".into(), mode, update: Some(UpdateConfig::default()), ..ServiceSpec::default() };
+        Service::new(ID, Meta::default(), spec, false)
+    }
+
+    /// Returns a task of the service `web`.
+    pub fn task(slot: u32, state: TaskState, code: Option<i32>) -> Task {
+        use model::{ContainerId, ContainerPhase, ContainerStatus, Health, RunRequest, TaskSpec, TaskStatus};
+        let container = ContainerStatus {
+            id: ContainerId::from_random([1; 32]),
+            phase: if state == TaskState::Running { ContainerPhase::Running } else { ContainerPhase::Exited },
+            pid: None,
+            exit_code: code,
+            oom_killed: false,
+            health: Health::None,
+            restart_count: 0,
+            restarts_done: 0,
+            started_at: Timestamp(1),
+            finished_at: Timestamp::NEVER,
+            attachments: Vec::new(),
+        };
+        Task {
+            id: TaskId::from_random(slot.into()),
+            meta: Meta::default(),
+            service: ID,
+            slot,
+            name: format!("web.{slot}"),
+            spec: TaskSpec::default().into(),
+            spec_version: 1,
+            node: None,
+            desired: TaskState::Running,
+            intent: RunRequest::default(),
+            predecessor: None,
+            volumes_since: None,
+            failed_attempts: 0,
+            pinned_node: None,
+            fencing_token: None,
+            status: TaskStatus { state, container: Some(container), ..TaskStatus::default() },
+        }
+    }
+
+    /// Returns the status of a service after two seconds without changes.
+    fn convergence_of(service: Service, tasks: Vec<Task>, is_rollback: bool) -> Convergence {
+        let view = ProjectState { services: vec![service], tasks, version: 5, ..ProjectState::default() };
+        let mut tracker = ConvergenceTracker::new(5, is_rollback);
+        assert_eq!(
+            ConvergenceTracker::new(6, is_rollback).evaluate(&view, &[ID], Duration::ZERO),
+            Convergence::Pending(None),
+            "a view that predates the change"
+        );
+        tracker.evaluate(&view, &[ID], Duration::ZERO);
+        tracker.evaluate(&view, &[ID], Duration::from_secs(2))
+    }
+
+    #[test]
+    fn converges_when_desired_replicas_are_serving() {
+        let two = || service(ServiceMode::Replicated { replicas: 2 });
+        let running = |slot| task(slot, TaskState::Running, None);
+        assert_eq!(convergence_of(two(), vec![running(1)], false), Convergence::Pending(None));
+        assert_eq!(convergence_of(two(), vec![running(1), running(2)], false), Convergence::Converged);
+        assert_eq!(convergence_of(two(), vec![running(1), running(2), running(3)], false), Convergence::Pending(None));
+        let rejected = task(2, TaskState::Rejected, None);
+        assert_eq!(
+            convergence_of(two(), vec![running(1), rejected], false),
+            Convergence::failed("web.2: task failed".into())
+        );
+        let gone = Service { removing: true, ..two() };
+        assert_eq!(
+            convergence_of(gone, vec![running(1)], false),
+            Convergence::failed("the service was removed".into())
+        );
+    }
+
+    #[test]
+    fn global_service_without_eligible_nodes_converges() {
+        let mut node = Node::new(NodeId::from_random(1), Meta::default(), NodeDescription::default(), NodeState::Ready);
+        for mode in [ServiceMode::Global, ServiceMode::GlobalJob] {
+            let mut service = service(mode);
+            service.spec.placement.constraints = vec!["node.labels.disk==tape".parse().unwrap()];
+            let view = ProjectState { services: vec![service], version: 5, ..ProjectState::default() };
+            let tracker = |nodes: &[Node]| {
+                ConvergenceTracker::new(5, false).with_nodes(&view.services, nodes).evaluate(
+                    &view,
+                    &[ID],
+                    Duration::ZERO,
+                )
+            };
+            assert_eq!(tracker(std::slice::from_ref(&node)), Convergence::Converged);
+            assert_eq!(tracker(&[]), Convergence::Pending(None), "the list of nodes is unknown");
+            node.spec.labels.insert("disk".into(), "tape".into());
+            assert_eq!(tracker(std::slice::from_ref(&node)), Convergence::Pending(None));
+            node.spec.availability = Availability::Drain;
+            assert_eq!(tracker(std::slice::from_ref(&node)), Convergence::Converged);
+            node.spec = Default::default();
+        }
+    }
+
+    #[test]
+    fn update_state_decides_unless_it_predates_change() {
+        use UpdateState::{Completed, Paused, RollbackCompleted, RollbackPaused, Updating};
+        for (state, version, is_rollback, expected) in [
+            (Updating, 6, false, '?'),
+            (Completed, 6, false, '+'),
+            (Paused, 6, false, '-'),
+            (RollbackCompleted, 6, false, '<'),
+            (RollbackCompleted, 5, false, '+'),
+            (RollbackCompleted, 6, true, '+'),
+            (RollbackPaused, 6, true, '-'),
+        ] {
+            let update = Some(UpdateStatus::started(state, Timestamp(1)));
+            let meta = Meta { version, ..Meta::default() };
+            let service = Service { update, meta, ..service(ServiceMode::Replicated { replicas: 1 }) };
+            let found = match convergence_of(service, vec![task(1, TaskState::Running, None)], is_rollback) {
+                Convergence::Pending(_) => '?',
+                Convergence::Converged => '+',
+                Convergence::Failed(WaitError::RolledBack(_)) => '<',
+                Convergence::Failed(_) => '-',
+            };
+            assert_eq!(found, expected, "{state} in version {version}");
+        }
+    }
+
+    #[test]
+    fn rollback_reason_is_remembered() {
+        let mut tracker = ConvergenceTracker::new(5, false);
+        let mut view = |state, message: &str| {
+            let update = Some(UpdateStatus { message: message.into(), ..UpdateStatus::started(state, Timestamp(1)) });
+            let meta = Meta { version: 6, ..Meta::default() };
+            let service = Service { update, meta, ..service(ServiceMode::default()) };
+            tracker.evaluate(
+                &ProjectState { services: vec![service], version: 6, ..ProjectState::default() },
+                &[ID],
+                Duration::ZERO,
+            )
+        };
+        view(UpdateState::RollbackStarted, "rollback in progress: web.1: it ended with code 3");
+        let Convergence::Failed(WaitError::RolledBack(words)) =
+            view(UpdateState::RollbackCompleted, "rollback completed")
+        else {
+            panic!("not rolled back")
+        };
+        assert_eq!(words, "service web: the update failed and was rolled back: web.1: it ended with code 3");
+    }
+
+    #[test]
+    fn failed_job_reports_container_exit_code() {
+        let job = || service(ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 2 });
+        let done = |slot| task(slot, TaskState::Complete, Some(0));
+        assert_eq!(convergence_of(job(), vec![done(1)], false), Convergence::Pending(None));
+        assert_eq!(
+            convergence_of(job(), vec![done(1), task(2, TaskState::Running, None)], false),
+            Convergence::Pending(None)
+        );
+        assert_eq!(convergence_of(job(), vec![done(1), done(2)], false), Convergence::Converged);
+        let failed = task(2, TaskState::Failed, Some(7));
+        assert!(matches!(
+            convergence_of(job(), vec![done(1), failed], false),
+            Convergence::Failed(WaitError::JobFailed(_, 7))
+        ));
+    }
+
+    #[test]
+    fn worst_status_wins_and_failed_job_ranks_highest() {
+        let ended = || Convergence::Failed(WaitError::JobFailed("job".into(), 7));
+        let failed = || Convergence::failed("web".into());
+        let at = |seconds| Convergence::Pending(Some(Duration::from_secs(seconds)));
+        for (one, other, both) in [
+            (Convergence::Converged, Convergence::Converged, Convergence::Converged),
+            (Convergence::Converged, at(3), at(3)),
+            (at(3), at(2), at(2)),
+            (Convergence::Pending(None), at(2), at(2)),
+            (at(2), failed(), failed()),
+            (failed(), ended(), ended()),
+        ] {
+            assert_eq!(one.clone().and(other.clone()), both);
+            assert_eq!(other.and(one), both);
+        }
+    }
+}

@@ -1,0 +1,346 @@
+//! Waits for services to converge and displays their progress.
+
+mod convergence;
+mod task;
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use api::client::retry::RETRY_TIMEOUT;
+use api::control::{GetClusterRequest, WatchAuditLogRequest};
+use api::types::AuditEvent;
+use compose::{ProjectState, StateWatch};
+use model::{Node, Service, ServiceId, Task, TaskState, Timestamp, UpdateState};
+use tonic::Status;
+
+use super::wait::{WaitError, WaitFlags};
+use crate::client::Client;
+use crate::error::Result;
+use crate::output::options::{self, Style};
+use crate::output::progress::{self, Progress};
+use crate::output::reporter;
+use convergence::{Convergence, ConvergenceTracker};
+
+/// The kind of change that a command is waiting for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Operation {
+    /// A spec update. Concurrent scaling by other clients does not conflict with it.
+    Update,
+    /// A change of the replica count.
+    Scale,
+    /// A rollback to the previous spec.
+    Rollback,
+}
+
+/// Waits for a service to converge and displays its progress. `since` is the state version that includes the change.
+/// Ctrl-C ends the wait, but the managers continue the operation.
+pub async fn wait(
+    client: &mut Client,
+    id: ServiceId,
+    since: u64,
+    operation: Operation,
+    flags: &WaitFlags,
+) -> Result<()> {
+    wait_for_services(client, &[id], since, operation, flags).await
+}
+
+/// Like [`wait`], for several services.
+pub async fn wait_for_services(
+    client: &mut Client,
+    ids: &[ServiceId],
+    since: u64,
+    operation: Operation,
+    flags: &WaitFlags,
+) -> Result<()> {
+    if ids.is_empty() || !flags.should_wait() {
+        return Ok(());
+    }
+    let mut view = ProjectState::default();
+    let converging = converge(client, ids, (since, operation), flags.shows_progress(), &mut view);
+    let Some(error) = flags.wait_for(converging).await else {
+        if flags.shows_progress() {
+            view.services.iter().for_each(report_converged);
+        }
+        return Ok(());
+    };
+    let mut names: Vec<String> = view.services.iter().map(|service| service.spec.name.clone()).collect();
+    if names.is_empty() {
+        names = ids.iter().map(ToString::to_string).collect();
+    }
+    let status_command = format!("orca service ps {}", names.join(" "));
+    Err(error.into_error(&status_command, view.services.iter().find_map(|service| pending_reason(&view, service))))
+}
+
+/// Like [`wait`], for the services of a changed stack that match a predicate.
+pub async fn wait_for_stack(
+    client: &mut Client,
+    stack: &str,
+    is_selected: impl Fn(&Service) -> bool,
+    since: u64,
+    operation: Operation,
+    flags: &WaitFlags,
+) -> Result<()> {
+    if !flags.should_wait() {
+        return Ok(());
+    }
+    let mut services = Vec::new();
+    let first = async {
+        services = StateWatch::open(&reporter::session(client), stack).await?.next().await?.services;
+        Ok(None)
+    };
+    if let Some(error) = flags.wait_for(first).await {
+        return Err(error.into_error(&format!("orca stack ps {stack}"), None));
+    }
+    let ids: Vec<ServiceId> =
+        services.iter().filter(|service| is_selected(service)).map(|service| service.id).collect();
+    wait_for_services(client, &ids, since, operation, flags).await
+}
+
+/// Watches the services until they converge (`None`) or fail. On return, `view` holds the last observed state.
+async fn converge(
+    client: &mut Client,
+    ids: &[ServiceId],
+    (since, operation): (u64, Operation),
+    show_progress: bool,
+    view: &mut ProjectState,
+) -> Result<Option<WaitError>> {
+    let mut watch =
+        StateWatch::services(&reporter::session(client), ids.iter().map(ToString::to_string).collect()).await?;
+    *view = watch.next().await?;
+    let before = earlier_rollbacks(view, &audit_events(client, since).await?);
+    let nodes = match view.services.iter().any(|service| service.spec.mode.is_global()) {
+        true => nodes(client).await,
+        false => Vec::new(),
+    };
+    let mut tracker = ConvergenceTracker::new(since, operation == Operation::Rollback)
+        .with_finished_updates(before)
+        .with_nodes(&view.services, &nodes);
+    let (mut progress, mut reported) = (Progress::new(), BTreeMap::new());
+    let start = Instant::now();
+    let outcome = loop {
+        if show_progress {
+            report_progress(view, &mut progress, &mut reported);
+        }
+        let until = match tracker.evaluate(view, ids, start.elapsed()) {
+            Convergence::Pending(until) => until,
+            Convergence::Converged => break None,
+            Convergence::Failed(error) => break Some(error),
+        };
+        let left = until.map(|until| until.saturating_sub(start.elapsed()));
+        tokio::select! {
+            next = watch.next() => *view = next?,
+            () = tokio::time::sleep(left.unwrap_or_default()), if left.is_some() => {}
+        }
+    };
+    Ok(match audit_events(client, since).await?.iter().find_map(|event| conflicting_change(event, ids, operation)) {
+        Some(change) => Some(superseded_error(&change, outcome)),
+        None => outcome,
+    })
+}
+
+/// Returns the completion times of rollbacks that finished before this command's change.
+///
+/// The service's version cannot identify them, because the managers may have modified the service since. A rollback
+/// counts as earlier if `events` records no completed rollback of that service.
+fn earlier_rollbacks(view: &ProjectState, events: &[AuditEvent]) -> BTreeMap<ServiceId, Timestamp> {
+    let rolled_back = UpdateState::RollbackCompleted;
+    let is_new = |id: ServiceId| {
+        let id = id.to_string();
+        let mut states =
+            events.iter().filter(|event| event.id == id).filter_map(|event| event.attributes.get("updatestate.new"));
+        states.any(|state| state == rolled_back.as_str())
+    };
+    let updates = view.services.iter().filter_map(|service| Some((service.id, service.update.as_ref()?)));
+    let before = updates.filter(|(id, update)| update.state == rolled_back && !is_new(*id));
+    before.map(|(id, update)| (id, update.completed_at)).collect()
+}
+
+/// Returns the cluster's nodes, or an empty list if no manager responds.
+async fn nodes(client: &mut Client) -> Vec<Node> {
+    let reply = client.control.get_cluster(GetClusterRequest {}).await;
+    let nodes = reply.map(|reply| reply.into_inner().nodes).unwrap_or_default();
+    nodes.into_iter().filter_map(|node| node.try_into().ok()).collect()
+}
+
+/// Returns the audit events after the state version `since`. Retries while no manager responds.
+async fn audit_events(client: &mut Client, since: u64) -> Result<Vec<AuditEvent>> {
+    let mut retry = reporter::session(client).retry_window(RETRY_TIMEOUT);
+    loop {
+        match read_audit_events(client, since).await {
+            Ok(events) => {
+                retry.reset();
+                return Ok(events);
+            }
+            Err(status) => retry.wait_to_retry(status).await.map_err(compose::Error::from)?,
+        }
+    }
+}
+
+async fn read_audit_events(client: &mut Client, since: u64) -> Result<Vec<AuditEvent>, Status> {
+    let request = WatchAuditLogRequest { since: Some(0), after: since, follow: false };
+    let mut events = client.control.watch_audit_log(request).await?.into_inner();
+    let mut found = Vec::new();
+    while let Some(event) = events.message().await? {
+        found.push(event);
+    }
+    Ok(found)
+}
+
+/// Describes an audit event if it supersedes this command's change, because another user removed or changed one of the
+/// services. Scaling alone only supersedes another scale operation.
+fn conflicting_change(event: &AuditEvent, ids: &[ServiceId], operation: Operation) -> Option<String> {
+    let is_selected = !event.actor.is_empty() && ids.iter().any(|id| id.to_string() == event.id);
+    let changed =
+        event.attributes.get("changed").is_some_and(|keys| operation == Operation::Scale || keys != "deploy.replicas");
+    let what = match event.action.as_str() {
+        "remove" => "removed",
+        _ if changed => "changed again",
+        _ => return None,
+    };
+    is_selected.then(|| format!("service {} was {what} by {}", event.name, event.actor))
+}
+
+/// Builds the error for a change that another user superseded before it converged.
+fn superseded_error(change: &str, outcome: Option<WaitError>) -> WaitError {
+    let result = match outcome {
+        Some(WaitError::Failed(reason) | WaitError::RolledBack(reason) | WaitError::JobFailed(reason, _)) => reason,
+        _ => "the service converged to the newer change".into(),
+    };
+    WaitError::Failed(format!("{change} before this operation completed: {result} (see `orca system audit`)"))
+}
+
+/// Returns the number of up-to-date tasks that are serving or complete, and the desired number of tasks.
+fn counts(view: &ProjectState, service: &Service) -> (usize, usize) {
+    let tasks = || view.tasks.iter().filter(|task| task.service == service.id && task.is_live());
+    let is_done = |task: &&Task| {
+        let current = task.spec_version == service.spec_version;
+        current && (task.status.is_serving() || task.status.state == TaskState::Complete)
+    };
+    let all = service.spec.mode.slots().map_or_else(|| tasks().count(), |slots| slots as usize);
+    (tasks().filter(is_done).count(), all)
+}
+
+/// Returns the reason why a task of the service is not running yet, such as no suitable node or a dependency that is
+/// not ready.
+fn pending_reason<'a>(view: &'a ProjectState, service: &Service) -> Option<&'a str> {
+    let mut tasks = view.tasks.iter().filter(|task| task.service == service.id && task.is_live());
+    tasks.find_map(|task| view.waiting.get(&task.id)).map(String::as_str)
+}
+
+/// Displays the progress of tasks and services. Unless lines are redrawn, a service's summary is only printed when it
+/// has changed.
+fn report_progress(view: &ProjectState, progress: &mut Progress, reported: &mut BTreeMap<ServiceId, String>) {
+    let mut changed = Vec::new();
+    for service in &view.services {
+        let (done, all) = counts(view, service);
+        let is_rollback =
+            service.update.as_ref().is_some_and(|update| update.state.is_in_progress() && update.state.is_rollback());
+        let prefix = if is_rollback { "rollback progress" } else { "overall progress" };
+        let kind = if service.spec.mode.is_job() { "job tasks complete" } else { "tasks" };
+        let summary = format!("{done} out of {all} {kind}");
+        let line = format!("{prefix}: {}: {summary}", service.spec.name);
+        if options::style() == Style::Tty {
+            // Show the reason on the service's line, because task lines are truncated on a terminal.
+            let why = pending_reason(view, service).map(|why| format!(": {why}")).unwrap_or_default();
+            progress.set_note(&service.spec.name, format!("{line}{why}"));
+        } else if reported.get(&service.id) != Some(&summary) {
+            reported.insert(service.id, summary.clone());
+            changed.push((&service.spec.name, summary, line));
+        }
+    }
+    let live: Vec<Task> = view.tasks.iter().filter(|task| task.is_live()).cloned().collect();
+    progress.update(&live, &view.waiting);
+    for (name, summary, line) in changed {
+        match options::style() {
+            Style::Json => progress::report("Service", name, &summary, false),
+            Style::Quiet => {}
+            _ => eprintln!("{line}"),
+        }
+    }
+}
+
+fn report_converged(service: &Service) {
+    match options::style() {
+        Style::Json => progress::done("Service", &service.spec.name, "Converged"),
+        Style::Quiet => {}
+        _ => eprintln!("verify: Service {} converged", service.spec.name),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn concurrent_changes_by_others_are_detected() {
+        let (web, db) = (ServiceId::from_random(1), ServiceId::from_random(2));
+        let event = |id: ServiceId, by: &str, action: &str, changed: Option<&str>| AuditEvent {
+            id: id.to_string(),
+            name: "web".into(),
+            actor: by.into(),
+            action: action.into(),
+            attributes: changed.map(|keys| ("changed".to_owned(), keys.to_owned())).into_iter().collect(),
+            ..AuditEvent::default()
+        };
+        for (event, expected) in [
+            (event(web, "ann", "update", Some("image")), Some("service web was changed again by ann")),
+            (event(web, "ann", "remove", None), Some("service web was removed by ann")),
+            (event(web, "ann", "update", Some("deploy.replicas")), None),
+            (event(db, "ann", "update", Some("image")), None),
+            // Events without a user come from the managers, which roll back updates and report their progress.
+            (event(web, "", "update", Some("image")), None),
+            (event(web, "", "update", None), None),
+        ] {
+            assert_eq!(conflicting_change(&event, &[web], Operation::Update).as_deref(), expected, "{event:?}");
+        }
+        let scaled =
+            conflicting_change(&event(web, "ann", "update", Some("deploy.replicas")), &[web], Operation::Scale);
+        assert_eq!(
+            scaled.as_deref(),
+            Some("service web was changed again by ann"),
+            "a different replica count supersedes a scale operation"
+        );
+        let change = "service web was changed again by ann";
+        for (outcome, result) in [
+            (None, "the service converged to the newer change"),
+            (Some(WaitError::RolledBack("it was rolled back".into())), "it was rolled back"),
+            (Some(WaitError::Failed("it is paused".into())), "it is paused"),
+        ] {
+            let summary = format!("{change} before this operation completed: {result} (see `orca system audit`)");
+            assert_eq!(superseded_error(change, outcome), WaitError::Failed(summary));
+        }
+    }
+
+    #[test]
+    fn earlier_rollback_does_not_fail_new_change() {
+        use model::{Meta, ServiceSpec, UpdateStatus};
+        let id = ServiceId::from_random(1);
+        let update = UpdateStatus {
+            completed_at: Timestamp(7),
+            ..UpdateStatus::started(UpdateState::RollbackCompleted, Timestamp(1))
+        };
+        // The change produced version 5, and an allocator has modified the service since.
+        let meta = Meta { version: 6, ..Meta::default() };
+        let mut service = Service::new(id, meta, ServiceSpec::default(), false);
+        service.update = Some(update);
+        let view = ProjectState { services: vec![service], version: 6, ..ProjectState::default() };
+        let event = |state: &str| AuditEvent {
+            id: id.to_string(),
+            attributes: [("updatestate.new".to_owned(), state.to_owned())].into(),
+            ..AuditEvent::default()
+        };
+        for (events, is_past) in [
+            (vec![], true),
+            (vec![event("completed")], true),
+            (vec![event("rollback_started"), event("rollback_completed")], false),
+        ] {
+            let before = earlier_rollbacks(&view, &events);
+            assert_eq!(before.get(&id), is_past.then_some(&Timestamp(7)), "{events:?}");
+            let convergence =
+                ConvergenceTracker::new(5, false).with_finished_updates(before).evaluate(&view, &[id], Duration::ZERO);
+            assert_eq!(matches!(convergence, Convergence::Failed(WaitError::RolledBack(_))), !is_past, "{events:?}");
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! `orca service ps`.
+
+use std::collections::BTreeMap;
+
+use api::control::{GetClusterRequest, ListTasksRequest};
+use model::{Node, Service, SlotKey, Task, TaskState};
+use serde_json::{Value as Json, json};
+use template::Value;
+
+use super::combine_errors;
+use crate::client::services::{find, list_all};
+use crate::client::{Client, DaemonTarget};
+use crate::clock;
+use crate::commands::node::task_row;
+use crate::docker_config::listing_format;
+use crate::error::Result;
+use crate::opts::filter::Filters;
+use crate::output::format::{self, Format, Listing};
+
+/// Flags shared by `orca service ps` and `orca stack ps`.
+#[derive(Debug, Clone, clap::Args)]
+pub struct TaskFlags {
+    /// Filter output: desired-state=running|shutdown|accepted, id=, name=, node=
+    #[arg(short, long, value_name = "KEY=VALUE")]
+    pub filter: Vec<String>,
+    /// Do not map IDs to names
+    #[arg(long)]
+    pub no_resolve: bool,
+    /// Do not truncate output
+    #[arg(long)]
+    pub no_trunc: bool,
+    /// Only display task IDs
+    #[arg(short, long)]
+    pub quiet: bool,
+    /// Format output using 'table', 'json', a Go template, or 'table TEMPLATE' to add headers
+    #[arg(long, value_parser = format::parse)]
+    pub format: Option<Format>,
+}
+
+/// Arguments of `orca service ps`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    #[command(flatten)]
+    flags: TaskFlags,
+    /// Service names or IDs
+    #[arg(required = true)]
+    services: Vec<String>,
+}
+
+const LISTING: Listing<'_> = Listing {
+    kind: "*formatter.taskContext",
+    columns: "{{.ID}}\t{{.Name}}\t{{.Image}}\t{{.Node}}\t{{.DesiredState}}\t{{.CurrentState}}\t{{.Error}}\t{{.Ports}}",
+    headers: &[("DesiredState", "DESIRED STATE"), ("CurrentState", "CURRENT STATE")],
+};
+
+/// Lists the tasks of the given services.
+pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
+    let mut client = Client::connect(host).await?;
+    let services = list_all(&mut client, None).await?;
+    let (mut wanted, mut failed) = (Vec::new(), Vec::new());
+    for name in &args.services {
+        match find(&services, name) {
+            Ok(service) => wanted.push(service.clone()),
+            Err(error) => failed.push(error.to_string()),
+        }
+    }
+    if !wanted.is_empty() {
+        print_tasks(&mut client, &wanted, &args.flags).await?;
+    }
+    combine_errors(failed)
+}
+
+/// Prints the tasks of `services`. Each task is followed by the earlier tasks of its slot.
+pub async fn print_tasks(client: &mut Client, services: &[Service], flags: &TaskFlags) -> Result<()> {
+    let filters = Filters::parse(&flags.filter, &["desired-state", "id", "name", "node"])?;
+    filters.check_values("desired-state", &["running", "shutdown", "accepted"])?;
+    let format = listing_format(flags.format.clone(), flags.quiet, |config| &config.tasks_format)?;
+    let nodes = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().nodes;
+    let nodes: Result<Vec<Node>, api::Error> = nodes.into_iter().map(Node::try_from).collect();
+    let nodes = nodes?;
+    let ids = services.iter().map(|service| service.id.to_string()).collect();
+    let reply = client.control.list_tasks(ListTasksRequest { stack: None, services: ids }).await?.into_inner();
+    let tasks: Result<Vec<Task>, api::Error> = reply.tasks.into_iter().map(Task::try_from).collect();
+    let node_name = |task: &Task| {
+        let node = nodes.iter().find(|node| Some(node.id) == task.node);
+        match (node, task.node) {
+            (Some(node), _) if !flags.no_resolve => node.description.hostname.clone(),
+            (_, Some(id)) => id.to_string(),
+            _ => String::new(),
+        }
+    };
+    let name = |task: &Task| {
+        let service = services.iter().find(|service| service.id == task.service);
+        service.map_or_else(|| task.name.clone(), |service| short_name(service, task))
+    };
+    let matches = |task: &&Task| {
+        let node =
+            |wanted: &str| task.node.is_some_and(|id| id.to_string().starts_with(wanted)) || node_name(task) == wanted;
+        filters.any("id", |wanted| task.id.to_string().starts_with(wanted))
+            && filters.any("name", |wanted| name(task).starts_with(wanted) || task.name.starts_with(wanted))
+            && filters.any("node", node)
+            && filters.any("desired-state", |wanted| desired_state(task) == wanted)
+    };
+    let tasks = tasks?;
+    let mut shown: Vec<&Task> = tasks.iter().filter(matches).collect();
+    let newest_first = |task: &Task| (!task.is_live(), std::cmp::Reverse(task.meta.created_at), task.id);
+    // Sort by slot number rather than by task name, so that 2 comes before 10.
+    let service_name = |task: &Task| {
+        let service = services.iter().find(|service| service.id == task.service);
+        service.map(|service| format::natural_key(&service.spec.name))
+    };
+    shown.sort_by_cached_key(|task| (service_name(task), task.slot_key(), newest_first(task)));
+    let now = clock::now();
+    let mut seen: BTreeMap<(model::ServiceId, SlotKey), ()> = BTreeMap::new();
+    let rows = shown.into_iter().map(|task| {
+        let mut row = task_row(task, &node_name(task), flags.no_trunc || flags.quiet, now);
+        if let Some(reason) = reply.waiting.get(&task.id.to_string()).filter(|_| task.status.error.is_none()) {
+            row["Error"] = error_cell(reason, flags.no_trunc);
+        }
+        let earlier = seen.insert((task.service, task.slot_key()), ()).is_some();
+        let quoted = !matches!(format, Format::Json | Format::Template(_));
+        row["Name"] = if earlier && quoted { format!(" \\_ {}", name(task)).into() } else { name(task).into() };
+        Value::row(&row, Default::default())
+    });
+    let rows: Vec<Value> = rows.collect();
+    if flags.quiet && format == Format::Table {
+        return LISTING.print(&Format::Template("{{.ID}}".into()), &rows);
+    }
+    LISTING.print(&format, &rows)
+}
+
+/// Returns Docker's name for a task: the service name followed by the slot number or node ID.
+pub fn short_name(service: &Service, task: &Task) -> String {
+    match (service.spec.uses_rolling_updates(), task.pinned_node) {
+        (false, _) => task.name.clone(),
+        (true, Some(node)) => format!("{}.{node}", service.spec.name),
+        (true, None) => format!("{}.{}", service.spec.name, task.slot),
+    }
+}
+
+fn error_cell(reason: &str, no_trunc: bool) -> Json {
+    let cut = |text: &str| text.chars().take(29).chain(['…']).collect::<String>();
+    let text = if no_trunc || reason.chars().count() <= 30 { reason.to_owned() } else { cut(reason) };
+    json!(format!("\"{text}\""))
+}
+
+fn desired_state(task: &Task) -> &'static str {
+    match task.desired {
+        TaskState::Ready => "accepted",
+        state if state <= TaskState::Running => "running",
+        _ => "shutdown",
+    }
+}

@@ -1,0 +1,77 @@
+//! `orca service update`.
+
+use api::control::UpdateServiceRequest;
+use model::{Service, ServiceSpec};
+
+use super::progress::{self, Operation};
+use super::rollback::rollback_service;
+use super::update_spec::UpdateArgs;
+use super::wait::change_failed;
+use crate::client::services::fetch;
+use crate::client::{Client, DaemonTarget};
+use crate::error::Result;
+use crate::output::format;
+use crate::registry::{pin_image, pull_private};
+
+/// Maximum number of retries when an update conflicts with a concurrent one.
+pub const MAX_RETRIES: u32 = 5;
+
+/// Applies `edit` to the spec of a service, and retries on a version conflict. Returns the service as it was before the
+/// change, and the state version that includes the change.
+pub async fn update_with_retry(
+    client: &mut Client,
+    name: &str,
+    edit: impl Fn(&Service) -> Result<ServiceSpec>,
+) -> Result<(Service, u64)> {
+    let mut retries = 0;
+    loop {
+        let service = fetch(client, name).await?;
+        let spec = Some(edit(&service)?.into());
+        let (id, expected_version) = (service.id.to_string(), service.meta.version);
+        match client
+            .control
+            .update_service(UpdateServiceRequest { service: id, spec, expected_version, rollback: false })
+            .await
+        {
+            Ok(reply) => return Ok((service, reply.into_inner().version)),
+            Err(status) if status.code() == tonic::Code::Aborted && retries < MAX_RETRIES => retries += 1,
+            Err(status) => return Err(change_failed(status)),
+        }
+    }
+}
+
+/// Updates a service and waits for it to converge.
+pub async fn update(host: &DaemonTarget, args: UpdateArgs) -> Result<()> {
+    args.validate()?;
+    let mut client = Client::connect(host).await?;
+    let wait = args.common.wait.clone();
+    if args.rollback_to_previous {
+        return rollback_service(&mut client, &args.service, &wait).await;
+    }
+    let mut image = ServiceSpec::default();
+    if let Some(wanted) = &args.image {
+        image.container.image.clone_from(wanted);
+        if !args.common.no_resolve_image {
+            pin_image(&mut client, &mut image).await?;
+        }
+    }
+    if args.common.with_registry_auth {
+        let reference = match &args.image {
+            Some(_) => image.container.image.clone(),
+            None => fetch(&mut client, &args.service).await?.spec.container.image,
+        };
+        pull_private(&mut client, [reference].into(), !wait.shows_progress()).await?;
+    }
+    let edit = |service: &Service| {
+        let mut spec = args.edit(service)?;
+        if args.image.is_some() {
+            spec.container.image.clone_from(&image.container.image);
+            spec.placement.platforms.clone_from(&image.placement.platforms);
+        }
+        Ok(spec)
+    };
+    let (service, since) = update_with_retry(&mut client, &args.service, edit).await?;
+    format::write(&format!("{}\n", args.service))?;
+    let operation = if args.common.replicas.is_some() { Operation::Scale } else { Operation::Update };
+    progress::wait(&mut client, service.id, since, operation, &wait).await
+}

@@ -1,0 +1,116 @@
+//! `orca stack deploy`.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use api::control::{ApplyStackRequest, Recreate};
+use model::{DependencyCondition, RestartCondition, Service, ServiceSpec};
+
+use crate::client::{Client, DaemonTarget, services};
+use crate::commands::compose::{ProjectArgs, assume_yes};
+use crate::commands::service;
+use crate::error::{Error, Result};
+use crate::output::{plan_summary, reporter};
+use crate::registry::{ResolveImage, pin_images, pull_private};
+
+/// Arguments of `orca stack deploy`.
+#[derive(Debug, clap::Args)]
+pub struct DeployArgs {
+    /// Path to a Compose file, or "-" to read from stdin; later files override earlier ones
+    #[arg(short, long, value_name = "FILE", required = true, value_delimiter = ',')]
+    compose_file: Vec<PathBuf>,
+    #[command(flatten)]
+    pub wait: service::WaitFlags,
+    /// Prune services that are no longer referenced
+    #[arg(long)]
+    prune: bool,
+    /// Query the registry to resolve image digests: always, changed, never
+    #[arg(long, value_enum, default_value_t, value_name = "WHEN", hide_possible_values = true)]
+    resolve_image: ResolveImage,
+    /// Pull images that no node has to this node with your registry credentials; other nodes then fetch them from this
+    /// node
+    #[arg(long)]
+    with_registry_auth: bool,
+    /// Use remote Compose files without asking for confirmation
+    #[arg(short, long)]
+    yes: bool,
+    /// Name of the stack
+    stack: String,
+}
+
+/// Maximum number of restarts of a service that others wait for with `service_completed_successfully`. The delays add
+/// up to about 30 seconds, which gives its own dependencies time to start. After that, the release fails.
+const MAX_RESTARTS: u64 = 8;
+
+/// Loads the Compose files and builds the request that deploys them as a stack. Image tags are resolved through the
+/// managers and registries.
+pub async fn build_request(
+    client: &mut Client,
+    files: &ProjectArgs,
+    name: &str,
+    prune: bool,
+    resolve_image: ResolveImage,
+) -> Result<ApplyStackRequest> {
+    let loaded = files.load(&[])?;
+    let (mut stack, keep_replicas) = (loaded.cluster_stack()?, loaded.kept_replicas()?);
+    let complete = DependencyCondition::ServiceCompletedSuccessfully;
+    let dependencies = stack.services.iter().flat_map(|service| service.depends_on.clone());
+    let awaited: BTreeSet<String> =
+        dependencies.filter(|(_, on)| on.condition == complete).map(|(key, _)| key).collect();
+    for service in &mut stack.services {
+        service.name = format!("{name}_{}", service.key());
+        // As in Swarm, the tasks of a stack are always restarted by default. Jobs and services whose completion others
+        // wait for are only restarted on failure.
+        if service.step_of.is_none() && !loaded.has_restart_policy(service.key()) {
+            let is_awaited = awaited.contains(service.key());
+            service.container.restart.condition = match service.mode.is_job() || is_awaited {
+                true => RestartCondition::OnFailure,
+                false => RestartCondition::Always,
+            };
+            service.container.restart.max_attempts = is_awaited.then_some(MAX_RESTARTS);
+        }
+    }
+    // Networks default to the overlay driver, as with `network create -d overlay`.
+    for network in stack.networks.iter_mut().filter(|network| network.driver.is_empty() && !network.is_shared_link()) {
+        network.driver = "overlay".into();
+    }
+    let before = services::list_all(client, Some(name.to_owned())).await?;
+    let before: Vec<ServiceSpec> = before.into_iter().map(|service| service.spec).collect();
+    pin_images(client, &mut stack.services, &before, resolve_image).await?;
+    Ok(ApplyStackRequest {
+        stack: Some(stack.into()),
+        recreate: Recreate::Changed.into(),
+        remove_orphans: prune,
+        start_stopped: true,
+        keep_replicas,
+        ..ApplyStackRequest::default()
+    })
+}
+
+/// Deploys a stack and waits for it to converge.
+pub async fn deploy(host: &DaemonTarget, args: DeployArgs) -> Result<()> {
+    if args.with_registry_auth && args.resolve_image == ResolveImage::Never {
+        return Err(Error::Unsupported {
+            what: "--with-registry-auth with --resolve-image never".into(),
+            instead: "nodes can only fetch images from each other by digest, so omit one of the two flags".into(),
+        });
+    }
+    assume_yes(args.yes);
+    let files = ProjectArgs::for_stack(args.compose_file, &args.stack);
+    let mut client = Client::connect_or_start(host).await?;
+    let request = build_request(&mut client, &files, &args.stack, args.prune, args.resolve_image).await?;
+    let names: Vec<String> =
+        request.stack.iter().flat_map(|stack| &stack.services).map(|service| service.name.clone()).collect();
+    let plan = compose::dry_run::plan(&reporter::session(&client), request.clone(), false).await?;
+    if args.with_registry_auth {
+        let containers =
+            request.stack.iter().flat_map(|stack| &stack.services).filter_map(|service| service.container.as_ref());
+        let images = containers.map(|container| container.image.clone()).collect();
+        pull_private(&mut client, images, !args.wait.shows_progress()).await?;
+    }
+    let reply = client.control.apply_stack(request).await.map_err(service::change_failed)?.into_inner();
+    plan_summary::print(&plan)?;
+    let is_declared = |service: &Service| names.contains(&service.spec.name);
+    let operation = service::Operation::Update;
+    service::wait_for_stack(&mut client, &args.stack, is_declared, reply.version, operation, &args.wait).await
+}

@@ -1,0 +1,81 @@
+//! `orca stack`: deploys Compose files to the cluster.
+
+mod config;
+mod deploy;
+mod history;
+mod list;
+mod ps;
+mod remove;
+mod rollback;
+mod services;
+
+use clap::Subcommand;
+use model::Service;
+
+use crate::client::{Client, DaemonTarget};
+use crate::commands::service::WaitFlags;
+use crate::error::{Error, Result};
+use list::{ListArgs, list};
+use ps::{PsArgs, list_tasks};
+use remove::{RemoveArgs, remove};
+use services::{ServicesArgs, list_services};
+
+pub use deploy::build_request;
+
+/// Subcommands of `orca stack`.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Output the final config file, after doing merges and interpolations
+    Config(config::ConfigArgs),
+    /// Deploy a new stack or update an existing stack
+    #[command(alias = "up")]
+    Deploy(deploy::DeployArgs),
+    /// List the releases of a stack, newest first
+    History(history::HistoryArgs),
+    /// List stacks
+    #[command(alias = "list")]
+    Ls(ListArgs),
+    /// List the tasks in the stack
+    Ps(PsArgs),
+    /// Remove one or more stacks
+    #[command(alias = "down", alias = "remove")]
+    Rm(RemoveArgs),
+    /// Roll back a stack to an earlier release
+    Rollback(rollback::RollbackArgs),
+    /// List the services in the stack
+    Services(ServicesArgs),
+}
+
+impl Command {
+    /// Returns the wait flags if the subcommand waits for convergence.
+    pub fn wait_flags(&self) -> Option<&WaitFlags> {
+        match self {
+            Self::Deploy(args) => Some(&args.wait),
+            Self::Rollback(args) => Some(&args.wait),
+            _ => None,
+        }
+    }
+}
+
+/// Runs an `orca stack` subcommand.
+pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
+    match command {
+        Command::Config(args) => config::config(args),
+        Command::Deploy(args) => deploy::deploy(host, args).await,
+        Command::History(args) => history::history(host, args).await,
+        Command::Ls(args) => list(host, args).await,
+        Command::Rollback(args) => rollback::rollback(host, args).await,
+        Command::Ps(args) => list_tasks(host, args).await,
+        Command::Rm(args) => remove(host, args).await,
+        Command::Services(args) => list_services(host, args).await,
+    }
+}
+
+/// Returns the services of a stack. A stack without services is reported as not found.
+async fn services(client: &mut Client, stack: &str) -> Result<Vec<Service>> {
+    let services = crate::client::services::list_all(client, Some(stack.to_owned())).await?;
+    match services.is_empty() {
+        true => Err(Error::NotFound { kind: "stack", name: stack.to_owned() }),
+        false => Ok(services),
+    }
+}

@@ -1,0 +1,33 @@
+//! `orca stack rollback`.
+
+use api::control::RollbackStackRequest;
+use model::Service;
+
+use crate::client::{Client, DaemonTarget};
+use crate::commands::service;
+use crate::error::Result;
+use crate::output::format;
+
+/// Arguments of `orca stack rollback`.
+#[derive(Debug, clap::Args)]
+pub struct RollbackArgs {
+    #[command(flatten)]
+    pub wait: service::WaitFlags,
+    /// Name of the stack
+    stack: String,
+    /// Release number from `orca stack history` (default: the latest earlier release that converged)
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    release: Option<u64>,
+}
+
+/// Rolls a stack back to an earlier release and waits for it to converge.
+pub async fn rollback(host: &DaemonTarget, args: RollbackArgs) -> Result<()> {
+    let mut client = Client::connect(host).await?;
+    let request = RollbackStackRequest { stack: args.stack.clone(), release: args.release.unwrap_or_default() };
+    let reply = client.control.rollback_stack(request).await.map_err(service::change_failed)?.into_inner();
+    format::write(&format!("Rolling back {} to release {}\n", args.stack, reply.release))?;
+    let is_present = |service: &Service| !service.removing;
+    // If the managers perform this as an ordinary update, a completed rollback means that the update failed.
+    let operation = if reply.as_rollback { service::Operation::Rollback } else { service::Operation::Update };
+    service::wait_for_stack(&mut client, &args.stack, is_present, reply.version, operation, &args.wait).await
+}

@@ -1,0 +1,116 @@
+//! `orca swarm backup`.
+
+use std::fs::File;
+use std::io::{BufReader, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use api::control::BackupRequest;
+use daemon::backup::{BackupSummary, new_key, verify};
+use model::UnlockKey;
+
+use super::read_key;
+use crate::client::{Client, DaemonTarget};
+use crate::error::{Error, Result};
+use crate::output::format;
+
+/// The prompt for the key when `--key-file` is not given.
+pub const KEY_PROMPT: &str = "Please enter backup key: ";
+
+/// Arguments of `orca swarm backup`.
+#[derive(Debug, clap::Args)]
+pub struct BackupArgs {
+    /// Verify an existing backup and summarize its contents, without contacting the daemon
+    #[arg(long)]
+    verify: bool,
+    /// Read the key (ORCAKEY-1-…) from a file, or - for stdin; by default, a key is generated for a new backup and
+    /// printed
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+    /// Only print the generated key, or nothing if a key was provided
+    #[arg(short, long, conflicts_with = "verify")]
+    quiet: bool,
+    /// Path of the backup file
+    file: PathBuf,
+}
+
+/// Writes an encrypted backup, or verifies an existing one with `--verify`.
+pub async fn backup(host: &DaemonTarget, args: BackupArgs) -> Result<()> {
+    if args.verify {
+        let key = read_key::read(args.key_file.as_deref(), "--key-file", KEY_PROMPT)?;
+        return format::write(&describe(&args.file, &read(&args.file, &key)?));
+    }
+    let given =
+        args.key_file.as_deref().map(|path| read_key::read(Some(path), "--key-file", KEY_PROMPT)).transpose()?;
+    let is_new = given.is_none();
+    let key = match given {
+        Some(key) => key,
+        None => {
+            new_key().map_err(|error| Error::Start { action: "generate a backup key", reason: error.to_string() })?
+        }
+    };
+    let mut client = Client::connect(host).await?;
+    let mut chunks = client.control.backup(BackupRequest { key: key.reveal().to_vec() }).await?.into_inner();
+    let staged = temp_path(&args.file);
+    let failed = |source| Error::File { action: "write", path: args.file.clone(), source };
+    let written = async {
+        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&staged).map_err(failed)?;
+        while let Some(chunk) = chunks.message().await? {
+            file.write_all(&chunk.data).map_err(failed)?;
+        }
+        file.sync_all().map_err(failed)?;
+        // Verify that the backup can be read before moving it into place.
+        let backup = read(&staged, &key)?;
+        std::fs::rename(&staged, &args.file).map_err(failed)?;
+        let dir = args.file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed)?;
+        Ok(backup)
+    };
+    let written: Result<BackupSummary> = written.await;
+    if written.is_err() {
+        // Ignore a cleanup failure, so that the original error is reported.
+        let _ = std::fs::remove_file(&staged);
+    }
+    let backup = written?;
+    let text = match (args.quiet, is_new) {
+        (true, true) => format!("{key}\n"),
+        (true, false) => String::new(),
+        (false, true) => format!(
+            "{}\nThe backup is encrypted with this key, which is not stored anywhere. The backup cannot be read without it:\n\n    {key}\n\n",
+            describe(&args.file, &backup)
+        ),
+        (false, false) => describe(&args.file, &backup),
+    };
+    format::write(&text)
+}
+
+/// Returns a temporary path next to `path`. Writing there first ensures that `path` only ever holds a complete backup.
+fn temp_path(path: &Path) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(format!(".{}.tmp", std::process::id()));
+    name.into()
+}
+
+pub fn read(path: &Path, key: &UnlockKey) -> Result<BackupSummary> {
+    let file = File::open(path).map_err(|source| Error::File { action: "open", path: path.into(), source })?;
+    verify(BufReader::new(file), key)
+        .map_err(|error| Error::Start { action: "read the backup", reason: format!("{}: {error}", path.display()) })
+}
+
+fn describe(path: &Path, backup: &BackupSummary) -> String {
+    let BackupSummary { metadata, nodes, managers, services, tasks, networks, secrets, configs } = backup;
+    let digest: String = metadata.digest.iter().map(|byte| format!("{byte:02x}")).collect();
+    let lines = [
+        ("Backup", path.display().to_string()),
+        ("Cluster", metadata.cluster.to_string()),
+        ("Created", metadata.created_at.to_rfc3339()),
+        ("Release", metadata.release.clone()),
+        ("State", format!("version {}, sha256:{digest}", metadata.version)),
+        ("Nodes", format!("{nodes} ({managers} managers)")),
+        ("Services", format!("{services} ({tasks} tasks)")),
+        ("Networks", networks.to_string()),
+        ("Secrets", secrets.to_string()),
+        ("Configs", configs.to_string()),
+    ];
+    lines.into_iter().map(|(name, value)| format!("{:<10}{value}\n", format!("{name}:"))).collect()
+}

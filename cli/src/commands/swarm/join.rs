@@ -1,0 +1,86 @@
+//! `orca swarm join`.
+
+use std::net::SocketAddr;
+
+use api::swarm::JoinRequest;
+use model::{Availability, JoinToken};
+
+use crate::client::{Client, DaemonTarget};
+use crate::error::{Error, Result};
+use crate::opts::address_flags::AddressFlags;
+use crate::output::format;
+
+/// The default port of a Swarm manager.
+const PORT: u16 = 2377;
+
+/// Arguments of `orca swarm join`.
+#[derive(Debug, clap::Args)]
+pub struct JoinArgs {
+    /// Token for entry into the swarm, as printed by `orca swarm join-token` on a manager
+    #[arg(long, value_name = "TOKEN", default_value = "", hide_default_value = true)]
+    token: String,
+    #[command(flatten)]
+    addresses: AddressFlags,
+    /// Availability of the node: active, pause or drain
+    #[arg(long, value_name = "WORD", default_value = "active")]
+    availability: Availability,
+    /// Remove this node's local projects, secrets, configs and firewall rules (volumes are kept)
+    #[arg(long, conflicts_with = "import")]
+    discard: bool,
+    /// Import this node's local projects, secrets, configs and firewall rules into the swarm once a manager approves;
+    /// containers keep running on this node
+    #[arg(long)]
+    import: bool,
+    /// Address of a manager; multiple addresses are tried in order
+    #[arg(required = true, value_name = "HOST[:PORT]")]
+    managers: Vec<String>,
+}
+
+/// Resolves the managers' host names to socket addresses. IP addresses are passed through unchanged.
+async fn resolve(managers: &[String]) -> Result<Vec<String>> {
+    let mut found = Vec::new();
+    for text in managers {
+        if text.parse::<SocketAddr>().is_ok() || text.trim_matches(['[', ']']).parse::<std::net::IpAddr>().is_ok() {
+            found.push(text.clone());
+            continue;
+        }
+        let (name, port) = text.rsplit_once(':').unwrap_or((text, ""));
+        let port = if port.is_empty() { Some(PORT) } else { port.parse().ok() };
+        let invalid = |reason: String| Error::Flag { flag: "the manager's address", value: text.clone(), reason };
+        let port = port.ok_or_else(|| invalid("expected HOST[:PORT]".into()))?;
+        let addresses = registry::lookup(name).await.map_err(|error| invalid(error.to_string()))?;
+        found.extend(addresses.into_iter().map(|address| SocketAddr::new(address, port).to_string()));
+    }
+    Ok(found)
+}
+
+/// Joins this node to a swarm.
+pub async fn join(host: &DaemonTarget, args: JoinArgs) -> Result<()> {
+    // Validate the token before starting or contacting a daemon.
+    let token: Result<JoinToken, _> = args.token.parse();
+    token.map_err(|error| Error::Flag {
+        flag: "--token",
+        value: redact_token(&args.token),
+        reason: error.to_string(),
+    })?;
+    let request = JoinRequest {
+        token: args.token,
+        managers: resolve(&args.managers).await?,
+        listen_address: args.addresses.listen,
+        advertise_address: args.addresses.advertise,
+        availability: api::types::Availability::from(args.availability).into(),
+        discard: args.discard,
+        import: args.import,
+        data_path_address: args.addresses.data_path,
+    };
+    let mut client = Client::connect_or_start(host).await?;
+    let reply = client.swarm.join(request).await?.into_inner();
+    let role = if reply.role == i32::from(api::types::NodeRole::Manager) { "manager" } else { "worker" };
+    format::write(&format!("This node joined a swarm as a {role}.\n"))
+}
+
+/// Truncates a token to its non-secret prefix, for use in error messages.
+fn redact_token(token: &str) -> String {
+    let prefix: String = token.chars().take(20).collect();
+    if prefix.len() < token.len() { prefix + "…" } else { prefix }
+}

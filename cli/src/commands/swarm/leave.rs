@@ -1,0 +1,25 @@
+//! `orca swarm leave`.
+
+use api::swarm::LeaveRequest;
+
+use crate::client::{Client, DaemonTarget};
+use crate::error::Result;
+use crate::output::format;
+
+/// Arguments of `orca swarm leave`.
+#[derive(Debug, clap::Args)]
+pub struct LeaveArgs {
+    /// Force this node to leave the swarm, even if it is a manager, has local projects, or cannot reach a manager
+    #[arg(short, long)]
+    force: bool,
+}
+
+/// Leaves the swarm, which makes this node standalone again.
+pub async fn leave(host: &DaemonTarget, args: LeaveArgs) -> Result<()> {
+    let mut client = Client::connect(host).await?;
+    let warning = client.swarm.leave(LeaveRequest { force: args.force }).await?.into_inner().warning;
+    if !warning.is_empty() {
+        eprintln!("WARNING: {warning}");
+    }
+    format::write("Node left the swarm.\n")
+}

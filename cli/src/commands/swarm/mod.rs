@@ -1,0 +1,69 @@
+//! `orca swarm ca|import|init|join|join-token|leave|update|unlock|unlock-key|backup|restore|verify`.
+
+mod backup;
+mod ca;
+mod external_ca;
+mod import;
+mod init;
+mod join;
+mod join_token;
+mod leave;
+mod read_key;
+mod restore;
+mod unlock;
+mod unlock_key;
+mod update;
+mod verify;
+
+use clap::Subcommand;
+
+use crate::client::DaemonTarget;
+use crate::error::Result;
+
+/// Subcommands of `orca swarm`.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Display and rotate the root CA
+    Ca(ca::Args),
+    /// Review and approve what nodes want to import with `swarm join --import`
+    #[command(subcommand)]
+    Import(import::Command),
+    /// Initialize a swarm with this node as its first manager
+    Init(init::Args),
+    /// Join a swarm as a worker or manager
+    Join(join::JoinArgs),
+    /// Manage join tokens
+    JoinToken(join_token::TokenArgs),
+    /// Leave the swarm
+    Leave(leave::LeaveArgs),
+    /// Update the swarm
+    Update(update::Args),
+    /// Unlock the manager on this node
+    Unlock,
+    /// Manage the unlock key
+    UnlockKey(unlock_key::KeyArgs),
+    /// Write an encrypted backup of the swarm state to a file
+    Backup(backup::BackupArgs),
+    /// Restore a swarm from a backup, with this node as its only manager
+    Restore(restore::RestoreArgs),
+    /// Check that all managers have the same swarm state
+    Verify,
+}
+
+/// Runs an `orca swarm` subcommand.
+pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
+    match command {
+        Command::Ca(args) => ca::run(host, args).await,
+        Command::Import(command) => import::run(host, command).await,
+        Command::Init(args) => init::init(host, args).await,
+        Command::Join(args) => join::join(host, args).await,
+        Command::JoinToken(args) => join_token::token(host, args).await,
+        Command::Leave(args) => leave::leave(host, args).await,
+        Command::Update(args) => update::update(host, args).await,
+        Command::Unlock => unlock::unlock(host).await,
+        Command::UnlockKey(args) => unlock_key::unlock_key(host, args).await,
+        Command::Backup(args) => backup::backup(host, args).await,
+        Command::Restore(args) => restore::restore(host, args).await,
+        Command::Verify => verify::verify(host).await,
+    }
+}

@@ -1,0 +1,79 @@
+//! `orca swarm restore`.
+
+use std::path::PathBuf;
+
+use api::swarm::{RestoreHeader, RestoreRequest, restore_request};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+
+use super::backup::{KEY_PROMPT, read};
+use super::read_key;
+use crate::client::{Client, DaemonTarget};
+use crate::error::{Error, Result};
+use crate::opts::address_flags::AddressFlags;
+use crate::output::format;
+use crate::stdio::read_chunk;
+
+/// Arguments of `orca swarm restore`.
+#[derive(Debug, clap::Args)]
+pub struct RestoreArgs {
+    /// Read the key (ORCAKEY-1-…) from a file, or - for stdin (default: prompt for it)
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+    #[command(flatten)]
+    addresses: AddressFlags,
+    /// Remove this node's local projects, secrets, configs and firewall rules (volumes are kept)
+    #[arg(long)]
+    discard: bool,
+    /// Restore even if a manager of the original swarm is still reachable
+    #[arg(short, long)]
+    force: bool,
+    /// Path of the backup file
+    file: PathBuf,
+}
+
+/// Restores a swarm from a backup, with this node as its only manager.
+pub async fn restore(host: &DaemonTarget, args: RestoreArgs) -> Result<()> {
+    let key = read_key::read(args.key_file.as_deref(), "--key-file", KEY_PROMPT)?;
+    // Validate the backup before starting or contacting a daemon.
+    read(&args.file, &key)?;
+    let mut client = Client::connect_or_start(host).await?;
+    let header = RestoreHeader {
+        key: key.reveal().to_vec(),
+        listen_address: args.addresses.listen,
+        advertise_address: args.addresses.advertise,
+        data_path_address: args.addresses.data_path,
+        discard: args.discard,
+        force: args.force,
+    };
+    let (parts, requests) = mpsc::channel(4);
+    let upload = async {
+        let wrap = |part| RestoreRequest { part: Some(part) };
+        let failed = |source| Error::File { action: "read", path: args.file.clone(), source };
+        let mut file = tokio::fs::File::open(&args.file).await.map_err(failed)?;
+        let mut next = Some(wrap(restore_request::Part::Header(header)));
+        while let Some(part) = next {
+            if parts.send(part).await.is_err() {
+                break;
+            }
+            next = read_chunk(&mut file).await.map_err(failed)?.map(|chunk| wrap(restore_request::Part::Chunk(chunk)));
+        }
+        drop(parts);
+        Ok(())
+    };
+    let (reply, sent) = tokio::join!(client.swarm.restore(ReceiverStream::new(requests)), upload);
+    let sent: Result<()> = sent;
+    sent?;
+    let reply = reply?.into_inner();
+    let removed_notice = match reply.removed.as_slice() {
+        [] => String::new(),
+        removed => format!(
+            "The previous managers were removed from the swarm: {}. If any of them is still running, run `orca swarm leave --force` on it.\n",
+            removed.join(", ")
+        ),
+    };
+    format::write(&format!(
+        "Swarm restored: current node ({}) is now the only manager of {}, at {}.\n{removed_notice}",
+        reply.node, reply.cluster, reply.address
+    ))
+}

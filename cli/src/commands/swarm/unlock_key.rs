@@ -1,0 +1,47 @@
+//! `orca swarm unlock-key`.
+
+use api::control::{UnlockKeyChange, UnlockKeyRequest};
+
+use crate::client::{Client, DaemonTarget};
+use crate::error::{Error, Result};
+use crate::output::format;
+
+/// Arguments of `orca swarm unlock-key`.
+#[derive(Debug, clap::Args)]
+pub struct KeyArgs {
+    /// Only display the key
+    #[arg(short, long)]
+    quiet: bool,
+    /// Rotate unlock key; managers that are stopped during the rotation still need the previous key
+    #[arg(long)]
+    rotate: bool,
+}
+
+/// Prints the unlock key, after rotating it if requested.
+pub async fn unlock_key(host: &DaemonTarget, args: KeyArgs) -> Result<()> {
+    let mut client = Client::connect(host).await?;
+    let change = if args.rotate { UnlockKeyChange::Rotate } else { UnlockKeyChange::Keep };
+    let key = change_key(&mut client, change).await?;
+    if key.is_empty() {
+        let message = "no unlock key is set: enable autolock with `orca swarm update --autolock`".into();
+        return Err(Error::Daemon { message, code: None, missing: false });
+    }
+    if args.quiet {
+        return format::write(&format!("{key}\n"));
+    }
+    let rotated = if args.rotate { "Successfully rotated manager unlock key.\n\n" } else { "" };
+    format::write(&format!("{rotated}{}", instructions(&key)))
+}
+
+/// Applies a change to the unlock key and returns the resulting key. It is empty if autolock is disabled.
+pub async fn change_key(client: &mut Client, change: UnlockKeyChange) -> Result<String> {
+    Ok(client.control.unlock_key(UnlockKeyRequest { change: change.into() }).await?.into_inner().key)
+}
+
+/// Returns Docker's instructions for using and storing the unlock key.
+pub fn instructions(key: &str) -> String {
+    format!(
+        "To unlock a swarm manager after it restarts, run the `orca swarm unlock`\ncommand and provide the following key:\n\n    {key}\n\n\
+         Remember to store this key in a password manager, since without it you\nwill not be able to restart the manager.\n"
+    )
+}

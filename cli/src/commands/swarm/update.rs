@@ -1,0 +1,162 @@
+//! `orca swarm update`, and the settings that it shares with `orca swarm init`.
+
+use std::time::Duration;
+
+use api::control::{GetClusterRequest, UnlockKeyChange, UpdateClusterRequest};
+use model::{AddressPool, Cluster, ClusterSpec, IpSubnet};
+
+use super::ca::start_rotation;
+use super::external_ca::ExternalCa;
+use super::unlock_key;
+use crate::client::{Client, DaemonTarget};
+use crate::error::{Error, Result};
+use crate::output::format;
+
+/// Cluster settings shared by `orca swarm init` and `orca swarm update`.
+#[derive(Debug, clap::Args)]
+pub struct Settings {
+    /// Validity period for node certificates, such as 2160h
+    #[arg(long, value_name = "DURATION", value_parser = model::duration::parse)]
+    cert_expiry: Option<Duration>,
+    /// Time without a heartbeat after which a node is marked as down, such as 5s
+    #[arg(long, value_name = "DURATION", value_parser = model::duration::parse)]
+    dispatcher_heartbeat: Option<Duration>,
+    /// Automatically move tasks to nodes that join or recover, as `orca service rebalance` does (true|false)
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    rebalance: Option<bool>,
+    /// Task history retention limit: number of finished tasks to keep per slot
+    #[arg(long, value_name = "NUMBER")]
+    task_history_limit: Option<u32>,
+}
+
+/// Arguments of `orca swarm update`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Change manager autolocking setting, which requires an unlock key to start a manager (true|false)
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    autolock: Option<bool>,
+    /// Update the URL of the external CA, or rotate to a new external CA: protocol=cfssl,url=https://…[,cacert=FILE]
+    #[arg(long, value_name = "KEY=VALUE,…")]
+    external_ca: Option<ExternalCa>,
+    #[command(flatten)]
+    settings: Settings,
+}
+
+impl Settings {
+    /// Returns the spec for a new cluster: the defaults, overridden by the flags.
+    pub fn spec(&self) -> ClusterSpec {
+        let defaults = ClusterSpec::default();
+        ClusterSpec {
+            heartbeat: self.dispatcher_heartbeat.unwrap_or(defaults.heartbeat),
+            certificate_expiry: self.cert_expiry.unwrap_or(defaults.certificate_expiry),
+            task_history: self.task_history_limit.unwrap_or(defaults.task_history),
+            rebalance: self.rebalance.unwrap_or(defaults.rebalance),
+        }
+    }
+
+    /// Returns a request that contains only the given flags, so that concurrent changes to other settings are
+    /// preserved.
+    fn changes(&self) -> UpdateClusterRequest {
+        UpdateClusterRequest {
+            spec: None,
+            task_history: self.task_history_limit,
+            heartbeat: self.dispatcher_heartbeat.map(nanos),
+            certificate_expiry: self.cert_expiry.map(nanos),
+            rebalance: self.rebalance,
+        }
+    }
+}
+
+/// Converts a duration to nanoseconds for the API, saturating on overflow.
+pub fn nanos(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
+}
+
+/// Builds the address pools of `--default-addr-pool`. `prefix` is the prefix length of the subnets to allocate from
+/// them.
+pub fn pools(subnets: &[IpSubnet], prefix: u8) -> Result<Vec<AddressPool>> {
+    let pool = |subnet: &IpSubnet| {
+        let invalid = |reason: &str| Error::Flag {
+            flag: "--default-addr-pool",
+            value: subnet.to_string(),
+            reason: reason.into(),
+        };
+        if !subnet.is_ipv4() {
+            return Err(invalid("IPv6 pools are not supported: use --subnet to give a network an IPv6 subnet"));
+        }
+        if prefix < subnet.prefix() || prefix > 29 {
+            return Err(invalid("--default-addr-pool-mask-length must be between the pool's prefix length and 29"));
+        }
+        Ok(AddressPool { base: *subnet, prefix })
+    };
+    subnets.iter().map(pool).collect()
+}
+
+/// Sends a settings change to the managers. Does nothing if the request is empty.
+pub async fn update_cluster(client: &mut Client, changes: UpdateClusterRequest) -> Result<()> {
+    if changes == UpdateClusterRequest::default() {
+        return Ok(());
+    }
+    let cluster = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().cluster;
+    let cluster = cluster.map(Cluster::try_from).transpose()?.filter(|cluster| cluster.identity.is_some());
+    // Reject this on a standalone node. `swarm init` would discard the settings, and has flags for them instead.
+    let before = cluster.ok_or_else(|| {
+        Error::NotConverged(
+            "this node is not part of a cluster: use `orca swarm init` or `orca swarm join` first".into(),
+        )
+    })?;
+    client.control.update_cluster(with_full_spec(changes, before.spec)?).await?;
+    Ok(())
+}
+
+/// Adds the complete spec to a request, because managers on older versions reject a request without one.
+fn with_full_spec(changes: UpdateClusterRequest, before: ClusterSpec) -> Result<UpdateClusterRequest> {
+    Ok(UpdateClusterRequest { spec: Some(changes.apply_to(before)?.into()), ..changes })
+}
+
+/// Updates the settings of the swarm.
+pub async fn update(host: &DaemonTarget, args: Args) -> Result<()> {
+    let mut client = Client::connect(host).await?;
+    update_cluster(&mut client, args.settings.changes()).await?;
+    if args.external_ca.is_some() {
+        start_rotation(&mut client, args.external_ca.as_ref()).await?;
+    }
+    let lock = args.autolock.map(|lock| if lock { UnlockKeyChange::On } else { UnlockKeyChange::Off });
+    let key = match lock {
+        Some(lock) => unlock_key::change_key(&mut client, lock).await?,
+        None => String::new(),
+    };
+    format::write("Swarm updated.\n")?;
+    if key.is_empty() { Ok(()) } else { format::write(&unlock_key::instructions(&key)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_given_settings_are_changed() {
+        let changes =
+            Settings { cert_expiry: None, dispatcher_heartbeat: None, rebalance: Some(true), task_history_limit: None };
+        let request = UpdateClusterRequest { rebalance: Some(true), ..UpdateClusterRequest::default() };
+        assert_eq!(changes.changes(), request);
+        let before = ClusterSpec { task_history: 7, ..ClusterSpec::default() };
+        let request = with_full_spec(request, before).unwrap();
+        // A leader on an older version applies all of `spec` and ignores the other fields.
+        assert_eq!(request.spec, Some(ClusterSpec { rebalance: true, ..before }.into()));
+        // A current leader applies only the given fields and keeps concurrent changes. From an older CLI, it applies
+        // the whole spec.
+        let meanwhile = ClusterSpec { task_history: 9, ..before };
+        assert_eq!(request.apply_to(meanwhile).unwrap(), ClusterSpec { rebalance: true, ..meanwhile });
+        let older = UpdateClusterRequest { spec: Some(before.into()), ..UpdateClusterRequest::default() };
+        assert_eq!(older.apply_to(meanwhile).unwrap(), before);
+    }
+
+    #[test]
+    fn pools_must_be_ipv4_and_fit_mask_length() {
+        let pool = |text: &str, prefix| pools(&[text.parse().unwrap()], prefix);
+        assert_eq!(pool("10.0.0.0/8", 24).unwrap().len(), 1);
+        assert!(pool("10.0.0.0/25", 24).is_err());
+        assert!(pool("fd00::/48", 64).is_err());
+    }
+}

@@ -1,0 +1,118 @@
+//! `orca system audit`: shows who changed what in the cluster.
+
+use api::control::WatchAuditLogRequest;
+use api::types::AuditEvent;
+use model::Timestamp;
+use serde_json::json;
+use template::Value;
+
+use crate::client::{Client, DaemonTarget};
+use crate::clock;
+use crate::error::{Error, Result};
+use crate::opts::filter::Filters;
+use crate::output::format::{self, Format, Listing};
+
+/// Arguments of `orca system audit`.
+#[derive(Debug, clap::Args)]
+pub struct AuditArgs {
+    /// Show entries since a timestamp or relative time, such as 10m, 2026-01-02T15:04:05Z or Unix seconds
+    #[arg(long, value_name = "TIME")]
+    since: Option<String>,
+    /// Filter output: by=, kind=service|node|secret|config|network|task|cluster, name=
+    #[arg(short, long, value_name = "KEY=VALUE")]
+    filter: Vec<String>,
+    /// Format output using 'table', 'json', a Go template, or 'table TEMPLATE' to add headers
+    #[arg(long, default_value = "table", value_parser = format::parse)]
+    format: Format,
+}
+
+const LISTING: Listing<'_> = Listing {
+    kind: "*formatter.auditContext",
+    columns: "{{.Time}}\t{{.By}}\t{{.Action}}\t{{.Kind}}\t{{.Name}}\t{{.Changes}}",
+    headers: &[],
+};
+
+/// Lists the changes made by users that are still in the managers' audit log, oldest first.
+pub async fn audit(host: &DaemonTarget, args: AuditArgs) -> Result<()> {
+    let filters = Filters::parse(&args.filter, &["by", "kind", "name"])?;
+    let since = args.since.as_deref().map(|text| clock::parse(text, clock::now())).transpose();
+    let since = since.map_err(|reason| Error::Flag {
+        flag: "--since",
+        value: args.since.clone().unwrap_or_default(),
+        reason,
+    })?;
+    let mut client = Client::connect(host).await?;
+    let events = audit_events(&mut client, since.unwrap_or(Timestamp(0))).await?;
+    let matches = |event: &&AuditEvent| {
+        !event.actor.is_empty()
+            && filters.any("by", |by| event.actor == by || event.actor.split('@').next() == Some(by))
+            && filters.any("kind", |kind| event.kind == kind)
+            && filters.matches("name", &event.name)
+    };
+    let rows: Vec<Value> = events.iter().filter(matches).map(row).collect();
+    LISTING.print(&args.format, &rows)
+}
+
+/// Fetches the audit events since the given time from the managers.
+pub async fn audit_events(client: &mut Client, since: Timestamp) -> Result<Vec<AuditEvent>> {
+    let request = WatchAuditLogRequest { since: Some(since.0), after: 0, follow: false };
+    let mut stream = client.control.watch_audit_log(request).await?.into_inner();
+    let mut events = Vec::new();
+    while let Some(event) = stream.message().await? {
+        events.push(event);
+    }
+    Ok(events)
+}
+
+fn row(event: &AuditEvent) -> Value {
+    let row = json!({
+        "Time": Timestamp(event.at).to_rfc3339(),
+        "By": event.actor,
+        "Action": event.action,
+        "Kind": event.kind,
+        "Name": event.name,
+        "ID": event.id,
+        "Changes": changes(event),
+    });
+    Value::row(&row, Default::default())
+}
+
+/// Formats the changes in an audit event, such as `image a:1 -> a:2, environment`.
+fn changes(event: &AuditEvent) -> String {
+    let mut listed = Vec::new();
+    let mut parts = Vec::new();
+    for (key, new) in &event.attributes {
+        if let Some(key) = key.strip_suffix(".new") {
+            let old = event.attributes.get(&format!("{key}.old")).map(String::as_str).unwrap_or_default();
+            parts.push(format!(
+                "{key} {} -> {}",
+                crate::output::human::display_name(old),
+                crate::output::human::display_name(new)
+            ));
+            listed.push(key);
+        }
+    }
+    let others = event.attributes.get("changed").map(String::as_str).unwrap_or_default();
+    let is_listed = |key: &&str| listed.iter().any(|listed| key.rsplit('.').next() == Some(*listed));
+    parts.extend(others.split(", ").filter(|key| !key.is_empty() && !is_listed(key)).map(str::to_owned));
+    parts.join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_changed_field_is_listed_once() {
+        let attributes = [
+            ("image.old", "a:1@sha256:x"),
+            ("image.new", "a:2@sha256:y"),
+            ("replicas.old", "1"),
+            ("replicas.new", "2"),
+            ("changed", "deploy.replicas, image, environment"),
+        ];
+        let attributes = attributes.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        let event = AuditEvent { attributes, ..AuditEvent::default() };
+        assert_eq!(changes(&event), "image a:1 -> a:2, replicas 1 -> 2, environment");
+    }
+}

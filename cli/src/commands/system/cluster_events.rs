@@ -1,0 +1,196 @@
+//! Merges the events of all cluster nodes and the managers' events about cluster objects into one stream.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use api::control::{GetClusterRequest, WatchAuditLogRequest};
+use api::node::{Event, EventsRequest};
+use api::swarm::GetSwarmRequest;
+use api::types::AuditEvent;
+use model::Timestamp;
+use model::event::{EventType, Filters, NodeEvent};
+use tokio::sync::mpsc;
+
+use crate::client::Client;
+use crate::clock;
+use crate::error::{Error, Result};
+
+/// The number of events that can be queued for printing.
+const QUEUE_CAPACITY: usize = 64;
+
+/// The interval for discovering new nodes and reconnecting broken streams.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The event attribute that holds the node name.
+const NODE_ATTRIBUTE: &str = "node";
+
+/// An item of the merged event stream.
+pub enum StreamItem {
+    /// An event from a node or from the managers.
+    Event(Event),
+    /// A gap in the events of the named source (a node or the managers), and the error that caused it.
+    Missing(String, Error),
+}
+
+/// A node that events are read from.
+#[derive(Clone)]
+struct NodeSource {
+    name: String,
+    client: Client,
+}
+
+/// Streams the events of all nodes, or of those selected by the `node` filter. Returns `None` if this node is not a
+/// cluster manager.
+pub async fn follow(client: &Client, mut request: EventsRequest) -> Result<Option<mpsc::Receiver<StreamItem>>> {
+    let wanted = request.filters.get(NODE_ATTRIBUTE).map(|nodes| nodes.values.clone());
+    let mut known = BTreeSet::new();
+    let Some(first) = discover_nodes(client, wanted.as_deref(), &mut known).await else { return Ok(None) };
+    if let (true, Some(wanted)) = (first.is_empty(), &wanted) {
+        return Err(Error::NotFound { kind: "node", name: wanted.join(", ") });
+    }
+    let filters = request.filters.clone().into_iter().map(|(key, values)| (key, values.values));
+    let filters = Filters::new(filters.collect()).map_err(|error| Error::NotConverged(error.to_string()))?;
+    request.filters.remove(NODE_ATTRIBUTE);
+    let (sender, items) = mpsc::channel(QUEUE_CAPACITY);
+    tokio::spawn(follow_managers(client.clone(), filters, request.clone(), sender.clone()));
+    let client = client.clone();
+    tokio::spawn(async move {
+        let mut new = first;
+        loop {
+            for source in new {
+                tokio::spawn(source.follow(request.clone(), sender.clone()));
+            }
+            let is_past_until = || request.until.is_some_and(|until| until <= clock::now().0);
+            if is_past_until() {
+                return;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+            if is_past_until() || sender.is_closed() {
+                return;
+            }
+            new = discover_nodes(&client, wanted.as_deref(), &mut known).await.unwrap_or_default();
+        }
+    });
+    Ok(Some(items))
+}
+
+/// Forwards the managers' events until the receiver is dropped or `until` is reached. Resumes after an interruption
+/// without losing events.
+async fn follow_managers(client: Client, filters: Filters, request: EventsRequest, sender: mpsc::Sender<StreamItem>) {
+    let since = Some(request.since.unwrap_or_else(|| clock::now().0));
+    let is_past = request.until.is_some_and(|until| until <= clock::now().0);
+    let mut after = 0;
+    let mut gap_reported = false;
+    let read = async {
+        loop {
+            let mut client = client.clone();
+            let audit_request = WatchAuditLogRequest { since, after, follow: !is_past };
+            let result = async {
+                let mut entries = client.control.watch_audit_log(audit_request).await?.into_inner();
+                while let Some(entry) = entries.message().await? {
+                    (after, gap_reported) = (entry.version, false);
+                    let is_late = request.until.is_some_and(|until| entry.at > until);
+                    let Some(event) = audit_event(entry, &filters).filter(|_| !is_late) else { continue };
+                    if sender.send(StreamItem::Event(event)).await.is_err() {
+                        return Ok(());
+                    }
+                }
+                Ok::<_, Error>(())
+            };
+            if let Err(error) = result.await
+                && !std::mem::replace(&mut gap_reported, true)
+            {
+                let _ = sender.send(StreamItem::Missing("the managers".into(), error)).await;
+            }
+            if is_past || sender.is_closed() {
+                return;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    let left = request.until.filter(|_| !is_past).map(|until| Timestamp(until).since(clock::now()));
+    // Events after `until` are not wanted, so the timeout is not an error.
+    let _ = tokio::time::timeout(left.unwrap_or(Duration::MAX / 4), read).await;
+}
+
+/// Converts an audit log entry to an event if it matches the filters. Only swarm-scoped kinds are converted, because
+/// the nodes report network events.
+fn audit_event(entry: AuditEvent, filters: &Filters) -> Option<Event> {
+    let kind = EventType::from_name(&entry.kind).filter(|kind| kind.scope() == "swarm")?;
+    let mut attributes = entry.attributes;
+    attributes.insert("name".into(), entry.name);
+    if !entry.actor.is_empty() {
+        attributes.insert("by".into(), entry.actor);
+    }
+    let event = NodeEvent { at: Timestamp(entry.at), kind, action: entry.action, id: entry.id, attributes };
+    let is_match = filters.matches(&event);
+    let NodeEvent { at, kind, action, id, attributes } = event;
+    let attributes = attributes.into_iter().collect();
+    is_match.then(|| Event { at: at.0, r#type: kind.as_str().into(), action, id, attributes })
+}
+
+/// Returns the selected nodes that are not in `known` yet, and adds them to it. Returns `None` if no cluster can be
+/// queried.
+async fn discover_nodes(
+    client: &Client,
+    wanted: Option<&[String]>,
+    known: &mut BTreeSet<String>,
+) -> Option<Vec<NodeSource>> {
+    let mut audit_request = client.clone();
+    let reply = audit_request.control.get_cluster(GetClusterRequest {}).await.ok()?.into_inner();
+    reply.cluster.and_then(|cluster| cluster.identity)?;
+    let local_node = audit_request.swarm.get_swarm(GetSwarmRequest {}).await.ok()?.into_inner().node;
+    let mut sources = Vec::new();
+    for node in reply.nodes {
+        let name = node.description.map(|description| description.hostname).unwrap_or_default();
+        let is_wanted = wanted.is_none_or(|wanted| wanted.iter().any(|wanted| *wanted == name || node.id == *wanted));
+        if is_wanted && known.insert(node.id.clone()) {
+            let client = if node.id == local_node { client.clone() } else { client.for_node(&node.id).ok()? };
+            sources.push(NodeSource { name, client });
+        }
+    }
+    Some(sources)
+}
+
+impl NodeSource {
+    /// Forwards the node's events until the receiver is dropped. Reconnects to an unreachable node, and then also
+    /// requests the events that were missed.
+    async fn follow(mut self, mut request: EventsRequest, sender: mpsc::Sender<StreamItem>) {
+        let started_at = clock::now().0;
+        let mut gap_reported = false;
+        loop {
+            let ended = self.read(&mut request, &sender, &mut gap_reported).await;
+            let is_past_until = request.until.is_some_and(|until| until <= clock::now().0);
+            let Err(error) = ended else { return };
+            if !std::mem::replace(&mut gap_reported, true) {
+                let sent = sender.send(StreamItem::Missing(format!("node {}", self.name), error)).await;
+                if sent.is_err() {
+                    return;
+                }
+            }
+            if is_past_until || sender.is_closed() {
+                return;
+            }
+            request.since.get_or_insert(started_at);
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn read(
+        &mut self,
+        request: &mut EventsRequest,
+        sender: &mpsc::Sender<StreamItem>,
+        gap_reported: &mut bool,
+    ) -> Result<()> {
+        let mut events = self.client.node.events(request.clone()).await?.into_inner();
+        *gap_reported = false;
+        while let Some(mut event) = events.message().await? {
+            request.since = Some(event.at.saturating_add(1));
+            event.attributes.insert(NODE_ATTRIBUTE.to_owned(), self.name.clone());
+            if sender.send(StreamItem::Event(event)).await.is_err() {
+                return Ok(());
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,217 @@
+//! The `orca system df` command.
+
+use std::collections::BTreeMap;
+
+use api::image::BuildCacheEntry;
+use api::node::{Container, Image, ListContainersRequest, ListImagesRequest, ListVolumesRequest, Volume};
+use clap::Args;
+use docker_api::convert::summary;
+use model::Timestamp;
+use serde_json::{Value as Json, json};
+use template::Value;
+
+use super::shared_size::Layers;
+use crate::client::{Client, DaemonTarget};
+use crate::clock;
+use crate::commands::container::ps;
+use crate::commands::{build, image, volume};
+use crate::error::{Error, Result};
+use crate::output::format::{self, Format, Listing};
+use crate::output::human;
+
+/// Arguments of `orca system df`.
+#[derive(Debug, Args)]
+pub struct UsageArgs {
+    /// Show detailed information on space usage
+    #[arg(short, long)]
+    verbose: bool,
+    /// Format output: table, json, or a Go template
+    #[arg(long, default_value = "table", value_parser = format::parse)]
+    format: Format,
+}
+
+/// The objects that use disk space on a node.
+struct DiskUsage {
+    images: Vec<Image>,
+    containers: Vec<Container>,
+    volumes: Vec<Volume>,
+    cache: Vec<BuildCacheEntry>,
+}
+
+const SUMMARY: Listing<'_> = Listing {
+    kind: "*formatter.diskUsageImagesContext",
+    columns: "{{.Type}}\t{{.TotalCount}}\t{{.Active}}\t{{.Size}}\t{{.Reclaimable}}",
+    headers: &[("TotalCount", "TOTAL")],
+};
+
+/// Shows the disk usage of images, containers, volumes and the build cache.
+pub async fn usage(host: &DaemonTarget, args: UsageArgs) -> Result<()> {
+    let mut client = Client::connect(host).await?;
+    let containers = ListContainersRequest { all: true, size: true, ..Default::default() };
+    let volumes = ListVolumesRequest { size: true, ..Default::default() };
+    let mut containers = client.node.list_containers(containers).await?.into_inner().containers;
+    // The size of a container's image is counted under images.
+    containers.iter_mut().for_each(|container| container.size_root_fs = None);
+    let disk_usage = DiskUsage {
+        images: client.node.list_images(ListImagesRequest { all: true, reference: None }).await?.into_inner().images,
+        containers,
+        volumes: client.node.list_volumes(volumes).await?.into_inner().volumes,
+        cache: build::cache_entries(&mut client).await?,
+    };
+    match (args.verbose, &args.format) {
+        (false, format) => SUMMARY.print(format, &summary(&disk_usage).iter().map(Value::from).collect::<Vec<_>>()),
+        (true, Format::Table) => format::write(&verbose(&disk_usage)?),
+        (true, Format::Json) => format::write(&format!("{}\n", details(&disk_usage, true))),
+        (true, Format::Template(text)) => {
+            format::print_one(Some(text), "*formatter.diskUsageContext", &details(&disk_usage, true), String::new)
+        }
+        (true, Format::Columns(text)) => Err(Error::Flag {
+            flag: "--format",
+            value: format!("table {text}"),
+            reason: "-v prints multiple tables: use json or a template without \"table\"".into(),
+        }),
+    }
+}
+
+fn summary(disk_usage: &DiskUsage) -> Vec<Json> {
+    let row = |kind: &str, total: usize, active: usize, size: u64, free: u64| {
+        let percent = (free * 100).checked_div(size).unwrap_or(0);
+        let reclaimable =
+            if size == 0 { human::total_size(free) } else { format!("{} ({percent}%)", human::total_size(free)) };
+        json!({
+            "Type": kind,
+            "TotalCount": total.to_string(),
+            "Active": active.to_string(),
+            "Size": human::total_size(size),
+            "Reclaimable": reclaimable,
+        })
+    };
+    let layers = Layers::from_images(&disk_usage.images);
+    let used = disk_usage.images.iter().filter(|image| image.containers > 0).count();
+    let size_rw = |container: &&Container| container.size_rw.unwrap_or(0);
+    let stopped = disk_usage.containers.iter().filter(|container| !summary::is_up(container));
+    let bytes = |volume: &&Volume| volume.size.unwrap_or(0);
+    let unused = disk_usage.volumes.iter().filter(|volume| volume.used_by.is_empty());
+    let active = disk_usage.containers.iter().filter(|container| summary::is_up(container)).count();
+    vec![
+        row("Images", disk_usage.images.len(), used, layers.size(), layers.unused_size()),
+        row(
+            "Containers",
+            disk_usage.containers.len(),
+            active,
+            disk_usage.containers.iter().map(|container| size_rw(&container)).sum(),
+            stopped.map(|container| size_rw(&container)).sum(),
+        ),
+        row(
+            "Local Volumes",
+            disk_usage.volumes.len(),
+            disk_usage.volumes.iter().filter(|volume| !volume.used_by.is_empty()).count(),
+            disk_usage.volumes.iter().map(|volume| bytes(&volume)).sum(),
+            unused.map(|volume| bytes(&volume)).sum(),
+        ),
+        row("Build Cache", disk_usage.cache.len(), 0, cache_size(disk_usage), cache_size(disk_usage)),
+    ]
+}
+
+fn image_rows(disk_usage: &DiskUsage, now: Timestamp, no_trunc: bool) -> Vec<Json> {
+    let layers = Layers::from_images(&disk_usage.images);
+    let row = |image: &Image| {
+        let (shared, mut row) = (layers.shared_size(image), image::first_row(image, now, no_trunc));
+        row["SharedSize"] = human::total_size(shared).into();
+        row["UniqueSize"] = human::total_size(image.size.saturating_sub(shared)).into();
+        row
+    };
+    disk_usage.images.iter().map(row).collect()
+}
+
+fn volume_rows(disk_usage: &DiskUsage) -> Vec<Json> {
+    let row = |volume: &Volume| {
+        let mut row = volume::row(volume);
+        row["Links"] = volume.used_by.len().to_string().into();
+        // Volumes whose files Orca does not manage have no size.
+        row["Size"] = volume.size.map_or_else(|| "N/A".into(), human::total_size).into();
+        row
+    };
+    disk_usage.volumes.iter().map(row).collect()
+}
+
+/// Returns the rows of all four tables. IDs are truncated unless `no_trunc` is set.
+fn details(disk_usage: &DiskUsage, no_trunc: bool) -> Json {
+    let now = clock::now();
+    json!({
+        "Images": image_rows(disk_usage, now, no_trunc),
+        "Containers": disk_usage.containers.iter().map(|container| ps::row(container, now, no_trunc)).collect::<Vec<_>>(),
+        "Volumes": volume_rows(disk_usage),
+        "BuildCache": cache_rows(disk_usage, now, no_trunc),
+    })
+}
+
+fn cache_size(disk_usage: &DiskUsage) -> u64 {
+    disk_usage.cache.iter().map(|entry| entry.size).sum()
+}
+
+fn cache_rows(disk_usage: &DiskUsage, now: Timestamp, no_trunc: bool) -> Vec<Json> {
+    let at = |seconds: i64| Timestamp(seconds.saturating_mul(1_000_000_000));
+    let length = if no_trunc { usize::MAX } else { 12 };
+    let row = |entry: &BuildCacheEntry| {
+        json!({
+            "ID": entry.id.chars().take(length).collect::<String>(),
+            "CacheType": build::cache_kind(entry),
+            "Description": entry.description,
+            "Size": human::size(entry.size),
+            "CreatedAt": clock::docker_time(at(entry.created_at)),
+            "CreatedSince": human::ago(at(entry.created_at), now),
+            "LastUsedAt": clock::docker_time(at(entry.used_at)),
+            "LastUsedSince": human::ago(at(entry.used_at), now),
+            "InUse": "false",
+            "Shared": "false",
+        })
+    };
+    disk_usage.cache.iter().map(row).collect()
+}
+
+fn verbose(disk_usage: &DiskUsage) -> Result<String> {
+    let details = details(disk_usage, false);
+    let rows = |key: &str| -> Vec<Value> {
+        details[key].as_array().into_iter().flatten().map(|row| Value::row(row, BTreeMap::new())).collect()
+    };
+    let images = Listing {
+        kind: "*formatter.imageContext",
+        columns: "{{.Repository}}\t{{.Tag}}\t{{.ID}}\t{{.CreatedSince}}\t{{.Size}}\t{{.SharedSize}}\t{{.UniqueSize}}\t{{.Containers}}",
+        headers: &[
+            ("ID", "IMAGE ID"),
+            ("CreatedSince", "CREATED"),
+            ("SharedSize", "SHARED SIZE"),
+            ("UniqueSize", "UNIQUE SIZE"),
+        ],
+    };
+    let containers = Listing {
+        kind: "*formatter.ContainerContext",
+        columns: "{{.ID}}\t{{.Image}}\t{{.Command}}\t{{.LocalVolumes}}\t{{.Size}}\t{{.RunningFor}}\t{{.Status}}\t{{.Names}}",
+        headers: &[("ID", "CONTAINER ID"), ("RunningFor", "CREATED")],
+    };
+    let volumes = Listing {
+        kind: "*formatter.volumeContext",
+        columns: "{{.Name}}\t{{.Links}}\t{{.Size}}",
+        headers: &[("Name", "VOLUME NAME")],
+    };
+    let cache = Listing {
+        kind: "*formatter.buildCacheContext",
+        columns: "{{.ID}}\t{{.CacheType}}\t{{.Size}}\t{{.CreatedSince}}\t{{.LastUsedSince}}\t{{.Shared}}",
+        headers: &[
+            ("ID", "CACHE ID"),
+            ("CacheType", "CACHE TYPE"),
+            ("CreatedSince", "CREATED"),
+            ("LastUsedSince", "LAST USED"),
+        ],
+    };
+    let table = |listing: Listing<'_>, key: &str| listing.render(&Format::Table, &rows(key));
+    Ok(format!(
+        "Images space usage:\n\n{}\nContainers space usage:\n\n{}\nLocal Volumes space usage:\n\n{}\nBuild cache usage: {}\n\n{}",
+        table(images, "Images")?,
+        table(containers, "Containers")?,
+        table(volumes, "Volumes")?,
+        human::total_size(cache_size(disk_usage)),
+        table(cache, "BuildCache")?
+    ))
+}

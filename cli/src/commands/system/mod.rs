@@ -1,0 +1,53 @@
+//! `orca system` and `orca version`: commands that apply to a whole node.
+
+mod audit;
+mod cluster_events;
+mod df;
+pub mod events;
+mod info;
+mod prune;
+mod reset;
+mod shared_size;
+mod swarm_info;
+mod version;
+
+use clap::Subcommand;
+
+use crate::client::{self, DaemonTarget};
+use crate::error::Result;
+
+pub use audit::audit_events;
+pub use info::{InfoArgs, info};
+pub use version::{VersionArgs, version};
+
+/// Manage the node
+#[derive(Debug, Subcommand)]
+pub enum SystemCommand {
+    /// Show the audit log of changes to the cluster
+    Audit(audit::AuditArgs),
+    /// Show disk usage of images, containers and volumes
+    Df(df::UsageArgs),
+    /// Proxy the stdio stream to the daemon connection (used for ssh:// addresses)
+    DialStdio,
+    /// Display system-wide information
+    Info(info::InfoArgs),
+    /// Get real time events from the node
+    Events(events::EventsArgs),
+    /// Remove unused containers, networks and images, and with --volumes also unused volumes
+    Prune(prune::PruneArgs),
+    /// Remove all containers, networks, volumes and images on this node, then stop the daemon
+    Reset(reset::ResetArgs),
+}
+
+/// Runs an `orca system` subcommand.
+pub async fn run_system(host: &DaemonTarget, command: SystemCommand) -> Result<()> {
+    match command {
+        SystemCommand::Audit(args) => audit::audit(host, args).await,
+        SystemCommand::Df(args) => df::usage(host, args).await,
+        SystemCommand::DialStdio => client::dial_stdio(host).await,
+        SystemCommand::Info(args) => info::info(host, args).await,
+        SystemCommand::Events(args) => events::events(host, args).await,
+        SystemCommand::Prune(args) => prune::prune(host, args).await,
+        SystemCommand::Reset(args) => reset::reset(host, args).await,
+    }
+}

@@ -1,0 +1,86 @@
+//! `orca system reset`.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use api::control::{ListServicesRequest, RemoveServiceRequest, RemoveStackRequest};
+use api::node::ResetRequest;
+use api::swarm::{GetSwarmRequest, LeaveRequest};
+use clap::Args;
+use tonic::Code;
+
+use crate::client::{Client, DaemonTarget};
+use crate::error::{Error, Result};
+use crate::output::terminal;
+
+/// Arguments of `orca system reset`.
+#[derive(Debug, Args)]
+pub struct ResetArgs {
+    /// Do not prompt for confirmation
+    #[arg(short, long)]
+    force: bool,
+}
+
+/// Removes all of Orca's data from this node, after prompting for confirmation.
+pub async fn reset(host: &DaemonTarget, args: ResetArgs) -> Result<()> {
+    const PROMPT: &str =
+        "This will remove all containers, networks, volumes and images on this node, and its desired state. Continue?";
+    if !args.force && !terminal::confirm(PROMPT)? {
+        return Err(Error::NotConverged("nothing was removed".into()));
+    }
+    let mut client = Client::connect(host).await?;
+    leave(&mut client).await?;
+    remove_services(&mut client).await?;
+    let left = client.node.reset(ResetRequest {}).await?.into_inner().left_behind;
+    if left.is_empty() {
+        eprintln!("All data was removed and the daemon has stopped.");
+        return Ok(());
+    }
+    Err(Error::Multiple(format!("failed to remove:\n{}", left.join("\n"))))
+}
+
+/// Leaves the swarm, if this node is in one. A reset must only affect this node, so the swarm's services keep running
+/// on the other nodes.
+async fn leave(client: &mut Client) -> Result<()> {
+    let swarm = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner();
+    if !swarm.cluster.is_empty() {
+        let warning = client.swarm.leave(LeaveRequest { force: true }).await?.into_inner().warning;
+        if !warning.is_empty() {
+            eprintln!("WARNING: {warning}");
+        }
+    }
+    Ok(())
+}
+
+/// Removes all services and waits until they are gone. This must happen first, or the manager would recreate the
+/// containers that the reset removes.
+async fn remove_services(client: &mut Client) -> Result<()> {
+    loop {
+        let services = client.control.list_services(ListServicesRequest { stack: None }).await?.into_inner().services;
+        if services.is_empty() {
+            return Ok(());
+        }
+        let mut stacks = BTreeSet::new();
+        for service in services.into_iter().filter(|service| !service.removing) {
+            match service.spec.and_then(|spec| spec.stack) {
+                Some(member) => _ = stacks.insert(member.stack),
+                None => {
+                    remove_standalone_service(client, service.id, service.meta.map_or(0, |meta| meta.version)).await?
+                }
+            }
+        }
+        for stack in stacks {
+            client.control.remove_stack(RemoveStackRequest { stack, services: Vec::new() }).await?;
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+/// Removes a service that does not belong to a stack. Ignores a version conflict, because the caller retries, and a
+/// service that no longer exists.
+async fn remove_standalone_service(client: &mut Client, service: String, expected_version: u64) -> Result<()> {
+    match client.control.remove_service(RemoveServiceRequest { service, expected_version }).await {
+        Err(status) if !matches!(status.code(), Code::Aborted | Code::NotFound) => Err(status.into()),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,44 @@
+//! `orca volume create`.
+
+use api::node::CreateVolumeRequest;
+use api::types::VolumeSpec;
+use clap::Args;
+
+use crate::client::{Client, DaemonTarget};
+use crate::error::{Error, Result};
+use crate::opts::flags;
+use crate::output::format;
+
+/// Arguments of `orca volume create`.
+#[derive(Debug, Args)]
+pub struct CreateArgs {
+    /// Specify volume driver name (only local is supported)
+    #[arg(short, long, default_value = "local")]
+    driver: String,
+    /// Set metadata for a volume
+    #[arg(long, value_name = "KEY[=VALUE]", value_parser = flags::label)]
+    label: Vec<String>,
+    /// Set options of the local driver: type, o, device
+    #[arg(short, long = "opt", value_name = "KEY=VALUE")]
+    opt: Vec<String>,
+    /// Specify volume name (legacy form of the positional argument)
+    #[arg(long = "name", value_name = "NAME", hide = true, conflicts_with = "name")]
+    named: Option<String>,
+    /// Name of the volume
+    name: Option<String>,
+}
+
+/// Creates a volume and prints its name.
+pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
+    crate::opts::mounts::check_driver(&args.driver).map_err(|reason| Error::Flag {
+        flag: "--driver",
+        value: args.driver.clone(),
+        reason,
+    })?;
+    let mut client = Client::connect_or_start(host).await?;
+    let spec =
+        VolumeSpec { labels: flags::labels(&args.label), driver_opts: flags::labels(&args.opt), external: false };
+    let request = CreateVolumeRequest { name: args.name.or(args.named), spec: Some(spec) };
+    let volume = client.node.create_volume(request).await?;
+    format::write(&format!("{}\n", volume.into_inner().name))
+}

@@ -1,0 +1,80 @@
+//! `orca volume ls`.
+
+use std::collections::BTreeMap;
+
+use api::node::{ListVolumesRequest, Volume};
+use clap::Args;
+use serde_json::{Value as Json, json};
+use template::Value;
+
+use crate::client::{Client, DaemonTarget};
+use crate::docker_config::listing_format;
+use crate::error::Result;
+use crate::opts::filter::Filters;
+use crate::output::format::{self, Format, Listing, natural_key};
+
+/// Arguments of `orca volume ls`.
+#[derive(Debug, Args)]
+pub struct ListArgs {
+    /// Provide filter values, such as dangling=true or label=KEY
+    #[arg(short, long, value_name = "KEY=VALUE")]
+    filter: Vec<String>,
+    /// Only display volume names
+    #[arg(short, long)]
+    quiet: bool,
+    /// Format output using 'table', 'json', a Go template, or 'table TEMPLATE' to add headers
+    #[arg(long, value_parser = format::parse)]
+    format: Option<Format>,
+}
+
+const LISTING: Listing<'_> = Listing {
+    kind: "*formatter.volumeContext",
+    columns: "{{.Driver}}\t{{.Name}}",
+    headers: &[("Name", "VOLUME NAME")],
+};
+
+/// Lists volumes, sorted by name.
+pub async fn list(host: &DaemonTarget, args: ListArgs) -> Result<()> {
+    let filters = Filters::parse(&args.filter, &["dangling", "driver", "label", "name"])?;
+    let dangling = filters.bool_value("dangling")?;
+    let format = listing_format(args.format, args.quiet, |config| &config.volumes_format)?;
+    let mut client = Client::connect(host).await?;
+    let mut volumes = client.node.list_volumes(ListVolumesRequest::default()).await?.into_inner().volumes;
+    volumes.retain(|volume| {
+        dangling.is_none_or(|wanted| volume.used_by.is_empty() == wanted)
+            && filters.any("driver", |wanted| wanted == volume.driver)
+            && filters.matches("name", &volume.name)
+            && filters.matches_labels(&labels(volume))
+    });
+    print(volumes, &format, args.quiet)
+}
+
+/// Prints volumes, sorted by name. With `quiet` and the default format, prints only the names.
+pub fn print(mut volumes: Vec<Volume>, format: &Format, quiet: bool) -> Result<()> {
+    volumes.sort_by(|a, b| natural_key(&a.name).cmp(&natural_key(&b.name)));
+    let rows: Vec<Value> = volumes.iter().map(|volume| Value::row(&row(volume), labels(volume))).collect();
+    match quiet && *format == Format::Table {
+        true => LISTING.print(&Format::Template("{{.Name}}".into()), &rows),
+        false => LISTING.print(format, &rows),
+    }
+}
+
+fn labels(volume: &Volume) -> BTreeMap<String, String> {
+    volume.labels.iter().map(|(key, value)| (key.clone(), value.clone())).collect()
+}
+
+/// Returns the table row of a volume, with Docker's field names.
+pub fn row(volume: &Volume) -> Json {
+    json!({
+        "Availability": "N/A",
+        "Driver": volume.driver,
+        "Group": "N/A",
+        "Labels": format::labels(&volume.labels),
+        "Links": "N/A",
+        "Mountpoint": volume.mountpoint,
+        "Name": volume.name,
+        "Scope": "local",
+        "Size": "N/A",
+        "Status": "N/A",
+    })
+}

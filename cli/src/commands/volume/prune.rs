@@ -1,0 +1,107 @@
+//! `orca volume prune`.
+
+use api::control::ListServicesRequest;
+use api::node::{ListVolumesRequest, PruneVolumesRequest, VolumeSlots};
+use clap::Args;
+
+use crate::client::{Client, DaemonTarget};
+use crate::docker_config;
+use crate::error::{Error, Result};
+use crate::opts::filter::Filters;
+use crate::output::{format, human, terminal};
+
+/// Arguments of `orca volume prune`.
+#[derive(Debug, Args)]
+pub struct PruneArgs {
+    /// Remove all unused volumes, not just anonymous ones
+    #[arg(short, long)]
+    all: bool,
+    /// Provide filter values: label=KEY[=VALUE], label!=KEY[=VALUE], all=true
+    #[arg(long, value_name = "KEY=VALUE")]
+    filter: Vec<String>,
+    /// Do not prompt for confirmation
+    #[arg(short, long)]
+    force: bool,
+}
+
+/// Removes unused volumes after prompting for confirmation.
+pub async fn prune(host: &DaemonTarget, args: PruneArgs) -> Result<()> {
+    let filters = docker_config::prune_filters(&args.filter, false)?;
+    let request = prune_request(args.all, &filters)?;
+    if !args.force {
+        let which = if request.all { "all local volumes" } else { "anonymous local volumes" };
+        let warning = format!("{which} not used by at least one container.");
+        terminal::confirm_pruning("volume", &warning, &filters)?;
+    }
+    let mut client = Client::connect(host).await?;
+    let reclaimed = prune_now(&mut client, request).await?;
+    format::write(&format!("Total reclaimed space: {}\n", human::total_size(reclaimed)))
+}
+
+/// Removes unused volumes without prompting and prints their names. Returns the number of bytes reclaimed.
+pub async fn prune_now(client: &mut Client, mut request: PruneVolumesRequest) -> Result<u64> {
+    // List volumes before services. The service that owns any volume up to `newest` is then either in the list or
+    // already removed.
+    let volumes = client.node.list_volumes(ListVolumesRequest::default()).await?.into_inner().volumes;
+    let newest = volumes.iter().map(|volume| volume.created_at).max().unwrap_or(0);
+    // If no manager responds, the services are unknown, so all volumes left by services are kept.
+    if let Ok(reply) = client.control.list_services(ListServicesRequest { stack: None }).await {
+        request.slots = reply.into_inner().services.into_iter().filter_map(volume_slots).collect();
+        request.newest = Some(newest);
+    }
+    let reply = client.node.prune_volumes(request).await?.into_inner();
+    format::write(&format::deleted("Volumes", &reply.removed))?;
+    Ok(reply.reclaimed)
+}
+
+/// Returns the slots of a service whose volumes must be kept for its next containers. Returns `None` if the service is
+/// being removed.
+fn volume_slots(service: api::types::Service) -> Option<VolumeSlots> {
+    let service = model::Service::try_from(service).ok().filter(|service| !service.removing)?;
+    // A global service has no slots and runs one task per node.
+    let replicas = service.spec.mode.slots().unwrap_or(1);
+    Some(VolumeSlots { service: service.id.to_string(), replicas, volumes_since: service.volumes_since })
+}
+
+/// Builds a prune request from `--all` and the `--filter` flags.
+pub fn prune_request(all: bool, filters: &[String]) -> Result<PruneVolumesRequest> {
+    let filters = Filters::parse(filters, &["all", "label", "label!"])?;
+    let switch = filters.bool_value("all")?;
+    if all && switch.is_some() {
+        let reason = "conflicting options: cannot specify both --all and --filter all".into();
+        return Err(Error::Flag { flag: "--filter", value: "all".into(), reason });
+    }
+    let labels = |key: &str| filters.values(key).map(str::to_owned).collect();
+    Ok(PruneVolumesRequest {
+        all: switch.unwrap_or(all),
+        labels: labels("label"),
+        without_labels: labels("label!"),
+        ..PruneVolumesRequest::default()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_all_and_label_filters() {
+        let request = |all, filters: &[&str]| {
+            prune_request(all, &filters.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>())
+        };
+        assert!(
+            !request(false, &[]).unwrap().all
+                && request(true, &[]).unwrap().all
+                && request(false, &["all=1"]).unwrap().all
+        );
+        let found = request(false, &["label=a=1", "label=b", "label!=c=1", "label!=c=2"]).unwrap();
+        assert_eq!(
+            (found.labels, found.without_labels),
+            (vec!["a=1".into(), "b".into()], vec!["c=1".into(), "c=2".into()])
+        );
+        for bad in [&["until=1h"][..], &["all=perhaps"], &["all"]] {
+            assert!(request(false, bad).is_err(), "{bad:?}");
+        }
+        assert!(request(true, &["all=true"]).is_err());
+    }
+}

@@ -1,0 +1,124 @@
+//! Loads `docker-cli.tsv`, which lists Docker's commands and flags, and `refused.tsv`, which explains the unsupported
+//! ones.
+
+/// A Docker command, or one flag of a command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Entry {
+    /// The command, such as `container ls`. Empty for the top-level command.
+    pub command: &'static str,
+    /// The long flag, such as `--all`. Empty for the entry of the command itself.
+    pub flag: &'static str,
+    /// The short flag, such as `-a`. Empty if there is none.
+    pub short: &'static str,
+    /// The type of the flag's value, such as `string`, `list` or `bytes`. It is `bool` for a flag without a value.
+    pub value: &'static str,
+}
+
+/// The support status of a command or flag that Orca does not fully implement.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SupportStatus {
+    /// Not supported yet, but planned.
+    Planned,
+    /// Will not be supported.
+    Unsupported,
+    /// The flag is accepted only with this value, which matches Orca's fixed behaviour.
+    Only(&'static str),
+}
+
+/// A line of `refused.tsv`, which explains why some commands or flags are unsupported.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Rule {
+    commands: &'static str,
+    flags: &'static str,
+    /// Whether support is planned, ruled out, or limited to one value.
+    pub state: SupportStatus,
+    /// The explanation, worded to follow a colon in the error message.
+    pub reason: &'static str,
+    /// The line number in the file, starting at 1.
+    pub line: usize,
+}
+
+const DOCKER_CLI: &str = include_str!("docker-cli.tsv");
+
+const RULES: &str = include_str!("refused.tsv");
+
+/// Returns all of Docker's commands and flags.
+pub fn entries() -> impl Iterator<Item = Entry> {
+    DOCKER_CLI.lines().filter(|line| !line.starts_with('#')).filter_map(|line| {
+        let mut fields = line.split('\t').skip(1);
+        let mut next = || fields.next().unwrap_or_default();
+        let entry = Entry { command: next(), flag: next(), short: next(), value: next() };
+        (!entry.command.is_empty() || !entry.flag.is_empty()).then_some(entry)
+    })
+}
+
+/// Returns all rules, in file order.
+pub fn rules() -> impl Iterator<Item = Rule> {
+    RULES.lines().enumerate().filter(|(_, line)| !line.starts_with('#')).filter_map(|(index, line)| {
+        let mut fields = line.split('\t');
+        let (commands, flags) = (fields.next()?, fields.next()?);
+        let state = match fields.next()? {
+            "planned" => SupportStatus::Planned,
+            "refused" => SupportStatus::Unsupported,
+            other => SupportStatus::Only(other.strip_prefix("only ")?),
+        };
+        Some(Rule { commands, flags, state, reason: fields.next()?, line: index + 1 })
+    })
+}
+
+/// Returns the first matching rule. The last rule in the file matches everything.
+pub fn rule(command: &str, flag: &str) -> Option<Rule> {
+    rules().find(|rule| rule.matches(command, flag))
+}
+
+/// Returns the no-op flags, each with the only value that it accepts.
+pub fn noop_flags() -> impl Iterator<Item = (Entry, &'static str)> {
+    let rules: Vec<(Rule, &'static str)> = rules()
+        .filter_map(|rule| match rule.state {
+            SupportStatus::Only(value) => Some((rule, value)),
+            _ => None,
+        })
+        .collect();
+    // This runs at every CLI start, so filter by flag name before matching against the rules.
+    let flags: Vec<&str> = rules.iter().flat_map(|(rule, _)| rule.flags.split(',')).collect();
+    entries().filter(move |entry| flags.contains(&entry.flag)).filter_map(move |entry| {
+        let (_, value) = rules.iter().find(|(rule, _)| rule.matches(entry.command, entry.flag))?;
+        Some((entry, *value))
+    })
+}
+
+impl Rule {
+    fn matches(&self, command: &str, flag: &str) -> bool {
+        let command = if command.is_empty() { "orca" } else { command };
+        let is_command = |pattern: &str| match pattern.strip_suffix('*') {
+            Some(prefix) => command.starts_with(prefix),
+            None => command == pattern,
+        };
+        self.commands.split(',').any(is_command)
+            && (self.flags == "*" || self.flags.split(',').any(|candidate| !flag.is_empty() && candidate == flag))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_table_line_is_parsed() {
+        let lines = |text: &str| text.lines().filter(|line| !line.starts_with('#')).count();
+        assert_eq!(entries().count(), lines(DOCKER_CLI));
+        assert_eq!(rules().count(), lines(RULES));
+        assert!(rules().all(|rule| !rule.reason.is_empty() && !rule.reason.ends_with('.')));
+    }
+
+    #[test]
+    fn first_matching_rule_wins() {
+        assert_eq!(rule("swarm init", "--autolock").unwrap().state, SupportStatus::Planned);
+        assert!(rule("run", "--cpu-count").unwrap().reason.contains("Windows"));
+        assert!(
+            noop_flags().any(|(entry, value)| (entry.command, entry.flag, value) == ("run", "--isolation", "default"))
+        );
+        assert_eq!(rule("", "--no-such").unwrap().state, SupportStatus::Planned);
+        assert!(rule("images", "--tree").unwrap().reason.contains("--digests"));
+    }
+}

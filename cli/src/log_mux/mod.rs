@@ -1,0 +1,369 @@
+//! Merges the logs of several containers into one stream: existing lines in timestamp order, then new lines as they
+//! arrive. Reading resumes without duplicates when a container restarts or its node becomes reachable again.
+//!
+//! - [`lines`]: splits a container's log into lines and tracks the read position. Pure.
+//! - [`merge`]: merges lines by timestamp. Pure.
+
+mod lines;
+mod merge;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write;
+use std::time::Duration;
+
+use api::client::retry;
+use api::node::LogsRequest;
+use model::{Timestamp, rfc3339};
+use tokio::sync::{mpsc, watch};
+use tonic::{Code, Status};
+
+use crate::client::Client;
+use crate::error::Error;
+use lines::{Line, LineSplitter, LogCursor};
+use merge::LineMerger;
+
+/// The delay between attempts to read from an unreachable container.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The capacity of the channel that carries events from the container readers.
+const CHANNEL_CAPACITY: usize = 64;
+
+/// The start time of each container's latest run, by container ID.
+pub type StartTimes = BTreeMap<String, Timestamp>;
+
+/// An event in the merged log stream. Containers are identified by the index that [`LogMux::read`] returned.
+#[derive(Debug)]
+pub enum LogEvent {
+    /// Lines that are ready to print. May be empty when a container's run has been read to its end.
+    Lines(Vec<(usize, Line)>),
+    /// A container's logs cannot currently be read, for the given reason.
+    Unavailable(usize, Error),
+}
+
+/// A multiplexer that merges the logs of several containers.
+#[derive(Debug)]
+pub struct LogMux {
+    merger: LineMerger,
+    /// The index and latest start time of each container, by container ID.
+    sources: BTreeMap<String, (usize, Timestamp)>,
+    /// The containers whose latest run has not been read to its end.
+    active: BTreeSet<usize>,
+    missing: BTreeSet<usize>,
+    has_started: bool,
+    expected: watch::Sender<ExpectedRuns>,
+    events: mpsc::Receiver<(usize, ReaderEvent)>,
+    sender: mpsc::Sender<(usize, ReaderEvent)>,
+}
+
+/// The containers and runs from which more output is expected.
+#[derive(Debug, Default)]
+struct ExpectedRuns {
+    runs: StartTimes,
+    /// Whether further runs may follow.
+    more_runs: bool,
+}
+
+/// An event sent by the reader of one container's logs.
+#[derive(Debug)]
+enum ReaderEvent {
+    Lines(Vec<Line>),
+    /// All existing lines have been read.
+    CaughtUp,
+    /// The logs are temporarily unreadable.
+    Delayed,
+    /// The logs are unreadable, and the failure appears to be persistent.
+    Failed(Status),
+    /// The log driver stores no files, so there is nothing to read. This is not a failure.
+    NotStored(Status),
+    /// The run that started at this time has been read to its end.
+    RunFinished(Timestamp),
+    /// The reader has stopped.
+    Closed,
+}
+
+/// Writes container output, unescaped, to stdout or stderr. Returns `false` if the write fails, for example because the
+/// pipe is closed.
+pub fn write_raw(stderr: bool, text: &[u8]) -> bool {
+    if stderr {
+        return std::io::stderr().lock().write_all(text).is_ok();
+    }
+    let mut stdout = std::io::stdout().lock();
+    stdout.write_all(text).and_then(|()| stdout.flush()).is_ok()
+}
+
+impl LogMux {
+    /// Creates a multiplexer with no containers.
+    pub fn new() -> Self {
+        let (sender, events) = mpsc::channel(CHANNEL_CAPACITY);
+        let (merger, sources, active, missing) = Default::default();
+        let expected = watch::Sender::new(ExpectedRuns::default());
+        Self { merger, sources, active, missing, has_started: false, expected, events, sender }
+    }
+
+    /// Sets the current containers and whether further runs may follow. Call this before [`read`](Self::read) for any
+    /// of them.
+    pub fn set_expected(&mut self, runs: StartTimes, more_runs: bool) {
+        for (container, run) in &runs {
+            if let Some((index, last)) = self.sources.get_mut(container).filter(|(_, last)| last != run) {
+                *last = *run;
+                self.active.insert(*index);
+            }
+        }
+        self.expected.send_replace(ExpectedRuns { runs, more_runs });
+    }
+
+    /// Returns whether a reader has already been started for `container`.
+    pub fn contains(&self, container: &str) -> bool {
+        self.sources.contains_key(container)
+    }
+
+    /// Starts reading the logs of the request's container and returns its index, counted from 0. `has_exited` indicates
+    /// that the container has exited.
+    pub fn add_reader(&mut self, client: Client, request: LogsRequest, has_exited: bool) -> usize {
+        let index = self.sources.len();
+        let run = self.expected.borrow().runs.get(&request.container).copied().unwrap_or_default();
+        self.sources.insert(request.container.clone(), (index, run));
+        self.active.insert(index);
+        // Once the merge has started, other containers do not wait for the existing lines of a newly added one.
+        if !self.has_started {
+            self.merger.wait_for(index);
+        }
+        let (expected, events) = (self.expected.subscribe(), self.sender.clone());
+        let request = LogsRequest { timestamps: true, ..request };
+        let cursor = LogCursor::default();
+        let reader = LogReader { index, client, request, cursor, run, has_exited, failures: 0, expected, events };
+        tokio::spawn(reader.run_to_end());
+        index
+    }
+
+    /// Returns whether any known run still has output to deliver.
+    pub fn is_active(&self) -> bool {
+        !self.active.is_empty()
+    }
+
+    /// Returns whether the latest run of `container` still has output to deliver.
+    pub fn has_more(&self, container: &str) -> bool {
+        self.sources.get(container).is_some_and(|(index, _)| self.active.contains(index))
+    }
+
+    /// Returns whether no container's lines are missing.
+    pub fn is_complete(&self) -> bool {
+        self.missing.is_empty()
+    }
+
+    /// Returns the next event. This method is cancel safe.
+    pub async fn next(&mut self) -> LogEvent {
+        loop {
+            let lines: Vec<(usize, Line)> = std::iter::from_fn(|| self.merger.next()).collect();
+            if !lines.is_empty() {
+                return LogEvent::Lines(lines);
+            }
+            // The channel never closes, because `self` also holds a sender.
+            let Some((index, event)) = self.events.recv().await else { return LogEvent::Lines(lines) };
+            self.has_started = true;
+            match event {
+                ReaderEvent::Lines(lines) => {
+                    self.missing.remove(&index);
+                    self.merger.push(index, lines);
+                }
+                ReaderEvent::CaughtUp => {
+                    self.missing.remove(&index);
+                    self.merger.stop_waiting_for(index);
+                }
+                ReaderEvent::Delayed => self.merger.stop_waiting_for(index),
+                ReaderEvent::Failed(status) => {
+                    self.merger.stop_waiting_for(index);
+                    self.missing.insert(index);
+                    return LogEvent::Unavailable(index, status.into());
+                }
+                ReaderEvent::NotStored(status) => {
+                    self.merger.stop_waiting_for(index);
+                    return LogEvent::Unavailable(index, status.into());
+                }
+                ReaderEvent::RunFinished(run) => {
+                    if self.sources.values().any(|known| *known == (index, run)) {
+                        self.active.remove(&index);
+                    }
+                    return LogEvent::Lines(Vec::new());
+                }
+                ReaderEvent::Closed => {
+                    self.merger.stop_waiting_for(index);
+                    self.active.remove(&index);
+                    return LogEvent::Lines(std::iter::from_fn(|| self.merger.next()).collect());
+                }
+            }
+        }
+    }
+}
+
+/// The task that reads one container's logs.
+struct LogReader {
+    index: usize,
+    client: Client,
+    request: LogsRequest,
+    cursor: LogCursor,
+    /// The start time of the run being read.
+    run: Timestamp,
+    has_exited: bool,
+    /// The number of consecutive failed reads.
+    failures: u32,
+    expected: watch::Receiver<ExpectedRuns>,
+    events: mpsc::Sender<(usize, ReaderEvent)>,
+}
+
+impl LogReader {
+    async fn run_to_end(mut self) {
+        // `None` means that there is nothing more to read or that the receiver was dropped.
+        let _: Option<()> = self.read_loop().await;
+        let _ = self.send(ReaderEvent::Closed).await;
+    }
+
+    async fn send(&self, event: ReaderEvent) -> Option<()> {
+        self.events.send((self.index, event)).await.ok()
+    }
+
+    async fn read_loop(&mut self) -> Option<()> {
+        let follow = self.request.follow;
+        // Read the existing lines first, without following, so that their end can be detected.
+        let mut follows = false;
+        loop {
+            match self.read(follows).await {
+                Ok(()) => {
+                    self.send(ReaderEvent::CaughtUp).await?;
+                    let run_finished = follows || self.has_exited;
+                    follow.then_some(())?;
+                    if run_finished {
+                        self.wait_for_next_run().await?;
+                    }
+                }
+                Err(status) => self.handle_error(status, follows).await?,
+            }
+            follows = true;
+        }
+    }
+
+    /// Waits for the container's next run.
+    async fn wait_for_next_run(&mut self) -> Option<()> {
+        self.send(ReaderEvent::RunFinished(self.run)).await?;
+        let run_changed = |expected: &ExpectedRuns| expected.runs.get(&self.request.container) != Some(&self.run);
+        let next = self.expected.wait_for(run_changed).await.ok()?.runs.get(&self.request.container).copied();
+        self.run = next?;
+        Some(())
+    }
+
+    /// Reports a failed read and waits before the retry. Returns `None` if retrying cannot succeed.
+    async fn handle_error(&mut self, status: Status, follows: bool) -> Option<()> {
+        let from_node = self.client.target_node().is_none() || status.metadata().contains_key(api::tunnel::NODE_HEADER);
+        let is_permanent = from_node && !retry::is_transient(&status);
+        let is_expected =
+            |expected: &ExpectedRuns| expected.more_runs && expected.runs.contains_key(&self.request.container);
+        let retryable = !is_permanent && is_expected(&self.expected.borrow());
+        self.failures = self.failures.saturating_add(1);
+        match self.failures {
+            // A container that was being followed is eventually removed. That is not an error.
+            _ if follows && status.code() == Code::NotFound => {}
+            _ if from_node && status.code() == Code::FailedPrecondition => {
+                self.send(ReaderEvent::NotStored(status)).await?
+            }
+            // A leader change drops the connection but loses no lines.
+            1 if retryable => self.send(ReaderEvent::Delayed).await?,
+            1 | 2 => self.send(ReaderEvent::Failed(status)).await?,
+            _ => {}
+        }
+        retryable.then_some(())?;
+        tokio::time::sleep(RETRY_INTERVAL).await;
+        Some(())
+    }
+
+    /// Reads from the cursor position: the existing lines and, with `follow`, new lines until the current run ends.
+    async fn read(&mut self, follow: bool) -> Result<(), Status> {
+        if let Some(tail) = self.request.tail.filter(|_| self.request.follow && !follow) {
+            return self.read_tail(tail).await;
+        }
+        let mut request = LogsRequest { follow, ..self.request.clone() };
+        if let Some((time, caught_up)) = self.cursor.resume()
+            && let Ok(since) = rfc3339::parse(time.as_bytes())
+        {
+            (request.since, request.tail) = (Some(since.0.saturating_add(caught_up.into())), None);
+        }
+        let mut batches = self.client.node.logs_batched(request).await?.into_inner();
+        self.failures = 0;
+        let mut splitter = LineSplitter::default();
+        while let Some(batch) = batches.message().await? {
+            let lines = batch.runs.iter().flat_map(|run| splitter.split(run)).collect();
+            self.send_new_lines(lines).await;
+        }
+        let rest = splitter.finish();
+        // Only part of a write that is in progress may have arrived. Leave the cursor open in that case, so that all
+        // lines with its timestamp are read again.
+        let may_be_partial = !follow && !self.has_exited && rest.is_empty();
+        self.send_new_lines(rest).await;
+        if !may_be_partial {
+            self.cursor.set_caught_up();
+        }
+        self.request.tail = None;
+        Ok(())
+    }
+
+    /// Reads the last `tail` lines before following. All lines of one write share a timestamp and are returned again on
+    /// resume, so the cursor must count all of them, even if the tail includes only the last few.
+    async fn read_tail(&mut self, tail: u64) -> Result<(), Status> {
+        // Fetch at least one line even for `--tail 0`, to find where new output starts. Fetch one extra, because the
+        // last line may be incomplete.
+        let fetch_count = tail.max(1).saturating_add(1);
+        let request = LogsRequest { follow: false, tail: Some(fetch_count), ..self.request.clone() };
+        let last = self.collect_lines(request, usize::try_from(fetch_count).unwrap_or(usize::MAX), None).await?;
+        let times = || last.iter().map(Line::time);
+        if let Some((first, newest)) = times().min().zip(times().max()) {
+            let first = rfc3339::parse(first).ok();
+            let since = first.map(|first| first.0).or(self.request.since);
+            let request = LogsRequest { follow: false, tail: None, since, ..self.request.clone() };
+            let mut lines = self.collect_lines(request, usize::MAX, Some(newest)).await?;
+            lines.retain(|line| line.time() <= newest);
+            let wanted = self.cursor.advance_and_tail(lines, usize::try_from(tail).unwrap_or(usize::MAX));
+            self.send_lines(wanted).await;
+        }
+        if self.has_exited {
+            self.cursor.set_caught_up();
+        }
+        self.failures = 0;
+        self.request.tail = None;
+        Ok(())
+    }
+
+    /// Reads existing lines until there are at least `max_lines`, or until a line is newer than `newest`.
+    async fn collect_lines(
+        &mut self,
+        request: LogsRequest,
+        max_lines: usize,
+        newest: Option<&[u8]>,
+    ) -> Result<Vec<Line>, Status> {
+        let mut batches = self.client.node.logs_batched(request).await?.into_inner();
+        let (mut splitter, mut lines) = (LineSplitter::default(), Vec::<Line>::new());
+        while lines.len() < max_lines {
+            let Some(batch) = batches.message().await? else { break };
+            lines.extend(batch.runs.iter().flat_map(|run| splitter.split(run)));
+            if newest.is_some_and(|newest| lines.last().is_some_and(|line| line.time() > newest)) {
+                break;
+            }
+        }
+        // An incomplete line of a running container is read again later.
+        if self.has_exited {
+            lines.extend(splitter.finish());
+        }
+        Ok(lines)
+    }
+
+    /// Sends the lines that have not been sent before.
+    async fn send_new_lines(&mut self, mut lines: Vec<Line>) {
+        lines.retain(|line| self.cursor.advance(line));
+        self.send_lines(lines).await;
+    }
+
+    async fn send_lines(&self, lines: Vec<Line>) {
+        if !lines.is_empty() {
+            // The receiver may have been dropped. The next checked send detects that.
+            let _ = self.send(ReaderEvent::Lines(lines)).await;
+        }
+    }
+}

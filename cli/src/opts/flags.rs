@@ -1,0 +1,377 @@
+//! Parsers for the values of container flags: `-p`, `-e`, sizes and limits. Pure, except for the functions that read
+//! env and label files.
+
+use model::{
+    Device, DeviceRequest, HostAddress, HostEntry, PortRange, PortSpec, Protocol, PublishMode, RestartCondition,
+    RestartPolicy, Ulimit,
+};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use crate::error::Error;
+
+/// Parses a `--publish` value such as `8080:80`, `127.0.0.1:53:53/udp`, `80` or `7000-7002:7000-7002`. Host port 0
+/// selects any free port.
+pub fn ports(value: &str) -> Result<Vec<PortSpec>, String> {
+    let (rest, protocol) = split_protocol(value)?;
+    let (host, target) = rest.rsplit_once(':').map_or((None, rest), |(host, target)| (Some(host), target));
+    let (ip, published) = match host {
+        None => (None, ""),
+        Some(host) => host.rsplit_once(':').map_or((None, host), |(ip, published)| (Some(ip), published)),
+    };
+    let host_ip = match ip.map(|ip| ip.trim_start_matches('[').trim_end_matches(']')) {
+        None | Some("") => None,
+        Some(ip) => Some(ip.parse::<IpAddr>().map_err(|_| format!("{ip:?} is not an IP address"))?),
+    };
+    let targets = port_range(target)?;
+    let published = if matches!(published, "" | "0") { None } else { Some(port_range(published)?) };
+    // A single container port with a range of host ports means any free host port in that range.
+    let choose_from = published.clone().filter(|published| targets.len() == 1 && published.len() > 1);
+    let published = if choose_from.is_some() { None } else { published };
+    let choose_from = choose_from.map(|range| PortRange { first: *range.start(), last: *range.end() });
+    if published.as_ref().is_some_and(|published| published.len() != targets.len()) {
+        return Err("the ranges of published and container ports differ in length".into());
+    }
+    let specs = targets.enumerate().map(|(index, target)| PortSpec {
+        host_ip,
+        published: published.as_ref().and_then(|published| published.clone().nth(index)),
+        target,
+        protocol,
+        mode: PublishMode::Host,
+        choose_from,
+        name: None,
+        snat: false,
+    });
+    Ok(specs.collect())
+}
+
+/// Parses all `--publish` values of a command and enforces the limit on the number of ports.
+pub fn all_ports(values: &[String]) -> Result<Vec<PortSpec>, Error> {
+    let mut all = Vec::new();
+    for value in values {
+        let wrong = |reason: String| Error::Flag { flag: "--publish", value: value.clone(), reason };
+        all.extend(ports(value).map_err(wrong)?);
+        model::check_port_count(all.len()).map_err(|error| wrong(error.to_string()))?;
+    }
+    Ok(all)
+}
+
+/// Parses an `--expose` value such as `80` or `7000-7002/udp` into one `PORT/PROTOCOL` string per port.
+pub fn exposed(value: &str) -> Result<Vec<String>, String> {
+    let (range, protocol) = split_protocol(value)?;
+    Ok(port_range(range)?.map(|port| format!("{port}/{protocol}")).collect())
+}
+
+/// Splits `VALUE[/PROTOCOL]` into the value and the protocol. The protocol is case-insensitive and defaults to TCP.
+pub fn split_protocol(value: &str) -> Result<(&str, Protocol), String> {
+    let (rest, protocol) = value.rsplit_once('/').unwrap_or((value, ""));
+    match protocol.to_ascii_lowercase().as_str() {
+        "" | "tcp" => Ok((rest, Protocol::Tcp)),
+        "udp" => Ok((rest, Protocol::Udp)),
+        "sctp" => Ok((rest, Protocol::Sctp)),
+        _ => Err(format!("protocol {protocol:?} is not supported: use tcp, udp or sctp")),
+    }
+}
+
+fn port_range(text: &str) -> Result<std::ops::RangeInclusive<u16>, String> {
+    let port = |text: &str| match text.parse::<u16>() {
+        Ok(port @ 1..) => Ok(port),
+        _ => Err(format!("{text:?} is not a port: expected 1 to 65535")),
+    };
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    let (first, last) = (port(first)?, port(last)?);
+    if first > last {
+        Err(format!("invalid port range {text:?}: the start is greater than the end"))
+    } else {
+        Ok(first..=last)
+    }
+}
+
+/// Parses a size such as `512m`, `1.5g` or `1024` into bytes. As in Docker, the units are powers of 1,024.
+pub fn bytes(text: &str) -> Result<u64, String> {
+    model::size::parse(text.trim())
+        .map_err(|_| format!("{text:?} is not a size: expected a number and one of b, k, m, g, t"))
+}
+
+/// Parses a `--cpus` value such as `1.5` into billionths of a CPU. 0 means unlimited.
+pub fn nano_cpus(text: &str) -> Result<u64, String> {
+    match text.parse::<f64>() {
+        Ok(cpus) if (0.0..=1e6).contains(&cpus) => Ok((cpus * 1e9).round() as u64),
+        _ => Err(format!("{text:?} is not a number of CPUs such as 0.5")),
+    }
+}
+
+/// Converts a stop timeout in seconds to the delay between the stop signal and SIGKILL. A negative value means that
+/// SIGKILL is never sent.
+pub fn grace_period(seconds: i64) -> Duration {
+    u64::try_from(seconds).map_or(Duration::MAX, Duration::from_secs)
+}
+
+/// Parses a `--restart` value: `no`, `always`, `unless-stopped` or `on-failure[:max]`.
+pub fn restart(text: &str) -> Result<RestartPolicy, String> {
+    let (name, max) = text.split_once(':').map_or((text, None), |(name, max)| (name, Some(max)));
+    let condition = match (name, max) {
+        ("no" | "", None) => RestartCondition::No,
+        ("always", None) => RestartCondition::Always,
+        ("unless-stopped", None) => RestartCondition::UnlessStopped,
+        ("on-failure", _) => RestartCondition::OnFailure,
+        _ => return Err("expected no, always, unless-stopped or on-failure[:max-retries]".into()),
+    };
+    let max_attempts = match max {
+        None | Some("" | "0") => None,
+        Some(max) => Some(max.parse().map_err(|_| format!("{max:?} is not a number of retries"))?),
+    };
+    Ok(RestartPolicy { condition, max_attempts, ..RestartPolicy::default() })
+}
+
+/// Parses `KEY=VALUE` and `KEY` items into a map. A bare `KEY` takes its value from this process's environment, and is
+/// omitted if it is not set there.
+pub fn environment(
+    items: &[String],
+    lookup: impl Fn(&str) -> Option<String>,
+) -> Result<BTreeMap<String, String>, String> {
+    let mut map = BTreeMap::new();
+    for item in items {
+        match item.split_once('=') {
+            Some(("", _)) => return Err(format!("{item:?} has no name before `=`")),
+            Some((key, value)) => {
+                map.insert(key.to_owned(), value.to_owned());
+            }
+            None => {
+                if let Some(value) = lookup(item) {
+                    map.insert(item.clone(), value);
+                }
+            }
+        }
+    }
+    Ok(map)
+}
+
+/// Returns the variables that are given without a value and are not set in this process either. The container must not
+/// inherit them from its image.
+pub fn unset_variables(items: &[String], lookup: impl Fn(&str) -> Option<String>) -> Vec<String> {
+    items.iter().filter(|item| !item.contains('=') && lookup(item).is_none()).cloned().collect()
+}
+
+/// Parses the contents of an `--env-file`. As in Docker, `KEY=VALUE` lines are taken literally, `#` starts a comment
+/// line, and there is no quoting.
+pub fn env_file(text: &str) -> Result<Vec<String>, String> {
+    let mut items = Vec::new();
+    // Windows editors put a byte order mark before the first line.
+    for (index, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
+        let line = line.trim_start();
+        if line.is_empty() || line.starts_with('#') {
+            continue;
+        }
+        let key = line.split_once('=').map_or(line, |(key, _)| key);
+        if key.is_empty() || key.contains(char::is_whitespace) {
+            return Err(format!("line {}: invalid variable name {key:?}", index + 1));
+        }
+        items.push(line.to_owned());
+    }
+    Ok(items)
+}
+
+/// Reads and parses several `--env-file` files, and returns their entries in order.
+pub fn env_files(paths: &[std::path::PathBuf]) -> Result<Vec<String>, Error> {
+    let mut items = Vec::new();
+    for path in paths {
+        let read = std::fs::read_to_string(path);
+        let text = read.map_err(|source| Error::File { action: "read", path: path.clone(), source })?;
+        let lines = env_file(&text);
+        items.extend(lines.map_err(|reason| Error::Flag {
+            flag: "--env-file",
+            value: path.display().to_string(),
+            reason,
+        })?);
+    }
+    Ok(items)
+}
+
+/// Merges the labels from `--label-file` files (one per line) and from `--label` flags. Flags take precedence.
+pub fn all_labels(paths: &[std::path::PathBuf], items: &[String]) -> Result<BTreeMap<String, String>, Error> {
+    let mut all = BTreeMap::new();
+    for path in paths {
+        let read = std::fs::read_to_string(path);
+        let text = read.map_err(|source| Error::File { action: "read", path: path.clone(), source })?;
+        let lines = env_file(&text);
+        let lines =
+            lines.map_err(|reason| Error::Flag { flag: "--label-file", value: path.display().to_string(), reason })?;
+        all.extend(labels(&lines));
+    }
+    all.extend(labels(items));
+    Ok(all)
+}
+
+/// Parses `KEY=VALUE` and `KEY` items into a label map. A bare `KEY` gets an empty value.
+pub fn labels(items: &[String]) -> BTreeMap<String, String> {
+    let pair = |item: &String| {
+        let (key, value) = item.split_once('=').unwrap_or((item, ""));
+        (key.to_owned(), value.to_owned())
+    };
+    items.iter().map(pair).collect()
+}
+
+/// Validates a `KEY[=VALUE]` label: the key must not be empty.
+pub fn label(item: &str) -> Result<String, String> {
+    match item.split('=').next() {
+        None | Some("") => Err("the label has no name".into()),
+        Some(_) => Ok(item.to_owned()),
+    }
+}
+
+/// Parses an `--add-host` value: `host:address` or `host=address`. The address `host-gateway` refers to the host.
+pub fn extra_host(value: &str) -> Result<HostEntry, String> {
+    let (host, address) = value.split_once('=').or_else(|| value.split_once(':')).ok_or("expected HOST:ADDRESS")?;
+    let address = match address.trim_start_matches('[').trim_end_matches(']') {
+        "host-gateway" => HostAddress::HostGateway,
+        ip => HostAddress::Ip(ip.parse().map_err(|_| format!("{ip:?} is not an IP address"))?),
+    };
+    Ok(HostEntry { host: host.to_owned(), address })
+}
+
+/// Parses a `--ulimit` value such as `nofile=1024:2048` or `nofile=1024`.
+pub fn ulimit(value: &str) -> Result<(String, Ulimit), String> {
+    let (name, limits) = value.split_once('=').ok_or("expected NAME=SOFT[:HARD]")?;
+    let number = |text: &str| text.parse::<i64>().map_err(|_| format!("{text:?} is not a limit"));
+    let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
+    Ok((name.to_owned(), Ulimit { soft: number(soft)?, hard: number(hard)? }))
+}
+
+/// A `--device` value: a device path, or a qualified Container Device Interface (CDI) name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum DeviceFlag {
+    /// A device path: `/dev/source[:/dev/target][:rwm]`.
+    Path(Device),
+    /// A CDI name: `vendor.com/class=name`.
+    Request(DeviceRequest),
+}
+
+/// Parses a `--device` value.
+pub fn device_flag(value: &str) -> Result<DeviceFlag, String> {
+    match DeviceRequest::cdi(value) {
+        Some(request) => Ok(DeviceFlag::Request(request)),
+        None => device(value).map(DeviceFlag::Path),
+    }
+}
+
+/// Parses a `--gpus` value: `all`, a count, or Docker's field list, such as `"device=0,2",capabilities=utility`.
+pub fn gpus(value: &str) -> Result<DeviceRequest, String> {
+    let mut request = DeviceRequest { count: 1, ..DeviceRequest::default() };
+    let mut has_count = false;
+    let list = |text: &str| text.split(',').filter(|part| !part.is_empty()).map(str::to_owned).collect::<Vec<_>>();
+    for field in comma_separated(value)? {
+        let (key, text) = field.split_once('=').unwrap_or(("count", &field));
+        match key {
+            "count" => {
+                request.count = match text {
+                    "all" => -1,
+                    number => number.parse().ok().filter(|count| *count >= 0).ok_or_else(|| {
+                        format!("invalid GPU count {number:?}: expected a number or all; use device=ID to select a GPU by name")
+                    })?,
+                };
+                has_count = true;
+            }
+            "driver" => request.driver = text.to_owned(),
+            "device" => request.device_ids = list(text),
+            "capabilities" => request.capabilities = list(text),
+            "options" => {
+                let pair = |pair: String| pair.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned()));
+                let pairs: Option<_> = list(text).into_iter().map(pair).collect();
+                request.options = pairs.ok_or("expected options=KEY=VALUE")?;
+            }
+            other => return Err(format!("{other:?} is not one of count, device, driver, capabilities, options")),
+        }
+    }
+    if !request.device_ids.is_empty() {
+        if has_count {
+            return Err("specify either count or device, not both".into());
+        }
+        request.count = 0;
+    }
+    if !request.capabilities.iter().any(|capability| capability == "gpu") {
+        request.capabilities.push("gpu".into());
+    }
+    Ok(request)
+}
+
+/// Splits a line into comma-separated fields as Docker does. A field in double quotes may contain commas.
+fn comma_separated(text: &str) -> Result<Vec<String>, String> {
+    let (mut fields, mut field, mut quoted) = (Vec::new(), String::new(), false);
+    for c in text.chars() {
+        match c {
+            '"' => quoted = !quoted,
+            ',' if !quoted => fields.push(std::mem::take(&mut field)),
+            c => field.push(c),
+        }
+    }
+    fields.push(field);
+    if quoted { Err("unterminated quote".into()) } else { Ok(fields) }
+}
+
+fn device(value: &str) -> Result<Device, String> {
+    let parts: Vec<&str> = value.split(':').collect();
+    let is_permissions = |text: &str| !text.is_empty() && text.bytes().all(|b| b"rwm".contains(&b));
+    let (source, target, permissions) = match parts[..] {
+        [source] => (source, source, "rwm"),
+        [source, permissions] if is_permissions(permissions) => (source, source, permissions),
+        [source, target] => (source, target, "rwm"),
+        [source, target, permissions] if is_permissions(permissions) => (source, target, permissions),
+        _ => return Err("expected SOURCE[:TARGET][:rwm]".into()),
+    };
+    Ok(Device { source: source.into(), target: target.into(), permissions: permissions.into() })
+}
+
+/// Parses a Go duration such as `1m30s`, `500ms` or `1.5h`.
+pub fn duration(text: &str) -> Result<Duration, String> {
+    model::duration::parse(text).map_err(|_| format!("{text:?} is not a duration such as 30s or 1m30s"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_published_ports() {
+        let one = |text: &str| ports(text).unwrap().remove(0);
+        assert_eq!((one("8080:80").published, one("8080:80").target), (Some(8080), 80));
+        assert_eq!(one("80").published, None);
+        assert_eq!(one("127.0.0.1:53:53/udp").protocol, Protocol::Udp);
+        assert_eq!(one("[::1]:53:53").host_ip, Some("::1".parse().unwrap()));
+        assert_eq!((one("80:80/TCP").target, exposed("53-54/Udp").unwrap().join(" ")), (80, "53/udp 54/udp".into()));
+        for any in ["127.0.0.1::80", "127.0.0.1:0:80", "0:80"] {
+            assert_eq!((one(any).published, one(any).target), (None, 80), "{any}");
+        }
+        assert_eq!(ports("7000-7002:8000-8002").unwrap().len(), 3);
+        let any = one("7000-7002:80");
+        assert_eq!((any.published, any.choose_from), (None, Some(PortRange { first: 7000, last: 7002 })));
+        for bad in ["", "0", "80:0", "a:80", "80/icmp", "1-3:1-2", "3-1:3-1", "x:1:1", "99999"] {
+            assert!(ports(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn parses_sizes_and_durations() {
+        assert_eq!(bytes("512m"), Ok(512 << 20));
+        assert_eq!(bytes("1.5GiB"), Ok(3 << 29));
+        assert_eq!(bytes("2t"), Ok(2 << 40));
+        assert_eq!(bytes("7"), Ok(7));
+        assert!(bytes("m").is_err() && bytes("-1").is_err() && bytes("1e400").is_err());
+        assert_eq!(duration("1m30.5s"), Ok(Duration::from_millis(90_500)));
+        assert_eq!(duration("0"), Ok(Duration::ZERO));
+        assert!(duration("5").is_err() && duration("").is_err() && duration("s").is_err());
+        assert_eq!((grace_period(5), grace_period(-1)), (Duration::from_secs(5), Duration::MAX));
+        assert_eq!((nano_cpus("0.5"), nano_cpus("0")), (Ok(500_000_000), Ok(0)));
+        assert!(nano_cpus("-1").is_err() && nano_cpus("NaN").is_err());
+    }
+
+    #[test]
+    fn bare_env_key_takes_value_from_process() {
+        let lookup = |key: &str| (key == "HOME").then(|| "/root".to_owned());
+        let items = ["A=1=2".into(), "HOME".into(), "NONE".into()];
+        let map = environment(&items, lookup).unwrap();
+        assert_eq!((map.len(), unset_variables(&items, lookup)), (2, vec!["NONE".into()]));
+        assert_eq!(map["A"], "1=2");
+    }
+}
