@@ -350,7 +350,11 @@ pub async fn read_chunk(reader: &mut (dyn tokio::io::AsyncRead + Unpin + Send)) 
 pub fn detach_keys(flag: Option<&str>) -> Result<DetachKeys> {
     let configured = || DockerConfig::read().detach_keys.as_deref().filter(|keys| !keys.is_empty());
     let text = flag.or_else(configured).unwrap_or(detach_keys::DEFAULT);
-    DetachKeys::parse(text).map_err(|reason| Error::Flag { flag: "--detach-keys", value: text.into(), reason })
+    DetachKeys::parse(text).map_err(|error| Error::Flag {
+        flag: "--detach-keys",
+        value: text.into(),
+        reason: error.to_string(),
+    })
 }
 
 #[cfg(test)]

@@ -5,6 +5,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use model::{AttachmentSpec, EndpointOptions, MacAddress, NetworkMode};
 
+use super::ValueError;
+
 /// The standalone endpoint flags such as `--ip`, which apply to the first `--network`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FirstNetworkFlags {
@@ -26,7 +28,7 @@ pub struct FirstNetworkFlags {
 ///
 /// # Errors
 /// Returns a message if a network or an option is specified twice, or if an option or combination is not supported.
-pub fn attachments(values: &[String], first: FirstNetworkFlags) -> Result<NetworkMode, String> {
+pub fn attachments(values: &[String], first: FirstNetworkFlags) -> Result<NetworkMode, ValueError> {
     match values {
         [one] if one == "none" => return reject_endpoint_flags(NetworkMode::None, &first),
         [one] if one == "host" => return reject_endpoint_flags(NetworkMode::Host, &first),
@@ -42,14 +44,14 @@ pub fn attachments(values: &[String], first: FirstNetworkFlags) -> Result<Networ
     }
     let mut parsed = values.iter().map(|value| parse_attachment(value)).collect::<Result<Vec<_>, _>>()?;
     if let Some(spec) = parsed.iter().find(|spec| ["none", "host"].contains(&spec.network.as_str())) {
-        return Err(format!("network {} cannot be combined with other networks", spec.network));
+        return Err(format!("network {} cannot be combined with other networks", spec.network).into());
     }
     if let Some(spec) = parsed.first_mut() {
         merge(spec, first)?;
     }
     for (index, spec) in parsed.iter().enumerate() {
         if parsed.iter().take(index).any(|other| other.network == spec.network) {
-            return Err(format!("network {} is specified twice", spec.network));
+            return Err(format!("network {} is specified twice", spec.network).into());
         }
     }
     // The sort is stable, so networks of equal priority keep their command-line order.
@@ -57,14 +59,14 @@ pub fn attachments(values: &[String], first: FirstNetworkFlags) -> Result<Networ
     Ok(NetworkMode::Networks(parsed))
 }
 
-fn reject_endpoint_flags(mode: NetworkMode, first: &FirstNetworkFlags) -> Result<NetworkMode, String> {
+fn reject_endpoint_flags(mode: NetworkMode, first: &FirstNetworkFlags) -> Result<NetworkMode, ValueError> {
     if *first == FirstNetworkFlags::default() {
         return Ok(mode);
     }
     Err("addresses, aliases and links cannot be used with network mode none, host or container:NAME".into())
 }
 
-fn merge(spec: &mut AttachmentSpec, first: FirstNetworkFlags) -> Result<(), String> {
+fn merge(spec: &mut AttachmentSpec, first: FirstNetworkFlags) -> Result<(), ValueError> {
     let FirstNetworkFlags { aliases, links, ip, ip6, mac, link_local } = first;
     link_local.iter().try_for_each(|address| model::check_link_local(*address))?;
     spec.link_local.extend(link_local);
@@ -79,26 +81,26 @@ fn merge(spec: &mut AttachmentSpec, first: FirstNetworkFlags) -> Result<(), Stri
 ///
 /// # Errors
 /// Returns a message if a name or alias is empty, or if an alias is used twice.
-pub fn parse_links(texts: &[String]) -> Result<BTreeMap<String, String>, String> {
+pub fn parse_links(texts: &[String]) -> Result<BTreeMap<String, String>, ValueError> {
     let mut links = BTreeMap::new();
     for text in texts {
         let (name, alias) = text.split_once(':').unwrap_or((text, text));
         // Also accept the form that Docker prints, `/name:/container/alias`.
         let (name, alias) = (name.trim_start_matches('/'), alias.rsplit('/').next().unwrap_or(alias));
         if name.is_empty() || alias.is_empty() {
-            return Err(format!("{text:?}: expected CONTAINER[:ALIAS]"));
+            return Err(format!("{text:?}: expected CONTAINER[:ALIAS]").into());
         }
         if links.insert(alias.to_owned(), name.to_owned()).is_some() {
-            return Err(format!("link alias {alias} is specified twice"));
+            return Err(format!("link alias {alias} is specified twice").into());
         }
     }
     Ok(links)
 }
 
-fn set_once<T>(slot: &mut Option<T>, value: Option<T>, key: &str) -> Result<(), String> {
+fn set_once<T>(slot: &mut Option<T>, value: Option<T>, key: &str) -> Result<(), ValueError> {
     match (slot.is_some(), value) {
         (_, None) => Ok(()),
-        (true, Some(_)) => Err(format!("{key} is specified twice for the same network")),
+        (true, Some(_)) => Err(format!("{key} is specified twice for the same network").into()),
         (false, value) => {
             *slot = value;
             Ok(())
@@ -106,9 +108,9 @@ fn set_once<T>(slot: &mut Option<T>, value: Option<T>, key: &str) -> Result<(), 
     }
 }
 
-fn parse_attachment(value: &str) -> Result<AttachmentSpec, String> {
+fn parse_attachment(value: &str) -> Result<AttachmentSpec, ValueError> {
     if let Some(other) = value.strip_prefix("container:") {
-        return Err(format!("network mode container:{other} cannot be combined with other networks"));
+        return Err(format!("network mode container:{other} cannot be combined with other networks").into());
     }
     let named = |network: &str| AttachmentSpec {
         network: if network == "default" { "bridge".into() } else { network.into() },
@@ -148,7 +150,7 @@ fn parse_attachment(value: &str) -> Result<AttachmentSpec, String> {
             }
             _ => {
                 let known = "name, alias, ip, ip6, link-local-ip, mac-address, driver-opt, gw-priority";
-                return Err(format!("unknown option {key:?}: expected one of {known}"));
+                return Err(format!("unknown option {key:?}: expected one of {known}").into());
             }
         }
     }
@@ -165,7 +167,7 @@ fn parse_attachment(value: &str) -> Result<AttachmentSpec, String> {
 ///
 /// # Errors
 /// Returns a message that names the unknown option or the invalid value.
-pub fn driver_options(options: &[String]) -> Result<EndpointOptions, String> {
+pub fn driver_options(options: &[String]) -> Result<EndpointOptions, ValueError> {
     let mut parsed = EndpointOptions::default();
     for option in options {
         let (key, value) = option.split_once('=').ok_or_else(|| format!("{option:?}: expected KEY=VALUE"))?;
@@ -178,7 +180,7 @@ pub fn driver_options(options: &[String]) -> Result<EndpointOptions, String> {
 mod tests {
     use super::*;
 
-    fn all(values: &[&str], first: FirstNetworkFlags) -> Result<NetworkMode, String> {
+    fn all(values: &[&str], first: FirstNetworkFlags) -> Result<NetworkMode, ValueError> {
         attachments(&values.iter().map(|value| (*value).to_owned()).collect::<Vec<_>>(), first)
     }
 
@@ -225,11 +227,12 @@ mod tests {
             assert!(
                 all(&["front"], FirstNetworkFlags { links, ..FirstNetworkFlags::default() })
                     .unwrap_err()
+                    .to_string()
                     .contains(expected)
             );
         }
         let first = FirstNetworkFlags { links: vec!["db".into()], ..FirstNetworkFlags::default() };
-        assert!(all(&["host"], first).unwrap_err().contains("cannot be used with network mode"));
+        assert!(all(&["host"], first).unwrap_err().to_string().contains("cannot be used with network mode"));
     }
 
     #[test]
@@ -250,7 +253,7 @@ mod tests {
             (&["name=a,mac-address=ff:ff:ff:ff:ff:ff"], FirstNetworkFlags::default(), "invalid MAC address"),
             (&["a", "container:web"], FirstNetworkFlags::default(), "cannot be combined"),
         ] {
-            let error = all(values, first).unwrap_err();
+            let error = all(values, first).unwrap_err().to_string();
             assert!(error.contains(expected), "{values:?}: {error}");
         }
     }

@@ -1,5 +1,7 @@
 //! The key sequence that detaches from a container without stopping it. Pure.
 
+use super::ValueError;
+
 /// Docker's default detach sequence: ctrl-p, then ctrl-q.
 pub const DEFAULT: &str = "ctrl-p,ctrl-q";
 
@@ -14,8 +16,8 @@ pub struct DetachKeys {
 impl DetachKeys {
     /// Parses a key sequence such as `ctrl-p,ctrl-q`, `a,b` or `ctrl-@`. Each key is a single character, or `ctrl-`
     /// followed by one of `a-z@[\]^_`. An empty string disables detaching.
-    pub fn parse(text: &str) -> Result<Self, String> {
-        let keys: Result<Vec<u8>, String> = match text {
+    pub fn parse(text: &str) -> Result<Self, ValueError> {
+        let keys: Result<Vec<u8>, ValueError> = match text {
             "" => Ok(Vec::new()),
             text => text.split(',').map(key).collect(),
         };
@@ -44,8 +46,9 @@ impl DetachKeys {
     }
 }
 
-fn key(text: &str) -> Result<u8, String> {
-    let error = || format!("unknown key {text:?}: expected characters or ctrl-X, separated by commas");
+fn key(text: &str) -> Result<u8, ValueError> {
+    let error =
+        || ValueError::from(format!("unknown key {text:?}: expected characters or ctrl-X, separated by commas"));
     match (text.strip_prefix("ctrl-"), text.as_bytes()) {
         (Some(rest), _) => match rest.as_bytes() {
             [letter @ b'a'..=b'z'] => Ok(letter - b'a' + 1),

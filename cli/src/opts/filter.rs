@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use regex::Regex;
 
+use super::ValueError;
 use crate::error::{Error, Result};
 
 /// The maximum compiled size of a pattern, in bytes.
@@ -25,13 +26,13 @@ impl Filters {
             if !keys.contains(&key.as_str()) {
                 return Err(invalid(format!("invalid filter '{key}': expected one of {}", keys.join(", "))));
             }
-            filters.add(&key, value).map_err(invalid)?;
+            filters.add(&key, value).map_err(|error| invalid(error.to_string()))?;
         }
         Ok(filters)
     }
 
     /// Adds a condition.
-    pub fn add(&mut self, key: &str, value: &str) -> Result<(), String> {
+    pub fn add(&mut self, key: &str, value: &str) -> Result<(), ValueError> {
         let pattern = |text: &str| regex::RegexBuilder::new(text).size_limit(PATTERN_MAX).build();
         // Match an invalid regular expression literally.
         let regex = pattern(value).or_else(|_| pattern(&regex::escape(value))).map_err(|error| error.to_string())?;

@@ -9,11 +9,12 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use super::ValueError;
 use crate::error::Error;
 
 /// Parses a `--publish` value such as `8080:80`, `127.0.0.1:53:53/udp`, `80` or `7000-7002:7000-7002`. Host port 0
 /// selects any free port.
-pub fn ports(value: &str) -> Result<Vec<PortSpec>, String> {
+pub fn ports(value: &str) -> Result<Vec<PortSpec>, ValueError> {
     let (rest, protocol) = split_protocol(value)?;
     let (host, target) = rest.rsplit_once(':').map_or((None, rest), |(host, target)| (Some(host), target));
     let (ip, published) = match host {
@@ -51,30 +52,30 @@ pub fn all_ports(values: &[String]) -> Result<Vec<PortSpec>, Error> {
     let mut all = Vec::new();
     for value in values {
         let wrong = |reason: String| Error::Flag { flag: "--publish", value: value.clone(), reason };
-        all.extend(ports(value).map_err(wrong)?);
+        all.extend(ports(value).map_err(|error| wrong(error.to_string()))?);
         model::check_port_count(all.len()).map_err(|error| wrong(error.to_string()))?;
     }
     Ok(all)
 }
 
 /// Parses an `--expose` value such as `80` or `7000-7002/udp` into one `PORT/PROTOCOL` string per port.
-pub fn exposed(value: &str) -> Result<Vec<String>, String> {
+pub fn exposed(value: &str) -> Result<Vec<String>, ValueError> {
     let (range, protocol) = split_protocol(value)?;
     Ok(port_range(range)?.map(|port| format!("{port}/{protocol}")).collect())
 }
 
 /// Splits `VALUE[/PROTOCOL]` into the value and the protocol. The protocol is case-insensitive and defaults to TCP.
-pub fn split_protocol(value: &str) -> Result<(&str, Protocol), String> {
+pub fn split_protocol(value: &str) -> Result<(&str, Protocol), ValueError> {
     let (rest, protocol) = value.rsplit_once('/').unwrap_or((value, ""));
     match protocol.to_ascii_lowercase().as_str() {
         "" | "tcp" => Ok((rest, Protocol::Tcp)),
         "udp" => Ok((rest, Protocol::Udp)),
         "sctp" => Ok((rest, Protocol::Sctp)),
-        _ => Err(format!("protocol {protocol:?} is not supported: use tcp, udp or sctp")),
+        _ => Err(format!("protocol {protocol:?} is not supported: use tcp, udp or sctp").into()),
     }
 }
 
-fn port_range(text: &str) -> Result<std::ops::RangeInclusive<u16>, String> {
+fn port_range(text: &str) -> Result<std::ops::RangeInclusive<u16>, ValueError> {
     let port = |text: &str| match text.parse::<u16>() {
         Ok(port @ 1..) => Ok(port),
         _ => Err(format!("{text:?} is not a port: expected 1 to 65535")),
@@ -82,23 +83,23 @@ fn port_range(text: &str) -> Result<std::ops::RangeInclusive<u16>, String> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let (first, last) = (port(first)?, port(last)?);
     if first > last {
-        Err(format!("invalid port range {text:?}: the start is greater than the end"))
+        Err(format!("invalid port range {text:?}: the start is greater than the end").into())
     } else {
         Ok(first..=last)
     }
 }
 
 /// Parses a size such as `512m`, `1.5g` or `1024` into bytes. As in Docker, the units are powers of 1,024.
-pub fn bytes(text: &str) -> Result<u64, String> {
+pub fn bytes(text: &str) -> Result<u64, ValueError> {
     model::size::parse(text.trim())
-        .map_err(|_| format!("{text:?} is not a size: expected a number and one of b, k, m, g, t"))
+        .map_err(|_| format!("{text:?} is not a size: expected a number and one of b, k, m, g, t").into())
 }
 
 /// Parses a `--cpus` value such as `1.5` into billionths of a CPU. 0 means unlimited.
-pub fn nano_cpus(text: &str) -> Result<u64, String> {
+pub fn nano_cpus(text: &str) -> Result<u64, ValueError> {
     match text.parse::<f64>() {
         Ok(cpus) if (0.0..=1e6).contains(&cpus) => Ok((cpus * 1e9).round() as u64),
-        _ => Err(format!("{text:?} is not a number of CPUs such as 0.5")),
+        _ => Err(format!("{text:?} is not a number of CPUs such as 0.5").into()),
     }
 }
 
@@ -109,7 +110,7 @@ pub fn grace_period(seconds: i64) -> Duration {
 }
 
 /// Parses a `--restart` value: `no`, `always`, `unless-stopped` or `on-failure[:max]`.
-pub fn restart(text: &str) -> Result<RestartPolicy, String> {
+pub fn restart(text: &str) -> Result<RestartPolicy, ValueError> {
     let (name, max) = text.split_once(':').map_or((text, None), |(name, max)| (name, Some(max)));
     let condition = match (name, max) {
         ("no" | "", None) => RestartCondition::No,
@@ -130,11 +131,11 @@ pub fn restart(text: &str) -> Result<RestartPolicy, String> {
 pub fn environment(
     items: &[String],
     lookup: impl Fn(&str) -> Option<String>,
-) -> Result<BTreeMap<String, String>, String> {
+) -> Result<BTreeMap<String, String>, ValueError> {
     let mut map = BTreeMap::new();
     for item in items {
         match item.split_once('=') {
-            Some(("", _)) => return Err(format!("{item:?} has no name before `=`")),
+            Some(("", _)) => return Err(format!("{item:?} has no name before `=`").into()),
             Some((key, value)) => {
                 map.insert(key.to_owned(), value.to_owned());
             }
@@ -156,7 +157,7 @@ pub fn unset_variables(items: &[String], lookup: impl Fn(&str) -> Option<String>
 
 /// Parses the contents of an `--env-file`. As in Docker, `KEY=VALUE` lines are taken literally, `#` starts a comment
 /// line, and there is no quoting.
-pub fn env_file(text: &str) -> Result<Vec<String>, String> {
+pub fn env_file(text: &str) -> Result<Vec<String>, ValueError> {
     let mut items = Vec::new();
     // Windows editors put a byte order mark before the first line.
     for (index, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
@@ -166,7 +167,7 @@ pub fn env_file(text: &str) -> Result<Vec<String>, String> {
         }
         let key = line.split_once('=').map_or(line, |(key, _)| key);
         if key.is_empty() || key.contains(char::is_whitespace) {
-            return Err(format!("line {}: invalid variable name {key:?}", index + 1));
+            return Err(format!("line {}: invalid variable name {key:?}", index + 1).into());
         }
         items.push(line.to_owned());
     }
@@ -180,10 +181,10 @@ pub fn env_files(paths: &[std::path::PathBuf]) -> Result<Vec<String>, Error> {
         let read = std::fs::read_to_string(path);
         let text = read.map_err(|source| Error::File { action: "read", path: path.clone(), source })?;
         let lines = env_file(&text);
-        items.extend(lines.map_err(|reason| Error::Flag {
+        items.extend(lines.map_err(|error| Error::Flag {
             flag: "--env-file",
             value: path.display().to_string(),
-            reason,
+            reason: error.to_string(),
         })?);
     }
     Ok(items)
@@ -196,8 +197,11 @@ pub fn all_labels(paths: &[std::path::PathBuf], items: &[String]) -> Result<BTre
         let read = std::fs::read_to_string(path);
         let text = read.map_err(|source| Error::File { action: "read", path: path.clone(), source })?;
         let lines = env_file(&text);
-        let lines =
-            lines.map_err(|reason| Error::Flag { flag: "--label-file", value: path.display().to_string(), reason })?;
+        let lines = lines.map_err(|error| Error::Flag {
+            flag: "--label-file",
+            value: path.display().to_string(),
+            reason: error.to_string(),
+        })?;
         all.extend(labels(&lines));
     }
     all.extend(labels(items));
@@ -214,7 +218,7 @@ pub fn labels(items: &[String]) -> BTreeMap<String, String> {
 }
 
 /// Validates a `KEY[=VALUE]` label: the key must not be empty.
-pub fn label(item: &str) -> Result<String, String> {
+pub fn label(item: &str) -> Result<String, ValueError> {
     match item.split('=').next() {
         None | Some("") => Err("the label has no name".into()),
         Some(_) => Ok(item.to_owned()),
@@ -222,7 +226,7 @@ pub fn label(item: &str) -> Result<String, String> {
 }
 
 /// Parses an `--add-host` value: `host:address` or `host=address`. The address `host-gateway` refers to the host.
-pub fn extra_host(value: &str) -> Result<HostEntry, String> {
+pub fn extra_host(value: &str) -> Result<HostEntry, ValueError> {
     let (host, address) = value.split_once('=').or_else(|| value.split_once(':')).ok_or("expected HOST:ADDRESS")?;
     let address = match address.trim_start_matches('[').trim_end_matches(']') {
         "host-gateway" => HostAddress::HostGateway,
@@ -232,7 +236,7 @@ pub fn extra_host(value: &str) -> Result<HostEntry, String> {
 }
 
 /// Parses a `--ulimit` value such as `nofile=1024:2048` or `nofile=1024`.
-pub fn ulimit(value: &str) -> Result<(String, Ulimit), String> {
+pub fn ulimit(value: &str) -> Result<(String, Ulimit), ValueError> {
     let (name, limits) = value.split_once('=').ok_or("expected NAME=SOFT[:HARD]")?;
     let number = |text: &str| text.parse::<i64>().map_err(|_| format!("{text:?} is not a limit"));
     let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
@@ -249,7 +253,7 @@ pub enum DeviceFlag {
 }
 
 /// Parses a `--device` value.
-pub fn device_flag(value: &str) -> Result<DeviceFlag, String> {
+pub fn device_flag(value: &str) -> Result<DeviceFlag, ValueError> {
     match DeviceRequest::cdi(value) {
         Some(request) => Ok(DeviceFlag::Request(request)),
         None => device(value).map(DeviceFlag::Path),
@@ -257,7 +261,7 @@ pub fn device_flag(value: &str) -> Result<DeviceFlag, String> {
 }
 
 /// Parses a `--gpus` value: `all`, a count, or Docker's field list, such as `"device=0,2",capabilities=utility`.
-pub fn gpus(value: &str) -> Result<DeviceRequest, String> {
+pub fn gpus(value: &str) -> Result<DeviceRequest, ValueError> {
     let mut request = DeviceRequest { count: 1, ..DeviceRequest::default() };
     let mut has_count = false;
     let list = |text: &str| text.split(',').filter(|part| !part.is_empty()).map(str::to_owned).collect::<Vec<_>>();
@@ -281,7 +285,7 @@ pub fn gpus(value: &str) -> Result<DeviceRequest, String> {
                 let pairs: Option<_> = list(text).into_iter().map(pair).collect();
                 request.options = pairs.ok_or("expected options=KEY=VALUE")?;
             }
-            other => return Err(format!("{other:?} is not one of count, device, driver, capabilities, options")),
+            other => return Err(format!("{other:?} is not one of count, device, driver, capabilities, options").into()),
         }
     }
     if !request.device_ids.is_empty() {
@@ -297,7 +301,7 @@ pub fn gpus(value: &str) -> Result<DeviceRequest, String> {
 }
 
 /// Splits a line into comma-separated fields as Docker does. A field in double quotes may contain commas.
-fn comma_separated(text: &str) -> Result<Vec<String>, String> {
+fn comma_separated(text: &str) -> Result<Vec<String>, ValueError> {
     let (mut fields, mut field, mut quoted) = (Vec::new(), String::new(), false);
     for c in text.chars() {
         match c {
@@ -310,7 +314,7 @@ fn comma_separated(text: &str) -> Result<Vec<String>, String> {
     if quoted { Err("unterminated quote".into()) } else { Ok(fields) }
 }
 
-fn device(value: &str) -> Result<Device, String> {
+fn device(value: &str) -> Result<Device, ValueError> {
     let parts: Vec<&str> = value.split(':').collect();
     let is_permissions = |text: &str| !text.is_empty() && text.bytes().all(|b| b"rwm".contains(&b));
     let (source, target, permissions) = match parts[..] {
@@ -324,8 +328,8 @@ fn device(value: &str) -> Result<Device, String> {
 }
 
 /// Parses a Go duration such as `1m30s`, `500ms` or `1.5h`.
-pub fn duration(text: &str) -> Result<Duration, String> {
-    model::duration::parse(text).map_err(|_| format!("{text:?} is not a duration such as 30s or 1m30s"))
+pub fn duration(text: &str) -> Result<Duration, ValueError> {
+    model::duration::parse(text).map_err(|_| format!("{text:?} is not a duration such as 30s or 1m30s").into())
 }
 
 #[cfg(test)]

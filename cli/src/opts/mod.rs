@@ -8,3 +8,6 @@ pub mod flags;
 pub mod log_driver;
 pub mod mounts;
 pub mod service_flags;
+mod value_error;
+
+pub use value_error::ValueError;

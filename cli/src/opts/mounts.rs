@@ -4,10 +4,11 @@ use std::path::Path;
 
 use model::{Mount, MountSource, Propagation, Recursive, Relabel, VolumeSpec, is_tmpfs_option};
 
+use super::ValueError;
 use super::flags::bytes;
 
 /// Parses a `-v` value: `NAME:/path[:ro]`, `/host:/path`, `./relative:/path` or `/anonymous`.
-pub fn volume(value: &str, working_directory: &Path) -> Result<Mount, String> {
+pub fn volume(value: &str, working_directory: &Path) -> Result<Mount, ValueError> {
     let parts: Vec<&str> = value.split(':').collect();
     let (source, target, options) = match parts[..] {
         [target] => (None, target, ""),
@@ -26,9 +27,9 @@ pub fn volume(value: &str, working_directory: &Path) -> Result<Mount, String> {
     Ok(mount)
 }
 
-fn checked_target(target: &str) -> Result<String, String> {
+fn checked_target(target: &str) -> Result<String, ValueError> {
     if !target.starts_with('/') {
-        return Err(format!("the target {target:?} must be an absolute path"));
+        return Err(format!("the target {target:?} must be an absolute path").into());
     }
     if target.trim_end_matches('/').is_empty() {
         return Err("the target must not be the root".into());
@@ -36,14 +37,14 @@ fn checked_target(target: &str) -> Result<String, String> {
     Ok(target.into())
 }
 
-fn bind(working_directory: &Path, path: &str, create: bool) -> Result<MountSource, String> {
+fn bind(working_directory: &Path, path: &str, create: bool) -> Result<MountSource, ValueError> {
     let path = working_directory.join(path);
     let path = path.to_str().ok_or("the path is not UTF-8")?.to_owned();
     let (propagation, recursive) = (Propagation::Rprivate, Recursive::Enabled);
     Ok(MountSource::Bind { path, create, propagation, recursive, relabel: None })
 }
 
-fn volume_by_name(name: Option<&str>) -> Result<MountSource, String> {
+fn volume_by_name(name: Option<&str>) -> Result<MountSource, ValueError> {
     // A service template is validated later, once it is expanded. Outside a service it is rejected as an invalid name.
     if let Some(name) = name.filter(|name| !name.contains("{{")) {
         model::check_object_name("volume", name).map_err(|error| error.to_string())?;
@@ -52,8 +53,8 @@ fn volume_by_name(name: Option<&str>) -> Result<MountSource, String> {
     Ok(MountSource::Volume { name, no_copy: false, subpath: None, spec: VolumeSpec::default() })
 }
 
-fn apply_volume_option(mount: &mut Mount, option: &str) -> Result<(), String> {
-    let unsupported = || Err(format!("mount option {option:?} is not supported"));
+fn apply_volume_option(mount: &mut Mount, option: &str) -> Result<(), ValueError> {
+    let unsupported = || Err(format!("mount option {option:?} is not supported").into());
     match (option, &mut mount.source) {
         ("ro" | "readonly", _) => mount.read_only = true,
         ("rw", _) => mount.read_only = false,
@@ -76,7 +77,7 @@ fn apply_volume_option(mount: &mut Mount, option: &str) -> Result<(), String> {
 }
 
 /// Parses a `--tmpfs` value such as `/run:size=64m,mode=1777,exec`.
-pub fn tmpfs(value: &str) -> Result<Mount, String> {
+pub fn tmpfs(value: &str) -> Result<Mount, ValueError> {
     let (target, options) = value.split_once(':').unwrap_or((value, ""));
     let target = checked_target(target)?;
     let (mut size, mut mode, mut read_only, mut extra) = (None, None, false, Vec::new());
@@ -88,24 +89,24 @@ pub fn tmpfs(value: &str) -> Result<Mount, String> {
             ("ro", "") => read_only = true,
             ("rw", "") => read_only = false,
             _ if is_tmpfs_option(option) => extra.push(option.to_owned()),
-            (name, _) => return Err(format!("tmpfs option {name:?} is not supported")),
+            (name, _) => return Err(format!("tmpfs option {name:?} is not supported").into()),
         }
     }
     Ok(Mount { target, read_only, source: MountSource::Tmpfs { size, mode, options: extra } })
 }
 
-fn octal(digits: &str) -> Result<u32, String> {
+fn octal(digits: &str) -> Result<u32, ValueError> {
     let mode = u32::from_str_radix(digits, 8).ok().filter(|mode| *mode <= 0o7777);
-    mode.ok_or_else(|| format!("mode {digits:?} is not octal"))
+    mode.ok_or_else(|| format!("mode {digits:?} is not octal").into())
 }
 
 /// Parses a `--volumes-from` value: `CONTAINER[:ro|rw]`.
-pub fn volumes_from(value: &str) -> Result<Mount, String> {
+pub fn volumes_from(value: &str) -> Result<Mount, ValueError> {
     let (container, read_only) = match value.rsplit_once(':') {
         None => (value, false),
         Some((container, "ro")) => (container, true),
         Some((container, "rw" | "z" | "Z")) => (container, false),
-        Some((_, other)) => return Err(format!("invalid mode {other:?}: expected ro or rw")),
+        Some((_, other)) => return Err(format!("invalid mode {other:?}: expected ro or rw").into()),
     };
     if container.is_empty() {
         return Err("expected CONTAINER[:ro|rw]".into());
@@ -126,7 +127,7 @@ struct MountFields {
 
 /// Parses a `--mount` value such as `type=bind,source=/host,target=/path,readonly`. Fields are comma-separated and
 /// quoted as in CSV.
-pub fn parse_mount(value: &str, working_directory: &Path) -> Result<Mount, String> {
+pub fn parse_mount(value: &str, working_directory: &Path) -> Result<Mount, ValueError> {
     let mut fields = MountFields { kind: "volume".into(), ..MountFields::default() };
     for field in model::csv::fields(value)? {
         let (key, value) = field.split_once('=').unwrap_or((&field, ""));
@@ -142,7 +143,8 @@ pub fn parse_mount(value: &str, working_directory: &Path) -> Result<Mount, Strin
                 _ => {
                     return Err(format!(
                         "invalid consistency {value:?}: expected consistent, cached, delegated or default"
-                    ));
+                    )
+                    .into());
                 }
             },
             "bind-nonrecursive" => {
@@ -156,37 +158,38 @@ pub fn parse_mount(value: &str, working_directory: &Path) -> Result<Mount, Strin
             {
                 fields.options.push((key.to_ascii_lowercase(), value.into()));
             }
-            _ if !has_value => return Err(format!("invalid field {key:?} must be a key=value pair")),
-            _ => return Err(format!("unexpected key {key:?} in {field:?}")),
+            _ if !has_value => return Err(format!("invalid field {key:?} must be a key=value pair").into()),
+            _ => return Err(format!("unexpected key {key:?} in {field:?}").into()),
         }
     }
     fields.mount(working_directory)
 }
 
-fn parse_bool(key: &str, value: &str, has_value: bool) -> Result<bool, String> {
+fn parse_bool(key: &str, value: &str, has_value: bool) -> Result<bool, ValueError> {
     match value {
         _ if !has_value => Ok(true),
         "1" | "true" | "True" | "TRUE" | "t" | "T" => Ok(true),
         "0" | "false" | "False" | "FALSE" | "f" | "F" => Ok(false),
-        _ => Err(format!("invalid value for {key}: {value:?}")),
+        _ => Err(format!("invalid value for {key}: {value:?}").into()),
     }
 }
 
 impl MountFields {
-    fn mount(self, working_directory: &Path) -> Result<Mount, String> {
+    fn mount(self, working_directory: &Path) -> Result<Mount, ValueError> {
         let Self { kind, source, target, read_only, options } = self;
         if let Some((key, _)) = options.iter().find(|(key, _)| !key.starts_with(&format!("{kind}-"))) {
             return Err(format!(
                 "cannot mix '{}-*' options with mount type {kind:?}",
                 key.split('-').next().unwrap_or(key)
-            ));
+            )
+            .into());
         }
         if target.is_empty() {
             return Err("target is required".into());
         }
         let needs_source = matches!(kind.as_str(), "bind" | "image");
         if needs_source && source.is_empty() {
-            return Err(format!("source is required for type={kind}"));
+            return Err(format!("source is required for type={kind}").into());
         }
         let source = match kind.as_str() {
             "bind" => bind_source(bind(working_directory, &source, false)?, &options)?,
@@ -198,13 +201,13 @@ impl MountFields {
             "image" => image_source(source, &options),
             "cluster" => return Err("cluster volumes require CSI plugins, which Orca does not support".into()),
             "npipe" => return Err("named pipes are for Windows containers".into()),
-            _ => return Err(format!("invalid mount type {kind:?}: expected bind, volume, tmpfs or image")),
+            _ => return Err(format!("invalid mount type {kind:?}: expected bind, volume, tmpfs or image").into()),
         };
         Ok(Mount { target: checked_target(&target)?, read_only, source })
     }
 }
 
-fn bind_source(mut source: MountSource, options: &[(String, String)]) -> Result<MountSource, String> {
+fn bind_source(mut source: MountSource, options: &[(String, String)]) -> Result<MountSource, ValueError> {
     if let MountSource::Bind { propagation: how, recursive, .. } = &mut source {
         for (key, value) in options {
             match key.as_str() {
@@ -219,7 +222,7 @@ fn bind_source(mut source: MountSource, options: &[(String, String)]) -> Result<
     Ok(source)
 }
 
-fn volume_source(mut source: MountSource, options: &[(String, String)]) -> Result<MountSource, String> {
+fn volume_source(mut source: MountSource, options: &[(String, String)]) -> Result<MountSource, ValueError> {
     if let MountSource::Volume { no_copy, subpath, spec, .. } = &mut source {
         for (key, value) in options {
             let (name, text) = value.split_once('=').unwrap_or((value, ""));
@@ -237,16 +240,16 @@ fn volume_source(mut source: MountSource, options: &[(String, String)]) -> Resul
 
 /// Validates the driver name given to `--volume-driver`, `volume-driver=` or `volume create --driver`. Only `local` is
 /// supported.
-pub fn check_driver(name: &str) -> Result<(), String> {
+pub fn check_driver(name: &str) -> Result<(), ValueError> {
     if matches!(name, "" | "local") {
         return Ok(());
     }
     Err(format!(
         "volume driver {name:?} is a plugin, and Orca does not support plugins: use the local driver, which can mount any filesystem that the kernel supports"
-    ))
+    ).into())
 }
 
-fn tmpfs_source(options: &[(String, String)]) -> Result<MountSource, String> {
+fn tmpfs_source(options: &[(String, String)]) -> Result<MountSource, ValueError> {
     let (mut size, mut mode) = (None, None);
     for (key, value) in options {
         match key.as_str() {

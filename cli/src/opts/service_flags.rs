@@ -5,10 +5,11 @@ use model::{
     ServiceMode,
 };
 
+use super::ValueError;
 use super::flags;
 
 /// Parses `--publish`: `8080:80[/udp]`, or `published=8080,target=80,protocol=tcp,mode=ingress`.
-pub fn publish(value: &str) -> Result<Vec<PortSpec>, String> {
+pub fn publish(value: &str) -> Result<Vec<PortSpec>, ValueError> {
     if !value.contains('=') {
         let ports = flags::ports(value)?;
         if ports.iter().any(|port| port.host_ip.is_some()) {
@@ -30,17 +31,17 @@ pub fn publish(value: &str) -> Result<Vec<PortSpec>, String> {
                     "tcp" => Protocol::Tcp,
                     "udp" => Protocol::Udp,
                     "sctp" => Protocol::Sctp,
-                    _ => return Err(format!("invalid protocol {text:?}: expected tcp, udp or sctp")),
+                    _ => return Err(format!("invalid protocol {text:?}: expected tcp, udp or sctp").into()),
                 }
             }
             "mode" => {
                 mode = match text {
                     "ingress" => PublishMode::Ingress,
                     "host" => PublishMode::Host,
-                    _ => return Err(format!("invalid publish mode {text:?}: expected ingress or host")),
+                    _ => return Err(format!("invalid publish mode {text:?}: expected ingress or host").into()),
                 }
             }
-            _ => return Err(format!("unknown option {key:?}: expected published, target, protocol or mode")),
+            _ => return Err(format!("unknown option {key:?}: expected published, target, protocol or mode").into()),
         }
     }
     let target = target.ok_or("missing container port: expected target=PORT")?;
@@ -48,7 +49,7 @@ pub fn publish(value: &str) -> Result<Vec<PortSpec>, String> {
 }
 
 /// Parses `--network`: `NAME`, or `name=NAME,alias=ALIAS`.
-pub fn network(value: &str) -> Result<AttachmentSpec, String> {
+pub fn network(value: &str) -> Result<AttachmentSpec, ValueError> {
     if !value.contains('=') {
         return Ok(AttachmentSpec { network: value.to_owned(), ..AttachmentSpec::default() });
     }
@@ -57,7 +58,7 @@ pub fn network(value: &str) -> Result<AttachmentSpec, String> {
         match field.split_once('=') {
             Some(("name", name)) => attachment.network = name.to_owned(),
             Some(("alias", alias)) => attachment.aliases.push(alias.to_owned()),
-            _ => return Err(format!("invalid option {field:?}: expected name= or alias=")),
+            _ => return Err(format!("invalid option {field:?}: expected name= or alias=").into()),
         }
     }
     if attachment.network.is_empty() { Err("missing network name: expected name=NAME".into()) } else { Ok(attachment) }
@@ -65,7 +66,7 @@ pub fn network(value: &str) -> Result<AttachmentSpec, String> {
 
 /// Combines the network attachments of a service into a network mode. Without any, its containers have external
 /// connectivity but cannot reach other containers.
-pub fn networks(attachments: Vec<AttachmentSpec>) -> Result<NetworkMode, String> {
+pub fn networks(attachments: Vec<AttachmentSpec>) -> Result<NetworkMode, ValueError> {
     let contains = |name: &str| attachments.iter().any(|attachment| attachment.network == name);
     match attachments.len() {
         0 => Ok(NetworkMode::Networks(vec![AttachmentSpec { network: "bridge".into(), ..AttachmentSpec::default() }])),
@@ -77,7 +78,7 @@ pub fn networks(attachments: Vec<AttachmentSpec>) -> Result<NetworkMode, String>
 }
 
 /// Parses `NAME`, or `source=NAME,target=PATH,uid=0,gid=0,mode=0444`. A relative target is resolved against `base`.
-fn file(value: &str, base: &str) -> Result<(String, FileTarget), String> {
+fn file(value: &str, base: &str) -> Result<(String, FileTarget), ValueError> {
     let mut source = String::new();
     let mut file = FileTarget { path: String::new(), uid: "0".into(), gid: "0".into(), mode: 0o444 };
     if value.contains('=') {
@@ -92,7 +93,11 @@ fn file(value: &str, base: &str) -> Result<(String, FileTarget), String> {
                     file.mode =
                         bits.ok_or_else(|| format!("invalid mode {mode:?}: expected an octal number such as 0444"))?;
                 }
-                _ => return Err(format!("invalid option {field:?}: expected source=, target=, uid=, gid= or mode=")),
+                _ => {
+                    return Err(
+                        format!("invalid option {field:?}: expected source=, target=, uid=, gid= or mode=").into()
+                    );
+                }
             }
         }
     } else {
@@ -111,34 +116,34 @@ fn file(value: &str, base: &str) -> Result<(String, FileTarget), String> {
 }
 
 /// Parses `--secret`. The target is relative to `/run/secrets`.
-pub fn secret(value: &str) -> Result<SecretFile, String> {
+pub fn secret(value: &str) -> Result<SecretFile, ValueError> {
     let (secret, file) = file(value, "/run/secrets/")?;
     Ok(SecretFile { secret, id: None, template: false, file })
 }
 
 /// Parses `--config`. The target is relative to the container's root directory.
-pub fn config(value: &str) -> Result<ConfigFile, String> {
+pub fn config(value: &str) -> Result<ConfigFile, ValueError> {
     let (config, file) = file(value, "/")?;
     Ok(ConfigFile { config, id: None, template: false, file })
 }
 
 /// Parses a generic resource reservation: `KIND=COUNT`.
-pub fn generic(value: &str) -> Result<(String, u64), String> {
+pub fn generic(value: &str) -> Result<(String, u64), ValueError> {
     let (kind, count) = value.split_once('=').ok_or("expected KIND=COUNT")?;
     match count.parse() {
         Ok(count) if !kind.is_empty() => Ok((kind.to_owned(), count)),
-        _ => Err(format!("{count:?} is not a number: generic resources are reserved by count, not by name")),
+        _ => Err(format!("{count:?} is not a number: generic resources are reserved by count, not by name").into()),
     }
 }
 
 /// Parses a placement preference such as `spread=node.labels.rack`.
-pub fn preference(value: &str) -> Result<model::Attribute, String> {
+pub fn preference(value: &str) -> Result<model::Attribute, ValueError> {
     let attribute = value.strip_prefix("spread=").ok_or("expected spread=node.labels.KEY")?;
-    attribute.parse().map_err(|error: model::PlacementError| error.to_string())
+    attribute.parse().map_err(|error: model::PlacementError| error.to_string().into())
 }
 
 /// Parses a restart condition: `none`, `on-failure` or `any`.
-pub fn condition(value: &str) -> Result<RestartCondition, String> {
+pub fn condition(value: &str) -> Result<RestartCondition, ValueError> {
     match value {
         "none" => Ok(RestartCondition::No),
         "on-failure" => Ok(RestartCondition::OnFailure),
@@ -148,7 +153,7 @@ pub fn condition(value: &str) -> Result<RestartCondition, String> {
 }
 
 /// Parses a ratio from 0 to 1 and returns it in millionths.
-pub fn ratio(value: &str) -> Result<u32, String> {
+pub fn ratio(value: &str) -> Result<u32, ValueError> {
     match value.parse::<f64>() {
         Ok(ratio) if (0.0..=1.0).contains(&ratio) => Ok((ratio * 1e6).round() as u32),
         _ => Err("expected a number from 0 to 1".into()),
@@ -156,12 +161,12 @@ pub fn ratio(value: &str) -> Result<u32, String> {
 }
 
 /// Splits a command line into arguments as a shell would. An empty string gives no arguments.
-pub fn argv(value: &str) -> Result<Vec<String>, String> {
-    compose_spec::shell_words(value)
+pub fn argv(value: &str) -> Result<Vec<String>, ValueError> {
+    Ok(compose_spec::shell_words(value)?)
 }
 
 /// Builds the service mode from `--mode`, `--replicas` and `--max-concurrent`.
-pub fn mode(name: &str, replicas: Option<u32>, concurrent: Option<u32>) -> Result<ServiceMode, String> {
+pub fn mode(name: &str, replicas: Option<u32>, concurrent: Option<u32>) -> Result<ServiceMode, ValueError> {
     let mode = match name {
         "replicated" => ServiceMode::Replicated { replicas: replicas.unwrap_or(1) },
         "replicated-job" => {
@@ -174,7 +179,7 @@ pub fn mode(name: &str, replicas: Option<u32>, concurrent: Option<u32>) -> Resul
     };
     match mode {
         _ if replicas.is_some() && mode.is_global() => {
-            Err(format!("replicas can only be used with replicated or replicated-job mode, not with {name}"))
+            Err(format!("replicas can only be used with replicated or replicated-job mode, not with {name}").into())
         }
         ServiceMode::ReplicatedJob { .. } => Ok(mode),
         _ if concurrent.is_some() => Err("max-concurrent can only be used with replicated-job mode".into()),

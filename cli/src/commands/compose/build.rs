@@ -94,7 +94,11 @@ pub async fn build(host: &DaemonTarget, project: &ProjectArgs, args: BuildArgs) 
     let keys: BTreeSet<&str> = loaded.project.services().map(|service| service.name).collect();
     let overrides = BuildOverrides {
         args: flags::environment(&args.build_arg, |name| std::env::var(name).ok())
-            .map_err(|reason| Error::Flag { flag: "--build-arg", value: args.build_arg.join(" "), reason })?
+            .map_err(|error| Error::Flag {
+                flag: "--build-arg",
+                value: args.build_arg.join(" "),
+                reason: error.to_string(),
+            })?
             .into_iter()
             .collect(),
         check: args.check,

@@ -61,10 +61,10 @@ const LISTING: Listing<'_> = Listing {
 pub async fn ps(host: &DaemonTarget, project: &ProjectArgs, args: PsArgs) -> Result<()> {
     let mut filters = Filters::parse(&args.filter, &["status"])?;
     for status in &args.status {
-        filters.add("status", status).map_err(|reason| Error::Flag {
+        filters.add("status", status).map_err(|error| Error::Flag {
             flag: "--status",
             value: status.clone(),
-            reason,
+            reason: error.to_string(),
         })?;
     }
     filters.check_values("status", STATES)?;

@@ -351,10 +351,10 @@ fn apply_overrides(
     let own = |key: &str| own.get(key).cloned();
     let mut env = flags::env_files(&args.env_from_file)?;
     env.extend(args.env.iter().cloned());
-    let env: BTreeMap<String, String> = flags::environment(&env, own).map_err(|reason| Error::Flag {
+    let env: BTreeMap<String, String> = flags::environment(&env, own).map_err(|error| Error::Flag {
         flag: "--env",
         value: args.env.join(" "),
-        reason,
+        reason: error.to_string(),
     })?;
     let unset = flags::unset_variables(&args.env, own);
     spec.env.retain(|key, _| !unset.contains(key));
@@ -373,7 +373,8 @@ fn apply_overrides(
     let cwd = std::env::current_dir().map_err(|source| Error::File { action: "find", path: ".".into(), source })?;
     for text in &args.volume {
         let mount = mounts::volume(text, &cwd);
-        let mount = mount.map_err(|reason| Error::Flag { flag: "--volume", value: text.clone(), reason })?;
+        let mount =
+            mount.map_err(|error| Error::Flag { flag: "--volume", value: text.clone(), reason: error.to_string() })?;
         spec.mounts.retain(|other| other.target != mount.target);
         spec.mounts.push(mount);
     }

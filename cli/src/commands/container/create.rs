@@ -17,7 +17,7 @@ use super::security_flags::IsolationArgs;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::opts::attachment::{FirstNetworkFlags, attachments};
-use crate::opts::{flags, mounts};
+use crate::opts::{ValueError, flags, mounts};
 use crate::output::format;
 use crate::registry;
 
@@ -251,7 +251,8 @@ impl CreateArgs {
         let (aliases, links) = (self.network_alias.clone(), self.link.clone());
         let link_local = self.link_local_ip.clone();
         let first = FirstNetworkFlags { aliases, links, ip: self.ip, ip6: self.ip6, mac: self.mac_address, link_local };
-        attachments(&self.network, first).or_else(|reason| invalid("--network", &self.network.join(" "), &reason))
+        attachments(&self.network, first)
+            .or_else(|error| invalid("--network", &self.network.join(" "), &error.to_string()))
     }
 
     fn mounts(&self) -> Result<Vec<Mount>> {
@@ -274,10 +275,10 @@ impl CreateArgs {
     fn environment(&self) -> Result<std::collections::BTreeMap<String, String>> {
         let mut items = flags::env_files(&self.env_file)?;
         items.extend(self.env.iter().cloned());
-        flags::environment(&items, |key| std::env::var(key).ok()).map_err(|reason| Error::Flag {
+        flags::environment(&items, |key| std::env::var(key).ok()).map_err(|error| Error::Flag {
             flag: "--env",
             value: self.env.join(" "),
-            reason,
+            reason: error.to_string(),
         })
     }
 
@@ -367,8 +368,12 @@ impl CreateArgs {
     }
 }
 
-fn parse_flag<T>(flag: &'static str, value: &str, parser: impl Fn(&str) -> Result<T, String>) -> Result<T> {
-    parser(value).map_err(|reason| Error::Flag { flag, value: value.chars().take(200).collect(), reason })
+fn parse_flag<T>(flag: &'static str, value: &str, parser: impl Fn(&str) -> Result<T, ValueError>) -> Result<T> {
+    parser(value).map_err(|error| Error::Flag {
+        flag,
+        value: value.chars().take(200).collect(),
+        reason: error.to_string(),
+    })
 }
 
 /// Creates a container and prints its ID.

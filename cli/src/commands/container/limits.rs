@@ -3,7 +3,7 @@
 use clap::Args;
 use model::{BlockIo, Limits};
 
-use crate::opts::flags;
+use crate::opts::{ValueError, flags};
 
 /// Limits on CPU, memory, processes and block IO
 #[derive(Debug, Default, Args)]
@@ -71,6 +71,6 @@ impl LimitArgs {
 }
 
 /// Parses a `--memory-swap` value: a size such as `512m`, or -1 for unlimited.
-fn memory_swap(text: &str) -> Result<i64, String> {
+fn memory_swap(text: &str) -> Result<i64, ValueError> {
     if text == "-1" { Ok(-1) } else { Ok(i64::try_from(flags::bytes(text)?).unwrap_or(i64::MAX)) }
 }

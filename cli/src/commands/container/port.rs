@@ -7,7 +7,7 @@ use docker_api::convert::summary;
 use super::batch::inspect;
 use crate::client::{Client, DaemonTarget, locate};
 use crate::error::{Error, Result};
-use crate::opts::flags;
+use crate::opts::{ValueError, flags};
 use crate::output::{format, human};
 
 /// Arguments of `orca port`.
@@ -31,7 +31,11 @@ pub async fn port(host: &DaemonTarget, args: PortArgs) -> Result<()> {
 /// the host addresses of that port.
 pub fn format_ports(container: &Container, private: Option<&str>) -> Result<String> {
     let private = private.map(|text| {
-        parse_private_port(text).map_err(|reason| Error::Flag { flag: "PRIVATE_PORT", value: text.into(), reason })
+        parse_private_port(text).map_err(|error| Error::Flag {
+            flag: "PRIVATE_PORT",
+            value: text.into(),
+            reason: error.to_string(),
+        })
     });
     let private = private.transpose()?;
     let mut lines = Vec::new();
@@ -55,7 +59,7 @@ pub fn format_ports(container: &Container, private: Option<&str>) -> Result<Stri
     }
 }
 
-fn parse_private_port(text: &str) -> Result<(u32, String), String> {
+fn parse_private_port(text: &str) -> Result<(u32, String), ValueError> {
     let (number, protocol) = flags::split_protocol(text)?;
     match number.parse::<u16>() {
         Ok(number @ 1..) => Ok((number.into(), protocol.to_string())),

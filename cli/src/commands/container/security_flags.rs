@@ -6,7 +6,7 @@ use model::{
 };
 
 use crate::error::{Error, Result};
-use crate::opts::flags;
+use crate::opts::{ValueError, flags};
 
 /// Namespace, security and resource limit options
 #[derive(Debug, Default, Args)]
@@ -66,7 +66,7 @@ pub struct IsolationArgs {
 #[derive(Debug, Clone, Copy)]
 struct Swappiness(Option<u64>);
 
-fn swappiness(text: &str) -> Result<Swappiness, String> {
+fn swappiness(text: &str) -> Result<Swappiness, ValueError> {
     match text.parse::<i64>() {
         Ok(-1) => Ok(Swappiness(None)),
         Ok(number @ 0..=100) => Ok(Swappiness(u64::try_from(number).ok())),
@@ -74,20 +74,20 @@ fn swappiness(text: &str) -> Result<Swappiness, String> {
     }
 }
 
-fn device_rate(text: &str, rate: impl Fn(&str) -> Result<u64, String>) -> Result<DeviceRate, String> {
+fn device_rate(text: &str, rate: impl Fn(&str) -> Result<u64, ValueError>) -> Result<DeviceRate, ValueError> {
     let (path, number) = text.rsplit_once(':').ok_or("expected PATH:NUMBER")?;
     if !path.starts_with("/dev/") {
-        return Err(format!("{path:?} is not the path of a device, such as /dev/sda"));
+        return Err(format!("{path:?} is not the path of a device, such as /dev/sda").into());
     }
     Ok(DeviceRate { path: path.into(), rate: rate(number)? })
 }
 
-fn bytes(text: &str) -> Result<DeviceRate, String> {
+fn bytes(text: &str) -> Result<DeviceRate, ValueError> {
     device_rate(text, flags::bytes)
 }
 
-fn operations(text: &str) -> Result<DeviceRate, String> {
-    device_rate(text, |number| number.parse().map_err(|_| format!("{number:?} is not a number")))
+fn operations(text: &str) -> Result<DeviceRate, ValueError> {
+    device_rate(text, |number| number.parse().map_err(|_| format!("{number:?} is not a number").into()))
 }
 
 impl IsolationArgs {

@@ -45,7 +45,7 @@ pub async fn connect(host: &DaemonTarget, args: ConnectArgs) -> Result<()> {
     let given = args.driver_opt.join(",");
     // As in Docker, an option that contains commas must be quoted.
     let fields = if given.is_empty() { Ok(Vec::new()) } else { model::csv::fields(&given) };
-    let options = fields.and_then(|fields| driver_options(&fields));
+    let options = fields.and_then(|fields| driver_options(&fields).map_err(|error| error.to_string()));
     let options = options.map_err(|reason| flag_error("--driver-opt", &given, &reason))?;
     for address in &args.link_local_ip {
         model::check_link_local(*address)
@@ -55,7 +55,7 @@ pub async fn connect(host: &DaemonTarget, args: ConnectArgs) -> Result<()> {
         network: args.network,
         aliases: args.alias,
         links: attachment::parse_links(&args.link)
-            .map_err(|reason| flag_error("--link", &args.link.join(" "), &reason))?,
+            .map_err(|error| flag_error("--link", &args.link.join(" "), &error.to_string()))?,
         ipv4_address: args.ip.map(Into::into),
         ipv6_address: args.ip6.map(Into::into),
         mac_address: None,

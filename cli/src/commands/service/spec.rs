@@ -1,19 +1,16 @@
 //! Builds a `ServiceSpec` from command-line flags.
 
-#[cfg(test)]
-mod tests;
-
 use model::{ContainerSpec, HealthTest, Healthcheck, RestartCondition, ServiceMode, ServiceSpec, UpdateConfig};
 
 use super::args::{CommonFlags, CreateArgs, RollbackFlags, UpdateFlags};
 use crate::error::{Error, Result};
-use crate::opts::{flags, mounts, service_flags};
+use crate::opts::{ValueError, flags, mounts, service_flags};
 
 /// Returns a closure that turns a reason into the error for an invalid flag value. The value is truncated to 200
 /// characters.
-pub fn invalid(flag: &'static str, value: &str) -> impl FnOnce(String) -> Error {
+pub fn invalid(flag: &'static str, value: &str) -> impl FnOnce(ValueError) -> Error {
     let value = value.chars().take(200).collect();
-    move |reason| Error::Flag { flag, value, reason }
+    move |error| Error::Flag { flag, value, reason: error.to_string() }
 }
 
 fn set_if_given<T>(current: &mut T, change: Option<T>) {
@@ -194,3 +191,6 @@ impl CreateArgs {
 fn is_update_given(common: &CommonFlags) -> bool {
     common.update != UpdateFlags::default() || common.rollback != RollbackFlags::default()
 }
+
+#[cfg(test)]
+mod tests;

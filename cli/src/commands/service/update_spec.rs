@@ -9,7 +9,7 @@ use model::{
 use super::args::{Argv, CommonFlags};
 use super::spec::invalid;
 use crate::error::{Error, Result};
-use crate::opts::{flags, mounts, service_flags};
+use crate::opts::{ValueError, flags, mounts, service_flags};
 
 /// Arguments of `orca service update`.
 #[derive(Debug, Default, PartialEq, Eq, clap::Args)]
@@ -147,7 +147,7 @@ pub struct UpdateArgs {
 }
 
 /// Parses `80`, `80/udp` or `8080:80` and returns the container port and protocol.
-fn target(value: &str) -> Result<(u16, Protocol), String> {
+fn target(value: &str) -> Result<(u16, Protocol), ValueError> {
     let ports = flags::ports(value)?;
     ports.first().map(|port| (port.target, port.protocol)).ok_or_else(|| "expected a port".into())
 }
@@ -215,7 +215,7 @@ impl UpdateArgs {
             _ => {
                 let reason = format!("not valid for a service in {} mode", mode.as_str());
                 let flag = if concurrent.is_some() { "--max-concurrent" } else { "--replicas" };
-                return Err(invalid(flag, &concurrent.or(replicas).unwrap_or_default().to_string())(reason));
+                return Err(invalid(flag, &concurrent.or(replicas).unwrap_or_default().to_string())(reason.into()));
             }
         })
     }

@@ -30,10 +30,10 @@ pub struct CreateArgs {
 
 /// Creates a volume and prints its name.
 pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
-    crate::opts::mounts::check_driver(&args.driver).map_err(|reason| Error::Flag {
+    crate::opts::mounts::check_driver(&args.driver).map_err(|error| Error::Flag {
         flag: "--driver",
         value: args.driver.clone(),
-        reason,
+        reason: error.to_string(),
     })?;
     let mut client = Client::connect_or_start(host).await?;
     let spec =
