@@ -10,10 +10,11 @@ use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::shim::frame::{HEADER_LEN, Kind};
+use parking_lot::Mutex;
 use ring::rand::{SecureRandom, SystemRandom};
 use rustix::io::Errno;
 use rustix::net::{
@@ -48,10 +49,6 @@ pub fn broker_socket_path(socket: &Path) -> PathBuf {
 pub struct PipeBroker(Mutex<BTreeMap<Ticket, PipeEnds>>);
 
 impl PipeBroker {
-    fn pending(&self) -> MutexGuard<'_, BTreeMap<Ticket, PipeEnds>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Accepts connections and sends each client a pair of pipes.
     pub async fn serve(self: Arc<Self>, listener: UnixListener) {
         loop {
@@ -67,7 +64,7 @@ impl PipeBroker {
         let mut ticket = Ticket::default();
         SystemRandom::new().fill(&mut ticket).ok()?;
         let ((stdin, input_writer), (output_reader, output)) = (io::pipe().ok()?, io::pipe().ok()?);
-        self.pending().insert(ticket, [stdin.into(), output.into()]);
+        self.0.lock().insert(ticket, [stdin.into(), output.into()]);
         if send(&mut client, &ticket, [input_writer.into(), output_reader.into()]).await.is_ok() {
             // The client sends nothing, so this read waits until it disconnects.
             let _ = client.read_u8().await;
@@ -77,7 +74,7 @@ impl PipeBroker {
 
     /// Removes and returns the shim's pipe ends for `ticket`. Each ticket can be redeemed once.
     pub fn redeem(&self, ticket: &[u8]) -> Option<PipeEnds> {
-        self.pending().remove(ticket)
+        self.0.lock().remove(ticket)
     }
 }
 
@@ -196,7 +193,7 @@ mod tests {
         let (broker, offer) = offered().await;
         assert!(broker.redeem(&[]).is_none() && broker.redeem(&[0; 32]).is_none());
         assert!(offer.into_streams().await.is_none());
-        assert!(broker.pending().is_empty());
+        assert!(broker.0.lock().is_empty());
     }
 
     #[tokio::test]

@@ -1,11 +1,12 @@
 //! Identifies the caller of a request: a local user, or the subject of a client certificate.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::listener::Caller;
 use http::Extensions;
+use parking_lot::Mutex;
 use tonic::transport::server::UdsConnectInfo;
 
 /// How long a user name is cached. Clients may send thousands of requests per second.
@@ -33,7 +34,7 @@ impl UserNameCache {
     }
 
     fn get_or_look_up(&self, user: u32, now: Instant, look_up: impl FnOnce() -> String) -> String {
-        let mut names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut names = self.0.lock();
         let cached = names.get(&user).filter(|(at, _)| now.duration_since(*at) < CACHE_TTL);
         if let Some((_, name)) = cached {
             return name.clone();

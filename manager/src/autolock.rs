@@ -2,10 +2,11 @@
 //! wrapped with the cluster's unlock key. The unlock key is stored only in the encrypted state, so it is never on disk
 //! in plain text.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::UnlockKey;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -38,7 +39,7 @@ impl Autolock {
 
     /// Stops following the cluster's unlock key.
     pub async fn stop(&self) {
-        let task = self.task.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let task = self.task.lock().take();
         if let Some(task) = task {
             task.abort();
             // Ignore the result: the task was either aborted or had already finished.
@@ -49,7 +50,7 @@ impl Autolock {
 
 impl Drop for Autolock {
     fn drop(&mut self) {
-        if let Some(task) = self.task.lock().unwrap_or_else(PoisonError::into_inner).take() {
+        if let Some(task) = self.task.lock().take() {
             task.abort();
         }
     }

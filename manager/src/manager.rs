@@ -1,7 +1,7 @@
 //! A running manager: wires together the store, the leader loops and the gRPC services.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::client::MESSAGE_MAX;
@@ -10,6 +10,7 @@ use api::dispatcher::dispatcher_server::DispatcherServer;
 use api::swarm::membership_server::MembershipServer;
 use api::swarm::raft_server::RaftServer;
 use model::{ClusterId, ClusterSpec, NodeId, NodeRole, RootCa, UnlockKey};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tonic::service::Routes;
@@ -236,7 +237,7 @@ impl Manager {
 
     /// Shuts the manager down gracefully. This also ends open control and dispatcher streams.
     pub async fn shutdown(&self) {
-        let leader = self.leader.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let leader = self.leader.lock().take();
         if let Some(leader) = leader {
             leader.abort();
             // Ignore the result: the task was either aborted or had already finished.

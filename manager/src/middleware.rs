@@ -7,7 +7,7 @@ mod leader_contact;
 use std::convert::Infallible;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -18,6 +18,7 @@ use api::tls::CertificateDer;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use http_body_util::{BodyExt, BodyStream, Full, LengthLimitError, Limited, StreamBody};
 use model::NodeRole;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::body::Body;
 use tonic::service::Routes;
@@ -375,12 +376,12 @@ impl AuthProxyLayer {
     }
 
     fn clear_leader_channel(&self) {
-        *self.shared.leader.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.shared.leader.lock() = None;
     }
 
     async fn channel(&self, leader: &str) -> Result<Channel, Status> {
         {
-            let known = self.shared.leader.lock().unwrap_or_else(PoisonError::into_inner);
+            let known = self.shared.leader.lock();
             if let Some((address, channel)) = &*known
                 && address == leader
             {
@@ -388,7 +389,7 @@ impl AuthProxyLayer {
             }
         }
         let channel = self.connect(leader).await?;
-        let mut known = self.shared.leader.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.shared.leader.lock();
         *known = Some((leader.to_owned(), channel.clone()));
         Ok(channel)
     }

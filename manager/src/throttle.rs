@@ -1,9 +1,9 @@
 //! A thread-safe wrapper around [`Budgets`] that uses the real clock.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use model::NodeId;
+use parking_lot::Mutex;
 use tonic::Status;
 
 use crate::worker_input::{Account, Budgets};
@@ -23,7 +23,7 @@ impl Default for Throttle {
 impl Throttle {
     /// Charges a write, or returns how long to wait. See [`Budgets::try_spend`].
     pub fn try_spend(&self, account: Account, bytes: usize) -> Result<(), Duration> {
-        self.budgets.lock().unwrap_or_else(PoisonError::into_inner).try_spend(account, bytes, self.start.elapsed())
+        self.budgets.lock().try_spend(account, bytes, self.start.elapsed())
     }
 
     /// Charges a new session or a certificate renewal to `node`.

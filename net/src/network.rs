@@ -9,9 +9,9 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use model::NetworkId;
+use parking_lot::Mutex;
 
 use crate::peers::ConntrackZone;
 use crate::plan::{Action, AttachmentPlan, Drift, Family, NetworkPlan, NodeKey, NodePlan, Observed, diff};
@@ -193,7 +193,7 @@ impl Network {
         {
             report.failures.push(ItemError { item: "IPv6 forwarding".into(), error });
         }
-        let is_current = self.loaded().as_ref().is_some_and(|loaded| loaded.current);
+        let is_current = self.loaded.lock().as_ref().is_some_and(|loaded| loaded.current);
         // Check even if no network exists yet, so that the user is warned about a blocking firewall when creating the
         // first container.
         if !is_current {
@@ -211,13 +211,13 @@ impl Network {
 
     /// Reconciles interfaces, addresses and routes with the plan.
     fn reconcile_links(&self, plan: &NodePlan, report: &mut Report) -> Result<(), Error> {
-        let mut slot = self.observed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self.observed.lock();
         let observed = match slot.take() {
             Some(observed) => observed,
             None => netlink::observe(&self.node_key)?,
         };
         let failures = report.failures.len();
-        self.configured_links().retain(|id, _| plan.network(*id).is_some());
+        self.configured_links.lock().retain(|id, _| plan.network(*id).is_some());
         let mut marked = observed.aliased.clone();
         for action in diff(&observed, plan) {
             marked.extend(self.execute(&action, report));
@@ -230,7 +230,7 @@ impl Network {
     /// Discards the cached kernel state, so that the next change reads it again. Call this after creating an interface
     /// that may never appear in a plan.
     pub fn invalidate(&self) {
-        *self.observed.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.observed.lock() = None;
     }
 
     /// Updates only the nftables tables, without checking interfaces, for example after an endpoint changed. Batch
@@ -260,16 +260,16 @@ impl Network {
     /// Removes everything in the kernel that is marked with this node's key.
     pub fn teardown_all(&self) -> Result<Report, Error> {
         let empty = NodePlan::empty(self.node_key.clone());
-        self.configured_links().clear();
-        *self.mesh_config() = None;
-        *self.ingress_config() = None;
+        self.configured_links.lock().clear();
+        *self.mesh_config.lock() = None;
+        *self.ingress_config.lock() = None;
         self.reinject_ready.store(false, Ordering::Relaxed);
         self.invalidate();
         let mut report = Report::default();
         for action in diff(&netlink::observe(&self.node_key)?, &empty) {
             let _ = self.execute(&action, &mut report);
         }
-        *self.loaded() = None;
+        *self.loaded.lock() = None;
         for kind in TableFamily::ALL {
             nft::remove(kind, &kind.table(&self.node_key))?;
         }
@@ -286,12 +286,12 @@ impl Network {
             network.link.parent().is_some() && !desired.contains(device)
         };
         let removed: Vec<_> = {
-            let attached = self.attached();
+            let attached = self.attached.lock();
             let removed = attached.iter().filter(|(device, cached)| is_removed(device, cached));
             removed.map(|(device, (attachment, _))| (device.clone(), attachment.clone())).collect()
         };
         for (device, attachment) in removed {
-            self.attached().remove(&device);
+            self.attached.lock().remove(&device);
             report.removed += 1;
             if let Err(error) = netlink::detach(&attachment.netns, &attachment.interface) {
                 let item = format!("interface {} of container {}", attachment.interface, attachment.container.short());
@@ -338,7 +338,7 @@ impl Network {
                 self.reinject_ready.store(true, Ordering::Relaxed);
                 if is_new {
                     // The rules refer to the interface by its index, so they must be reloaded.
-                    self.loaded().iter_mut().for_each(|loaded| loaded.current = false);
+                    self.loaded.lock().iter_mut().for_each(|loaded| loaded.current = false);
                     self.invalidate();
                 }
             }
@@ -349,26 +349,10 @@ impl Network {
         }
     }
 
-    fn attached(&self) -> MutexGuard<'_, BTreeMap<String, (AttachmentPlan, NetworkPlan)>> {
-        self.attached.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn configured_links(&self) -> MutexGuard<'_, BTreeMap<NetworkId, NetworkPlan>> {
-        self.configured_links.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn mesh_config(&self) -> MutexGuard<'_, Option<(String, u32)>> {
-        self.mesh_config.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn ingress_config(&self) -> MutexGuard<'_, Option<(String, u32, BTreeSet<ConntrackZone>)>> {
-        self.ingress_config.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Sets up the ingress interface and its routes to other nodes, unless this process has already done so.
     fn ensure_ingress(&self, device: &str, mtu: u32, zones: &BTreeSet<ConntrackZone>) -> Result<(), Error> {
         let desired = (device.to_owned(), mtu, zones.clone());
-        let mut configured = self.ingress_config();
+        let mut configured = self.ingress_config.lock();
         if configured.as_ref() != Some(&desired) {
             *configured = None;
             netlink::ensure_ingress(&self.node_key, device, mtu, zones)?;
@@ -379,7 +363,7 @@ impl Network {
 
     /// Sets up the mesh interface, unless this process has already done so.
     fn ensure_mesh(&self, device: &str, mtu: u32) -> Result<(), Error> {
-        let mut configured = self.mesh_config();
+        let mut configured = self.mesh_config.lock();
         if configured.as_ref().is_some_and(|(name, length)| (name.as_str(), *length) == (device, mtu)) {
             return Ok(());
         }
@@ -391,11 +375,11 @@ impl Network {
     /// Sets up a network's bridge or parent interface, unless this process has already done so. Returns the name of the
     /// VLAN interface if one was created.
     fn ensure_link(&self, network: &NetworkPlan) -> Result<Option<String>, Error> {
-        if self.configured_links().get(&network.id) == Some(network) {
+        if self.configured_links.lock().get(&network.id) == Some(network) {
             return Ok(None);
         }
         let created = netlink::ensure_link(&self.node_key, network)?;
-        self.configured_links().insert(network.id, network.clone());
+        self.configured_links.lock().insert(network.id, network.clone());
         Ok(created)
     }
 
@@ -405,21 +389,17 @@ impl Network {
         let is_unchanged = |(cached_attachment, cached): &(AttachmentPlan, NetworkPlan)| {
             cached_attachment == attachment && cached == network
         };
-        if (exists || !network.is_host_routed()) && self.attached().get(&device).is_some_and(is_unchanged) {
+        if (exists || !network.is_host_routed()) && self.attached.lock().get(&device).is_some_and(is_unchanged) {
             return Ok(());
         }
-        self.attached().remove(&device);
+        self.attached.lock().remove(&device);
         self.attach(network, attachment)?;
-        self.attached().insert(device, (attachment.clone(), network.clone()));
+        self.attached.lock().insert(device, (attachment.clone(), network.clone()));
         Ok(())
     }
 
-    fn loaded(&self) -> MutexGuard<'_, Option<LoadedRules>> {
-        self.loaded.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn load_rules(&self, plan: &NodePlan, report: &mut Report) -> Result<(), Error> {
-        let mut loaded = self.loaded();
+        let mut loaded = self.loaded.lock();
         let mut desired = LoadedRules::from_plan(loaded.as_ref(), plan);
         let before = loaded.as_ref().filter(|loaded| loaded.current);
         if before.is_some_and(|before| before.is_same(&desired)) {
@@ -491,9 +471,9 @@ impl Network {
         let (item, result) = match action {
             Action::RemoveDevice(name) => {
                 report.removed += 1;
-                self.attached().remove(name);
-                self.mesh_config().take_if(|(device, _)| device == name);
-                self.ingress_config().take_if(|(device, ..)| device == name);
+                self.attached.lock().remove(name);
+                self.mesh_config.lock().take_if(|(device, _)| device == name);
+                self.ingress_config.lock().take_if(|(device, ..)| device == name);
                 if *name == self.node_key.reinject_tx_device() {
                     self.reinject_ready.store(false, Ordering::Relaxed);
                 }
@@ -513,7 +493,7 @@ impl Network {
                 (format!("route to {prefix}"), netlink::remove_remote_route(*prefix, &self.node_key.mesh_device()))
             }
             Action::RemoveMarkRoute(zone) => {
-                *self.ingress_config() = None;
+                *self.ingress_config.lock() = None;
                 (format!("routes for mark {:#x}", zone.mark()), netlink::remove_zone_rules(&self.node_key, *zone))
             }
             Action::Ingress { device, mtu, zones } => {

@@ -81,7 +81,7 @@ impl ContainerManagerInner {
             spec,
         };
         record.labels.clone_from(&record.spec.labels);
-        let (mut mounts, inherited) = volumes_from::mounts(&self.state(), &record)?;
+        let (mut mounts, inherited) = volumes_from::mounts(&self.state.lock(), &record)?;
         record.volumes = inherited;
         self.resolve_image_mounts(&mut mounts).await?;
         warnings.extend(volumes_from::warnings(&mounts, crate::mounts::has_selinux()));
@@ -113,7 +113,7 @@ impl ContainerManagerInner {
     ) -> Result<ContainerRecord> {
         let id = record.id;
         let (record, created) = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             record.name = choose_name(&state, name)?;
             record.network = match &record.network {
                 NetworkMode::Container(name) => NetworkMode::Container(state.resolve(name)?.to_string()),
@@ -134,7 +134,7 @@ impl ContainerManagerInner {
         };
         let volumes = self.executor.volumes().for_container(&record);
         if let Err(error) = self.db.create_container(&record, &volumes).await {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             state.entries.remove(&id);
             // Another container may have started using one of the new volumes.
             for name in created.iter().filter(|name| state.users_of_volume(name).next().is_none()) {
@@ -194,7 +194,7 @@ impl ContainerManagerInner {
             status: TaskStatus { revision: first_revision(task, clock::wall()), ..TaskStatus::default() },
         };
         let machine = StateMachine::resume(policy(&record, None)?, record.lifecycle.clone());
-        let mut state = self.state();
+        let mut state = self.state.lock();
         record.name = choose_name(&state, Some(record.name))?;
         let mut entry = Entry::new(record, machine);
         entry.refresh(clock::now());

@@ -41,7 +41,7 @@ impl ContainerManagerInner {
     }
 
     fn is_stopping_unhealthy(&self, id: ContainerId) -> bool {
-        self.state().entries.get(&id).is_some_and(|entry| entry.machine.must_stop_unhealthy())
+        self.state.lock().entries.get(&id).is_some_and(|entry| entry.machine.must_stop_unhealthy())
     }
 
     /// Waits until the load balancers stop routing to a task that is being stopped because it is unhealthy.
@@ -74,7 +74,7 @@ impl ContainerManagerInner {
         mut done: impl FnMut(&[Connection]) -> bool,
     ) {
         let grace = {
-            let state = self.state();
+            let state = self.state.lock();
             let Some(entry) = state.entries.get(&record.id) else { return };
             match entry.machine.desired_state() {
                 DesiredState::Shutdown | DesiredState::Remove { force: false, .. } if record.drains() => {

@@ -30,7 +30,7 @@ impl ContainerManagerInner {
     /// Applies an event to a container's state machine and spawns the resulting actions.
     pub fn dispatch(self: &Arc<Self>, id: ContainerId, event: Event) {
         let outcome = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             let Some(entry) = state.entries.get_mut(&id) else { return };
             let before = StateSnapshot::capture(&entry.machine);
             let outcome = entry.step(event, clock::now());
@@ -100,13 +100,13 @@ impl ContainerManagerInner {
 
     /// Marks a container as paused without emitting an event, because it was paused under the previous daemon.
     fn adopt_pause(&self, id: ContainerId) {
-        if let Some(entry) = self.state().entries.get_mut(&id) {
+        if let Some(entry) = self.state.lock().entries.get_mut(&id) {
             entry.step(Event::Paused(true), clock::now());
         }
     }
 
     pub fn record(&self, id: ContainerId) -> Option<ContainerRecord> {
-        self.state().entries.get(&id).map(|entry| entry.record.clone())
+        self.state.lock().entries.get(&id).map(|entry| entry.record.clone())
     }
 
     async fn perform(self: Arc<Self>, id: ContainerId, action: Action) {
@@ -156,13 +156,13 @@ impl ContainerManagerInner {
             }
             None => self.executor.image(reference).await?,
         };
-        let (mut mounts, _) = volumes_from::mounts(&self.state(), &record)?;
+        let (mut mounts, _) = volumes_from::mounts(&self.state.lock(), &record)?;
         self.resolve_image_mounts(&mut mounts).await?;
         for warning in volumes_from::warnings(&mounts, crate::mounts::has_selinux()) {
             tracing::warn!(container = %record.name, "{warning}");
         }
         let record = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             let (held, pending_removal) = (state.entries.held_addresses(id), volumes_pending_removal(&state));
             let Some(entry) = state.entries.get_mut(&id) else { return Ok(()) };
             entry.record.spec.mounts = mounts;
@@ -187,7 +187,7 @@ impl ContainerManagerInner {
     /// Waits until the previous run has released its dynamic ports. Otherwise they would appear to be in use by another
     /// process.
     async fn await_port_release(&self, id: ContainerId, generation: u64) {
-        if generation > 1 && self.state().entries.get(&id).is_some_and(|entry| has_dynamic_ports(&entry.record)) {
+        if generation > 1 && self.state.lock().entries.get(&id).is_some_and(|entry| has_dynamic_ports(&entry.record)) {
             drop(self.executor.networks().lock(id).lock().await);
             self.executor.networks().wait_attempted(PORT_RELEASE_TIMEOUT).await;
         }
@@ -196,7 +196,7 @@ impl ContainerManagerInner {
     /// Refreshes a container's addresses and dynamic ports before a start, and returns the updated record. Since the
     /// last run, a network may have been recreated or a port taken.
     fn refresh_addresses(&self, id: ContainerId) -> Option<Result<ContainerRecord>> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let held = state.entries.held_addresses(id);
         let entry = state.entries.get_mut(&id)?;
         let attachments = match self.executor.networks().allocate_addresses(&entry.record, &held) {
@@ -237,12 +237,12 @@ impl ContainerManagerInner {
             None => return,
             Some(Ok(record)) => record,
             Some(Err(error)) => {
-                self.hooks().remove(&id);
+                self.hooks.lock().remove(&id);
                 let StartFailure { code, message } = error.into();
                 return self.dispatch(id, Event::StartFailed { generation, code, error: message });
             }
         };
-        let attach = self.hooks().remove(&id);
+        let attach = self.hooks.lock().remove(&id);
         let started = match self.namespace_owners(&record) {
             Ok(peers) => self.executor.start(&record, peers, generation, attach).await,
             Err(error) => Err(error.into()),
@@ -267,7 +267,11 @@ impl ContainerManagerInner {
     /// the container resumes with the next lease.
     fn hold_without_lease(self: &Arc<Self>, record: &ContainerRecord) {
         let runs = || {
-            self.state().entries.get(&record.id).is_some_and(|entry| entry.machine.desired_state() == DesiredState::Run)
+            self.state
+                .lock()
+                .entries
+                .get(&record.id)
+                .is_some_and(|entry| entry.machine.desired_state() == DesiredState::Run)
         };
         if record.needs_lease() && !self.lease.is_held() && runs() {
             self.dispatch(record.id, Event::SetDesiredState(DesiredState::AwaitLease));
@@ -329,7 +333,7 @@ impl ContainerManagerInner {
     pub async fn remove_volume(&self, name: &str, except: Option<ContainerId>) -> Result<()> {
         let volumes = self.executor.volumes();
         let detached = {
-            let state = self.state();
+            let state = self.state.lock();
             let is_leaving = |id| {
                 except.is_some() && state.get(id).is_ok_and(|entry| entry.machine.state() == ContainerState::Removing)
             };
@@ -378,12 +382,12 @@ impl ContainerManager {
                         record.lifecycle.desired_state = DesiredState::AwaitLease;
                     }
                     let machine = StateMachine::resume(policy, record.lifecycle.clone());
-                    shared.state().entries.insert(record.id, Entry::new(record, machine));
+                    shared.state.lock().entries.insert(record.id, Entry::new(record, machine));
                 }
                 Err(error) => tracing::error!(container = %record.name, %error, "ignoring an invalid container record"),
             }
         }
-        let ids: Vec<ContainerId> = shared.state().entries.keys().copied().collect();
+        let ids: Vec<ContainerId> = shared.state.lock().entries.keys().copied().collect();
         futures::future::join_all(ids.into_iter().map(|id| self.recover_one(id))).await;
         shared.executor.unmount_unused().await;
         shared.restart_sharers();
@@ -413,7 +417,7 @@ impl ContainerManager {
             Recovered::Failed { generation } => shared.executor.release_network(id, generation).await,
         }
         let again = {
-            let state = shared.state();
+            let state = shared.state.lock();
             let Some(entry) = state.entries.get(&id) else { return };
             entry.record.task.is_none()
                 && entry.machine.is_stopped()
@@ -430,7 +434,7 @@ impl ContainerManager {
         let Ok(entries) = std::fs::read_dir(&root) else { return };
         for entry in entries.flatten() {
             let id = entry.file_name().to_str().and_then(|name| name.parse::<ContainerId>().ok());
-            let Some(id) = id.filter(|id| !self.shared.state().entries.contains_key(id)) else { continue };
+            let Some(id) = id.filter(|id| !self.shared.state.lock().entries.contains_key(id)) else { continue };
             let shared = self.shared.clone();
             self.shared.spawn(async move {
                 tracing::warn!(container = %id.short(), "removing leftover files of a container that has no record");
@@ -444,7 +448,7 @@ impl ContainerManager {
         loop {
             let now = clock::now();
             let (due, next) = {
-                let state = self.shared.state();
+                let state = self.shared.state.lock();
                 (state.entries.due(now.monotonic), state.entries.deadline())
             };
             for id in due {

@@ -66,7 +66,7 @@ impl ContainerManager {
             // Wait for any start in progress, and block later starts.
             start_lock = Some(executor.start_lock(id).lock_owned().await);
         }
-        let record = self.shared.state().get(id)?.record.clone();
+        let record = self.shared.state.lock().get(id)?.record.clone();
         if record.image_id.is_empty() {
             let reason = "the container's image is not available yet".into();
             return Err(Error::Files { container: record.name, invalid: false, reason });
@@ -100,7 +100,7 @@ impl ContainerManager {
     /// # Errors
     /// Returns [`Error::NoSuchContainer`].
     pub fn record(&self, id: ContainerId) -> Result<ContainerRecord> {
-        Ok(self.shared.state().get(id)?.record.clone())
+        Ok(self.shared.state.lock().get(id)?.record.clone())
     }
 
     /// Runs `work` while the container is paused, and unpauses it afterwards even if `work` fails.

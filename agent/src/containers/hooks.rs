@@ -60,7 +60,7 @@ impl ContainerManagerInner {
     }
 
     fn hook_timeout(&self, id: ContainerId, phase: HookPhase) -> Duration {
-        self.state().entries.get(&id).map_or(Duration::MAX, |entry| entry.machine.hook_timeout(phase))
+        self.state.lock().entries.get(&id).map_or(Duration::MAX, |entry| entry.machine.hook_timeout(phase))
     }
 
     /// Executes a hook and returns its exit code and output. The process is killed on disconnect, because the next

@@ -24,12 +24,13 @@ mod wait;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use model::{AttachConfig, ContainerId, ContainerSpec, NetworkMode, PortSpec};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, broadcast, watch};
 use tokio::task::JoinSet;
 
@@ -122,19 +123,11 @@ pub(crate) struct ContainerManagerInner {
 }
 
 impl ContainerManagerInner {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Runs `action` concurrently until it completes or the agent shuts down.
     fn spawn(&self, action: impl Future<Output = ()> + Send + 'static) {
-        let mut work = self.work.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut work = self.work.lock();
         while work.try_join_next().is_some() {}
         work.spawn(action);
-    }
-
-    fn hooks(&self) -> MutexGuard<'_, BTreeMap<ContainerId, AttachHook>> {
-        self.hooks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -180,7 +173,7 @@ impl ContainerManager {
     /// Returns [`Error::Start`], which carries Docker's exit code for the failure.
     pub async fn start(&self, id: ContainerId) -> Result<()> {
         let progress = {
-            let state = self.shared.state();
+            let state = self.shared.state.lock();
             let entry = state.get(id)?;
             let name = || entry.record.name.clone();
             match entry.machine.state() {
@@ -209,9 +202,9 @@ impl ContainerManager {
         F: FnOnce(PathBuf) -> Fut + Send + 'static,
         Fut: Future<Output = Result<()>> + Send + 'static,
     {
-        self.shared.hooks().insert(id, Box::new(move |bundle| Box::pin(attach(bundle))));
+        self.shared.hooks.lock().insert(id, Box::new(move |bundle| Box::pin(attach(bundle))));
         let done = self.start(id).await;
-        self.shared.hooks().remove(&id);
+        self.shared.hooks.lock().remove(&id);
         done
     }
 
@@ -224,7 +217,7 @@ impl ContainerManager {
     /// Returns [`Error::Signal`] or [`Error::NoSuchContainer`].
     pub async fn stop(&self, id: ContainerId, timeout: Option<Duration>, signal: Option<&str>) -> Result<()> {
         let options = StopOptions { signal: signal.map(signal::parse).transpose()?, grace: timeout };
-        let progress = self.shared.state().get(id)?.progress.subscribe();
+        let progress = self.shared.state.lock().get(id)?.progress.subscribe();
         self.shared.dispatch(id, Event::Stop(options));
         wait::stopped(progress).await;
         Ok(())
@@ -237,7 +230,7 @@ impl ContainerManager {
     pub async fn restart(&self, id: ContainerId, timeout: Option<Duration>, signal: Option<&str>) -> Result<()> {
         let options = StopOptions { signal: signal.map(signal::parse).transpose()?, grace: timeout };
         let progress = {
-            let state = self.shared.state();
+            let state = self.shared.state.lock();
             let entry = state.get(id)?;
             if entry.record.task.is_some() && entry.machine.task_state().is_terminal() {
                 return Err(Error::TaskEnded { name: entry.record.name.clone() });
@@ -259,7 +252,7 @@ impl ContainerManager {
     /// be removed.
     pub async fn remove(&self, id: ContainerId, force: bool, volumes: bool) -> Result<()> {
         let progress = {
-            let state = self.shared.state();
+            let state = self.shared.state.lock();
             let entry = state.get(id)?;
             if entry.machine.is_active() && !force {
                 return Err(Error::Running { name: entry.record.name.clone() });
@@ -277,13 +270,13 @@ impl ContainerManager {
     /// # Errors
     /// Returns [`Error::NoSuchContainer`].
     pub async fn wait(&self, id: ContainerId, condition: WaitCondition) -> Result<WaitResult> {
-        let progress = self.shared.state().get(id)?.progress.subscribe();
+        let progress = self.shared.state.lock().get(id)?.progress.subscribe();
         Ok(wait::until(progress, condition).await)
     }
 
     /// Returns a snapshot of all containers.
     pub fn list(&self) -> Vec<ContainerView> {
-        let state = self.shared.state();
+        let state = self.shared.state.lock();
         state.entries.values().map(|entry| self.view(entry)).collect()
     }
 
@@ -292,7 +285,7 @@ impl ContainerManager {
     /// # Errors
     /// Returns [`Error::NoSuchContainer`].
     pub fn get(&self, id: ContainerId) -> Result<ContainerView> {
-        let state = self.shared.state();
+        let state = self.shared.state.lock();
         state.get(id).map(|entry| self.view(entry))
     }
 
@@ -301,7 +294,7 @@ impl ContainerManager {
     /// # Errors
     /// Returns [`Error::NoSuchContainer`] or [`Error::AmbiguousContainer`].
     pub fn resolve(&self, text: &str) -> Result<ContainerId> {
-        self.shared.state().resolve(text)
+        self.shared.state.lock().resolve(text)
     }
 
     /// Subscribes to future container changes.
@@ -335,7 +328,7 @@ impl ContainerManager {
 
     /// Returns the host PID of the container's init process, or `None` if it is not running.
     pub fn pid(&self, id: ContainerId) -> Option<u32> {
-        match self.shared.state().entries.get(&id)?.machine.state() {
+        match self.shared.state.lock().entries.get(&id)?.machine.state() {
             ContainerState::Running { pid, .. } => Some(pid),
             _ => None,
         }
@@ -345,7 +338,7 @@ impl ContainerManager {
     /// whose image is not resolved yet is not counted.
     pub fn image_users(&self) -> image::catalog::ImageUsers {
         let mut users = image::catalog::ImageUsers::new();
-        for entry in self.shared.state().entries.values() {
+        for entry in self.shared.state.lock().entries.values() {
             let running = matches!(entry.machine.state(), ContainerState::Running { .. });
             let mounted = entry.record.spec.mounts.iter().filter_map(|mount| match &mount.source {
                 model::MountSource::Image { id, .. } => id.as_ref(),
@@ -364,7 +357,7 @@ impl ContainerManager {
     /// Returns the containers that use a volume or are about to inherit it from their predecessor in a slot.
     pub fn users_of_volume(&self, name: &str) -> Vec<ContainerId> {
         let owner = self.shared.executor.volumes().get(name).and_then(|volume| volume.owner);
-        let state = self.shared.state();
+        let state = self.shared.state.lock();
         let takes = |record: &ContainerRecord| {
             let ownership = record.task.zip(owner.as_ref());
             record.image_id.is_empty()
@@ -399,7 +392,7 @@ impl ContainerManager {
         spec: model::VolumeSpec,
     ) -> Result<crate::mounts::VolumeRecord> {
         let record = {
-            let _nobody_removes_it = self.shared.state();
+            let _nobody_removes_it = self.shared.state.lock();
             let record = self.shared.executor.volumes().create(name, spec, clock::wall())?;
             self.shared.db.save_volume(&record);
             record
@@ -417,7 +410,7 @@ impl ContainerManager {
 
     /// Aborts all actions in progress, as a daemon exit would. The next daemon resumes them.
     pub(crate) async fn abort_actions(&self) {
-        let mut work = std::mem::take(&mut *self.shared.work.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut work = std::mem::take(&mut *self.shared.work.lock());
         work.shutdown().await;
     }
 

@@ -73,7 +73,7 @@ impl ContainerManager {
         view: &NetworkView,
         users: impl Fn(&State, &NetworkView) -> Vec<String>,
     ) -> Result<()> {
-        let state = self.shared.state();
+        let state = self.shared.state.lock();
         let containers = users(&state, view);
         if !containers.is_empty() {
             return Err(Error::NetworkInUse { name: view.network.name.clone(), containers });
@@ -155,7 +155,7 @@ impl ContainerManager {
         let lock = networks.lock(id);
         let _held = lock.lock().await;
         let (before, record) = {
-            let mut state = shared.state();
+            let mut state = shared.state.lock();
             let before = state.get(id)?.record.clone();
             let mut record = before.clone();
             change(shared, &state, &mut record)?;
@@ -166,15 +166,15 @@ impl ContainerManager {
             (before, record)
         };
         if let Err(error) = networks.reconnect(&record).await {
-            if let Some(entry) = shared.state().entries.get_mut(&id) {
+            if let Some(entry) = shared.state.lock().entries.get_mut(&id) {
                 entry.record.network = before.network;
                 entry.record.attachments = before.attachments;
             }
             return Err(error);
         }
-        let saved = shared.state().get(id)?.record.clone();
+        let saved = shared.state.lock().get(id)?.record.clone();
         shared.db.create_container(&saved, &[]).await?;
-        let runs = matches!(shared.state().get(id)?.machine.state(), ContainerState::Running { .. });
+        let runs = matches!(shared.state.lock().get(id)?.machine.state(), ContainerState::Running { .. });
         if runs {
             shared.executor.update_network_files(&before, &record).await?;
             let removed = before

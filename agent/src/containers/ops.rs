@@ -27,7 +27,7 @@ impl ContainerManager {
     pub fn record_signal(&self, id: ContainerId, signal: &str) {
         let Ok(signal) = signal::parse(signal) else { return };
         let terminates =
-            self.shared.state().get(id).is_ok_and(|entry| entry.machine.policy().is_termination_signal(signal));
+            self.shared.state.lock().get(id).is_ok_and(|entry| entry.machine.policy().is_termination_signal(signal));
         if terminates {
             self.shared.dispatch(id, Event::UserSignaled);
         }
@@ -43,7 +43,7 @@ impl ContainerManager {
     pub async fn kill(&self, id: ContainerId, signal: &str) -> Result<()> {
         let signal = signal::parse(signal)?;
         let (terminates, waits, thaws, progress, before) = {
-            let state = self.shared.state();
+            let state = self.shared.state.lock();
             let entry = state.get(id)?;
             let policy = entry.machine.policy();
             let terminates = policy.is_termination_signal(signal);
@@ -82,7 +82,7 @@ impl ContainerManager {
     /// Returns [`Error::NotRunning`] or [`Error::AlreadyPaused`], or fails if the shim rejects the request.
     pub async fn pause(&self, id: ContainerId) -> Result<()> {
         {
-            let state = self.shared.state();
+            let state = self.shared.state.lock();
             let entry = state.get(id)?;
             ensure_running(entry)?;
             if entry.machine.is_paused() {
@@ -100,7 +100,7 @@ impl ContainerManager {
     /// Returns [`Error::NotRunning`] or [`Error::NotPaused`], or fails if the shim rejects the request.
     pub async fn unpause(&self, id: ContainerId) -> Result<()> {
         {
-            let state = self.shared.state();
+            let state = self.shared.state.lock();
             let entry = state.get(id)?;
             ensure_running(entry)?;
             if !entry.machine.is_paused() {
@@ -120,7 +120,7 @@ impl ContainerManager {
         let name = name.strip_prefix('/').unwrap_or(name);
         check_object_name("container", name)?;
         let old = {
-            let mut state = self.shared.state();
+            let mut state = self.shared.state.lock();
             let holder = state.by_name(name);
             let entry = state.get_mut(id)?;
             let current = entry.record.name.clone();
@@ -146,7 +146,7 @@ impl ContainerManager {
 
     /// Returns the IDs of the running containers, or of all containers if `all` is true. Build containers are excluded.
     pub fn ids(&self, all: bool) -> Vec<ContainerId> {
-        let state = self.shared.state();
+        let state = self.shared.state.lock();
         let own = state.entries.iter().filter(|(_, entry)| !entry.record.labels.contains_key(BUILD_LABEL));
         let wanted = own.filter(|(_, entry)| all || ensure_running(entry).is_ok());
         wanted.map(|(id, _)| *id).collect()
@@ -155,7 +155,7 @@ impl ContainerManager {
     /// Returns the data needed to read a container's statistics: its name, init PID (if running), cgroup and network
     /// mode.
     pub(crate) fn stats_target(&self, id: ContainerId) -> Option<(String, Option<u32>, Cgroup, NetworkMode)> {
-        let state = self.shared.state();
+        let state = self.shared.state.lock();
         let entry = state.entries.get(&id)?;
         let pid = match entry.machine.state() {
             ContainerState::Running { pid, .. } => Some(pid),
@@ -172,7 +172,7 @@ impl ContainerManager {
     pub fn top(&self, id: ContainerId, args: &[String]) -> Result<top::Listing> {
         let columns = top::columns(args)?;
         let cgroup = {
-            let state = self.shared.state();
+            let state = self.shared.state.lock();
             let entry = state.get(id)?;
             ensure_running(entry)?;
             self.shared.executor.cgroup(&entry.record)

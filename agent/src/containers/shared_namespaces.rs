@@ -36,7 +36,7 @@ impl ContainerManagerInner {
     /// Returns the init processes of the containers whose PID and IPC namespaces `record` joins. Fails if one of them
     /// is not running.
     pub(super) fn namespace_owners(&self, record: &ContainerRecord) -> Result<NamespaceOwners> {
-        let state = self.state();
+        let state = self.state.lock();
         let ipc = match bundle::ipc_namespace_owner(&record.spec.ipc) {
             None => None,
             Some(name) => {
@@ -56,7 +56,7 @@ impl ContainerManagerInner {
     pub(super) async fn await_owners(&self, id: ContainerId) {
         let mut changes = self.changes.subscribe();
         let deadline = tokio::time::Instant::now() + OWNER_TIMEOUT;
-        while self.state().lacks_owner(id) {
+        while self.state.lock().lacks_owner(id) {
             match tokio::time::timeout_at(deadline, changes.changed()).await {
                 Ok(Ok(())) => {}
                 Ok(Err(_)) | Err(_) => return,
@@ -69,11 +69,11 @@ impl ContainerManagerInner {
     /// A restarted container gets new namespaces, which would leave the containers that joined it stranded in the old
     /// ones. PID namespaces need no handling, because their processes exit with the owner.
     pub(super) fn restart_sharers(self: &Arc<Self>) {
-        let sharers = self.state().sharers();
+        let sharers = self.state.lock().sharers();
         let stale: Vec<NamespaceSharer> = sharers.into_iter().filter(NamespaceSharer::is_stale).collect();
         for NamespaceSharer { id, namespace, owners, .. } in stale {
             // Restart at most once per run of the owners, to avoid an endless restart loop.
-            match self.state().entries.get_mut(&id) {
+            match self.state.lock().entries.get_mut(&id) {
                 Some(entry) if entry.restarted_for != owners => entry.restarted_for = owners,
                 _ => continue,
             }

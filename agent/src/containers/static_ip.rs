@@ -45,7 +45,7 @@ impl ContainerManager {
         let networks = self.shared.executor.networks();
         let (mut claims, answers) = {
             // Addresses are allocated under this lock, so any later allocation sees the claims that are answered here.
-            let mut state = self.shared.state();
+            let mut state = self.shared.state.lock();
             self.shared.renew_claims(&mut state);
             let holder = |network, address| holder(&state, network, address);
             (state.claims.reported.clone(), responses(&networks.assignments(), networks.node(), holder))
@@ -106,12 +106,12 @@ impl ContainerManagerInner {
     /// Claims the static addresses in `spec` and waits until they are granted.
     pub(super) async fn claim_for(&self, id: ContainerId, spec: &AttachmentSpec) -> Result<ClaimGuard<'_>> {
         let networks = self.executor.networks();
-        let mut record = self.state().get(id)?.record.clone();
+        let mut record = self.state.lock().get(id)?.record.clone();
         let network = networks.find(&spec.network)?.network.name;
         record.network = model::NetworkMode::Networks(vec![AttachmentSpec { network, ..spec.clone() }]);
         let mut connecting = ClaimGuard { shared: self, record: None };
         let record = connecting.record.insert(Arc::new(record));
-        self.state().claims.connecting.push(Arc::downgrade(record));
+        self.state.lock().claims.connecting.push(Arc::downgrade(record));
         self.await_grants(record, false).await?;
         Ok(connecting)
     }
@@ -119,7 +119,7 @@ impl ContainerManagerInner {
     /// Waits until the static addresses of a starting container are granted.
     pub(super) async fn await_addresses(&self, id: ContainerId) -> Result<()> {
         let (record, wait_indefinitely) = {
-            let state = self.state();
+            let state = self.state.lock();
             let entry = state.entries.get(&id).filter(|entry| !self.addresses_to_claim(&entry.record).is_empty());
             let Some(entry) = entry else { return Ok(()) };
             // After a reboot, a container may restart long before the managers are up. Keep waiting, because nothing
@@ -133,7 +133,7 @@ impl ContainerManagerInner {
     async fn await_grants(&self, record: &ContainerRecord, wait_indefinitely: bool) -> Result<()> {
         let networks = self.executor.networks();
         let (mut changes, mut deadline) = (self.changes.subscribe(), Instant::now() + GRANT_TIMEOUT);
-        let is_wanted = || self.state().entries.get(&record.id).is_some_and(|entry| entry.machine.should_run());
+        let is_wanted = || self.state.lock().entries.get(&record.id).is_some_and(|entry| entry.machine.should_run());
         self.notify_claims_changed();
         while let Some((claim, verdict)) = self.first_ungranted_claim(record) {
             // Managers never decide on claims for a network that is not attachable, so fail early.
@@ -147,7 +147,7 @@ impl ContainerManagerInner {
                 continue;
             }
             // Drop the claim, so that a retry gets a new ticket and a fresh decision.
-            self.state().claims.reported.retain(|reported| *reported != claim);
+            self.state.lock().claims.reported.retain(|reported| *reported != claim);
             let detail = match verdict {
                 Some(ReservationStatus::Taken(holder)) => format!("belongs to {holder}: choose another address"),
                 Some(_) => {
@@ -166,7 +166,7 @@ impl ContainerManagerInner {
 
     /// Returns the container's first claim that is not granted, with the managers' decision if there is one.
     fn first_ungranted_claim(&self, record: &ContainerRecord) -> Option<(AddressClaim, Option<ReservationStatus>)> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         self.renew_claims(&mut state);
         let (needed, assigned) = (self.addresses_to_claim(record), self.executor.networks().assignments());
         let own = state.claims.reported.iter().filter(|claim| needed.contains(&(claim.network, claim.address)));

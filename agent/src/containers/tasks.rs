@@ -33,7 +33,7 @@ impl ContainerManager {
 
     /// Returns the latest status of every task.
     pub(crate) fn reports(&self) -> BTreeMap<TaskId, TaskStatus> {
-        let state = self.shared.state();
+        let state = self.shared.state.lock();
         let of_containers = state
             .entries
             .with_key(&IndexKey::Task)
@@ -54,7 +54,7 @@ impl ContainerManagerInner {
                 let is_new = entry.record.task.is_some_and(|owner| !known.tasks.contains_key(&owner.task));
                 is_new && entry.machine.should_run()
             };
-            let record = self.state().entries.get(&id).filter(waits).map(|entry| entry.record.clone());
+            let record = self.state.lock().entries.get(&id).filter(waits).map(|entry| entry.record.clone());
             if record.is_none_or(|record| payloads_exist(self.executor.paths(), &record)) {
                 return;
             }
@@ -69,7 +69,7 @@ impl ContainerManagerInner {
     }
 
     fn observe(&self, desired: &Assignments) -> Observed {
-        let state = self.state();
+        let state = self.state.lock();
         let mut relevant: Vec<_> = state.entries.with_key(&IndexKey::Task).collect();
         // Also include standalone containers whose name collides with a task's.
         if relevant.len() < state.entries.len() {
@@ -101,7 +101,7 @@ impl ContainerManagerInner {
             }
             Action::SetRunRequest { container, intent } => {
                 let event = {
-                    let mut state = self.state();
+                    let mut state = self.state.lock();
                     let Some(entry) = state.entries.get_mut(&container) else { return };
                     let before = std::mem::replace(&mut entry.record.intent, intent);
                     self.db.save_container(&entry.record);
@@ -121,7 +121,7 @@ impl ContainerManagerInner {
                 }
             }
             Action::DropReport(task) => {
-                self.state().reports.remove(&task);
+                self.state.lock().reports.remove(&task);
             }
         }
     }
@@ -134,7 +134,7 @@ impl ContainerManagerInner {
             signal.and_then(|_| self.create_for_task(task, worker::desired_state_of(task, self.lease.is_held())));
         match created {
             Ok(()) => {
-                let created = self.state().by_task(id);
+                let created = self.state.lock().by_task(id);
                 if let Some(container) = created {
                     self.dispatch(container, Event::Tick);
                 }
@@ -158,7 +158,7 @@ impl ContainerManagerInner {
     fn adopt(self: &Arc<Self>, id: TaskId, container: ContainerId, desired: &Assignments) {
         let Some(task) = desired.tasks.get(&id) else { return };
         {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             let Some(entry) = state.entries.get_mut(&container) else { return };
             let before = entry.record.task.replace(TaskRef::from_task(task));
             let mut status = std::mem::take(&mut entry.record.status);
@@ -191,7 +191,7 @@ impl ContainerManagerInner {
             error,
             container: None,
         };
-        self.state().reports.insert(task.id, status);
+        self.state.lock().reports.insert(task.id, status);
         self.changes.send_modify(|count| *count += 1);
     }
 }

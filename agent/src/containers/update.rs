@@ -40,7 +40,7 @@ impl ContainerManager {
     pub async fn update(&self, id: ContainerId, change: LimitChange) -> Result<()> {
         let executor = &self.shared.executor;
         let (before, network, running) = {
-            let state = self.shared.state();
+            let state = self.shared.state.lock();
             let entry = state.get(id)?;
             if let Some(restart) = change.restart.as_ref().filter(|_| entry.record.auto_remove)
                 && restart.condition != RestartCondition::No
@@ -66,7 +66,7 @@ impl ContainerManager {
             blocking("changing limits", move || cgroup.set(&wanted)).await?;
         }
         {
-            let mut state = self.shared.state();
+            let mut state = self.shared.state.lock();
             let entry = state.get_mut(id)?;
             change.apply(&mut entry.record.spec);
             let mut policy = entry.machine.policy().clone();

@@ -14,9 +14,9 @@ mod writer;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use model::{Assignments, ContainerId, LocalNetwork, NetworkId};
+use parking_lot::Mutex;
 use prost::Message;
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 
@@ -123,7 +123,7 @@ impl Db {
     /// Queues a write of the changes to the assigned tasks. Secret and config payloads are encrypted, and stored only
     /// if `with_contents` is true.
     pub fn save_assigned(&self, assignments: &Assignments, with_contents: bool) {
-        let mut assigned = self.assigned.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut assigned = self.assigned.lock();
         let changes = assigned.change(assignments, with_contents);
         if !changes.is_empty() {
             self.writer.write(changes);

@@ -250,7 +250,7 @@ async fn assignments_are_persisted_with_secrets_encrypted() {
         assert_eq!(startable_assignments(&stored), stored);
         // Status reports come back with every assignment update. They must not cause a write.
         std::sync::Arc::make_mut(assigned.tasks.get_mut(&one.id).unwrap()).status.revision += 1;
-        assert!(db.assigned.lock().unwrap().change(&assigned, true).is_empty());
+        assert!(db.assigned.lock().change(&assigned, true).is_empty());
         // Simulate enabling autolock: the key is deleted, and tasks that need secrets have to wait.
         assigned.tasks.remove(&other.id);
         db.save_assigned(&assigned, false);

@@ -6,10 +6,11 @@
 pub mod transitions;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use model::Timestamp;
 use model::event::{EventType, NodeEvent};
+use parking_lot::Mutex;
 use tokio::sync::broadcast;
 
 use crate::clock;
@@ -86,7 +87,7 @@ impl Events {
     }
 
     fn publish(&self, kind: EventType, action: String, id: String, attributes: BTreeMap<String, String>) {
-        let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut history = self.history.lock();
         // Read the clock under the lock, so that events are ordered by time.
         let event = Arc::new(NodeEvent { at: clock::wall(), kind, action, id, attributes });
         history.push(event.clone());
@@ -97,7 +98,7 @@ impl Events {
     /// Returns the past events since `since` (none if it is `None`) and a receiver for future events. No event is lost
     /// between the two.
     pub fn follow(&self, since: Option<Timestamp>) -> (Vec<Arc<NodeEvent>>, broadcast::Receiver<Arc<NodeEvent>>) {
-        let history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+        let history = self.history.lock();
         let past = since.map(|since| history.events.iter().filter(|event| event.at >= since).cloned().collect());
         (past.unwrap_or_default(), self.sender.subscribe())
     }

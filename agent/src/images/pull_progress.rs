@@ -2,9 +2,9 @@
 //! to the managers.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use image::{Digest, Reference};
+use parking_lot::Mutex;
 use registry::{Event, LayerState, Reporter};
 use tokio::sync::mpsc;
 
@@ -60,24 +60,20 @@ struct PullGuard<'a>(&'a ActivePulls, u64);
 
 impl Drop for PullGuard<'_> {
     fn drop(&mut self) {
-        self.0.locked().remove(&self.1);
+        self.0.0.lock().remove(&self.1);
     }
 }
 
 impl ActivePulls {
-    fn locked(&self) -> MutexGuard<'_, BTreeMap<u64, PullProgress>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the progress of all active pulls.
     pub fn list(&self) -> Vec<PullProgress> {
-        self.locked().values().cloned().collect()
+        self.0.lock().values().cloned().collect()
     }
 
     /// Runs `work`, which pulls `image`, and tracks the progress events that it reports.
     pub async fn track<F: Future>(&self, image: &Reference, work: impl FnOnce(Reporter) -> F) -> F::Output {
         let guard = {
-            let mut pulls = self.locked();
+            let mut pulls = self.0.lock();
             let number = pulls.last_key_value().map_or(0, |(last, _)| last + 1);
             pulls.insert(number, PullProgress { image: image.to_string(), ..PullProgress::default() });
             PullGuard(self, number)
@@ -85,7 +81,7 @@ impl ActivePulls {
         let (events, mut receiver) = mpsc::channel(CHANNEL_CAPACITY);
         let consume = async {
             while let Some(event) = receiver.recv().await {
-                if let Some(pull) = self.locked().get_mut(&guard.1) {
+                if let Some(pull) = self.0.lock().get_mut(&guard.1) {
                     pull.update(event);
                 }
             }

@@ -3,7 +3,8 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use super::prepare::bind;
 use crate::bundle::MountPoint;
@@ -21,7 +22,7 @@ pub const INIT: &str = "/sbin/docker-init";
 pub fn init(paths: &Paths) -> Result<MountPoint> {
     // Containers that are created concurrently wait for the same copy.
     static COPIED: Mutex<bool> = Mutex::new(false);
-    let mut copied = COPIED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut copied = COPIED.lock();
     let path = paths.init();
     if !*copied || !path.exists() {
         let new = path.with_extension(format!("{}", std::process::id()));

@@ -9,10 +9,10 @@ use std::fs;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use model::ContainerId;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use parking_lot::Mutex;
 use rustix::mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
 
 use crate::keyed_lock::KeyedLocks;
@@ -35,10 +35,6 @@ impl RefCountedMounts {
         Self { root, holders: Mutex::default(), mount_locks: KeyedLocks::default() }
     }
 
-    fn holders(&self) -> MutexGuard<'_, BTreeMap<PathBuf, BTreeSet<String>>> {
-        self.holders.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the mount point for an image.
     pub fn image_point(&self, id: &str) -> PathBuf {
         self.root.join(format!("image-{}", id.trim_start_matches("sha256:")))
@@ -55,7 +51,7 @@ impl RefCountedMounts {
     /// Returns any error from `make`, in which case `holder` is not added.
     pub fn acquire(&self, point: &Path, holder: &str, make: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
         let lock = self.mount_locks.get(mount_table_path(point));
-        let _alone = lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _alone = lock.lock();
         // Do not access a path that is already mounted, because its file server may be unresponsive.
         if !is_mounted(point)? {
             // Remove a leftover file that was the mount point of a subpath.
@@ -73,16 +69,16 @@ impl RefCountedMounts {
     /// Adds `holder` as a user of `point` without mounting it, for example for a container that the previous daemon
     /// started.
     pub fn adopt(&self, point: &Path, holder: &str) {
-        self.holders().entry(point.to_path_buf()).or_default().insert(holder.to_owned());
+        self.holders.lock().entry(point.to_path_buf()).or_default().insert(holder.to_owned());
     }
 
     /// Releases all mounts of `holder`, and unmounts those that have no other holder.
     pub fn release(&self, holder: &str) {
         let of_holder = |(point, users): (&PathBuf, &BTreeSet<String>)| users.contains(holder).then(|| point.clone());
-        let points: Vec<PathBuf> = self.holders().iter().filter_map(of_holder).collect();
+        let points: Vec<PathBuf> = self.holders.lock().iter().filter_map(of_holder).collect();
         for point in points {
             let lock = self.mount_locks.get(mount_table_path(&point));
-            let _alone = lock.lock().unwrap_or_else(PoisonError::into_inner);
+            let _alone = lock.lock();
             if self.remove_holder(&point, holder) {
                 self.unmount(&point);
             }
@@ -91,7 +87,7 @@ impl RefCountedMounts {
 
     /// Removes `holder` from `point`, and returns whether it was the last holder.
     fn remove_holder(&self, point: &Path, holder: &str) -> bool {
-        let mut holders = self.holders();
+        let mut holders = self.holders.lock();
         let Some(users) = holders.get_mut(point) else { return false };
         users.remove(holder);
         let last = users.is_empty();
@@ -110,8 +106,8 @@ impl RefCountedMounts {
             {
                 let lock = self.mount_locks.get(point.clone());
                 // Skip a point that is being mounted, because it is about to get a holder.
-                let Ok(_alone) = lock.try_lock() else { continue };
-                if !self.holders().keys().any(|held| mount_table_path(held) == point) {
+                let Some(_alone) = lock.try_lock() else { continue };
+                if !self.holders.lock().keys().any(|held| mount_table_path(held) == point) {
                     self.unmount(&point);
                 }
             }

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use image::MergedRoot;
 use model::{Timestamp, VolumeSpec, check_object_name};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use parking_lot::Mutex;
 
 use super::driver::{Driver, FileSystem};
 use super::refcount::{RefCountedMounts, unmount_all};
@@ -90,18 +90,14 @@ impl Volumes {
         matches!(Driver::from_spec(name, &record.spec), Ok(Driver::Directory)).then(|| self.mountpoint(name))
     }
 
-    fn records(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, VolumeRecord>> {
-        self.records.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns all volumes, sorted by name.
     pub fn list(&self) -> Vec<VolumeRecord> {
-        self.records().values().cloned().collect()
+        self.records.lock().values().cloned().collect()
     }
 
     /// Returns the named volumes without driver options, whose data exists only on this node.
     pub fn node_local_names(&self) -> BTreeSet<String> {
-        let records = self.records();
+        let records = self.records.lock();
         let here = records.values().filter(|volume| !volume.anonymous && volume.spec.driver_opts.is_empty());
         here.map(|volume| volume.name.clone()).collect()
     }
@@ -117,12 +113,12 @@ impl Volumes {
 
     /// Returns the volume with this name.
     pub fn get(&self, name: &str) -> Option<VolumeRecord> {
-        self.records().get(name).cloned()
+        self.records.lock().get(name).cloned()
     }
 
     /// Returns the volumes that a container mounts.
     pub fn for_container(&self, container: &ContainerRecord) -> Vec<VolumeRecord> {
-        let records = self.records();
+        let records = self.records.lock();
         container.volumes.iter().filter_map(|volume| records.get(&volume.name).cloned()).collect()
     }
 
@@ -156,7 +152,7 @@ impl Volumes {
         let (name, spec) = (&wanted.name, &wanted.spec);
         check_object_name("volume", name)?;
         Driver::from_spec(name, spec)?;
-        let mut records = self.records();
+        let mut records = self.records.lock();
         if records.contains_key(name) {
             return Ok(false);
         }
@@ -171,7 +167,7 @@ impl Volumes {
     /// Returns the newest volume that earlier containers left for the given slot and target. Only volumes that were
     /// created for spec version `since` or later and are not excluded count.
     pub fn find_reusable(&self, slot_owner: &VolumeOwner, since: u64, excluded: &BTreeSet<String>) -> Option<String> {
-        let records = self.records();
+        let records = self.records.lock();
         let is_match = |owner: &VolumeOwner| owner.same_slot_and_target(slot_owner) && owner.spec_version >= since;
         let left = records
             .values()
@@ -185,7 +181,7 @@ impl Volumes {
     /// separate filesystem is mounted on behalf of `holder`.
     pub fn source(&self, name: &str, fill: Option<(&MergedRoot, &str)>, holder: &str) -> Result<PathBuf> {
         let filling = self.volume_locks.get(name.to_owned());
-        let _alone = filling.lock().unwrap_or_else(PoisonError::into_inner);
+        let _alone = filling.lock();
         let record = self.get(name).ok_or_else(|| Error::NoSuchVolume(name.into()))?;
         let data = self.mountpoint(name);
         match Driver::from_spec(name, &record.spec)? {
@@ -255,7 +251,7 @@ impl Volumes {
 
     /// Unregisters volumes that were created for a container whose creation failed. They have nothing on disk yet.
     pub fn unregister<'a>(&self, names: impl Iterator<Item = &'a str>) {
-        let mut records = self.records();
+        let mut records = self.records.lock();
         names.for_each(|name| drop(records.remove(name)));
     }
 
@@ -267,7 +263,7 @@ impl Volumes {
     /// # Errors
     /// Returns [`Error::NoSuchVolume`] or [`Error::Io`].
     pub fn detach(&self, name: &str) -> Result<DetachedVolume> {
-        let mut records = self.records();
+        let mut records = self.records.lock();
         if !records.contains_key(name) {
             return Err(Error::NoSuchVolume(name.into()));
         }
@@ -295,7 +291,7 @@ impl Volumes {
             tokio::task::spawn_blocking(move || unmount_all(&trash_dir).and_then(|()| remove_tree(&trash_dir)));
         let removed = removed.await.unwrap_or(Err(Error::Thread("removing a volume")));
         if removed.is_err() {
-            let mut records = self.records();
+            let mut records = self.records.lock();
             let DetachedVolume { record, trash_dir } = detached;
             if !records.contains_key(&record.name) && fs::rename(trash_dir, self.root.join(&record.name)).is_ok() {
                 records.insert(record.name.clone(), record);

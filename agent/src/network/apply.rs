@@ -69,7 +69,7 @@ impl NetworkController {
     }
 
     fn phase(&self) -> Phase {
-        self.state().phase
+        self.state.lock().phase
     }
 
     /// Removes all of this node's network state from the kernel and shuts down netd.
@@ -78,7 +78,7 @@ impl NetworkController {
     /// Returns the error for the first item that could not be removed.
     pub async fn teardown(&self) -> Result<()> {
         {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             state.phase = Phase::TornDown;
             state.sandboxes.clear();
         }

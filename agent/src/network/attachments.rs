@@ -34,7 +34,7 @@ pub struct HeldAddresses {
 impl NetworkController {
     /// Returns the standalone containers running on swarm networks, so that other nodes can discover them.
     pub fn standalone_endpoints(&self) -> Vec<StandaloneEndpoint> {
-        let state = self.state();
+        let state = self.state.lock();
         let on = |(id, active): (&ContainerId, &Arc<Sandbox>)| {
             let attached = |on: &SandboxAttachment| StandaloneEndpoint {
                 network: on.network,

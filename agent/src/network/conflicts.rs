@@ -137,12 +137,12 @@ impl NetworkController {
             )
         };
         let overlaps: Vec<String> = overlaps.into_iter().map(overlap_warning).collect();
-        let before = std::mem::replace(&mut self.state().overlaps, overlaps.clone());
+        let before = std::mem::replace(&mut self.state.lock().overlaps, overlaps.clone());
         for overlap in overlaps.iter().filter(|overlap| !before.contains(overlap)) {
             tracing::warn!("{overlap}");
         }
         let own: Vec<ResolvedNetwork> = {
-            let state = self.state();
+            let state = self.state.lock();
             std::iter::once(ResolvedNetwork::from(&self.bridge))
                 .chain(state.local.values().map(ResolvedNetwork::from))
                 .collect()
@@ -154,7 +154,7 @@ impl NetworkController {
     /// Returns warnings about assignments that this node cannot fully apply, shown when a container is created.
     pub(super) fn assignment_warnings(&self) -> Vec<String> {
         let (assigned, overlaps) = {
-            let state = self.state();
+            let state = self.state.lock();
             (state.assigned.clone(), state.overlaps.clone())
         };
         let (left_out, rejected) = {

@@ -1,11 +1,12 @@
 //! Logs and counts the repairs Orca makes after other programs change the node's network.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use model::event::EventType;
 use model::{Metric, NodeId};
 use net::plan::{Drift, DriftKind};
+use parking_lot::Mutex;
 
 use crate::events::Events;
 
@@ -26,7 +27,7 @@ impl DriftReporter {
         tracing::warn!("repaired an external change to the node's network: {difference}");
         let attributes = [("part", difference.kind.as_str().to_owned()), ("what", difference.to_string())];
         self.events.record(EventType::Daemon, "repair", self.node.to_string(), &attributes);
-        *self.counts.lock().unwrap_or_else(PoisonError::into_inner).entry(difference.kind).or_default() += 1;
+        *self.counts.lock().entry(difference.kind).or_default() += 1;
     }
 
     /// Logs and emits an event for a problem that needs an administrator to fix it.
@@ -37,7 +38,7 @@ impl DriftReporter {
 
     /// Returns the repair counters, one per kind of object.
     pub fn metric(&self) -> Metric {
-        let counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let counts = self.counts.lock();
         let each =
             DriftKind::ALL.map(|part| (part.as_str().to_owned(), counts.get(&part).copied().unwrap_or_default()));
         let help = "Number of external changes to the node's network that were repaired, by kind.";

@@ -45,7 +45,7 @@ impl NetworkController {
     /// Lists all networks available to containers on this node.
     pub fn list(&self) -> Vec<NetworkView> {
         let (own, assigned) = {
-            let state = self.state();
+            let state = self.state.lock();
             (state.local.clone(), state.assigned.clone())
         };
         let predefined = PREDEFINED.map(|(name, driver)| {
@@ -116,7 +116,7 @@ impl NetworkController {
         // A macvlan or ipvlan network uses the subnet of the host's network, so that overlap is expected.
         let foreign = if link.parent().is_some() { Vec::new() } else { net::netlink::host_subnets(&self.key)? };
         let id = NetworkId::from_random(random::bits128()?);
-        let _one_at_a_time = self.creating.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let _one_at_a_time = self.creating.lock();
         let list = self.list();
         if list.iter().any(|view| view.network.name == name) || name == "default" {
             return Err(Error::NetworkExists(name));
@@ -156,7 +156,7 @@ impl NetworkController {
     }
 
     fn update_local<T>(&self, change: impl FnOnce(&mut BTreeMap<NetworkId, LocalNetwork>) -> T) {
-        change(Arc::make_mut(&mut self.state().local));
+        change(Arc::make_mut(&mut self.state.lock().local));
         self.request_apply();
     }
 
@@ -165,12 +165,12 @@ impl NetworkController {
     /// # Errors
     /// Returns the error reported by the kernel or netd.
     pub async fn reconnect(&self, record: &ContainerRecord) -> Result<()> {
-        let Some(generation) = self.state().sandboxes.get(&record.id).map(|active| active.generation) else {
+        let Some(generation) = self.state.lock().sandboxes.get(&record.id).map(|active| active.generation) else {
             return Ok(());
         };
         let mut wanted = self.build_sandbox(record, generation);
         let before = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             let Some(active) = state.sandboxes.get_mut(&record.id) else { return Ok(()) };
             wanted.ready = active.ready;
             std::mem::replace(active, wanted.into())
@@ -178,7 +178,7 @@ impl NetworkController {
         let applied = self.apply_now().await;
         let done = applied.check_container(record.id, &self.published_ports(record));
         if done.is_err() {
-            if let Some(active) = self.state().sandboxes.get_mut(&record.id) {
+            if let Some(active) = self.state.lock().sandboxes.get_mut(&record.id) {
                 *active = before;
             }
             self.request_apply();

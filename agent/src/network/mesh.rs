@@ -29,14 +29,14 @@ const MTU_PROBE_DEBOUNCE: Duration = Duration::from_secs(1);
 impl NetworkController {
     /// Sets the address at which other nodes reach this node.
     pub fn set_advertise_addr(&self, address: Option<IpAddr>) {
-        self.state().advertise_addr = address;
+        self.state.lock().advertise_addr = address;
         if self.assignments().data_path_port.is_some() {
             self.request_apply();
         }
     }
 
     pub(super) fn advertise_addr(&self) -> Option<IpAddr> {
-        self.state().advertise_addr
+        self.state.lock().advertise_addr
     }
 
     /// Subscribes to this node's WireGuard endpoint, so that the caller can advertise it.
@@ -63,7 +63,7 @@ impl NetworkController {
 
     /// Returns the mesh MTU in bytes, derived from the MTU of the advertised interface and the path MTU to other nodes.
     pub(super) fn mesh_mtu(&self) -> u32 {
-        let path_mtu = Some(self.state().path_mtu).filter(|path_mtu| *path_mtu != 0);
+        let path_mtu = Some(self.state.lock().path_mtu).filter(|path_mtu| *path_mtu != 0);
         let found = self.device_mtu().into_iter().chain(path_mtu).min();
         found.map_or(net::peers::MTU, inner_mtu)
     }
@@ -88,7 +88,7 @@ impl NetworkController {
                 let (path_mtu, all_responded) = self.verify_path_mtu(path_mtu.unwrap_or_default()).await;
                 let next = if last_probed == now { MTU_PROBE_INTERVAL.min(pause * 2) } else { MTU_RETRY_INTERVAL };
                 pause = if all_responded { MTU_PROBE_INTERVAL } else { next };
-                let before = std::mem::replace(&mut self.state().path_mtu, path_mtu);
+                let before = std::mem::replace(&mut self.state.lock().path_mtu, path_mtu);
                 if before != path_mtu {
                     tracing::debug!(bytes = path_mtu, "path MTU to other nodes changed");
                     self.request_apply();

@@ -27,7 +27,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use model::shim::IdMap;
 use model::{
@@ -36,6 +36,7 @@ use model::{
 };
 use net::netlink::{netns, userns};
 use net::plan::{NetworkPlan, NodeKey};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::keyed_lock::KeyedLocks;
@@ -164,13 +165,9 @@ impl NetworkController {
         })
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns this node's ID as used in the current assignments.
     pub fn node(&self) -> NodeId {
-        self.state().node
+        self.state.lock().node
     }
 
     /// Returns the reporter for changes that other programs made to the node's network.
@@ -180,12 +177,12 @@ impl NetworkController {
 
     /// Returns the latest assignments received from the managers.
     pub fn assignments(&self) -> Arc<Assignments> {
-        self.state().assigned.clone()
+        self.state.lock().assigned.clone()
     }
 
     /// Stores new assignments and requests an update of DNS records and firewall rules.
     pub fn set_assignments(&self, node: NodeId, assigned: Arc<Assignments>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         (state.node, state.assigned) = (node, assigned);
         drop(state);
         self.request_apply();
@@ -197,7 +194,7 @@ impl NetworkController {
         if name == BRIDGE || name == "default" {
             return Some(ResolvedNetwork::from(&self.bridge));
         }
-        let state = self.state();
+        let state = self.state.lock();
         let is = |id: NetworkId, other: &str| other == name || id.to_string() == name;
         let local = || state.local.values().find(|network| is(network.id, &network.name)).map(ResolvedNetwork::from);
         let assigned = || {
@@ -211,7 +208,7 @@ impl NetworkController {
         if id == self.bridge.id {
             return Some(ResolvedNetwork::from(&self.bridge));
         }
-        let state = self.state();
+        let state = self.state.lock();
         let local = state.local.get(&id).map(ResolvedNetwork::from);
         local.or_else(|| state.assigned.networks.get(&id).map(ResolvedNetwork::from))
     }
@@ -306,17 +303,17 @@ impl NetworkController {
 
     /// Clears the shared-namespace entry of a removed container.
     pub fn clear_netns_owner(&self, id: ContainerId) {
-        self.state().shared_netns.remove(&id);
+        self.state.lock().shared_netns.remove(&id);
     }
 
     /// Records the network namespace that the container's next run will share.
     pub fn set_netns_owner(&self, id: ContainerId, partner: NetnsOwner) {
-        self.state().shared_netns.insert(id, partner);
+        self.state.lock().shared_netns.insert(id, partner);
     }
 
     /// Returns the owner of the network namespace that the container shares, if any.
     pub fn netns_owner(&self, id: ContainerId) -> Option<NetnsOwner> {
-        self.state().shared_netns.get(&id).cloned()
+        self.state.lock().shared_netns.get(&id).cloned()
     }
 
     /// Creates the network namespace for a container run and, if `owner` is given, binds the user namespace that owns
@@ -364,7 +361,7 @@ impl NetworkController {
         }
         let lock = self.lock(record.id);
         let _making = lock.lock().await;
-        if let Some(active) = self.state().sandboxes.get_mut(&record.id) {
+        if let Some(active) = self.state.lock().sandboxes.get_mut(&record.id) {
             Arc::make_mut(active).ready = true;
         }
         if record.attachments.is_empty() {
@@ -380,14 +377,14 @@ impl NetworkController {
         if record.network != NetworkMode::Host && !record.network.is_shared() {
             let mut active = self.build_sandbox(record, generation);
             active.ready = true;
-            self.state().sandboxes.insert(record.id, Arc::new(active));
+            self.state.lock().sandboxes.insert(record.id, Arc::new(active));
         }
     }
 
     /// Removes interfaces that a running container should no longer have, which remain if the previous daemon was
     /// killed mid-operation.
     pub async fn remove_stale_interfaces(&self, record: &ContainerRecord, generation: u64) {
-        let Some(active) = self.state().sandboxes.get(&record.id).cloned() else { return };
+        let Some(active) = self.state.lock().sandboxes.get(&record.id).cloned() else { return };
         let wanted = active.attachments.iter().map(|on| on.interface.clone()).collect();
         let (key, netns) = (self.key.clone(), self.paths.netns(record.id, generation));
         let done =
@@ -402,7 +399,7 @@ impl NetworkController {
     /// # Errors
     /// Fails if the node's DNS records cannot be updated.
     pub async fn rename(&self, id: ContainerId, name: &str) -> Result<()> {
-        match self.state().sandboxes.get_mut(&id) {
+        match self.state.lock().sandboxes.get_mut(&id) {
             Some(active) => Arc::make_mut(active).name = name.into(),
             None => return Ok(()),
         }
@@ -445,7 +442,7 @@ impl NetworkController {
     /// Registers a container's sandbox, unless another container or a service uses one of its published ports.
     fn register_sandbox(&self, record: &ContainerRecord, generation: u64) -> Result<()> {
         let active = self.build_sandbox(record, generation);
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let service_bound: Vec<_> = match active.ports.is_empty() {
             true => Vec::new(),
             false => service_ports(&state.assigned, &state.sandboxes, state.node).collect(),
@@ -472,7 +469,7 @@ impl NetworkController {
     /// The caller must hold the container's [`Self::lock`].
     pub async fn remove_sandbox(&self, id: ContainerId, generation: u64) {
         let ours = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             let ours = state.sandboxes.get(&id).is_some_and(|active| active.generation == generation);
             ours.then(|| state.sandboxes.remove(&id)).flatten()
         };
@@ -496,12 +493,12 @@ impl NetworkController {
     /// Finishes startup after the previous daemon's containers have been adopted. Removes stale network namespaces and
     /// requests that the kernel and netd be reconciled. `used` is whether this node has ever had a container.
     pub async fn finish_restore(self: &Arc<Self>, used: bool) {
-        self.state().mark_restored();
+        self.state.lock().mark_restored();
         let networks = self.clone();
         let swept = tokio::task::spawn_blocking(move || {
             let entries = std::fs::read_dir(networks.paths.netns_dir()).into_iter().flatten().flatten();
             // A run is registered before its namespace is created, so an unregistered namespace is stale.
-            let is_used = |path: &PathBuf| networks.state().sandboxes.values().any(|active| active.netns == *path);
+            let is_used = |path: &PathBuf| networks.state.lock().sandboxes.values().any(|active| active.netns == *path);
             for path in entries.map(|entry| entry.path()).filter(|path| !is_used(path)) {
                 let userns = networks.paths.userns(&path);
                 if let Err(error) = netns::remove(&path).and(userns::remove(&userns)) {
@@ -522,9 +519,9 @@ impl NetworkController {
             }
         };
         if is_bare {
-            self.state().clear_remote_endpoints();
+            self.state.lock().clear_remote_endpoints();
         }
-        let has_networks = !self.assignments().networks.is_empty() || !self.state().local.is_empty();
+        let has_networks = !self.assignments().networks.is_empty() || !self.state.lock().local.is_empty();
         // The last removal may have been interrupted before its interfaces were deleted, and netd keeps their
         // namespaces open.
         if used || has_networks || !is_bare || net::netd::Client::connect(self.paths.run()).await.is_ok() {
@@ -535,7 +532,7 @@ impl NetworkController {
     fn snapshot_inputs(&self) -> InputsSnapshot {
         let excluded = self.status.borrow().excluded.clone();
         let (node, assigned, local, sandboxes) = {
-            let state = self.state();
+            let state = self.state.lock();
             (state.node, state.assigned.clone(), state.local.clone(), state.sandboxes.clone())
         };
         let mtu = if assigned.data_path_port.is_some() { self.mesh_mtu() } else { net::peers::MTU };

@@ -12,7 +12,7 @@ use crate::{Error, Result};
 impl NetworkController {
     /// Returns the ports that each service publishes on this node, by service name.
     pub fn ports_by_service(&self) -> BTreeMap<String, Vec<PortSpec>> {
-        let state = self.state();
+        let state = self.state.lock();
         let mut all: BTreeMap<String, Vec<PortSpec>> = BTreeMap::new();
         for (service, port) in service_ports(&state.assigned, &state.sandboxes, state.node) {
             all.entry(service.name.clone()).or_default().push(port.clone());

@@ -1,7 +1,7 @@
 //! The `Attach` RPC, which connects a client to a container's standard streams.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use api::node::stream_output::Output;
 use futures::future::BoxFuture;
 use model::ContainerId;
 use model::shim::TerminalSize;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
@@ -114,7 +115,7 @@ impl Attachment {
     async fn serve_from_start(self) -> Result<()> {
         let (containers, id) = (self.containers.clone(), self.container.id);
         let waiting = Arc::new(Mutex::new(Some(self)));
-        let take = |slot: &Mutex<Option<Self>>| slot.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let take = |slot: &Mutex<Option<Self>>| slot.lock().take();
         let slot = waiting.clone();
         let hook = move |bundle: PathBuf| async move {
             let Some(attachment) = take(&slot) else { return Ok(()) };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use api::node as wire;
 use api::node::exec_input;
@@ -10,6 +10,7 @@ use api::node::stream_output::Output;
 use model::shim::{CONFIG_FILE, ExecRequest};
 use model::{ContainerId, ContainerPhase};
 use oci_spec::runtime::Spec;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
@@ -97,13 +98,9 @@ async fn serve(
 pub struct ActiveExecs(Mutex<BTreeSet<(ContainerId, String)>>);
 
 impl ActiveExecs {
-    fn all(&self) -> MutexGuard<'_, BTreeSet<(ContainerId, String)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the IDs of the active execs in a container.
     pub fn in_container(&self, container: ContainerId) -> Vec<String> {
-        self.all().iter().filter(|(of, _)| *of == container).map(|(_, id)| id.clone()).collect()
+        self.0.lock().iter().filter(|(of, _)| *of == container).map(|(_, id)| id.clone()).collect()
     }
 }
 
@@ -118,7 +115,7 @@ struct ExecTracker {
 
 impl Drop for ExecTracker {
     fn drop(&mut self) {
-        self.execs.all().remove(&(self.container, std::mem::take(&mut self.id)));
+        self.execs.0.lock().remove(&(self.container, std::mem::take(&mut self.id)));
     }
 }
 
@@ -126,7 +123,7 @@ impl ExecTracker {
     fn create(service: &NodeService, container: ContainerId, args: &[String]) -> Result<Self, Status> {
         let id = ContainerId::from_random(crate::random::bits256()?).to_string();
         let (containers, execs) = (service.containers().clone(), service.execs.clone());
-        execs.all().insert((container, id.clone()));
+        execs.0.lock().insert((container, id.clone()));
         let tracker = Self { containers, execs, container, id, command: args.join(" ") };
         tracker.emit_event(&format!("exec_create: {}", tracker.command), &[]);
         Ok(tracker)

@@ -3,13 +3,13 @@
 
 use std::convert::Infallible;
 use std::pin::Pin;
-use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll};
 
 use api::client::{FRAME_MAX, dispatcher_client};
 use api::dispatcher::{DialRequest, TunnelData};
 use api::tunnel::{self, QUEUED_CHUNKS, WINDOW};
 use http::{Request, Response};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
@@ -40,7 +40,7 @@ impl ReverseTunnel {
 
     /// Opens the tunnel requested by `call`, dialing the manager of the session that delivered the request.
     pub fn open(&self, managers: ManagerEndpoints, failures: usize, call: DialRequest) {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         while open.try_join_next().is_some() {}
         if open.len() >= MAX_TUNNELS {
             tracing::warn!("cannot open a reverse tunnel to a manager: the limit of {MAX_TUNNELS} is reached");

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 use tokio::net::TcpListener;
@@ -117,17 +118,13 @@ impl Admission {
             tracing::warn!(listener = self.name, %error, count, "failed to accept a connection");
         }
         if matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE)) {
-            let mut pools = self.pools();
+            let mut pools = self.pools.lock();
             let stages = [Stage::Connected, Stage::Handshake, Stage::Anonymous];
             let oldest = || stages.iter().find_map(|stage| pools.get_mut(stage.name())?.pop_oldest());
             for connection in std::iter::from_fn(oldest).take(RECLAIMED) {
                 connection.state.send_replace(None);
             }
         }
-    }
-
-    fn pools(&self) -> MutexGuard<'_, Pools> {
-        self.pools.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -158,7 +155,7 @@ impl Slot {
             Stage::Worker(node) => Owner::Node(node),
             _ => Owner::from_address(connection.peer.ip()),
         };
-        let mut pools = admission.pools();
+        let mut pools = admission.pools.lock();
         if !self.leave(&mut pools) {
             return;
         }
@@ -215,7 +212,7 @@ impl Slot {
 
     /// Removes the connection from its pool and marks it as closed.
     pub(super) fn close(&self) {
-        let mut pools = self.admission.pools();
+        let mut pools = self.admission.pools.lock();
         self.leave(&mut pools);
         self.connection.state.send_replace(None);
     }

@@ -1,7 +1,8 @@
 //! Limits how often a peer can cause a log line.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 
@@ -12,7 +13,7 @@ pub(super) struct Throttle(Mutex<(Option<Instant>, u64)>);
 impl Throttle {
     /// Counts an event. If it should be logged, returns the number of events since the last line, including this one.
     pub fn count(&self, now: Instant) -> Option<u64> {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         let (logged_at, count) = &mut *state;
         *count += 1;
         if logged_at.is_some_and(|at| now.duration_since(at) < INTERVAL) {

@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
 
 use image::archive::Kind;
 use image::content::Spool;
 use image::snapshot::components;
 use image::{Digest, Hasher};
 use image::{Error, Result};
+use parking_lot::Mutex;
 
 use super::files::{FileInfo, FileTree};
 
@@ -159,13 +159,13 @@ impl Context {
 
     /// Returns the file numbers of the regular files in `paths` whose digest is not known yet.
     pub fn without_digest<'a>(&self, paths: impl IntoIterator<Item = &'a Vec<u8>>) -> Vec<u32> {
-        let digests = self.digests.lock().unwrap_or_else(PoisonError::into_inner);
+        let digests = self.digests.lock();
         self.numbers(paths).filter(|number| !digests.contains_key(number)).collect()
     }
 
     /// Returns the file number and size of each regular file in `paths` whose content has not been received yet.
     pub fn without_content<'a>(&self, paths: impl IntoIterator<Item = &'a Vec<u8>>) -> Vec<(u32, u64)> {
-        let received = self.received.lock().unwrap_or_else(PoisonError::into_inner);
+        let received = self.received.lock();
         let mut sizes: BTreeMap<u32, u64> = BTreeMap::new();
         for path in paths {
             if let Some((number, FileInfo { kind: Kind::File(size), .. })) = self.files.get(path)
@@ -185,7 +185,7 @@ impl Context {
 
     /// Records the digest that the client reported for a file.
     pub fn set_digest(&self, number: u32, digest: Digest) {
-        self.digests.lock().unwrap_or_else(PoisonError::into_inner).insert(number, digest);
+        self.digests.lock().insert(number, digest);
     }
 
     /// Reads exactly `size` bytes of a file's content from `source`, and verifies them against the digest that the
@@ -214,14 +214,14 @@ impl Context {
             }
         }
         let digest = hasher.finish();
-        let reported = self.digests.lock().unwrap_or_else(PoisonError::into_inner).insert(number, digest);
+        let reported = self.digests.lock().insert(number, digest);
         if let Some(expected) = reported.filter(|reported| *reported != digest) {
             let path = self.files.iter().find(|(_, (own, _))| *own == number).map(|(path, _)| path.as_slice());
             let name = String::from_utf8_lossy(path.unwrap_or_default()).into_owned();
             let what = format!("{name} in the build context (the file has changed while being read)");
             return Err(Error::DigestMismatch { what, expected, actual: digest });
         }
-        self.received.lock().unwrap_or_else(PoisonError::into_inner).insert(number);
+        self.received.lock().insert(number);
         Ok(())
     }
 }
@@ -252,7 +252,7 @@ impl FileTree for Context {
 
     fn digest(&self, path: &[u8]) -> Result<Digest> {
         let number = self.files.get(path).map(|(number, _)| *number);
-        let digests = self.digests.lock().unwrap_or_else(PoisonError::into_inner);
+        let digests = self.digests.lock();
         let known = number.and_then(|number| digests.get(&number).copied());
         known.ok_or_else(|| Error::NotFoundInRootfs { path: String::from_utf8_lossy(path).into_owned() })
     }

@@ -1,17 +1,18 @@
 //! The build for one platform: its stage graph and the stages in progress.
 
 use std::ops::Deref;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use agent::Error;
 use futures::future::try_join_all;
 use image::Reference;
 use image::manifest::Platform;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
 use super::error::{BuildError, Result};
-use super::job::{BuildJob, lock};
+use super::job::BuildJob;
 use super::state::StageState;
 use crate::dockerfile::{Graph, Instruction, Options, PlannedStage};
 
@@ -107,7 +108,7 @@ impl Builder {
 
     /// Locks the stage graph. Do not hold the guard across `.await`.
     pub(super) fn graph(&self) -> MutexGuard<'_, Graph> {
-        lock(&self.graph)
+        self.graph.lock()
     }
 
     /// Returns the plan of a stage.

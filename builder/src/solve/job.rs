@@ -2,7 +2,7 @@
 //! several platforms need.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use agent::Node;
 use agent::images::is_cluster_image;
@@ -16,6 +16,7 @@ use image::manifest::Platform;
 use image::store::{CacheKey, CacheRecord, Image, Lease, ScratchDir, TempImage};
 use image::{Reference, Store};
 use model::ContainerSpec;
+use parking_lot::Mutex;
 use registry::RemoteRef;
 use tokio::sync::OnceCell;
 use tokio_stream::StreamExt;
@@ -111,7 +112,7 @@ impl BuildJob {
         {
             return Err(BuildError::invalid(problem.clone()));
         }
-        let cell = lock(&self.contexts).entry(origin.clone()).or_default().clone();
+        let cell = self.contexts.lock().entry(origin.clone()).or_default().clone();
         let loaded = cell.get_or_try_init(|| async {
             let spool = self.scratch.path().join(format!("context-{}", agent::random::bits128()?));
             tokio::fs::create_dir_all(&spool).await.map_err(Error::io("create", &spool))?;
@@ -132,7 +133,7 @@ impl BuildJob {
     /// Returns the image with this name, pulling it if it is not present locally.
     pub(super) async fn image(&self, name: &str, platform: &Platform) -> Result<Image> {
         let key = (name.to_owned(), platform.to_string());
-        let cell = lock(&self.images).entry(key).or_default().clone();
+        let cell = self.images.lock().entry(key).or_default().clone();
         cell.get_or_try_init(|| self.load_image(name, platform)).await.cloned()
     }
 
@@ -156,7 +157,7 @@ impl BuildJob {
                 return Err(error);
             }
         };
-        lock(&self.held_images).push(self.store.add_temp_image(image.clone()));
+        self.held_images.lock().push(self.store.add_temp_image(image.clone()));
         self.client.finish_step(step, false, None).await?;
         Ok(image)
     }
@@ -253,12 +254,12 @@ impl BuildJob {
 
     /// Returns the cell for a step's result, which ensures that identical steps run only once.
     pub(super) fn step_cell(&self, key: CacheKey, cached: bool) -> SharedCell<CacheRecord> {
-        lock(&self.steps).entry((key, cached)).or_default().clone()
+        self.steps.lock().entry((key, cached)).or_default().clone()
     }
 
     /// Reports a step that needs no work, once for all platforms.
     pub(super) async fn report_noop_step(&self, name: String) -> Result<()> {
-        if lock(&self.reported_steps).insert(name.clone()) {
+        if self.reported_steps.lock().insert(name.clone()) {
             let step = self.client.start_step(name).await?;
             self.client.finish_step(step, true, None).await?;
         }
@@ -267,14 +268,14 @@ impl BuildJob {
 
     /// Protects leased content from garbage collection until the build ends.
     pub(super) fn hold_lease(&self, lease: Lease) {
-        lock(&self.leases).push(lease);
+        self.leases.lock().push(lease);
     }
 
     /// Keeps an image that is private to this build available until the build ends, and returns its ID.
     pub(super) fn hold_image(&self, image: Image) -> String {
         let held = self.store.add_temp_image(image);
         let id = held.id().to_string();
-        lock(&self.held_images).push(held);
+        self.held_images.lock().push(held);
         id
     }
 }
@@ -292,10 +293,6 @@ fn parse_platforms(text: &str) -> Result<Vec<Platform>> {
         }
     }
     Ok(platforms)
-}
-
-pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::Mutex;
 
 use agent::archive::FileOperation;
 use agent::containers::{ContainerManager, CreateContainer, FileScope, WaitCondition};
@@ -16,6 +15,7 @@ use api::image as wire;
 use futures::FutureExt;
 use image::manifest::Platform;
 use model::{ContainerId, ContainerSpec, DeviceRequest, HealthTest, Healthcheck, NetworkMode};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use wire::build_output::Output;
 
@@ -226,7 +226,7 @@ impl Builder {
         self.node.containers.start_attached(id, hook).await?;
         let _ = all.await;
         let waited = self.node.containers.wait(id, WaitCondition::NotRunning).await?;
-        let tail = tail.lock().map(|tail| String::from_utf8_lossy(&tail).into_owned()).unwrap_or_default();
+        let tail = String::from_utf8_lossy(&tail.lock()).into_owned();
         Ok((waited.exit_code, tail))
     }
 
@@ -279,11 +279,10 @@ fn has_emulator(architecture: &str) -> bool {
 }
 
 fn keep_tail(tail: &Mutex<Vec<u8>>, text: &[u8]) {
-    if let Ok(mut tail) = tail.lock() {
-        tail.extend_from_slice(text);
-        let over = tail.len().saturating_sub(OUTPUT_TAIL_BYTES);
-        tail.drain(..over);
-    }
+    let mut tail = tail.lock();
+    tail.extend_from_slice(text);
+    let over = tail.len().saturating_sub(OUTPUT_TAIL_BYTES);
+    tail.drain(..over);
 }
 
 /// Builds the command line of a `RUN`. A lone heredoc is run by the shell, or executed directly if it starts with `#!`.

@@ -106,22 +106,18 @@ const IMPURE_CRATES: &[&str] = &[
 ];
 
 pub fn violations() -> Vec<String> {
-    let mut found = Vec::new();
-    for pure_path in PURE {
-        for path in rust_files_of(&root().join(pure_path)) {
-            let is_test =
-                path.file_name().is_some_and(|name| name == "tests.rs") || path.iter().any(|part| part == "tests");
-            if is_test || IO_ALLOWED.iter().any(|allowed| path.starts_with(root().join(allowed))) {
-                continue;
-            }
-            let code = without_tests(&code(&path));
-            for (index, line) in code.lines().enumerate() {
-                let impure = impurities(line);
-                found.extend(
-                    impure
-                        .into_iter()
-                        .map(|what| format!("{}: {what} is not allowed in a pure module", location(&path, index + 1))),
-                );
+    let mut found = missing(&[PURE, IO_ALLOWED].concat());
+    let is_below = |path: &Path, list: &[&str]| list.iter().any(|listed| path.starts_with(root().join(listed)));
+    for path in rust_files() {
+        let is_test =
+            path.ends_with("tests.rs") || path.strip_prefix(root()).unwrap().iter().any(|part| part == "tests");
+        let is_pure = is_below(&path, PURE) || claims_purity(&fs::read_to_string(&path).unwrap());
+        if !is_pure || is_test || is_below(&path, IO_ALLOWED) {
+            continue;
+        }
+        for (index, line) in without_tests(&code(&path)).lines().enumerate() {
+            for what in impurities(line) {
+                found.push(format!("{}: {what} is not allowed in a pure module", location(&path, index + 1)));
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use ::registry::{InsecureRegistry, Registries};
 use api::image::build_input::Input;
@@ -12,6 +12,7 @@ use api::image::{
     BuildDigests, BuildDone, BuildFiles, BuildInput, BuildSessionRequest, BuildStart, GetRegistriesRequest,
 };
 use image::manifest::Platform;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -219,7 +220,7 @@ fn send_response(
     session: &Mutex<Session>,
     inputs: &mpsc::Sender<BuildInput>,
 ) -> Result<()> {
-    let mut session = session.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut session = session.lock();
     let send = |input| inputs.blocking_send(BuildInput { input: Some(input) }).is_ok();
     match request.what.clone() {
         Some(What::Files(_)) => {

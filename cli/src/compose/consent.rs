@@ -8,10 +8,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use clap::Args;
 use compose_spec::Project;
+use parking_lot::Mutex;
 
 use super::remote;
 use crate::error::{Error, Result};
@@ -95,7 +95,7 @@ fn prompt_once(summary: &str, skip: &str) -> Result<(), String> {
     {
         return Ok(());
     }
-    let mut answers = ANSWERS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut answers = ANSWERS.lock();
     let answer = answers.entry(summary.to_owned()).or_insert_with(|| {
         eprintln!("{summary}");
         if !terminal::stdin_is_terminal() {

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use api::node::Container;
 use clap::Args;
@@ -11,6 +10,7 @@ use compose::create::Application;
 use compose::{DryRunStep, containers};
 use compose_spec::{FileError, Files, LoadOptions, Project, TranslateOptions};
 use model::{Stack, VolumeSpec};
+use parking_lot::Mutex;
 
 use super::consent::{self, Inputs};
 use super::{models, provider, remote};
@@ -302,7 +302,7 @@ impl ProjectArgs {
 /// Prints each distinct warning only once, even if a command loads the files several times.
 fn warn_once(warnings: impl Iterator<Item = impl ToString>) {
     static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    let mut printed = PRINTED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut printed = PRINTED.lock();
     for warning in warnings.map(|warning| warning.to_string()) {
         if printed.insert(warning.clone()) {
             options::warn(&warning);
@@ -313,7 +313,7 @@ fn warn_once(warnings: impl Iterator<Item = impl ToString>) {
 /// Reads standard input and caches it, because a command may load the files several times.
 fn read_stdin() -> Result<Vec<u8>> {
     static READ: Mutex<Option<Vec<u8>>> = Mutex::new(None);
-    let mut cached = READ.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut cached = READ.lock();
     if let Some(bytes) = &*cached {
         return Ok(bytes.clone());
     }

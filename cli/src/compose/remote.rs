@@ -9,13 +9,14 @@ use std::fs;
 use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::sync::LazyLock;
 
 use ::registry::artifact::{ArtifactLayer, ArtifactManifest};
 use compose_spec::Project;
 use compose_spec::node::Node;
 use compose_spec::publish::{rewrite_references, summarize};
 use image::Reference;
+use parking_lot::Mutex;
 
 use super::git;
 use crate::error::{Error, Result};
@@ -71,7 +72,7 @@ pub fn is_reference(path: &str) -> bool {
 
 /// Returns the addresses of the remote files that this command has fetched.
 pub fn fetched() -> Vec<String> {
-    FETCHED.lock().unwrap_or_else(PoisonError::into_inner).keys().cloned().collect()
+    FETCHED.lock().keys().cloned().collect()
 }
 
 /// Returns whether `file` came from any remote source, even if it is reached through a symlink such as
@@ -85,7 +86,7 @@ pub fn is_cached(file: &Path) -> bool {
 /// followed.
 pub fn is_fetched(path: &Path) -> bool {
     let Ok(cache) = cache_path("") else { return false };
-    let known = FETCHED.lock().unwrap_or_else(PoisonError::into_inner);
+    let known = FETCHED.lock();
     known.values().filter_map(|file| file.strip_prefix(&cache).ok()).any(|inside| {
         // The first two components are the source type and the digest or commit.
         let root = cache.join(inside.components().take(2).collect::<PathBuf>());
@@ -95,7 +96,7 @@ pub fn is_fetched(path: &Path) -> bool {
 
 /// Fetches each name only once per command, so that the command sees one consistent version.
 fn fetch_once(name: &str, fetch: impl FnOnce() -> Result<PathBuf>) -> Result<PathBuf> {
-    let mut known = FETCHED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut known = FETCHED.lock();
     if let Some(path) = known.get(name) {
         return Ok(path.clone());
     }

@@ -3,7 +3,8 @@
 use std::io::{Error, Result, Write};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
+
+use parking_lot::Mutex;
 
 use super::http::{self, Request, Response};
 
@@ -29,7 +30,7 @@ impl Counter {
     /// Increments and returns the count. The file is replaced atomically, so a kill leaves either the old or the new
     /// count.
     fn increment(&self) -> Result<u64> {
-        let mut count = self.count.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut count = self.count.lock();
         let next = *count + 1;
         let temp_path = self.file.with_extension("new");
         let mut file = std::fs::File::create(&temp_path)?;

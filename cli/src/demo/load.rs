@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::io::{Error, Result};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Instant;
+
+use parking_lot::Mutex;
 
 use super::http;
 
@@ -24,12 +25,12 @@ pub fn run(url: &str, requests: u32, concurrency: u32) -> Result<()> {
             scope.spawn(|| {
                 while next.fetch_add(1, Ordering::Relaxed) < requests {
                     let response = http::get(url);
-                    count(&mut tally.lock().unwrap_or_else(std::sync::PoisonError::into_inner), response);
+                    count(&mut tally.lock(), response);
                 }
             });
         }
     });
-    let tally = tally.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
+    let tally = tally.into_inner();
     for (response, count) in tally.responses.iter().chain(&tally.failures) {
         println!("{count:6}  {response}");
     }

@@ -4,8 +4,6 @@
 //! impersonate a manager. The agent keeps running while the manager waits for the unlock key. For that it has a second
 //! key, with a worker certificate.
 
-use std::sync::PoisonError;
-
 use api::identity::NodeKey;
 use manager::Manager;
 use model::UnlockKey;
@@ -19,7 +17,7 @@ use crate::error::Result;
 impl ClusterNode {
     /// Returns the node's private key. The key is cached in memory, so it stays available while its file is encrypted.
     pub(super) fn key(&self) -> Result<NodeKey> {
-        let mut cached = self.key.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.key.lock();
         if let Some(key) = &*cached {
             return Ok(key.clone());
         }
@@ -35,7 +33,7 @@ impl ClusterNode {
         let decrypted = Manager::decrypt_node_key(&self.data_dir, unlock, &encrypted)?;
         let key = std::str::from_utf8(&decrypted).ok().and_then(|text| NodeKey::from_pem(text).ok());
         let key = key.ok_or(manager::Error::NodeKey(manager::DecryptError::Truncated))?;
-        *self.key.lock().unwrap_or_else(PoisonError::into_inner) = Some(key);
+        *self.key.lock() = Some(key);
         Ok(())
     }
 
@@ -49,7 +47,7 @@ impl ClusterNode {
 
     /// Deletes the node's membership and keys.
     pub(super) fn delete_identity(&self) -> Result<()> {
-        *self.key.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.key.lock() = None;
         self.files.delete_all()
     }
 

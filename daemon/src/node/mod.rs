@@ -97,7 +97,7 @@ pub struct ClusterNode {
     feature_level: u32,
     files: StateFiles,
     /// The node's private key, cached after it is first loaded.
-    key: std::sync::Mutex<Option<NodeKey>>,
+    key: parking_lot::Mutex<Option<NodeKey>>,
     /// The node's membership, or `None` for a standalone node.
     membership: watch::Sender<Option<Arc<MembershipState>>>,
     managers: watch::Sender<ManagerEndpoints>,
@@ -152,7 +152,7 @@ impl ClusterNode {
             flags,
             feature_level,
             files,
-            key: std::sync::Mutex::default(),
+            key: parking_lot::Mutex::default(),
             membership: watch::channel(membership.clone().map(Arc::new)).0,
             managers,
             status,

@@ -2,9 +2,10 @@
 
 use std::collections::HashMap;
 use std::fs::File;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::digest::Digest;
@@ -43,13 +44,13 @@ impl InFlightBlobs {
     /// Registers a blob, replacing any earlier entry with the same digest.
     pub(super) fn add(&self, digest: Digest, file: File, size: u64) -> Arc<InFlightBlob> {
         let blob = Arc::new(InFlightBlob { file, size, written: watch::Sender::new(0) });
-        let mut blobs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut blobs = self.0.lock();
         blobs.retain(|_, other| other.strong_count() > 0);
         blobs.insert(digest, Arc::downgrade(&blob));
         blob
     }
 
     pub(super) fn get(&self, digest: &Digest) -> Option<Arc<InFlightBlob>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(digest)?.upgrade()
+        self.0.lock().get(digest)?.upgrade()
     }
 }

@@ -8,9 +8,10 @@ use std::fs::{self, DirBuilder};
 use std::io::{Read, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::archive::Limits;
@@ -75,7 +76,7 @@ impl Layout {
     /// See [`Layout::open`].
     pub fn create(dir: &Path) -> Result<Layout> {
         let index = match dir.join("oci-layout").exists() {
-            true => Layout::open(dir)?.locked().clone(),
+            true => Layout::open(dir)?.index.lock().clone(),
             false => json!({"schemaVersion": 2, "manifests": []}),
         };
         let staging = dir.join(format!(".orca-{}", std::process::id()));
@@ -105,7 +106,7 @@ impl Layout {
         let layout = Layout::temporary(parent)?;
         let files = ArchiveFiles::stage(&layout.content, source, Limits::default())?;
         if files.is_layout()? {
-            *layout.locked() = parse_index(&index(&files)?)?;
+            *layout.index.lock() = parse_index(&index(&files)?)?;
         } else {
             for image in docker::images(&files, None)? {
                 layout.content.put(&image.manifest_bytes)?;
@@ -147,7 +148,7 @@ impl Layout {
 
     fn images(&self) -> Result<Vec<Descriptor>> {
         let index: Index =
-            serde_json::from_value(self.locked().clone()).map_err(|error| Error::document("index.json", error))?;
+            serde_json::from_value(self.index.lock().clone()).map_err(|error| Error::document("index.json", error))?;
         Ok(index.manifests)
     }
 
@@ -176,7 +177,7 @@ impl Layout {
     /// already be in the layout.
     pub fn tag(&self, image: Descriptor, label: Option<&LayoutRef>) -> Result<()> {
         self.add_to_index(image, label);
-        for (name, document) in [("oci-layout", &marker()), ("index.json", &*self.locked())] {
+        for (name, document) in [("oci-layout", &marker()), ("index.json", &*self.index.lock())] {
             let staged = self.dir.join(format!(".{name}-{}", std::process::id()));
             let written =
                 fs::write(&staged, to_json(name, document)?).and_then(|()| fs::rename(&staged, self.dir.join(name)));
@@ -188,7 +189,7 @@ impl Layout {
     fn add_to_index(&self, image: Descriptor, label: Option<&LayoutRef>) {
         let annotations = label.map(LayoutRef::annotations);
         let name = annotations.as_ref().and_then(|annotations| annotations.get(REF_NAME).cloned());
-        let mut index = self.locked();
+        let mut index = self.index.lock();
         let mut images = index["manifests"].as_array().cloned().unwrap_or_default();
         images.retain(|other| {
             let is_same = other["annotations"][REF_NAME].as_str() == name.as_deref();
@@ -208,7 +209,7 @@ impl Layout {
         for digest in self.content.list()? {
             blobs.insert(digest, self.content.file(&digest)?.1);
         }
-        let mut documents = vec![("index.json", self.locked().clone())];
+        let mut documents = vec![("index.json", self.index.lock().clone())];
         if docker {
             let entry = |image: &Descriptor| -> Result<Value> {
                 let manifest = Manifest::parse("the manifest", &self.document(image)?)?;
@@ -219,10 +220,6 @@ impl Layout {
         }
         let written = write_layout(&self.content, &mut tar::Builder::new(writer), &documents, &blobs);
         written.map_err(|error| Error::io("write", "the archive", error))
-    }
-
-    fn locked(&self) -> MutexGuard<'_, Value> {
-        self.index.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

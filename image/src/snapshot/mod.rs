@@ -16,7 +16,8 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Condvar, Mutex, PoisonError};
+
+use parking_lot::{Condvar, Mutex};
 
 pub use child::unpack_main;
 pub(crate) use remove::remove_at;
@@ -84,7 +85,7 @@ impl Snapshots {
     /// Concurrent calls for the same layer wait for the first.
     pub(crate) fn ensure(&self, layer: &Layer<'_>, limits: Limits, unpacker: &Unpacker) -> Result<Option<UnpackStats>> {
         let target = self.dir(&layer.chain_id);
-        let mut busy = self.busy.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut busy = self.busy.lock();
         loop {
             if target.exists() {
                 return Ok(None);
@@ -92,11 +93,11 @@ impl Snapshots {
             if busy.insert(layer.chain_id) {
                 break;
             }
-            busy = self.done.wait(busy).unwrap_or_else(PoisonError::into_inner);
+            self.done.wait(&mut busy);
         }
         drop(busy);
         let result = self.unpack(layer, limits, unpacker);
-        self.busy.lock().unwrap_or_else(PoisonError::into_inner).remove(&layer.chain_id);
+        self.busy.lock().remove(&layer.chain_id);
         self.done.notify_all();
         result.map(Some)
     }

@@ -3,7 +3,7 @@
 
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -144,13 +144,13 @@ impl Store {
         let id = image.id;
         let blobs = image.manifest.layers.iter().map(|layer| layer.digest);
         let lease = self.lease(blobs.chain(chain_ids(&image.config.rootfs.diff_ids)));
-        let mut images = self.temp_images.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut images = self.temp_images.lock();
         images.entry(id).or_insert((image, 0)).1 += 1;
         TempImage { store: Arc::clone(self), id, _lease: lease }
     }
 
     fn release_temp_image(&self, id: &Digest) {
-        let mut images = self.temp_images.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut images = self.temp_images.lock();
         if let Some((_, count)) = images.get_mut(id) {
             *count -= 1;
             if *count == 0 {
@@ -161,7 +161,7 @@ impl Store {
 
     pub(super) fn temp_image(&self, text: &str) -> Option<Image> {
         let id: Digest = text.parse().ok()?;
-        self.temp_images.lock().unwrap_or_else(PoisonError::into_inner).get(&id).map(|(image, _)| image.clone())
+        self.temp_images.lock().get(&id).map(|(image, _)| image.clone())
     }
 
     /// Stores the result of a build as an image and tags it with `names`. Returns the image ID and the manifest digest.
@@ -179,7 +179,7 @@ impl Store {
             return Err(Error::TagNeeded { reference: name.familiar() });
         }
         let image = Store::assemble(config, layers)?;
-        let _shared = self.gc_lock.read().unwrap_or_else(PoisonError::into_inner);
+        let _shared = self.gc_lock.read();
         let descriptors = image.manifest.layers;
         let sizes = layers.iter().map(|layer| layer.size).collect();
         let id = self.add_commit(None, &image.config, descriptors, sizes, now)?;

@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::PathBuf;
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
@@ -249,7 +248,7 @@ impl Store {
         // do not wait for that.
         let mut removed: Vec<CacheEntry> = self.cache_entries()?.into_iter().filter(should_remove).collect();
         let trash = self.trash();
-        let _alone = self.gc_lock.write().unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.gc_lock.write();
         let used = self.leases.digests();
         removed.retain(|entry| !(entry.record.is_mount() && used.contains(&entry.key)));
         for entry in &removed {

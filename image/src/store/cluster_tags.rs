@@ -1,7 +1,6 @@
 //! The tags of the cluster registry (`registry.orca`) on a manager, in the form that managers replicate to each other.
 
 use std::collections::BTreeSet;
-use std::sync::PoisonError;
 
 use super::Store;
 use crate::catalog::{ClusterTags, ImageUsers, Removal, TagRecord};
@@ -14,7 +13,7 @@ impl Store {
     /// lacks some platforms, for example because it pulled only one.
     pub fn published(&self) -> ClusterTags {
         let (names, tombstones) = {
-            let catalog = self.lock_catalog();
+            let catalog = self.catalog.lock();
             (catalog.cluster_tags().cloned().collect::<Vec<_>>(), catalog.tombstones().clone())
         };
         let removed = tombstones.into_iter().map(|(name, since)| (name, TagRecord { since, digest: None }));
@@ -23,7 +22,7 @@ impl Store {
                 self.resolve_tag(&name.parse::<Reference>().ok()?).filter(|known| self.is_complete(&known.digest))?;
             // Skip an index that the tag does not retain: its other platforms, left over from a build, are garbage.
             let is_index = Index::parse("the index", &self.document(&known.digest)?).is_ok();
-            let is_retained = !is_index || self.lock_catalog().top_digest(&name).is_some();
+            let is_retained = !is_index || self.catalog.lock().top_digest(&name).is_some();
             is_retained.then_some((name, TagRecord { since: known.tagged_at, digest: Some(known.digest) }))
         });
         removed.chain(known).collect()
@@ -38,7 +37,7 @@ impl Store {
         users: impl FnOnce() -> ImageUsers,
     ) -> Result<Vec<Removal>> {
         let trash = self.trash();
-        let _alone = self.gc_lock.write().unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.gc_lock.write();
         let (users, name) = (users(), name.to_string());
         let removals = self.update_catalog(|catalog| {
             let tagged_at = catalog.by_name(&name).and_then(|id| Some(catalog.get(&id)?.tagged_at(&name)));

@@ -1,7 +1,6 @@
 //! `commit`: creates an image by adding a container's changes as a layer on top of its image.
 
 use std::io::Read;
-use std::sync::PoisonError;
 
 use model::rfc3339;
 
@@ -62,7 +61,7 @@ impl Store {
         let below = self.find(&parent.id.to_string()).map(|(_, record)| self.layer_sizes(&record, parent));
         let mut sizes = below.unwrap_or_default();
         sizes.extend(layer.as_ref().and_then(|layer| layer.diff.as_ref().ok()).map(|(_, size)| *size));
-        let _shared = self.gc_lock.read().unwrap_or_else(PoisonError::into_inner);
+        let _shared = self.gc_lock.read();
         let id = self.add_commit(layer, &config, layers, sizes, now)?;
         name.map_or(Ok(()), |name| self.update_catalog(|catalog| catalog.tag(&name, &id, now)))?;
         Ok(id)

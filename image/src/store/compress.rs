@@ -1,7 +1,6 @@
 //! Compresses uncompressed layers, such as those of imported images, before they are pushed to a registry.
 
 use std::io::{self, Write};
-use std::sync::PoisonError;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -32,7 +31,7 @@ impl Store {
             staged.push(blob);
         }
         let manifest = to_json("image manifest", &image.manifest)?;
-        let _shared = self.gc_lock.read().unwrap_or_else(PoisonError::into_inner);
+        let _shared = self.gc_lock.read();
         staged.into_iter().try_for_each(|blob| self.publish(blob))?;
         let digest = self.content.put(&manifest)?;
         let descriptor = Descriptor::new(&descriptor.media_type, digest, manifest.len() as u64);

@@ -78,7 +78,7 @@ impl Store {
     /// Returns an error if the stored manifest or config of an image is invalid.
     pub fn list(&self) -> Result<Vec<ImageSummary>> {
         let records: Vec<(Digest, ImageRecord)> =
-            self.lock_catalog().images().map(|(id, record)| (*id, record.clone())).collect();
+            self.catalog.lock().images().map(|(id, record)| (*id, record.clone())).collect();
         let summary = |(id, record): (Digest, ImageRecord)| {
             let config = self.read_image(id, &record)?.config;
             Ok(ImageSummary {
@@ -96,7 +96,7 @@ impl Store {
     /// Passes through the result of reading the image `id`, or returns `None` if the read failed because the image has
     /// been removed.
     pub fn unless_removed<T, E>(&self, id: &Digest, read: Result<T, E>) -> Option<Result<T, E>> {
-        Some(read).filter(|read| read.is_ok() || self.lock_catalog().get(id).is_some())
+        Some(read).filter(|read| read.is_ok() || self.catalog.lock().get(id).is_some())
     }
 
     /// Returns the details of the image identified by `text`.

@@ -2,7 +2,9 @@
 //! yet.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::Store;
 use crate::digest::Digest;
@@ -14,12 +16,8 @@ pub(super) struct Leases {
 }
 
 impl Leases {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Digest, usize>> {
-        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn digests(&self) -> BTreeSet<Digest> {
-        self.lock().keys().copied().collect()
+        self.counts.lock().keys().copied().collect()
     }
 }
 
@@ -35,9 +33,9 @@ impl Store {
     pub fn lease(&self, digests: impl IntoIterator<Item = Digest>) -> Lease {
         // A running garbage collection has already read the leases, so wait for it to finish before the caller looks
         // for the leased content.
-        let _shared = self.gc_lock.read().unwrap_or_else(PoisonError::into_inner);
+        let _shared = self.gc_lock.read();
         let digests: BTreeSet<Digest> = digests.into_iter().collect();
-        let mut counts = self.leases.lock();
+        let mut counts = self.leases.counts.lock();
         for digest in &digests {
             *counts.entry(*digest).or_default() += 1;
         }
@@ -47,7 +45,7 @@ impl Store {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        let mut counts = self.leases.lock();
+        let mut counts = self.leases.counts.lock();
         for digest in &self.digests {
             if let Some(count) = counts.get_mut(digest) {
                 *count -= 1;

@@ -10,7 +10,6 @@ pub(crate) mod oci;
 use std::cell::Cell;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io::Read;
-use std::sync::PoisonError;
 
 use super::Store;
 use crate::archive::{Decoder, Kind, LimitedReader, Limits, TarReader, decode_xz_or_bzip2};
@@ -75,7 +74,7 @@ impl Store {
         candidates: Vec<ArchiveImage>,
         now: i64,
     ) -> Result<Vec<LoadedImage>> {
-        let _shared = self.gc_lock.read().unwrap_or_else(PoisonError::into_inner);
+        let _shared = self.gc_lock.read();
         for digest in candidates.iter().flat_map(|candidate| &candidate.blobs) {
             if let Some(staged) = files.blobs.remove(digest) {
                 self.publish(staged.blob)?;

@@ -26,9 +26,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 pub use build::{BuiltLayer, ScratchDir, TempImage};
@@ -156,7 +157,7 @@ impl Store {
     /// Returns [`Error::NoSuchImage`], or an error if the stored manifest or config is invalid.
     pub fn by_digest(&self, digest: &Digest) -> Result<Image> {
         let found = {
-            let catalog = self.lock_catalog();
+            let catalog = self.catalog.lock();
             let mut images = catalog.images();
             images.find(|(_, record)| record.has_digest(digest)).map(|(id, record)| (*id, record.clone()))
         };
@@ -166,7 +167,7 @@ impl Store {
 
     /// Returns up to `limit` digests of the most recently tagged images. See [`Catalog::latest`].
     pub fn recently_tagged(&self, limit: usize) -> BTreeSet<Digest> {
-        self.lock_catalog().recent_digests(limit)
+        self.catalog.lock().recent_digests(limit)
     }
 
     /// Subscribes to a counter that is incremented whenever images or their tags change.
@@ -237,7 +238,7 @@ impl Store {
     /// config cannot be read, nothing is deleted.
     pub fn collect_garbage(&self, in_use: &BTreeSet<Digest>) -> Result<GcStats> {
         let trash = self.trash();
-        let _alone = self.gc_lock.write().unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.gc_lock.write();
         self.sweep(in_use, &trash)
     }
 
@@ -245,7 +246,7 @@ impl Store {
     /// `trash` after releasing the lock, because every container start waits for that lock.
     fn sweep(&self, in_use: &BTreeSet<Digest>, trash: &trash::Trash<'_>) -> Result<GcStats> {
         let records: Vec<(Digest, ImageRecord)> =
-            self.lock_catalog().images().map(|(id, record)| (*id, record.clone())).collect();
+            self.catalog.lock().images().map(|(id, record)| (*id, record.clone())).collect();
         let mut images = Vec::with_capacity(records.len());
         for (id, record) in records {
             let image = self.read_image(id, &record)?;
@@ -279,11 +280,11 @@ impl Store {
 
     /// Returns the registry digests of all images. These protect any stored indexes from garbage collection.
     fn registry_digests(&self) -> BTreeSet<Digest> {
-        self.lock_catalog().images().flat_map(|(_, record)| record.registry_digests().collect::<Vec<_>>()).collect()
+        self.catalog.lock().images().flat_map(|(_, record)| record.registry_digests().collect::<Vec<_>>()).collect()
     }
 
     fn find(&self, text: &str) -> Result<(Digest, ImageRecord)> {
-        let catalog = self.lock_catalog();
+        let catalog = self.catalog.lock();
         let id = catalog.resolve(text)?;
         let record = catalog.get(&id).ok_or_else(|| Error::NoSuchImage(text.to_owned()))?;
         Ok((id, record.clone()))
@@ -315,7 +316,7 @@ impl Store {
         let id = Digest::sha256(&config_bytes);
         let manifest = Manifest::new(Descriptor::new(MEDIA_CONFIG, id, config_bytes.len() as u64), descriptors);
         let manifest = to_json("image manifest", &manifest)?;
-        let _shared = self.gc_lock.read().unwrap_or_else(PoisonError::into_inner);
+        let _shared = self.gc_lock.read();
         layers.into_iter().try_for_each(|layer| self.publish(layer.blob))?;
         self.content.put(&config_bytes)?;
         let digest = self.content.put(&manifest)?;
@@ -346,14 +347,10 @@ impl Store {
         self.content.publish(blob)
     }
 
-    fn lock_catalog(&self) -> MutexGuard<'_, Catalog> {
-        self.catalog.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Applies `change` to a copy of the catalog and persists the copy. The in-memory catalog is replaced only if both
     /// succeed.
     fn update_catalog<T>(&self, change: impl FnOnce(&mut Catalog) -> Result<T>) -> Result<T> {
-        let mut catalog = self.lock_catalog();
+        let mut catalog = self.catalog.lock();
         let mut changed = catalog.clone();
         let outcome = change(&mut changed)?;
         if changed != *catalog {

@@ -1,7 +1,6 @@
 //! Multi-platform images: manifests and indexes, together with all content that they reference.
 
 use std::collections::BTreeSet;
-use std::sync::PoisonError;
 
 use super::{Image, Store};
 use crate::content::verify;
@@ -67,7 +66,7 @@ impl Store {
 
     /// Returns the digest of the index that the name `text` resolves to, if the store retains all of its platforms.
     pub fn index_digest(&self, text: &str) -> Option<Digest> {
-        let root = self.lock_catalog().top_digest(text)?;
+        let root = self.catalog.lock().top_digest(text)?;
         Index::parse("the index", &self.document(&root)?).ok().map(|_| root)
     }
 
@@ -143,7 +142,7 @@ impl Store {
         let (id, sizes) = (manifest.config.digest, self.verified_layer_sizes(&what, &manifest)?);
         let media_type = manifest.media_type.as_deref().unwrap_or(MEDIA_MANIFEST);
         let descriptor = Descriptor::new(media_type, digest, bytes.len() as u64);
-        let _shared = self.gc_lock.read().unwrap_or_else(PoisonError::into_inner);
+        let _shared = self.gc_lock.read();
         self.update_catalog(|catalog| {
             catalog.add(id, descriptor, sizes, now);
             catalog.tag(name, &id, now)?;

@@ -2,7 +2,7 @@
 //! upload.
 
 use std::io::Read;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use super::{Image, Store};
 use crate::archive::LimitedReader;
@@ -112,7 +112,7 @@ impl Store {
     /// Looks up the diff ID and size of the layer `blob` in the stored images, without reading the blob.
     fn recorded_layer(&self, blob: &Descriptor) -> Option<LayerInfo> {
         let records: Vec<(Digest, ImageRecord)> =
-            self.lock_catalog().images().map(|(id, record)| (*id, record.clone())).collect();
+            self.catalog.lock().images().map(|(id, record)| (*id, record.clone())).collect();
         records.into_iter().find_map(|(id, record)| {
             let image = self.read_image(id, &record).ok()?;
             let at = image.manifest.layers.iter().position(|layer| layer.digest == blob.digest)?;
@@ -142,12 +142,12 @@ impl Store {
 
     /// Returns the uncompressed size of each layer of the image `id`, or `None` if there is no such image.
     pub fn sizes_of(&self, id: &Digest) -> Option<Vec<u64>> {
-        self.lock_catalog().get(id).map(|record| record.layer_sizes.clone())
+        self.catalog.lock().get(id).map(|record| record.layer_sizes.clone())
     }
 
     /// Resolves an image name to an image ID.
     pub fn resolve(&self, text: &str) -> Option<Digest> {
-        self.lock_catalog().by_name(text)
+        self.catalog.lock().by_name(text)
     }
 
     /// Returns the digest of the index or manifest that the tag `text` retains with all platforms. Otherwise returns
@@ -157,12 +157,12 @@ impl Store {
     /// Returns the errors of [`Store::get`].
     pub fn root_digest(&self, text: &str) -> Result<Digest> {
         let (_, record) = self.find(text)?;
-        Ok(self.lock_catalog().top_digest(text).unwrap_or(record.manifest.digest))
+        Ok(self.catalog.lock().top_digest(text).unwrap_or(record.manifest.digest))
     }
 
     /// Resolves `name`, which must include a tag, on this node.
     pub fn resolve_tag(&self, name: &Reference) -> Option<TagInfo> {
-        let catalog = self.lock_catalog();
+        let catalog = self.catalog.lock();
         let tag = name.to_string();
         let record = catalog.get(&catalog.by_name(&tag)?)?;
         let repo_digests = record.digests_of(name);
@@ -180,7 +180,7 @@ impl Store {
     /// and all of its layers are present.
     pub fn served_manifest(&self, digest: &Digest) -> Option<Vec<u8>> {
         let (is_known, roots) = {
-            let catalog = self.lock_catalog();
+            let catalog = self.catalog.lock();
             let roots: Vec<Digest> = catalog.images().flat_map(|(_, record)| record.whole.values().copied()).collect();
             (catalog.images().any(|(_, record)| record.has_digest(digest)), roots)
         };
@@ -222,7 +222,7 @@ impl Store {
     /// Adds a pulled image to the catalog and tags it at time `now`. Returns whether the name is new or previously
     /// resolved to another image.
     pub fn add_pulled(&self, pulled: PulledImage<'_>, now: i64) -> Result<bool> {
-        let _shared = self.gc_lock.read().unwrap_or_else(PoisonError::into_inner);
+        let _shared = self.gc_lock.read();
         let PulledImage { image, manifest, sizes, name, digest } = pulled;
         self.update_catalog(|catalog| {
             let before = catalog.by_name(&name.to_string());
@@ -255,14 +255,14 @@ impl Store {
 
     /// Returns the local tags of `name`'s repository, in canonical form.
     pub fn tags_of(&self, name: &Reference) -> Vec<String> {
-        self.lock_catalog().tags_of(&name.name()).into_iter().map(|(tag, _)| tag).collect()
+        self.catalog.lock().tags_of(&name.name()).into_iter().map(|(tag, _)| tag).collect()
     }
 
     /// Returns the repositories in the registry `domain` that are known to have had the layer `blob`, excluding
     /// `except`.
     pub fn repositories_with(&self, domain: &str, blob: &Digest, except: &str) -> Vec<String> {
         let records: Vec<(Digest, ImageRecord)> =
-            self.lock_catalog().images().map(|(id, record)| (*id, record.clone())).collect();
+            self.catalog.lock().images().map(|(id, record)| (*id, record.clone())).collect();
         let mut found: Vec<String> = Vec::new();
         for (id, record) in records.into_iter().filter(|(_, record)| !record.digests.is_empty()) {
             let names = record.digests.iter().filter_map(|name| name.parse::<Reference>().ok());

@@ -2,7 +2,6 @@
 //! exclusively, so that the store cannot change between the check and the removal.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::PoisonError;
 
 use model::rfc3339;
 
@@ -34,9 +33,9 @@ impl Store {
     /// Returns the errors of [`crate::catalog::Catalog::remove`], or [`crate::Error::Io`].
     pub fn remove(&self, text: &str, force: bool, users: impl FnOnce() -> ImageUsers) -> Result<Vec<Removal>> {
         let trash = self.trash();
-        let _alone = self.gc_lock.write().unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.gc_lock.write();
         let users = users();
-        let retains_index = self.lock_catalog().top_digest(text).is_some();
+        let retains_index = self.catalog.lock().top_digest(text).is_some();
         let removals = self.update_catalog(|catalog| catalog.remove(text, &users, force))?;
         if retains_index || removals.iter().any(|removal| matches!(removal, Removal::Deleted(_))) {
             self.sweep(&BTreeSet::new(), &trash)?;
@@ -50,7 +49,7 @@ impl Store {
     /// Returns an error if the manifest or config of an image is invalid, or [`crate::Error::Io`].
     pub fn prune(&self, rules: &PruneOptions, users: impl FnOnce() -> ImageUsers) -> Result<PruneReport> {
         let trash = self.trash();
-        let _alone = self.gc_lock.write().unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.gc_lock.write();
         let users = users();
         let info = self.prune_info()?;
         let passes = |id: &Digest| {
@@ -70,7 +69,7 @@ impl Store {
 
     fn prune_info(&self) -> Result<BTreeMap<Digest, PruneInfo>> {
         let records: Vec<(Digest, ImageRecord)> =
-            self.lock_catalog().images().map(|(id, record)| (*id, record.clone())).collect();
+            self.catalog.lock().images().map(|(id, record)| (*id, record.clone())).collect();
         let info = |(id, record): (Digest, ImageRecord)| {
             let image = self.read_image(id, &record)?;
             let chain = chain_ids(&image.config.rootfs.diff_ids);

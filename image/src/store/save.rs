@@ -83,7 +83,7 @@ impl Store {
 
     /// Resolves `text` to the images to save, each with its tag if it has one.
     fn resolve_for_save(&self, text: &str) -> Result<Vec<(Digest, Option<String>)>> {
-        let catalog = self.lock_catalog();
+        let catalog = self.catalog.lock();
         if let Ok(name) = text.parse::<Reference>() {
             if name.tag().is_none() && name.digest().is_none() {
                 let tags = catalog.tags_of(&name.name());

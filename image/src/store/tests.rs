@@ -408,7 +408,7 @@ fn slow_operations_do_not_hold_gc_lock() {
     struct Source<'a>(&'a Store, &'a [u8]);
     impl Read for Source<'_> {
         fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
-            assert!(self.0.gc_lock.try_write().is_ok());
+            assert!(self.0.gc_lock.try_write().is_some());
             self.1.read(buffer)
         }
     }
@@ -419,7 +419,7 @@ fn slow_operations_do_not_hold_gc_lock() {
     store.commit(&image, Source(&store, &tar), CommitOptions::default()).unwrap();
     store.add_layer(Source(&store, &tar)).unwrap();
     let mut unpacking = store.unpack_layers(&image, &Unpacker::InProcess);
-    assert!(store.gc_lock.try_write().is_ok());
+    assert!(store.gc_lock.try_write().is_some());
     store.prune(&PruneOptions { all: true, ..PruneOptions::default() }, ImageUsers::new).unwrap();
     assert!(unpacking.all(|unpacked| unpacked.unwrap().is_some()));
     drop(unpacking);

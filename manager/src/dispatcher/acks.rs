@@ -1,9 +1,9 @@
 //! Tracks which state version each node has acknowledged, across all sessions of the current Raft term.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use model::{Assignments, NodeId};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -27,7 +27,7 @@ impl Default for AckTracker {
 impl AckTracker {
     /// Discards the acknowledgements of earlier terms.
     pub fn start_term(&self, term: u64) {
-        let mut known = self.term.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.term.lock();
         if known.0 != term {
             *known = (term, DrainBarrier::default());
         }
@@ -35,7 +35,7 @@ impl AckTracker {
 
     /// Records an event from a node's session.
     pub fn record(&self, node: NodeId, session: u64, event: Event) {
-        let advanced = self.term.lock().unwrap_or_else(PoisonError::into_inner).1.step(node, session, event);
+        let advanced = self.term.lock().1.step(node, session, event);
         if advanced {
             self.changes.send_replace(());
         }
@@ -43,7 +43,7 @@ impl AckTracker {
 
     /// Records which nodes the change to `version` affects.
     pub fn record_affected(&self, affected: &AffectedNodes, version: u64) {
-        self.term.lock().unwrap_or_else(PoisonError::into_inner).1.record_affected(affected, version);
+        self.term.lock().1.record_affected(affected, version);
         self.changes.send_replace(());
     }
 
@@ -56,8 +56,7 @@ impl AckTracker {
     /// latest time to check again, or `None` if nothing was delayed.
     pub fn delay_shutdowns(&self, state: &State, assigned: &mut Assignments) -> Option<Instant> {
         let now = self.start.elapsed();
-        let recheck_at =
-            self.term.lock().unwrap_or_else(PoisonError::into_inner).1.delay_shutdowns(state, assigned, now);
+        let recheck_at = self.term.lock().1.delay_shutdowns(state, assigned, now);
         // Add a millisecond to be sure that the deadline has passed.
         recheck_at.map(|at| self.start + at + Duration::from_millis(1))
     }

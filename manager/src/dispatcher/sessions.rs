@@ -2,9 +2,10 @@
 //! the node's previous one, whose agent has exited or lost its stream.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use model::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{oneshot, watch};
 
 use super::acks::AckTracker;
@@ -48,7 +49,7 @@ pub struct SessionHandle {
 impl Sessions {
     /// Registers a new session for `node` and ends the previous one, if any.
     pub fn register(&self, node: NodeId) -> SessionHandle {
-        let mut live = self.lock();
+        let mut live = self.live.lock();
         live.last_id += 1;
         let id = live.last_id;
         let ((superseded_tx, superseded), (changed_tx, changes)) = (oneshot::channel(), watch::channel(()));
@@ -58,10 +59,6 @@ impl Sessions {
             let _ = older.superseded_tx.send(());
         }
         SessionHandle { node, id, superseded, changed: changes }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, SessionTable> {
-        self.live.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Notifies each session of the changes that affect its node, until Raft stops.
@@ -92,7 +89,7 @@ impl Sessions {
         progress: &AckTracker,
         caller: Option<NodeId>,
     ) -> MutexGuard<'_, SessionTable> {
-        let mut live = self.lock();
+        let mut live = self.live.lock();
         let after = store.snapshot();
         let before = std::mem::replace(&mut live.state, after.clone());
         // Skip the diff if there are no sessions, as on a follower.
@@ -112,7 +109,7 @@ impl Sessions {
 
     /// Unregisters the session, unless a newer one has replaced it.
     pub fn release(&self, claim: &SessionHandle) {
-        let mut live = self.lock();
+        let mut live = self.live.lock();
         if live.by_node.get(&claim.node).is_some_and(|session| session.id == claim.id) {
             live.by_node.remove(&claim.node);
         }

@@ -2,9 +2,9 @@
 //! grows the log. After a leader change the joining node repeats its request.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use model::{NodeId, Timestamp};
+use parking_lot::Mutex;
 
 /// Maximum number of pending requests. When it is reached, a new request evicts the oldest.
 pub(super) const PENDING_MAX: usize = 16;
@@ -29,13 +29,9 @@ pub struct PendingImport {
 pub struct PendingImports(Mutex<VecDeque<PendingImport>>);
 
 impl PendingImports {
-    fn lock(&self) -> MutexGuard<'_, VecDeque<PendingImport>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds a request. It replaces any earlier one with the same id or from the same node.
     pub fn add(&self, request: PendingImport) {
-        let mut pending = self.lock();
+        let mut pending = self.0.lock();
         pending.retain(|other| other.id != request.id && other.node != request.node);
         if pending.len() == PENDING_MAX {
             pending.pop_front();
@@ -45,12 +41,12 @@ impl PendingImports {
 
     /// Removes the request with this id, if there is one.
     pub fn remove(&self, id: &str) {
-        self.lock().retain(|request| request.id != id);
+        self.0.lock().retain(|request| request.id != id);
     }
 
     /// Returns the requests that have not expired at `now`.
     pub fn list(&self, now: Timestamp) -> Vec<PendingImport> {
-        let mut pending = self.lock();
+        let mut pending = self.0.lock();
         pending.retain(|request| now < request.expires_at);
         pending.iter().cloned().collect()
     }

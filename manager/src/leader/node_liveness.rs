@@ -2,11 +2,11 @@
 //! state.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use imbl::OrdMap;
 use model::{Node, NodeId, NodeState, TaskId, Timestamp};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::backoff::Backoff;
@@ -51,17 +51,13 @@ impl Default for NodeMonitor {
 impl NodeMonitor {
     /// Records that a node has opened a session or sent a message.
     pub fn record_heartbeat(&self, node: NodeId) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         liveness::step(&mut inner.liveness, Event::Heartbeat(node), self.start.elapsed());
         inner.down.remove(&node);
         let is_ready = inner.nodes.get(&node).is_some_and(|node| node.state == NodeState::Ready);
         if !is_ready && inner.newly_alive.insert(node) {
             self.wake.notify_one();
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, MonitorState> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Marks nodes as ready or down for one leader term. All deadlines restart at the beginning of the term.
@@ -72,7 +68,7 @@ impl NodeMonitor {
         loop {
             changes.mark_unchanged();
             if let Some(hung) = probes.probe(store).await {
-                self.lock().liveness.set_hung(hung);
+                self.inner.lock().liveness.set_hung(hung);
             }
             if let Err(error) = self.reconcile(store).await {
                 backoff.wait("failed to update node states", &error).await;
@@ -92,9 +88,9 @@ impl NodeMonitor {
 
     /// Resets the tracker for a new term, but allows for longer leases that the previous leader may have granted.
     fn start_term(&self, state: &State, wall: Timestamp) {
-        let alive = std::mem::take(&mut *self.lock()).newly_alive;
+        let alive = std::mem::take(&mut *self.inner.lock()).newly_alive;
         if let Some(cluster) = &state.cluster {
-            self.lock().liveness.set_timeout(cluster.longest_lease(wall), self.start.elapsed());
+            self.inner.lock().liveness.set_timeout(cluster.longest_lease(wall), self.start.elapsed());
         }
         for node in alive {
             self.record_heartbeat(node);
@@ -104,7 +100,7 @@ impl NodeMonitor {
     /// Restarts the deadlines of nodes that missed them, because a full disk may also have blocked their heartbeats.
     fn reset_missed_deadlines(&self) {
         let now = self.start.elapsed();
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         for node in std::mem::take(&mut inner.down) {
             liveness::step(&mut inner.liveness, Event::Heartbeat(node), now);
         }
@@ -123,7 +119,7 @@ impl NodeMonitor {
     /// fails, the next call returns them again.
     fn pending_commands(&self, state: &State) -> Vec<Command> {
         let now = self.start.elapsed();
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if let Some(cluster) =
             state.cluster.as_ref().filter(|cluster| cluster.spec.heartbeat != inner.liveness.timeout())
         {
@@ -171,18 +167,18 @@ impl NodeMonitor {
     /// Returns whether a node that just sent a heartbeat may run singleton tasks. Its tasks may be about to move: a
     /// leader that was stalled orphans the tasks of nodes whose heartbeats it has not read yet.
     pub fn may_have_lease(&self, node: NodeId) -> bool {
-        !self.lock().orphaned_nodes.contains(&node)
+        !self.inner.lock().orphaned_nodes.contains(&node)
     }
 
     /// Returns why each task on a down node has not been orphaned yet. Only the leader has this information.
     pub fn orphan_delays(&self, state: &State) -> BTreeMap<TaskId, OrphanDelay> {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         orphaned::orphan_tasks(state, &inner.liveness, self.start.elapsed()).waiting
     }
 
     async fn next_deadline(&self) {
         let next = {
-            let inner = self.lock();
+            let inner = self.inner.lock();
             inner.liveness.next_deadline().into_iter().chain(inner.next_orphan_at).min()
         };
         match next {

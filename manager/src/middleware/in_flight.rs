@@ -1,9 +1,10 @@
 //! Limits the number of requests that one worker has in progress, and so the memory that it can consume on a manager.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use model::{NodeId, NodeRole};
+use parking_lot::Mutex;
 use tonic::Status;
 
 use crate::authz::{self, Caller};
@@ -28,7 +29,7 @@ impl InFlight {
     pub fn acquire(&self, caller: Caller, path: &str) -> Result<Option<Permit>, Status> {
         let Caller::Node { node, role: NodeRole::Worker } = caller else { return Ok(None) };
         let (key, limit) = ((node, path.to_owned()), authz::concurrency_max(path));
-        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.0.lock();
         let count = counts.entry(key.clone()).or_default();
         if *count >= limit {
             let reason = format!("node {node} already has {limit} requests to {path} in progress: retry later");
@@ -49,7 +50,7 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let mut counts = self.counts.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.counts.0.lock();
         match counts.get_mut(&self.key) {
             Some(count) if *count > 1 => *count -= 1,
             _ => drop(counts.remove(&self.key)),

@@ -1,11 +1,12 @@
 //! Tracks contact with the leader. A manager relies on its state to identify other managers only while a leader keeps
 //! that state up to date.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::identity::Peer;
 use model::NodeRole;
+use parking_lot::Mutex;
 
 use crate::authz::{self, Caller, Denial};
 use crate::store::Store;
@@ -24,7 +25,7 @@ impl LeaderContact {
         let state = store.snapshot();
         let (known, manager) =
             (authz::identify(&state, peer, path), Caller::Node { node: peer.node, role: NodeRole::Manager });
-        let last_contact = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let last_contact = || self.0.lock();
         if known == Ok(manager) {
             if authz::is_from_known_leader(&state, peer, path) {
                 *last_contact() = Some(Instant::now());

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use api::dispatcher::manager_message::Message as ToAgent;
@@ -17,6 +17,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use http::{HeaderName, HeaderValue, Request, Response};
 use model::{NodeId, NodeState};
+use parking_lot::Mutex;
 use ring::rand::{SecureRandom, SystemRandom};
 use tokio::io::DuplexStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
@@ -117,7 +118,7 @@ struct TicketGuard<'a> {
 
 impl Drop for TicketGuard<'_> {
     fn drop(&mut self) {
-        self.proxy.lock_pending().remove(&self.ticket);
+        self.proxy.pending.lock().remove(&self.ticket);
     }
 }
 
@@ -133,10 +134,6 @@ impl NodeProxy {
             node_permits: Mutex::default(),
             shared_tunnels: Mutex::default(),
         }
-    }
-
-    fn lock_pending(&self) -> std::sync::MutexGuard<'_, BTreeMap<Ticket, PendingDial>> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Registers a node's new session, replacing any earlier one.
@@ -188,7 +185,7 @@ impl NodeProxy {
             ))
         };
         let own = {
-            let mut semaphores = self.node_permits.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut semaphores = self.node_permits.lock();
             semaphores.retain(|_, semaphores| {
                 Arc::strong_count(semaphores) > 1 || semaphores.available_permits() < MAX_TUNNELS_PER_NODE
             });
@@ -199,7 +196,7 @@ impl NodeProxy {
     }
 
     fn get_or_create_tunnel(self: &Arc<Self>, node: NodeId, name: &str, shares: bool) -> Result<Arc<Tunnel>, Status> {
-        let mut tunnels = self.shared_tunnels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tunnels = self.shared_tunnels.lock();
         tunnels.retain(|_, tunnels| {
             tunnels.retain(|tunnel| tunnel.strong_count() > 0);
             !tunnels.is_empty()
@@ -224,7 +221,7 @@ impl NodeProxy {
         let mut ticket = Ticket::default();
         SystemRandom::new().fill(&mut ticket).map_err(|_| Status::internal("failed to generate random bytes"))?;
         let (sender, receiver) = oneshot::channel();
-        self.lock_pending().insert(ticket, PendingDial { node, sender });
+        self.pending.lock().insert(ticket, PendingDial { node, sender });
         let _waits = TicketGuard { proxy: self, ticket };
         let no_response = || Status::failed_precondition(format!("node {name} is not responding"));
         let opened = async {
@@ -279,7 +276,7 @@ impl NodeProxy {
     ) -> Result<TunnelStream, Status> {
         let unknown = || Status::not_found("unknown or expired tunnel ticket");
         let PendingDial { node, sender } =
-            match self.lock_pending().entry(Ticket::try_from(ticket).map_err(|_| unknown())?) {
+            match self.pending.lock().entry(Ticket::try_from(ticket).map_err(|_| unknown())?) {
                 Entry::Vacant(_) => return Err(unknown()),
                 // The ticket stays valid for the node that it was issued to.
                 Entry::Occupied(entry) if from.is_some_and(|from| from != entry.get().node) => {

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 /// The address and feature level of each manager, by Raft ID.
@@ -32,13 +32,9 @@ impl AddressBook {
         Self { level, entries: Mutex::default(), level_changes: watch::channel(0).0 }
     }
 
-    fn entries(&self) -> MutexGuard<'_, BTreeMap<u64, Entry>> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records the feature level from a manager's response.
     pub fn set_level(&self, id: u64, level: u32) {
-        let before = self.entries().entry(id).or_default().level.replace(level);
+        let before = self.entries.lock().entry(id).or_default().level.replace(level);
         if before != Some(level) {
             self.level_changes.send_modify(|count| *count += 1);
         }
@@ -46,7 +42,7 @@ impl AddressBook {
 
     /// Returns a manager's feature level, or `None` if it has not responded yet.
     pub fn level_of(&self, id: u64) -> Option<u32> {
-        self.entries().get(&id)?.level
+        self.entries.lock().get(&id)?.level
     }
 
     /// Returns a receiver that is notified when a peer's feature level changes.
@@ -57,7 +53,7 @@ impl AddressBook {
     /// Records a manager's address from the Raft membership. A changed address replaces any address that the manager
     /// reported itself.
     pub fn set_configured_address(&self, id: u64, address: &str) {
-        let mut entries = self.entries();
+        let mut entries = self.entries.lock();
         let entry = entries.entry(id).or_default();
         if entry.configured != address {
             (entry.configured, entry.reported) = (address.to_owned(), None);
@@ -66,14 +62,14 @@ impl AddressBook {
 
     /// Records the address that a manager reports for itself. Ignores managers that are not Raft members.
     pub fn update_address(&self, id: u64, address: &str) {
-        if let (Some(entry), Ok(address)) = (self.entries().get_mut(&id), address.parse()) {
+        if let (Some(entry), Ok(address)) = (self.entries.lock().get_mut(&id), address.parse()) {
             entry.reported = Some(address);
         }
     }
 
     /// Returns a manager's address, if known.
     pub fn address(&self, id: u64) -> Option<SocketAddr> {
-        let entries = self.entries();
+        let entries = self.entries.lock();
         let entry = entries.get(&id)?;
         entry.reported.or_else(|| entry.configured.parse().ok())
     }

@@ -6,10 +6,11 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{OptionalSend, RaftTypeConfig};
+use parking_lot::Mutex;
 use prost::Message;
 use redb::ReadableTable;
 use tokio::sync::{oneshot, watch};
@@ -101,7 +102,7 @@ impl Log {
         let cache = load(&disk, &cipher)?;
         let cache = Arc::new(Mutex::new(cache));
         let shared = cache.clone();
-        let flushed = move |ticket| shared.lock().unwrap_or_else(PoisonError::into_inner).evict_flushed(ticket);
+        let flushed = move |ticket| shared.lock().evict_flushed(ticket);
         let writer = Arc::new(Writer::start(disk.clone(), flushed)?);
         Ok(Self { disk, writer, cipher, cache })
     }
@@ -109,7 +110,7 @@ impl Log {
     /// Flushes queued writes and closes the file.
     pub async fn close(&self) {
         // If this fails, the next startup only takes a little longer.
-        let _ = self.queue_committed(&mut self.lock_cache());
+        let _ = self.queue_committed(&mut self.cache.lock());
         self.writer.stop().await;
     }
 
@@ -134,10 +135,6 @@ impl Log {
     pub async fn set_member(&self, member: &MemberRecord) -> Result<(), Error> {
         let path = &self.disk.path;
         self.put("member", member.encode_to_vec()).await.map_err(|source| Error::file("write", path, source))
-    }
-
-    fn lock_cache(&self) -> MutexGuard<'_, LogCache> {
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn encrypt(&self, aad: RecordAad, plain: &[u8]) -> io::Result<Vec<u8>> {
@@ -231,7 +228,7 @@ impl RaftLogReader<Types> for Log {
         range: R,
     ) -> Result<Vec<Entry>, io::Error> {
         let (start, end, on_disk_before, tail) = {
-            let cache = self.lock_cache();
+            let cache = self.cache.lock();
             let start = match range.start_bound() {
                 Bound::Included(index) => *index,
                 Bound::Excluded(index) => index.saturating_add(1),
@@ -261,7 +258,7 @@ impl RaftLogReader<Types> for Log {
 
     /// Returns one replication batch, either from disk or from the cache.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
-        let on_disk_before = self.lock_cache().tail.keys().next().copied().unwrap_or(u64::MAX);
+        let on_disk_before = self.cache.lock().tail.keys().next().copied().unwrap_or(u64::MAX);
         if start < end.min(on_disk_before) {
             return self.read_disk(start, end.min(on_disk_before), MAX_BATCH_BYTES).map_err(io::Error::other);
         }
@@ -277,7 +274,7 @@ impl RaftLogReader<Types> for Log {
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
-        Ok(self.lock_cache().vote)
+        Ok(self.cache.lock().vote)
     }
 }
 
@@ -285,7 +282,7 @@ impl RaftLogStorage<Types> for Log {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<Types>, io::Error> {
-        let cache = self.lock_cache();
+        let cache = self.cache.lock();
         Ok(LogState { last_purged_log_id: cache.purged, last_log_id: cache.last })
     }
 
@@ -295,19 +292,19 @@ impl RaftLogStorage<Types> for Log {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         self.put("vote", VoteRecord::from(vote).encode_to_vec()).await?;
-        self.lock_cache().vote = Some(*vote);
+        self.cache.lock().vote = Some(*vote);
         Ok(())
     }
 
     /// Does not wait for the disk or wake the writer. The position is written with the next entries.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
-        let mut cache = self.lock_cache();
+        let mut cache = self.cache.lock();
         (cache.committed, cache.unsaved_committed) = (committed, committed.or(cache.unsaved_committed));
         Ok(())
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
-        Ok(self.lock_cache().committed)
+        Ok(self.cache.lock().committed)
     }
 
     async fn append<I>(&mut self, entries: I, done: IOFlushed<Types>) -> Result<(), io::Error>
@@ -316,7 +313,7 @@ impl RaftLogStorage<Types> for Log {
         I::IntoIter: OptionalSend,
     {
         let mut records = Vec::new();
-        let mut cache = self.lock_cache();
+        let mut cache = self.cache.lock();
         cache.ticket += 1;
         let ticket = cache.ticket;
         for entry in entries {
@@ -330,7 +327,7 @@ impl RaftLogStorage<Types> for Log {
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
         let from = last.map_or(0, |id| id.index + 1);
-        let mut cache = self.lock_cache();
+        let mut cache = self.cache.lock();
         cache.truncate_from(from);
         if cache.last.is_some_and(|newest| newest.index >= from) {
             cache.last = last;
@@ -340,7 +337,7 @@ impl RaftLogStorage<Types> for Log {
 
     async fn purge(&mut self, id: LogId) -> Result<(), io::Error> {
         let record = self.encrypt(RecordAad::Meta("purged"), &LogIdRecord::from(id).encode_to_vec())?;
-        let mut cache = self.lock_cache();
+        let mut cache = self.cache.lock();
         cache.purge_to(id);
         self.writer.send(Write::PurgeTo { index: id.index, record })
     }

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::{ClusterId, NodeId, UnlockKey};
 use openraft::async_runtime::{Instant, WatchReceiver};
 use openraft::{Config, LinearizerOption, ServerState, SnapshotPolicy};
+use parking_lot::Mutex;
 use ring::rand::{SecureRandom, SystemRandom};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
@@ -294,7 +295,7 @@ impl Raft {
 
     /// Returns whether at least `needed` bytes of disk space are free. `needed` must not exceed [`AMPLE_SPACE`].
     fn has_disk_space(&self, needed: u64) -> Result<bool, Error> {
-        let mut ample_space_at = self.ample_space_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ample_space_at = self.ample_space_at.lock();
         if ample_space_at.is_some_and(|at| at.elapsed() < SPACE_CHECK_TTL) {
             return Ok(true);
         }

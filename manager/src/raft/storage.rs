@@ -2,9 +2,10 @@
 //! [write-ahead log](super::intake) (WAL) first.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 
 use openraft::storage::IOFlushed;
+use parking_lot::{Mutex, RwLock};
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 use tokio::sync::{oneshot, watch};
 
@@ -91,7 +92,7 @@ impl Storage {
 
     /// Calls `read` with a consistent view of the tables.
     pub fn read<R>(&self, read: impl FnOnce(&redb::ReadTransaction) -> Result<R, redb::Error>) -> Result<R, Error> {
-        let database = self.database.read().unwrap_or_else(PoisonError::into_inner);
+        let database = self.database.read();
         let database = database.as_ref().ok_or_else(|| Error::database(&self.path, redb::Error::DatabaseClosed))?;
         let transaction = database.begin_read().map_err(|error| Error::database(&self.path, error))?;
         read(&transaction).map_err(|error| Error::database(&self.path, error))
@@ -99,9 +100,9 @@ impl Storage {
 
     /// Makes a batch of writes durable atomically.
     pub fn write(&self, batch: &[Write]) -> Result<Durable, Error> {
-        let database = self.database.read().unwrap_or_else(PoisonError::into_inner);
+        let database = self.database.read();
         let database = database.as_ref().ok_or_else(|| Error::database(&self.path, redb::Error::DatabaseClosed))?;
-        let (wal, pending) = &mut *self.wal.lock().unwrap_or_else(PoisonError::into_inner);
+        let (wal, pending) = &mut *self.wal.lock();
         let (entries, committed) =
             (batch.iter().flat_map(Write::entries), batch.iter().rev().find_map(Write::position));
         let only_appends = batch.iter().all(|write| matches!(write, Write::Append { .. } | Write::Committed(_)));
@@ -119,7 +120,7 @@ impl Storage {
 
     /// Reopens the database. After an I/O error, redb rejects all operations until its file is reopened.
     pub fn reopen(&self) -> Result<(), Error> {
-        let mut database = self.database.write().unwrap_or_else(PoisonError::into_inner);
+        let mut database = self.database.write();
         *database = None;
         *database = Some(open(&self.path)?);
         Ok(())
@@ -127,7 +128,7 @@ impl Storage {
 
     /// Closes the database. Later reads and writes fail.
     pub fn close(&self) {
-        *self.database.write().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.database.write() = None;
     }
 }
 

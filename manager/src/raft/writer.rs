@@ -1,9 +1,10 @@
 //! The only thread that writes the log. It drains its queue into one transaction, so all writes that arrive during one
 //! fsync share the next one (group commit).
 
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::storage::{Durable, Storage, Write, notify_waiters};
@@ -32,7 +33,7 @@ impl Writer {
 
     /// Queues a write.
     pub fn send(&self, write: Write) -> std::io::Result<()> {
-        let queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        let queue = self.queue.lock();
         queue.send(write).map_err(|_| std::io::Error::other("the raft log's writer has stopped"))
     }
 

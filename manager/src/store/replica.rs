@@ -1,8 +1,9 @@
 //! The state machine that Raft applies entries to, and the published copy of its state that readers use.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::RwLock;
 use tokio::sync::watch;
 
 use crate::raft::{Applied, Replica, Reply};
@@ -31,7 +32,7 @@ pub struct PublishedState {
 
 impl PublishedState {
     pub fn state(&self) -> Arc<State> {
-        self.state.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.state.read().clone()
     }
 
     pub fn watch(&self) -> watch::Receiver<u64> {
@@ -40,7 +41,7 @@ impl PublishedState {
 
     fn publish(&self, state: Arc<State>) {
         let version = state.version;
-        *self.state.write().unwrap_or_else(PoisonError::into_inner) = state;
+        *self.state.write() = state;
         self.version.send_if_modified(|before| std::mem::replace(before, version) != version);
     }
 }

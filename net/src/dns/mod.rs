@@ -15,8 +15,9 @@ mod server;
 
 use std::net::{SocketAddr, SocketAddrV6, TcpListener, UdpSocket};
 use std::path::Path;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use tokio::sync::Semaphore;
 
 pub use reply::{Reply, Transport, reply};
@@ -92,25 +93,25 @@ impl Default for SharedState {
 impl SharedState {
     /// Replaces the DNS tables atomically.
     pub fn set_tables(&self, tables: Arc<Tables>) {
-        *self.tables.write().unwrap_or_else(PoisonError::into_inner) = tables;
+        *self.tables.write() = tables;
     }
 
     /// Adds entries to the DNS tables. The tables are copied only if a query is using them at that moment.
     pub(crate) fn add_names(&self, names: Tables) {
-        Arc::make_mut(&mut self.tables.write().unwrap_or_else(PoisonError::into_inner)).extend(names);
+        Arc::make_mut(&mut self.tables.write()).extend(names);
     }
 
     /// Sets the upstream servers for names that are not in the tables.
     pub fn set_servers(&self, servers: Vec<SocketAddr>) {
-        *self.servers.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(servers);
+        *self.servers.write() = Arc::new(servers);
     }
 
     fn tables(&self) -> Arc<Tables> {
-        Arc::clone(&self.tables.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.tables.read())
     }
 
     fn servers(&self) -> Arc<Vec<SocketAddr>> {
-        Arc::clone(&self.servers.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.servers.read())
     }
 }
 

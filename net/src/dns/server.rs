@@ -3,11 +3,12 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use model::ContainerId;
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::OnceCell;
@@ -147,10 +148,6 @@ impl ContainerDns {
         reply(&self.shared.tables(), self.id, question, transport, rotation)
     }
 
-    fn in_flight(&self) -> MutexGuard<'_, InFlightQueries> {
-        self.in_flight.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Forwards a query and returns the upstream response, or SERVFAIL if there is none or the quota is exhausted.
     ///
     /// A query identical to one in flight waits for the same response. An upstream server that forwards the query back
@@ -158,10 +155,10 @@ impl ContainerDns {
     async fn forward(&self, question: &[u8], transport: Transport) -> Vec<u8> {
         let (id, rest) = question.split_at(ID_LEN.min(question.len()));
         let key = (transport, rest.to_vec());
-        let in_flight = Arc::clone(self.in_flight().entry(key.clone()).or_default());
+        let in_flight = Arc::clone(self.in_flight.lock().entry(key.clone()).or_default());
         let response = in_flight.get_or_init(|| async {
             let response = self.query_upstream(question, transport).await;
-            self.in_flight().remove(&key);
+            self.in_flight.lock().remove(&key);
             response
         });
         let response = response.await.clone();

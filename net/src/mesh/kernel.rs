@@ -8,13 +8,14 @@ use std::fmt;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use boringtun::x25519::{PublicKey, StaticSecret};
 use model::MeshKey;
+use parking_lot::{Mutex, RwLock};
 use rustix::event::EventfdFlags;
 
 use super::packet::ethernet::{ETHERNET_HEADER_LEN, strip_ethernet};
@@ -56,15 +57,11 @@ struct IngressState {
 
 impl IngressState {
     fn routes(&self) -> Arc<IngressRoutes> {
-        Arc::clone(&self.routes.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.routes.read())
     }
 
     fn send_keepalives(&self) {
         self.routes().to.values().for_each(|to| self.socket.send(&Probe::Keepalive.encode(), *to));
-    }
-
-    fn probed_mtus(&self) -> MutexGuard<'_, HashMap<ConntrackZone, u16>> {
-        self.probed_mtus.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Handles a probe from another node, and responds if required.
@@ -72,7 +69,7 @@ impl IngressState {
         match probe {
             Probe::MtuRequest(length) => self.socket.send(&Probe::MtuAck(length).encode(), from),
             Probe::MtuAck(length) => {
-                let mut probed = self.probed_mtus();
+                let mut probed = self.probed_mtus.lock();
                 let longest = probed.entry(zone).or_default();
                 *longest = length.max(*longest);
             }
@@ -141,7 +138,7 @@ impl IngressForwarder {
             to: routes.clone().map(|(zone, address)| (zone, SocketAddr::new(address, PORT))).collect(),
             from: routes.map(|(zone, address)| ((address, PORT), zone)).collect(),
         };
-        *self.shared.routes.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(next);
+        *self.shared.routes.write() = Arc::new(next);
     }
 }
 
@@ -171,17 +168,13 @@ impl KernelTunnel {
         Ok(Some(tunnel))
     }
 
-    fn applied(&self) -> MutexGuard<'_, (Mesh, bool)> {
-        self.applied.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Replaces the set of peers. A peer whose advertised endpoint is unchanged keeps its last observed endpoint.
     /// Repairs external changes made since the last call, and returns a message for each.
     ///
     /// # Errors
     /// Fails if the kernel rejects the configuration.
     pub fn set_peers(&self, mesh: &Mesh) -> Result<Vec<String>, Error> {
-        let mut applied = self.applied();
+        let mut applied = self.applied.lock();
         let current = self.device.read_config()?;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let is_known = applied.1;
@@ -222,7 +215,7 @@ impl KernelTunnel {
     /// Returns whether this tunnel was started with the interfaces and port of `mesh` and is still working.
     pub fn can_serve(&self, mesh: &Mesh) -> bool {
         let is_same = {
-            let (applied, _) = &*self.applied();
+            let (applied, _) = &*self.applied.lock();
             (&applied.device, applied.port, &applied.ingress) == (&mesh.device, mesh.port, &mesh.ingress)
         };
         let is_forwarding = self.forwarder.as_ref().is_none_or(|forwarder| {
@@ -235,8 +228,7 @@ impl KernelTunnel {
     /// a keepalive within 10 s.
     pub fn ping_peers(&self) {
         let peers = self.device.read_config().map(|current| current.peers).unwrap_or_default();
-        *self.received_at_ping.lock().unwrap_or_else(PoisonError::into_inner) =
-            peers.iter().map(|peer| (peer.key, peer.received)).collect();
+        *self.received_at_ping.lock() = peers.iter().map(|peer| (peer.key, peer.received)).collect();
         self.forwarder.iter().for_each(|forwarder| forwarder.shared.send_keepalives());
     }
 
@@ -245,15 +237,15 @@ impl KernelTunnel {
     pub fn probe_mtu(&self, lengths: &[u16], reset: bool) {
         let Some(IngressForwarder { shared, .. }) = &self.forwarder else { return };
         if reset {
-            shared.probed_mtus().clear();
+            shared.probed_mtus.lock().clear();
         }
-        let (applied, _) = &*self.applied();
+        let (applied, _) = &*self.applied.lock();
         let longest = lengths.iter().copied().max().map_or(0, u32::from);
         // Raise the MTU temporarily. Otherwise larger probes would be fragmented and would always get through.
         let raised_mtu = longest > applied.mtu && self.device.set_mtu(longest).is_ok();
         let fits_mtu = |length: &&u16| raised_mtu || u32::from(**length) <= applied.mtu;
         for (zone, to) in &shared.routes().to {
-            let probed = shared.probed_mtus().get(zone).copied().unwrap_or_default();
+            let probed = shared.probed_mtus.lock().get(zone).copied().unwrap_or_default();
             let longer = lengths.iter().filter(|length| **length > probed).filter(fits_mtu);
             longer.for_each(|length| shared.socket.send(&Probe::MtuRequest(*length).encode(), *to));
         }
@@ -266,15 +258,15 @@ impl KernelTunnel {
     /// there is none.
     pub fn probed_mtus(&self) -> Vec<u16> {
         let Some(IngressForwarder { shared, .. }) = &self.forwarder else { return Vec::new() };
-        let probed = shared.probed_mtus();
+        let probed = shared.probed_mtus.lock();
         shared.routes().to.keys().map(|zone| probed.get(zone).copied().unwrap_or_default()).collect()
     }
 
     /// Returns the current state of each peer.
     pub fn peers(&self) -> Vec<PeerState> {
-        let received_at_ping = self.received_at_ping.lock().unwrap_or_else(PoisonError::into_inner);
+        let received_at_ping = self.received_at_ping.lock();
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let (applied, _) = &*self.applied();
+        let (applied, _) = &*self.applied.lock();
         let known = self.device.read_config().map(|current| current.peers).unwrap_or_default();
         let state = |peer: &crate::peers::Peer| {
             let found = known.iter().find(|known| known.key == peer.key);

@@ -6,9 +6,9 @@
 
 use std::io;
 use std::sync::mpsc::{self, Receiver, Sender};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::rx_batch::RxBatch;
@@ -88,7 +88,7 @@ impl QueueWorker<'_> {
     /// Sends queued packets to the peers without blocking. Returns `true` if the load was light and all packets were
     /// sent.
     fn try_send_inline(&self) -> io::Result<bool> {
-        let Ok(mut outbound) = self.outbound.try_lock() else { return Ok(false) };
+        let Some(mut outbound) = self.outbound.try_lock() else { return Ok(false) };
         let BatchSize { packets, bytes } = self.read_batch(&mut outbound)?;
         Ok(outbound.outgoing.try_flush(self.socket) && packets < BUSY_PACKETS && bytes < BUSY_BYTES)
     }
@@ -102,7 +102,7 @@ impl QueueWorker<'_> {
     fn run_sender(&self, wakeups: &Receiver<Instant>) -> io::Result<()> {
         for until in wakeups {
             loop {
-                let mut outbound = self.outbound.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut outbound = self.outbound.lock();
                 let BatchSize { packets, bytes } = self.read_batch(&mut outbound)?;
                 outbound.outgoing.flush(self.socket);
                 drop(outbound);

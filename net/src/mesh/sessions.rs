@@ -2,12 +2,13 @@
 
 use std::collections::HashMap;
 use std::net::{Ipv6Addr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use boringtun::noise::{Packet, Tunn};
 use boringtun::x25519::PublicKey;
 use model::MeshKey;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::RoamedEndpoints;
 use super::packet::probe::Probe;
@@ -35,11 +36,11 @@ pub(super) struct PeerSession {
 
 impl PeerSession {
     pub(super) fn tunn(&self) -> MutexGuard<'_, Tunn> {
-        self.tunn.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tunn.lock()
     }
 
     pub(super) fn endpoint(&self) -> SocketAddr {
-        *self.endpoint.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.endpoint.lock()
     }
 
     pub(super) fn state(&self) -> PeerState {
@@ -96,7 +97,7 @@ impl PeerSession {
 
     /// Updates the observed endpoint after an authenticated packet arrived from `from`.
     pub(super) fn set_endpoint(&self, from: SocketAddr) {
-        *self.endpoint.lock().unwrap_or_else(PoisonError::into_inner) = from;
+        *self.endpoint.lock() = from;
     }
 }
 

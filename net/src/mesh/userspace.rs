@@ -3,8 +3,8 @@
 use std::fmt;
 use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
@@ -12,6 +12,7 @@ use boringtun::noise::Tunn;
 use boringtun::noise::rate_limiter::RateLimiter;
 use boringtun::x25519::{PublicKey, StaticSecret};
 use model::MeshKey;
+use parking_lot::{Mutex, RwLock};
 use ring::rand::{SecureRandom, SystemRandom};
 use rustix::event::EventfdFlags;
 
@@ -49,12 +50,12 @@ pub(super) struct TunnelState {
 
 impl TunnelState {
     pub(super) fn peers(&self) -> Arc<PeerTable> {
-        Arc::clone(&self.peers.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.peers.read())
     }
 
     /// Counts a handshake initiation from `source`, and returns whether to process it.
     pub(super) fn admit_handshake(&self, source: IpAddr) -> bool {
-        self.handshakes.lock().unwrap_or_else(PoisonError::into_inner).admit(source, Instant::now())
+        self.handshakes.lock().admit(source, Instant::now())
     }
 
     pub(super) fn mtu(&self) -> usize {
@@ -243,7 +244,7 @@ impl UserspaceTunnel {
     fn update_peers(&self, mesh: &Mesh, roamed: &RoamedEndpoints) {
         self.shared.mtu.store(mesh.mtu as usize, Ordering::Relaxed);
         let (next, added) = self.shared.peers().updated(mesh, &self.shared, roamed);
-        *self.shared.peers.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(next);
+        *self.shared.peers.write() = Arc::new(next);
         for session in added {
             workers::start_handshake(&self.shared, &session);
         }

@@ -3,9 +3,10 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use model::IpSubnet;
+use parking_lot::Mutex;
 
 /// IPv6 prefix lengths, each with the share of the node's capacity, in sixteenths, that one prefix of that length may
 /// use. One client often controls a whole /64 or /48. Every share is smaller than a port's, so no source can saturate a
@@ -35,7 +36,7 @@ impl SourceLimits {
     /// Counts a new connection, or returns `None` if the client or one of its prefixes is at its limit. `::1` is
     /// exempt, because all local processes share it.
     pub(super) fn try_acquire(&self, client: IpAddr) -> Option<Permit> {
-        let mut open = self.open();
+        let mut open = self.open.lock();
         let mut prefixes = Vec::new();
         for (length, share) in SHARES.into_iter().filter(|_| !client.is_loopback()) {
             let prefix = IpSubnet::new(client, length)?;
@@ -47,15 +48,11 @@ impl SourceLimits {
         prefixes.iter().for_each(|prefix| *open.entry(*prefix).or_default() += 1);
         Some(Permit { sources: self.clone(), prefixes })
     }
-
-    fn open(&self) -> MutexGuard<'_, HashMap<IpSubnet, usize>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let mut open = self.sources.open();
+        let mut open = self.sources.open.lock();
         for prefix in &self.prefixes {
             match open.entry(*prefix) {
                 Entry::Occupied(mut count) if *count.get() > 1 => *count.get_mut() -= 1,
@@ -81,6 +78,6 @@ mod tests {
         let held = clients.map(flood);
         assert_eq!(held.each_ref().map(Vec::len), [4, 4, 0, 4, 0, 4, 100]);
         drop(held);
-        assert!(sources.open().is_empty());
+        assert!(sources.open.lock().is_empty());
     }
 }

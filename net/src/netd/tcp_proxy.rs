@@ -8,11 +8,12 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use model::Protocol;
 use nix::sys::socket::{Backlog, Shutdown, listen, setsockopt, shutdown, sockopt};
+use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
@@ -113,7 +114,7 @@ pub(super) struct Backends(Arc<Mutex<Vec<SocketAddr>>>);
 impl Backends {
     /// Returns the backend at position `round` in round-robin order, or `None` if there are no backends.
     pub(super) fn get(&self, round: usize) -> Option<SocketAddr> {
-        let backends = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let backends = self.0.lock();
         backends.get(round % backends.len().max(1)).copied()
     }
 }
@@ -182,7 +183,7 @@ impl Proxy {
 
     /// Replaces the backends for new connections.
     pub(super) fn set_backends(&self, backends: Vec<SocketAddr>) {
-        *self.backends.0.lock().unwrap_or_else(PoisonError::into_inner) = backends;
+        *self.backends.0.lock() = backends;
     }
 
     /// Marks the socket as handed over to a successor, so that dropping this proxy does not shut it down.

@@ -1,7 +1,8 @@
 //! Detects and repairs drift between the kernel and the state that this node configured.
 
 use std::sync::atomic::Ordering;
-use std::sync::{MutexGuard, PoisonError};
+
+use parking_lot::MutexGuard;
 
 use super::{Network, Report, uses_ipv6};
 use crate::plan::{AttachmentPlan, Drift, DriftKind, Family, NetworkPlan, NodePlan, Observed, drift};
@@ -11,7 +12,7 @@ impl Network {
     /// Returns whether another process may have changed this node's network state since the last comparison. Takes
     /// microseconds and never blocks.
     pub fn may_have_drifted(&self) -> bool {
-        let known = match &*self.loaded() {
+        let known = match &*self.loaded.lock() {
             Some(loaded) => loaded.generation,
             None => return false,
         };
@@ -21,7 +22,7 @@ impl Network {
 
     /// Locks the netlink monitor, and tries to start it if it is not running yet.
     pub(super) fn monitor(&self) -> MutexGuard<'_, Option<netlink::Monitor>> {
-        let mut watch = self.monitor.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut watch = self.monitor.lock();
         if watch.is_none() {
             *watch = netlink::Monitor::open(&self.node_key).ok();
         }
@@ -46,17 +47,17 @@ impl Network {
             self.invalidate_damaged(&found);
         }
         let mut firewall_report = Report::default();
-        let known = self.loaded().as_ref().map(|loaded| loaded.generation);
+        let known = self.loaded.lock().as_ref().map(|loaded| loaded.generation);
         // Changes by iptables-legacy are not signalled, so its tables are always checked.
         if known.is_some_and(|known| known != nft::generation().ok() || nft::has_legacy_tables()) {
             self.check_host_firewall(&mut firewall_report);
             let altered = self.table_drift()?;
-            if let Some(loaded) = &mut *self.loaded() {
+            if let Some(loaded) = &mut *self.loaded.lock() {
                 loaded.current &= altered.is_empty();
             }
             differences.extend(altered);
         }
-        *self.observed.lock().unwrap_or_else(PoisonError::into_inner) = Some(found);
+        *self.observed.lock() = Some(found);
         let mut report = self.apply(plan)?;
         report.forward_policy = firewall_report.forward_policy.or(report.forward_policy);
         report.failures.append(&mut firewall_report.failures);
@@ -67,11 +68,11 @@ impl Network {
     /// Returns the interfaces, addresses, routes and sysctls that differ from the state this process configured.
     fn link_drift(&self, plan: &NodePlan, found: &Observed) -> Vec<Drift> {
         let plan = &*self.effective_plan(plan);
-        let expected = self.observed.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let expected = self.observed.lock().clone();
         let Some(expected) = expected else { return Vec::new() };
         // Skip restarted containers, whose new interfaces have not been created yet.
         let is_set_up = |attachment: &&AttachmentPlan| {
-            self.attached().get(&plan.device(attachment)).is_some_and(|(configured, _)| configured == *attachment)
+            self.attached.lock().get(&plan.device(attachment)).is_some_and(|(configured, _)| configured == *attachment)
         };
         let attachments: Vec<_> = plan.attachments.iter().filter(is_set_up).cloned().collect();
         let desired = NodePlan { attachments, ..plan.clone() };
@@ -104,7 +105,7 @@ impl Network {
     /// Returns the differences between this node's nftables tables and the loaded rules. If there are none, the tables
     /// are not read again until the nftables generation changes.
     fn table_drift(&self) -> Result<Vec<Drift>, Error> {
-        let mut loaded = self.loaded();
+        let mut loaded = self.loaded.lock();
         let Some(loaded) = loaded.as_mut().filter(|loaded| loaded.current) else { return Ok(Vec::new()) };
         let generation = nft::generation()?;
         if loaded.generation == Some(generation) {
@@ -136,12 +137,12 @@ impl Network {
                 has_container_interface(attachment, network)
             }
         };
-        self.attached().retain(|device, (attachment, network)| {
+        self.attached.lock().retain(|device, (attachment, network)| {
             !found.down.contains(device) && is_intact(device, attachment, network)
         });
-        self.configured_links().clear();
-        *self.mesh_config() = None;
-        *self.ingress_config() = None;
+        self.configured_links.lock().clear();
+        *self.mesh_config.lock() = None;
+        *self.ingress_config.lock() = None;
         self.reinject_ready.store(false, Ordering::Relaxed);
     }
 }

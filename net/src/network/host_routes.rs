@@ -1,7 +1,5 @@
 //! Detects conflicts between this node's networks and the subnets that the host already uses.
 
-use std::sync::PoisonError;
-
 use model::{IpSubnet, NetworkId};
 
 use super::Network;
@@ -54,7 +52,7 @@ impl Network {
 
     /// Returns the `networks` that are not yet set up on this host.
     fn pending_networks<'a>(&self, networks: &'a [NetworkPlan]) -> Result<Vec<&'a NetworkPlan>, Error> {
-        let mut slot = self.observed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self.observed.lock();
         let observed = match slot.take() {
             Some(observed) => observed,
             None => netlink::observe(&self.node_key)?,
@@ -62,7 +60,7 @@ impl Network {
         let exists = |side: &SubnetPlan| {
             observed.subnets.contains_key(&side.subnet) || observed.address_devices.contains_key(&side.gateway)
         };
-        let is_used = |network: &NetworkPlan| self.attached().values().any(|(on, _)| on.network == network.id);
+        let is_used = |network: &NetworkPlan| self.attached.lock().values().any(|(on, _)| on.network == network.id);
         let new = host_routed(networks).filter(|network| !network.subnets.iter().any(exists) && !is_used(network));
         let new = new.collect();
         *slot = Some(observed);

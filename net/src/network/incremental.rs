@@ -2,7 +2,6 @@
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
-use std::sync::PoisonError;
 
 use super::{LoadedRules, Network, uses_ipv6};
 use crate::plan::{AttachmentPlan, Family, NetworkPlan, NodePlan, PortPlan};
@@ -89,12 +88,12 @@ impl Network {
         if uses_ipv6(part) {
             netlink::enable_forwarding(Family::V6)?;
         }
-        let is_taken = |on: &AttachmentPlan| self.attached().contains_key(&part.device(on));
+        let is_taken = |on: &AttachmentPlan| self.attached.lock().contains_key(&part.device(on));
         // Load the rules first. An interface must never be up before the rules that restrict it.
         if part.attachments.iter().any(is_taken) || !self.load_incremental(part)? {
             return Ok(false);
         }
-        let mut slot = self.observed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self.observed.lock();
         // After a failure, read the kernel state again before the next change.
         let Some(mut observed) = slot.take() else { return Ok(false) };
         for attachment in &part.attachments {
@@ -107,7 +106,7 @@ impl Network {
     }
 
     fn load_incremental(&self, part: &NodePlan) -> Result<bool, Error> {
-        let mut loaded = self.loaded();
+        let mut loaded = self.loaded.lock();
         let Some(loaded) = loaded.as_mut().filter(|loaded| loaded.current) else { return Ok(false) };
         let tables = loaded.tables_for(part);
         let Some(changes) = loaded.add(part, &tables) else { return Ok(false) };

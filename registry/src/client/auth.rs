@@ -2,11 +2,11 @@
 //! (<https://distribution.github.io/distribution/spec/auth/token/>).
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, Method};
+use parking_lot::Mutex;
 use serde::Deserialize;
 use url::Url;
 
@@ -54,7 +54,7 @@ impl Auth {
 
     /// Returns the cached `Authorization` header for `scope`, unless it has expired.
     pub fn header(&self, scope: &str) -> Option<String> {
-        let granted = self.granted.lock().unwrap_or_else(PoisonError::into_inner);
+        let granted = self.granted.lock();
         let grant =
             granted.get(scope).filter(|grant| grant.expires_at.is_none_or(|expires_at| Instant::now() < expires_at))?;
         Some(grant.header.clone())
@@ -62,7 +62,7 @@ impl Auth {
 
     /// Returns whether the cached authorization for `scope` has expired.
     pub fn is_expired(&self, scope: &str) -> bool {
-        let granted = self.granted.lock().unwrap_or_else(PoisonError::into_inner);
+        let granted = self.granted.lock();
         granted.get(scope).is_some_and(|grant| grant.expires_at.is_some_and(|expires_at| Instant::now() >= expires_at))
     }
 
@@ -113,7 +113,7 @@ impl Auth {
             None => return Ok(None),
         };
         let grant = Grant { header: authorization.header.clone(), expires_at };
-        self.granted.lock().unwrap_or_else(PoisonError::into_inner).insert(scope.to_owned(), grant);
+        self.granted.lock().insert(scope.to_owned(), grant);
         Ok(Some(authorization))
     }
 

@@ -3,12 +3,13 @@
 //! A *complete source* has the whole layer. A *partial source* is a node that may still be downloading the layer, and
 //! serves the ranges that it has received so far.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use hyper::body::Bytes;
 use image::manifest::Descriptor;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
 use super::repository::Repository;
@@ -145,14 +146,10 @@ pub async fn download_ranges(
 }
 
 impl RangeDownload<'_> {
-    fn selector(&self) -> MutexGuard<'_, SourceSelector> {
-        self.selector.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the partial source to use next, and whether this is a [retry of the nearest node](Pace::looks_back).
     fn next_partial_source(&self) -> Option<(&Arc<Repository>, bool)> {
         let usable: Vec<_> = self.sources.partial.iter().filter(|node| !node.is_unhealthy()).collect();
-        let mut selector = self.selector();
+        let mut selector = self.selector.lock();
         let index = selector.next_partial(usable.len())?;
         // A comparison range comes from a complete source, so it must not use up the retry of the nearest node.
         let is_retry = !selector.should_compare && selector.should_retry_nearest(index);
@@ -169,15 +166,15 @@ impl RangeDownload<'_> {
         if partial.is_none() && complete.len() < 2 {
             return Err(failure);
         }
-        let should_compare = std::mem::take(&mut self.selector().should_compare);
+        let should_compare = std::mem::take(&mut self.selector.lock().should_compare);
         if let Some((partial, is_retry)) = partial.filter(|_| !should_compare) {
             let started = Instant::now();
             let result = self.fetch_from(partial, first, length).await;
             let took = result.is_ok().then(|| started.elapsed());
-            self.selector().record_latency(started.elapsed());
+            self.selector.lock().record_latency(started.elapsed());
             match is_retry {
-                true => self.selector().record_retry(took),
-                false => self.selector().record_partial(took),
+                true => self.selector.lock().record_retry(took),
+                false => self.selector.lock().record_partial(took),
             }
             match result {
                 Ok(data) => return Ok(data),
@@ -194,7 +191,7 @@ impl RangeDownload<'_> {
             let started = Instant::now();
             match self.fetch_from(repository, first, length).await {
                 Ok(data) => {
-                    self.selector().baseline = Some(started.elapsed());
+                    self.selector.lock().baseline = Some(started.elapsed());
                     return Ok(data);
                 }
                 Err(error) => {

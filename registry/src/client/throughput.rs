@@ -1,8 +1,9 @@
 //! Enforces a minimum transfer rate on peer nodes, so that a node cannot stall a download by sending one byte at a
 //! time.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use super::search::MinimumRate;
 
@@ -21,34 +22,30 @@ impl RateMeter {
 
     /// Returns whether the node has fallen too far behind the minimum rate.
     pub fn is_exhausted(&self) -> bool {
-        self.remaining().is_zero()
+        self.remaining.lock().is_zero()
     }
 
     /// Awaits `receive`, and credits the node with the byte count that `bytes` returns for the output. Returns `None`
     /// if the node is too slow.
     pub async fn measure<T>(&self, receive: impl Future<Output = T>, bytes: impl FnOnce(&T) -> usize) -> Option<T> {
-        let (remaining, start) = (*self.remaining(), Instant::now());
+        let (remaining, start) = (*self.remaining.lock(), Instant::now());
         if remaining.is_zero() {
             return None;
         }
         let received = tokio::time::timeout(remaining, receive).await.ok();
         match &received {
             Some(received) => self.record(start.elapsed(), bytes(received)),
-            None => *self.remaining() = Duration::ZERO,
+            None => *self.remaining.lock() = Duration::ZERO,
         }
         received
     }
 
     fn record(&self, waited: Duration, bytes: usize) {
         let credit = Duration::from_secs(bytes as u64) / self.minimum.bytes_per_second;
-        let mut remaining = self.remaining();
+        let mut remaining = self.remaining.lock();
         if !remaining.is_zero() {
             *remaining = (*remaining + credit).saturating_sub(waited).min(self.minimum.grace);
         }
-    }
-
-    fn remaining(&self) -> MutexGuard<'_, Duration> {
-        self.remaining.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

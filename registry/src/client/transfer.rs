@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::io::{self, Read};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use hyper::body::Bytes;
@@ -10,6 +10,7 @@ use image::Digest;
 use image::content::ContentStore;
 use image::manifest::Descriptor;
 use image::store::Store;
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::AbortHandle;
 
@@ -84,7 +85,7 @@ impl Transfers {
     }
 
     fn join(&self, sources: &LayerSources, store: &Arc<Store>, layer: &Descriptor) -> (Arc<Transfer>, bool) {
-        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = self.running.lock();
         if let Some(transfer) = running.get(&layer.digest).and_then(Weak::upgrade) {
             return (transfer, false);
         }
@@ -109,7 +110,7 @@ impl Transfers {
 
     /// Unregisters a download, so that the next pull of the layer starts a new one.
     fn remove(&self, digest: &Digest, transfer: &Arc<Transfer>) {
-        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = self.running.lock();
         if running.get(digest).is_some_and(|known| Weak::ptr_eq(known, &Arc::downgrade(transfer))) {
             running.remove(digest);
         }
@@ -138,7 +139,7 @@ async fn report_progress(transfer: &Transfer, is_owner: bool, layer: &Descriptor
             TransferState::Done => return Ok(()),
             TransferState::Failed(error) => {
                 // The error belongs to the pull that started the download. The other pulls retry on their own.
-                let error = if is_owner { error.lock().unwrap_or_else(PoisonError::into_inner).take() } else { None };
+                let error = if is_owner { error.lock().take() } else { None };
                 return Err(error.unwrap_or(Error::Internal("downloading a layer for another pull")));
             }
         }

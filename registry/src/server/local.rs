@@ -1,7 +1,7 @@
 //! Serves a node's images to CLI commands such as `orca image copy`. This is the same API as for other nodes, but it
 //! also accepts blob and manifest uploads.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use http::{Method, Request, StatusCode};
@@ -13,6 +13,7 @@ use image::manifest::DOCUMENT_LIMIT;
 use image::reference::Reference;
 use image::store::{Lease, Store};
 use image::{Error, Result};
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::peer::{CallerRole, PeerServer};
@@ -54,7 +55,7 @@ impl LocalServer {
 
     /// Returns the current session, or starts a new one. Hold the result for as long as the client is connected.
     fn join_session(&self) -> Arc<CopySession> {
-        let mut current = self.session.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.session.lock();
         current.upgrade().unwrap_or_else(|| {
             let session = Arc::new(CopySession { leases: Mutex::default(), uploads: Uploads::new(error_response) });
             *current = Arc::downgrade(&session);
@@ -128,7 +129,7 @@ impl LocalServer {
     async fn lease_blob(&self, session: &CopySession, digest: Digest) {
         let store = Arc::clone(&self.store);
         if let Ok(lease) = tokio::task::spawn_blocking(move || store.lease([digest])).await {
-            session.leases.lock().unwrap_or_else(PoisonError::into_inner).push(lease);
+            session.leases.lock().push(lease);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::io::Write;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use http::{HeaderMap, HeaderName, StatusCode, header};
@@ -11,6 +11,7 @@ use hyper::body::{Bytes, Incoming};
 use image::Digest;
 use image::content::{BlobWriter, ContentStore, StagedBlob};
 use image::{Error, Result};
+use parking_lot::Mutex;
 use ring::rand::{SecureRandom, SystemRandom};
 use tokio::sync::mpsc;
 
@@ -55,10 +56,6 @@ impl Uploads {
         Uploads { by_id: Mutex::default(), error_response }
     }
 
-    fn sessions(&self) -> MutexGuard<'_, HashMap<String, UploadSession>> {
-        self.by_id.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Starts an upload to the repository `name` and returns its ID. At the session limit, evicts the session that has
     /// been idle longest.
     ///
@@ -69,7 +66,7 @@ impl Uploads {
         let writer = content.writer().map_err(|error| (self.error_response)(&error))?;
         let mut bytes = [0; 16];
         let random = SystemRandom::new().fill(&mut bytes);
-        let mut sessions = self.sessions();
+        let mut sessions = self.by_id.lock();
         if sessions.len() >= UPLOADS_MAX {
             // Clients often abandon uploads without cancelling them.
             let idle_since = |session: &UploadSession| session.upload.try_lock().map(|upload| upload.last_active).ok();
@@ -90,27 +87,27 @@ impl Uploads {
 
     fn find(&self, name: &str, id: &str) -> Result<Arc<tokio::sync::Mutex<Upload>>, HttpResponse> {
         let found =
-            self.sessions().get(id).filter(|session| session.name == name).map(|session| Arc::clone(&session.upload));
+            self.by_id.lock().get(id).filter(|session| session.name == name).map(|session| Arc::clone(&session.upload));
         found.ok_or_else(upload_unknown)
     }
 
     fn remove(&self, id: &str) {
-        self.sessions().remove(id);
+        self.by_id.lock().remove(id);
     }
 
     /// Returns whether any upload session is open.
     pub fn is_any_open(&self) -> bool {
-        !self.sessions().is_empty()
+        !self.by_id.lock().is_empty()
     }
 
     /// Returns the start time of the oldest open upload to the repository `name`.
     pub fn oldest_start(&self, name: &str) -> Option<SystemTime> {
-        self.sessions().values().filter(|session| session.name == name).map(|session| session.started_at).min()
+        self.by_id.lock().values().filter(|session| session.name == name).map(|session| session.started_at).min()
     }
 
     /// Removes the sessions that have been idle for longer than [`IDLE_TIMEOUT`].
     pub fn remove_expired(&self) {
-        self.sessions().retain(|_, session| {
+        self.by_id.lock().retain(|_, session| {
             session.upload.try_lock().map_or(true, |upload| upload.last_active.elapsed() < IDLE_TIMEOUT)
         });
     }

@@ -60,7 +60,7 @@ impl NetworkController {
     /// Fails if the kernel cannot be queried.
     pub async fn diagnose(&self, views: Vec<ContainerView>, services: BTreeSet<ServiceId>) -> Result<Diagnosis> {
         let assigned = self.assignments();
-        let active = self.state().sandboxes.clone();
+        let active = self.state.lock().sandboxes.clone();
         let (node_plan, tables) = self.with_inputs(|inputs| (plan::plan(inputs), plan::dns_tables(inputs)));
         let differences = {
             let _nothing_is_applied_meanwhile = self.applying.lock().await;

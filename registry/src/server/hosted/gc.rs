@@ -2,7 +2,6 @@
 //! uploaded. Optionally removes untagged manifests first.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::PoisonError;
 use std::time::{Duration, SystemTime};
 
 use image::Digest;
@@ -51,7 +50,7 @@ impl Registry {
     /// reference is removed.
     pub fn collect_garbage(&self, policy: GcPolicy) -> Result<usize> {
         self.uploads.remove_expired();
-        let _alone = self.gc_lock.write().unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.gc_lock.write();
         let mut live = BTreeSet::new();
         for name in list_repositories(&self.repositories)? {
             // An upload in progress protects the blobs uploaded before it, because they may belong to the same image.

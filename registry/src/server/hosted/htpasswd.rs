@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, HashSet};
 use std::fs;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, StatusCode, header};
 use image::Digest;
 use image::{Error, Result};
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::server::response::{self, HttpResponse, with_header};
@@ -93,7 +94,7 @@ impl Users {
             Some(bcrypt::verify(&password, hash).unwrap_or(false) && is_known)
         });
         let is_valid = matches!(verified.await, Ok(Some(true)));
-        let mut cache = self.cache();
+        let mut cache = self.cache.lock();
         let entries = if is_valid { &mut cache.valid } else { &mut cache.invalid };
         if entries.len() >= CACHE_MAX {
             entries.clear();
@@ -108,12 +109,8 @@ impl Users {
     }
 
     fn cached_result(&self, digest: &Digest) -> Option<bool> {
-        let cache = self.cache();
+        let cache = self.cache.lock();
         if cache.valid.contains(digest) { Some(true) } else { cache.invalid.contains(digest).then_some(false) }
-    }
-
-    fn cache(&self) -> std::sync::MutexGuard<'_, CredentialCache> {
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

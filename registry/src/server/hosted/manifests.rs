@@ -102,7 +102,7 @@ impl Registry {
         content_type: Option<&str>,
         bytes: &[u8],
     ) -> Result<HttpResponse> {
-        let _shared = self.gc_lock.read().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let _shared = self.gc_lock.read();
         let invalid = |reason: &str| response::error(StatusCode::BAD_REQUEST, "MANIFEST_INVALID", reason);
         let document = match Document::parse(bytes) {
             Ok(document) => document,

@@ -21,12 +21,13 @@ mod uploads;
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
+use parking_lot::RwLock;
 use serde_json::json;
 
 pub use auth::{Authenticator, Principal};
@@ -182,7 +183,7 @@ impl Registry {
                 if method == Method::HEAD {
                     // A client that finds the blob will skip uploading it, so restart the grace period until the
                     // client's manifest arrives.
-                    let _shared = self.gc_lock.read().unwrap_or_else(PoisonError::into_inner);
+                    let _shared = self.gc_lock.read();
                     repository.renew(LinkKind::Blobs, &digest);
                 }
                 if !repository.has(LinkKind::Blobs, &digest) {

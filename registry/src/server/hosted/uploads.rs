@@ -1,6 +1,6 @@
 //! The registry's blob upload endpoints, including cross-repository mounts.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use http::{HeaderMap, Method, StatusCode};
 use hyper::body::Incoming;
@@ -42,7 +42,7 @@ impl Registry {
     }
 
     fn mount(&self, name: &str, from: &str, digest: &Digest) -> Result<bool> {
-        let _shared = self.gc_lock.read().unwrap_or_else(PoisonError::into_inner);
+        let _shared = self.gc_lock.read();
         if !image::reference::is_repository(from)
             || !self.repository(from).has(LinkKind::Blobs, digest)
             || !self.content.contains(digest)
@@ -83,7 +83,7 @@ impl Registry {
         let (content, gc_lock, repository) =
             (Arc::clone(&self.content), Arc::clone(&self.gc_lock), self.repository(name));
         let commit = move |blob| {
-            let _shared = gc_lock.read().unwrap_or_else(PoisonError::into_inner);
+            let _shared = gc_lock.read();
             content.publish(blob)?;
             repository.link(LinkKind::Blobs, &expected)
         };
