@@ -52,7 +52,7 @@ mod validate;
 pub mod watch;
 mod yaml;
 
-pub use typed::shell_words;
+pub use typed::{ShellWordsError, shell_words};
 
 pub use config::yaml::to_string as yaml;
 pub use error::{Error, Errors, Position, Warning};

@@ -1,10 +1,19 @@
 //! Parsing of comma-separated option values, as used in Docker flags and Dockerfiles.
 
+/// A quoting error in a line of comma-separated values.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum CsvError {
+    #[error("a quote is only allowed at the start of a field")]
+    MisplacedQuote,
+    #[error("unterminated quote")]
+    UnterminatedQuote,
+}
+
 /// Splits one line of comma-separated values (RFC 4180). A quoted field may contain commas and doubled quotes.
 ///
 /// # Errors
 /// Returns an error if a quote is misplaced or unterminated.
-pub fn fields(line: &str) -> Result<Vec<String>, String> {
+pub fn fields(line: &str) -> Result<Vec<String>, CsvError> {
     let mut fields = vec![String::new()];
     let mut quoted = false;
     let mut chars = line.chars().peekable();
@@ -17,12 +26,12 @@ pub fn fields(line: &str) -> Result<Vec<String>, String> {
             }
             '"' if quoted => quoted = false,
             '"' if field.is_empty() => quoted = true,
-            '"' => return Err("a quote is only allowed at the start of a field".into()),
+            '"' => return Err(CsvError::MisplacedQuote),
             ',' if !quoted => fields.push(String::new()),
             other => field.push(other),
         }
     }
-    if quoted { Err("unterminated quote".into()) } else { Ok(fields) }
+    if quoted { Err(CsvError::UnterminatedQuote) } else { Ok(fields) }
 }
 
 #[cfg(test)]

@@ -17,6 +17,25 @@ pub struct EndpointOptions {
     pub sysctls: BTreeMap<String, String>,
 }
 
+/// An invalid option or address of a network endpoint.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum EndpointOptionError {
+    #[error("invalid interface name {0:?}: expected 1 to 15 letters, digits, '-', '_' or '.'")]
+    InterfaceName(String),
+    #[error("{0:?}: expected KEY=VALUE")]
+    MissingValue(String),
+    #[error("option \"{key}={value}\" is not supported: only {IFNAME_OPTION} and {SYSCTLS_OPTION}")]
+    Unsupported { key: String, value: String },
+    #[error("invalid interface sysctl {0:?}: expected net.{{ipv4,ipv6,mpls}}.{{conf,neigh}}.IFNAME.NAME")]
+    SysctlKey(String),
+    #[error("invalid value {value:?} for {key}")]
+    SysctlValue { key: String, value: String },
+    #[error("{0} is not link-local: expected an address in 169.254.0.0/16 or fe80::/64")]
+    NotLinkLocal(IpAddr),
+    #[error("{0} is reserved for the default gateway of containers")]
+    GatewayAddress(IpAddr),
+}
+
 impl EndpointOptions {
     /// Returns whether `key` is a supported endpoint option.
     pub fn supports(key: &str) -> bool {
@@ -26,28 +45,20 @@ impl EndpointOptions {
     /// Parses and sets one option.
     ///
     /// # Errors
-    /// Returns a message if the option is unsupported or its value is invalid.
-    pub fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
+    /// Fails if the option is unsupported or its value is invalid.
+    pub fn set(&mut self, key: &str, value: &str) -> Result<(), EndpointOptionError> {
         match key {
             IFNAME_OPTION if is_valid_interface_name(value) => self.interface_name = Some(value.to_owned()),
-            IFNAME_OPTION => {
-                return Err(format!(
-                    "invalid interface name {value:?}: expected 1 to 15 letters, digits, '-', '_' or '.'"
-                ));
-            }
+            IFNAME_OPTION => return Err(EndpointOptionError::InterfaceName(value.to_owned())),
             SYSCTLS_OPTION => {
                 for setting in value.split(',') {
                     let (key, value) =
-                        setting.split_once('=').ok_or_else(|| format!("{setting:?}: expected KEY=VALUE"))?;
+                        setting.split_once('=').ok_or_else(|| EndpointOptionError::MissingValue(setting.to_owned()))?;
                     check_endpoint_sysctl(key, value)?;
                     self.sysctls.insert(key.to_owned(), value.to_owned());
                 }
             }
-            _ => {
-                return Err(format!(
-                    "option \"{key}={value}\" is not supported: only {IFNAME_OPTION} and {SYSCTLS_OPTION}"
-                ));
-            }
+            _ => return Err(EndpointOptionError::Unsupported { key: key.to_owned(), value: value.to_owned() }),
         }
         Ok(())
     }
@@ -64,8 +75,8 @@ pub fn is_valid_interface_name(name: &str) -> bool {
 /// Validates a per-interface sysctl such as `net.ipv4.conf.IFNAME.rp_filter`.
 ///
 /// # Errors
-/// Returns a message if the key does not apply to the container's interface or the value is invalid.
-pub fn check_endpoint_sysctl(key: &str, value: &str) -> Result<(), String> {
+/// Fails if the key does not apply to the container's interface or the value is invalid.
+pub fn check_endpoint_sysctl(key: &str, value: &str) -> Result<(), EndpointOptionError> {
     let parts: Vec<&str> = key.split('.').collect();
     let is_identifier = |word: &str| {
         !word.is_empty() && word.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'_')
@@ -77,16 +88,10 @@ pub fn check_endpoint_sysctl(key: &str, value: &str) -> Result<(), String> {
         _ => false,
     };
     if !valid {
-        return Err(format!(
-            "invalid interface sysctl {key:?}: expected net.{{ipv4,ipv6,mpls}}.{{conf,neigh}}.IFNAME.NAME"
-        ));
+        return Err(EndpointOptionError::SysctlKey(key.to_owned()));
     }
     let is_value = !value.is_empty() && value.bytes().all(|b| b.is_ascii_graphic());
-    if is_value {
-        Ok(())
-    } else {
-        Err(EndpointOptionError::SysctlValue { key: key.to_owned(), value: value.to_owned() })
-    }
+    if is_value { Ok(()) } else { Err(EndpointOptionError::SysctlValue { key: key.to_owned(), value: value.to_owned() }) }
 }
 
 /// Returns the path of a per-interface sysctl relative to `/proc/sys`. The interface name may contain dots.
@@ -98,15 +103,15 @@ pub fn endpoint_sysctl_path(key: &str, device: &str) -> String {
 /// Validates an additional link-local address of a container's interface.
 ///
 /// # Errors
-/// Returns a message if the address is not link-local or is reserved for the default gateway.
-pub fn check_link_local(address: IpAddr) -> Result<(), String> {
+/// Fails if the address is not link-local or is reserved for the default gateway.
+pub fn check_link_local(address: IpAddr) -> Result<(), EndpointOptionError> {
     let (valid, next_hop) = match address {
         IpAddr::V4(four) => (four.is_link_local(), four.octets() == [169, 254, 1, 1]),
         IpAddr::V6(six) => (six.is_unicast_link_local(), six.segments() == [0xfe80, 0, 0, 0, 0, 0, 0, 1]),
     };
     match (valid, next_hop) {
-        (false, _) => Err(format!("{address} is not link-local: expected an address in 169.254.0.0/16 or fe80::/64")),
-        (true, true) => Err(format!("{address} is reserved for the default gateway of containers")),
+        (false, _) => Err(EndpointOptionError::NotLinkLocal(address)),
+        (true, true) => Err(EndpointOptionError::GatewayAddress(address)),
         (true, false) => Ok(()),
     }
 }
@@ -134,7 +139,7 @@ mod tests {
             ("com.docker.network.windowsshim.dnsservers", "1"),
         ] {
             let error = EndpointOptions::default().set(key, value).unwrap_err();
-            assert!(!error.is_empty(), "{key}={value}");
+            assert!(!error.to_string().is_empty(), "{key}={value}");
         }
     }
 

@@ -87,18 +87,23 @@ pub enum Recursive {
     Readonly,
 }
 
+/// A value that names no [`Recursive`] mode.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("invalid value {0:?}: expected enabled, disabled, writable or readonly")]
+pub struct ParseRecursiveError(String);
+
 impl Recursive {
     /// Parses the value of Docker's `bind-recursive` or Compose's `recursive` option.
     ///
     /// # Errors
-    /// Returns a message that lists the accepted values.
-    pub fn parse(value: &str) -> Result<Self, String> {
+    /// Fails for any other value. The message lists the accepted ones.
+    pub fn parse(value: &str) -> Result<Self, ParseRecursiveError> {
         match value {
             "enabled" => Ok(Self::Enabled),
             "disabled" => Ok(Self::Disabled),
             "writable" => Ok(Self::Writable),
             "readonly" => Ok(Self::Readonly),
-            _ => Err(format!("invalid value {value:?}: expected enabled, disabled, writable or readonly")),
+            _ => Err(ParseRecursiveError(value.to_owned())),
         }
     }
 }

@@ -225,25 +225,37 @@ impl fmt::Display for CgroupnsMode {
     }
 }
 
+/// An invalid `--security-opt` value. `E` is the error of the function that reads seccomp profiles.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SecurityOptionError<E> {
+    #[error("expected a profile file, builtin or unconfined")]
+    MissingProfile,
+    #[error("{0}")]
+    ReadProfile(E),
+    #[error("expected label=disable, or label=KEY:VALUE where KEY is user, role, type, filetype or level")]
+    Label,
+    #[error("credential specs are only supported on Windows")]
+    CredentialSpec,
+    #[error(
+        "expected apparmor=PROFILE, label=…, no-new-privileges, seccomp=PROFILE, \
+         systempaths=unconfined or writable-cgroups=true"
+    )]
+    Unknown,
+}
+
 impl SecurityOptions {
     /// Parses and applies one `--security-opt` value in Docker's syntax. `read` loads a seccomp profile from a path.
     ///
     /// # Errors
     /// Fails if the option is unknown, its value is invalid, or `read` fails.
-    pub fn add<E>(
-        &mut self,
-        option: &str,
-        read: impl FnOnce(&str) -> Result<String, E>,
-    ) -> Result<(), SecurityOptionError<E>> {
+    pub fn add<E>(&mut self, option: &str, read: impl FnOnce(&str) -> Result<String, E>) -> Result<(), SecurityOptionError<E>> {
         match option.split_once(['=', ':']).unwrap_or((option, "")) {
             ("no-new-privileges", "" | "true") => self.no_new_privileges = true,
             ("no-new-privileges", "false") => self.no_new_privileges = false,
             ("seccomp", "unconfined") => self.seccomp = SeccompProfile::Unconfined,
             ("seccomp", "builtin" | "default") => self.seccomp = SeccompProfile::Default,
             ("seccomp", "") => return Err(SecurityOptionError::MissingProfile),
-            ("seccomp", path) => {
-                self.seccomp = SeccompProfile::Custom(read(path).map_err(SecurityOptionError::ReadProfile)?)
-            }
+            ("seccomp", path) => self.seccomp = SeccompProfile::Custom(read(path).map_err(SecurityOptionError::ReadProfile)?),
             ("systempaths", "unconfined") => self.systempaths_unconfined = true,
             ("apparmor", profile) if !profile.is_empty() => self.apparmor = Some(profile.to_owned()),
             ("label", value) if value == "disable" => self.labels.push(value.to_owned()),
@@ -251,20 +263,12 @@ impl SecurityOptions {
                 Some(("user" | "role" | "type" | "filetype" | "level", part)) if !part.is_empty() => {
                     self.labels.push(value.to_owned())
                 }
-                _ => {
-                    let reason =
-                        "expected label=disable, or label=KEY:VALUE where KEY is user, role, type, filetype or level";
-                    return Err(reason.into());
-                }
+                _ => return Err(SecurityOptionError::Label),
             },
-            ("credentialspec", _) => return Err("credential specs are only supported on Windows".into()),
+            ("credentialspec", _) => return Err(SecurityOptionError::CredentialSpec),
             ("writable-cgroups", "true") => self.writable_cgroups = true,
             ("writable-cgroups", "false") => self.writable_cgroups = false,
-            _ => {
-                return Err("expected apparmor=PROFILE, label=…, no-new-privileges, seccomp=PROFILE, \
-                    systempaths=unconfined or writable-cgroups=true"
-                    .into());
-            }
+            _ => return Err(SecurityOptionError::Unknown),
         }
         Ok(())
     }

@@ -230,7 +230,7 @@ impl Graph {
     ///
     /// # Errors
     /// Fails if `from` contains a variable or is an out-of-range stage number.
-    pub fn source(file: &Dockerfile, options: &Options, from: &str) -> Result<FromSource, String> {
+    pub fn source(file: &Dockerfile, options: &Options, from: &str) -> Result<FromSource, FromSourceError> {
         source(file, options, from)
     }
 }
@@ -246,7 +246,7 @@ impl PlannedStage {
         for instruction in instructions {
             for from in sources(&instruction.kind) {
                 let source = source(file, options, &from);
-                match source.map_err(|message| ParseError::at(instruction.span, message))? {
+                match source.map_err(|error| ParseError::at(instruction.span, error.to_string()))? {
                     FromSource::Stage(stage) => drop(self.dependencies.insert(stage)),
                     FromSource::Image(image) => drop(self.images.insert(image)),
                     FromSource::Context(_) => {}
@@ -306,11 +306,20 @@ fn mount_from_value(field: &str) -> Option<String> {
     if from.contains('$') { Some(from.to_owned()) } else { Expander::without_variables('\\').expand_word(from).ok() }
 }
 
-fn source(file: &Dockerfile, options: &Options, from: &str) -> Result<FromSource, String> {
+/// An invalid `--from` value.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum FromSourceError {
+    #[error(
+        "variables are not expanded in --from={0}: define a stage that uses the variable in its FROM, and refer to that stage"
+    )]
+    Variable(String),
+    #[error("invalid --from={from}: there are {stages} stages, counted from 0")]
+    NoSuchStage { from: String, stages: usize },
+}
+
+fn source(file: &Dockerfile, options: &Options, from: &str) -> Result<FromSource, FromSourceError> {
     if from.contains('$') {
-        return Err(format!(
-            "variables are not expanded in --from={from}: define a stage that uses the variable in its FROM, and refer to that stage"
-        ));
+        return Err(FromSourceError::Variable(from.to_owned()));
     }
     if let Some(context) = options.context(from) {
         return Ok(FromSource::Context(context));
@@ -319,7 +328,7 @@ fn source(file: &Dockerfile, options: &Options, from: &str) -> Result<FromSource
         return Ok(FromSource::Stage(stage));
     }
     if from.bytes().all(|b| b.is_ascii_digit()) {
-        return Err(format!("invalid --from={from}: there are {} stages, counted from 0", file.stages.len()));
+        return Err(FromSourceError::NoSuchStage { from: from.to_owned(), stages: file.stages.len() });
     }
     Ok(FromSource::Image(from.to_owned()))
 }

@@ -18,13 +18,19 @@ pub struct Clause {
     permissions: String,
 }
 
+/// A `--chmod` value that is neither an octal nor a symbolic mode.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("invalid chmod parameter: {0:?}: it must be octal, such as 755, or symbolic, such as u+x")]
+pub struct ParseChmodError(String);
+
 impl Chmod {
     /// Parses an octal or symbolic mode.
     ///
     /// # Errors
     /// Fails on any other syntax, or an octal mode above 7777.
     pub fn parse(text: &str) -> Result<Chmod, ParseChmodError> {
-        let invalid = || ParseChmodError(text.to_owned());
+        let invalid =
+            || ParseChmodError(text.to_owned());
         if !text.is_empty() && text.bytes().all(|b| (b'0'..=b'7').contains(&b)) {
             let mode = u32::from_str_radix(text, 8).map_err(|_| invalid())?;
             return if mode <= 0o7777 { Ok(Chmod::Octal(mode)) } else { Err(invalid()) };

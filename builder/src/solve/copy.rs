@@ -96,7 +96,7 @@ impl Builder {
     async fn copy_parts(self: &Arc<Builder>, state: &StageState, copy: &Copy) -> Result<Vec<CopyPart>> {
         let expand = |text: &String| self.expand(state, text);
         let chmod = copy.chmod.as_ref().map(expand).transpose()?;
-        chmod.as_deref().map(Chmod::parse).transpose().map_err(BuildError::invalid)?;
+        chmod.as_deref().map(Chmod::parse).transpose().map_err(|error| BuildError::invalid(error.to_string()))?;
         let part = CopyPart {
             // Without sources only heredocs are written, so the build context is not requested.
             from: CopySource::Local(Source::Layers(Arc::new(StageState::scratch(&self.options.platform, self.now)))),

@@ -26,7 +26,7 @@ impl Builder {
     /// Resolves `--from`. `None` selects the main build context.
     pub(super) async fn source(self: &Arc<Builder>, from: Option<&str>) -> Result<Source> {
         let Some(from) = from else { return self.context_source(Origin::default()).await };
-        match Graph::source(&self.file, &self.options, from).map_err(BuildError::invalid)? {
+        match Graph::source(&self.file, &self.options, from).map_err(|error| BuildError::invalid(error.to_string()))? {
             FromSource::Stage(stage) => Ok(Source::Layers(self.wait_for_stage(stage).await?)),
             FromSource::Image(name) if name == "scratch" => {
                 Err(BuildError::invalid("scratch has no files: --from needs a stage, a context or an image"))

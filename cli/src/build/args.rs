@@ -333,7 +333,7 @@ pub fn keeps_git_dir(args: &BTreeMap<String, String>) -> bool {
 fn read_secret(text: &str) -> Result<(String, Vec<u8>)> {
     let invalid = |reason: String| Error::Flag { flag: "--secret", value: text.to_owned(), reason };
     let (mut id, mut source, mut variable) = (None, None, None);
-    for field in model::csv::fields(text).map_err(invalid)? {
+    for field in model::csv::fields(text).map_err(|error| invalid(error.to_string()))? {
         match field.split_once('=') {
             Some(("id", value)) => id = Some(value.to_owned()),
             Some(("src" | "source", value)) => source = Some(value.to_owned()),

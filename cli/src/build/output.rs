@@ -42,7 +42,7 @@ impl Output {
         if !text.contains('=') {
             return Ok(Output::Local(text.into()));
         }
-        let fields = model::csv::fields(text)?;
+        let fields = model::csv::fields(text).map_err(|error| error.to_string())?;
         let (mut kind, mut dest, mut name, mut push) = ("", None, None, false);
         for field in &fields {
             match field.split_once('=').ok_or_else(|| format!("invalid field {field:?}: expected KEY=VALUE"))? {

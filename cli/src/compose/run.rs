@@ -366,7 +366,7 @@ fn apply_overrides(
         spec.command = Some(args.command.clone());
     }
     if let Some(command) = &args.entrypoint {
-        let words = compose_spec::shell_words(command);
+        let words = compose_spec::shell_words(command).map_err(|error| error.to_string());
         let invalid = |reason| Error::Flag { flag: "--entrypoint", value: command.clone(), reason };
         spec.entrypoint = Some(words.map_err(invalid)?);
         // As in Docker, overriding the entrypoint discards the service's command.

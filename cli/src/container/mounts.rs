@@ -128,7 +128,7 @@ struct MountFields {
 /// quoted as in CSV.
 pub fn parse_mount(value: &str, working_directory: &Path) -> Result<Mount, String> {
     let mut fields = MountFields { kind: "volume".into(), ..MountFields::default() };
-    for field in model::csv::fields(value)? {
+    for field in model::csv::fields(value).map_err(|error| error.to_string())? {
         let (key, value) = field.split_once('=').unwrap_or((&field, ""));
         let has_value = field.contains('=');
         match key.to_ascii_lowercase().as_str() {
@@ -212,7 +212,7 @@ fn bind_source(mut source: MountSource, options: &[(String, String)]) -> Result<
                     *how =
                         Propagation::from_name(value).ok_or_else(|| format!("invalid mount propagation {value:?}"))?;
                 }
-                _ => *recursive = Recursive::parse(value)?,
+                _ => *recursive = Recursive::parse(value).map_err(|error| error.to_string())?,
             }
         }
     }

@@ -129,7 +129,7 @@ impl IsolationArgs {
             security.add(option, read).map_err(|reason| Error::Flag {
                 flag: "--security-opt",
                 value: option.clone(),
-                reason,
+                reason: reason.to_string(),
             })?;
         }
         if let SeccompProfile::Custom(profile) = &security.seccomp

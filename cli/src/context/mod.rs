@@ -233,7 +233,7 @@ fn parse_endpoint(given: &[String]) -> Result<Option<(String, Option<Tls>)>> {
     }
     let endpoint = given.join(",");
     let invalid = |reason: &str| Error::Flag { flag: "--docker", value: endpoint.clone(), reason: reason.into() };
-    let pairs = model::csv::fields(&endpoint).map_err(|reason| invalid(&reason))?;
+    let pairs = model::csv::fields(&endpoint).map_err(|error| invalid(&error.to_string()))?;
     let (mut host, mut files) = (None, [None, None, None]);
     for pair in &pairs {
         match pair.split_once('=') {

@@ -66,7 +66,7 @@ fn reject_endpoint_flags(mode: NetworkMode, first: &FirstNetworkFlags) -> Result
 
 fn merge(spec: &mut AttachmentSpec, first: FirstNetworkFlags) -> Result<(), String> {
     let FirstNetworkFlags { aliases, links, ip, ip6, mac, link_local } = first;
-    link_local.iter().try_for_each(|address| model::check_link_local(*address))?;
+    link_local.iter().try_for_each(|address| model::check_link_local(*address)).map_err(|error| error.to_string())?;
     spec.link_local.extend(link_local);
     spec.aliases.extend(aliases);
     spec.links = self::parse_links(&links)?;
@@ -118,7 +118,7 @@ fn parse_attachment(value: &str) -> Result<AttachmentSpec, String> {
         return Ok(named(value));
     }
     let (mut spec, mut priority, mut options) = (AttachmentSpec::default(), None, Vec::new());
-    for part in model::csv::fields(value)? {
+    for part in model::csv::fields(value).map_err(|error| error.to_string())? {
         let (key, text) = part.split_once('=').ok_or_else(|| format!("{part:?}: expected KEY=VALUE"))?;
         let address = |family: &str| format!("{text:?} is not an {family} address");
         match key {
@@ -143,7 +143,7 @@ fn parse_attachment(value: &str) -> Result<AttachmentSpec, String> {
             }
             "link-local-ip" => {
                 let address = text.parse().map_err(|_| address("IP"))?;
-                model::check_link_local(address)?;
+                model::check_link_local(address).map_err(|error| error.to_string())?;
                 spec.link_local.push(address);
             }
             _ => {
@@ -169,7 +169,7 @@ pub fn driver_options(options: &[String]) -> Result<EndpointOptions, String> {
     let mut parsed = EndpointOptions::default();
     for option in options {
         let (key, value) = option.split_once('=').ok_or_else(|| format!("{option:?}: expected KEY=VALUE"))?;
-        parsed.set(key, value)?;
+        parsed.set(key, value).map_err(|error| error.to_string())?;
     }
     Ok(parsed)
 }

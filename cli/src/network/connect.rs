@@ -56,11 +56,11 @@ pub async fn connect(host: &DaemonTarget, args: ConnectArgs) -> Result<()> {
     let given = args.driver_opt.join(",");
     // As in Docker, an option that contains commas must be quoted.
     let fields = if given.is_empty() { Ok(Vec::new()) } else { model::csv::fields(&given) };
-    let options = fields.and_then(|fields| driver_options(&fields));
+    let options = fields.map_err(|error| error.to_string()).and_then(|fields| driver_options(&fields));
     let options = options.map_err(|reason| flag_error("--driver-opt", &given, &reason))?;
     for address in &args.link_local_ip {
         model::check_link_local(*address)
-            .map_err(|reason| flag_error("--link-local-ip", &address.to_string(), &reason))?;
+            .map_err(|reason| flag_error("--link-local-ip", &address.to_string(), &reason.to_string()))?;
     }
     let attachment = AttachmentSpec {
         network: args.network,

@@ -157,7 +157,7 @@ pub fn ratio(value: &str) -> Result<u32, String> {
 
 /// Splits a command line into arguments as a shell would. An empty string gives no arguments.
 pub fn argv(value: &str) -> Result<Vec<String>, String> {
-    compose_spec::shell_words(value)
+    compose_spec::shell_words(value).map_err(|error| error.to_string())
 }
 
 /// Builds the service mode from `--mode`, `--replicas` and `--max-concurrent`.

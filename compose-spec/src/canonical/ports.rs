@@ -20,8 +20,27 @@ pub struct ShortPort {
 /// Maximum number of ports in one range.
 const RANGE_LIMIT: usize = 65_536;
 
+/// An invalid port in short syntax.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ShortPortError {
+    #[error("invalid proto: {0}")]
+    Protocol(String),
+    #[error("no port specified: {0}<empty>")]
+    MissingPort(String),
+    #[error("invalid IP address: {0}")]
+    Address(String),
+    #[error("invalid containerPort: {0}")]
+    ContainerPort(String),
+    #[error("invalid hostPort: {0}")]
+    HostPort(String),
+    #[error("invalid container port 0 in {0:?}")]
+    Zero(String),
+    #[error("invalid ranges specified for container and host Ports: {container} and {host}")]
+    RangeMismatch { container: String, host: String },
+}
+
 /// Parses the short syntax into one item per container port, sorted as strings to match Docker.
-pub fn parse(spec: &str) -> Result<Vec<ShortPort>, String> {
+pub fn parse(spec: &str) -> Result<Vec<ShortPort>, ShortPortError> {
     let (address, protocol) = match spec.split_once('/') {
         Some((address, "")) => (address, "tcp"),
         Some((address, protocol)) => (address, protocol),
@@ -29,30 +48,30 @@ pub fn parse(spec: &str) -> Result<Vec<ShortPort>, String> {
     };
     let protocol = protocol.to_lowercase();
     if !["tcp", "udp", "sctp"].contains(&protocol.as_str()) {
-        return Err(format!("invalid proto: {protocol}"));
+        return Err(ShortPortError::Protocol(protocol));
     }
     let (ip, host, container) = split_address(address);
     if container.is_empty() {
-        return Err(format!("no port specified: {spec}<empty>"));
+        return Err(ShortPortError::MissingPort(spec.to_owned()));
     }
     let host_ip = ip.trim_start_matches('[').trim_end_matches(']');
     if !host_ip.is_empty() && host_ip.parse::<IpAddr>().is_err() {
-        return Err(format!("invalid IP address: {host_ip}"));
+        return Err(ShortPortError::Address(host_ip.to_owned()));
     }
-    let (first, last) = parse_range(container).ok_or_else(|| format!("invalid containerPort: {container}"))?;
+    let (first, last) = parse_range(container).ok_or_else(|| ShortPortError::ContainerPort(container.to_owned()))?;
     let published = match host {
         "" => None,
-        host => Some(parse_range(host).ok_or_else(|| format!("invalid hostPort: {host}"))?),
+        host => Some(parse_range(host).ok_or_else(|| ShortPortError::HostPort(host.to_owned()))?),
     };
     if first == 0 {
-        return Err(format!("invalid container port 0 in {spec:?}"));
+        return Err(ShortPortError::Zero(spec.to_owned()));
     }
     let count = usize::from(last - first) + 1;
     if let Some((low, high)) = published
         && usize::from(high - low) + 1 != count
         && first != last
     {
-        return Err(format!("invalid ranges specified for container and host Ports: {container} and {host}"));
+        return Err(ShortPortError::RangeMismatch { container: container.to_owned(), host: host.to_owned() });
     }
     let mut ports: Vec<ShortPort> = (0..count.min(RANGE_LIMIT))
         .map(|offset| ShortPort {
@@ -100,7 +119,7 @@ pub fn canonicalize(node: &mut Node, path: &KeyPath) -> Result<(), Error> {
             Value::Int(_) | Value::String(_) => item.scalar_text().unwrap_or_default(),
             _ => return Err(Error::wrong_type(&item, path.index(index), "a port")),
         };
-        let parsed = parse(&text).map_err(|reason| Error::invalid(item.span, path.index(index), reason))?;
+        let parsed = parse(&text).map_err(|error| Error::invalid(item.span, path.index(index), error.to_string()))?;
         ports.extend(parsed.into_iter().map(|port| long_syntax(port, &item)));
         model::check_port_count(ports.len())
             .map_err(|error| Error::invalid(item.span, path.index(index), error.to_string()))?;

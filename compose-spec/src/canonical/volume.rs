@@ -31,12 +31,23 @@ impl ShortVolume {
     }
 }
 
+/// An invalid volume in short syntax.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ShortVolumeError {
+    #[error("invalid empty volume spec")]
+    Empty,
+    #[error("invalid spec: {0}: empty section between colons")]
+    EmptySection(String),
+    #[error("invalid spec: {0}: too many colons")]
+    TooManyColons(String),
+}
+
 /// Parses the short volume syntax. As in Docker Compose, a single letter before a colon is a Windows drive rather than
 /// a volume name, and unknown options are ignored.
-pub fn parse(spec: &str) -> Result<ShortVolume, String> {
+pub fn parse(spec: &str) -> Result<ShortVolume, ShortVolumeError> {
     let mut volume = ShortVolume::default();
     if spec.is_empty() {
-        return Err("invalid empty volume spec".into());
+        return Err(ShortVolumeError::Empty);
     }
     if spec.len() <= 2 {
         volume.target = spec.to_owned();
@@ -44,7 +55,7 @@ pub fn parse(spec: &str) -> Result<ShortVolume, String> {
     }
     let fields = split(spec);
     if fields.iter().any(String::is_empty) {
-        return Err(format!("invalid spec: {spec}: empty section between colons"));
+        return Err(ShortVolumeError::EmptySection(spec.to_owned()));
     }
     match fields.as_slice() {
         [target] => volume.target = target.clone(),
@@ -62,7 +73,7 @@ pub fn parse(spec: &str) -> Result<ShortVolume, String> {
                 }
             }
         }
-        _ => return Err(format!("invalid spec: {spec}: too many colons")),
+        _ => return Err(ShortVolumeError::TooManyColons(spec.to_owned())),
     }
     Ok(volume)
 }
@@ -95,7 +106,7 @@ fn split(spec: &str) -> Vec<String> {
 /// Expands an item of `volumes` to long syntax.
 pub fn canonicalize(item: &mut Node, path: &KeyPath) -> Result<(), Error> {
     let Some(text) = item.as_str() else { return Ok(()) };
-    let volume = parse(text).map_err(|reason| Error::invalid(item.span, path, reason))?;
+    let volume = parse(text).map_err(|error| Error::invalid(item.span, path, error.to_string()))?;
     let mut long = object(
         item.span,
         [
@@ -176,8 +187,8 @@ mod tests {
         assert!(!parse("data:/v").unwrap().is_bind());
         assert!(parse("C:\\a:/b").unwrap().is_bind());
         assert_eq!(parse("/only").unwrap().target, "/only");
-        assert!(parse(":/x").unwrap_err().contains("empty section"));
-        assert!(parse("/tmp:/tmp/12:30:45/path").unwrap_err().contains("too many colons"));
+        assert!(parse(":/x").unwrap_err().to_string().contains("empty section"));
+        assert!(parse("/tmp:/tmp/12:30:45/path").unwrap_err().to_string().contains("too many colons"));
     }
 
     #[test]

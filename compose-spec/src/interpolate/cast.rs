@@ -41,13 +41,24 @@ pub fn target(path: &[&str]) -> Option<CastType> {
     }
 }
 
+/// Text that is not a value of the required type.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum CastError {
+    #[error("{0:?} is not an integer")]
+    Integer(String),
+    #[error("{0:?} is not a number")]
+    Float(String),
+    #[error("invalid boolean: {0}")]
+    Boolean(String),
+}
+
 /// Casts `text` to `target`. Warns about YAML 1.1 booleans such as `yes`, which YAML 1.2 dropped.
-pub fn apply(target: CastType, text: &str, at: Span, warnings: &mut Vec<Warning>) -> Result<Value, String> {
+pub fn apply(target: CastType, text: &str, at: Span, warnings: &mut Vec<Warning>) -> Result<Value, CastError> {
     match target {
         CastType::Integer => {
-            text.parse::<i64>().map(|value| Value::Int(value.into())).map_err(|_| format!("{text:?} is not an integer"))
+            text.parse::<i64>().map(|value| Value::Int(value.into())).map_err(|_| CastError::Integer(text.to_owned()))
         }
-        CastType::Float => text.parse().map(Value::Float).map_err(|_| format!("{text:?} is not a number")),
+        CastType::Float => text.parse().map(Value::Float).map_err(|_| CastError::Float(text.to_owned())),
         CastType::Boolean => match text.to_lowercase().as_str() {
             "true" => Ok(Value::Bool(true)),
             "false" => Ok(Value::Bool(false)),
@@ -59,7 +70,7 @@ pub fn apply(target: CastType, text: &str, at: Span, warnings: &mut Vec<Warning>
                 ));
                 Ok(Value::Bool(value))
             }
-            _ => Err(format!("invalid boolean: {text}")),
+            _ => Err(CastError::Boolean(text.to_owned())),
         },
     }
 }

@@ -68,9 +68,9 @@ impl Interpolator<'_> {
         let cast = match result {
             Ok(text) => match target {
                 None => Ok(Value::String(text)),
-                Some(target) => cast::apply(target, &text, node.span, self.warnings).map_err(|reason| match is_plain {
-                    true => Error::invalid(node.span, &key_path, reason),
-                    false => Error::Interpolation { at, path: key_path.clone(), reason },
+                Some(target) => cast::apply(target, &text, node.span, self.warnings).map_err(|error| match is_plain {
+                    true => Error::invalid(node.span, &key_path, error.to_string()),
+                    false => Error::Interpolation { at, path: key_path.clone(), reason: error.to_string() },
                 }),
             },
             Err(TemplateError::Invalid) => {

@@ -96,7 +96,7 @@ fn key(identity: Identity, item: &Node, path: &KeyPath) -> Result<String, Error>
             Ok(format!("{host}:{published}:{target}/{protocol}"))
         }
         (Identity::Volume, Value::String(text)) => {
-            Ok(volume::parse(text).map_err(|reason| Error::invalid(item.span, path, reason))?.target)
+            Ok(volume::parse(text).map_err(|error| Error::invalid(item.span, path, error.to_string()))?.target)
         }
         (Identity::Volume | Identity::Device, Value::Map(_)) => {
             field("target").ok_or_else(|| missing("a mount target"))

@@ -280,8 +280,8 @@ fn endpoint_options(fields: &Fields, errors: &mut Vec<Error>) -> EndpointOptions
         if !EndpointOptions::supports(&key) {
             let hint = "the options are com.docker.network.endpoint.ifname and com.docker.network.endpoint.sysctls";
             fields.unsupported(&format!("driver_opts.{key}"), Some(hint), errors);
-        } else if let Err(reason) = options.set(&key, &value) {
-            fields.invalid("driver_opts", reason, errors);
+        } else if let Err(error) = options.set(&key, &value) {
+            fields.invalid("driver_opts", error.to_string(), errors);
         }
     }
     if let Some(name) = fields.text("interface_name") {
@@ -297,9 +297,7 @@ fn link_local(fields: &Fields, errors: &mut Vec<Error>) -> Vec<IpAddr> {
     let mut addresses = Vec::new();
     for text in fields.texts("link_local_ips") {
         let address = text.parse::<IpAddr>().map_err(|_| format!("{text:?} is not an IP address"));
-        match address
-            .and_then(|address| model::check_link_local(address).map(|()| address).map_err(|error| error.to_string()))
-        {
+        match address.and_then(|address| model::check_link_local(address).map(|()| address).map_err(|error| error.to_string())) {
             Ok(address) => addresses.push(address),
             Err(reason) => fields.invalid("link_local_ips", reason, errors),
         }

@@ -14,4 +14,4 @@ pub use coerce::{coerce, without_extensions};
 pub use service::PROJECT;
 pub use shape::Shape;
 
-pub use shellwords::split as shell_words;
+pub use shellwords::{ShellWordsError, split as shell_words};

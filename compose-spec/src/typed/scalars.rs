@@ -185,7 +185,7 @@ fn command(node: &Node, path: &KeyPath) -> Result<Value, Error> {
     match &node.value {
         Value::Null => Ok(Value::Null),
         Value::String(line) => {
-            let words = shellwords::split(line).map_err(|reason| Error::invalid(node.span, path, reason))?;
+            let words = shellwords::split(line).map_err(|error| Error::invalid(node.span, path, error.to_string()))?;
             Ok(Value::List(words.into_iter().map(|word| Node::string(word, node.span)).collect()))
         }
         _ => texts(node, path),

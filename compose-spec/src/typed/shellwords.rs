@@ -1,13 +1,18 @@
 //! Splits a command line into arguments like compose-go, with shell quoting rules but without running a shell.
 
+/// A command line that cannot be split into arguments.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("invalid command line string {0:?}")]
+pub struct ShellWordsError(String);
+
 /// Splits `line` into arguments. Quotes group text, and a backslash escapes the next character except inside single
 /// quotes. Text in `` `…` `` or `$(…)` is not split. Parsing stops at `;`, `&`, `|`, `<` and `>`, which only a shell
 /// can interpret.
 ///
 /// # Errors
 /// Fails on an unterminated quote or parenthesis, a trailing backslash, or a parenthesis without `$`.
-pub fn split(line: &str) -> Result<Vec<String>, String> {
-    let invalid = || format!("invalid command line string {line:?}");
+pub fn split(line: &str) -> Result<Vec<String>, ShellWordsError> {
+    let invalid = || ShellWordsError(line.to_owned());
     let mut words = Vec::new();
     let mut word: Option<String> = None;
     let mut open: Option<char> = None;

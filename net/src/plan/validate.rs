@@ -201,8 +201,8 @@ impl AttachmentPlan {
         }
         let mut sysctls = self.sysctls.iter().map(|(key, value)| model::check_endpoint_sysctl(key, value));
         let mut addresses = self.link_local.iter().map(|address| model::check_link_local(*address));
-        if let Some(reason) = sysctls.find_map(Result::err).or_else(|| addresses.find_map(Result::err)) {
-            return Err(Error::Endpoint { container: self.container.short(), reason });
+        if let Some(error) = sysctls.find_map(Result::err).or_else(|| addresses.find_map(Result::err)) {
+            return Err(Error::Endpoint { container: self.container.short(), reason: error.to_string() });
         }
         Ok(())
     }

@@ -180,14 +180,24 @@ fn credentials(entry: &Value) -> Option<Credentials> {
     Some(Credentials::Password { username: username.to_owned(), password: password.to_owned() })
 }
 
+/// Invalid output of a credential helper.
+#[derive(Debug, thiserror::Error)]
+pub enum HelperOutputError {
+    #[error("its output is not valid JSON: {0}")]
+    Json(#[source] serde_json::Error),
+    #[error("its output is missing Username or Secret")]
+    MissingField,
+}
+
 /// Parses the output of a credential helper's `get` command.
 pub fn parse_helper(output: &[u8]) -> Result<Credentials, HelperOutputError> {
-    let document: Value = serde_json::from_slice(output).map_err(HelperOutputError::Json)?;
+    let document: Value =
+        serde_json::from_slice(output).map_err(HelperOutputError::Json)?;
     let text = |key: &str| document.get(key).and_then(Value::as_str).map(str::to_owned);
     match (text("Username"), text("Secret")) {
         (Some(username), Some(secret)) if username == TOKEN_USER => Ok(Credentials::IdentityToken(secret)),
         (Some(username), Some(password)) => Ok(Credentials::Password { username, password }),
-        _ => Err("its output is missing Username or Secret".to_owned()),
+        _ => Err(HelperOutputError::MissingField),
     }
 }
 
@@ -255,10 +265,7 @@ mod tests {
     #[test]
     fn helper_input_and_output_are_json() {
         assert_eq!(parse_helper(br#"{"ServerURL":"x","Username":"u","Secret":"s"}"#).unwrap(), password("u", "s"));
-        assert_eq!(
-            parse_helper(br#"{"Username":"<token>","Secret":"s"}"#).unwrap(),
-            Credentials::IdentityToken("s".into())
-        );
+        assert_eq!(parse_helper(br#"{"Username":"<token>","Secret":"s"}"#).unwrap(), Credentials::IdentityToken("s".into()));
         assert!(parse_helper(b"no").is_err() && parse_helper(b"{}").is_err());
         assert!(helper_input("docker.io", &password("u", "s")).contains("https://index.docker.io/v1/"));
     }

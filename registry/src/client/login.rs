@@ -134,7 +134,7 @@ fn get_from_helper(program: &str, domain: &str) -> Result<Option<Credentials>> {
     match run_helper(program, "get", key(domain)) {
         Ok(output) => {
             let failed = |reason| Error::Helper { program: helper_name(program), reason };
-            let credentials = parse_helper(&output).map_err(failed)?;
+            let credentials = parse_helper(&output).map_err(|error| failed(error.to_string()))?;
             // Some helpers return an empty username if they have no credentials.
             Ok(Some(credentials).filter(
                 |credentials| !matches!(credentials, Credentials::Password { username, .. } if username.is_empty()),
