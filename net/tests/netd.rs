@@ -15,9 +15,11 @@ use crate::topology::{HOST, HOST6, OUTSIDE, Topology, container, dual_stack_plan
 const RUN_DIR: &str = "ORCA_TEST_NETD_RUN_DIR";
 const TAKEOVER: &str = "ORCA_TEST_NETD_TAKEOVER";
 
-/// Not a real test: runs netd when this binary is re-executed with the command from [`netd`].
-#[test]
-fn netd_process() {
+/// The test that calls [`become_netd_if_child`].
+const ENTRY_TEST: &str = "netd::netd_outlives_its_daemon_and_hands_over_to_its_successor";
+
+/// Runs netd and exits if this binary was re-executed with the command from [`netd`].
+fn become_netd_if_child() {
     let Some(run_dir) = std::env::var_os(RUN_DIR) else { return };
     let mut arguments = vec!["--run-dir".into(), run_dir];
     arguments.extend(std::env::var_os(TAKEOVER).map(|_| "--takeover".into()));
@@ -29,7 +31,7 @@ fn netd_process() {
 fn netd(t: &Topology) -> std::process::Command {
     let program = std::env::current_exe().unwrap();
     let mut command = t.command("host", program.to_str().unwrap());
-    command.args(["--exact", "netd::netd_process", "--nocapture"]).env(RUN_DIR, t.run_dir());
+    command.args(["--exact", ENTRY_TEST, "--nocapture"]).env(RUN_DIR, t.run_dir());
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     command
 }
@@ -372,6 +374,7 @@ fn netd_proxies_ports_that_nftables_cannot_forward() {
 
 #[test]
 fn netd_outlives_its_daemon_and_hands_over_to_its_successor() {
+    become_netd_if_child();
     let mut t = Topology::new();
     let plan = plan(&mut t);
     t.on_host(|| Network::new(key()).apply(&plan).unwrap());

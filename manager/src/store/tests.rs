@@ -80,11 +80,8 @@ async fn rejected_entry_changes_nothing() {
 /// [`acknowledged_writes_survive_sigkill`].
 const CHILD_DIR: &str = "ORCA_TEST_STORE_DIR";
 
-/// Proposes in an endless loop and prints a line for each acknowledgement. This is a test only so that the parent can
-/// run it from the same executable.
-#[tokio::test]
-async fn child_that_proposes() {
-    let Some(dir) = std::env::var_os(CHILD_DIR).map(PathBuf::from) else { return };
+/// Proposes in an endless loop and prints a line for each acknowledgement.
+async fn propose_until_killed(dir: PathBuf) {
     let store = Arc::new(open(&dir).await);
     let first = store.snapshot().nodes.len() as u128;
     for batch in 0.. {
@@ -102,11 +99,14 @@ async fn child_that_proposes() {
 
 #[tokio::test]
 async fn acknowledged_writes_survive_sigkill() {
+    if let Some(dir) = std::env::var_os(CHILD_DIR) {
+        return propose_until_killed(dir.into()).await;
+    }
     let dir = tempfile::tempdir().unwrap();
     let mut acknowledged: Vec<u128> = Vec::new();
     for round in 0u64..10 {
         let mut child = Process::new(std::env::current_exe().unwrap())
-            .args(["--exact", "store::tests::child_that_proposes", "--nocapture", "--test-threads=1"])
+            .args(["--exact", "store::tests::acknowledged_writes_survive_sigkill", "--nocapture", "--test-threads=1"])
             .env(CHILD_DIR, dir.path())
             .stdout(Stdio::piped())
             .spawn()
