@@ -1,6 +1,7 @@
 //! Repository conventions enforced as tests: file sizes, module names, pure modules and the direction of crate
 //! dependencies.
 
+mod cycles;
 mod licences;
 mod manifests;
 mod modules;
@@ -63,6 +64,11 @@ fn pure_modules_do_no_io() {
 #[test]
 fn crate_dependencies_follow_allowed_layering() {
     assert_no_violations(&manifests::violations());
+}
+
+#[test]
+fn top_level_modules_form_no_cycles() {
+    assert_no_violations(&cycles::violations());
 }
 
 #[test]

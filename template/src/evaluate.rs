@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use super::functions::{self, Parameter};
+use super::functions::{self, FunctionMode, Parameter};
 use super::lexer::line;
 use super::node::{Branch, Command, Node, Operand, OperandKind, Pipeline};
 use super::quote::quote;
 use super::value::{NilKind, StructValue, Value};
-use super::{DEPTH_MAX, Error, Lookup, OUTPUT_MAX, STEPS_MAX, VALUES_MAX};
+use super::{DEPTH_MAX, Error, OUTPUT_MAX, STEPS_MAX, VALUES_MAX};
 
 /// The style of error reported for a missing struct field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,18 +16,6 @@ pub enum MissingField {
     Key,
     /// Like Docker's list commands: `can't evaluate field X in type *formatter.ContainerContext`.
     Field(&'static str),
-}
-
-/// Selects how Docker's template functions behave.
-#[derive(Clone, Copy)]
-pub enum FunctionMode<'a> {
-    /// The functions behave normally.
-    Standard,
-    /// The functions behave normally, and custom functions are passed to this callback.
-    Lookup(Lookup<'a>),
-    /// The functions return their first argument unchanged, so that the row template of a table can also render its
-    /// header.
-    Headers,
 }
 
 /// Executes the top-level template, which has the empty name.

@@ -1,8 +1,19 @@
 //! The built-in template functions of Go and Docker.
 
-use super::evaluate::FunctionMode;
 use super::value::{NilKind, Value};
-use super::{VALUES_MAX, compare, escape, printf};
+use super::{Lookup, VALUES_MAX, compare, escape, printf};
+
+/// Selects how Docker's template functions behave.
+#[derive(Clone, Copy)]
+pub enum FunctionMode<'a> {
+    /// The functions behave normally.
+    Standard,
+    /// The functions behave normally, and custom functions are passed to this callback.
+    Lookup(Lookup<'a>),
+    /// The functions return their first argument unchanged, so that the row template of a table can also render its
+    /// header.
+    Headers,
+}
 
 /// Each built-in function with its minimum and maximum number of arguments.
 const BUILTINS: &[(&str, usize, usize)] = &[

@@ -26,7 +26,8 @@ mod value;
 /// A callback that implements custom template functions. Receives the function name and its single string argument.
 pub type Lookup<'a> = &'a dyn Fn(&str, &str) -> Result<String, String>;
 
-pub use evaluate::{FunctionMode, MissingField};
+pub use evaluate::MissingField;
+pub use functions::FunctionMode;
 pub use value::Value;
 
 use std::collections::BTreeMap;
