@@ -1,4 +1,5 @@
 //! The state machine for node heartbeat deadlines: `step(machine, event, now)`. The caller supplies a monotonic time.
+//! Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

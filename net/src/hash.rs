@@ -1,4 +1,4 @@
-//! A stable hash. Names and slot tables must be identical in every release and on every node.
+//! A stable hash. Names and slot tables must be identical in every release and on every node. Pure.
 
 /// Hashes `parts` with FNV-1a, appending each part's length. A final splitmix64 step makes every output bit depend on
 /// every input bit.

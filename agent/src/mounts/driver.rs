@@ -1,4 +1,4 @@
-//! Parses the options of the `local` volume driver. Pure.
+//! Parses the options of the `local` volume driver.
 
 use std::net::IpAddr;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! Converts agent errors to gRPC statuses, with a code for programs and a message for users. Pure.
+//! Converts agent errors to gRPC statuses, with a code for programs and a message for users.
 
 use model::shim::ErrorClass;
 use tonic::{Code, Status};

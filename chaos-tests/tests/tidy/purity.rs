@@ -1,10 +1,11 @@
 //! Checks that pure modules do not read clocks, use randomness or perform I/O.
 
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::path::Path;
 
-use super::source::{code, files, location, root, without_tests};
+use super::source::{code, location, root, rust_files, without_tests};
 
-/// Files and directories whose code is pure.
+/// Directories whose code is pure. A single file declares itself pure in its header; see [`claims_purity`].
 const PURE: &[&str] = &[
     "model/src",
     "compose-spec/src",
@@ -14,54 +15,22 @@ const PURE: &[&str] = &[
     "manager/src/orchestrator",
     "manager/src/scheduler",
     "manager/src/allocator",
-    "manager/src/authz.rs",
-    "manager/src/assignment.rs",
     "manager/src/assignment",
-    "manager/src/dry_run.rs",
     "manager/src/dry_run",
     "manager/src/import",
-    "manager/src/liveness.rs",
-    "manager/src/dirty_set.rs",
     "manager/src/worker_input",
-    "manager/src/leader/plan.rs",
     "agent/src/worker",
     "agent/src/task",
     "agent/src/record",
     "agent/src/bundle",
-    "agent/src/health.rs",
-    "agent/src/mounts/templated.rs",
-    "agent/src/network/ip_allocator.rs",
-    "agent/src/templating.rs",
-    "agent/src/events/transitions.rs",
-    "agent/src/cgroup/settings.rs",
-    "agent/src/archive/path.rs",
-    "agent/src/top/options.rs",
-    "agent/src/top/column.rs",
-    "net/src/hash.rs",
     "net/src/plan",
     "net/src/ruleset",
     "net/src/resolve",
     "image/src/reference",
     "image/src/manifest",
-    "image/src/gc",
-    "image/src/gc.rs",
     "builder/src/dockerfile",
     "image/src/catalog",
-    "registry/src/client/backoff.rs",
-    "registry/src/client/challenge.rs",
-    "registry/src/client/credentials.rs",
-    "registry/src/client/endpoint.rs",
-    "registry/src/client/error_body.rs",
-    "registry/src/client/range.rs",
-    "registry/src/client/search.rs",
-    "registry/src/server/route.rs",
     "template/src",
-    "cli/src/filter.rs",
-    "cli/src/detach_keys.rs",
-    "cli/src/manifest/list.rs",
-    "cli/src/compose/secret_scan.rs",
-    "cli/src/compose/watch/debounce.rs",
-    "cli/src/compose/watch/rules.rs",
     "chaos-tests/src",
 ];
 
@@ -109,8 +78,7 @@ pub fn violations() -> Vec<String> {
     let mut found = missing(&[PURE, IO_ALLOWED].concat());
     let is_below = |path: &Path, list: &[&str]| list.iter().any(|listed| path.starts_with(root().join(listed)));
     for path in rust_files() {
-        let is_test =
-            path.ends_with("tests.rs") || path.strip_prefix(root()).unwrap().iter().any(|part| part == "tests");
+        let is_test = path.ends_with("tests.rs") || path.strip_prefix(root()).unwrap().iter().any(|part| part == "tests");
         let is_pure = is_below(&path, PURE) || claims_purity(&fs::read_to_string(&path).unwrap());
         if !is_pure || is_test || is_below(&path, IO_ALLOWED) {
             continue;
@@ -124,8 +92,17 @@ pub fn violations() -> Vec<String> {
     found
 }
 
-fn rust_files_of(pure_path: &Path) -> Vec<PathBuf> {
-    if pure_path.is_file() { vec![pure_path.to_path_buf()] } else { files(pure_path, ".rs") }
+fn missing(directories: &[&str]) -> Vec<String> {
+    let missing = directories.iter().filter(|directory| !root().join(directory).is_dir());
+    missing.map(|directory| format!("{directory} is listed, but is not a directory")).collect()
+}
+
+/// Returns whether a file's module header says "Pure." or "Pure:". List items are skipped, because they describe
+/// submodules.
+fn claims_purity(text: &str) -> bool {
+    let header = text.lines().map_while(|line| line.strip_prefix("//!"));
+    let prose = header.filter(|line| ![" - ", "  ", " |"].iter().any(|start| line.starts_with(start)));
+    prose.flat_map(str::split_whitespace).any(|word| ["Pure.", "Pure:"].contains(&word))
 }
 
 fn impurities(line: &str) -> Vec<String> {
@@ -178,6 +155,19 @@ fn identifiers(line: &str) -> Vec<(&str, bool)> {
         rest = &rest[end..];
     }
     found
+}
+
+#[test]
+fn listed_directories_must_exist() {
+    assert_eq!(missing(&["model/src", "model/moved"]).len(), 1);
+}
+
+#[test]
+fn header_declares_a_module_pure() {
+    assert!(claims_purity("//! Parses names.\n//! Pure: reads no files.\n"));
+    for text in ["//! Pure modules:", "//! - `merge`: merges lines. Pure.", "//! Reads files.\n\n/// Pure."] {
+        assert!(!claims_purity(text), "{text}");
+    }
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Encodes a line of container output as a journald or syslog message. Pure.
+//! Encodes a line of container output as a journald or syslog message.
 
 use std::collections::BTreeMap;
 
