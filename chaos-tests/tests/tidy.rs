@@ -5,6 +5,7 @@ mod cycles;
 mod licences;
 mod manifests;
 mod modules;
+mod prose;
 mod purity;
 mod source;
 mod terminal;
@@ -79,6 +80,21 @@ fn cli_prints_only_escaped_text() {
 #[test]
 fn dependency_licences_are_allowed() {
     assert_no_violations(&licences::violations());
+}
+
+#[test]
+fn paths_in_documentation_exist() {
+    assert_no_violations(&prose::missing_paths());
+}
+
+#[test]
+fn comments_stay_within_the_line_width() {
+    assert_no_violations(&prose::long_comments());
+}
+
+#[test]
+fn prose_uses_standard_terms() {
+    assert_no_violations(&prose::banned_words());
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Bounds a log file that is a process's standard error.
 //!
-//! Other processes, such as a previous netd, may have the same file open and cannot be told to reopen it. So a full log
+//! Other processes, such as a previous netd, may have the same file open and cannot be made to reopen it. So a full log
 //! is copied to `NAME.1` and truncated, like logrotate's `copytruncate`. Lines that another process writes during the
 //! copy can be lost.
 
@@ -20,8 +20,8 @@ pub struct LogRotation {
 }
 
 impl LogRotation {
-    /// Returns `None` unless `stream` is the regular file at `path`. Other destinations are managed by whoever started
-    /// the process.
+    /// Returns `None` unless `stream` is the regular file at `path`. Other destinations are managed by the parent
+    /// process.
     pub fn new(stream: impl AsFd, path: &Path, max_bytes: u64) -> Option<Self> {
         let (open, named) = (fstat(stream).ok()?, stat(path).ok()?);
         let is_same = (open.st_dev, open.st_ino) == (named.st_dev, named.st_ino);

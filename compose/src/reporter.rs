@@ -1,4 +1,4 @@
-//! The interface through which workflows tell the user what they are doing.
+//! The interface through which workflows report their progress to the user.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Warns about service settings that are dropped while any manager runs the previous version. The client must report the
-//! warning, because a leader on that version does not see the settings at all.
+//! Warns about service settings that are dropped while any manager runs the previous version. The client must report
+//! the warning, because a leader on that version does not see the settings at all.
 
 use api::control::{ApplyStackRequest, GetClusterRequest};
 use api::types::ServiceSpec;

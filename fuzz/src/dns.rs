@@ -25,7 +25,7 @@ static TABLES: LazyLock<Tables> = LazyLock::new(|| {
     zone.add_port("web", "http", Protocol::Tcp, 80);
     let links = [("alias".to_owned(), "web".to_owned())].into();
     let client = DnsClient { netns: "/".into(), networks: vec![network], forward: true, servers: Vec::new(), links };
-    Tables { zones: [(network, zone)].into(), askers: [(CONTAINER, client)].into() }
+    Tables { zones: [(network, zone)].into(), clients: [(CONTAINER, client)].into() }
 });
 
 /// Handles `data` as a DNS query over UDP and TCP, and checks each response with an independent parser.

@@ -35,8 +35,8 @@ pub fn has_label(labels: &BTreeMap<String, String>, condition: &str) -> bool {
     }
 }
 
-/// Rewrites an `until=TIME` filter to Unix seconds, which depend on neither the clock nor the time zone of whoever
-/// applies the filter. Other filters are returned unchanged.
+/// Rewrites an `until=TIME` filter to Unix seconds, which depend on neither the clock nor the time zone of the node
+/// that applies the filter. Other filters are returned unchanged.
 ///
 /// # Errors
 /// Returns [`FilterError::Time`] if [`time_spec::parse`] rejects the time.

@@ -68,7 +68,7 @@ for n in range(int(count)):
         elif change == 3: m[at:at + 8] = r.choice([b'\0', b'\xff']) * 8
         else: m[:1] = bytes([r.randrange(6)])
     s.send(m)
-    # Whoever is flooded reads nothing.
+    # The target of the flood reads nothing.
     if n % 50 == 0: time.sleep(0.001)
 "#;
 

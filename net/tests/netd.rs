@@ -75,7 +75,7 @@ fn tables(t: &Topology) -> Tables {
     let many: Vec<(&str, u8)> = (10..90).map(|c| ("many", c)).collect();
     let mut dns = resolve::Tables {
         zones: [zone(1, &[("web", 2), ("a", 5)]), zone(2, &[("web", 9)]), zone(3, &many)].into(),
-        askers: [
+        clients: [
             dns_client("a", 5, &[1], true),
             dns_client("b", 6, &[1, 3], true),
             dns_client("c", 7, &[2], true),
@@ -198,7 +198,7 @@ fn dns_forwarding_loop_is_broken() {
     t.spawn("a", LOOPING_FORWARDER, &[]);
     t.spawn("outside", UPSTREAM, &[]);
     let mut tables = tables(&t);
-    if let Some(dns_client) = tables.dns.askers.get_mut(&container(5)) {
+    if let Some(dns_client) = tables.dns.clients.get_mut(&container(5)) {
         dns_client.servers.insert(0, SocketAddr::from(([10, 1, 0, 5], 5300)));
     }
     block_on(async { start(&t).await.set_tables(&tables).await.unwrap() });
@@ -416,11 +416,11 @@ fn incremental_update_adds_dns_records_and_clients() {
     plan(&mut t);
     let _ended = NetdGuard(&t);
     let mut tables = tables(&t);
-    let dns_client = tables.dns.askers.remove(&container(5)).unwrap();
+    let dns_client = tables.dns.clients.remove(&container(5)).unwrap();
     let (id, known) = tables.dns.zones.get_key_value(&dns_client.networks[0]).unwrap();
     let mut zone = resolve::Zone::new(known.network.clone(), known.subnet, known.subnet6);
     zone.add("web", [10, 1, 0, 5].into());
-    let more = resolve::Tables { zones: [(*id, zone)].into(), askers: [(container(5), dns_client)].into() };
+    let more = resolve::Tables { zones: [(*id, zone)].into(), clients: [(container(5), dns_client)].into() };
     block_on(async {
         let mut client = start(&t).await;
         client.set_tables(&tables).await.unwrap();

@@ -227,7 +227,7 @@ fn packets_are_reinjected_once_behind_common_firewalls() {
              for p in tcp udp; do {iptables} -A ufw-user-input -p $p -m multiport --dports 2378,8081,8090 -j ACCEPT; done"
         );
         if variant == "legacy" {
-            // Orca cannot edit legacy tables, and tells the user to add these rules.
+            // Orca cannot edit legacy tables, and asks the user to add these rules.
             let devices = key().device_prefix();
             cluster.assert_served(
                 &format!("{ufw}; for way in i o; do {iptables} -A FORWARD -$way {devices}+ -j ACCEPT; done"),

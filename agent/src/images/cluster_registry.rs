@@ -185,9 +185,10 @@ pub struct TagReplicator {
 }
 
 impl TagReplicator {
-    /// Handles a replication request from another manager. `PUT
-    /// …/manifests/TAG?ns=registry.orca&digest=DIGEST&since=SECONDS` replicates the image, and `DELETE` removes the tag.
-    /// Returns `None` for other requests.
+    /// Handles a replication request from another manager. Returns `None` for other requests.
+    ///
+    /// `PUT …/manifests/TAG?ns=registry.orca&digest=DIGEST&since=SECONDS` replicates the image, and `DELETE` removes
+    /// the tag.
     pub(super) async fn handle_replication(
         &self,
         caller: CallerRole,
@@ -239,8 +240,8 @@ impl TagReplicator {
         .await
     }
 
-    /// Periodically synchronizes cluster registry tags with the other managers while this node is a manager. This is how a
-    /// new manager gets all images, and how a manager that was offline gets the pushes and removals it missed.
+    /// Periodically synchronizes cluster registry tags with the other managers while this node is a manager. This is
+    /// how a new manager gets all images, and how a manager that was offline gets the pushes and removals it missed.
     pub async fn run_tag_sync(self) {
         loop {
             let is_complete = self.sources.is_cluster_manager() && self.sync_tags().await;

@@ -490,7 +490,7 @@ pub(super) fn add_containers(tables: &mut Tables, inputs: &Inputs<'_>) {
         }
         if active.ready && !active.attachments.is_empty() {
             let client = dns_client(inputs, tables, active);
-            tables.askers.insert(*id, client);
+            tables.clients.insert(*id, client);
         }
     }
 }

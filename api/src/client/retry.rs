@@ -12,7 +12,7 @@ pub const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The delay between retries.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A change in the managers' availability that lasts long enough to tell the user about.
+/// A change in the managers' availability that lasts long enough to report to the user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConnectionEvent {
     /// A request and its immediate retry have both failed.

@@ -4,7 +4,8 @@
 //! - `net_load connect ADDRESS:PORT SECONDS`: opens connections sequentially and reports connections per second.
 //! - `net_load dns SERVER:PORT NAME IN-FLIGHT SECONDS`: sends DNS A queries as fast as possible, with `IN-FLIGHT`
 //!   queries outstanding.
-//! - `net_load dns SERVER:PORT NAME RATE/s SECONDS`: sends DNS A queries at a fixed rate, without waiting for responses.
+//! - `net_load dns SERVER:PORT NAME RATE/s SECONDS`: sends DNS A queries at a fixed rate, without waiting for
+//!   responses.
 //!
 //! The result is printed as one JSON line.
 #![allow(clippy::unwrap_used)]

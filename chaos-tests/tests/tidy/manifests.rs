@@ -14,6 +14,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("docker-api", &["model", "api"]),
     ("compose", &["model", "api", "compose-spec"]),
     ("manager", &["model", "api"]),
+    ("histogram", &[]),
     ("agent", &["model", "api", "net", "registry", "image", "template"]),
     ("builder", &["model", "api", "agent", "registry", "image"]),
     ("net", &["model"]),

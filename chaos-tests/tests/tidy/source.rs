@@ -8,11 +8,18 @@ pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_path_buf()
 }
 
-/// Returns the directories of the workspace's crates.
+/// Returns the directories in the workspace root, except hidden ones and build output.
+pub fn top_level_directories() -> Vec<PathBuf> {
+    let entries = fs::read_dir(root()).unwrap().map(|entry| entry.unwrap());
+    let visible = entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.'));
+    visible.map(|entry| entry.path()).filter(|path| path.is_dir() && !path.ends_with("target")).collect()
+}
+
+/// Returns the directories of the workspace's members, as listed in the root manifest.
 pub fn crates() -> Vec<PathBuf> {
-    let mut found: Vec<PathBuf> = fs::read_dir(root()).unwrap().map(|entry| entry.unwrap().path()).collect();
-    found.retain(|path| path.join("Cargo.toml").is_file());
-    found.sort();
+    let manifest = fs::read_to_string(root().join("Cargo.toml")).unwrap();
+    let (members, _) = manifest.split_once("members = [").unwrap().1.split_once(']').unwrap();
+    let found: Vec<PathBuf> = members.split('"').skip(1).step_by(2).map(|member| root().join(member)).collect();
     assert!(found.len() >= 10, "expected at least 10 crates in the workspace");
     found
 }
@@ -22,7 +29,7 @@ pub fn files(directory: &Path, suffix: &str) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(directory) else { return Vec::new() };
     let mut found = Vec::new();
     for path in entries.map(|entry| entry.unwrap().path()) {
-        if path.is_dir() {
+        if path.is_dir() && !path.ends_with("target") {
             found.extend(files(&path, suffix));
         } else if path.to_string_lossy().ends_with(suffix) {
             found.push(path);
@@ -32,14 +39,13 @@ pub fn files(directory: &Path, suffix: &str) -> Vec<PathBuf> {
     found
 }
 
-/// Returns every Rust file of every crate: sources, tests, benchmarks, examples and build scripts.
+/// Returns every Rust file of every crate: sources, tests, fuzz targets and build scripts.
 pub fn rust_files() -> Vec<PathBuf> {
-    let crate_files = |krate: PathBuf| {
-        let inner = ["src", "tests", "benches", "examples"].map(|name| krate.join(name));
-        let build = Some(krate.join("build.rs")).filter(|path| path.is_file());
-        inner.into_iter().flat_map(|dir| files(&dir, ".rs")).chain(build).collect::<Vec<_>>()
-    };
-    crates().into_iter().flat_map(crate_files).collect()
+    let mut found: Vec<PathBuf> = crates().iter().flat_map(|krate| files(krate, ".rs")).collect();
+    // One crate is nested in another, so its files are found twice.
+    found.sort();
+    found.dedup();
+    found
 }
 
 /// Formats a location as `path:line`, relative to the workspace root.

@@ -2,8 +2,8 @@
 //! variables, files or host privileges.
 //!
 //! Source: `checksForRemoteStack` in Docker Compose's `cmd/compose/options.go`. Orca also lists privileges, covers
-//! `include` or `extends` in a local file, and never prints the value of a variable. Unlike Compose, it asks even if the
-//! list is empty, so that a gap in the list cannot skip the question.
+//! `include` or `extends` in a local file, and never prints the value of a variable. Unlike Compose, it asks even if
+//! the list is empty, so that a gap in the list cannot skip the question.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

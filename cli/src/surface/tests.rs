@@ -1,5 +1,5 @@
-//! Checks the compatibility tables against the CLI in both directions, and checks `docs/reference/docker-commands.md`, which is generated
-//! from them.
+//! Checks the compatibility tables against the CLI in both directions, and checks `docs/reference/docker-commands.md`,
+//! which is generated from them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;

@@ -185,7 +185,7 @@ fn archive_entries_cannot_escape_rootfs() {
         assert!(!run.status.success(), "{number}: {imported:?} {run:?}");
         assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 0, "{number}: written outside: {imported:?} {run:?}");
     }
-    assert_eq!(node.ok(&["run", "--rm", "busybox", "echo", "others go on"]), "others go on\n");
+    assert_eq!(node.ok(&["run", "--rm", "busybox", "echo", "still working"]), "still working\n");
     assert_eq!(node.ok(&["ps", "-aq"]), "");
 }
 

@@ -83,18 +83,18 @@ fn debian_build_runs_on_single_node_and_cluster() {
     let up = |cluster: &crate::hosts::Cluster| {
         let mut command = cluster.host(1).orca_command(&["compose", "-f", project, "up", "-d", "--build"]);
         let output = command.env("http_proxy", &proxy).output().unwrap();
-        let told = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(output.status.success(), "{told}");
-        told
+        let progress = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(output.status.success(), "{progress}");
+        progress
     };
     assert!(up(&cluster).contains("compiled, as 0"), "the build stage's output is shown");
     assert_eq!(cluster.host(1).ok(&["compose", "-f", project, "logs", "--no-log-prefix", "web"]), "compiled, as 1\n");
     cluster.form(1, 4);
     std::fs::write(dir.path().join("hello.c"), PROGRAM.replace("compiled", "changed")).unwrap();
-    let told = up(&cluster);
+    let progress = up(&cluster);
     assert!(
-        told.contains("changed, as 0") && !told.contains("Setting up tcc"),
-        "the package layer is still cached: {told}"
+        progress.contains("changed, as 0") && !progress.contains("Setting up tcc"),
+        "the package layer is still cached: {progress}"
     );
     cluster.host(1).ok(&["compose", "-f", project, "down", "-t", "0"]);
     cluster.wait_for("the image resolves in the cluster", || {

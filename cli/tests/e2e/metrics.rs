@@ -1,5 +1,5 @@
-//! Tests for `orca daemon --metrics-addr`: the values that a node serves, and that docs/reference/metrics.md lists exactly those
-//! metrics.
+//! Tests for `orca daemon --metrics-addr`: the values that a node serves, and that docs/reference/metrics.md lists
+//! exactly those metrics.
 
 use std::collections::BTreeSet;
 
@@ -58,7 +58,8 @@ fn served_metrics_match_documentation() {
     assert_eq!(served_metrics(&text), listed, "docs/reference/metrics.md differs from /metrics");
 }
 
-/// Returns the metrics in docs/reference/metrics.md: those of every manager, and the additional ones of multi-node clusters.
+/// Returns the metrics in docs/reference/metrics.md: those of every manager, and the additional ones of multi-node
+/// clusters.
 pub fn documented_metrics() -> [BTreeSet<String>; 2] {
     let page = include_str!("../../../docs/reference/metrics.md");
     let (all, cluster_only) = page.split_once("\n## Other nodes\n").unwrap();

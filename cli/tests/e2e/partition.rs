@@ -56,18 +56,18 @@ fn check_partition_heals(cluster: &Cluster) {
         leader.ok(&[&["service", "create", "-q", "--name", name, "--stop-grace-period", "0s"], &rest[..]].concat());
     };
     let resolves =
-        |name: &str| worker.ok(&["exec", "asker", "sh", "-c", "nslookup $0 || true", name]).contains("Name:");
+        |name: &str| worker.ok(&["exec", "client", "sh", "-c", "nslookup $0 || true", name]).contains("Name:");
     leader.ok(&["swarm", "update", "--dispatcher-heartbeat", "1m"]);
     // A standalone container, so it survives whatever happens to the tasks.
-    worker.ok(&["run", "-d", "--name", "asker", "--network", "shop_default", "busybox", "sleep", SLEEP_SECONDS]);
+    worker.ok(&["run", "-d", "--name", "client", "--network", "shop_default", "busybox", "sleep", SLEEP_SECONDS]);
     create("early");
-    cluster.wait_for("traffic flows between the nodes", || reaches(worker, "asker", "early"));
+    cluster.wait_for("traffic flows between the nodes", || reaches(worker, "client", "early"));
 
     cluster.unplug(2);
     let started = Instant::now();
     while started.elapsed() < length {
         assert!(
-            resolves("db") && resolves("early") && !reaches(worker, "asker", "early"),
+            resolves("db") && resolves("early") && !reaches(worker, "client", "early"),
             "after {:?}",
             started.elapsed()
         );
@@ -81,12 +81,12 @@ fn check_partition_heals(cluster: &Cluster) {
     let names = cluster
         .wait_for("DNS reflects the changes made during the partition", || resolves("late") && !resolves("early"));
     let packets =
-        names + cluster.wait_for("traffic flows between the nodes again", || reaches(worker, "asker", "late"));
+        names + cluster.wait_for("traffic flows between the nodes again", || reaches(worker, "client", "late"));
     eprintln!("after reconnecting, DNS converged in {names:?} and traffic flowed after {packets:?}");
     let late = leader.ok(&["ps", "-q", "--filter", "name=late"]);
     cluster
         .wait_for("db's tasks are reachable, whether or not they were replaced", || reaches(leader, late.trim(), "db"));
-    worker.ok(&["rm", "-f", "asker"]);
+    worker.ok(&["rm", "-f", "client"]);
 }
 
 #[test]

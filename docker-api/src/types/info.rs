@@ -130,7 +130,7 @@ pub struct Commit {
     pub id: String,
 }
 
-/// The packet filter that the daemon programs.
+/// The firewall backend that the daemon programs.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct FirewallInfo {

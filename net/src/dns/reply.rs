@@ -81,7 +81,7 @@ mod tests {
             servers: vec![],
             links: Default::default(),
         };
-        Tables { zones: [(network, zone)].into(), askers: [(ME, client)].into() }
+        Tables { zones: [(network, zone)].into(), clients: [(ME, client)].into() }
     }
 
     fn encode_query(name: &str, kind: RecordType, edns: Option<(u16, u8)>) -> Vec<u8> {

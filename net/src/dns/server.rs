@@ -171,7 +171,7 @@ impl ContainerDns {
 
     async fn query_upstream(&self, question: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let container_servers: Vec<SocketAddr> =
-            self.shared.tables().askers.get(&self.id).map(|asker| asker.servers.clone()).unwrap_or_default();
+            self.shared.tables().clients.get(&self.id).map(|client| client.servers.clone()).unwrap_or_default();
         let host = self.shared.servers();
         let servers = if container_servers.is_empty() { host.as_slice() } else { container_servers.as_slice() };
         let _permit = self.forwarded.try_acquire()?;
@@ -195,8 +195,8 @@ mod tests {
     async fn start(number: u8, shared: &Arc<SharedState>) -> (UdpSocket, SocketAddr) {
         let id = ContainerId::from_random([number; 32]);
         let (networks, servers, links) = Default::default();
-        let asker = DnsClient { netns: "/".into(), networks, forward: true, servers, links };
-        shared.add_names(Tables { askers: [(id, asker)].into(), ..Tables::default() });
+        let client = DnsClient { netns: "/".into(), networks, forward: true, servers, links };
+        shared.add_names(Tables { clients: [(id, client)].into(), ..Tables::default() });
         let (udp, tcp) = (UdpSocket::bind(LOCAL).await.unwrap(), TcpListener::bind(LOCAL).await.unwrap());
         let client = UdpSocket::bind(LOCAL).await.unwrap();
         client.connect(udp.local_addr().unwrap()).await.unwrap();

@@ -339,7 +339,7 @@ mod tests {
         let mut zone = resolve::Zone::new("front", "10.1.0.0/24".parse().unwrap(), None);
         zone.add("web", std::net::IpAddr::from([10, 1, 0, 2]));
         zone.set_reverse([10, 1, 0, 5].into(), "web-1.front");
-        let asker = resolve::DnsClient {
+        let client = resolve::DnsClient {
             netns: "/run/orca/netns/1".into(),
             networks: vec![network],
             forward: true,
@@ -349,7 +349,7 @@ mod tests {
         let reservation = Reservation { protocol: Protocol::Tcp, port: 8080, host_ip: None };
         let dns = resolve::Tables {
             zones: [(network, zone)].into(),
-            askers: [(ContainerId::from_random([1; 32]), asker)].into(),
+            clients: [(ContainerId::from_random([1; 32]), client)].into(),
         };
         let tables = Tables { dns, ports: vec![reservation], ..Tables::default() };
         vec![Request::Hello { version: 1 }, Request::SetTables(Box::new(tables)), Request::TakeOver, Request::Shutdown]

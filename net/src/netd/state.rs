@@ -81,7 +81,7 @@ impl State {
     pub(super) fn set_tables(&mut self, tables: Tables) -> Report {
         let changed = self.changed_containers(&tables.dns);
         self.dns.set_tables(Arc::new(tables.dns.clone()));
-        self.servers.retain(|container, _| tables.dns.askers.contains_key(container));
+        self.servers.retain(|container, _| tables.dns.clients.contains_key(container));
         let desired: BTreeSet<Reservation> = tables.ports.iter().copied().collect();
         let relayed = tables.relayed.iter().chain(&tables.datagrams);
         let served: BTreeSet<Reservation> = relayed.map(|relayed| relayed.reservation).collect();
@@ -93,8 +93,8 @@ impl State {
 
     /// Returns the containers in `names` that are new or whose namespace path has changed.
     fn changed_containers(&self, names: &resolve::Tables) -> BTreeSet<ContainerId> {
-        let known = |container| self.tables.dns.askers.get(container).map(|known| &known.netns);
-        let changed = names.askers.iter().filter(|(container, client)| known(*container) != Some(&client.netns));
+        let known = |container| self.tables.dns.clients.get(container).map(|known| &known.netns);
+        let changed = names.clients.iter().filter(|(container, client)| known(*container) != Some(&client.netns));
         changed.map(|(container, _)| *container).collect()
     }
 
@@ -110,7 +110,7 @@ impl State {
             let server = servers.next_if(|(served, _)| served == container);
             server.is_none_or(|(_, server)| server.task.is_finished()) || changed.contains(container)
         };
-        let due: Vec<_> = tables.dns.askers.iter().filter(is_due).collect();
+        let due: Vec<_> = tables.dns.clients.iter().filter(is_due).collect();
         for (&container, client) in due {
             if let Err(error) = self.ensure_server(container, &client.netns) {
                 report.containers.push(ContainerFailure { container, message: error.to_string() });
@@ -145,7 +145,7 @@ impl State {
 
     /// Returns the containers that have a DNS server, with the paths of their network namespaces.
     pub(super) fn dns_clients(&self) -> Vec<(ContainerId, PathBuf)> {
-        let served = self.tables.dns.askers.iter().filter(|(container, _)| self.servers.contains_key(container));
+        let served = self.tables.dns.clients.iter().filter(|(container, _)| self.servers.contains_key(container));
         served.map(|(container, client)| (*container, client.netns.clone())).collect()
     }
 
@@ -153,7 +153,7 @@ impl State {
     /// the meantime.
     pub(super) fn restart_dns(&mut self, broken: Vec<(ContainerId, PathBuf)>) {
         for (container, netns) in broken {
-            if self.tables.dns.askers.get(&container).is_none_or(|client| client.netns != netns) {
+            if self.tables.dns.clients.get(&container).is_none_or(|client| client.netns != netns) {
                 continue;
             }
             self.servers.remove(&container);
@@ -375,7 +375,7 @@ mod tests {
             links: Default::default(),
         };
         let names =
-            resolve::Tables { askers: [(ContainerId::from_random([1; 32]), client)].into(), ..Default::default() };
+            resolve::Tables { clients: [(ContainerId::from_random([1; 32]), client)].into(), ..Default::default() };
         let tables = Tables { dns: names, ..Tables::default() };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {

@@ -29,7 +29,9 @@ pub struct Tables {
     /// The records of each network.
     pub zones: BTreeMap<NetworkId, Zone>,
     /// The DNS configuration of each container.
-    pub askers: BTreeMap<ContainerId, DnsClient>,
+    // The serialized name is part of the protocol between a daemon and a netd of another release.
+    #[serde(rename = "askers")]
+    pub clients: BTreeMap<ContainerId, DnsClient>,
 }
 
 impl Tables {
@@ -41,7 +43,7 @@ impl Tables {
         };
         let zones: BTreeMap<_, _> = self.zones.iter().map(of).collect::<Option<_>>()?;
         let has_all = before.zones.keys().all(|id| zones.contains_key(id));
-        Some(Self { zones, askers: added_entries(&self.askers, &before.askers)? }).filter(|_| has_all)
+        Some(Self { zones, clients: added_entries(&self.clients, &before.clients)? }).filter(|_| has_all)
     }
 
     /// Adds to each name the addresses that it has in `others`. Passing the result to [`Self::extend`] on `others` then
@@ -64,7 +66,7 @@ impl Tables {
                 None => drop(self.zones.insert(id, zone)),
             }
         }
-        self.askers.extend(more.askers);
+        self.clients.extend(more.clients);
     }
 }
 
@@ -293,7 +295,7 @@ fn canonical(name: &str) -> String {
 /// As in Docker, an unknown single-label name is forwarded, because the host's servers may resolve it.
 /// `tasks.SERVICE[.NETWORK]` is never forwarded, but a name such as `tasks.example.com` is.
 pub fn lookup(tables: &Tables, client: ContainerId, name: &str, kind: QueryType, rotation: usize) -> LookupResult {
-    let Some(client) = tables.askers.get(&client) else { return LookupResult::Refused };
+    let Some(client) = tables.clients.get(&client) else { return LookupResult::Refused };
     let name = canonical(name);
     let name = client.links.get(&name).map_or(name, |linked| canonical(linked));
     let zones = || client.networks.iter().filter_map(|id| tables.zones.get(id));

@@ -37,7 +37,7 @@ fn tables() -> Tables {
     };
     Tables {
         zones: [(network(1), front), (network(2), back)].into(),
-        askers: [(id(1), client(&[1, 2], true)), (id(2), client(&[1], true)), (id(3), client(&[2], false))].into(),
+        clients: [(id(1), client(&[1, 2], true)), (id(2), client(&[1], true)), (id(3), client(&[2], false))].into(),
     }
 }
 
@@ -53,22 +53,22 @@ fn address(text: &str) -> LookupResult {
 fn incremental_update_reproduces_new_tables() {
     let before = tables();
     let mut after = tables();
-    let client = after.askers[&id(1)].clone();
-    after.askers.insert(id(4), client);
+    let client = after.clients[&id(1)].clone();
+    after.clients.insert(id(4), client);
     let front = after.zones.get_mut(&network(1)).unwrap();
     front.add("late", ip("10.1.0.8"));
     // An existing name gains an address.
     front.add("web", ip("10.1.0.3"));
     after.zones.insert(network(3), Zone::new("app_late", "10.3.0.0/24".parse().unwrap(), None));
     let more = after.added_since(&before).unwrap();
-    assert_eq!((more.askers.len(), more.zones[&network(1)].names.len()), (1, 2), "{more:?}");
+    assert_eq!((more.clients.len(), more.zones[&network(1)].names.len()), (1, 2), "{more:?}");
     let mut merged = before.clone();
     merged.extend(more);
     assert_eq!(merged, after);
     // A removal cannot be expressed incrementally and needs the full tables.
     assert_eq!(before.added_since(&after), None);
     for change in [
-        (|tables| drop(tables.askers.remove(&id(4)))) as fn(&mut Tables),
+        (|tables| drop(tables.clients.remove(&id(4)))) as fn(&mut Tables),
         |tables| drop(tables.zones.remove(&network(3))),
         |tables| drop(tables.zones.get_mut(&network(1)).unwrap().names.remove("late")),
         |tables| tables.zones.get_mut(&network(2)).unwrap().network = "other".into(),
@@ -98,7 +98,7 @@ fn resolution_depends_on_the_client_networks() {
 fn link_alias_resolves_only_for_its_container() {
     let mut tables = tables();
     let links = [("database".to_owned(), "DB".to_owned()), ("gone".to_owned(), "nobody".to_owned())];
-    tables.askers.get_mut(&id(1)).unwrap().links = links.into();
+    tables.clients.get_mut(&id(1)).unwrap().links = links.into();
     let resolve = |client, name| lookup(&tables, id(client), name, QueryType::A, 0);
     assert_eq!(resolve(1, "Database"), address("10.2.0.5"));
     assert_eq!(resolve(3, "database"), LookupResult::NxDomain, "other containers must not see the link");

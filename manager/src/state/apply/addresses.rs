@@ -66,8 +66,8 @@ impl Draft<'_> {
                 let verdict =
                     match (self.address_holder(network, report.address, node), network.block_owner(report.address)) {
                         (Some(holder), _) => ReservationStatus::Taken(holder),
-                        // The node that owns the address block allocates from it locally, so only that node knows whether
-                        // the address is free.
+                        // The node that owns the address block allocates from it locally, so only that node knows
+                        // whether the address is free.
                         (None, Some(lessee)) if lessee != node => ReservationStatus::Open,
                         (None, _) => ReservationStatus::Granted,
                     };
