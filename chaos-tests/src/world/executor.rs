@@ -99,6 +99,9 @@ impl World {
         }
         self.assign_addresses(node, id);
         self.nodes[node].shims.insert(id, Shim { generation, pid, started_at, since, exit: None });
+        if let Some(record) = self.nodes[node].containers.get_mut(&id) {
+            record.runs += u64::from(record.fencing_token.is_none());
+        }
         self.check_invariants(&Observation::Started { node, container: id });
         self.emit_later(node, id, 1, 60, TaskEvent::Started { generation, pid, started_at });
         match self.behaviour(node, id) {

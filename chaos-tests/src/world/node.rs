@@ -70,7 +70,8 @@ pub struct ContainerRecord {
     pub ports: Vec<u16>,
     /// Whether the container belongs to a job and runs once to completion.
     pub is_job: bool,
-    /// The number of times that the container has actually been started.
+    /// The number of times that the container has actually been started. Runs under a lease are not counted, because a
+    /// singleton starts again with each new lease regardless of its restart policy.
     pub runs: u64,
     /// The number of times that a user has requested another run.
     pub requested_runs: u64,
