@@ -91,7 +91,11 @@ pub fn check_endpoint_sysctl(key: &str, value: &str) -> Result<(), EndpointOptio
         return Err(EndpointOptionError::SysctlKey(key.to_owned()));
     }
     let is_value = !value.is_empty() && value.bytes().all(|b| b.is_ascii_graphic());
-    if is_value { Ok(()) } else { Err(EndpointOptionError::SysctlValue { key: key.to_owned(), value: value.to_owned() }) }
+    if is_value {
+        Ok(())
+    } else {
+        Err(EndpointOptionError::SysctlValue { key: key.to_owned(), value: value.to_owned() })
+    }
 }
 
 /// Returns the path of a per-interface sysctl relative to `/proc/sys`. The interface name may contain dots.

@@ -248,14 +248,20 @@ impl SecurityOptions {
     ///
     /// # Errors
     /// Fails if the option is unknown, its value is invalid, or `read` fails.
-    pub fn add<E>(&mut self, option: &str, read: impl FnOnce(&str) -> Result<String, E>) -> Result<(), SecurityOptionError<E>> {
+    pub fn add<E>(
+        &mut self,
+        option: &str,
+        read: impl FnOnce(&str) -> Result<String, E>,
+    ) -> Result<(), SecurityOptionError<E>> {
         match option.split_once(['=', ':']).unwrap_or((option, "")) {
             ("no-new-privileges", "" | "true") => self.no_new_privileges = true,
             ("no-new-privileges", "false") => self.no_new_privileges = false,
             ("seccomp", "unconfined") => self.seccomp = SeccompProfile::Unconfined,
             ("seccomp", "builtin" | "default") => self.seccomp = SeccompProfile::Default,
             ("seccomp", "") => return Err(SecurityOptionError::MissingProfile),
-            ("seccomp", path) => self.seccomp = SeccompProfile::Custom(read(path).map_err(SecurityOptionError::ReadProfile)?),
+            ("seccomp", path) => {
+                self.seccomp = SeccompProfile::Custom(read(path).map_err(SecurityOptionError::ReadProfile)?)
+            }
             ("systempaths", "unconfined") => self.systempaths_unconfined = true,
             ("apparmor", profile) if !profile.is_empty() => self.apparmor = Some(profile.to_owned()),
             ("label", value) if value == "disable" => self.labels.push(value.to_owned()),

@@ -29,8 +29,7 @@ impl Chmod {
     /// # Errors
     /// Fails on any other syntax, or an octal mode above 7777.
     pub fn parse(text: &str) -> Result<Chmod, ParseChmodError> {
-        let invalid =
-            || ParseChmodError(text.to_owned());
+        let invalid = || ParseChmodError(text.to_owned());
         if !text.is_empty() && text.bytes().all(|b| (b'0'..=b'7').contains(&b)) {
             let mode = u32::from_str_radix(text, 8).map_err(|_| invalid())?;
             return if mode <= 0o7777 { Ok(Chmod::Octal(mode)) } else { Err(invalid()) };

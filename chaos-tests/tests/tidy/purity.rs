@@ -78,7 +78,8 @@ pub fn violations() -> Vec<String> {
     let mut found = missing(&[PURE, IO_ALLOWED].concat());
     let is_below = |path: &Path, list: &[&str]| list.iter().any(|listed| path.starts_with(root().join(listed)));
     for path in rust_files() {
-        let is_test = path.ends_with("tests.rs") || path.strip_prefix(root()).unwrap().iter().any(|part| part == "tests");
+        let is_test =
+            path.ends_with("tests.rs") || path.strip_prefix(root()).unwrap().iter().any(|part| part == "tests");
         let is_pure = is_below(&path, PURE) || claims_purity(&fs::read_to_string(&path).unwrap());
         if !is_pure || is_test || is_below(&path, IO_ALLOWED) {
             continue;

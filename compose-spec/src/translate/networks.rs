@@ -297,7 +297,9 @@ fn link_local(fields: &Fields, errors: &mut Vec<Error>) -> Vec<IpAddr> {
     let mut addresses = Vec::new();
     for text in fields.texts("link_local_ips") {
         let address = text.parse::<IpAddr>().map_err(|_| format!("{text:?} is not an IP address"));
-        match address.and_then(|address| model::check_link_local(address).map(|()| address).map_err(|error| error.to_string())) {
+        match address
+            .and_then(|address| model::check_link_local(address).map(|()| address).map_err(|error| error.to_string()))
+        {
             Ok(address) => addresses.push(address),
             Err(reason) => fields.invalid("link_local_ips", reason, errors),
         }

@@ -191,8 +191,7 @@ pub enum HelperOutputError {
 
 /// Parses the output of a credential helper's `get` command.
 pub fn parse_helper(output: &[u8]) -> Result<Credentials, HelperOutputError> {
-    let document: Value =
-        serde_json::from_slice(output).map_err(HelperOutputError::Json)?;
+    let document: Value = serde_json::from_slice(output).map_err(HelperOutputError::Json)?;
     let text = |key: &str| document.get(key).and_then(Value::as_str).map(str::to_owned);
     match (text("Username"), text("Secret")) {
         (Some(username), Some(secret)) if username == TOKEN_USER => Ok(Credentials::IdentityToken(secret)),
@@ -265,7 +264,10 @@ mod tests {
     #[test]
     fn helper_input_and_output_are_json() {
         assert_eq!(parse_helper(br#"{"ServerURL":"x","Username":"u","Secret":"s"}"#).unwrap(), password("u", "s"));
-        assert_eq!(parse_helper(br#"{"Username":"<token>","Secret":"s"}"#).unwrap(), Credentials::IdentityToken("s".into()));
+        assert_eq!(
+            parse_helper(br#"{"Username":"<token>","Secret":"s"}"#).unwrap(),
+            Credentials::IdentityToken("s".into())
+        );
         assert!(parse_helper(b"no").is_err() && parse_helper(b"{}").is_err());
         assert!(helper_input("docker.io", &password("u", "s")).contains("https://index.docker.io/v1/"));
     }
