@@ -45,7 +45,7 @@ impl Files for SingleFile {
 fn compose_file(services: usize) -> Vec<u8> {
     let mut text = String::from(
         "x-common: &common\n  restart: always\n  logging: {driver: local, options: {max-size: 10m}}\n\
-         services:\n  base: {image: 'base:${DEFAULT_TAG:-latest}', environment: {LEVEL: '${LEVEL:-info}'}}\n",
+         services:\n  base: {image: 'base:${TAG:-latest}', environment: {LEVEL: '${LEVEL:-info}'}}\n",
     );
     for at in 0..services {
         text.push_str(&format!(

@@ -85,7 +85,7 @@ fn rejected_reference_is_never_fetched() {
         assert!(loaded.unwrap_err().to_string().contains("would send TOKEN"), "{text}");
         assert_eq!(fetched, Vec::<String>::new(), "{text}");
     }
-    let (loaded, fetched) = load(&[("/app/compose.yaml", "include: ['oci://host/${DEFAULT_TAG:-app}']"), remote]);
+    let (loaded, fetched) = load(&[("/app/compose.yaml", "include: ['oci://host/${TAG:-app}']"), remote]);
     assert!(loaded.is_ok());
     assert_eq!(fetched, ["oci://host/app"]);
 }

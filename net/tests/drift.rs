@@ -167,7 +167,7 @@ fn networks_do_not_override_host_routes() {
     t.ip("host", "route add 10.1.0.0/24 via 192.0.2.2");
     let report = t.on_host(|| network.apply(&plan).unwrap());
     let failed: Vec<_> = report.failures.iter().map(|failure| failure.error.to_string()).collect();
-    assert!(failed.len() == 1 && failed[0].contains("10.1.0.0/24 by device uplink0"), "{failed:?}");
+    assert!(failed.len() == 1 && failed[0].contains("10.1.0.0/24 through interface uplink0"), "{failed:?}");
     t.serve("outside", OUTSIDE, 99);
     assert_eq!(t.request("c", "tcp", OUTSIDE, 99), format!("outside {HOST}"));
     t.ip("host", "route del 10.1.0.0/24 via 192.0.2.2");

@@ -168,7 +168,7 @@ fn vlan_device_is_created_and_removed_with_its_network() {
         // Without kernel VLAN support, creating the interface fails with a clear error. An existing parent interface is
         // still usable.
         let error = t.on_host(|| net::netlink::ensure_parent(&key(), "uplink0.50").unwrap_err().to_string());
-        assert!(error.contains("create device uplink0.50 of VLAN 50"), "{error}");
+        assert!(error.contains("create interface uplink0.50 for VLAN 50"), "{error}");
         t.on_host(|| net::netlink::ensure_parent(&key(), "uplink0").unwrap());
         assert!(links(&t, "host").contains("uplink0") && !links(&t, "host").contains("alias orca"));
         return;

@@ -9,14 +9,14 @@
 //! - [`path`]: path handling for `cp` (pure)
 //! - [`HelperProcess`]: the daemon's handle to the helper
 
+mod child;
 mod client;
-mod helper;
 pub mod path;
 mod protocol;
 mod rootfs;
 
+pub use child::main;
 pub use client::{HelperProcess, Output};
-pub use helper::main;
 pub use protocol::{
     ArchiveRequest, ArchiveResponse, FileOperation, HelperError, Report, RootfsSource, Stat, StoppedMount,
 };

@@ -26,7 +26,7 @@ impl Files for SingleFile {
 fn compose_file() -> String {
     let mut text = String::from(
         "x-common: &common\n  restart: unless-stopped\n  logging: {driver: json-file, options: {max-size: 10m}}\n\
-         services:\n  base:\n    image: ${REGISTRY:-docker.io}/base:${DEFAULT_TAG:-latest}\n    environment: {LEVEL: '${LEVEL:-info}', A: 1}\n",
+         services:\n  base:\n    image: ${REGISTRY:-docker.io}/base:${TAG:-latest}\n    environment: {LEVEL: '${LEVEL:-info}', A: 1}\n",
     );
     for at in 0..SERVICES {
         text.push_str(&format!(

@@ -372,7 +372,7 @@ fn build_supports_archive_and_stdin_contexts_and_outputs() {
     assert_eq!(node.ok(&["run", "--rm", "laid", "cat", "/first", "/second"]), "innerinner");
     assert!(node.fails(1, &["build", "--build-context", &layout_context("laid:2"), "ctx"]).contains("not one of them"));
     let service = "{context: ctx, dockerfile_inline: \"FROM busybox\\nCOPY --from=laid /only /\\n\", additional_contexts: \
-        {layout_context: 'oci-layout://laid:1'}}";
+        {laid: 'oci-layout://laid:1'}}";
     node.file("laid.yml", &format!("name: laid\nservices:\n  app:\n    build: {service}\n"));
     node.ok(&["compose", "-f", "laid.yml", "build", "-q"]);
     assert_eq!(node.ok(&["run", "--rm", "laid-app", "cat", "/only"]), "inner");

@@ -185,14 +185,14 @@ async fn assert_worker_calls_are_denied(worker: api::tls::Identity, manager: Str
         assert!(status.message().contains(reason), "{status}");
     };
     let mut control = ControlClient::new(channel.clone());
-    denied(control.get_cluster(GetClusterRequest {}).await.unwrap_err(), "not for a worker");
+    denied(control.get_cluster(GetClusterRequest {}).await.unwrap_err(), "cannot be called by a worker");
     // Pretend to forward the request on behalf of a manager.
     let mut request = tonic::Request::new(GetClusterRequest {});
     request.metadata_mut().insert("orca-on-behalf-of", manager_cert.parse().unwrap());
     denied(control.get_cluster(request).await.unwrap_err(), "only managers can forward requests");
     let mut membership = MembershipClient::new(channel.clone());
     let enlist = JoinRaftRequest { raft: 7, address: "10.77.0.2:2377".into() };
-    denied(membership.join_raft(enlist).await.unwrap_err(), "not for a worker");
+    denied(membership.join_raft(enlist).await.unwrap_err(), "cannot be called by a worker");
     let other = model::NodeId::from_random(7).to_string();
     let issue = IssueNodeCertificateRequest {
         node: other,
@@ -201,7 +201,7 @@ async fn assert_worker_calls_are_denied(worker: api::tls::Identity, manager: Str
     };
     denied(membership.issue_node_certificate(issue).await.unwrap_err(), "only request certificates for itself");
     let vote = RaftClient::new(channel.clone()).vote(RaftMessage { format: 1, ..RaftMessage::default() }).await;
-    denied(vote.unwrap_err(), "not for a worker");
+    denied(vote.unwrap_err(), "cannot be called by a worker");
     // A session in another node's name would receive that node's secrets.
     let node = model::NodeId::from_random(7).to_string();
     let description = Some(api::types::NodeDescription::default());

@@ -102,7 +102,7 @@ services:
     node.ok(&["run", "-d", "--init", "--name", "user", "busy", "sleep", "1000"]);
     let ended = node.orca(&["compose", "down", "-t", "0", "--rmi", "all"]);
     let stderr = String::from_utf8(ended.stderr).unwrap();
-    assert!(ended.status.success() && stderr.contains("image busy stays"), "{stderr}");
+    assert!(ended.status.success() && stderr.contains("image busy was not removed"), "{stderr}");
     let left = images(&node);
     assert!(!left.contains("shop-made") && !left.contains("named") && left.contains("busy\n"), "{left}");
     node.fails(1, &["compose", "down", "--rmi", "some"]);
@@ -223,7 +223,10 @@ fn same_project_name_from_another_directory_is_rejected() {
     let before = running();
     for args in [&["up", "-d", "-f", two][..], &["compose", "--dry-run", "-f", two, "up"], &["down", "-f", two]] {
         let error = node.fails(1, args);
-        assert!(error.contains("/one/app is called app, too") && error.contains("-p NAME"), "{error}");
+        assert!(
+            error.contains("is already running from") && error.contains("/one/app") && error.contains("-p NAME"),
+            "{error}"
+        );
     }
     assert_eq!(running(), before);
     node.ok(&["up", "-d", "-f", two, "-p", "other"]);

@@ -49,7 +49,7 @@ fn network_create_use_and_remove_match_docker() {
     assert!(error.contains("10.77.0.0/16") && error.contains("network front"), "{error}");
     node.in_host(&["ip", "route", "add", "10.78.0.0/24", "dev", "lo"]);
     let error = node.fails(1, &["network", "create", "--subnet", "10.78.0.0/16", "other"]);
-    assert!(error.contains("10.78.0.0/24") && error.contains("device lo"), "{error}");
+    assert!(error.contains("10.78.0.0/24") && error.contains("interface lo"), "{error}");
     for driver in ["ipvlan", "weave"] {
         assert!(node.fails(1, &["network", "create", "-d", driver, "other"]).contains("driver"), "{driver}");
     }
@@ -283,7 +283,7 @@ fn project_subnets_avoid_host_subnets() {
     assert!(node.in_host(&["ip", "route", "get", "10.128.0.9"]).contains("dev lan"));
     let refused = up("networks: { default: { ipam: { config: [{ subnet: 10.128.8.0/24 }] } } }\n");
     let error = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(!refused.status.success() && error.contains("10.128.0.0/20") && error.contains("device lan"), "{error}");
+    assert!(!refused.status.success() && error.contains("10.128.0.0/20") && error.contains("interface lan"), "{error}");
     // If the host later gets an overlapping address, a warning is printed and the project keeps running.
     node.in_host(&["ip", "address", "add", "10.128.32.200/28", "dev", "lan"]);
     node.wait_for("the overlap is reported", || {

@@ -164,7 +164,7 @@ fn compose_supports_bridge_device_and_macvlan_networks() {
     );
     assert!(exec(&node, "linked-shout-1", "ip addr").contains("192.0.2."));
     let error = node.fails(1, &["network", "create", "-o", "com.docker.network.bridge.name=lan0", "bad"]);
-    assert!(error.contains("device lan0 already"), "{error}");
+    assert!(error.contains("interface lan0 already"), "{error}");
     node.ok(&["down", "-f", file]);
     node.wait_for("the bridge is deleted", || !node.in_host(&["ip", "link"]).contains("br-linked"));
 }

@@ -196,7 +196,7 @@ fn commands_report_that_node_is_down() {
     cluster.wait_for("events from host2 arrive again", || has_event("node=host2"));
     events.kill().unwrap();
     let warned = wait_for_output(events).2;
-    assert!(warned.contains("node host3 is missing"), "{warned}");
+    assert!(warned.contains("node host3 are missing"), "{warned}");
     // `service logs -f` also warns about the lost node, and prints the logs of the replacement task.
     let lines = || std::fs::read_to_string(lines.path()).unwrap();
     cluster.wait_for("the replacement task's logs are printed", || lines().ends_with("    | begin\n"));

@@ -3,11 +3,12 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use model::ContainerId;
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::OnceCell;
@@ -147,10 +148,6 @@ impl ContainerDns {
         reply(&self.shared.tables(), self.id, question, transport, rotation)
     }
 
-    fn in_flight(&self) -> MutexGuard<'_, InFlightQueries> {
-        self.in_flight.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Forwards a query and returns the upstream response, or SERVFAIL if there is none or the quota is exhausted.
     ///
     /// A query identical to one in flight waits for the same response. An upstream server that forwards the query back
@@ -158,10 +155,10 @@ impl ContainerDns {
     async fn forward(&self, question: &[u8], transport: Transport) -> Vec<u8> {
         let (id, rest) = question.split_at(ID_LEN.min(question.len()));
         let key = (transport, rest.to_vec());
-        let in_flight = Arc::clone(self.in_flight().entry(key.clone()).or_default());
+        let in_flight = Arc::clone(self.in_flight.lock().entry(key.clone()).or_default());
         let response = in_flight.get_or_init(|| async {
             let response = self.query_upstream(question, transport).await;
-            self.in_flight().remove(&key);
+            self.in_flight.lock().remove(&key);
             response
         });
         let response = response.await.clone();
@@ -174,7 +171,7 @@ impl ContainerDns {
 
     async fn query_upstream(&self, question: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let container_servers: Vec<SocketAddr> =
-            self.shared.tables().askers.get(&self.id).map(|asker| asker.servers.clone()).unwrap_or_default();
+            self.shared.tables().clients.get(&self.id).map(|client| client.servers.clone()).unwrap_or_default();
         let host = self.shared.servers();
         let servers = if container_servers.is_empty() { host.as_slice() } else { container_servers.as_slice() };
         let _permit = self.forwarded.try_acquire()?;
@@ -198,8 +195,8 @@ mod tests {
     async fn start(number: u8, shared: &Arc<SharedState>) -> (UdpSocket, SocketAddr) {
         let id = ContainerId::from_random([number; 32]);
         let (networks, servers, links) = Default::default();
-        let asker = DnsClient { netns: "/".into(), networks, forward: true, servers, links };
-        shared.add_names(Tables { askers: [(id, asker)].into(), ..Tables::default() });
+        let client = DnsClient { netns: "/".into(), networks, forward: true, servers, links };
+        shared.add_names(Tables { clients: [(id, client)].into(), ..Tables::default() });
         let (udp, tcp) = (UdpSocket::bind(LOCAL).await.unwrap(), TcpListener::bind(LOCAL).await.unwrap());
         let client = UdpSocket::bind(LOCAL).await.unwrap();
         client.connect(udp.local_addr().unwrap()).await.unwrap();

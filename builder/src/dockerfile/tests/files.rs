@@ -116,7 +116,7 @@ fn parse_errors_report_line_and_reason() {
         ("FROM a AS 1x\n", 1, "invalid name"),
         ("FROM a\nCOPY x\n", 2, "at least two arguments"),
         ("FROM a\nCOPY a b c\n", 2, "end with a /"),
-        ("FROM a\nCOPY --form=x a b\n", 2, "unknown flag: --form of COPY (did you mean from?)"),
+        ("FROM a\nCOPY --form=x a b\n", 2, "unknown flag: --form for COPY (did you mean from?)"),
         ("FROM a\nCOPY --from a b\n", 2, "missing a value on flag: --from"),
         ("FROM a\nCOPY --link=yes a b\n", 2, "expecting boolean"),
         ("FROM a\nCOPY --chown=a --chown=b a b\n", 2, "duplicate flag"),

@@ -2,16 +2,16 @@
 //! variables, files or host privileges.
 //!
 //! Source: `checksForRemoteStack` in Docker Compose's `cmd/compose/options.go`. Orca also lists privileges, covers
-//! `include` or `extends` in a local file, and never prints the value of a variable. Unlike Compose, it asks even if the
-//! list is empty, so that a gap in the list cannot skip the question.
+//! `include` or `extends` in a local file, and never prints the value of a variable. Unlike Compose, it asks even if
+//! the list is empty, so that a gap in the list cannot skip the question.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use clap::Args;
 use compose_spec::Project;
+use parking_lot::Mutex;
 
 use super::remote;
 use crate::compat;
@@ -100,7 +100,7 @@ fn prompt_once(summary: &str) -> Result<(), String> {
     {
         return Ok(());
     }
-    let mut answers = ANSWERS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut answers = ANSWERS.lock();
     let answer = answers.entry(summary.to_owned()).or_insert_with(|| {
         eprintln!("{summary}");
         if !terminal::stdin_is_terminal() {

@@ -71,7 +71,7 @@ fn run_mounts_cannot_reach_the_host() {
         ("type=bind,from=evil:1,source=/out,rw".to_owned(), "\"/out\": not found"),
         (format!("type=bind,source=../../../../../..{dir}"), "outside\": not found"),
         ("type=cache,from=evil:1,source=/out".to_owned(), "\"/out\": not found"),
-        (format!("type=cache,source=../../../../../..{dir}"), "has no source"),
+        (format!("type=cache,source=../../../../../..{dir}"), "does not support source"),
         ("type=bind,bind-propagation=rshared".to_owned(), "unexpected key"),
     ] {
         assert_rejected(&node, &format!("FROM evil:1\nRUN --mount={mount},target=/m cat /m/secret\n"), reason);
