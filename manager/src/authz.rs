@@ -165,7 +165,7 @@ pub fn identify(state: &State, peer: &Peer, path: &str) -> Result<Caller, Denial
 /// `state`.
 pub fn is_from_known_leader(state: &State, peer: &Peer, path: &str) -> bool {
     let is_member = state.nodes.get(&peer.node).is_some_and(|known| known.key == peer.key && known.manager.is_some());
-    is_member && matches!(path.strip_prefix(RAFT), Some("Append" | "Appends" | "Snapshot"))
+    is_member && matches!(path.strip_prefix(RAFT), Some("Append" | "AppendStream" | "Snapshot"))
 }
 
 /// Returns whether `peer` may be a manager according to log entries that `state` lacks, because it was promoted or has
@@ -290,6 +290,7 @@ mod tests {
         assert!(!may_be_new_manager(&state, &Peer { cluster: ClusterId::from_random(8), ..manager.clone() }, append));
         state.nodes[&NODE].manager = Some(model::RaftMember { raft: 1, address: String::new() });
         assert!(is_from_known_leader(&state, &manager, append));
+        assert!(is_from_known_leader(&state, &manager, "/orca.swarm.v1.Raft/AppendStream"));
         assert!(!is_from_known_leader(&state, &manager, "/orca.swarm.v1.Raft/PreVote"), "a candidate is not a leader");
         state.cluster_mut().removed.insert(NODE, Timestamp(1));
         assert!(!may_be_new_manager(&state, &manager, append));

@@ -1,4 +1,4 @@
-//! `Membership.Issue`: the first certificate of a new node, and renewals (ADR 38, ADR 45).
+//! `Membership.IssueNodeCertificate`: the first certificate of a new node, and renewals (ADR 38, ADR 45).
 
 use api::identity::is_signed_by;
 use api::swarm::{IssueNodeCertificateRequest, IssueNodeCertificateResponse};

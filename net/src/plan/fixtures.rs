@@ -235,7 +235,7 @@ pub(crate) fn small_plans() -> impl Strategy<Value = NodePlan> {
                         4 => NetworkDriver::Macvlan { parent: "eth0.4".into(), mode: model::MacvlanMode::Bridge },
                         _ => NetworkDriver::Routed,
                     };
-                    NetworkPlan { subnets: subnets, link, ..network(n, n % 2 == 0) }
+                    NetworkPlan { subnets, link, ..network(n, n % 2 == 0) }
                 });
             let mut plan = NodePlan {
                 networks: networks.collect(),
