@@ -44,7 +44,7 @@ pub struct AgentConfig {
     pub session: watch::Sender<SessionStatus>,
     /// The unpacker for image layers.
     pub unpacker: Unpacker,
-    /// The commands for helper processes.
+    /// Builds the commands that start helper processes.
     pub programs: Arc<dyn Reexec>,
     /// The subnet of the default bridge network for standalone containers. Another subnet is chosen if the host already
     /// uses this subnet.
@@ -221,7 +221,8 @@ impl Agent {
         self.identity.id
     }
 
-    /// Returns a handle to this node's cluster ID. The handle stays current after later joins.
+    /// Returns a handle to this node's ID within its cluster. The handle reflects the new ID if the node later joins a
+    /// cluster.
     pub fn current_id(&self) -> CurrentId {
         self.current_id.clone()
     }
@@ -307,10 +308,11 @@ async fn remove_build_containers(containers: ContainerManager) {
     }
 }
 
-/// Passes the node's advertise address to `set` immediately, and returns a future that passes on every later change.
+/// Calls `set` with the node's advertise address immediately, and returns a future that calls `set` again on every
+/// change.
 ///
-/// The first address is read before the future is created. The daemon publishes the node's address right after the
-/// agent starts, which can be before a spawned task first runs.
+/// The first address is read before the future is created, so that no change is missed: the daemon may publish the
+/// node's address before the spawned future first runs.
 fn watch_advertise_addr(
     mut managers: watch::Receiver<ManagerEndpoints>,
     mut set: impl FnMut(Option<IpAddr>),
@@ -330,8 +332,8 @@ fn watch_advertise_addr(
 
 /// Reconciles containers whenever the assignments or the containers change.
 ///
-/// Until a manager responds, the loop uses the assignments that the previous daemon saved. If none were saved, it does
-/// not reconcile, and containers follow their own records.
+/// Until a manager responds, the loop uses the assignments that the previous daemon saved. If none were saved, the loop
+/// does not reconcile, and each container keeps the desired state in its persisted record.
 async fn reconcile_loop(
     node: Arc<Node>,
     db: Arc<Db>,

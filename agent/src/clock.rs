@@ -1,4 +1,4 @@
-//! The monotonic and wall clocks. Pure modules must not read them, and take a [`Now`] as an argument instead.
+//! The monotonic and wall clocks. Pure modules take a [`Now`] as an argument instead of reading a clock.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -1,8 +1,8 @@
-//! Creates the node's directories and restricts access to them by other users of the host.
+//! Creates the node's directories and keeps other users of the host out of them.
 //!
-//! The modes are applied at every start, so directories that an administrator or an earlier release left open are
-//! corrected. Containers do not need to traverse these directories: the shim mounts everything as root, and uses a
-//! separate staging directory for containers with a user namespace (see `executor::users::stage`).
+//! The modes are applied at every start, which corrects directories that an administrator or an earlier release left
+//! open. Containers do not need to traverse these directories: the shim mounts everything as root, and uses a separate
+//! staging directory for containers with a user namespace (see `executor::userns::staging_dir`).
 
 use std::fs;
 use std::io;
@@ -34,14 +34,15 @@ pub(crate) fn secure_data_dir(path: &Path) -> Result<()> {
 pub(crate) fn create(paths: &Paths) -> Result<()> {
     secure_run_dir(paths.run()).map_err(Error::io("create", paths.run()))?;
     let private = [paths.volumes(), paths.mounts(), paths.run().join("shim")].into_iter().chain(paths.namespace_dirs());
-    // As in Docker, a log collector that mounts `containers` can read logs with group 0.
+    // Group 0 may traverse `containers`, so that a log collector that mounts the directory can read logs, as in Docker.
     for (dir, mode) in private.map(|dir| (dir, 0o700)).chain([(paths.containers(), 0o710)]) {
         ensure_dir(&dir, mode).map_err(Error::io("create the private directory", &dir))?;
     }
     Ok(())
 }
 
-/// Restricts access to the files and directories that other components create with their own modes.
+/// Restricts the node's state files and directories, such as the database and Raft data, to their owner. Other
+/// components create them with their own modes.
 ///
 /// # Errors
 /// Returns [`Error::Io`] if a mode cannot be set.

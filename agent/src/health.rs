@@ -128,7 +128,7 @@ impl Monitor {
         self.log.iter()
     }
 
-    /// Returns a message that describes the failure, including the last line of the latest probe's output.
+    /// Returns a message that says the health check is failing, followed by the last line of the latest probe's output.
     pub fn failure_message(&self) -> String {
         let last_line = self.log.back().and_then(|probe| probe.output.trim().lines().last()).unwrap_or_default();
         let colon = if last_line.is_empty() { "" } else { ": " };
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn adopted_run_keeps_health_and_is_probed_immediately() {
+    fn health_survives_daemon_restart_and_is_probed_immediately() {
         let mut monitor = Monitor::adopt(check(0), Health::Healthy, now(100));
         assert_eq!(monitor.health(), Health::Healthy);
         assert!(monitor.begin(now(100)).is_some());

@@ -26,7 +26,8 @@ struct IdentityFile {
 /// The identity of this node. Holds the lock on the data directory until it is dropped.
 #[derive(Debug)]
 pub struct Identity {
-    /// The local ID, created at the first start. A node that joins a cluster is assigned another ID there (ADR 45).
+    /// The node's local ID, generated at the first start. When the node joins a cluster, the managers assign it a
+    /// separate ID (ADR 45).
     pub id: NodeId,
     /// The prefix for the names of the node's network interfaces, cgroups and nftables tables.
     pub key: NodeKey,
@@ -34,7 +35,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Locks the data directory and loads the node's ID. Creates both if they do not exist.
+    /// Locks the data directory and loads the node's ID. Creates the directory and the ID if they do not exist.
     ///
     /// # Errors
     /// Returns [`Error::DataDirInUse`] if another daemon holds the lock. Returns [`Error::Format`], [`Error::Damaged`]

@@ -1,8 +1,8 @@
-//! The node's lease. Singleton containers, which must never run twice, may run only while managers receive the node's
-//! heartbeats (ADR 25).
+//! The node's lease. Singleton containers must never run on two nodes simultaneously, so they may run only while the
+//! managers receive this node's heartbeats (ADR 25).
 //!
 //! The lease expires automatically, on a clock that keeps counting while the machine is suspended. Shims read the lease
-//! file and enforce it even when the daemon is not running.
+//! file and enforce the expiry even when the daemon is not running.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use crate::clock;
 
-/// The node's lease and its expiry time.
+/// A time-limited permission from the managers to run singleton containers on this node.
 #[derive(Debug)]
 pub struct Lease {
     file: PathBuf,

@@ -1,4 +1,4 @@
-//! How this node reaches the managers, and the ID by which they know it.
+//! The managers' endpoints, and the ID under which the managers know this node.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;

@@ -26,8 +26,8 @@ const PHASES: [ContainerPhase; 7] = [
     ContainerPhase::Dead,
 ];
 
-/// Collects the current metrics for the node, its containers and its WireGuard `peers`. This reads many files, which
-/// `reader` keeps open between calls.
+/// Collects the current metrics for the node, its containers and its WireGuard `peers`. `reader` keeps the many
+/// statistics files open between calls.
 pub fn metrics(node: &Node, data_dir: &Path, peers: &[PeerState], reader: &mut Reader) -> Vec<Metric> {
     let views = node.containers.list();
     let samples = views.iter().map(|view| {

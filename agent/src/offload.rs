@@ -13,8 +13,8 @@ pub async fn blocking<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await.map_err(|_| Error::Thread(what))?
 }
 
-/// Runs work that may block forever on a dedicated thread. Unlike with [`blocking`], an unresponsive file server cannot
-/// exhaust the shared thread pool.
+/// Runs work that may block forever, such as access to an unresponsive file server, on a dedicated thread. Unlike
+/// [`blocking`], this cannot exhaust the shared thread pool.
 pub(crate) async fn on_dedicated_thread<T: Send + 'static>(
     what: &'static str,
     work: impl FnOnce() -> Result<T> + Send + 'static,

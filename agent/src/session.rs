@@ -50,9 +50,9 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The state of the agent's connection to the managers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SessionStatus {
-    /// The managers' description of the cluster, once the cluster accepts other nodes.
+    /// The cluster information that the managers sent. `None` until the cluster accepts other nodes.
     pub view: Option<ClusterInfo>,
-    /// The reason there is currently no session.
+    /// The error that ended or prevented the last session. `None` while a session is open.
     pub error: Option<String>,
     /// The reason no session is possible: this node's certificate has expired and no manager will renew it.
     pub certificate_error: Option<String>,
@@ -118,7 +118,8 @@ pub struct Session {
     pub lease: Arc<crate::lease::Lease>,
     /// Publishes received assignments. Until the first full set arrives, it holds those stored by the previous daemon.
     pub assigned: watch::Sender<Option<ManagerUpdates>>,
-    /// The last message passed to the network controller, and the apply request that puts it into effect.
+    /// The last assignments message that was passed to the network controller, and the sequence number of the apply
+    /// request that covers it.
     pub submitted: watch::Receiver<(MessageId, u64)>,
     pub networks: Arc<NetworkController>,
     /// Opens reverse tunnels through which managers call this node.
@@ -132,8 +133,8 @@ impl Session {
     pub async fn run(self) {
         let mut attempts = Backoff::default();
         let mut changes = self.managers.clone();
-        // Other nodes route no traffic to a node that reports no WireGuard endpoint, so first wait for the previous
-        // daemon's endpoint to be restored.
+        // Wait until the WireGuard endpoint from before the daemon restart is restored. If this node reported no
+        // endpoint, other nodes would stop routing traffic to it.
         self.networks.wait_attempted(NETWORK_TIMEOUT).await;
         for session in 1.. {
             let managers = changes.borrow_and_update().clone();
@@ -197,7 +198,7 @@ impl Session {
             (managers.image_addr, managers.issuer_digest.clone(), managers.identity.is_none())
         };
         let mesh = mesh.map(|end| WireGuardEndpoint { images, ..end });
-        // A standalone node omits these lists, because there is no other node to choose between.
+        // A standalone node omits these lists, because they only matter when there are several nodes.
         let volumes = if is_standalone { BTreeSet::new() } else { self.volumes.node_local_names() };
         let attached = if is_standalone { Vec::new() } else { self.networks.standalone_endpoints() };
         let latest = if is_standalone { BTreeSet::new() } else { self.images.recently_tagged(MAX_REPORTED_IMAGES) };
@@ -307,8 +308,8 @@ impl Session {
         session_error(status)
     }
 
-    /// Acknowledges assignments once the node's network has applied them. A task on another node may stop only after
-    /// this node no longer routes traffic to it.
+    /// Acknowledges each assignments message once the node's network has applied it. This ensures that a task on
+    /// another node stops only after this node no longer routes traffic to it.
     async fn acknowledge(&self, session: u64, outgoing: &mpsc::Sender<AgentMessage>) -> Result<()> {
         let mut handed = self.submitted.clone();
         let mut last_sent = 0;

@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 
 use crate::cgroup::Cgroup;
 
-/// Threshold above which a cgroup v1 memory limit means "no limit". The kernel reports that as `i64::MAX` rounded to
-/// pages.
+/// A cgroup v1 memory limit above this many bytes means "no limit". The kernel reports an unlimited cgroup as
+/// `i64::MAX` rounded to pages.
 const V1_UNLIMITED: u64 = 1 << 62;
 
 /// The resource counters of one container at one point in time.
@@ -48,7 +48,7 @@ pub struct HostSample {
     pub memory: u64,
 }
 
-/// One reader keeps at most `RLIMIT_NOFILE` divided by this number of files open.
+/// Limits the files that one reader keeps open to `RLIMIT_NOFILE` divided by this number.
 const FD_LIMIT_DIVISOR: u64 = 16;
 /// Initial buffer size in bytes, enough for most counter files.
 const BUFFER_BYTES: usize = 8 << 10;
@@ -77,8 +77,9 @@ impl Reader {
         std::str::from_utf8(&self.buffer[..length]).unwrap_or_default()
     }
 
-    /// Reads a file into the buffer and returns its length. A cached file is reread from offset 0, which makes the
-    /// kernel regenerate it. If that fails because its cgroup or process was removed, the path is opened again.
+    /// Reads a file into the buffer and returns its length. A file that is already open is reread from offset 0, which
+    /// makes the kernel regenerate its contents. If that read fails because the cgroup or process was removed, the path
+    /// is opened again.
     fn read(&mut self, path: &Path) -> usize {
         if let Some(open) = self.open.get_mut(path) {
             open.round = self.round;

@@ -63,8 +63,8 @@ impl TemplateContext {
         }
     }
 
-    /// Replaces known placeholders. Other text in braces is left unchanged, because applications may use their own
-    /// templates.
+    /// Replaces the known placeholders in `text`. Other text in braces is left unchanged, because applications may use
+    /// their own templates.
     pub fn expand(&self, text: &str) -> String {
         let mut expanded = String::with_capacity(text.len());
         let mut rest = text;

@@ -363,8 +363,8 @@ async fn volumes(agent: &Agent) {
     inherited_volumes(agent).await;
 }
 
-/// Checks that a container that has never run shares populated volumes, and that an anonymous volume is removed with
-/// its last user.
+/// Checks that the volumes of a container that has never run are populated and can be inherited, and that an anonymous
+/// volume is removed with the last container that uses it.
 async fn inherited_volumes(agent: &Agent) {
     let containers = &agent.node().containers;
     let with = |target: &str, source| {

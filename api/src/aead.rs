@@ -57,10 +57,11 @@ impl RecordCipher {
         self.encrypt_with_nonce(self.random_bytes()?, aad, plain)
     }
 
-    /// Encrypts with an explicit nonce, for golden files. The nonce must never have been used with this key.
+    /// Encrypts with an explicit nonce, so that golden-file tests get reproducible output. The nonce must never have
+    /// been used with this key.
     ///
     /// # Errors
-    /// The same as for [`encrypt`](Self::seal).
+    /// Returns [`AeadError::Key`] if the input exceeds the cipher's limit.
     pub fn encrypt_with_nonce(&self, nonce: [u8; NONCE_LEN], aad: &[u8], plain: &[u8]) -> Result<Vec<u8>, AeadError> {
         let start = 1 + NONCE_LEN;
         let mut record = Vec::with_capacity(start + plain.len() + AES_256_GCM.tag_len());

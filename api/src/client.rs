@@ -29,8 +29,8 @@ use crate::node::node_client::NodeClient;
 
 pub use connection::Connection;
 
-/// The maximum size in bytes of a message that clients and servers decode. It fits whole stacks and assignment sets.
-/// tonic's default is 4 MiB.
+/// The maximum size in bytes of a message that clients and servers decode. It is larger than tonic's default of 4 MiB,
+/// so that a whole stack or assignment set fits in one message.
 pub const MESSAGE_MAX: usize = 64 << 20;
 
 /// The HTTP/2 flow-control window per stream, in bytes. It is large so that container output is sent in large chunks.

@@ -11,7 +11,7 @@ pub enum Error {
     #[error("the message has no {0} field; the peer may be running a different version of Orca")]
     Missing(&'static str),
     /// A field has an invalid value, such as a malformed id or address, or an unknown enum number.
-    #[error("the field {field} cannot be {value:?}")]
+    #[error("invalid message: the field {field} cannot be {value:?}")]
     Invalid {
         /// The field, as `message.field`.
         field: &'static str,
@@ -19,7 +19,7 @@ pub enum Error {
         value: String,
     },
     /// A list contains two objects with the same id.
-    #[error("the field {field} contains {id} twice")]
+    #[error("invalid message: the field {field} contains {id} twice")]
     Repeated {
         /// The field, as `message.field`.
         field: &'static str,

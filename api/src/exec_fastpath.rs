@@ -26,8 +26,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::unix::pipe::Receiver;
 use tokio::net::{UnixListener, UnixStream};
 
-/// How long a client waits to receive its pipes, and how long the broker waits for free file descriptors after `accept`
-/// fails.
+/// How long a client waits to receive its pipes. It is also how long the broker pauses after `accept` fails, to wait
+/// for free file descriptors.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// The size of the output read buffer, in bytes.
 const CHUNK: usize = 256 * 1024;
@@ -35,7 +35,7 @@ const CHUNK: usize = 256 * 1024;
 /// short lines would fill a pipe.
 const MIN_SPLICE_BYTES: usize = 16 * 1024;
 
-/// One side's ends of the input pipe and the output pipe, in that order.
+/// The ends of the input pipe and the output pipe, in that order, that belong to one side (the client or the shim).
 pub type PipeEnds = [OwnedFd; 2];
 type Ticket = [u8; 32];
 
@@ -94,7 +94,7 @@ pub async fn send(stream: &mut UnixStream, bytes: &[u8], ends: PipeEnds) -> io::
     stream.write_all(&bytes[sent..]).await
 }
 
-/// The client's pipe ends, before it is known whether a shim has accepted the other ends.
+/// The client's ends of the exec pipes, while it is still unknown whether a shim has accepted the other ends.
 #[derive(Debug)]
 pub struct ClientPipes {
     /// The ticket to include in the exec start request.
@@ -156,7 +156,8 @@ impl Output {
             while remaining > 0 {
                 let count = match pipe.map(|pipe| splice(&self.0, None, pipe, None, remaining, SpliceFlags::NONBLOCK)) {
                     Some(Ok(count)) => count,
-                    // One side is not ready. A small copy waits for that side.
+                    // Either the source or the destination is not ready. Fall back to a small copy, which waits until
+                    // both are.
                     Some(Err(Errno::AGAIN)) => self.copy(&mut buffer[..remaining.min(PIPE_BUF)], file).await?,
                     _ => self.copy(&mut buffer[..remaining.min(CHUNK)], file).await?,
                 };
@@ -206,7 +207,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn output_may_end_mid_frame() {
+    async fn truncated_last_frame_is_copied_without_error() {
         let (broker, offer) = offered().await;
         let [_, output] = broker.redeem(&offer.ticket).unwrap();
         rustix::io::write(output, b"\0\0\0\x01\x02\0\0\0\x03\x03no\0\x01\0\0\x02cut").unwrap();

@@ -1,9 +1,9 @@
 //! Feature levels: the fields of the Raft log that managers support.
 //!
-//! Every manager must understand all of a log entry. Protobuf drops unknown fields, which would make the managers'
-//! states diverge. So the log never gets a field that the cluster's oldest manager does not support, and a manager that
-//! still encounters one stops. This is automatic for new fields: `proto/levels/N.txt` lists the fields that level N
-//! supports, and all others count as newer.
+//! Every manager must understand all of a log entry, because protobuf drops unknown fields and the managers' states
+//! would diverge. Therefore a field is written to the log only if the cluster's oldest manager supports it. A manager
+//! that encounters an unknown field anyway stops. New fields are covered automatically: `proto/levels/N.txt` lists the
+//! fields that level N supports, and every other field counts as newer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
@@ -11,8 +11,8 @@ use std::sync::LazyLock;
 use prost::DecodeError;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, encode_key, encode_varint, skip_field};
 
-/// The feature level of this release. It is incremented by the first release that adds log fields after the last level
-/// in [`EARLIER_SCHEMAS`].
+/// The feature level of this release. Increment it when a log field is added after the current level has been released,
+/// and add the released level to [`EARLIER_SCHEMAS`].
 pub const LEVEL: u32 = 2;
 
 /// The fields of each earlier level, starting at level 0. Each file has one line `MESSAGE NUMBER…` per message.
@@ -188,10 +188,10 @@ mod tests {
         assert!(first_unknown_field(0, ENTRY, &[0xff]).is_err());
     }
 
-    /// A release records its fields with `ORCA_RELEASE=1 cargo test -p api feature_level`. Adding a field after that
-    /// requires raising [`LEVEL`].
+    /// Fails if a field was added to a level that has been released; raise [`LEVEL`] in that case. A release records
+    /// its fields with `ORCA_RELEASE=1 cargo test -p api feature_level`.
     #[test]
-    fn released_level_gains_no_fields() {
+    fn released_feature_level_has_no_new_fields() {
         let numbers =
             |fields: &BTreeMap<u32, Field>| fields.keys().map(|number| format!(" {number}")).collect::<String>();
         let now: String = FIELDS.iter().map(|(message, fields)| format!("{message}{}\n", numbers(fields))).collect();

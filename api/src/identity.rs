@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_pem_is_blamed_on_the_ca_only_if_it_is_a_ca() {
+    fn pem_error_says_whether_ca_or_certificate_is_invalid() {
         assert_eq!(certificate("x").unwrap_err().to_string(), "the certificate is invalid: no PEM certificate found");
         assert_eq!(digest_of_pem("x").unwrap_err().to_string(), "the CA is invalid: no PEM certificate found");
     }

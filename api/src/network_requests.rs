@@ -1,4 +1,5 @@
-//! Interprets network requests. The agent does this for local networks, and the CLI for swarm networks.
+//! Parses and evaluates network API requests. The agent uses this for local networks, and the CLI uses it for swarm
+//! networks.
 
 use std::collections::BTreeMap;
 

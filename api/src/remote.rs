@@ -29,9 +29,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 const MANAGER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The delay between connection attempts to successive addresses.
 const STAGGER: Duration = Duration::from_millis(250);
-/// How often a handshake is retried when the server closes the connection, as it does to shed load (ADR 48).
+/// The maximum number of handshake retries when the server closes the connection, which it does to shed load (ADR 48).
 const HANDSHAKE_RETRIES: u32 = 30;
-/// The pause before each such retry.
+/// The delay before each handshake retry.
 const HANDSHAKE_RETRY_DELAY: Duration = Duration::from_millis(10);
 /// The idle time after which an HTTP/2 keepalive ping is sent.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
@@ -161,8 +161,9 @@ async fn dial(
     tokio::time::timeout(timeout, dialled).await.unwrap_or_else(timed_out)
 }
 
-/// Runs `attempt` again while the server closes the connection without a TLS alert. During a flood each attempt has
-/// only some chance, so it must not wait for the caller's backoff.
+/// Retries `attempt` as long as the server closes the connection without a TLS alert, up to [`HANDSHAKE_RETRIES`]
+/// times. During a connection flood any attempt may be evicted, so the retries are quick and do not wait for the
+/// caller's backoff.
 async fn retry_evicted<T, F: Future<Output = io::Result<T>>>(attempt: impl Fn() -> F) -> io::Result<T> {
     use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
     for _ in 0..HANDSHAKE_RETRIES {
@@ -213,7 +214,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_closed_connections_are_retried_and_not_forever() {
+    async fn only_closed_connections_are_retried_up_to_the_limit() {
         for (kind, expected) in [(io::ErrorKind::UnexpectedEof, HANDSHAKE_RETRIES + 1), (io::ErrorKind::InvalidData, 1)]
         {
             let attempts = std::cell::Cell::new(0);

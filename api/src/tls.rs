@@ -231,7 +231,7 @@ pub fn verify_chain(ca: &str, chain: &str, name: &str) -> Result<(), Error> {
     servers.verify_server_cert(first, rest, &name, &[], now).map(drop).map_err(refused)
 }
 
-/// Translates a TLS handshake error into a message for the user of the client.
+/// Converts a TLS handshake error on the client side into a message for the user.
 pub(crate) fn explain(error: &io::Error) -> String {
     let Some(error) = error.get_ref().and_then(|error| error.downcast_ref::<rustls::Error>()) else {
         return match error.kind() {
@@ -291,7 +291,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn invalid_pem_error_names_the_item() {
+    fn invalid_pem_error_names_the_key_or_ca() {
         let identity = Identity { ca: "x".into(), cert: String::new(), key: String::new() };
         assert!(identity.client().unwrap_err().to_string().contains("private key"));
         assert!(identity.server(ClientAuth::Required).unwrap_err().to_string().contains("the CA"));

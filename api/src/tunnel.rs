@@ -20,8 +20,8 @@ const CHUNK_SIZE: usize = 64 << 10;
 /// The number of chunks that may be queued for sending.
 pub const QUEUED_CHUNKS: usize = 4;
 
-/// The HTTP/2 flow-control window in bytes for a tunnel and each of its streams. It bounds what a node buffers for a
-/// client that does not read.
+/// The HTTP/2 flow-control window in bytes for a tunnel and each of its streams. It limits how much data a node buffers
+/// for a client that stops reading.
 pub const WINDOW: u32 = 1 << 20;
 
 /// The RPCs that managers may proxy to a node: inspection, I/O with existing containers, and image copies. Containers

@@ -1,15 +1,16 @@
 //! Protocol version negotiation between releases. Pure.
 //!
-//! A release that changes the meaning of messages also supports the previous version, until no cluster has a release
-//! that needs it. Each side sends its lowest version in the field where older releases sent their only version, and its
-//! highest version in a separate field.
+//! A release that changes the meaning of messages must also support the previous version, for as long as any cluster
+//! runs a release that needs it. Each side advertises a range of versions. The lowest version goes in the field where
+//! older releases sent their only version, and the highest goes in a separate field.
 
 /// The supported versions of the session protocol between an agent and the managers.
 pub const SESSION: Versions = Versions { lowest: 1, highest: 1 };
 
 /// The largest message that managers accept from an agent, in bytes.
 ///
-/// Far below the limit for commands, because a message can take a hundred times its size in memory once it is decoded.
+/// This is far below the size limit for commands, because a decoded message can use a hundred times more memory than
+/// its encoding.
 pub const AGENT_MESSAGE_MAX: usize = 2 << 20;
 
 /// The inclusive range of protocol versions that one side supports.
@@ -45,7 +46,8 @@ impl Versions {
     }
 }
 
-/// Two sides support no common protocol version. The message lists both ranges and names the side to upgrade.
+/// The error returned when two sides have no protocol version in common. The message lists both ranges and names the
+/// side to upgrade.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{other} supports protocol {other_versions}, but {own} supports {own_versions}: upgrade {older}")]
 pub struct VersionMismatch {

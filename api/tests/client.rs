@@ -10,7 +10,8 @@ use tokio::task::JoinHandle;
 use tokio_stream::wrappers::UnixListenerStream;
 use tonic::{Request, Response, Status, Streaming};
 
-/// A dispatcher that sends one message with this many payload bytes, or returns an error if the count is 0.
+/// A fake dispatcher that sends one message. The field is the payload size in bytes, and 0 makes the dispatcher return
+/// an error instead.
 struct FakeDispatcher(usize);
 
 #[tonic::async_trait]

@@ -198,7 +198,8 @@ impl Host {
             .arg("--run-dir")
             .arg(self.run_dir())
             .args(&self.args)
-            // The demo image is useful at the interactive prompt, but it would cost tests several seconds per host.
+            // Skip the demo image in tests, where it would cost several seconds per host. It is only useful at the
+            // interactive prompt.
             .env("ORCA_NO_DEMO_IMAGE", cfg!(test).to_string())
             .stdout(Stdio::null())
             .stderr(log)

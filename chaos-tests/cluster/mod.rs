@@ -138,7 +138,8 @@ impl Drop for Cluster {
         if std::thread::panicking() {
             self.hosts.iter().for_each(Host::print_log_tail);
         }
-        // A powered-off host leaves state in this machine's kernel that only its daemon can remove, so boot it first.
+        // Boot powered-off hosts first, because they leave state in this machine's kernel that only their daemon can
+        // remove.
         self.heal();
         for host in &mut self.hosts {
             if host.has_power() {

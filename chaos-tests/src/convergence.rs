@@ -1,5 +1,5 @@
-//! Convergence checks for after all faults are healed: the cluster matches the declared state, and no manager or agent
-//! has work left.
+//! Convergence checks, run after all faults are healed: the cluster must match the declared state, and no manager or
+//! agent may have work left.
 
 use agent::worker;
 use manager::assignment::assignments;
@@ -52,7 +52,7 @@ impl World {
         if service.removing {
             return Some(format!("service {name} is still being removed"));
         }
-        // An unschedulable task stays pending, and so does the replacement of the old tasks.
+        // If a new task is unschedulable, the rolling update is expected to stay unfinished.
         let waits = |task: &Task| task.is_live() && task.node.is_none() && !self.is_schedulable(task);
         if service.spec.uses_rolling_updates() && self.state().tasks_of(service.id).any(waits) {
             return None;
@@ -83,7 +83,8 @@ impl World {
                 .map(|node| SlotKey::Node(node.id))
                 .collect(),
         };
-        // An old task stays while its replacement is held back, and a job that a user has stopped never completes.
+        // An old task stays while its replacement waits for dependencies, and a job that a user has stopped never
+        // completes.
         let stopped = self.state().tasks_of(service.id).any(|task| task.is_live() && task.intent.stopped);
         if service.spec.uses_rolling_updates() && (!readiness.is_met() || service.spec.mode.is_job() && stopped) {
             return None;
@@ -163,8 +164,8 @@ impl World {
     }
 }
 
-/// Checks that the state of a task that should run is consistent with its process and restart policy. Returns the
-/// mismatch, if any.
+/// Checks that a task's reported state is consistent with its process and restart policy. `runs` is whether the process
+/// is running. Returns a description of the mismatch, if any.
 fn state_mismatch(task: &Task, record: &ContainerRecord, runs: bool) -> Option<String> {
     let state = task.status.state;
     let policy = &record.spec.restart;

@@ -17,7 +17,7 @@ pub enum Event {
     Fault,
     /// A manager becomes the leader.
     Elected { term: u64 },
-    /// The leader runs its planner. `overdue` means that its last proposal got no response.
+    /// The leader runs its planner. `overdue` is set if the leader's last proposal got no response.
     Plan { term: u64, overdue: bool },
     /// The leader checks the nodes' heartbeat deadlines.
     Deadline { term: u64 },
@@ -27,15 +27,16 @@ pub enum Event {
     Dispatch { node: usize, session: u64 },
     /// An assignment message arrives at a node.
     Assign { node: usize, session: u64, sequence: u64, full: bool, diff: Box<AssignmentsDiff> },
-    /// A node's load balancers start routing to exactly `tasks`, as the assignment message `sequence` specified.
+    /// A node's load balancers switch to exactly the backends in `tasks`, as specified by assignment message number
+    /// `sequence`.
     UpdateBackends { node: usize, session: u64, sequence: u64, tasks: BTreeSet<TaskId> },
     /// Task statuses arrive at the manager.
     Report { node: usize, session: u64, reports: Vec<(TaskId, TaskStatus)> },
     /// An agent's heartbeat arrives at the manager.
     Heartbeat { node: usize, session: u64 },
-    /// A node receives a lease that allows it to run singletons until `until`.
+    /// A node receives a lease that allows it to run singleton tasks until the time `until`.
     Lease { node: usize, session: u64, until: Duration },
-    /// A shim checks whether the node lease that its container requires has expired.
+    /// A container's shim checks whether the node's lease has expired, which ends the container's right to run.
     CheckLease { node: usize, container: ContainerId, generation: u64 },
     /// An agent's node description arrives at the manager.
     Describe { node: usize, session: u64 },
@@ -82,7 +83,7 @@ pub struct Proposal {
     pub now: Timestamp,
     /// The state on which the proposal was based.
     pub base_state: State,
-    /// Whether the author receives the result.
+    /// Whether the result of the proposal is delivered to its author.
     pub answered: bool,
     pub commands: Vec<Command>,
 }

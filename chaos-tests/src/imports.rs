@@ -1,5 +1,5 @@
-//! A scenario in which nodes request, alter and replay imports during the usual chaos, while a user approves and
-//! revokes some of them.
+//! A simulation of `swarm join --import`. While the usual faults are injected, nodes request, alter and replay imports,
+//! and a user approves and revokes some of the imports.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,7 +18,7 @@ const STEPS: u32 = 60;
 const STEP: Duration = Duration::from_millis(250);
 /// Nodes that have joined the cluster but never connect.
 const JOINERS: [NodeId; 2] = [NodeId::from_random(1), NodeId::from_random(2)];
-/// The number of distinct imports. Small, so that requests and approvals often match.
+/// The number of distinct imports. It is kept small so that requests and approvals often match.
 const SERVICES: u64 = 3;
 const PREFIX: &str = "imported-";
 
@@ -44,7 +44,7 @@ fn imported(world: &World) -> impl Iterator<Item = &Service> {
     world.state().services.values().filter(|service| service.spec.name.starts_with(PREFIX))
 }
 
-/// Runs one seed. The user never approves an altered import.
+/// Runs the import scenario for one seed. The simulated user never approves an altered import.
 ///
 /// # Errors
 /// Returns the last events of the trace, followed by the first violated invariant.
@@ -89,8 +89,8 @@ pub fn run(run: RunConfig) -> Result<ImportStats, String> {
     Ok(outcome)
 }
 
-/// Sends an import request and returns its ID if it is pending. A pending import is proposed anyway, to test that
-/// `apply` rejects it too.
+/// Sends an import request and returns the import ID if approval is still pending. An unapproved import is proposed
+/// anyway, to test that `apply` rejects it too.
 fn request(world: &mut World, node: NodeId, projects: LocalState) -> Option<String> {
     match review(world.state(), node, projects.clone(), world.leader_wall_time()).ok()? {
         Review::Approved { command, .. } => {

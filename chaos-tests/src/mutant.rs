@@ -74,7 +74,8 @@ pub enum Mutant {
     SkipsDrain,
     /// The leader does not wait for leases to expire.
     IgnoresLeases,
-    /// Shims do not enforce leases, so only a running agent does.
+    /// Shims do not stop singleton containers when the lease expires, so a lease is enforced only while the agent is
+    /// running.
     OutlivesLease,
     /// The agent reports a task as stopped before its process has exited.
     ReportsEarly,
@@ -89,7 +90,8 @@ pub enum Mutant {
 }
 
 impl Mutant {
-    /// The mutants that only the rollout scenarios can detect, because their expected outcome is known.
+    /// The mutants that only the rollout scenarios can detect, because only those scenarios know the expected outcome
+    /// of an update.
     pub const ROLLOUT_ONLY: [Self; 2] = [Self::IgnoresFailures, Self::IgnoresParallelism];
 
     /// The mutants that the random simulation must detect.
@@ -297,7 +299,7 @@ fn assign_to_drained_node(state: &State, commands: &mut [Command]) {
 }
 
 /// Redirects each task assignment to the first active node that meets the service's constraints and satisfies
-/// `has_static_address`.
+/// `is_chosen`.
 fn redirect_assignments(state: &State, commands: &mut [Command], is_chosen: impl Fn(&Service, &Node) -> bool) {
     let new = commands.iter().filter_map(|command| match command {
         Command::CreateTask { task, .. } => Some((task.id, task.service)),

@@ -1,5 +1,5 @@
-//! A scenario that releases a stack and kills the leader around any one step. A new leader takes over, and the stack
-//! must end up entirely on one release.
+//! A scenario that deploys a new release of a stack and kills the leader just before or after a chosen step. A new
+//! leader takes over, and the stack must end up entirely on one release.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -39,7 +39,7 @@ pub enum Gate {
 pub enum Change {
     /// Deploy a new release.
     Upgrade,
-    /// Deploy a new release from a saved plan, which may be applied only once.
+    /// Deploy a new release from a saved plan, which must take effect only once.
     Planned,
     /// Deploy a new release whose migration fails.
     Fails,
@@ -203,8 +203,8 @@ fn mismatch(world: &World, release: &str, state: Option<UpdateState>) -> Option<
     }
 }
 
-/// An invariant that no `web` container starts before its release's gate has passed. Stores the releases whose gate has
-/// passed.
+/// An invariant that no `web` container starts before the `gate` service of the same release has met its dependency
+/// condition. Stores the names of the releases for which that has happened.
 #[derive(Debug, Default)]
 struct Gated(BTreeSet<String>);
 

@@ -1,5 +1,5 @@
-//! A scenario that runs a rolling update and kills the leader around any one step. A new leader takes over, and the
-//! outcome must match the documented behaviour.
+//! A scenario that runs a rolling update and kills the leader just before or after a chosen step. A new leader takes
+//! over, and the outcome must match the documented behaviour.
 
 use std::time::Duration;
 

@@ -32,7 +32,7 @@ pub struct ScaleStats {
     pub tasks: u32,
     /// The number of log entries.
     pub entries: u64,
-    /// The total size of the log entries.
+    /// The total size of the log entries, in bytes.
     pub bytes: u64,
 }
 

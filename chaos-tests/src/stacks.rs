@@ -50,8 +50,8 @@ impl Behaviour {
     }
 }
 
-/// Generates a stack of one to four services. `users` is the number of users, which scales down the chance of global
-/// services.
+/// Generates a stack of one to four services. `users` is the number of simulated users. The more users there are, the
+/// less likely a service is to be global.
 pub fn stack(name: &str, users: u32, random: &mut Random) -> Stack {
     let count = 1 + random.below(4);
     let mut services: Vec<ServiceSpec> = Vec::new();
@@ -73,8 +73,9 @@ pub fn stack(name: &str, users: u32, random: &mut Random) -> Stack {
     Stack { name: name.into(), services, networks: vec![network], secrets, ..Stack::default() }
 }
 
-/// Scales a stack for a cluster with `times` as many nodes by multiplying the size of its first service. Large and
-/// global services use host networking, because on any other network every node would receive every task.
+/// Scales a stack for a cluster with `times` as many nodes by multiplying the replica count of its first service. The
+/// scaled service and global services use host networking, because on any other network every node would be sent the
+/// endpoint of every task.
 pub fn scaled(mut stack: Stack, times: u32) -> Stack {
     let is_large = |(index, service): &(usize, &mut ServiceSpec)| {
         times > 1 && !service.singleton && (*index == 0 || service.mode.slots().is_none())

@@ -1,4 +1,4 @@
-//! The simulator runs, the test cluster harness, and the rules for the source tree.
+//! Entry point for this crate's tests: the simulations, the cluster harness, and the source tree conventions.
 #![allow(clippy::unwrap_used)]
 
 mod cluster;

@@ -1,4 +1,5 @@
-//! A malicious worker violates no invariant, and each invariant fails when its defence is disabled.
+//! Tests that a malicious worker cannot violate any invariant, and that each invariant fails when the defence that
+//! protects it is disabled.
 
 use chaos_tests::malicious::{INVARIANTS, Mutant, run};
 

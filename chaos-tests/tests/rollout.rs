@@ -42,7 +42,7 @@ fn rollout_mutants_are_detected() {
     }
 }
 
-/// Shows that the leader-kill tests are able to fail.
+/// Injects lost log entries to check that the leader-kill tests can detect a bug.
 #[test]
 fn log_entries_lost_on_leader_change_are_detected() {
     let broken = |rollout| Rollout { mutant: Some(Mutant::LosesEntries), ..rollout };

@@ -72,7 +72,7 @@ fn unapproved_imports_never_change_the_state() {
     assert!(failure.contains("imported projects imported-"), "{failure}");
 }
 
-/// `make sim-scale` measures the time and memory that this takes.
+/// `make sim-scale` measures the time and memory that this scenario takes.
 #[test]
 fn leader_starts_ten_thousand_tasks() {
     let sequentially: scale::Join = |one, other| {

@@ -202,8 +202,7 @@ fn no_file_has_merge_conflict_markers() {
     assert_no_violations(&found);
 }
 
-/// The README's two commands are the first that a newcomer runs, so the recipes that make would execute must be valid
-/// shell.
+/// The README's two `make` commands are the first that a newcomer runs, so their recipes must be valid shell.
 #[test]
 fn makefile_recipes_are_valid_shell() {
     let targets = ["-n", "build", "demo", "test", "bench"];

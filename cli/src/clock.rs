@@ -26,8 +26,8 @@ pub fn parse(text: &str, now: Timestamp) -> Result<Timestamp, String> {
     time_spec::parse(text, now, &TimeZone::system()).map_err(|error| error.to_string())
 }
 
-/// Rewrites each `until=TIME` in the filters of a prune command to Unix seconds, so that it means the same instant for
-/// every kind of object and on every node.
+/// Rewrites each `until=TIME` filter of a prune command to Unix seconds. This makes a relative time mean the same
+/// instant for every kind of object and on every node.
 ///
 /// # Errors
 /// Returns [`Error::Flag`] if a time is invalid.

@@ -12,7 +12,7 @@ use serde::Deserialize;
 use crate::error::{Error, Result};
 use crate::output::format::{self, Format};
 
-/// The maximum number of bytes read from the file.
+/// The maximum number of bytes read from `config.json`.
 const FILE_MAX: u64 = 4 << 20;
 
 /// The directory given with `--config`.
@@ -77,8 +77,8 @@ fn resolve_directory(given: Option<PathBuf>, variable: impl Fn(&str) -> Option<P
     given.or_else(|| variable("DOCKER_CONFIG")).or_else(|| Some(variable("HOME")?.join(".docker")))
 }
 
-/// Returns the output format of a list command: `--format` if given, otherwise the default from `config.json`. That
-/// default does not apply with `--quiet`.
+/// Returns the output format of a list command: `--format` if given, otherwise the default that `configured` selects
+/// from `config.json`. With `--quiet`, the configured default is ignored.
 pub fn listing_format(
     given: Option<Format>,
     quiet: bool,
@@ -91,12 +91,13 @@ pub fn listing_format(
     }
 }
 
-/// Returns the filters for a prune command: those in `given`, plus `pruneFilters` from `config.json`.
+/// Returns the filters for a prune command: those in `given`, plus `pruneFilters` from `config.json`. `by_age` is
+/// whether the command supports `until`.
 ///
 /// # Errors
-/// Returns [`Error::File`] if the file cannot be read, because ignoring it could delete objects that its filters
-/// protect. Returns [`Error::Flag`] if the file has a filter that this command does not support, such as `until` for
-/// volumes.
+/// Returns [`Error::File`] if `config.json` cannot be read, because pruning without its filters could delete objects
+/// that they protect. Returns [`Error::Flag`] if the file has a filter that this command does not support, such as
+/// `until` for volumes.
 pub fn prune_filters(given: &[String], by_age: bool) -> Result<Vec<String>> {
     let more = DockerConfig::load()?.extra_prune_filters(given);
     for filter in &more {
@@ -189,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn config_flag_takes_precedence_for_directory() {
+    fn config_flag_takes_precedence_over_docker_config_and_home() {
         let set = |name: &str| Some(PathBuf::from(if name == "HOME" { "/home/ann" } else { "/variable" }));
         let home = |name: &str| set(name).filter(|_| name == "HOME");
         assert_eq!(resolve_directory(Some("/given".into()), set), Some("/given".into()));

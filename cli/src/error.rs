@@ -125,7 +125,7 @@ pub enum Error {
     Server(Box<dyn std::error::Error + Send + Sync>),
 }
 
-/// Name of the gRPC metadata that carries Docker's exit code for a failed start.
+/// The gRPC metadata key that carries Docker's exit code when a container fails to start.
 pub const EXIT_CODE_KEY: &str = "orca-exit-code";
 
 impl From<tonic::Status> for Error {

@@ -19,7 +19,7 @@ const GIT_TIMEOUT: Duration = Duration::from_secs(300);
 /// The maximum number of bytes of git's output that are captured.
 const OUTPUT_MAX: u64 = 64 << 10;
 
-/// The user's credentials that git is allowed to use.
+/// Specifies which of the user's credentials git may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Access {
     /// SSH keys and the SSH agent.
@@ -297,7 +297,8 @@ impl GitRef {
     }
 }
 
-/// Hides every source of HTTP credentials from git (gitcredentials(7)). ssh(1) does not depend on `HOME`.
+/// Hides every source of HTTP credentials from git (gitcredentials(7)). Overriding `HOME` does not break SSH, because
+/// ssh(1) does not read that variable.
 fn withhold_http_credentials(command: &mut Command) {
     command.args(["-c", "credential.helper=", "-c", "core.askPass=", "-c", "http.extraHeader="]);
     command.env("HOME", "/nonexistent").env("GIT_TERMINAL_PROMPT", "0");
@@ -314,8 +315,8 @@ struct GitOutput {
     error: String,
 }
 
-/// Finds the commit for `name` in the output of `git ls-remote`, which also lists longer refs with the same suffix. As
-/// in git, tags take precedence over branches.
+/// Returns the commit that the ref `name` points to, given the output of `git ls-remote`. Refs that merely end in
+/// `name` are ignored. As in git, tags take precedence over branches.
 fn find_commit(lines: &str, name: &str) -> Option<String> {
     let refs: Vec<(&str, &str)> = lines.lines().filter_map(|line| line.split_once('\t')).collect();
     let names = [format!("{name}^{{}}"), name.to_owned()];

@@ -13,7 +13,7 @@
 //! cyclically.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-/// Replaces std's macro: escapes control characters, and does not panic if standard error is closed.
+/// Replaces the standard `eprintln!`. Escapes control characters, and does not panic if standard error is closed.
 macro_rules! eprintln {
     () => { eprintln!("") };
     ($($words:tt)+) => {{

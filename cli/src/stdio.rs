@@ -65,7 +65,7 @@ impl Default for AttachOptions {
 pub enum AttachEnd {
     /// The process exited with this code.
     Exited(i32),
-    /// The output ended without an exit code, so the caller has to query it.
+    /// The output ended without an exit code. The caller has to query the exit code separately.
     OutputEnded,
     /// The user typed the detach key sequence.
     Detached,
@@ -78,12 +78,12 @@ const FORCE_EXIT_SIGNALS: u8 = 3;
 /// Maximum size of one standard input message, in bytes.
 const CHUNK: usize = 256 * 1024;
 
-/// The capacity to request for an output pipe, which is the unprivileged maximum (pipe(7)). A large pipe matters
-/// because no input is forwarded while a write blocks on the reader.
+/// The capacity to request for an output pipe, in bytes. This is the maximum for an unprivileged process (pipe(7)). A
+/// large pipe helps because input is not forwarded while a write to a full pipe blocks.
 const PIPE_SIZE: usize = 1 << 20;
 
-/// Copies the container's output to standard output and standard error until it ends, and sends input to `inputs` in
-/// the meantime. If `pipes` is given, input and output use them to bypass the daemon.
+/// Copies the container's output to standard output and standard error until the output ends, and sends input to
+/// `inputs` in the meantime. If `pipes` is given, input and output go through those pipes and bypass the daemon.
 pub async fn attach<T: From<Input> + Send + 'static>(
     outputs: Streaming<StreamOutput>,
     inputs: mpsc::Sender<T>,
@@ -140,8 +140,7 @@ fn retain_freed_buffers() {
     }
 }
 
-/// The destinations of the container's output. They are written to directly, because any buffering layer would copy all
-/// data.
+/// The files that receive the container's output. Writes are unbuffered, because a buffer would copy all data.
 struct Sink {
     stdout: Option<File>,
     stderr: Option<File>,
@@ -152,7 +151,7 @@ impl Sink {
         let error = |source| Error::Terminal { action: "open the output", source };
         let file = |fd: BorrowedFd<'_>| -> Result<File> {
             let file = fd.try_clone_to_owned().map(File::from).map_err(error)?;
-            // Only pipes have a size. If enlarging one is not permitted, it keeps its current size.
+            // Enlarge the pipe if `file` is one. If that is not permitted, the pipe keeps its current size.
             if fcntl_getpipe_size(&file).is_ok_and(|size| size < PIPE_SIZE) {
                 let _ = fcntl_setpipe_size(&file, PIPE_SIZE);
             }
@@ -187,8 +186,8 @@ impl Sink {
     }
 }
 
-/// Forwards standard input from a dedicated thread. A blocking terminal read cannot be cancelled and must not delay the
-/// runtime's shutdown. Input is only forwarded while the session is attached.
+/// Forwards standard input while the session is attached. Uses a dedicated thread, because a blocking terminal read
+/// cannot be cancelled and must not delay the runtime's shutdown.
 fn forward_stdin<T: From<Input> + Send + 'static>(
     inputs: mpsc::WeakSender<T>,
     detach: Option<(DetachKeys, mpsc::Sender<()>)>,
@@ -217,8 +216,9 @@ fn forward_stdin<T: From<Input> + Send + 'static>(
     });
 }
 
-/// Like [`forward_stdin`], but writes directly to the process's stdin pipe. The data is copied, because splice(2) would
-/// share a file's pages and expose later writes to that file.
+/// Like [`forward_stdin`], but writes directly to the process's stdin pipe. It copies the data instead of using
+/// splice(2): if standard input is a file, splicing would share its pages, and the process would see later writes to
+/// that file.
 fn forward_stdin_to_pipe<T: Send + 'static>(attached: mpsc::WeakSender<T>, mut pipe: File) {
     std::thread::spawn(move || {
         let Ok(stdin) = std::io::stdin().as_fd().try_clone_to_owned().map(File::from) else { return };
@@ -227,7 +227,7 @@ fn forward_stdin_to_pipe<T: Send + 'static>(attached: mpsc::WeakSender<T>, mut p
                 // If resizing is not permitted, the pipe keeps its current size.
                 let _ = fcntl_setpipe_size(&pipe, CHUNK);
             }
-            // Discard input that the process no longer reads, so that the writer is not blocked.
+            // Ignore write errors and keep reading, so that the program that feeds standard input does not block.
             let _ = pipe.write_all(&chunk);
         }
     });
@@ -280,8 +280,8 @@ const LOCAL_SIGNALS: [i32; 14] = [
     libc::SIGTTOU,
 ];
 
-/// Returns the signals to forward, if they can be caught. With a TTY, SIGHUP is excluded, because closing the terminal
-/// should only detach from the container.
+/// Returns the signals to forward. The caller skips those that cannot be caught. With a TTY, SIGHUP is excluded,
+/// because closing the terminal should only detach from the container.
 fn forwarded_signals(tty: bool) -> impl Iterator<Item = i32> {
     let all = (1..=libc::SIGSYS).chain(libc::SIGRTMIN()..=libc::SIGRTMAX());
     all.filter(move |number| !LOCAL_SIGNALS.contains(number) && (!tty || *number != libc::SIGHUP))
@@ -346,7 +346,7 @@ pub async fn read_chunk(reader: &mut (dyn tokio::io::AsyncRead + Unpin + Send)) 
     Ok((length > 0).then_some(chunk))
 }
 
-/// Returns the detach key sequence from the flag, from Docker's configuration file, or Docker's default, in that order.
+/// Returns the detach key sequence. `flag` takes precedence, then Docker's configuration file, then Docker's default.
 pub fn detach_keys(flag: Option<&str>) -> Result<DetachKeys> {
     let configured = || DockerConfig::read().detach_keys.as_deref().filter(|keys| !keys.is_empty());
     let text = flag.or_else(configured).unwrap_or(detach_keys::DEFAULT);

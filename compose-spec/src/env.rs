@@ -5,7 +5,8 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-/// Variables by name. Clones have their own values and share the record of lookups.
+/// Environment variables by name. Each clone has its own copy of the values, but all clones share the set of names that
+/// were looked up.
 #[derive(Clone, Default)]
 pub struct Env {
     values: BTreeMap<String, String>,
@@ -32,7 +33,7 @@ impl Env {
         self.values.insert(name, value);
     }
 
-    /// Adds the variables that are not set yet.
+    /// Adds `variables` without overwriting any that are already set.
     pub fn add_defaults(&mut self, variables: impl IntoIterator<Item = (String, String)>) {
         for (name, value) in variables {
             self.values.entry(name).or_insert(value);

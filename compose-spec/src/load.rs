@@ -195,7 +195,7 @@ fn active_profiles(options: &LoadOptions, env: &Env) -> Vec<String> {
 }
 
 /// Determines the project name from `-p`, `COMPOSE_PROJECT_NAME`, the last `name:` or the directory name, in that
-/// order. The first two must already be valid, and the others are normalized.
+/// order. A name from `-p` or `COMPOSE_PROJECT_NAME` must already be valid. Other names are normalized.
 fn project_name(
     options: &LoadOptions,
     files: &[PathBuf],

@@ -73,7 +73,8 @@ pub fn default_absent_keys(model: &mut Node, project: &str) {
     }
 }
 
-/// Copies `scale` to `deploy.replicas`, as compose-go does once validation has shown that they do not conflict.
+/// Copies `scale` to `deploy.replicas`, as compose-go does. Call this after validation has checked that the two values
+/// do not conflict.
 pub fn copy_scale_to_replicas<'a>(services: impl Iterator<Item = &'a mut Node>) {
     for service in services {
         if let Some(scale) = service.get("scale").cloned()
@@ -168,7 +169,8 @@ pub fn resolve_listed_variables(model: &mut Node, env: &Env) {
     }
 }
 
-/// Fills in variables that have no value from `env`. Also accepts the list form, which an untyped model may contain.
+/// Fills in each variable that has no value with its value in `env`. Also accepts the list form, which an untyped model
+/// may contain.
 fn fill_from_environment(variables: &mut Node, env: &Env) {
     for (name, node) in variables.as_map_mut().into_iter().flatten().filter(|(_, node)| node.is_null()) {
         if let Some(value) = env.get(name) {

@@ -50,7 +50,8 @@ impl PathResolver<'_> {
             .as_str()
             .is_some_and(|path| path.contains("://") || remote.iter().any(|prefix| path.starts_with(prefix)));
         if !is_external {
-            // Left empty, a context would be the working directory of the command and not the project's.
+            // An empty context resolves to the project directory. If it stayed empty, it would mean the command's
+            // working directory.
             self.resolve_node(Some(node));
         }
     }

@@ -79,7 +79,8 @@ impl<'f> Loader<'f> {
         Ok(documents)
     }
 
-    /// Parses a file into its YAML documents. `-` is standard input.
+    /// Parses a file into its YAML documents. `-` is standard input. `from` is the position of the reference to the
+    /// file, used in error messages.
     pub fn documents(&mut self, file: &FilePath, from: Span) -> Result<Vec<Node>, Error> {
         if let Some(documents) = self.peeked.remove(file) {
             return Ok(documents);

@@ -7,15 +7,15 @@ use crate::node::{Map, Node};
 use crate::project::Project;
 use crate::service::Service;
 
-/// One kind of access that a project requests to the host or to the user's data.
+/// Access to the host or to the user's data that a project requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Privilege {
     /// The service or resource that requests the access, such as `service web` or `secret key`.
     pub owner: String,
     /// The attribute and its value. Contains unescaped text from the Compose file.
     pub description: String,
-    /// The local file or directory, if the privilege is only to read it. Reading a file that was fetched with the
-    /// project is harmless.
+    /// The local file or directory to read, if the privilege is read access only. Reading a file that was fetched with
+    /// the project is harmless.
     pub read_path: Option<PathBuf>,
 }
 
@@ -96,7 +96,7 @@ impl PrivilegeCollector<'_> {
         for key in ["cgroup_parent", "runtime"] {
             text(service.node, key).into_iter().for_each(|value| self.add(format!("{key}: {value}")));
         }
-        // `extra_hosts` opens the host's ports and cloud metadata addresses to a container (ADR 30).
+        // `extra_hosts` gives a container access to the host's ports and to cloud metadata addresses (ADR 30).
         for key in ["cap_add", "device_cgroup_rules", "security_opt", "external_links", "extra_hosts"] {
             let is_harmless = |value: &str| key == "security_opt" && value.starts_with("no-new-privileges");
             service
@@ -117,7 +117,8 @@ impl PrivilegeCollector<'_> {
         }
     }
 
-    /// `service:NAME` is looked up by container name. The file chooses that name, so it may be any container's.
+    /// Reports `pid` and `ipc` modes of the form `service:NAME`. The target is looked up by container name. The Compose
+    /// file chooses that name, so it can refer to any container.
     fn shared_namespaces(&mut self, project: &Project, service: Service) {
         for key in ["pid", "ipc"] {
             if let Some(name) = service.text(key).and_then(|mode| mode.strip_prefix("service:")) {

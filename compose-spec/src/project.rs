@@ -222,7 +222,7 @@ impl Project {
     }
 
     /// Returns the service's config hash as Docker Compose computes it: the hex SHA-256 of its JSON. Excludes `build`,
-    /// `is_pull_policy`, the replica count, dependencies and profiles.
+    /// `pull_policy`, the replica count, dependencies and profiles.
     pub fn config_hash(&self, name: &str) -> Option<String> {
         self.services.get(name).map(|node| config::hash::service_hash(node, &[]))
     }

@@ -199,7 +199,7 @@ configs: {c: {content: x}, d: {file: x}}
     }
 
     #[test]
-    fn escaped_path_is_rejected_with_position() {
+    fn rewriting_path_with_yaml_escapes_fails_with_its_position() {
         let text = "services: {a: {env_file: \"\\x61.env\"}}";
         let found = summarize("c.yml", text.as_bytes()).unwrap();
         let error = rewrite_references("c.yml", text, &[(&found.env_files[0], "b".into())]).unwrap_err().to_string();

@@ -95,7 +95,7 @@ networks:
 }
 
 #[test]
-fn load_stages_can_be_skipped() {
+fn normalization_and_path_and_env_resolution_can_be_disabled() {
     let text = |change: &dyn Fn(&mut LoadOptions)| load(&options(change), &app()).unwrap().project.config_yaml();
     let bare = text(&|options| options.no_normalize = true);
     assert!(!bare.contains("default") && !bare.contains("dockerfile"), "{bare}");
@@ -181,7 +181,7 @@ fn normalization_edge_cases_match_compose_go() {
 }
 
 #[test]
-fn valueless_variables_are_filled_during_env_resolution() {
+fn variables_without_value_are_filled_from_the_environment() {
     let text = [("compose.yaml", "services: {a: {image: x, environment: {FOO: , BAR: }}}")];
     let with = |change: &dyn Fn(&mut LoadOptions)| {
         config(&text, |options| {

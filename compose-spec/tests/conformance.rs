@@ -89,7 +89,8 @@ fn prune(value: &mut Value) {
     }
 }
 
-/// Normalizes a project for comparison. Networks without options are significant, so they get a marker before pruning.
+/// Normalizes a project for comparison. A service's network without options is replaced by a marker, because [`prune`]
+/// would otherwise remove it.
 fn canonical(mut value: Value) -> Value {
     for service in value["services"].as_object_mut().into_iter().flat_map(|map| map.values_mut()) {
         for network in

@@ -1,4 +1,5 @@
-//! Tests the data that a load reports for confirming remote files: variables, files, references and privileges.
+//! Tests what loading reports about a project, so that the user can review a remote Compose file: the variables and
+//! files that it reads, the files that it references, and the privileges that it requests.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -6,7 +7,8 @@ use std::path::{Path, PathBuf};
 
 use compose_spec::{Errors, FileError, Files, LoadOptions, LoadResult};
 
-/// In-memory files. Rejects references that contain a variable, and records what is fetched.
+/// In-memory files. Rejects `include` and `extends` paths that contain a variable, and records which remote files are
+/// fetched.
 struct MemoryFiles<'a> {
     files: &'a [(&'a str, &'a str)],
     fetched: RefCell<Vec<String>>,
@@ -73,7 +75,7 @@ secrets: {key: {environment: IN_SECRET}}
 }
 
 #[test]
-fn rejected_reference_is_never_fetched() {
+fn rejected_include_or_extends_path_is_never_fetched() {
     let remote = ("/cache/compose.yaml", "services: {base: {image: x}}");
     for text in [
         "include: ['oci://host/${TOKEN}']",
@@ -149,7 +151,7 @@ fn each_privilege_of_a_service_is_listed() {
 }
 
 #[test]
-fn namespaces_of_a_service_are_listed_by_container_name() {
+fn shared_pid_and_ipc_namespaces_are_listed_by_target_container_name() {
     let text = "
 services:
   decoy: {image: x, container_name: victim, scale: 0}
@@ -168,7 +170,7 @@ fn an_empty_build_context_is_the_project_directory() {
 }
 
 #[test]
-fn resources_that_reach_outside_the_project_are_listed() {
+fn resources_that_reach_outside_the_project_are_listed_as_privileges() {
     let text = "
 services:
   web: {image: x, volumes: ['root:/r', 'db:/d'], networks: [lan], secrets: [key]}

@@ -1,5 +1,5 @@
 //! Property tests over random projects built from samples of every attribute. The printed config must load as the same
-//! project, and an empty override file must change nothing. `make mutate` tries many more of them.
+//! project, and an empty override file must change nothing. `make mutate` runs many more random projects.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};

@@ -133,7 +133,7 @@ fn resolves_env_files_across_includes() {
 }
 
 #[test]
-fn long_chains_do_not_overflow_the_stack() {
+fn long_extends_include_and_dependency_chains_do_not_overflow_the_stack() {
     let mut text = String::from("services:\n");
     (0..20_000).for_each(|at| text.push_str(&format!("  s{at}: {{extends: s{}}}\n", at + 1)));
     let message = read(&project(&[("compose.yaml", text.as_bytes())])).unwrap_err().to_string();
@@ -220,7 +220,7 @@ proptest! {
 }
 
 #[test]
-fn discovers_files_directory_and_name_like_docker() {
+fn discovers_compose_files_and_project_directory_and_name_like_docker() {
     let app = b"services: {a: {image: x}}".as_slice();
     let files = project(&[
         ("compose.yml", app),

@@ -8,7 +8,8 @@ use crate::session::Session;
 /// The label that marks containers created by `compose run`.
 pub const ONE_OFF_LABEL: &str = "com.docker.compose.oneoff";
 
-/// Returns the containers of a project, or only of the services in `only`, sorted by name.
+/// Returns the containers of a project, sorted by name. If `only` is not empty, returns only the containers of those
+/// services. Stopped containers are included only if `all` is set.
 pub async fn list(session: &Session, project: &str, only: &[String], all: bool) -> Result<Vec<Container>> {
     let labels = [("com.docker.compose.project".to_owned(), project.to_owned())].into();
     let mut containers = session
@@ -32,7 +33,7 @@ pub fn is_one_off(container: &Container) -> bool {
     container.labels.get(ONE_OFF_LABEL).is_some_and(|value| value == "True")
 }
 
-/// Returns whether a container runs a `pre_start` step.
+/// Returns whether a container runs a `pre_start` hook.
 pub fn is_step(container: &Container) -> bool {
     container.labels.contains_key("com.docker.compose.hook")
 }

@@ -28,8 +28,8 @@ pub enum WaitStatus {
     Failed(String),
 }
 
-/// Evaluates a wait condition for the services in `keys`. `since` is the state version that the request produced, and
-/// older snapshots are always pending.
+/// Evaluates a wait condition for the services in `keys`. `since` is the cluster state version that includes the
+/// requested change. An older snapshot always yields [`WaitStatus::Pending`].
 pub fn evaluate(view: &ProjectState, keys: &[String], condition: WaitCondition, since: u64) -> WaitStatus {
     if view.version < since {
         return WaitStatus::Pending;
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn serving_requires_health_but_started_does_not() {
+    fn serving_condition_requires_health_but_started_condition_does_not() {
         let healths = [(Health::None, true), (Health::Healthy, true), (Health::Starting, false)];
         for (health, serves) in healths {
             let running = || task(TaskState::Running, health, None);
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn created_is_reached_when_task_is_ready() {
+    fn created_condition_is_met_when_task_is_ready() {
         assert_eq!(
             evaluate_single(task(TaskState::Ready, Health::None, None), WaitCondition::Created),
             WaitStatus::Reached
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn exited_tasks_succeed_or_fail_by_wait_condition() {
+    fn result_for_exited_task_depends_on_wait_condition() {
         assert_eq!(
             evaluate_single(task(TaskState::Complete, Health::None, Some(0)), WaitCondition::Serving),
             WaitStatus::Reached
@@ -232,10 +232,10 @@ mod tests {
     }
 
     #[test]
-    fn task_with_outdated_spec_does_not_count() {
+    fn task_with_outdated_spec_does_not_meet_wait_condition() {
         let old = || Task { spec_version: 1, ..task(TaskState::Running, Health::None, None) };
         assert_eq!(evaluate_single(old(), WaitCondition::Started), WaitStatus::Pending);
-        // Stopping a task that is being replaced would miss its replacement.
+        // A task that is being replaced must not count, or stopping the service would miss the replacement task.
         let new = || task(TaskState::Ready, Health::None, None);
         let removing = Task { desired: TaskState::Remove, ..new() };
         for (task, is_complete) in [(new(), true), (old(), false), (removing, false)] {

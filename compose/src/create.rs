@@ -24,7 +24,7 @@ pub struct Application<'a> {
     pub project: &'a Project,
     /// Whether the project's directory was fetched from a registry or a Git repository.
     pub is_remote: bool,
-    /// The names and specs of volumes to create although no service uses them.
+    /// The names and specs of volumes that no service uses but that must still be created.
     pub unused_volumes: Vec<(String, VolumeSpec)>,
     /// The keys of the services whose replica count is managed outside the Compose file.
     pub kept_replicas: Vec<String>,
@@ -42,7 +42,7 @@ pub struct CreateOptions<'a> {
     /// The replica counts that the user gave explicitly, by service key.
     pub scale: &'a [(String, u32)],
     pub orphans: OrphanPolicy,
-    /// Whether to recreate volumes whose definition has changed without asking. Their data is lost.
+    /// Whether to recreate changed volumes without asking for confirmation. Recreating a volume deletes its data.
     pub assume_yes: bool,
     pub recreate: &'a RecreateOptions<'a>,
 }
@@ -67,7 +67,7 @@ pub struct Deployment {
     pub stack: Stack,
     /// The keys of the stack's services.
     pub keys: Vec<String>,
-    /// The state version that the request produced.
+    /// The cluster state version that includes the submitted stack.
     pub since: u64,
     /// The time just before the request was sent.
     pub submitted_at: Timestamp,
@@ -93,12 +93,12 @@ impl Deployment {
     }
 }
 
-/// The request that [`create`] would send, and the steps that the managers' plan for it does not include.
+/// The request that [`create`] would send, and the additional steps that are not part of the managers' plan.
 #[derive(Debug)]
 pub struct PreparedRequest {
     /// The steps that precede the request, such as pulls and builds.
     pub before: Vec<DryRunStep>,
-    /// The steps that happen implicitly with the request (volume creation).
+    /// The steps that the request causes implicitly, namely creating volumes.
     pub implicit: Vec<DryRunStep>,
     pub request: ApplyStackRequest,
 }
@@ -174,7 +174,8 @@ pub async fn prepare<H: Hooks>(
     Ok(PreparedRequest { before: before.collect(), implicit, request })
 }
 
-/// Checks that the project's name is free on the connected node, and resolves the stack against that node.
+/// Checks that the project's name is free on the connected node, pins the services to that node, and resolves external
+/// networks to the node's local networks.
 async fn bind_to_node(session: &Session, app: &Application<'_>, stack: &mut Stack) -> Result<()> {
     name_conflict::check(session, app.project, app.is_remote).await?;
     local_node::pin(session, stack).await?;
@@ -205,7 +206,8 @@ async fn submit(
     if let Some(timeout) = recreate_options.timeout
         && let Err(error) = lifecycle::stop_with_timeout(session, to_stop, timeout).await
     {
-        // Only warn: the managers have accepted the stack, and still stop the container with its own grace period.
+        // Only warn: the managers have accepted the stack, so the container is still stopped, using its default grace
+        // period.
         session.reporter().warn(&format!("failed to stop a container with the given timeout: {error}"));
     }
     session.reporter().submitted(&planned);
@@ -219,7 +221,7 @@ fn now() -> Timestamp {
 }
 
 impl CreateOptions<'_> {
-    /// Returns the services to recreate because their image name now refers to another image.
+    /// Returns the services to recreate because their image name now refers to a different image.
     async fn outdated_services<H: Hooks>(
         &self,
         session: &Session,
@@ -240,7 +242,7 @@ impl CreateOptions<'_> {
             true => self.force_recreate || recreate_options.volumes,
             false => recreate_options.dependencies,
         };
-        // `pre_start` steps run again when their service is recreated.
+        // `pre_start` hooks run again when their service is recreated.
         let forced = stack.services.iter().filter(|spec| force(spec.owner()) || outdated.contains(spec.owner()));
         ApplyStackRequest {
             stack: Some(stack.clone().into()),

@@ -14,8 +14,8 @@ use crate::session::Session;
 /// The prefix of the labels that Compose sets.
 const COMPOSE_LABEL_PREFIX: &str = "com.docker.compose.";
 
-/// Removes each diverged volume and the containers that use it so that they are recreated, if the user confirms. The
-/// volume's data is lost.
+/// Removes each volume that differs from the Compose file, together with the services that use the volume, so that both
+/// are recreated. Asks for confirmation unless `yes` is set. The volume's data is lost.
 pub async fn recreate<H: Hooks>(session: &Session, hooks: &mut H, stack: &Stack, yes: bool) -> Result<(), H::Error> {
     for name in find_diverged(session, stack).await? {
         let question = format!(

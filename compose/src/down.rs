@@ -19,7 +19,8 @@ use crate::{containers, dry_run, lifecycle};
 /// The parts of a project to remove.
 ///
 /// Call [`remove_one_offs`](Self::remove_one_offs), [`remove_services`](Self::remove_services) and
-/// [`remove_data`](Self::remove_data) in that order. They are separate so that providers can be shut down in between.
+/// [`remove_data`](Self::remove_data) in that order. The steps are separate so that the caller can shut down provider
+/// services between them.
 #[derive(Debug)]
 pub struct Removal {
     /// The name of the project.
@@ -30,7 +31,7 @@ pub struct Removal {
     pub one_offs: bool,
     /// Whether to remove the anonymous volumes of those one-off containers.
     pub one_off_volumes: bool,
-    /// The result of [`anonymous_volumes`], or empty to keep the volumes.
+    /// The anonymous volumes to remove, as returned by [`anonymous_volumes`]. Leave empty to keep them.
     pub anonymous_volumes: Vec<String>,
     /// Whether to remove all named volumes of the project.
     pub named_volumes: bool,
@@ -40,8 +41,8 @@ pub struct Removal {
 }
 
 impl Removal {
-    /// Removes the containers created by `compose run`, if selected. They are removed first because they may use the
-    /// services' resources.
+    /// Removes the containers created by `compose run`, if `one_offs` is set. Call this first, because those containers
+    /// may use the services' resources.
     pub async fn remove_one_offs(&self, session: &Session) -> Result<()> {
         for container in self.find_one_offs(session).await? {
             let timeout = self.timeout.map(|timeout| u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX));
@@ -114,7 +115,8 @@ impl Removal {
     }
 }
 
-/// Returns the sorted keys of a project's deployed services. `pre_start` steps count as the service that owns them.
+/// Returns the sorted keys of a project's deployed services. A `pre_start` hook is reported under the key of the
+/// service that owns it.
 pub async fn deployed_services(session: &Session, project: &str) -> Result<Vec<String>> {
     let request = ListServicesRequest { stack: Some(project.to_owned()) };
     let reply = session.control().list_services(request).await?.into_inner();
@@ -131,7 +133,8 @@ pub async fn remove_services(session: &Session, project: &str, keys: &[String]) 
     wait_for_containers(session, project, keys).await
 }
 
-/// Returns the service's key in the Compose file. For a `pre_start` step, returns the key of the service that owns it.
+/// Returns the service's key in the Compose file. For a `pre_start` hook, returns the key of the service that owns the
+/// hook.
 pub(crate) fn owner(spec: api::types::ServiceSpec) -> Option<String> {
     spec.step_of.or(spec.stack.map(|member| member.key))
 }
@@ -180,8 +183,8 @@ async fn remove_images(session: &Session, images: BTreeSet<String>) -> Result<()
     Ok(())
 }
 
-/// Shows progress until these services are removed, and also the networks if no service is left. `since` is the state
-/// version that the removal request produced.
+/// Shows progress until these services are removed. If the project has no services left, also waits until its networks
+/// are removed. `since` is the cluster state version that includes the removal request.
 pub async fn wait_until_gone(session: &Session, stack: &str, keys: &[String], since: u64) -> Result<()> {
     let mut watch = StateWatch::open(session, stack).await?;
     let mut progress = session.reporter().task_progress();

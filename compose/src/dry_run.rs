@@ -1,6 +1,7 @@
-//! Determines what a workflow would do. The managers plan the changes to services, and the client determines the rest.
+//! Determines what a workflow would do. The managers plan the changes to services, and the client determines the other
+//! changes.
 //!
-//! This module is not what prevents changes: a dry-run connection rejects every mutating call.
+//! The dry-run connection, not this module, prevents changes: the connection rejects every mutating RPC.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +15,7 @@ use crate::plan::{DryRunStep, Plan};
 use crate::session::Session;
 use crate::version_skew;
 
-/// Requests from the managers the steps that a change would cause.
+/// Asks the managers which steps a change would cause.
 pub async fn steps(session: &Session, change: Change) -> Result<Vec<DryRunStep>> {
     if let Change::ApplyStack(request) = &change {
         version_skew::warn_for_stack(session, request).await?;
@@ -33,8 +34,8 @@ pub async fn plan(session: &Session, request: ApplyStackRequest, save: bool) -> 
     Ok(Plan { name, reply, nodes })
 }
 
-/// Returns a step for each named volume of the stack that does not exist yet. The node that runs the containers would
-/// create it.
+/// Returns a "Created" step for each named volume of the stack that does not exist yet. In a real run, the node that
+/// runs the containers creates these volumes.
 pub async fn new_volumes(session: &Session, stack: &Stack) -> Result<Vec<DryRunStep>> {
     let mounts = stack.services.iter().flat_map(|service| &service.container.mounts);
     let named = mounts.filter_map(|mount| match &mount.source {

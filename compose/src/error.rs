@@ -36,7 +36,7 @@ pub enum Error {
 }
 
 /// The notice printed when the client stops waiting. The managers keep starting new containers in dependency order, but
-/// do not start stopped ones.
+/// do not restart existing stopped containers.
 pub const DETACHED_NOTICE: &str = "The operation is continuing in background: run `orca ps -a` to see its progress, and `orca up -d` to start any containers that are still stopped";
 
 impl Error {

@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failure_shows_output_of_mentioned_containers() {
+    fn failure_message_shows_output_of_containers_named_in_the_error() {
         let run = |exit_code, output: &str| HealthcheckResult {
             exit_code,
             output: output.into(),

@@ -1,15 +1,15 @@
-//! The steps of creating a project that the caller performs.
+//! Callbacks for the steps of creating a project that the caller must perform.
 
 use std::collections::BTreeSet;
 
 use crate::error::{Error, Result};
 
-/// The steps that need the user's credentials, build contexts or terminal.
+/// Callbacks for the steps that need the user's credentials, build contexts or terminal.
 pub trait Hooks {
-    /// The caller's error type, which workflows with hooks also return.
+    /// The caller's error type. Workflows that take hooks return this type.
     type Error: From<Error>;
 
-    /// Pulls and builds the images of the services with these keys, as their policies require.
+    /// Pulls and builds the images of the services with these keys, according to each service's pull policy.
     fn ensure_images(&mut self, keys: &BTreeSet<&str>) -> impl Future<Output = Result<(), Self::Error>>;
 
     /// Returns the images that [`ensure_images`](Self::ensure_images) would pull and build.

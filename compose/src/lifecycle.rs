@@ -83,7 +83,8 @@ pub(crate) async fn start_in_order(
     Ok(since)
 }
 
-/// Returns the stopped tasks of these services that have run before, with the start time of their last run.
+/// Returns the stopped tasks of these services that have run before, each with the time when its container last
+/// started.
 fn stopped_runs(view: &ProjectState, keys: &[String]) -> BTreeMap<TaskId, Timestamp> {
     let tasks = keys.iter().filter_map(|key| view.service(key)).flat_map(|service| view.current_tasks(service));
     let stopped = tasks.filter(|task| task.intent.stopped && !task.status.state.is_terminal());
@@ -92,8 +93,8 @@ fn stopped_runs(view: &ProjectState, keys: &[String]) -> BTreeMap<TaskId, Timest
     ended.map(|(task, container)| (task, container.started_at)).collect()
 }
 
-/// Waits until each task in `before` has started a new run or can no longer start. The task state alone is not enough,
-/// because a stopped task still counts as running.
+/// Waits until the container of each task in `before` has started again or can no longer start. Compares container
+/// start times, because a stopped task keeps the `Running` state.
 async fn wait_for_new_runs(
     session: &Session,
     project: &str,
@@ -178,8 +179,8 @@ pub async fn restart_services(
     Ok(())
 }
 
-/// Adds the dependents that set `depends_on.SERVICE.restart`. A service that shares the network namespace of a
-/// restarted service is not added: its node restarts it once the new namespace exists.
+/// Adds to `keys` the dependent services that set `depends_on.SERVICE.restart`. A service that shares the network
+/// namespace of a restarted service is not added, because the node restarts it once the new namespace exists.
 fn add_dependents(view: &ProjectState, keys: &mut Vec<String>) {
     let wants = |service: &Service, keys: &[String]| {
         let shares = |key: &String| matches!(&service.spec.network, NetworkMode::Service(owner) if owner == key);
@@ -192,8 +193,8 @@ fn add_dependents(view: &ProjectState, keys: &mut Vec<String>) {
     }
 }
 
-/// Adds the deployed dependencies of these services. For a service created with `--no-deps`, only the Compose file
-/// lists them.
+/// Adds the deployed dependencies of these services to `keys`. Also reads the Compose `file`, because a service created
+/// with `--no-deps` does not record its dependencies.
 pub fn add_dependencies(view: &ProjectState, file: Option<&compose_spec::Project>, keys: &mut Vec<String>) {
     let needs = |keys: &[String]| {
         let services = keys.iter().filter_map(|key| view.service(key));
@@ -228,13 +229,13 @@ pub fn undeployed<'a>(view: &'a ProjectState, services: &'a [String]) -> impl It
     services.iter().filter(move |key| view.service(key).is_none())
 }
 
-/// Returns whether the task is a `pre_start` step that has completed.
+/// Returns whether the task is a `pre_start` hook that has completed.
 fn is_completed_step(view: &ProjectState, task: &Task) -> bool {
     let is_step = |service: &Service| service.id == task.service && service.spec.step_of.is_some();
     task.status.state == TaskState::Complete && view.services.iter().any(is_step)
 }
 
-/// Returns the tasks of these services that are not running, except completed `pre_start` steps and tasks that are
+/// Returns the tasks of these services that are not running, except completed `pre_start` hooks and tasks that are
 /// being replaced.
 fn startable_tasks(view: &ProjectState, keys: &[String]) -> Vec<String> {
     let is_current = |task: &Task| {
@@ -312,8 +313,8 @@ fn is_stopped(task: &Task) -> bool {
         && !matches!(phase, Some(ContainerPhase::Running | ContainerPhase::Paused | ContainerPhase::Restarting))
 }
 
-/// Stops containers with a timeout that overrides their spec. The requests are sent concurrently, because a container
-/// that had to wait for its request could be killed before it arrives.
+/// Stops containers with a timeout that overrides the grace period in their spec. The requests are sent concurrently.
+/// If they were sequential, a container could be killed before its request arrives.
 pub(crate) async fn stop_with_timeout(session: &Session, containers: Vec<String>, timeout: Duration) -> Result<()> {
     let timeout = Some(u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX));
     let stops = containers.into_iter().map(|container| {
@@ -335,8 +336,8 @@ pub async fn kill(session: &Session, view: &ProjectState, keys: &[String]) {
     }
 }
 
-/// Returns the first failure among the results of stop or kill requests, except those that mean that the container has
-/// already exited (`FailedPrecondition`) or been removed (`NotFound`).
+/// Returns the first error among the results of stop or kill requests. Ignores errors for containers that have already
+/// exited (`FailedPrecondition`) or been removed (`NotFound`).
 fn ignore_exited<T>(results: Vec<Result<T, Status>>) -> Result<()> {
     let mut failures = results.into_iter().filter_map(Result::err);
     match failures.find(|status| !matches!(status.code(), Code::NotFound | Code::FailedPrecondition)) {
@@ -381,7 +382,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stop_and_kill_ignore_only_exited_and_removed_containers() {
+    fn stop_and_kill_ignore_errors_only_for_exited_or_removed_containers() {
         let harmless = || vec![Ok(()), Err(Status::not_found("removed")), Err(Status::failed_precondition("exited"))];
         ignore_exited(harmless()).unwrap();
         for code in [Code::Internal, Code::Unavailable, Code::PermissionDenied, Code::DeadlineExceeded] {

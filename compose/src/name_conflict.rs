@@ -1,5 +1,5 @@
 //! Detects two applications that have the same default project name because their directories have the same name.
-//! Without this check, `up` or `down` in one would stop the other.
+//! Without this check, `up` or `down` in one directory would stop the other application.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use crate::containers;
 use crate::error::{Error, Result};
 use crate::session::Session;
 
-/// Fails if the project is named after its directory and a project of that name from another directory is running.
+/// Fails if the project is named after its directory, and a running project from another directory has the same name.
 /// Remote projects are exempt, because each version is fetched into a different directory.
 pub async fn check(session: &Session, project: &Project, is_remote: bool) -> Result<()> {
     let (name, directory) = (&project.name, &project.directory);
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn conflict_requires_existing_file_in_another_directory() {
+    fn name_conflict_requires_existing_compose_file_in_another_directory() {
         let dir = tempfile::tempdir().unwrap();
         let [project_dir, other_one, moved] = ["a/app", "b/app", "c/app"].map(|name| dir.path().join(name));
         for directory in [&project_dir, &other_one, &moved] {

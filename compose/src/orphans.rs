@@ -10,13 +10,13 @@ use crate::error::Result;
 use crate::session::Session;
 use crate::{down, dry_run};
 
-/// What to do about orphans.
+/// How to handle deployed services that are no longer in the Compose file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OrphanPolicy {
     Remove,
-    /// Keep them, and report a warning that names them.
+    /// Keep the orphaned services, and report a warning that names them.
     Warn,
-    /// Keep them without a warning.
+    /// Keep the orphaned services without a warning.
     Ignore,
 }
 

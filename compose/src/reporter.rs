@@ -26,7 +26,7 @@ pub trait Reporter: Send + Sync {
     /// Reports that the connection to the managers was lost or restored.
     fn connection(&self, event: ConnectionEvent);
 
-    /// Opens a display for the tasks of one operation. Dropping it closes the display.
+    /// Opens a progress display for the tasks of one operation. Dropping the returned value closes the display.
     fn task_progress(&self) -> Box<dyn TaskProgress>;
 
     /// Makes a line of container output safe to include in an error message.

@@ -8,8 +8,8 @@ use crate::error::Result;
 use crate::session::Session;
 use crate::{dry_run, local_node, version_skew};
 
-/// Submits the replica counts that `stack` has for the named `services`, without recreating any container. The other
-/// services in `stack` keep their counts. Returns the state version that the request produced.
+/// Scales the named `services` to their replica counts in `stack`, without recreating any container. Other services
+/// keep their current counts. Returns the cluster state version that includes the change.
 pub async fn submit(session: &Session, stack: Stack, services: &[String]) -> Result<u64> {
     let request = request(session, stack, services).await?;
     version_skew::warn_for_stack(session, &request).await?;

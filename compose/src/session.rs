@@ -12,7 +12,7 @@ use api::node::node_client::NodeClient;
 use crate::plan::DryRunStep;
 use crate::reporter::Reporter;
 
-/// A connection to a daemon, and the [`Reporter`] for the work done over it.
+/// A connection to a daemon, and the [`Reporter`] that receives progress and warnings.
 #[derive(Clone)]
 pub struct Session {
     connection: Connection,
@@ -24,7 +24,8 @@ impl Session {
         Self { connection, reporter }
     }
 
-    /// Returns a window that allows retries for up to `timeout`, and reports outages to the reporter.
+    /// Returns a [`RetryWindow`] that allows retries for up to `timeout`, and reports lost and restored connections to
+    /// the reporter.
     pub fn retry_window(&self, timeout: Duration) -> RetryWindow {
         let reporter = Arc::clone(&self.reporter);
         RetryWindow::new(timeout, move |event| reporter.connection(event))

@@ -11,8 +11,8 @@ use crate::error::Result;
 use crate::hooks::Hooks;
 use crate::session::Session;
 
-/// Returns the services whose containers use a different image than their image name now resolves to. Services whose
-/// image no longer exists locally are not included.
+/// Returns the services whose image name now resolves to a different image than the one that their containers use.
+/// Skips services whose image no longer exists locally.
 pub async fn services<H: Hooks>(
     session: &Session,
     hooks: &mut H,
@@ -34,7 +34,7 @@ pub async fn services<H: Hooks>(
 }
 
 /// Returns the services that have a container whose image differs from `current_ids`, the image ID of each service.
-/// Ignores `pre_start` steps, which may use other images, and one-off containers, which are never recreated.
+/// Ignores `pre_start` hooks, which may use other images, and one-off containers, which are never recreated.
 fn with_stale_image(containers: &[Container], current_ids: &BTreeMap<&str, String>) -> BTreeSet<String> {
     let replicas =
         containers.iter().filter(|container| !containers::is_step(container) && !containers::is_one_off(container));
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stale_image_check_ignores_steps_and_one_off_containers() {
+    fn stale_image_check_ignores_pre_start_hooks_and_one_off_containers() {
         let container = |service: &str, image: &str, more: Option<(&str, &str)>| {
             let labels = [("com.docker.compose.service", service)].into_iter().chain(more);
             let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();

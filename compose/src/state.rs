@@ -60,8 +60,8 @@ impl ProjectState {
         tasks
     }
 
-    /// Returns the current task of each slot: the newest task whose desired state is at most `Running`, or else the
-    /// newest finished one.
+    /// Returns the current task of each slot: the newest task whose desired state is at most `Running`. If a slot has
+    /// no such task, returns its newest finished task.
     pub fn current_tasks(&self, service: &Service) -> Vec<&Task> {
         let mut newest: BTreeMap<SlotKey, &Task> = BTreeMap::new();
         for task in self.tasks_of(service) {
@@ -84,8 +84,8 @@ impl ProjectState {
         keys.iter().filter_map(|key| self.service(key)).all(is_complete)
     }
 
-    /// Returns whether another service depends on this one with `service_completed_successfully`, so that its exit is
-    /// expected.
+    /// Returns whether `service` is expected to exit, because another service depends on it with
+    /// `service_completed_successfully`.
     pub fn is_awaited_to_complete(&self, service: &Service) -> bool {
         let waits = |other: &Service| {
             let dependency = other.spec.depends_on.get(service.spec.key());
@@ -110,8 +110,8 @@ impl StateWatch {
         Self::start(session, WatchStackRequest { stack: String::new(), services }, RETRY_TIMEOUT).await
     }
 
-    /// Starts watching a project for a command that also streams container logs. The log streams end when the daemon
-    /// exits, so this watch does not wait for the daemon to return either.
+    /// Starts watching a project for a command that also streams container logs. Unlike [`open`](Self::open), the watch
+    /// fails as soon as the daemon exits, because the log streams end then too.
     pub async fn open_for_logs(session: &Session, stack: &str) -> Result<Self> {
         Self::start(session, WatchStackRequest { stack: stack.into(), services: Vec::new() }, Duration::ZERO).await
     }
@@ -130,7 +130,7 @@ impl StateWatch {
     /// Waits for the next snapshot.
     pub async fn next(&mut self) -> Result<ProjectState> {
         let next = self.0.try_next().await?;
-        next.ok_or_else(|| Error::NotConverged("the watch on the managers has ended".into()))
+        next.ok_or_else(|| Error::NotConverged("the stream of state updates from the managers has ended".into()))
     }
 }
 

@@ -1,5 +1,5 @@
-//! Warns about service settings that are dropped while any manager runs the previous version. The client must report
-//! the warning, because a leader on that version does not see the settings at all.
+//! Warns about service settings that the cluster drops while any manager runs the previous Orca version. The client
+//! must report the warning, because a leader on the previous version does not see those settings at all.
 
 use api::control::{ApplyStackRequest, GetClusterRequest};
 use api::types::ServiceSpec;
@@ -7,7 +7,7 @@ use api::types::ServiceSpec;
 use crate::error::Result;
 use crate::session::Session;
 
-/// The first feature level that supports unsetting an image's environment variables.
+/// The lowest cluster feature level that supports unsetting an image's environment variables.
 const UNSET_ENV_LEVEL: u32 = 2;
 
 /// Warns about settings of a stack's services that the cluster does not support yet.

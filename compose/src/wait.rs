@@ -11,7 +11,8 @@ use crate::reporter::TaskProgress;
 use crate::session::Session;
 use crate::state::StateWatch;
 
-/// Shows progress until the wait condition is met. `since` is the state version that the request produced.
+/// Shows progress until the wait condition is met. `since` is the cluster state version that includes the requested
+/// change.
 pub async fn until(
     session: &Session,
     stack: &str,

@@ -1,5 +1,5 @@
-//! Verifies backup files without a running daemon. This needs the manager's state codec, so a client cannot do it with
-//! the API alone.
+//! Verifies backup files without a running daemon. The code is in this crate because it needs the manager's state
+//! codec, which the client API does not expose.
 
 use std::io::Read;
 

@@ -9,7 +9,8 @@ use http::Extensions;
 use parking_lot::Mutex;
 use tonic::transport::server::UdsConnectInfo;
 
-/// How long a user name is cached. Clients may send thousands of requests per second.
+/// How long a user name is cached. The cache avoids reading `/etc/passwd` for each of possibly thousands of requests
+/// per second.
 const CACHE_TTL: Duration = Duration::from_secs(10);
 
 /// A cache of user names and their lookup times, by UID. Clones share the cache.

@@ -1,4 +1,5 @@
-//! The `orca/demo` image, whose root filesystem is just this binary, so that a first application needs no registry.
+//! The built-in `orca/demo` image, whose root filesystem contains only the `orca` binary. It lets users run a first
+//! application without a registry.
 
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;

@@ -8,7 +8,7 @@ use tonic::transport::Server;
 
 use crate::error::{Error, failed};
 
-/// The time that requests in progress get to finish during shutdown.
+/// How long shutdown waits for requests in progress to finish.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns a server builder with Orca's HTTP/2 settings.
@@ -21,7 +21,7 @@ pub fn server() -> Server {
         .http2_keepalive_interval(Some(Duration::from_secs(60)))
 }
 
-/// The servers that must all keep running for as long as the daemon does.
+/// The daemon's gRPC server tasks. If any of them exits before shutdown, the daemon fails.
 #[derive(Default)]
 pub struct Servers {
     /// Each task yields the error to report if it exits before shutdown.

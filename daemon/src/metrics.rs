@@ -66,7 +66,8 @@ impl Metrics {
         Ok(())
     }
 
-    /// Returns metrics that were collected after this call. Concurrent scrapes share one collection.
+    /// Returns the metrics as text, from a collection that started after this call began. Concurrent scrapes share one
+    /// collection.
     async fn text(self) -> Bytes {
         let requested = Instant::now();
         let mut collector = self.collector.clone().lock_owned().await;
@@ -127,7 +128,7 @@ async fn serve_connection(mut socket: Socket, routes: Router) {
         request.extensions_mut().insert(slot.clone());
         routes.clone().oneshot(request)
     });
-    // No keep-alive: the connection has a deadline, at which a client that reused it would lose a scrape.
+    // Disable keep-alive. Each connection is closed at a deadline, so a client that reused one could lose a scrape.
     let connection = http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(socket), service);
     if let Err(error) = connection.await {
         tracing::debug!(%error, "metrics client connection failed");
@@ -173,7 +174,8 @@ mod tests {
 
     use super::*;
 
-    /// Sends `request` to a new endpoint, and returns all that it sends until it closes the connection.
+    /// Sends `request` to a new metrics server, and returns everything that the server sends before it closes the
+    /// connection.
     async fn exchange(request: &str) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
@@ -186,7 +188,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_get_metrics_is_served() {
+    async fn only_get_requests_for_metrics_path_are_served() {
         let scrape = exchange("GET /metrics HTTP/1.1\r\nHost: a\r\n\r\n").await;
         assert!(scrape.starts_with("HTTP/1.1 200") && scrape.ends_with("\r\n\r\nup 1\n"), "{scrape}");
         assert!(scrape.contains(CONTENT_TYPE) && scrape.contains("connection: close"), "{scrape}");
@@ -195,7 +197,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn silent_connection_is_closed() {
+    async fn connection_that_sends_no_request_is_closed() {
         assert_eq!(exchange("").await, "");
     }
 

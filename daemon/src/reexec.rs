@@ -10,8 +10,8 @@ pub const NETD_LOG: &str = "netd.log";
 
 /// A factory for the commands that start helper processes.
 pub struct SelfExec {
-    /// Shims run from a sealed in-memory copy of the binary, so a container that escapes its namespaces finds no file
-    /// to overwrite.
+    /// A sealed in-memory copy of the binary. Shims run from this copy, so a container that escapes its namespaces has
+    /// no executable file to overwrite.
     sealed: SealedBinary,
 }
 
@@ -42,8 +42,8 @@ impl agent::Reexec for SelfExec {
     }
 
     fn netd(&self, run_dir: &Path) -> Command {
-        // Run this daemon's own binary even if the file has been replaced. The netd of an upgraded daemon takes over
-        // from it.
+        // Run this daemon's own binary even if the file on disk has been replaced. After an upgrade, the new daemon's
+        // netd takes over from this netd.
         let mut command = Command::new("/proc/self/exe");
         std::os::unix::process::CommandExt::arg0(&mut command, "orca");
         command.arg("netd").arg("--run-dir").arg(run_dir);

@@ -18,8 +18,8 @@ use crate::caller::UserNameCache;
 /// The error that a worker returns for cluster management requests.
 const NOT_A_MANAGER: &str = "this node is not a manager: worker nodes can't be used to view or modify cluster state. Run this command on a manager (`orca info` lists them), select one with --context or --host, or promote this node from a manager";
 
-/// The error for a request forwarded by a manager that still considers this node the leader. That manager then looks
-/// for the new leader.
+/// The error for a request that another manager forwarded because it still considers this node the leader. On this
+/// error, the forwarding manager looks for the new leader.
 const MANAGER_UNAVAILABLE: &str =
     "the node is not running a manager: its daemon is stopping or starting, or it was demoted";
 
@@ -74,8 +74,8 @@ impl Service<Request<Body>> for Router {
                 let actor = self.names.caller_name(request.extensions());
                 request.extensions_mut().insert(Actor(actor));
             }
-            // A client on the local socket or the TLS port has root access to this node. Its certificate was not issued
-            // by the cluster CA.
+            // Remove the caller's certificate, because it was not issued by the cluster CA. A client on the local
+            // socket or the TLS port already has root access to this node.
             request.extensions_mut().remove::<api::listener::Caller>();
         }
         // Requests addressed to another node are also proxied through the manager.
@@ -93,7 +93,9 @@ impl Service<Request<Body>> for Router {
                 }
                 (true, None, _) => Ok(Status::failed_precondition(NOT_A_MANAGER).into_http()),
                 (false, _, Some(mut services)) => services.call(request).await,
-                (false, _, None) => Ok(Status::unimplemented("this port serves only cluster nodes").into_http()),
+                (false, _, None) => {
+                    Ok(Status::unimplemented("this port serves only cluster nodes, not client requests").into_http())
+                }
             }
         })
     }

@@ -42,8 +42,8 @@ struct PendingUpgrade {
 /// # Errors
 /// Fails if a component cannot start, or if one of the API servers exits.
 pub fn run(config: Config) -> Result<()> {
-    // With an inherited umask of 0, any user could connect to a socket between its bind(2) and chmod(2). With 077, the
-    // root directory of a container would be closed to its non-root users.
+    // Set the umask to 022 instead of inheriting it. With a umask of 0, any user could connect to a socket between its
+    // bind(2) and chmod(2). With 077, non-root users in a container could not access its root directory.
     rustix::process::umask(rustix::fs::Mode::WGRP | rustix::fs::Mode::WOTH);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let runtime = runtime.map_err(failed("run"))?;
@@ -166,8 +166,8 @@ async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
         Some(next) = upgrade_rx.recv() => successor = Some(PendingUpgrade { next, program }),
         error = servers.failure() => return Err(error),
     }
-    // Stop the agent first. It closes its session with the manager, whose open streams would otherwise block the server
-    // shutdown.
+    // Stop the agent first, which closes its session with the manager. The session's open streams would otherwise block
+    // the server shutdown.
     if let Err(error) = agent.shutdown().await {
         tracing::error!(%error, "the agent failed to save its latest state; containers will still be adopted on the next start");
     }

@@ -17,7 +17,8 @@ use crate::error::{Error, Result};
 /// The TCP addresses to listen on, and their TLS configuration.
 pub struct TcpConfig {
     pub addresses: Vec<SocketAddr>,
-    /// Must require a client certificate: every client that completes the handshake is trusted.
+    /// The server's TLS configuration. It must require a client certificate, because every client that completes the
+    /// handshake is trusted.
     pub tls: Arc<ServerConfig>,
 }
 

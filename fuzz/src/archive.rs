@@ -1,5 +1,5 @@
-//! Fuzzes tar archives as image layers, as `docker save` archives and as the input of `cp`. Requires root, because
-//! unpacking does.
+//! Fuzzes tar archives as image layers, as `docker save` archives and as the input of `cp`. Must run as root, because
+//! unpacking requires root.
 
 use std::fs;
 use std::path::Path;
@@ -55,7 +55,7 @@ fn names(dir: &Path) -> Vec<std::ffi::OsString> {
     names
 }
 
-/// Recomputes the header checksums, which would otherwise reject nearly every mutation.
+/// Recomputes the tar header checksums. Otherwise nearly every mutated input would be rejected for a bad checksum.
 fn with_valid_checksums(data: &[u8]) -> Vec<u8> {
     let mut archive = data.to_vec();
     for header in archive.chunks_exact_mut(BLOCK).filter(|block| block[257..].starts_with(b"ustar")) {

@@ -4,7 +4,8 @@ use builder::dockerfile::{Span, parse_trigger};
 use image::Reference;
 use image::manifest::{ImageConfig, Index, Manifest, Platform, platforms};
 
-/// Parses `data` as each kind of document and checks that accepted ones survive a round trip.
+/// Parses `data` as an image config, manifest, index and reference. Checks that a valid config or reference is
+/// unchanged after it is serialized and parsed again.
 pub fn run(data: &[u8]) {
     if let Ok(config) = ImageConfig::parse("config", data) {
         let written = serde_json::to_vec(&config).unwrap();

@@ -23,10 +23,10 @@ const MAX_MESSAGES: usize = 8;
 
 static CLUSTER: LazyLock<Leader> = LazyLock::new(Leader::with_two_workers);
 
-/// Reads `data` as length-delimited `AgentMessage`s from one worker.
+/// Decodes `data` as length-delimited `AgentMessage`s from one worker, and applies them to a simulated leader.
 ///
-/// Random IDs would never match, so the length of a task ID selects a task, and an empty network ID refers to the
-/// stack's network.
+/// Random IDs would never match an existing object. The length of a task ID is therefore used as an index into the task
+/// list, and an empty network ID refers to the stack's network.
 pub fn run(mut data: &[u8]) {
     let mut leader = CLUSTER.clone();
     for _ in 0..MAX_MESSAGES {
@@ -130,7 +130,7 @@ impl Leader {
     }
 }
 
-/// Returns the command that deploys a global service, and replicated services that restart in different ways.
+/// Returns the command that deploys one global service and two replicated services with different restart conditions.
 fn deploy() -> Command {
     let service = |key: &str, mode, condition| {
         let mut spec = ServiceSpec {

@@ -1,5 +1,5 @@
-//! Tests with hostile input: crafted archives that must be rejected with a specific error, and randomly mutated input
-//! that may cause nothing worse than an error.
+//! Tests with hostile input. Crafted archives must be rejected with a specific error, and randomly mutated input must
+//! cause nothing worse than an error.
 //!
 //! `make mutate` runs the mutation tests for longer. `FUZZ_ROUNDS` multiplies the number of rounds, and `SEED` sets the
 //! seed. A failure prints both.
@@ -143,7 +143,7 @@ fn extract_into(dir: &Path, entries: &[Entry], resolve_mode: ResolveMode, reques
 
 /// Regression test for containerd CVE-2021-32760 and CVE-2025-47290, moby CVE-2021-41089, and tar-rs CVE-2026-33056.
 #[test]
-fn entries_over_symlinks_do_not_change_host_files() {
+fn archive_entries_cannot_modify_host_files_through_symlinks() {
     use std::os::unix::fs::MetadataExt;
 
     let dir = tempfile::tempdir().unwrap();
@@ -223,8 +223,8 @@ fn pax_size_overrides_the_header_size() {
     }
 }
 
-/// 10 GB of zeros compressed to a few megabytes. The archive is rejected based on the size in its header, before
-/// anything is written.
+/// The bomb is 10 GB of zeros compressed to a few megabytes. It must be rejected based on the size in its header,
+/// before anything is written.
 #[test]
 fn decompression_bomb_is_rejected_early() {
     let dir = tempfile::tempdir().unwrap();

@@ -33,8 +33,8 @@ pub struct Plan {
     pub snapshots: BTreeSet<Digest>,
 }
 
-/// Returns the blobs and snapshots on disk that no image references. `effective_context` contains the chain IDs of
-/// containers' lower directories, which are kept even if their image was removed.
+/// Returns the blobs and snapshots on disk that no image references. `in_use` contains the chain IDs of containers'
+/// lower directories, which are kept even if their image was removed.
 pub fn plan(
     images: &[GcRefs],
     in_use: &BTreeSet<Digest>,

@@ -12,6 +12,7 @@ impl Random {
         bits ^ (bits >> 31)
     }
 
+    /// Returns a random number that is less than `limit`, or 0 if `limit` is 0.
     pub fn below(&mut self, limit: usize) -> usize {
         usize::try_from(self.next() % limit.max(1) as u64).unwrap_or(0)
     }
@@ -44,7 +45,8 @@ impl Random {
     }
 }
 
-/// Returns a generator seeded with `SEED`, and `count` multiplied by `FUZZ_ROUNDS`.
+/// Returns a generator and a number of test rounds. The seed comes from the environment variable `SEED`, and the number
+/// of rounds is `count` times `FUZZ_ROUNDS`.
 pub fn rounds(count: usize) -> (Random, usize) {
     let number = |name: &str, other: u64| std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(other);
     let seed = number("SEED", 1);

@@ -84,8 +84,8 @@ fn child_exit_without_report_is_an_error() {
     assert!(is_empty(&dir.path().join("image/staging")));
 }
 
-/// Each path passes repeatedly through two symlinks to the root, in a different order. This yields many distinct long
-/// names with little disk I/O.
+/// Each entry's path passes repeatedly through two symlinks to the root, in an order that differs per entry. This
+/// yields many distinct long names with little disk I/O.
 fn many_long_names_do_not_exhaust_child_memory() {
     let dir = tempfile::tempdir().expect("directory");
     let links = ["0", "1"].map(|end| "n".repeat(98) + end);

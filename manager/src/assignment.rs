@@ -19,8 +19,8 @@ pub use affected_nodes::{AffectedNodes, Changes};
 pub use drain_barrier::{DrainBarrier, Event};
 pub use tracker::AssignmentTracker;
 
-/// Size limit in bytes for other nodes' standalone containers in one node's assignments. Every session holds a copy.
-/// The limit is split equally among the other nodes.
+/// The maximum total size in bytes of other nodes' standalone containers in one node's assignments. It is limited
+/// because every session holds a copy. Each of the other nodes gets an equal share.
 const PEER_CONTAINERS_MAX_BYTES: usize = 2 << 20;
 
 /// Computes the complete assignments of `node`: the tasks to run and the objects that they need. [`AssignmentTracker`]
@@ -46,14 +46,14 @@ pub fn assignments(state: &State, node: NodeId) -> Assignments {
     }
 }
 
-/// Returns whether `task` is assigned to `node`. An orphaned task is not, so a node that comes back removes its
-/// container.
+/// Returns whether `task` is assigned to `node`. An orphaned task counts as unassigned, so that its node removes the
+/// container after reconnecting.
 fn is_assigned_to(task: &Task, node: NodeId) -> bool {
     task.node == Some(node) && task.status.state != TaskState::Orphaned
 }
 
-/// Computes the node's assignments for only these networks and services. `is_local_address` returns whether a service
-/// has tasks on the node.
+/// Computes the node's assignments for only these networks and services. `is_own` returns whether a service has tasks
+/// on the node.
 fn partial_assignments<'a>(
     state: &'a State,
     node: NodeId,
@@ -111,7 +111,7 @@ fn network_assignment(state: &State, network: &Network, node: NodeId) -> Option<
     })
 }
 
-/// Returns the service's endpoint if `node` needs it. `is_local_address` is true if the service has tasks on the node.
+/// Returns the service's endpoint if `node` needs it. `is_own` is true if the service has tasks on the node.
 fn endpoint_for_node(state: &State, service: &Service, node: NodeId, is_own: bool) -> Option<ServiceEndpoint> {
     let serves = |on: &AttachmentSpec| state.network_of(on).is_some_and(|network| network.leases.contains_key(&node));
     let publishes = is_own && !service.endpoint.ports.is_empty() || uses_routing_mesh(service);
@@ -139,8 +139,8 @@ fn peers_and_containers(
     }
 }
 
-/// Returns other nodes' standalone containers on this node's networks. Skips nodes that are down, because their
-/// containers' state is unknown. A node can only register names for addresses that it owns.
+/// Returns other nodes' standalone containers on this node's networks. Skips nodes that are down, because the state of
+/// their containers is unknown. Also skips containers with an address that their node does not own.
 fn peer_containers(state: &State, node: NodeId) -> BTreeMap<NodeId, Vec<StandaloneEndpoint>> {
     let others = state.nodes.values().filter(|other| other.id != node && other.state != NodeState::Down);
     let is_valid = |other: &Node, attached: &StandaloneEndpoint| {
@@ -198,8 +198,8 @@ fn is_per_node(network: &Network) -> bool {
     network.spec.name == BRIDGE || network.spec.is_shared_link()
 }
 
-/// Returns the address ranges of `network` that belong to each other node: its leased blocks and the static addresses
-/// of its containers, which can be anywhere in the subnet.
+/// Returns the address ranges of `network` that belong to other nodes, by node. A node's ranges are its leased blocks
+/// plus the static addresses of its containers, which can be anywhere in the subnet.
 fn remote_ranges(state: &State, network: &Network, node: NodeId) -> BTreeMap<NodeId, Vec<IpSubnet>> {
     if is_per_node(network) {
         return BTreeMap::new();
@@ -249,7 +249,8 @@ fn metadata_only_endpoint(service: &Service) -> ServiceEndpoint {
     }
 }
 
-/// Returns the addresses of an orphaned task while its node is down. That node can no longer reset client connections.
+/// Returns the addresses of an orphaned task while its node is down. Other nodes reject traffic to these addresses,
+/// because the down node can no longer reset client connections.
 fn orphaned_addresses<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Item = IpAddr> + use<'a> {
     let at = task.node.filter(|_| task.status.state == TaskState::Orphaned).and_then(|node| state.nodes.get(&node));
     let is_lost = at.is_some_and(|node| node.state == NodeState::Down);
@@ -257,7 +258,8 @@ fn orphaned_addresses<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Ite
         is_lost && matches!(container.phase, ContainerPhase::Running | ContainerPhase::Paused)
     };
     let attachments = task.status.container.as_ref().filter(ran).into_iter().flat_map(|it| &it.attachments);
-    // Every node rejects traffic to these addresses, and managers cannot verify addresses on node-local networks.
+    // Include only cluster networks: every node will reject traffic to these addresses, and managers cannot verify
+    // addresses on node-local networks.
     let attachments = attachments.filter(move |attachment| state.networks.contains_key(&attachment.network));
     attachments.flat_map(|attachment| attachment.addresses.iter().copied())
 }

@@ -5,7 +5,8 @@ use model::{Cluster, ClusterId, NodeId, NodeRole};
 
 use crate::state::State;
 
-/// The reason why a request is denied, worded for the caller's operator. `path` is the RPC's gRPC path.
+/// The reason why a request is denied. The messages are written for the operator of the calling node. `path` is the
+/// RPC's gRPC path.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Denial {
     #[error("{path} cannot be proxied to another node: run the command on that node")]
@@ -59,8 +60,8 @@ pub fn requires_leader(path: &str) -> bool {
     !path.starts_with(RAFT)
 }
 
-/// Returns whether the RPC's response depends only on the log entry that it proposes. Only the real leader can commit
-/// that entry.
+/// Returns whether the RPC's response depends only on the log entry that it proposes. A deposed leader cannot give a
+/// stale response to such an RPC, because it cannot commit the entry.
 pub fn only_proposes(path: &str) -> bool {
     matches!(path.strip_prefix(CONTROL), Some("CreateSecret" | "CreateConfig" | "RemoveSecret" | "RemoveConfig"))
 }
@@ -100,13 +101,13 @@ pub fn concurrency_max(path: &str) -> usize {
     }
 }
 
-/// Returns whether a request counts as in progress until its response stream ends, rather than until the response
-/// starts.
+/// Returns whether the RPC counts toward [`concurrency_max`] until its response stream ends. Other RPCs count only
+/// until their response starts.
 pub fn counts_until_closed(path: &str) -> bool {
     path == SESSION
 }
 
-/// Checks that `caller` may have the RPC at `path` proxied to another node.
+/// Checks whether `caller` is allowed to send the RPC at `path` to another node through this manager.
 ///
 /// # Errors
 /// Fails if the caller is neither local nor a manager, or if the RPC cannot be proxied.
@@ -150,7 +151,8 @@ pub fn identify(state: &State, peer: &Peer, path: &str) -> Result<Caller, Denial
         }
         Some(known) if known.key.is_empty() => Err(Denial::Left { node: *node }),
         Some(_) => Err(Denial::OtherKey { node: *node }),
-        // A lagging manager may not know the leader that is replicating to it yet.
+        // A manager whose state is behind may not have a record of the current leader yet, and must still accept log
+        // entries from it.
         None if path.starts_with(RAFT) && *role == NodeRole::Manager => {
             match known.is_some_and(|known| known.removed.contains_key(node)) {
                 true => Err(removed_error()),
@@ -168,8 +170,8 @@ pub fn is_from_known_leader(state: &State, peer: &Peer, path: &str) -> bool {
     is_member && matches!(path.strip_prefix(RAFT), Some("Append" | "Appends" | "Snapshot"))
 }
 
-/// Returns whether `peer` may be a manager according to log entries that `state` lacks, because it was promoted or has
-/// rejoined. A manager without leader contact must accept such peers, or it would never catch up.
+/// Returns whether `peer` may have become a manager, by promotion or by rejoining, in log entries that this manager has
+/// not applied yet. A manager without leader contact must accept such peers, or it would never catch up.
 pub fn may_be_new_manager(state: &State, peer: &Peer, path: &str) -> bool {
     let is_agent = state.nodes.get(&peer.node).is_some_and(|known| known.agent_key == peer.key);
     let is_not_removed = |cluster: &Cluster| cluster.id == peer.cluster && !cluster.removed.contains_key(&peer.node);
@@ -225,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn state_overrides_certificate() {
+    fn cluster_state_overrides_role_and_key_in_certificate() {
         use NodeRole::{Manager, Worker};
         let role = |known, certificate_role| identify(&state(known), &peer(certificate_role), SESSION);
         let node = |role| Ok(Caller::Node { node: NODE, role });
@@ -257,8 +259,8 @@ mod tests {
         assert!(identify(&state, &peer(NodeRole::Manager), "/orca.swarm.v1.Raft/Append").is_err());
     }
 
-    /// A new manager applies the log incrementally. If it rejected the leader part way through, it would never catch
-    /// up.
+    /// A new manager applies the log one entry at a time. If it rejected the leader while its state was incomplete, it
+    /// would never catch up.
     #[test]
     fn new_manager_accepts_leader_while_state_predates_swarm_init() {
         let append = "/orca.swarm.v1.Raft/Append";

@@ -1,4 +1,4 @@
-//! Autolock: keeps this manager's on-disk state locked according to the cluster settings. The data encryption key is
+//! Autolock: locks this manager's on-disk state when the cluster settings require it. The data encryption key is
 //! wrapped with the cluster's unlock key. The unlock key is stored only in the encrypted state, so it is never on disk
 //! in plain text.
 
@@ -24,8 +24,8 @@ pub struct Autolock {
 }
 
 impl Autolock {
-    /// Starts following the cluster's unlock key. `unlock` is the key that unlocked the state, if it was locked.
-    /// Requires a tokio runtime.
+    /// Spawns a task that rewraps the data key whenever the cluster's unlock key changes. `unlock` is the key that
+    /// unlocked the state, if it was locked. Requires a tokio runtime.
     pub fn start(store: Arc<Store>, unlock: Option<UnlockKey>) -> Self {
         let key = watch::channel(unlock).0;
         let task = tokio::spawn(run(store, key.clone()));
@@ -37,7 +37,7 @@ impl Autolock {
         self.key.subscribe()
     }
 
-    /// Stops following the cluster's unlock key.
+    /// Stops the task that watches the cluster's unlock key.
     pub async fn stop(&self) {
         let task = self.task.lock().take();
         if let Some(task) = task {

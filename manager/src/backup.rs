@@ -40,8 +40,8 @@ pub struct BackupMetadata {
 pub struct Backup {
     pub metadata: BackupMetadata,
     pub state: State,
-    /// The TLS client identity that the backed-up manager used with an external CA. Another machine can use it to call
-    /// that CA until the certificate expires.
+    /// The TLS client identity that the backed-up manager used with an external CA. After a restore, another machine
+    /// can use this identity to call that CA until the certificate expires.
     pub external_ca_identity: Option<Identity>,
 }
 

@@ -1,8 +1,8 @@
 //! Tracks which objects need reconciling after a state change. Pure.
 //!
-//! The leader plans after every change, so the cost of a plan must depend on the size of the change, not of the
-//! cluster. The simulator checks that nothing is missed: whenever a simulated cluster has converged, a full plan must
-//! be empty.
+//! The leader reconciles after every change, so the cost must depend on the size of the change and not on the size of
+//! the cluster. The simulator checks that nothing is missed: once a simulated cluster has converged, reconciling the
+//! entire state must produce no commands.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +27,7 @@ pub struct DirtySet {
     nodes: BTreeSet<NodeId>,
     /// Whether a service's ports or addresses changed, which may create or resolve conflicts with other services.
     claims_changed: bool,
-    /// Whether a network, secret or config may have lost its last user.
+    /// Whether garbage collection is needed, because a network, secret or config may no longer be in use.
     needs_gc: bool,
 }
 
@@ -68,7 +68,7 @@ impl DirtySet {
         }
     }
 
-    /// Returns whether a network, secret or config may have lost its last user.
+    /// Returns whether garbage collection is needed, because a network, secret or config may no longer be in use.
     pub fn needs_gc(&self) -> bool {
         self.everything || self.needs_gc
     }
@@ -100,7 +100,8 @@ impl DirtySet {
         self.mark_service_changes(before, after, &mut touched);
         self.mark_node_changes(before, after);
         self.mark_network_changes(before, after);
-        // A current secret or config that belongs to no stack is kept even when unused.
+        // A secret or config needs garbage collection only if it is superseded or belongs to a stack. Others are kept
+        // even when unused.
         let mut secrets = before.secrets.diff(&after.secrets).filter_map(new_value);
         let mut configs = before.configs.diff(&after.configs).filter_map(new_value);
         self.needs_gc |= secrets.any(|secret| secret.superseded || secret.spec.stack.is_some());
@@ -124,7 +125,8 @@ impl DirtySet {
             if is_new_on_node || !new.is_some_and(|new| new.needs_networks()) {
                 self.nodes.extend(left.and_then(|old| old.node));
             }
-            // While the service still has the task's spec version, it references the same objects as the removed task.
+            // Removing a task frees nothing if its service still has the same spec version, because the service
+            // references the same objects.
             let is_declared = |service: &Service| service.spec_version == task.spec_version;
             if new.is_none() && !after.services.get(&task.service).is_some_and(is_declared) {
                 self.needs_gc = true;
@@ -180,8 +182,8 @@ impl DirtySet {
         self.nodes.extend(changed);
     }
 
-    /// A subnet change invalidates all addresses on a network. Granting address blocks to nodes affects nothing else,
-    /// but revoking blocks does.
+    /// Marks the services and nodes that a network change affects. A subnet change invalidates all addresses on the
+    /// network. Granting more address blocks to a node affects nothing else, but revoking blocks does.
     fn mark_network_changes(&mut self, before: &State, after: &State) {
         let has_all = |old: &Network, new: &Network| {
             let mut blocks = old.leases.iter();
@@ -211,7 +213,8 @@ impl DirtySet {
         }
     }
 
-    /// Marks the dependents of each touched service, which may now start, and its dependencies, which may now stop.
+    /// Marks the services related to a changed service through `depends_on`. Its dependents may now be able to start,
+    /// and its dependencies may now be able to stop.
     fn mark_dependencies(&mut self, before: &State, after: &State, touched: &BTreeSet<ServiceId>) {
         let service = |id: &ServiceId| after.services.get(id).or_else(|| before.services.get(id));
         let members = touched.iter().filter_map(service).filter_map(|service| service.spec.stack.as_ref());

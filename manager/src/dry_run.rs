@@ -19,8 +19,9 @@ pub use service_diff::{ServiceDiff, TaskChange};
 
 /// Maximum number of simulation rounds. A stack needs a few rounds per update batch and per dependency level.
 const MAX_ROUNDS: u64 = 4000;
-/// The largest service whose update is simulated batch by batch. For larger services all tasks are replaced in one
-/// batch, so the predicted nodes may be wrong: a task's placement depends on the tasks replaced before it.
+/// The maximum number of tasks for which a service's update is simulated batch by batch. A larger service has all its
+/// tasks replaced in one batch. Its predicted nodes may then be wrong, because a task's placement depends on the tasks
+/// replaced before it.
 const MAX_STEPWISE_TASKS: usize = 32;
 
 /// One predicted action on one object.
@@ -211,7 +212,7 @@ fn simulate_agents(state: &State, stack: &str, steps: &mut Vec<Step>) -> Vec<Com
     reports.into_iter().map(|(node, reports)| Command::ReportStatuses { node, reports }).collect()
 }
 
-/// The conditions of a service that other services wait for.
+/// Whether other services wait for a service to become healthy or to complete (`depends_on` conditions).
 #[derive(Debug, Clone, Copy)]
 struct AwaitedConditions {
     health: bool,

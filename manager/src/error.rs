@@ -92,7 +92,7 @@ pub enum Error {
         seconds: u64,
     },
     /// A joining manager is still catching up on the log.
-    #[error("manager {manager:x} is still {entries} entries behind")]
+    #[error("manager {manager:x} is still {entries} entries behind the leader's raft log")]
     Behind {
         /// The manager's Raft ID.
         manager: u64,
@@ -133,8 +133,8 @@ pub enum Error {
         "invalid key: it does not unlock this manager. Was the key rotated? Run `orca swarm unlock-key` on an unlocked manager to print the current key. A manager that was offline during the rotation needs the previous key"
     )]
     WrongKey,
-    /// The node's private key, which is locked together with the state, cannot be encrypted or decrypted. The key or
-    /// the state is corrupt.
+    /// The node's private key cannot be encrypted or decrypted, because the key or the manager's state is corrupt.
+    /// Autolock locks this key together with the state.
     #[error("cannot encrypt or decrypt this node's private key: {0}")]
     NodeKey(DecryptError),
     /// A backup cannot be created or read.
@@ -181,7 +181,8 @@ pub enum BackupError {
     Cipher(DecryptError),
 }
 
-/// The reason why an encrypted record cannot be read or written.
+/// The reason why an encrypted record cannot be read or written. Each message follows the name of the record or file,
+/// which is what "it" refers to.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecryptError {
     /// The record ends prematurely.

@@ -34,7 +34,7 @@ fn code(error: &Error) -> Code {
     match error {
         Error::Rejected(refusal) => apply_error_code(refusal),
         Error::TooLarge { .. } | Error::PublicKey | Error::Backup(_) => Code::InvalidArgument,
-        // These errors are retried on the next leader, which can detect whether the request was already applied.
+        // Callers retry these errors on the next leader, which can detect whether the request was already applied.
         Error::NotLeader
         | Error::OutcomeUnknown
         | Error::Behind { .. }

@@ -14,14 +14,14 @@ pub fn heartbeat_interval(timeout: Duration) -> Duration {
     timeout / HEARTBEATS_PER_TIMEOUT
 }
 
-/// Safety margin on top of a lease and the stop grace period. A deposed leader may renew leases for a second before it
-/// notices, and a killed process takes a moment to exit.
+/// The safety margin that [`fencing_delay`] adds to the lease and the stop grace period. A deposed leader may renew
+/// leases for a second before it notices, and a killed process takes a moment to exit.
 const SAFETY_MARGIN: Duration = Duration::from_secs(2);
-/// The clock rates of two machines are assumed to differ by less than one part in this number.
+/// The divisor for the clock drift allowance. 100 assumes that the clock rates of two machines differ by less than 1%.
 const CLOCK_DRIFT_DIVISOR: u32 = 100;
 
-/// Returns how long after a node's last heartbeat its lease-bound containers are guaranteed to have stopped. `grace` is
-/// their stop grace period.
+/// Returns how long after a node's last heartbeat its singleton containers, which need a lease, are guaranteed to have
+/// stopped. `grace` is their stop grace period.
 pub fn fencing_delay(lease: Duration, grace: Duration) -> Duration {
     let run = lease.saturating_add(grace);
     run.saturating_add(run / CLOCK_DRIFT_DIVISOR).saturating_add(SAFETY_MARGIN)
@@ -99,7 +99,8 @@ impl Liveness {
         self.timeout = timeout;
     }
 
-    /// Returns the longest lease that a node may hold, measured from its last heartbeat at the given time.
+    /// Returns the longest lease that a node may hold, given the time of its last heartbeat. The lease is measured from
+    /// that heartbeat.
     pub fn max_lease(&self, last_heartbeat: Duration) -> Duration {
         self.timeout.max(self.old_leases_expire_at.saturating_sub(last_heartbeat))
     }
@@ -148,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn old_leases_outlive_shortened_timeout() {
+    fn shortening_timeout_does_not_shorten_existing_leases() {
         let (mut liveness, seconds) = (Liveness::default(), Duration::from_secs);
         liveness.set_timeout(seconds(60), seconds(1));
         assert_eq!(liveness.max_lease(seconds(6)), seconds(60));

@@ -203,11 +203,11 @@ impl Manager {
     }
 
     /// Prepares `swarm init` on a standalone node by generating a CA and the node's first certificate. Nothing changes
-    /// until [`open`](Self::open) is called.
+    /// until [`init_swarm`](Self::init_swarm) is called.
     ///
     /// # Errors
     /// Returns [`ApplyError::AlreadyExists`] if the swarm is already initialized, and [`Error::PublicKey`] or
-    /// [`Error::Authority`] if the certificate cannot be issued.
+    /// [`Error::Ca`] if the certificate cannot be issued.
     pub fn prepare_swarm(
         &self,
         spec: ClusterSpec,

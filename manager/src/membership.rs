@@ -45,7 +45,8 @@ pub fn manager_addresses(state: &State) -> Vec<String> {
 /// Returns the commands for a leaving node. A node that never connected is left over from a failed join, so it is also
 /// removed.
 fn leave_commands(state: &State, node: NodeId) -> Vec<Command> {
-    /// Removed nodes are recorded for months, so the holder of a join token must not be able to add unlimited records.
+    /// The number of removed-node records at which leaving nodes are no longer removed. Records are kept for months, so
+    /// the holder of a join token must not be able to add them without limit.
     const REMOVED_MAX: usize = 1_000;
     let has_room = state.cluster.as_ref().is_some_and(|cluster| cluster.removed.len() < REMOVED_MAX);
     let never_connected = state.nodes.get(&node).is_some_and(|node| !node.has_connected());
@@ -86,8 +87,8 @@ impl MembershipApi {
 
     /// Demotes a leaving manager and waits until it is out of the Raft group, so that the quorum does not count it.
     ///
-    /// Fails immediately if the remaining managers would have no quorum. The node is then removed from the group as
-    /// soon as they do.
+    /// Fails immediately if the remaining managers would have no quorum. The node is still demoted, and is removed from
+    /// the group once they have a quorum again.
     async fn leave_raft(&self, node: NodeId) -> Result<(), Status> {
         let quorum_check = check_demotion(&self.store, node).await;
         self.demote(node).await?;

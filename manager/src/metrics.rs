@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn completed_and_stopped_tasks_are_not_desired() {
+    fn completed_and_stopped_tasks_are_not_counted_as_wanted() {
         let mut world = TestCluster::new(1);
         let mut job = rolling("job", |_| ());
         job.mode = model::ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };

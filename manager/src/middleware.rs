@@ -49,7 +49,7 @@ const DEMOTED: &str = "this node is no longer a manager: try another manager";
 
 /// How long a request waits for a leader to be elected.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long to wait for a new leader before retrying one that did not respond.
+/// How long to wait for a leader change before retrying the request on a leader that did not respond.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Timeout for connecting to the leader.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -316,8 +316,10 @@ impl AuthProxyLayer {
         }
     }
 
-    /// Returns the leader's address, or `None` if this manager is the leader. A demoted manager cannot forward requests
-    /// for other nodes, so it rejects them immediately and they try another manager.
+    /// Returns the leader's address, or `None` if this manager is the leader.
+    ///
+    /// If this manager was demoted, it can no longer forward requests from the network. It fails them with
+    /// `UNAVAILABLE`, so that the caller tries another manager.
     async fn leader(&self, origin: &Origin) -> Result<Option<String>, Status> {
         let leader = tokio::time::timeout(LEADER_TIMEOUT, self.find_leader()).await.unwrap_or_else(|_| {
             Err(Status::unavailable(
@@ -333,8 +335,9 @@ impl AuthProxyLayer {
         Ok(leader)
     }
 
-    /// Waits for a leader. If this manager is the leader, confirms that with a quorum first, because a partitioned
-    /// leader still believes that it leads and has a stale state.
+    /// Waits until a leader is known and returns its address, or `None` if this manager is the leader. This manager
+    /// first confirms its own leadership with a quorum, because a partitioned leader still believes that it leads and
+    /// has a stale state.
     async fn find_leader(&self) -> Result<Option<String>, Status> {
         let mut leadership = self.shared.store.leadership();
         loop {

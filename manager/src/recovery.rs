@@ -1,7 +1,8 @@
 //! Recovers a cluster with a single manager, either from a backup or from the state of a manager that has lost quorum.
 //!
-//! A restored state is staged in `raft.next`, next to the current one. Whether it takes effect depends on the node's
-//! cluster membership, which the caller persists between [`stage_restore`] and [`finish_restore`].
+//! A restore has three steps. [`stage_restore`] writes the restored state to `raft.next`, next to the current Raft
+//! directory. The caller then persists the node's cluster membership. [`finish_restore`] activates the staged state
+//! only if it matches that membership.
 
 use std::fs::{self, File};
 use std::io;

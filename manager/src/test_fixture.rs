@@ -54,8 +54,8 @@ impl TestCluster {
         world
     }
 
-    /// Creates a standalone node that runs `stack`. Its ID differs from the one that it gets in
-    /// [`joined`](Self::joined).
+    /// Creates a standalone node that runs `stack`. The node's ID differs from the ID that [`joined`](Self::joined)
+    /// admits.
     pub fn standalone(stack: Stack) -> Self {
         let mut world = Self::new(0);
         world.ids = IdSource::new(99);
@@ -187,7 +187,7 @@ impl TestCluster {
         self.shift_clock(nanos);
     }
 
-    /// Converges repeatedly, advancing the clock until no deadlines remain.
+    /// Calls [`converge`](Self::converge) repeatedly, advancing the clock until no deadlines remain.
     pub fn finish(&mut self) {
         for _ in 0..200 {
             self.converge();

@@ -21,18 +21,20 @@ impl Default for Throttle {
 }
 
 impl Throttle {
-    /// Charges a write, or returns how long to wait. See [`Budgets::try_spend`].
+    /// Charges a write of `bytes` to the account's rate limit, or returns how long to wait. See [`Budgets::try_spend`].
     pub fn try_spend(&self, account: Account, bytes: usize) -> Result<(), Duration> {
         self.budgets.lock().try_spend(account, bytes, self.start.elapsed())
     }
 
-    /// Charges a new session or a certificate renewal to `node`.
+    /// Charges a new session or a certificate renewal to the rate limit of `node`.
     ///
     /// # Errors
-    /// Returns `RESOURCE_EXHAUSTED` if the budget is used up. The node retries automatically.
+    /// Returns `RESOURCE_EXHAUSTED` if the rate limit is exceeded. The node retries automatically.
     pub fn admit_request(&self, node: NodeId, bytes: usize) -> Result<(), Status> {
         self.try_spend(Account::Requests(node), bytes).map_err(|wait| {
-            Status::resource_exhausted(format!("node {node} sends too many requests: retry in {wait:.0?}"))
+            Status::resource_exhausted(format!(
+                "rate limit exceeded: node {node} sends too many requests: retry in {wait:.0?}"
+            ))
         })
     }
 }

@@ -250,7 +250,7 @@ async fn deployed_stack_runs_on_agent_and_is_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn watch_stack_reports_pending_reason_then_running() {
+async fn watch_stack_reports_why_task_is_pending_until_it_runs() {
     let server = TestManager::new().await;
     let mut control = server.control();
     let watch = WatchStackRequest { stack: "shop".into(), services: Vec::new() };
@@ -444,9 +444,10 @@ async fn tunnel_ticket_is_single_use() {
     server.close().await;
 }
 
-/// Following a service's logs makes one call per task, and a node may have more tasks than its tunnel limit.
+/// Following a service's logs makes one log-streaming RPC per task. These RPCs must share tunnels, because a node may
+/// have more tasks than its tunnel limit.
 #[tokio::test(flavor = "multi_thread")]
-async fn log_calls_share_tunnels_to_a_node() {
+async fn log_streaming_rpcs_share_tunnels_to_a_node() {
     let server = TestManager::new().await;
     let mut agent = FakeAgent::join(&server.channel).await;
     let mut calls = tokio::task::JoinSet::new();

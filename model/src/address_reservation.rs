@@ -15,11 +15,10 @@ pub struct AddressClaim {
     pub node: NodeId,
     /// The container's name.
     pub container: String,
-    /// An id chosen by the node, so that it can distinguish the response to this claim from a response to an earlier
-    /// one.
+    /// An id that the node chooses for this claim. The node uses it to ignore responses to earlier claims.
     pub ticket: u64,
-    /// The state version at which the claim was recorded. Managers use it to distinguish another node's response to
-    /// this claim from a response to an earlier one.
+    /// The version of the cluster state at which the claim was recorded. Managers use it to ignore responses that other
+    /// nodes gave to earlier claims.
     pub since: u64,
     pub verdict: ReservationStatus,
 }
@@ -28,7 +27,7 @@ pub struct AddressClaim {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ReservationStatus {
-    /// The node whose address block contains the address has not responded yet.
+    /// The claim is pending: the node that owns the enclosing address block has not responded yet.
     Open,
     /// The address is reserved for the claiming node for as long as the claim exists.
     Granted,

@@ -74,7 +74,8 @@ pub struct ServiceEndpoint {
     /// The service's labels, used to expand templates in its task specs.
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
-    /// The service's stack and its key in that stack. The key is also its short name.
+    /// The stack that the service belongs to, and the service's key in that stack. The key is also the service's short
+    /// name.
     pub stack: Option<StackMember>,
     /// Whether the service name resolves to a VIP or to the task addresses.
     pub mode: EndpointMode,
@@ -83,15 +84,15 @@ pub struct ServiceEndpoint {
     pub ports: Vec<PortSpec>,
     /// The service's tasks that have a running container.
     pub backends: Vec<Backend>,
-    /// The addresses of tasks that were orphaned when their nodes went down. They are unreachable until those nodes
-    /// reconnect.
+    /// The addresses of tasks that were orphaned when their nodes went down. These addresses are unreachable until the
+    /// nodes reconnect.
     #[serde(default)]
     pub lost: Vec<IpAddr>,
     /// The policy that selects a backend for a new connection.
     #[serde(default)]
     pub balancing: LoadBalancingPolicy,
-    /// The state version at which the service or one of its backends had last changed when this endpoint was sent. A
-    /// newer version is not sent if the routing is unchanged.
+    /// The state version of the last change to the service or its backends, as of the time this endpoint was sent. The
+    /// manager does not resend an endpoint if only the version changed.
     #[serde(default)]
     pub version: u64,
 }

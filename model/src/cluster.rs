@@ -139,7 +139,7 @@ pub struct RootCa {
     pub next: Option<RootRotation>,
 }
 
-/// A root CA rotation in progress. The new CA replaces the old one once it has issued a certificate to every node.
+/// A root CA rotation in progress. The new CA replaces the old one once every node has a certificate from the new CA.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RootRotation {
     /// The new CA's certificate (PEM).

@@ -1,4 +1,5 @@
-//! Compares two service specs and reports the changes by Compose key. A spec field without a key is a compile error.
+//! Compares two service specs and reports the changes by Compose key. Adding a spec field without mapping it to a key
+//! is a compile error.
 
 use crate::{ContainerSpec, LoadBalancingPolicy, NetworkMode, Placement, ServiceMode, ServiceSpec};
 

@@ -72,8 +72,8 @@ impl PruneFilter {
         }
     }
 
-    /// Returns whether an object with this creation time, in seconds since the Unix epoch, and these labels meets the
-    /// condition. An object that was created in the same second as `until` does not.
+    /// Returns whether an object with the given creation time and labels meets the condition. `created` is in seconds
+    /// since the Unix epoch. An object created in the same second as `until` does not match.
     pub fn matches(&self, created: i64, labels: &BTreeMap<String, String>) -> bool {
         match self {
             Self::Until(time) => created < time.unix_seconds(),

@@ -40,8 +40,8 @@ pub struct FirewallRule {
 /// The firewall rules for published ports.
 ///
 /// The rule with the longest source prefix wins. Ties go first to a rule that specifies the port, then to one that
-/// specifies the node. If no rule matches, the port is open, unless an allow rule specifies that port. Such a rule
-/// turns the port's rules into an allowlist.
+/// specifies the node. If no rule matches, the packet is allowed, unless the port has an allowlist. A port has an
+/// allowlist as soon as any allow rule names it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Firewall(Vec<FirewallRule>);

@@ -2,7 +2,7 @@
 
 use thiserror::Error;
 
-/// A malformed pattern. Holds the pattern.
+/// The error returned for a malformed glob pattern. It contains the pattern.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{0:?} is a malformed pattern")]
 pub struct GlobError(String);
@@ -41,7 +41,7 @@ pub fn matches(pattern: &[u8], name: &[u8]) -> Result<bool, GlobError> {
     }
 }
 
-/// Applies [`matches`] to text. A malformed pattern matches nothing.
+/// Returns whether `name` matches `pattern`, like [`matches`] but for strings. A malformed pattern matches nothing.
 pub fn is_match(pattern: &str, name: &str) -> bool {
     matches(pattern.as_bytes(), name.as_bytes()).unwrap_or(false)
 }

@@ -19,7 +19,8 @@ pub struct ParseIdError {
 }
 
 const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
-/// Twelve base36 digits fit in a `u64`, whose arithmetic is much faster than that of `u128`.
+/// 36 to the power of 12. Ids are converted in groups of 12 base36 digits, because such a group fits in a `u64`, which
+/// is much faster than `u128`.
 const WORD: u128 = 36u128.pow(12);
 
 fn base36(mut value: u128) -> [u8; OBJECT_ID_LEN] {
@@ -114,7 +115,7 @@ object_id!(/// The id of a node: a machine (or network namespace) that runs one 
     NodeId, "a node");
 object_id!(/// The id of a service.
     ServiceId, "a service");
-object_id!(/// The id of a task: the assignment of one spec to one service slot.
+object_id!(/// The id of a task, which is one instance of a service.
     TaskId, "a task");
 object_id!(/// The id of a network.
     NetworkId, "a network");

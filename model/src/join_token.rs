@@ -12,7 +12,8 @@ use crate::SecretData;
 pub const DIGEST_LEN: usize = 32;
 /// The length of the token secret in bytes.
 pub const SECRET_LEN: usize = 16;
-/// 50 base36 digits hold 256 bits, and 25 digits hold 128 bits.
+/// The number of base36 digits in the encoded digest. 50 digits hold 256 bits, and the secret's 25 digits hold 128
+/// bits.
 const DIGEST_DIGITS: usize = 50;
 const SECRET_DIGITS: usize = 25;
 const PREFIX: &str = "ORCATKN";

@@ -110,7 +110,8 @@ impl LogDriver {
 }
 
 impl LogConfig {
-    /// Applies the node's defaults: its driver if none is set, and its options if the drivers are the same.
+    /// Fills in the node's default logging settings. The node's driver is used if no driver is set. The node's options
+    /// are added only if both use the same driver.
     #[must_use]
     pub fn with_defaults(mut self, node: &Self) -> Self {
         if self.driver == LogDriver::Default {
@@ -124,8 +125,8 @@ impl LogConfig {
         self
     }
 
-    /// Validates each option individually. Combinations depend on the node's defaults, and [`LogOptions::parse`] checks
-    /// them.
+    /// Validates each option on its own. [`LogOptions::parse`] checks combinations of options, which depend on the
+    /// node's defaults.
     ///
     /// # Errors
     /// Returns an error for the first unknown option or invalid value.
@@ -150,8 +151,8 @@ pub struct FileOptions {
 pub struct LogOptions {
     /// The settings of the log files on the node. `None` if no files are written.
     pub file: Option<FileOptions>,
-    /// The buffer size in bytes for `mode=non-blocking`, beyond which lines are dropped. With `None`, the container
-    /// blocks for a limited time instead.
+    /// The buffer size in bytes for `mode=non-blocking`. Lines are dropped when the buffer is full. `None` means
+    /// blocking mode, in which the container's writes block for a limited time instead.
     pub buffer: Option<u64>,
     /// The template for the log tag.
     pub tag: Option<String>,

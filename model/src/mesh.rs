@@ -10,8 +10,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// some hypervisors and NICs intercept.
 pub const MESH_PORT: u16 = 2378;
 
-/// A node's WireGuard public key (X25519), formatted as hexadecimal. It changes whenever the process that holds it
-/// starts.
+/// A node's WireGuard public key (X25519), formatted as hexadecimal. The key changes whenever the process that holds
+/// the key pair restarts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MeshKey([u8; 32]);
 

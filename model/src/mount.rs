@@ -63,8 +63,8 @@ pub enum MountSource {
         /// A subdirectory to mount instead of the image's root.
         subpath: Option<String>,
     },
-    /// All mounts of another container, at the same paths (`--volumes-from`). The target is empty. The agent expands
-    /// this entry when it creates the container.
+    /// All mounts of another container, at the same paths (`--volumes-from`). [`Mount::target`] is empty for this
+    /// variant. The agent expands the entry when it creates the container.
     VolumesOf {
         /// A container name or id, or `service:KEY` for a container of that service in the same project.
         container: String,
@@ -75,8 +75,8 @@ pub enum MountSource {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Recursive {
-    /// Submounts are included. If the bind mount is read-only, they are too, provided that the kernel supports it
-    /// (Linux 5.12).
+    /// Submounts are included. A read-only bind mount also makes them read-only if the kernel supports that (Linux
+    /// 5.12).
     #[default]
     Enabled,
     /// Submounts are not included.
@@ -87,7 +87,7 @@ pub enum Recursive {
     Readonly,
 }
 
-/// A value that names no [`Recursive`] mode.
+/// The error returned for a string that is not a [`Recursive`] mode.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid value {0:?}: expected enabled, disabled, writable or readonly")]
 pub struct ParseRecursiveError(String);

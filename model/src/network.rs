@@ -11,7 +11,7 @@ use crate::{IpSubnet, MacAddress, NetworkId, Timestamp};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NetworkSpec {
-    /// The name, unique in the cluster: `PROJECT_KEY`, or the value of `name:`.
+    /// The name, unique in the cluster. For a Compose network it is `PROJECT_KEY`, unless the file sets `name:`.
     pub name: String,
     pub labels: BTreeMap<String, String>,
     /// The stack that the network belongs to.
@@ -123,7 +123,8 @@ pub struct AttachmentSpec {
     pub network: String,
     /// Additional DNS names of the container on this network.
     pub aliases: Vec<String>,
-    /// DNS names for other containers that only this container resolves (`--link`), as a map from alias to target name.
+    /// Legacy links (`--link`), as a map from alias to target container name. Only this container can resolve the
+    /// aliases.
     pub links: BTreeMap<String, String>,
     /// A static IPv4 address.
     pub ipv4_address: Option<IpAddr>,
@@ -137,7 +138,7 @@ pub struct AttachmentSpec {
     pub sysctls: BTreeMap<String, String>,
     /// Additional link-local addresses of the interface.
     pub link_local: Vec<IpAddr>,
-    /// The network with the highest priority provides the default route. Ties go to the first network.
+    /// The priority of this network for the default route. The highest priority wins, and ties go to the first network.
     pub gateway_priority: i64,
     /// Whether the network is a [`LocalNetwork`] of the container's node, and so unknown to the managers.
     pub local: bool,
@@ -157,7 +158,8 @@ pub struct LocalNetwork {
     pub options: BTreeMap<String, String>,
     /// Whether external access is disabled.
     pub internal: bool,
-    /// The value that the user specified. Standalone containers may attach regardless.
+    /// The value of `--attachable`. It has no effect, because standalone containers can always attach to a local
+    /// network.
     pub attachable: bool,
     /// The network's subnets, one per address family.
     pub pools: Vec<AddressRange>,
@@ -230,8 +232,8 @@ pub struct PortSpec {
     pub snat: bool,
 }
 
-/// Returns whether binding the same port on both host addresses would conflict. `None` covers all addresses, and an
-/// unspecified address covers its whole family.
+/// Returns whether binding the same port on both host addresses would conflict. `None` means all addresses, and
+/// `0.0.0.0` or `::` means all addresses of that family.
 pub fn addresses_conflict(one: Option<IpAddr>, other: Option<IpAddr>) -> bool {
     let (Some(one), Some(other)) = (one, other) else { return true };
     one.is_ipv4() == other.is_ipv4() && (one.is_unspecified() || other.is_unspecified() || one == other)

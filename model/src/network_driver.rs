@@ -33,7 +33,8 @@ pub enum NetworkDriver {
     },
     /// Each container has a macvlan interface on a host interface, and is part of that interface's network.
     Macvlan {
-        /// The host interface. A missing `NAME.ID` is created as a VLAN subinterface of `NAME`.
+        /// The parent interface on the host. If it has the form `NAME.ID` and does not exist, it is created as a VLAN
+        /// subinterface of `NAME`.
         parent: String,
         mode: MacvlanMode,
     },
@@ -227,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn driver_options_are_parsed_or_rejected_by_name() {
+    fn driver_options_are_parsed_and_errors_name_the_option() {
         let parsed = parse("", &[(MTU, "1400"), (ICC, "false"), (MASQUERADE, "false"), (HOST_BINDING, "127.0.0.1")]);
         let expected = DriverOptions {
             link: NetworkDriver::Routed,

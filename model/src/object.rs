@@ -34,8 +34,8 @@ pub struct Cluster {
     /// The root CA and join secrets. `None` for a standalone node that other nodes cannot join.
     #[serde(default)]
     pub identity: Option<RootCa>,
-    /// Removed nodes, each with the time by which its certificates have certainly expired. Lost managers are kept
-    /// forever.
+    /// The nodes that were removed from the cluster, each with the time by which all its certificates will have
+    /// expired. Entries for lost managers are kept forever.
     #[serde(default)]
     pub removed: BTreeMap<NodeId, Timestamp>,
     /// The UDP port on which nodes listen for mesh traffic.
@@ -47,11 +47,11 @@ pub struct Cluster {
     /// The firewall rules for published ports.
     #[serde(default)]
     pub firewall: Firewall,
-    /// Longer leases granted before the heartbeat period was shortened, keyed by the time until which nodes may hold
-    /// them.
+    /// The durations of leases that were granted before the heartbeat period was shortened. Each key is the time until
+    /// which a node may still hold a lease of that duration.
     #[serde(default)]
     pub held: BTreeMap<Timestamp, Duration>,
-    /// The latest possible expiry of certificates issued before the validity period was shortened.
+    /// The time by which all certificates that were issued before the validity period was shortened will have expired.
     #[serde(default)]
     pub certified: Timestamp,
 }
@@ -78,7 +78,8 @@ pub struct Service {
     pub spec_version: u64,
     /// The oldest `spec_version` whose anonymous volumes are reused by new containers (`up --renew-anon-volumes`).
     pub volumes_since: u64,
-    /// Whether the service is being removed. It is deleted after its tasks, and dependent services are removed first.
+    /// Whether the service is being removed. Orca removes dependent services first, then the service's tasks, and then
+    /// the service itself.
     pub removing: bool,
     /// Whether new tasks are only prepared, and wait for a user to start them.
     #[serde(default)]
@@ -222,15 +223,15 @@ pub struct NodeDescription {
     pub authority: Vec<u8>,
     /// Named volumes whose data is stored only on this node.
     pub volumes: BTreeSet<String>,
-    /// Subnets in local use that the managers do not control, each with a description of its user, such as `device
-    /// eth0` or `network front`.
+    /// Subnets that are in use on the node and that the managers do not control. Each maps to a description of its
+    /// owner, such as `device eth0` or `network front`.
     pub subnets: BTreeMap<IpSubnet, String>,
     /// The node's standalone containers on cluster networks, sorted.
     pub attached: Vec<StandaloneEndpoint>,
     /// Digest prefixes of the images most recently tagged on the node by a build, load or pull. Images pulled for tasks
     /// are excluded.
     pub images: BTreeSet<String>,
-    /// The node's address claims, and its responses to other nodes' claims for addresses in its blocks.
+    /// The node's own address claims, plus its responses to other nodes that claim an address in this node's blocks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub claims: Vec<AddressClaim>,
 }
@@ -242,8 +243,8 @@ impl NodeDescription {
         digest.is_some_and(|digest| self.images.contains(digest))
     }
 
-    /// Finds the first of `subnets` that overlaps a subnet in local use. Returns that subnet, the local subnet and a
-    /// description of its user.
+    /// Finds the first of `subnets` that overlaps a subnet in use on the node. Returns that subnet, the node's subnet
+    /// and a description of the latter's owner.
     pub fn overlap<'a>(&'a self, subnets: &'a [IpSubnet]) -> Option<(IpSubnet, IpSubnet, &'a str)> {
         let holder = |subnet: &IpSubnet| {
             let (other, holder) = self.subnets.iter().find(|(other, _)| other.overlaps(subnet))?;
@@ -272,8 +273,8 @@ pub struct Secret {
     pub id: SecretId,
     pub meta: Meta,
     pub spec: SecretSpec,
-    /// Whether a newer secret has taken over the name. This one is retained for the containers that were created with
-    /// it.
+    /// Whether a newer secret has taken over the name. A superseded secret is kept for the containers that were created
+    /// with it.
     #[serde(default)]
     pub superseded: bool,
 }
@@ -284,8 +285,8 @@ pub struct Config {
     pub id: ConfigId,
     pub meta: Meta,
     pub spec: ConfigSpec,
-    /// Whether a newer config has taken over the name. This one is retained for the containers that were created with
-    /// it.
+    /// Whether a newer config has taken over the name. A superseded config is kept for the containers that were created
+    /// with it.
     #[serde(default)]
     pub superseded: bool,
 }

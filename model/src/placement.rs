@@ -16,7 +16,8 @@ pub struct Placement {
     pub node: Option<NodeId>,
     /// Constraints that a node must satisfy.
     pub constraints: Vec<Constraint>,
-    /// Node attributes over whose values tasks are spread evenly, in order of precedence.
+    /// Node attributes, such as a zone label, in order of precedence. Tasks are spread evenly across the values of each
+    /// attribute.
     pub preferences: Vec<Attribute>,
     /// The maximum number of the service's tasks per node. 0 means unlimited.
     pub max_replicas: u32,

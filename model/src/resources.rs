@@ -142,8 +142,8 @@ pub struct RestartPolicy {
     pub max_attempts: Option<u64>,
     /// The delay before a restart. `None` uses Docker's backoff, which starts at 100 ms and doubles up to 1 min.
     pub delay: Option<Duration>,
-    /// The period during which a restart counts toward `max_attempts`. With `None`, it counts until a user starts the
-    /// container again.
+    /// How long a restart counts toward `max_attempts`. With `None`, a restart counts until a user starts the container
+    /// again.
     pub window: Option<Duration>,
     /// Whether an unhealthy container is stopped and treated as failed, as in Swarm. Otherwise it keeps running, as in
     /// Docker and Compose. Managers set this for tasks.
@@ -151,8 +151,9 @@ pub struct RestartPolicy {
 }
 
 impl RestartPolicy {
-    /// Returns whether a container that has restarted `restarts` times may keep restarting indefinitely. That is the
-    /// case without `max_attempts`, or if it has exceeded `max_attempts` because older restarts fell out of the window.
+    /// Returns whether a container that has restarted `restarts` times may keep restarting indefinitely. This is true
+    /// if `max_attempts` is not set. It is also true if `restarts` exceeds `max_attempts`, which happens only when
+    /// older restarts have dropped out of `window`.
     pub fn may_restart_forever(&self, restarts: u32) -> bool {
         self.max_attempts.is_none_or(|max| u64::from(restarts) > max)
     }

@@ -7,7 +7,8 @@ use thiserror::Error;
 
 use crate::time::{EPOCH, Timestamp};
 
-/// Text that is not an RFC 3339 timestamp, or a time that [`Timestamp`] cannot represent. Holds the input.
+/// The error returned for text that is not an RFC 3339 timestamp, or for a time that [`Timestamp`] cannot represent. It
+/// contains the input.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("invalid timestamp {0:?}: expected a time such as 2026-01-02T15:04:05Z")]
 pub struct Rfc3339Error(String);
@@ -29,7 +30,8 @@ pub fn parse_utc(text: &str) -> Option<i64> {
     Some(since_epoch.as_secs() - i64::from(since_epoch.subsec_nanos() < 0))
 }
 
-/// Parses a timestamp whose trailing fields may be omitted, down to a bare date. Without a zone, it is at `local`.
+/// Parses a timestamp whose trailing fields may be omitted, down to a bare date. A timestamp without a zone uses the
+/// UTC offset `local`.
 pub(crate) fn parse_abbreviated(text: &str, local: Offset) -> Option<Timestamp> {
     let fields = scan(text.as_bytes())?;
     to_timestamp(fields.wall_clock - SignedDuration::from_secs(fields.offset.unwrap_or(local.seconds()).into()))
@@ -181,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn seconds_cover_more_years_than_nanoseconds() {
+    fn parse_utc_accepts_years_outside_the_timestamp_range() {
         for (text, seconds) in [("0001-01-01T00:00:00Z", -62_135_596_800), ("9999-12-31T23:59:59Z", 253_402_300_799)] {
             assert_eq!((parse_utc(text), format_utc(seconds, 0).as_str()), (Some(seconds), text));
             assert!(parse(text.as_bytes()).is_err(), "{text}");

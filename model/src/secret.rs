@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn debug_hides_the_content() {
+    fn debug_output_hides_secret_content() {
         assert_eq!(format!("{:?}", SecretData::new(b"hunter2".to_vec())), "SecretData(7 bytes)");
     }
 }

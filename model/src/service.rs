@@ -78,8 +78,8 @@ impl ServiceSpec {
         self.update.is_some()
     }
 
-    /// Returns the name by which other services in the stack refer to this one: its key, or its full name if it has no
-    /// stack.
+    /// Returns the name that other services in the stack use for this service. That is its key under `services:`, or
+    /// its full name if it has no stack.
     pub fn key(&self) -> &str {
         self.stack.as_ref().map_or(&self.name, |member| &member.key)
     }
@@ -115,8 +115,8 @@ impl ServiceSpec {
         }
     }
 
-    /// Returns the key of the service that the user declared. For a `pre_start` step, this is the service that owns the
-    /// step.
+    /// Returns the key of the service that the user declared in the Compose file. This is the service's own key or, for
+    /// a `pre_start` step, the key of the service that owns the step.
     pub fn owner(&self) -> &str {
         self.step_of.as_deref().unwrap_or_else(|| self.key())
     }

@@ -62,8 +62,7 @@ pub struct ShimSpec {
     pub snapshot: Option<Snapshot>,
     pub log: LogConfig,
     /// The cgroup path relative to the root of each hierarchy, such as `/orca-NODE/CONTAINER`. It must equal
-    /// `linux.cgroupsPath`, must not be empty, and must have at least two components (or one that is not the root of a
-    /// hierarchy).
+    /// `linux.cgroupsPath` and must not be empty. A path with only one component must not be the root of a hierarchy.
     pub cgroup: PathBuf,
     /// Whether the container's init process gets a pseudo-terminal. Must equal `process.terminal`.
     #[serde(default)]
@@ -95,9 +94,9 @@ pub struct ShimSpec {
     /// The container's user namespace. `None` uses the host's user namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub users: Option<UsernsConfig>,
-    /// The mounted directories that hold the bind-mounted namespaces of all containers. The shim unmounts them in its
-    /// mount namespace, except for the namespaces that this container joins. Otherwise a thousand containers would mean
-    /// a thousand mounts to copy and parse.
+    /// The directories in which the namespaces of all containers are bind-mounted. The shim unmounts these directories
+    /// in its own mount namespace and keeps only the namespaces that this container joins. Otherwise every shim would
+    /// have to copy and parse one mount for each container on the node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub namespace_dirs: Vec<PathBuf>,
     /// The processes whose namespaces this container joins through `/proc/PID/ns/…` paths in the OCI configuration.
@@ -162,8 +161,8 @@ pub struct LogConfig {
     /// An additional destination for each line.
     #[serde(default)]
     pub remote: Option<RemoteLog>,
-    /// The size in bytes of the send buffer, beyond which lines are dropped. With `None`, the container blocks for a
-    /// limited time instead.
+    /// The size of the send buffer in bytes. Lines are dropped when the buffer is full. With `None`, the container's
+    /// writes block for a limited time instead.
     #[serde(default)]
     pub buffer: Option<u64>,
 }

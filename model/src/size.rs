@@ -2,7 +2,7 @@
 
 use thiserror::Error;
 
-/// A size that is malformed, negative, or too large for an `i64`. Holds the input.
+/// The error returned for a size that is malformed, negative, or too large for an `i64`. It contains the input.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("invalid size: '{0}'")]
 pub struct SizeError(String);

@@ -1,6 +1,6 @@
 //! Measures how similar two words are, for "did you mean" suggestions.
 
-/// The number of characters that are compared. It bounds the quadratic cost on untrusted input.
+/// The maximum number of characters to compare from each word. This limits the quadratic cost on untrusted input.
 const MAX_CHARS: usize = 64;
 
 /// Returns the Levenshtein distance between the first 64 characters of each string.

@@ -116,21 +116,24 @@ pub struct Task {
     pub intent: RunRequest,
     /// A terminated task with the same slot, spec and node, whose container this task reuses.
     pub predecessor: Option<TaskId>,
-    /// If set, anonymous volumes stay on the node for the slot's next container, and this task reuses those created for
-    /// this `spec_version` or a later one. With `None`, they are removed with the container.
+    /// Controls the reuse of anonymous volumes. With `Some(version)`, the task reuses its slot's volumes that were
+    /// created for that `spec_version` or a later one, and its own volumes stay on the node for the next container.
+    /// With `None`, the volumes are removed with the container.
     pub volumes_since: Option<u64>,
     /// The number of consecutive earlier tasks in this slot that failed because a node rejected them or their health
     /// check failed.
     pub failed_attempts: u32,
     /// For a task of a global service, the only node on which it may run. Such a task has no slot number.
     pub pinned_node: Option<NodeId>,
-    /// If set, the task may run only while its node holds a lease. A later task of the same service has a higher token.
+    /// The fencing token. If it is set, the task may run only while its node holds a lease. A later task of the same
+    /// service has a higher token.
     pub fencing_token: Option<u64>,
     /// The status that the agent last reported.
     pub status: TaskStatus,
 }
 
-/// The position that a task fills in its service. A position has at most one live task, plus that task's replacement.
+/// The position that a task fills in its service: a slot number or a node. Each position has at most one live task,
+/// plus that task's replacement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SlotKey {
     /// A slot number of a replicated service.
@@ -169,8 +172,8 @@ pub struct TaskSpec {
 pub struct RunRequest {
     /// Whether a user has stopped the container.
     pub stopped: bool,
-    /// The number of `restart` requests. The agent restarts the container when this exceeds the number it has
-    /// performed.
+    /// The number of `restart` requests so far. The agent restarts the container when this count exceeds the number of
+    /// requests that it has already handled.
     pub restarts: u64,
 }
 

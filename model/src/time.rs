@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn known_timestamps_convert_correctly() {
+    fn known_timestamps_format_as_rfc3339_and_convert_from_dates() {
         assert_eq!(Timestamp(0).to_rfc3339(), "1970-01-01T00:00:00.000000000Z");
         assert_eq!(Timestamp(951_782_400_000_000_001).to_rfc3339(), "2000-02-29T00:00:00.000000001Z");
         assert_eq!(Timestamp(1_795_523_999_999_999_999).to_rfc3339(), "2026-11-24T12:39:59.999999999Z");

@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn zero_is_the_unix_epoch() {
+    fn zero_without_unit_parses_as_unix_epoch() {
         let now = Timestamp(77);
         assert_eq!((parse("0", now), parse("0s", now)), (Ok(Timestamp(0)), Ok(now)));
     }

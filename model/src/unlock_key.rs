@@ -10,7 +10,7 @@ pub const UNLOCK_KEY_LEN: usize = 32;
 /// Docker's message for a manager that is waiting for its unlock key.
 pub const SWARM_LOCKED_MESSAGE: &str =
     "Swarm is encrypted and needs to be unlocked before it can be used. Please use \"orca swarm unlock\" to unlock it.";
-/// 50 base36 digits hold 256 bits.
+/// The number of base36 digits in an encoded key. 50 digits hold 256 bits.
 const DIGITS: usize = 50;
 const PREFIX: &str = "ORCAKEY-1-";
 

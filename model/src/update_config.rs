@@ -13,11 +13,11 @@ use crate::cluster::string_enum;
 pub struct UpdateConfig {
     /// The number of tasks to update simultaneously. 0 updates all of them together.
     pub parallelism: u32,
-    /// The delay between a new task running and the replacement of the next task.
+    /// How long to wait after a new task is running before the next task is replaced.
     pub delay: Duration,
     /// The action to take when failures exceed `max_failure_ratio`.
     pub failure_action: FailureAction,
-    /// The time for which new tasks are monitored after the last of them starts running.
+    /// How long the new tasks are monitored for failure after the last of them starts running.
     pub monitor: Duration,
     /// The tolerated fraction of failed tasks, in millionths.
     pub max_failure_ratio: u32,

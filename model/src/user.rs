@@ -3,8 +3,8 @@
 //! This is the only user resolver: `run`, `exec`, health checks, hooks, builds and secret owners all use it.
 //! getpwnam(3) is never called, because it would read the host's files or load the image's NSS modules.
 
-/// The largest user or group id that Docker accepts. setresuid(2) takes 2^32-1 for "unchanged", which would leave a
-/// process running as root (CVE-2024-40635).
+/// The largest user or group id that Docker accepts. The limit matters because setresuid(2) treats 2^32-1 as
+/// "unchanged", which would leave a process running as root (CVE-2024-40635).
 pub const MAX_ID: u32 = i32::MAX as u32;
 
 /// The largest passwd or group file that is read, in bytes.
@@ -56,13 +56,13 @@ struct GroupEntry<'a> {
 }
 
 impl UserDatabase {
-    /// Resolves `spec`; an empty one means root.
+    /// Resolves `spec`, given as `name|uid[:group|gid]`. An empty `spec` means root.
     ///
-    /// A number always means that id, even if an entry has the number as its name. A uid without an entry has gid 0.
+    /// A number is always used as the id, even if an entry has that number as its name. A uid without a passwd entry
+    /// gets gid 0.
     ///
     /// # Errors
-    /// Returns [`UserError`] for a name without an entry, and for an id above [`MAX_ID`] in `spec` or in an entry it
-    /// uses.
+    /// Returns [`UserError`] if a name has no entry, or if `spec` or a matching entry contains an id above [`MAX_ID`].
     pub fn resolve(&self, spec: &str) -> Result<ExecUser, UserError> {
         self.find_user(spec).map_err(|reason| UserError { spec: spec.to_owned(), reason })
     }
@@ -113,7 +113,7 @@ impl UserDatabase {
         id.ok_or_else(|| format!("unable to find group {spec}: no matching entries in group file"))?.checked()
     }
 
-    /// Skips malformed lines, as libc does.
+    /// Returns the entries of the passwd file. Skips malformed lines, as libc does.
     fn users(&self) -> impl Iterator<Item = PasswdEntry<'_>> {
         self.passwd.lines().filter_map(|line| {
             let mut fields = line.trim().split(':');
@@ -139,7 +139,8 @@ enum Id {
 }
 
 impl Id {
-    /// Returns `None` for a name. A sign is part of a number, as in Go's `strconv.Atoi`.
+    /// Parses a numeric id, or returns `None` if `text` is a name. A leading sign counts as part of a number, as in
+    /// Go's `strconv.Atoi`.
     fn parse(text: &str) -> Option<Self> {
         let digits = text.strip_prefix(['+', '-']).unwrap_or(text);
         if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -188,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_never_looked_up_as_names() {
+    fn numeric_user_is_never_looked_up_as_a_name() {
         assert_eq!(resolved("1000"), (1000, 0, vec![0]));
         assert_eq!(resolved("+1000"), (1000, 0, vec![0]));
         assert_eq!(resolved("1000:1001"), (1000, 1001, vec![1001]));

@@ -92,7 +92,7 @@ pub enum Error {
         second: String,
     },
     /// A plan refers to a network that it does not contain.
-    #[error("{what} refers to network {network}, which the plan does not contain")]
+    #[error("invalid network plan: {what} refers to network {network}, which the plan does not contain")]
     UnknownNetwork {
         /// A description of the item that refers to the network.
         what: String,
@@ -117,7 +117,7 @@ pub enum Error {
         limit: usize,
     },
     /// A published port forwards to an address outside all networks of the plan.
-    #[error("{what} forwards to {address}, which is not in any network of the plan")]
+    #[error("invalid network plan: {what} forwards to {address}, which is not in any network of the plan")]
     BackendOutsideNetworks {
         /// A description of the published port.
         what: String,

@@ -1,4 +1,5 @@
-//! A stable hash. Names and slot tables must be identical in every release and on every node. Pure.
+//! A hash function whose output is identical in every release and on every node, for generated names and load-balancer
+//! slot tables. Pure.
 
 /// Hashes `parts` with FNV-1a, appending each part's length. A final splitmix64 step makes every output bit depend on
 /// every input bit.

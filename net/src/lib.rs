@@ -44,6 +44,6 @@ mod tun;
 pub use error::Error;
 pub use network::{ItemError, Network, Overlap, Report};
 
-/// Protocols used with processes that outlive the daemon, each with its version in this release. Earlier versions are
-/// also supported.
+/// The name and current version of each protocol that the daemon uses with processes that outlive it. Earlier versions
+/// are also supported.
 pub const FORMATS: &[(&str, u32)] = &[("netd-protocol", netd::protocol::VERSION)];

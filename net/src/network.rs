@@ -39,8 +39,9 @@ pub struct Network {
     /// The name, MTU and routed zones of the ingress interface that this process has configured, cached until the next
     /// drift check.
     ingress_config: Mutex<Option<(String, u32, BTreeSet<ConntrackZone>)>>,
-    /// The kernel state of this node as this process left it, or `None` if it must be read again. It may list
-    /// interfaces that have disappeared with their namespace. That is harmless, because removal is idempotent.
+    /// The cached interfaces, addresses and routes of this node, or `None` if they must be read from the kernel again.
+    /// The cache may list interfaces that have disappeared with their namespace. That is harmless, because removal is
+    /// idempotent.
     observed: Mutex<Option<Observed>>,
     /// Detects external changes to the kernel state.
     monitor: Mutex<Option<netlink::Monitor>>,
@@ -57,11 +58,12 @@ struct LoadedRules {
     /// The rulesets by table. The IPv4 table is always present.
     tables: BTreeMap<TableFamily, Ruleset>,
     guards: FlowGuards,
-    /// Whether [more ports](join::takes_ports) can be added without applying the whole plan.
+    /// Whether published ports can be added without applying the whole plan (see [`incremental::can_add_ports`]).
     can_add_ports: bool,
     /// The chains of each table, as read back from the kernel after loading.
     chains: BTreeMap<TableFamily, nft::ChainDigests>,
-    /// The latest nftables generation at which the kernel was known to have these rules.
+    /// The latest nftables generation ID at which the kernel was known to have these rules. The ID changes with every
+    /// transaction.
     generation: Option<u32>,
 }
 
@@ -131,7 +133,8 @@ pub struct Report {
     pub table_replaced: bool,
     /// The number of netlink bytes sent and received.
     pub netlink_bytes: u64,
-    /// How other firewalls on the host treat forwarded packets. Set only when they were inspected, as in a drift check.
+    /// How other firewalls on the host treat forwarded packets. `None` unless this call inspected them, as a drift
+    /// check does.
     pub forward_policy: Option<nft::ForwardPolicy>,
     /// The number of conntrack entries deleted.
     pub flows_deleted: usize,
@@ -300,8 +303,8 @@ impl Network {
         }
     }
 
-    /// Allows forwarded container traffic through other firewalls on the host, and detects input rules. A failure is
-    /// only reported, so that containers still get a network.
+    /// Adds rules that let container traffic through other firewalls on the host, and detects whether the host has
+    /// input rules. A failure is added to `report` but is not fatal, so that containers still get a network.
     fn check_host_firewall(&self, report: &mut Report) {
         match nft::allow_forwarding(&self.node_key) {
             Ok(policy) => {
@@ -422,8 +425,8 @@ impl Network {
         result
     }
 
-    /// Updates the nftables tables from `before` to `desired` and deletes stale conntrack entries. `untouched` is
-    /// `before` if no other process has changed any table since it was loaded.
+    /// Updates the nftables tables from `before` to `desired` and deletes stale conntrack entries. `untouched` equals
+    /// `before` if no other process has changed any table since `before` was loaded, and is `None` otherwise.
     fn commit_rules(
         &self,
         before: Option<&LoadedRules>,

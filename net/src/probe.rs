@@ -25,8 +25,8 @@ const MAX_CONCURRENT: usize = 64;
 /// Returns the smallest path MTU in bytes to the given endpoints, or `None` if there is no route to any of them.
 ///
 /// Sends each endpoint a packet of `max_size` bytes that must not be fragmented (ip(7), `IP_PMTUDISC_PROBE`). A router
-/// with a smaller MTU reports it to this kernel, even if nothing listens at the endpoint. If routers send no ICMP
-/// errors, their smaller MTU goes undetected.
+/// with a smaller MTU responds with an ICMP error, so this works even if nothing listens at the endpoint. A router that
+/// sends no ICMP errors goes undetected.
 pub fn path_mtu(endpoints: &BTreeSet<SocketAddr>, max_size: u32) -> Option<u32> {
     let endpoints: Vec<SocketAddr> = endpoints.iter().copied().collect();
     let least = |endpoints: &[SocketAddr]| {

@@ -56,7 +56,7 @@ fn ingress_routes_are_created_repaired_and_removed() {
     let ip_rules = |flag: &str| String::from_utf8(topology.run("host", "ip", &[flag, "rule"]).stdout).unwrap();
     let count = |flag: &str| ip_rules(flag).lines().filter(|line| line.contains("fwmark 0x6f72")).count();
     assert_eq!((count("-4"), count("-6")), (2, 2), "{} {}", ip_rules("-4"), ip_rules("-6"));
-    // The audit restores an interface and routing rules that were deleted externally.
+    // Drift repair restores an interface and routing rules that were deleted externally.
     assert!(topology.run("host", "ip", &["link", "del", &key().ingress_device()]).status.success());
     assert!(topology.run("host", "ip", &["-4", "rule", "flush"]).status.success());
     for (table, priority) in [("local", "0"), ("main", "32766"), ("default", "32767")] {
@@ -144,7 +144,7 @@ fn direct_connections_to_orphaned_task_are_reset() {
 }
 
 #[test]
-fn path_mtu_is_that_of_the_narrowest_link() {
+fn path_mtu_probe_finds_the_smallest_link_mtu() {
     let mut topology = Topology::new();
     topology.namespace("far");
     // The outside machine routes to `far` over a link with a smaller MTU.

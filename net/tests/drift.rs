@@ -21,7 +21,7 @@ fn inject_drift(t: &Topology, network: &Network, plan: &NodePlan, script: &str) 
     assert_eq!(report.drift, found, "{script}");
     let after = t.on_host(|| network.repair_drift(plan).unwrap());
     assert_eq!(after.drift, [], "the change was not repaired: {script}");
-    // The repair itself also triggers a change notification. Consume it.
+    // The repair itself also triggers a change notification. Consume that notification.
     t.on_host(|| network.may_have_drifted());
     found
 }
@@ -182,7 +182,7 @@ fn networks_do_not_override_host_routes() {
 }
 
 #[test]
-fn incrementally_added_container_is_reachable_and_audited() {
+fn incrementally_added_container_is_reachable_and_checked_for_drift() {
     let mut t = Topology::new();
     let plan = plan(&mut t);
     let network = Network::new(key());
@@ -211,7 +211,7 @@ fn incrementally_added_container_is_reachable_and_audited() {
 }
 
 #[test]
-fn incrementally_added_ports_serve_earlier_clients_and_obey_host_firewall() {
+fn incrementally_added_ports_serve_existing_udp_clients_and_obey_host_firewall() {
     for host_filters in [false, true] {
         let mut t = Topology::new();
         let mut plan = plan(&mut t);
@@ -240,7 +240,7 @@ fn incrementally_added_ports_serve_earlier_clients_and_obey_host_firewall() {
 
         plan.attachments.push(new);
         plan.ports.extend(ports);
-        // Another program's nftables transaction makes the audit read the table.
+        // Commit an unrelated nftables transaction, which forces the drift check to read Orca's table again.
         nft("add table ip other");
         let report = t.on_host(|| network.repair_drift(&plan).unwrap());
         assert_eq!((report.drift, report.table_replaced), (Vec::new(), false));

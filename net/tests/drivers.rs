@@ -75,7 +75,7 @@ fn bridge_network_containers_share_a_link() {
     assert_eq!(broadcast(&t, "a", "10.1.0.255"), "10.1.0.6");
     assert_eq!(broadcast(&t, "d", "10.3.0.255"), "10.3.0.6");
     assert_eq!(broadcast(&t, "c", "10.2.0.255"), "TimeoutError");
-    // A restarted daemon adopts the bridge. A detached container is removed from it.
+    // A restarted daemon adopts the bridge. A detached container is removed from the bridge.
     let kernel = Network::new(key());
     assert_eq!(apply(&t, &kernel, &plan).adopted, 5);
     check();
@@ -133,8 +133,8 @@ fn macvlan_container_joins_the_host_lan() {
     let kernel = Network::new(key());
     apply(&t, &kernel, &plan);
     assert_eq!(ifindex(&t), before);
-    // If a daemon is killed before it detaches a container, the next daemon does it. Interfaces that the container
-    // created are kept.
+    // If a daemon is killed before it detaches a container, the next daemon removes the stale interface. Interfaces
+    // that the container created itself are kept.
     let path = plan
         .attachments
         .iter()

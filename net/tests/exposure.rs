@@ -8,7 +8,8 @@ use net::plan::{NodePlan, PortPlan};
 
 use crate::topology::{HOST, OUTSIDE, Topology, apply, dual_stack_plan, ip, key, next_datagram, port};
 
-/// An input rule that matches nothing here, but makes published ports take the path through the host firewall.
+/// A host input rule that matches no test traffic. Its presence makes Orca send traffic for published ports through the
+/// host firewall.
 const HARMLESS_INPUT_RULE: &str =
     "nft 'table inet host { chain in { type filter hook input priority 0; ip saddr 192.0.2.77 drop; }; }'";
 
@@ -18,8 +19,8 @@ fn publish(plan: &mut NodePlan, address: impl Into<IpAddr> + Copy, published: u1
     plan.ports.extend([Protocol::Tcp, Protocol::Udp].map(on));
 }
 
-/// Adds the counter `arrived`, which counts matching packets that reach the host from another namespace, before any of
-/// Orca's rules.
+/// Adds the nftables counter `arrived` on the host. It counts packets from other namespaces that match `condition`,
+/// before any of Orca's rules run.
 fn count(t: &Topology, condition: &str) {
     let chain = format!("type filter hook prerouting priority -500; iif != lo {condition} counter name arrived");
     t.sh("host", &format!("nft 'table inet probe {{ counter arrived {{ }}; chain c {{ {chain}; }}; }}'"));
@@ -49,7 +50,7 @@ fn loopback_ports_are_unreachable_from_the_lan_and_from_containers() {
     t.ip("outside", "route add ::1 via 2001:db8::1");
     count(&t, "ip daddr 127.0.0.0/8");
 
-    // Two ports on loopback, one on all addresses, and a service of the host.
+    // The targets are two ports published on loopback, one port published on all addresses, and a server on the host.
     let targets = [(first, 9001), (second, 9002), (first, 8080), (first, 2222)];
     let each = targets.into_iter().flat_map(|(to, port)| ["tcp", "udp"].map(|kind| (kind, IpAddr::from(to), port)));
     let each: Vec<_> = each.collect();
@@ -74,7 +75,7 @@ fn loopback_ports_are_unreachable_from_the_lan_and_from_containers() {
 }
 
 #[test]
-fn a_loopback_source_from_the_lan_is_dropped() {
+fn lan_packet_with_loopback_source_is_dropped() {
     let mut t = Topology::new();
     let mut plan = crate::topology::plan(&mut t);
     publish(&mut plan, HOST, 9001);
@@ -155,7 +156,8 @@ fn an_ipv4_only_network_gives_no_ipv6_path_to_the_host() {
     for name in ["a", "c"] {
         assert_eq!(t.sh(name, "ip -6 addr show dev eth0"), "");
     }
-    // Containers with NET_ADMIN can enable IPv6 on their side. The neighbour is the control, and sends last.
+    // Containers with NET_ADMIN can enable IPv6 on their own interface. The outside machine sends last, as a control:
+    // its datagram must be the first to arrive.
     for name in ["a", "c", "outside"] {
         if name == "outside" {
             t.ip("host", "addr add fe80::1/64 dev uplink0 nodad");

@@ -105,7 +105,7 @@ fn deny_rule_blocks_an_established_connection() {
     t.on_host(|| network.apply(&plan).unwrap());
 }
 
-/// Host input rules, such as ufw's, also apply to published ports. They see the published port and the client's
+/// Host input rules, such as ufw's, also apply to published ports. The rules see the published port and the client's
 /// address.
 #[test]
 fn host_firewall_denials_apply_to_published_ports() {
@@ -126,8 +126,8 @@ fn host_firewall_denials_apply_to_published_ports() {
         let report = t.on_host(|| network.repair_drift(&plan).unwrap());
         assert!(report.failures.is_empty() && report.drift.is_empty(), "{script}: {report:?}");
     };
-    // Probes TCP 8080, TCP 8081, UDP 8081, and TCP 8081 over IPv6. Each must either see the client's address or time
-    // out.
+    // Probes TCP 8080, TCP 8081, UDP 8081, and TCP 8081 over IPv6. Each probe must either time out or reach the
+    // container with the client's source address.
     let reached = || {
         let request = [
             ("tcp", IpAddr::from(HOST), 8080),
@@ -172,8 +172,8 @@ fn host_firewall_denials_apply_to_published_ports() {
 /// The ruleset that firewalld creates, as dumped from the kernel.
 const FIREWALLD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/topology/firewalld.nft");
 
-/// A test host with a third-party firewall. Reports whether a container has outbound IPv4 and IPv6 access, and which
-/// chains block it.
+/// A test host with a third-party firewall. Its methods report whether a container has outbound IPv4 and IPv6 access,
+/// and which chains block that access.
 struct FirewalledHost {
     t: Topology,
     plan: NodePlan,
@@ -222,8 +222,8 @@ fn container_traffic_passes_firewalld() {
     fixture.sh(&format!("nft delete table inet firewalld; nft -f {FIREWALLD}"));
     assert_eq!((fixture.blocking_chains(), fixture.has_outbound_access()), (vec![], [true; 2]));
 
-    // Since firewalld 2.1, other programs cannot modify its table. Orca must detect when the user applies the suggested
-    // fix.
+    // Since firewalld 2.1, only firewalld can modify its table. Orca must report the blocking chain, and notice when
+    // the user applies the suggested fix.
     let owned = fixture.t.run_dir().join("owned.nft");
     fixture.sh(&format!(
         "nft delete table inet firewalld; sed 's/^table .*/&\\nflags owner;/' {FIREWALLD} > {}",

@@ -161,7 +161,7 @@ fn reconnect_from_same_port_after_reset_reaches_new_backend() {
         reset(server);
         assert_eq!(client.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
     }
-    // The managers report that the task stopped before its container leaves the network.
+    // Simulate the managers reporting the task as stopped before its container leaves the network.
     (plan.running, plan.draining) = Default::default();
     apply(&t, &network, &plan);
     plan.attachments.retain(|attachment| attachment.container != crate::topology::container(6));
@@ -187,7 +187,8 @@ fn direct_connection_to_removed_container_is_reset() {
     assert_eq!(client.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
 }
 
-/// Regression test: deleting and recreating the table refused about one connection in a few hundred rounds.
+/// Regression test: deleting and recreating the nftables table caused a refused connection about once in a few hundred
+/// rounds.
 #[test]
 fn no_connection_is_refused_while_rules_are_replaced() {
     const ROUNDS: usize = 500;

@@ -48,8 +48,8 @@ with open(sys.argv[1] + '~', 'w') as f: f.write(' '.join(message.hex() for messa
 os.rename(sys.argv[1] + '~', sys.argv[1])
 "#;
 
-/// Sends random datagrams that at most start like WireGuard messages, then captured messages with seeded mutations. The
-/// argument is `FILE,SEED,COUNT`.
+/// Sends invalid WireGuard traffic: first random datagrams, some with a valid message type, then mutated copies of
+/// captured messages. The argument is `FILE,SEED,COUNT`.
 const NOISE: &str = r#"
 import os, random, socket, sys, time
 s = socket.socket(socket.AF_INET, socket.SOCK_DGRAM); s.connect(('192.0.2.1', 2378))

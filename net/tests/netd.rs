@@ -113,7 +113,8 @@ fn status(t: &Topology, from: &str, arguments: &str) -> String {
 
 /// An upstream UDP DNS server that answers every query with 198.51.100.1.
 ///
-/// It first sends forged responses that have the wrong ID, the wrong question or the query flag, or are truncated.
+/// Before each real response it sends forged ones, which are truncated, have the wrong ID or question, or are flagged
+/// as queries.
 const UPSTREAM: &str = r#"
 import random, socket
 r = random.Random(1)
@@ -175,7 +176,7 @@ fn dns_responses_depend_on_the_client() {
 /// A DNS server in a container that forwards every query to 127.0.0.11, like a forwarder with the usual Docker
 /// configuration.
 ///
-/// For `count.example`, the last octet of the response is the number of queries that it has forwarded.
+/// A query for `count.example` returns an address whose last octet is the number of queries forwarded so far.
 const LOOPING_FORWARDER: &str = r#"
 import socket
 s = socket.socket(socket.AF_INET, socket.SOCK_DGRAM); s.bind(('10.1.0.5', 5300)); print('ready', flush=True)
@@ -252,7 +253,7 @@ fn container_can_run_its_own_dns_server() {
 }
 
 #[test]
-fn ports_are_reserved_and_conflicts_name_port_and_owner() {
+fn ports_are_reserved_and_conflict_error_names_port_and_process() {
     let mut t = Topology::new();
     let mut plan = plan(&mut t);
     t.serve("host", HOST, 8081);
@@ -345,8 +346,8 @@ fn netd_proxies_ports_that_nftables_cannot_forward() {
         assert_eq!(t.request("host", "tcp", local, 8084), "ConnectionRefusedError");
     };
     check();
-    // The successor takes over the listening sockets, and the predecessor does not close them. Connections that the
-    // predecessor already proxies keep working.
+    // The new netd takes over the listening sockets, and the old netd does not close them. Connections that the old
+    // netd is already proxying keep working.
     let connect = || t.on_host(|| std::net::TcpStream::connect((local, 8085)).unwrap());
     let mut connections = [connect(), connect()];
     connections.iter_mut().for_each(assert_echo);

@@ -19,7 +19,8 @@ const REMOTE: u16 = 8090;
 /// The IDs of the host, of the other node, and of a third node that exists only as a peer entry.
 const NODES: [u128; 3] = [7, 2, 3];
 
-/// Counts the first packets of connections as they arrive from the client and as they are re-injected.
+/// A script that adds nftables counters for the first packet of each connection: `arrived` when it comes from the
+/// client, and `reinjected` when Orca re-injects it.
 ///
 /// The quota stops a packet loop before it can saturate a CPU. The table has no input chain, so Orca does not treat it
 /// as a firewall.
@@ -109,7 +110,8 @@ impl Cluster {
         let (network_id, unknown) = (plan.networks[0].id, MeshKey::new([9; 32]));
         let forwarded =
             [Protocol::Tcp, Protocol::Udp].map(|protocol| (protocol, REMOTE, host_mesh(unknown).peers[0].zone));
-        // The remote node also has a task with the local task's address. It must not receive the local task's clients.
+        // The remote node also has a task with the local task's address. That remote task must not receive the local
+        // task's clients.
         let remote_backends = remote.into_iter().chain(local).map(|address| (address, forwarded.into())).collect();
         let crossing = IngressPlan { away: remote_backends, here: [(local[0], Protocol::Udp, 99)].into() };
         let foreign = [(network_id, [leased, third].concat())].into();
@@ -215,7 +217,7 @@ fn packets_are_reinjected_once_behind_common_firewalls() {
     let allowed = "ct state established,related accept; iif lo accept; meta l4proto ipv6-icmp accept; \
                    meta l4proto { tcp, udp } th dport { 2378, 4789, 8081, 8090 } accept";
     cluster.assert_served(&nft(&[&format!("filter hook input priority 10; policy drop; {allowed}")]), 1);
-    // Legacy tables cannot be removed again, so they come last.
+    // Test iptables-legacy last, because its tables cannot be removed again.
     for variant in ["nft", "legacy"] {
         let (iptables, ip6tables) = (format!("iptables-{variant}"), format!("ip6tables-{variant}"));
         cluster.assert_served(
@@ -248,16 +250,16 @@ fn packets_are_reinjected_once_behind_common_firewalls() {
 #[test]
 fn marks_zones_and_policy_routing_cannot_make_packets_loop() {
     let cluster = Cluster::new();
-    // A changed mark reroutes the copy to lo.
+    // Changing the packet mark reroutes the re-injected copy of the packet to `lo`.
     cluster.assert_served(&nft(&["route hook output priority mangle; meta mark set 7"]), 1);
     cluster.assert_served(&nft(&["route hook output priority 5000; ct state untracked meta mark set 7"]), 1);
-    // The copy cannot be translated, and reaches the input hook again.
+    // These rules prevent DNAT of the re-injected copy, so it reaches the input hook again.
     let mark = "route hook output priority mangle; ct state untracked meta mark set 7";
     let notrack = "filter hook prerouting priority -400; meta l4proto { tcp, udp } th dport { 8081, 8090 } notrack";
     cluster.assert_blocked(&nft(&[notrack]), 1);
     let no_nat = "nat hook prerouting priority -110; iif lo meta l4proto { tcp, udp } redirect";
     cluster.assert_blocked(&nft(&[mark, no_nat]), 1);
-    // The client's packets are tracked in a different conntrack zone than their copies.
+    // The client's packets are tracked in a different conntrack zone than their re-injected copies.
     cluster.load(&nft(&["filter hook prerouting priority -400; iifname lan0 ct zone set 5"]));
     cluster.request_all("client");
     assert!(cluster.t.take_counter("reinjected") <= cluster.t.take_counter("arrived"));
@@ -267,7 +269,7 @@ fn marks_zones_and_policy_routing_cannot_make_packets_loop() {
         0,
     );
 
-    // Policy routing sends the copy to a router that would send it back.
+    // Policy routing sends the re-injected copy to a router that would send it back.
     cluster.t.sh("client", "echo 1 >/proc/sys/net/ipv4/ip_forward; echo 1 >/proc/sys/net/ipv6/conf/all/forwarding");
     cluster.t.sh("client", "echo 1 >/proc/sys/net/ipv4/conf/eth0/accept_local");
     for (family, router) in [("-4", "198.51.100.2"), ("-6", "2001:db8:1::2")] {

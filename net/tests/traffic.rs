@@ -38,7 +38,7 @@ fn normalize(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn kernel_table_matches_text_form() {
+fn kernel_nftables_table_matches_rendered_ruleset() {
     let mut topology = Topology::new();
     let mut plan = dual_stack_plan(&mut topology);
     let backend = SocketAddr::new("fd00:1::5".parse().unwrap(), 80);
@@ -435,7 +435,8 @@ fn adding_a_container_has_constant_cost() {
     plan.ports.pop();
     let report = apply(&t, &network, &plan);
     assert!(!report.table_replaced && report.netlink_bytes < costs[0], "{report:?}");
-    // Every removal triggers a change notification, so consume it. An audit that finds no drift changes nothing.
+    // Consume the change notification that every removal triggers. A drift check that finds nothing must change
+    // nothing.
     t.on_host(|| network.may_have_drifted());
     let audits = t.on_host(|| [(); 2].map(|()| network.repair_drift(&plan).unwrap()));
     assert!(audits.iter().all(|report| report.drift.is_empty() && !report.table_replaced && report.attached == 0));
@@ -447,7 +448,7 @@ const DOCKER: &str = "iptables-nft -P FORWARD DROP && iptables-nft -N DOCKER-USE
     iptables-nft -A FORWARD -j DOCKER-USER && iptables-nft -A FORWARD -j DOCKER-FORWARD && \
     iptables-nft -A DOCKER-FORWARD -o docker0 -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT && \
     iptables-nft -A DOCKER-USER -s 10.1.0.6/32 -d 192.0.2.2/32 -j DROP";
-/// Creates a forward chain that ends like the one of firewalld's nftables backend.
+/// Creates a forward chain that ends in a reject rule, like the chain of firewalld's nftables backend.
 const FIREWALLD: &str = "nft 'table inet firewalld { chain filter_FORWARD { type filter hook forward priority 10; policy accept; \
     ct state established,related accept; ct status dnat accept; reject with icmpx admin-prohibited; }; }'";
 
@@ -481,7 +482,8 @@ fn host_drop_policy_is_bypassed_but_explicit_denials_apply() {
         );
     };
     check();
-    // Rules that other programs append later take precedence, because the audit moves Orca's rules after them.
+    // Rules that other programs append later take precedence, because drift repair moves Orca's rules to the end of the
+    // chain.
     shell("iptables-nft -A FORWARD -s 10.1.0.5/32 -p tcp --dport 9001 -j DROP");
     assert_eq!(opened(t.on_host(|| network.repair_drift(&plan).unwrap())), 1);
     assert_eq!(opened(t.on_host(|| network.repair_drift(&plan).unwrap())), 0, "a second audit must change nothing");

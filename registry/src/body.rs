@@ -30,7 +30,8 @@ pub fn full(bytes: impl Into<Bytes>) -> Body {
 /// Returns a body that streams `length` bytes of a file from offset `first`, reading on demand.
 pub fn file_range_body(file: File, first: u64, length: u64) -> Body {
     let (file, end) = (Arc::new(file), first + length);
-    // A thread is used per read and not per response: slow readers would otherwise exhaust the blocking pool.
+    // Spawn a blocking task per read rather than per response, so that slow clients cannot exhaust the blocking thread
+    // pool.
     let reads = futures::stream::iter((first..end).step_by(CHUNK_SIZE as usize)).map(move |at| {
         let file = file.clone();
         tokio::task::spawn_blocking(move || read(&file, at, (end - at).min(CHUNK_SIZE)))

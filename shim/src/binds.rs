@@ -1,8 +1,8 @@
 //! Bind mounts that runtimes cannot set up correctly. The shim fixes them after the container is created and before any
 //! code from the image runs:
-//! - Binds with shared propagation, below which the container and the host see each other's mounts. The shim's mount
-//!   namespace only receives mounts from the host, and so does anything that a runtime binds in it. These trees are
-//!   therefore cloned while the shim is still in the host's mount namespace.
+//! - Binds with shared propagation, below which the container and the host see each other's mounts. A bind made in the
+//!   shim's mount namespace could receive mounts from the host but not send any back. These trees are therefore cloned
+//!   while the shim is still in the host's mount namespace.
 //! - A bind of the host's `/dev`, in which libcontainer would create its device nodes and symlinks.
 //! - Private binds. libcontainer ignores propagation options, so its binds would receive the host's later mounts.
 //!
@@ -66,7 +66,8 @@ impl PendingBinds {
         Ok(Self(binds))
     }
 
-    /// Records the targets once the configuration's `mounts` have been resolved.
+    /// Records the target path of each pending bind. `mounts` are the configuration's mounts, with symlinks in their
+    /// destinations already resolved.
     ///
     /// # Errors
     /// Fails if another mount is below a shared bind.
@@ -125,8 +126,8 @@ fn clone_tree(root: &Rootfs, path: &str) -> io::Result<OwnedFd> {
     Ok(open_tree(root.open_resolved(path)?, "", CLONE | OpenTreeFlags::AT_RECURSIVE | OpenTreeFlags::AT_EMPTY_PATH)?)
 }
 
-/// Unmounts `path` inside `root`. umount2(2) takes no file descriptor, so the working directory stands in for one.
-/// Leaving the mount namespace resets the working directory.
+/// Unmounts `path` inside `root`. Changes the working directory to the parent of `path` first, because umount2(2) takes
+/// no file descriptor. Leaving the mount namespace resets the working directory.
 fn unmount(root: &Rootfs, path: &str) -> io::Result<()> {
     let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
     rustix::process::fchdir(root.open_resolved(parent)?)?;
@@ -167,7 +168,7 @@ fn clone_source(mount: &MountView) -> Result<OwnedFd> {
     let recursive = if mount.has_option("rbind") { OpenTreeFlags::AT_RECURSIVE } else { OpenTreeFlags::empty() };
     let tree = open_tree(CWD, &mount.source, CLONE | recursive).map_err(ShimError::io("open", &mount.source))?;
     if !mount.is_shared() {
-        // Otherwise the container's mounts below this bind would propagate to the host.
+        // Stop the container's mounts below this bind from propagating to the host.
         let propagation = if mount.is_private() { libc::MS_PRIVATE } else { libc::MS_SLAVE };
         set_attributes(&tree, libc::AT_RECURSIVE, libc::mount_attr { propagation, ..UNCHANGED })
             .map_err(ShimError::io("set mount propagation on", &mount.source))?;

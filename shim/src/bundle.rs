@@ -14,7 +14,8 @@ const RESERVE_FILE: &str = ".exit.json.tmp";
 /// Disk space reserved for the exit record. Larger than any record.
 const RESERVED_BYTES: u64 = 4096;
 
-/// An open bundle directory. Files are accessed through its file descriptor, so long paths and renames do not matter.
+/// An open bundle directory. Files are accessed through the directory's file descriptor, which works even if the path
+/// is long or the directory is renamed.
 pub struct Bundle {
     dir: OwnedFd,
     path: PathBuf,
@@ -156,7 +157,7 @@ impl Bundle {
     pub fn append_log(&self, name: &str, line: &str) {
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::APPEND | OFlags::CLOEXEC;
         if let Ok(fd) = openat(&self.dir, name, flags, Mode::RUSR | Mode::WUSR) {
-            // There is nowhere left to report this to.
+            // Ignore write errors, because there is no other log to report them to.
             let _ = std::fs::File::from(fd).write_all(line.as_bytes());
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! libcontainer creates the cgroups and sets the limits. This module implements freezing, signalling, statistics
 //! ([`stats`]), removal ([`removal`]) and the v2 device filter ([`devices`]). libcontainer is not used for these
-//! because its removal is not recursive on v1, its statistics fail entirely if one file is missing, and its device
+//! operations: its removal is not recursive on v1, its statistics fail entirely if one file is missing, and its device
 //! filter needs a C library.
 
 mod devices;
@@ -143,8 +143,8 @@ impl Cgroup {
         Ok(Self { mode, dirs })
     }
 
-    /// Applies the settings in `config` that libcontainer skips: the device filter on cgroup v2, and denying the host's
-    /// console and disabling the OOM killer on v1.
+    /// Applies the settings in `config` that libcontainer skips. On cgroup v2, attaches the device filter. On cgroup
+    /// v1, denies access to the host's console and disables the OOM killer if configured.
     ///
     /// # Errors
     /// Fails if a device rule is invalid or the kernel rejects a setting.

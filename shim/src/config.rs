@@ -93,8 +93,8 @@ impl MountView {
         self.is_bind() && (self.has_option("private") || self.has_option("rprivate"))
     }
 
-    /// Returns whether this bind mount replaces `/dev`, where the built-in runtime creates device nodes. Always false
-    /// in a user namespace, where the runtime creates none.
+    /// Returns whether this is a bind mount over `/dev` in which the built-in runtime would create device nodes. Always
+    /// false with an external runtime, or in a user namespace, where no device nodes are created.
     #[must_use]
     pub fn replaces_dev(&self, spec: &ShimSpec) -> bool {
         let by_built_in = spec.runtime.is_none() && spec.users.is_none();

@@ -10,8 +10,8 @@ use nix::sys::signal::{SigSet, SigmaskHow, Signal, sigprocmask};
 
 use crate::error::{Result, ShimError};
 
-/// Returns the signals that the shim blocks, either to read them from a signalfd or so that they cannot terminate it.
-/// Container processes clear the mask just before exec.
+/// Returns the signals that the shim blocks. The shim either reads them from a signalfd or must not be terminated by
+/// them. Container processes clear the signal mask just before exec.
 pub fn blocked_signals() -> SigSet {
     [
         Signal::SIGCHLD,
@@ -28,8 +28,8 @@ pub fn blocked_signals() -> SigSet {
     .collect()
 }
 
-/// Resets every signal to its default disposition and blocks [`blocked_signals`]. Rust ignores SIGPIPE and daemons may
-/// ignore other signals, all of which the container would otherwise inherit across exec.
+/// Resets every signal to its default disposition and blocks [`blocked_signals`]. Without the reset, the container
+/// would inherit ignored signals across exec: Rust ignores SIGPIPE, and the daemon may ignore others.
 pub fn reset_signals() -> Result<()> {
     // An all-zero kernel `struct sigaction` means SIG_DFL. The raw system call is needed because glibc's sigaction(3)
     // rejects the two real-time signals that it reserves, which the parent may still have ignored.
@@ -50,7 +50,7 @@ pub fn detach_from_parent() -> Result<()> {
     nix::sys::prctl::set_child_subreaper(true).map_err(ShimError::system("become subreaper"))?;
     // Processes in a container that the shim joins must not be able to trace the shim or open its file descriptors.
     nix::sys::prctl::set_dumpable(false).map_err(ShimError::system("clear the dumpable flag"))?;
-    // A container that configures neither would otherwise inherit the daemon's supplementary groups and umask.
+    // Reset the supplementary groups and the umask, so that a container does not inherit them from the daemon.
     nix::unistd::setgroups(&[]).map_err(ShimError::system("drop supplementary groups"))?;
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
     unshare(CloneFlags::CLONE_NEWNS).map_err(ShimError::system("create a mount namespace"))?;
@@ -61,7 +61,7 @@ pub fn detach_from_parent() -> Result<()> {
 }
 
 /// Redirects standard input and standard error to `/dev/null`, so that the daemon's files and pipes are not kept open.
-/// Standard output is redirected by [`detach_stdout`] once the report has been written.
+/// Standard output is redirected by [`detach_stdout`] once the shim has written its startup report to the daemon.
 pub fn detach_stdio() -> Result<()> {
     let null = File::options().read(true).write(true).open("/dev/null").map_err(ShimError::io("open", "/dev/null"))?;
     for fd in [0, 2] {

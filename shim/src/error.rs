@@ -105,7 +105,7 @@ pub enum ShimError {
         /// The host mount that contains `path`.
         mount: String,
     },
-    /// A mount below a shared bind, which would propagate to the host.
+    /// Another mount lies below a shared bind mount and would propagate to the host.
     #[error(
         "cannot share mounts below {target} with the host: the container has {within} mounted there, which would hide the host's files; use rslave, or move that mount to another path"
     )]
@@ -154,13 +154,14 @@ pub enum ShimError {
         /// The container's current state.
         state: &'static str,
     },
-    /// The container requires a node lease, and the lease is missing or has expired.
+    /// The container may only run while its node holds a lease from the cluster managers, and the lease is missing or
+    /// has expired.
     #[error("the node has no lease to run this container: it cannot reach any cluster manager")]
     NoLease,
-    /// A malformed message.
-    #[error("malformed message: {0}")]
+    /// A client sent a control message that cannot be parsed as JSON of the expected type.
+    #[error("shim protocol error: malformed message: {0}")]
     Message(serde_json::Error),
-    /// A malformed frame.
+    /// A client sent a malformed frame on the control socket.
     #[error(transparent)]
     Frame(#[from] model::shim::frame::FrameError),
     /// The client uses a different protocol version.

@@ -1,8 +1,8 @@
 //! The pipe on which a forked process reports to the shim why it could not execute its command. Each process has one
 //! close-on-exec pipe, so end of file without a message means that the command is running.
 //!
-//! libcontainer's errors lose their causes when they are passed to the parent process, but libcontainer logs the
-//! causes. [`capture_causes`] sends those log events through the same pipe.
+//! libcontainer drops the cause of an error when it passes the error to the parent process, but it does log the cause.
+//! [`capture_causes`] sends those log events through the same pipe.
 
 mod cause;
 
@@ -88,8 +88,8 @@ impl Reader {
         }
     }
 
-    /// Returns the failure received so far. The process's own report takes precedence over the first log event, which
-    /// is the root cause.
+    /// Returns the failure received so far, if any. Prefers the error that the process reported with [`fail`].
+    /// Otherwise uses libcontainer's first log event, which is the root cause.
     #[must_use]
     pub fn failure(&self) -> Option<(ErrorClass, String)> {
         let text = String::from_utf8_lossy(&self.text);

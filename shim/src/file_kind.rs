@@ -1,4 +1,4 @@
-//! Checks that an open file really is what its path suggests.
+//! Checks the actual file system or device behind an open file, because a container can control what a path refers to.
 
 use std::os::fd::AsFd;
 

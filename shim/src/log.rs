@@ -41,7 +41,7 @@ pub struct Log {
 struct RemoteSink {
     config: RemoteLog,
     queue: SendQueue,
-    /// For each stream, the last fragment sent of a line that is not complete yet.
+    /// For each stream, the most recently sent fragment of the current overlong line. `None` between lines.
     fragments: [Option<Fragment>; 2],
 }
 

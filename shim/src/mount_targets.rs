@@ -1,7 +1,7 @@
 //! Resolves and validates every mount target inside the rootfs before a runtime sees it (ADR 44).
 //!
-//! Runtimes write below `/dev`, `/proc` and `/sys` by path and with full privileges. They trust these directories, so
-//! neither a symlink nor a `VOLUME` of the image may put other content there.
+//! Runtimes write below `/dev`, `/proc` and `/sys` by path and with full privileges. An image must therefore not be
+//! able to put its own content in these directories with a symlink or a `VOLUME`.
 
 use std::os::fd::OwnedFd;
 use std::path::Path;
@@ -39,7 +39,8 @@ const REPLACEABLE_PROC_FILES: [&str; 11] = [
 /// Returns [`ShimError::MountTarget`] for the first target that cannot be resolved or is not allowed.
 pub fn resolve(view: &mut ConfigView, root: &mut Rootfs, spec: &ShimSpec) -> Result<()> {
     for directory in KERNEL_DIRECTORIES {
-        // The init layer hides the image's entries, but not files copied into the container's writable layer.
+        // The init layer hides the image's own entries at these paths, but not files copied into the container's
+        // writable layer.
         let node = root.lookup(directory).map_err(ShimError::io("inspect the container's", directory))?;
         if node.is_some_and(|node| file_type(&node).ok() != Some(FileType::Directory)) {
             let reason = "it is not a directory in the container's file system; recreate the container".into();
@@ -50,7 +51,8 @@ pub fn resolve(view: &mut ConfigView, root: &mut Rootfs, spec: &ShimSpec) -> Res
         let declared = normalize(&mount.destination);
         let rejected = |reason: String| ShimError::MountTarget { target: declared.clone(), reason };
         let resolved = root.resolve(&declared).map_err(|error| rejected(error.to_string()))?;
-        // sysfs is full of symlinks, such as /sys/class/net/lo. An image could name their targets directly anyway.
+        // Allow symlinks within sysfs, such as /sys/class/net/lo. They are common, and an image could mount on their
+        // targets directly anyway.
         let stays_in_sysfs = declared.starts_with("/sys/") && resolved.starts_with("/sys/");
         if resolved != declared && is_reserved(&resolved) && !stays_in_sysfs {
             return Err(rejected(format!("a symlink in the image or in a volume redirects it to {resolved:?}")));
@@ -73,7 +75,7 @@ pub fn resolve(view: &mut ConfigView, root: &mut Rootfs, spec: &ShimSpec) -> Res
     Ok(())
 }
 
-/// Returns whether a mount on `path` must name it directly rather than through a symlink. `/dev/shm` and
+/// Returns whether `path` is reserved, meaning that a mount target must not reach it through a symlink. `/dev/shm` and
 /// `/sys/fs/cgroup` are exempt because real images link to them.
 fn is_reserved(path: &str) -> bool {
     let is_kernel_path = KERNEL_DIRECTORIES.iter().any(|directory| is_within(path, directory));

@@ -14,9 +14,9 @@ use crate::userns::UserNamespace;
 /// The overlayfs limit on lower layers (`OVL_MAX_STACK`).
 const MAX_LAYERS: usize = 500;
 
-/// Mounts `snapshot` at `target`, creating the directory if necessary. Layers store container IDs on disk, so a
-/// container in a user namespace accesses them through idmapped mounts. If `label` is given, every file gets that
-/// SELinux label.
+/// Mounts `snapshot` at `target`, creating the directory if necessary. On disk, layer files are owned by the UIDs and
+/// GIDs seen inside the container, so a container in a user namespace accesses them through idmapped mounts. If `label`
+/// is given, every file gets that SELinux label.
 ///
 /// mount(2) accepts only one page of options, which is too little for the paths of many layers, and commas and colons
 /// in paths would need escaping. Each directory is therefore opened and referred to by its descriptor number in

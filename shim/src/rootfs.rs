@@ -1,8 +1,7 @@
 //! Resolves paths in a container's file system without escaping it.
 //!
-//! Symlinks are read and expanded here, one component at a time. The kernel only receives paths in which it must not
-//! follow any link (openat2(2), `RESOLVE_NO_SYMLINKS`), so neither a symlink nor a procfs magic link can reach the
-//! host.
+//! Symlinks are read and expanded here, one component at a time. Every open then forbids the kernel to follow links
+//! (openat2(2), `RESOLVE_NO_SYMLINKS`), so neither a symlink nor a procfs magic link can reach the host.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -15,7 +14,8 @@ use crate::error::{Result, ShimError};
 
 /// The maximum number of symlinks that Linux follows in one path (path_resolution(7)).
 const MAX_SYMLINKS: usize = 40;
-/// Limits the work that an image can cause with one path, including symlink targets.
+/// The maximum number of components processed for one path, including those in symlink targets. Limits the work that a
+/// malicious image can cause.
 const MAX_COMPONENTS: usize = 1024;
 
 /// A container's root directory, and the mounts that its runtime is going to add.
@@ -42,8 +42,9 @@ impl Rootfs {
         Ok(Self { root, planned: Vec::new() })
     }
 
-    /// Makes [`resolve`](Self::resolve) and [`lookup`](Self::lookup) see `source`, or an empty directory, at the
-    /// resolved path `target`.
+    /// Records a mount that the runtime will add at the resolved path `target`. From then on,
+    /// [`resolve`](Self::resolve) and [`lookup`](Self::lookup) see the contents of `source` there, or an empty
+    /// directory if `source` is `None`.
     pub fn plan_mount(&mut self, target: &str, source: Option<&Path>) {
         self.planned.push(PlannedMount { target: target.to_owned(), source: source.map(Path::to_owned) });
     }
@@ -91,8 +92,8 @@ impl Rootfs {
         }
     }
 
-    /// Opens the resolved `path` with `O_PATH`, which has no effect on FIFOs and devices. Returns `None` if it is
-    /// missing.
+    /// Opens the resolved `path` with `O_PATH`, which avoids the side effects of opening a FIFO or device. Returns
+    /// `None` if the path does not exist.
     ///
     /// # Errors
     /// Fails if a parent is a symlink or not a directory.
@@ -128,7 +129,7 @@ impl Rootfs {
     /// created as a directory or an empty file, depending on `is_directory`.
     ///
     /// # Errors
-    /// Also fails if a parent is not a directory, or the file system is full or read-only.
+    /// Fails if a component is a symlink, a parent is not a directory, or the file system is full or read-only.
     pub fn create(&self, path: &str, is_directory: bool) -> io::Result<OwnedFd> {
         let mut current = self.root.try_clone()?;
         let mut names = components(path).peekable();

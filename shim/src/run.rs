@@ -96,7 +96,7 @@ fn create(bundle: Bundle, spec: ShimSpec) -> Result<Supervisor> {
     let staged = spec.users.iter().flat_map(|users| &users.binds).filter(|bind| bind.namespace);
     let joined = view.joined_namespaces().chain(staged.map(|bind| bind.source.as_path()));
     namespaces::unmount_others(&spec.namespace_dirs, joined)?;
-    // This reads the mount table, so do it only after the table has been shortened.
+    // This reads the mount table, so do it only after the other containers' namespace mounts have been removed.
     let cgroup = Cgroup::from_path(&spec.cgroup)?;
     let root = view.root(bundle.path());
     let users = spec.users.as_ref().map(userns::UserNamespace::open).transpose()?;

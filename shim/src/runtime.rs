@@ -51,7 +51,8 @@ pub trait Runtime {
     /// Creates the container. Its init process waits for [`Runtime::start`].
     ///
     /// # Errors
-    /// Returns a classified error. Only the cgroup is left behind.
+    /// Returns an error whose class determines the exit code. After a failure, the caller must remove the cgroup;
+    /// nothing else is left behind.
     fn create(&mut self, io: ProcessIo) -> Result<Launched>;
 
     /// Lets the init process execute its command.

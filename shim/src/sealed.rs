@@ -1,7 +1,8 @@
 //! The executable that shims run: one sealed in-memory copy shared by all shims of a daemon.
 //!
-//! A process in a container can reach the executable of the process that entered it (CVE-2019-5736). A sealed memfd
-//! cannot be written to. It also preserves the code of running shims when the file on disk is upgraded.
+//! A process in a container can open the executable of any process that enters the container, and could otherwise
+//! overwrite it (CVE-2019-5736). A sealed memfd cannot be written to. The copy also preserves the code of running shims
+//! when the file on disk is upgraded.
 
 use std::ffi::CString;
 use std::fs::File;
@@ -16,7 +17,7 @@ use rustix::mount::{OpenTreeFlags, open_tree};
 use crate::error::{Result, ShimError};
 use crate::userns::{UNCHANGED, set_attributes};
 
-/// Available since Linux 6.3 (memfd_create(2)).
+/// The memfd_create(2) flag that requests an executable memfd. Available since Linux 6.3.
 const MFD_EXEC: libc::c_uint = 0x10;
 
 /// A write-protected executable from which shims are started.
@@ -25,7 +26,8 @@ pub enum SealedBinary {
     /// A copy in a sealed memfd.
     Memory(OwnedFd),
     /// A detached read-only mount of the executable, used if the host forbids executable memfds (`vm.memfd_noexec=2`).
-    /// `ETXTBSY` would protect the file only until the last process that runs it exits.
+    /// The kernel's own write protection (`ETXTBSY`) is not enough, because it ends when the last process running the
+    /// file exits.
     ReadOnlyMount(OwnedFd),
 }
 
@@ -136,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn sealed_copy_runs_and_cannot_be_written() {
+    fn sealed_binary_is_executable_but_not_writable() {
         let binary = SealedBinary::from_path(Path::new("/bin/true")).unwrap();
         assert!(binary.shim(Path::new("/nowhere")).status().unwrap().success());
         if let SealedBinary::Memory(fd) = binary {

@@ -1,4 +1,4 @@
-//! SELinux labelling that mount options cannot do.
+//! Sets the SELinux labels that cannot be set through mount options: the process label and the label of `/dev/mqueue`.
 
 use std::fs::File;
 use std::io::{self, Write};

@@ -72,7 +72,8 @@ pub struct Supervisor {
     error_pipe: Option<error_pipe::Reader>,
     phase: Phase,
     paused: bool,
-    /// The ID of the client that is waiting for the start. `None` with `start_immediately`.
+    /// The ID of the client that is waiting for the reply to its `Start` request. `None` if the container was started
+    /// by `start_immediately`.
     start_client: Option<u64>,
     started_at: Option<u64>,
     failure: Option<ShimError>,

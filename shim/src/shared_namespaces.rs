@@ -30,8 +30,8 @@ impl NamespaceSources {
         sources.iter().map(open_pidfd).collect::<Result<Vec<_>>>().map(Self)
     }
 
-    /// Checks that all processes are still running, which proves that anything opened through their PIDs belonged to
-    /// them.
+    /// Checks that the processes whose namespaces are joined are still running. This proves that their PIDs were not
+    /// reused while the namespaces were being opened.
     ///
     /// # Errors
     /// Fails if one of the processes has exited.
@@ -85,10 +85,11 @@ pub fn in_mount_namespace<T>(pid: i32, work: impl FnOnce() -> Result<T>) -> Resu
     done
 }
 
-/// Mounts the `/dev/shm` of the container of process `shared.pid` at `shared.target` in the shim's mount namespace.
+/// Mounts another container's `/dev/shm` at `shared.target` in the shim's mount namespace. `shared.pid` is a process in
+/// that container.
 ///
-/// A mount in another namespace cannot be bind-mounted by path, so it is cloned in that namespace and attached in this
-/// one.
+/// A mount in another namespace cannot be bind-mounted by path, so it is cloned there and then attached in the shim's
+/// namespace.
 ///
 /// # Errors
 /// Fails if the other container has exited or has no `/dev/shm`.
@@ -107,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn exited_or_foreign_namespace_source_is_rejected() {
+    fn joining_namespaces_of_exited_or_wrong_container_fails() {
         let mut child = std::process::Command::new("sleep").arg("1000").spawn().unwrap();
         let pid = i32::try_from(child.id()).unwrap();
         // Every line of /proc/PID/cgroup contains "/", so this ID always matches.

@@ -1,4 +1,5 @@
-//! Reads a container's passwd and group files, which the container controls, with the shim's privileges.
+//! Reads a container's `/etc/passwd` and `/etc/group` safely. The container controls these files, but the shim reads
+//! them with its own privileges.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -17,13 +18,14 @@ const GROUP: &str = "/etc/group";
 /// Reads the container's `/etc/passwd` and `/etc/group`. A missing file is treated as empty.
 ///
 /// # Errors
-/// Fails if either is too large, is not a regular file, or is provided by the kernel.
+/// Fails if either file is too large, is not a regular file, or resolves to a kernel file in `/dev`, `/proc` or `/sys`.
 pub fn read(root: &Rootfs) -> Result<UserDatabase> {
     let read = |path| read_file(root, path).map_err(ShimError::io("read the container's", path));
     Ok(UserDatabase { passwd: read(PASSWD)?, group: read(GROUP)? })
 }
 
-/// Sets `HOME` to the home directory of `uid`, unless `env` has a value for it. An unreadable passwd file gives `/`.
+/// Sets `HOME` in `env` to the home directory of `uid`, unless `HOME` already has a non-empty value. Falls back to `/`
+/// if the passwd file cannot be read.
 pub fn ensure_home(env: &mut Vec<String>, uid: u32, root: &Rootfs) {
     if env.iter().rev().find_map(|entry| entry.strip_prefix("HOME=")).is_some_and(|home| !home.is_empty()) {
         return;

@@ -54,7 +54,7 @@ pub struct UserNamespace<'a> {
 }
 
 impl<'a> UserNamespace<'a> {
-    /// Opens the user namespace in `users`.
+    /// Opens the user namespace at the path `users.namespace`.
     ///
     /// # Errors
     /// Fails if the namespace no longer exists.
@@ -124,7 +124,7 @@ pub fn mount_staging_dir(users: &UsernsConfig) -> Result<()> {
         .map_err(ShimError::io("mount a tmpfs on", &users.stage))
 }
 
-/// Mounts every staged bind of `users` in the staging directory.
+/// Mounts each entry of `users.binds` in the staging directory, where the unprivileged init process can reach it.
 ///
 /// # Errors
 /// Returns an error that names the path that could not be mounted.
@@ -160,8 +160,8 @@ fn clone_unmapped(bind: &StagedBind) -> Result<OwnedFd> {
     open_tree(rustix::fs::CWD, &bind.source, flags).map_err(ShimError::io("open", &bind.source))
 }
 
-/// Clones a volume without an ID mapping. If the host's root owns its directory, the container's root becomes the
-/// owner, as in Docker.
+/// Clones a volume's mount without an ID mapping. If host root owns the volume's directory, changes the owner to the
+/// container's root user, as Docker does.
 fn clone_and_chown(bind: &StagedBind, namespace: &UserNamespace<'_>) -> Result<OwnedFd> {
     let tree = clone_unmapped(bind)?;
     let status = rustix::fs::fstat(&tree).map_err(ShimError::io("inspect", &bind.source))?;

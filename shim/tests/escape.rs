@@ -44,7 +44,7 @@ fn symlink_swapped_into_a_volume_cannot_redirect_a_nested_mount() {
     assert!(!sandbox.path().join("upper/tmp/b").exists());
 }
 
-/// CVE-2025-54867, CVE-2026-41579, with the symlink in the writable layer, where the init layer cannot hide it.
+/// CVE-2025-54867, CVE-2026-41579. The symlink is placed in the writable layer, where the init layer cannot hide it.
 #[test]
 fn kernel_directories_must_be_directories() {
     for name in ["dev", "proc", "sys"] {
@@ -59,7 +59,8 @@ fn kernel_directories_must_be_directories() {
     assert_eq!(Sandbox::new(&["true"]).run().exit_code, 0);
 }
 
-/// CVE-2024-21626: between `create` and `start` the process has resolved both its working directory and its command.
+/// CVE-2024-21626. The test inspects the process between `create` and `start`, when it has already resolved its working
+/// directory and its command.
 #[test]
 fn created_process_has_no_host_file_open_and_no_privileges() {
     let mut sandbox = Sandbox::new(&["true"]);

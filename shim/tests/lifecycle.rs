@@ -30,7 +30,7 @@ fn exit_keeps_logs_and_exit_code_and_cleans_up() {
 }
 
 #[test]
-fn create_and_start_are_separate() {
+fn created_container_waits_for_start_request() {
     let mut sandbox = Sandbox::new(&["echo", "hello"]);
     sandbox.spec.start_immediately = false;
     let Report::Created { pid } = sandbox.launch() else { panic!() };
@@ -50,7 +50,7 @@ fn create_and_start_are_separate() {
 }
 
 #[test]
-fn volatile_layer_is_preserved_for_the_next_run() {
+fn volatile_overlay_layer_keeps_its_files_across_restarts() {
     let mut sandbox = Sandbox::new(&["sh", "-c", "grep -c volatile /proc/mounts; cat /kept; echo first > /kept"]);
     sandbox.spec.snapshot.as_mut().unwrap().volatile = true;
     sandbox.run();
@@ -129,7 +129,7 @@ fn assert_invalid_bundle(mut sandbox: Sandbox, text: &str) {
 }
 
 #[test]
-fn home_is_looked_up_and_working_directory_created() {
+fn home_is_set_from_passwd_and_working_directory_is_created() {
     let mut sandbox = Sandbox::new(&["sh", "-c", "id -u; id -g; id -G; pwd; echo $HOME; umask"]);
     sandbox.config["process"]["user"] = json!({"uid": 33, "gid": 34, "additionalGids": [34, 44]});
     sandbox.spec.create_cwd = true;

@@ -166,7 +166,7 @@ fn paused_container_can_be_resumed_or_killed() {
 }
 
 #[test]
-fn kill_all_signals_every_process() {
+fn kill_request_with_all_flag_signals_every_process() {
     let mut sandbox = Sandbox::new(&["sh", "-c", "trap 'exit 7' TERM; sleep 1000 & sleep 1000 & wait"]);
     sandbox.start();
     std::thread::sleep(Duration::from_millis(300));
@@ -189,7 +189,7 @@ fn execs_exit_with_their_container() {
 }
 
 #[test]
-fn malformed_clients_get_errors_without_affecting_container() {
+fn malformed_requests_get_errors_without_affecting_container() {
     let sandbox = sleeper();
     let mode = fs::metadata(sandbox.path().join(SOCKET_FILE)).unwrap().permissions().mode() & 0o777;
     assert_eq!(mode, 0o600);

@@ -100,7 +100,7 @@ fn stalled_client_does_not_block_container() {
 }
 
 #[test]
-fn lossless_client_receives_all_output() {
+fn slow_client_in_lossless_mode_receives_all_output() {
     let mut sandbox = Sandbox::new(&["sh", "-c", "sleep 0.5; seq 1 500000; exit 4"]);
     sandbox.start();
     let mut client = sandbox.connect();

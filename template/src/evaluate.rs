@@ -331,8 +331,8 @@ impl<'a> Evaluator<'a> {
         Ok(value)
     }
 
-    /// Checks the type of a function argument. In header mode the functions do nothing, so most type checks are
-    /// skipped.
+    /// Checks the type of a function argument. Most checks are skipped with [`FunctionMode::Headers`], in which the
+    /// functions return their first argument unchanged.
     fn check_argument(
         &self,
         name: &str,

@@ -234,8 +234,8 @@ fn index(value: &Value, key: &Value) -> Result<Value, String> {
             Err("reflect: slice index out of range".into())
         }
         Value::Map(map) => match key {
-            // A missing key yields the zero value: an empty string for maps of strings, which nearly all are, and no
-            // value for other maps.
+            // A missing key yields Go's zero value: an empty string if the map's values are strings (the usual case),
+            // and no value otherwise.
             Value::Text(key) => {
                 let texts = map.values().all(|value| matches!(value, Value::Text(_)));
                 let zero = if texts { Value::Text(String::new()) } else { Value::None };

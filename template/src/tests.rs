@@ -69,7 +69,7 @@ fn missing_field_errors_match_docker_inspect() {
 }
 
 #[test]
-fn rows_support_label_method_and_headers_skip_functions() {
+fn table_rows_support_label_method_and_table_headers_bypass_functions() {
     let labels = BTreeMap::from([("a.b".to_owned(), "c,d".to_owned())]);
     let row = Value::row(&json!({ "ID": "abc", "Labels": "a.b=c,d" }), labels);
     let missing = MissingField::Field("*formatter.ContainerContext");
@@ -147,7 +147,7 @@ fn recursive_templates_terminate() {
 }
 
 #[test]
-fn loops_and_value_sizes_are_bounded() {
+fn endless_loops_and_oversized_values_fail_with_limit_errors() {
     let define = |body: &str| format!("{{{{define \"T\"}}}}{body}{{{{end}}}}{{{{template \"T\"}}}}");
     let deep = define(&format!("{}{{{{template \"T\"}}}}{}", "{{if 1}}".repeat(90), "{{end}}".repeat(90)));
     let long = "{{$x := \"abcdefgh\"}}{{range 17}}{{$x = print $x $x}}{{end}}";

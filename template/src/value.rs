@@ -30,7 +30,7 @@ pub enum NilKind {
     List,
     /// A nil map, which behaves as an empty map.
     Map,
-    /// A nil pointer, for types that have no empty value.
+    /// A nil pointer, used for any null that is not a list or a map.
     Pointer,
 }
 
@@ -124,8 +124,8 @@ impl Value {
         Self::Struct(Box::new(StructValue { fields, labels: None, is_header: true }))
     }
 
-    /// Converts the JSON value of the field `name`. The name determines whether the value is a map or a list where JSON
-    /// is ambiguous.
+    /// Converts the JSON value of the field `name`. The field name resolves what JSON leaves ambiguous: whether an
+    /// object is a map or a struct, and whether null is a nil list, map or pointer.
     fn from_field(name: &str, json: &Json) -> Self {
         match json {
             Json::Null if LIST_FIELDS.contains(&name) => Self::Null(NilKind::List),

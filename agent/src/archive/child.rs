@@ -110,7 +110,7 @@ impl From<image::Error> for HelperError {
             E::InvalidArchive { .. } | E::InvalidEntry { .. } | E::LimitExceeded { .. } | E::Rootfs { .. }
         );
         let message = if read_only {
-            format!("{error}: the container's root file system, or the volume there, is mounted read-only")
+            format!("{error}: the container's root file system, or the volume at that path, is mounted read-only")
         } else {
             error.to_string()
         };

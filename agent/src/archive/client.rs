@@ -55,7 +55,8 @@ impl HelperProcess {
         Ok((process, Output(BufReader::with_capacity(BUFFER, output))))
     }
 
-    /// Takes the helper's standard input. If it is not taken, the input ends after the request.
+    /// Takes the helper's standard input, for sending a tar archive. If this is not called, the helper receives only
+    /// the request.
     pub fn input(&mut self) -> Option<ChildStdin> {
         self.input.take()
     }

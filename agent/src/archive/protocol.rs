@@ -39,8 +39,8 @@ pub enum RootfsSource {
         lower: Vec<PathBuf>,
         /// The container's writable layer.
         upper: PathBuf,
-        /// The overlayfs work directory. If set, writes persist and `lock` is held. If `None`, writes are discarded
-        /// when the helper exits.
+        /// The overlayfs work directory. If set, writes persist and the helper holds `lock`. If `None`, writes are
+        /// discarded when the helper exits.
         work: Option<PathBuf>,
         /// The path at which to mount the layers.
         rootfs: PathBuf,
@@ -92,7 +92,7 @@ pub enum FileOperation {
         /// Whether to preserve the archive's owners and setuid bits. Otherwise files are owned by root and have no
         /// setuid bits.
         keep_owners: bool,
-        /// Whether a directory may replace a file, and the other way round.
+        /// Whether a directory may replace a file, and a file may replace a directory.
         replace: bool,
         /// Whether existing directories keep their owner, mode and modification time.
         keep_directories: bool,

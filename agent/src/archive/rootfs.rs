@@ -191,8 +191,8 @@ fn overlay(lower: &[PathBuf], upper: &Path, work: Option<&Path>, target: &Path) 
     let mut layers = lower.iter().map(|path| directory(path)).collect::<Result<Vec<_>, _>>()?;
     let (upper, work) = match work {
         Some(work) => {
-            // A run with a volatile overlay leaves this marker. overlayfs refuses to mount the layer until the marker
-            // is removed.
+            // Remove the marker left by a run with a volatile overlay, because overlayfs refuses to mount the layer
+            // while the marker exists.
             let _ = std::fs::remove_dir_all(work.join("work/incompat/volatile"));
             (directory(upper)?, directory(work)?)
         }

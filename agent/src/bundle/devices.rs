@@ -56,8 +56,8 @@ pub fn nodes(devices: &[HostDevice]) -> Result<Vec<LinuxDevice>> {
 
 /// Builds the device cgroup rules.
 ///
-/// The rules deny everything, then allow mknod for any device. They also allow access to the standard devices, the
-/// spec's devices and the devices in the spec's cgroup rules. A privileged container may access all devices.
+/// The rules deny everything, then allow mknod for any device, and allow access to the standard devices and to
+/// `devices`. The spec's `device_cgroup_rules` are appended last. A privileged container may access all devices.
 pub fn cgroup_rules(spec: &ContainerSpec, devices: &[HostDevice]) -> Result<Vec<LinuxDeviceCgroup>> {
     if spec.privileged {
         return Ok(vec![rule(true, LinuxDeviceType::A, None, None, "rwm")?]);

@@ -171,7 +171,8 @@ fn render(template: &str, value: &dyn Fn(&str) -> Option<String>) -> Result<Stri
     let mut out = String::new();
     let mut rest = template;
     while let Some((before, after)) = rest.split_once("{{") {
-        let (name, after) = after.split_once("}}").ok_or_else(|| invalid("found {{ but no }}".into()))?;
+        let (name, after) =
+            after.split_once("}}").ok_or_else(|| invalid("the template has an opening {{ but no }}".into()))?;
         let name = name.trim();
         let known = TAG_FIELDS.contains(&name).then(|| value(name)).flatten();
         out.push_str(before);

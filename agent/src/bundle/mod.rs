@@ -6,9 +6,9 @@
 //! - [`logging`]: log driver configuration
 //! - [`devices`]: device nodes in `/dev`
 //! - [`cdi`]: devices described by vendors' CDI files
-//! - [`limits`], [`block_io`]: cgroup limits and rlimits
+//! - `resources`, [`block_io`]: cgroup limits and rlimits
 //! - [`mounts`]: mounts and masked paths
-//! - [`users`]: user namespace remapping
+//! - [`userns`]: user namespace remapping
 //! - [`selinux`]: SELinux labels
 //! - [`validate`]: spec validation before a container is created
 
@@ -159,9 +159,11 @@ pub struct BundleInput<'a> {
     /// The cgroup path, relative to each hierarchy's root. It must not be empty, or the runtime would use its caller's
     /// cgroup.
     pub cgroup: &'a Path,
-    /// The CDI container edits. Only their environment variables and hooks are read from here.
+    /// The edits that CDI devices make to the container. Only their environment variables and hooks are read from this
+    /// field.
     pub edits: &'a cdi::Edits,
-    /// The bind mount path and ID mappings of the container's user namespace, or `None` to use the host's.
+    /// The path at which the container's user namespace is bind-mounted, and its ID mappings. `None` uses the host's
+    /// user namespace.
     pub users: Option<(&'a Path, &'a IdMap)>,
     pub host: &'a HostInfo,
 }
@@ -337,8 +339,8 @@ fn linux(input: &BundleInput<'_>) -> Result<oci_spec::runtime::Linux> {
         .masked_paths(masked)
         .readonly_paths(read_only);
     if input.mounts.iter().any(mounts::needs_propagation) {
-        // The OCI spec calls this mode `slave`, and the built-in runtime applies it recursively. Other runtimes need
-        // mount(8)'s name `rslave` for that.
+        // The built-in runtime applies the OCI mode `slave` recursively. Other runtimes need mount(8)'s name `rslave`
+        // for the same effect.
         let built_in = matches!(spec.runtime.as_deref(), None | Some(BUILT_IN_RUNTIME));
         builder = builder.rootfs_propagation(if built_in { "slave" } else { "rslave" });
     }
@@ -394,9 +396,9 @@ fn namespaces(input: &BundleInput<'_>) -> Result<Vec<LinuxNamespace>> {
         IpcMode::Host => {}
         IpcMode::Container(_) => list.push(of(LinuxNamespaceType::Ipc, "ipc", input.peers.ipc)?),
     }
-    // As in Docker, the default is a private cgroup namespace on v2 (even if privileged) and the host's on v1.
-    // Otherwise software that subdivides its cgroup, such as systemd or a nested container engine, would subdivide the
-    // host's.
+    // As in Docker, the default is a private cgroup namespace on cgroup v2, even for a privileged container, and the
+    // host's namespace on cgroup v1. Without a private namespace, software that creates child cgroups, such as systemd
+    // or a nested container engine, would modify the host's cgroup tree.
     let private = match input.spec.cgroupns {
         CgroupnsMode::Default => input.host.unified_cgroups,
         CgroupnsMode::Private => true,

@@ -25,7 +25,8 @@ pub struct MountPoint {
     pub options: Vec<String>,
 }
 
-/// Returns the masked paths and the read-only paths. Both lists are empty if `visible` is true.
+/// Returns the kernel paths to mask in a container and those to make read-only. If `visible` is true, nothing is
+/// restricted and both lists are empty.
 pub fn masked_and_readonly_paths(visible: bool) -> (Vec<String>, Vec<String>) {
     if visible {
         return (Vec::new(), Vec::new());
@@ -98,9 +99,9 @@ const CGROUP_DIR: &str = "/sys/fs/cgroup";
 
 /// Returns the mounts that expose the container's cgroups.
 ///
-/// A fresh mount of a v1 hierarchy would be writable regardless of its options, so on v1 the container's own cgroup
-/// directories are bind-mounted instead. Those directories are created with the container, too late to be staged. A
-/// container with a user namespace therefore sees no v1 cgroups.
+/// On cgroup v1, the container's own cgroup directories are bind-mounted, because a fresh mount of a v1 hierarchy would
+/// be writable regardless of its options. A container with a user namespace gets no v1 mounts: its bind mount sources
+/// must be staged in advance, but the cgroup directories are only created with the container.
 fn cgroup_mounts(input: &BundleInput<'_>) -> Vec<(String, &'static str, PathBuf, Vec<String>)> {
     let access = if input.spec.privileged || input.spec.security.writable_cgroups { "rw" } else { "ro" };
     let options = |text: String| text.split(',').map(String::from).collect();

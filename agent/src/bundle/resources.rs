@@ -203,10 +203,10 @@ fn memory_limit(spec: &ContainerSpec, host: &HostInfo) -> Result<Option<oci_spec
     if limit < MEMORY_MIN {
         return Err(invalid_spec("memory", limit, "the minimum is 6 MiB"));
     }
-    let bytes = i64::try_from(limit).map_err(|_| invalid_spec("memory", limit, "it is too large"))?;
+    let bytes = i64::try_from(limit).map_err(|_| invalid_spec("memory", limit, "the memory limit is too large"))?;
     let mut memory = LinuxMemoryBuilder::default().limit(bytes);
     if reserved > limit {
-        return Err(invalid_spec("memory reservation", reserved, "it exceeds the memory limit"));
+        return Err(invalid_spec("memory reservation", reserved, "the reservation exceeds the memory limit"));
     }
     if reserved > 0 {
         memory = memory.reservation(i64::try_from(reserved).unwrap_or(bytes));
@@ -217,7 +217,7 @@ fn memory_limit(spec: &ContainerSpec, host: &HostInfo) -> Result<Option<oci_spec
             return Err(invalid_spec(
                 "memory_swap",
                 swap,
-                "it includes both memory and swap, so it must be at least the memory limit",
+                "this limit includes both memory and swap, so it must be at least the memory limit",
             ));
         }
         Some(swap) if !host.swap_accounting => {

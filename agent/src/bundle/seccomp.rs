@@ -85,7 +85,7 @@ pub struct Target<'a> {
     pub kernel: (u32, u32),
 }
 
-/// The maximum size of a profile, in bytes. Docker's default profile has about 15,000.
+/// The maximum size of a seccomp profile, in bytes. Docker's default profile is about 15,000 bytes.
 const MAX_PROFILE_BYTES: usize = 1 << 20;
 
 /// Builds Docker's default seccomp filter for a container.
@@ -112,7 +112,7 @@ pub fn filter(profile: &str, target: Target<'_>) -> Result<Option<LinuxSeccomp>,
     }
     if let Some(rule) = profile.syscalls.iter().find(|rule| rule.name.is_some() != rule.names.is_empty()) {
         return Err(invalid(format!(
-            "each syscall rule needs exactly one of name and names, found {:?} and {:?}",
+            "each syscall rule needs exactly one of the fields name and names, found {:?} and {:?}",
             rule.name, rule.names
         )));
     }
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn capabilities_allow_their_syscalls() {
+    fn capabilities_determine_allowed_syscalls() {
         let default = filter(&capabilities::DEFAULT, "x86_64");
         assert_eq!(default.default_action(), LinuxSeccompAction::ScmpActErrno);
         assert!(rules(&default, "mount").is_empty());

@@ -6,7 +6,7 @@ use model::ContainerId;
 const PROCESS: [&str; 3] = ["system_u", "system_r", "container_t"];
 /// The user, role and type of files that containers may read and write.
 const FILES: [&str; 3] = ["system_u", "object_r", "container_file_t"];
-/// The level of files that all containers may access.
+/// The SELinux level of files that all containers may access.
 pub const SHARED: &str = "s0";
 
 /// The SELinux labels of a container.
@@ -41,13 +41,15 @@ pub fn file_label(level: &str) -> String {
     format!("{user}:{role}:{kind}:{level}")
 }
 
-/// Returns `label` with its level replaced by the level that all containers may access.
+/// Returns `label` with its SELinux level replaced by [`SHARED`], so that all containers may access files with that
+/// label.
 pub fn shared_label(label: &str) -> String {
     let parts: Vec<&str> = label.splitn(4, ':').take(3).collect();
     format!("{}:{SHARED}", parts.join(":"))
 }
 
-/// Returns the private MCS level of a container: two categories derived from its ID.
+/// Returns a container's private SELinux MCS (Multi-Category Security) level: two categories derived from the container
+/// ID.
 pub fn level(container: ContainerId) -> String {
     /// The number of categories that libselinux supports.
     const CATEGORIES: u16 = 1024;

@@ -340,7 +340,7 @@ fn selinux_labels_apply_when_selinux_is_enabled() {
 }
 
 #[test]
-fn swap_limit_defaults_and_validation() {
+fn swap_limit_defaults_to_twice_memory_and_is_validated() {
     let resources = |memory: u64, swap: Option<i64>, accounting: bool| {
         let limits = Limits { memory: Some(memory), memory_swap: swap, ..Limits::default() };
         let spec =

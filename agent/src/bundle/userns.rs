@@ -1,5 +1,5 @@
-//! User namespace remapping (`--userns-remap`): selects the subordinate IDs for containers, and stages host paths for
-//! an init process that has no privileges on the host. Pure.
+//! User namespace remapping (`--userns-remap`). Selects the subordinate IDs for containers. Also moves host paths into
+//! a staging directory, where the container's unprivileged init process can reach them. Pure.
 
 use std::path::{Path, PathBuf};
 
@@ -13,7 +13,8 @@ use crate::{Error, Result};
 
 /// The user whose subordinate IDs `--userns-remap default` uses, as in Docker.
 pub const DEFAULT_USER: &str = "dockremap";
-/// The size of the ID range that Orca reserves, and the lowest ID of such a range. Both match useradd(8).
+/// The size of the subordinate ID range that Orca reserves, and the lowest ID at which the range may start. Both match
+/// useradd(8).
 const SUBID_COUNT: u32 = 65_536;
 const SUBID_MIN: u32 = 100_000;
 /// The maximum number of lines that the kernel accepts in an ID map (user_namespaces(7)).
@@ -59,7 +60,7 @@ pub fn remap(wanted: &str, from: IdFiles<'_>) -> Result<IdMap> {
     Ok(map)
 }
 
-/// Looks up a user or group and returns its name and numeric ID. Either can identify it in subuid(5).
+/// Looks up a user or group and returns `[name, numeric ID]`, because a subuid(5) entry may use either form.
 fn name_and_id(wanted: &str, text: &str) -> Option<Vec<String>> {
     text.lines().find_map(|line| {
         let mut fields = line.split(':');
@@ -197,7 +198,8 @@ pub fn staged_root(stage: &Path) -> PathBuf {
     stage.join("rootfs")
 }
 
-/// The ID space in which the files of a mount source are owned.
+/// Whether the files of a mount source are owned by host IDs or container IDs, which decides whether the mount is
+/// idmapped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ownership {
     /// The files have host IDs and are mounted without an ID mapping.
@@ -209,7 +211,7 @@ pub enum Ownership {
 }
 
 /// Rewrites the host paths in `config` to paths in the staging directory, and returns the bind mounts that the shim
-/// must create there. `ids` returns the ID space of each mount source.
+/// must create there. `ids` returns the [`Ownership`] of each mount source.
 ///
 /// # Errors
 /// Never fails for a configuration built by [`super::runtime_spec`].

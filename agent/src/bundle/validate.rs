@@ -44,7 +44,7 @@ pub fn check(spec: &ContainerSpec, network: &NetworkMode, host: &HostInfo) -> Re
     for mount in &spec.mounts {
         let inherits = matches!(mount.source, model::MountSource::VolumesOf { .. });
         if !mount.target.starts_with('/') && !inherits {
-            return Err(invalid_spec("mount target", &mount.target, "it must be an absolute path"));
+            return Err(invalid_spec("mount target", &mount.target, "the target must be an absolute path"));
         }
         if let model::MountSource::Tmpfs { options, .. } = &mount.source
             && let Some(option) = options.iter().find(|option| IGNORED_TMPFS_OPTIONS.contains(&option.as_str()))
@@ -58,6 +58,7 @@ pub fn check(spec: &ContainerSpec, network: &NetworkMode, host: &HostInfo) -> Re
     Ok(())
 }
 
+/// Checks that `oom_score_adj` is in range. A value below the daemon's own requires `CAP_SYS_RESOURCE`.
 pub fn oom_score(spec: &ContainerSpec, host: &HostInfo) -> Result<()> {
     match spec.oom_score_adj {
         Some(wanted) if wanted < host.oom_score_adj && !host.capabilities.contains("SYS_RESOURCE") => {
@@ -87,7 +88,7 @@ fn namespaces(spec: &ContainerSpec) -> Result<()> {
     }
 }
 
-/// The sysctls that belong to the IPC namespace. Sysctls outside any namespace would affect the host. The UTS sysctl
+/// The sysctls that belong to the IPC namespace, which a container may set without affecting the host. The UTS sysctl
 /// `kernel.domainname` is set with the `domainname` option instead.
 const IPC_SYSCTLS: [&str; 8] = [
     "kernel.msgmax",
@@ -109,17 +110,21 @@ fn sysctls(spec: &ContainerSpec, network: &NetworkMode) -> Result<()> {
             return Err(invalid_spec(
                 "sysctl",
                 name,
-                format!("with ipc {} it would change a shared IPC namespace", spec.ipc),
+                format!("with ipc {} this sysctl would change a shared IPC namespace", spec.ipc),
             ));
         }
         if is_net && *network == NetworkMode::Host {
-            return Err(invalid_spec("sysctl", name, "with host networking it would change the host's setting"));
+            return Err(invalid_spec(
+                "sysctl",
+                name,
+                "with host networking this sysctl would change the host's setting",
+            ));
         }
         if dotted == "kernel.domainname" {
             return Err(invalid_spec("sysctl", name, "use the domainname option instead"));
         }
         if !is_ipc && !is_net {
-            return Err(invalid_spec("sysctl", name, "it is not namespaced and would affect the whole host"));
+            return Err(invalid_spec("sysctl", name, "this sysctl is not namespaced and would affect the whole host"));
         }
     }
     Ok(())

@@ -4,7 +4,7 @@
 use std::sync::LazyLock;
 use std::{fs, io};
 
-/// The limit that the probe writes. It is a multiple of every page size.
+/// The soft limit, in bytes, that is written to test kernel support. It is a multiple of every page size.
 const PROBE_LIMIT: &str = "16777216";
 
 /// Returns a warning if the kernel would ignore a memory reservation of `bytes`. This is not an error, because the

@@ -205,7 +205,8 @@ impl ContainerManagerInner {
     }
 }
 
-/// Rejects the reserved build label, because a container with that label would be removed when the daemon restarts.
+/// Rejects the label that Orca reserves for build containers, because containers with that label are removed when the
+/// daemon restarts.
 ///
 /// # Errors
 /// Returns [`Error::Spec`] with the label as its value.
@@ -438,7 +439,7 @@ fn check_shared_network(network: &NetworkMode, spec: &ContainerSpec) -> Result<(
     match own.into_iter().find_map(|(key, value)| Some((key, value?))) {
         None => Ok(()),
         Some((key, value)) => {
-            let reason = "this setting comes from the container whose network is shared".into();
+            let reason = "a container that shares another container's network cannot set this option: this setting comes from the container whose network is shared".into();
             Err(Error::Spec { key, value, reason })
         }
     }
@@ -471,8 +472,8 @@ fn check_ports(network: &NetworkMode, ports: &mut Vec<PortSpec>) -> Result<Vec<S
     }
 }
 
-/// Rejects a port that is published on an address family in which the container has no address. TCP and UDP on IPv6 are
-/// allowed, because they are proxied to IPv4.
+/// Rejects a port that is published on an IPv4 or IPv6 host address if the container has no address of the same family.
+/// TCP and UDP ports on IPv6 are always allowed, because they are proxied to IPv4.
 fn check_families(record: &ContainerRecord) -> Result<()> {
     let has = |v4: bool| record.attachments.iter().flat_map(|on| &on.addresses).any(|address| address.is_ipv4() == v4);
     let is_unroutable = |port: &&PortSpec| match port.host_ip {
@@ -542,7 +543,7 @@ mod tests {
     }
 
     #[test]
-    fn health_check_values_of_an_image_are_bounded() {
+    fn image_health_check_values_are_clamped_or_ignored_if_out_of_range() {
         let image = image::manifest::Healthcheck { interval: 1, timeout: -1, retries: i64::MAX, ..Default::default() };
         let check = healthcheck(&image);
         assert_eq!(

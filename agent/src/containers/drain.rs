@@ -32,8 +32,8 @@ impl ContainerManagerInner {
         self.wait_for_connections(record, record.lifecycle.generation, drained).await;
     }
 
-    /// Waits until peers have received the last data that an exited container sent. Removing its network earlier would
-    /// discard that data.
+    /// Waits until peers have received the last data that an exited container sent. Removing the container's network
+    /// earlier would discard that data.
     pub(super) async fn wait_for_delivery(&self, id: ContainerId, generation: u64) {
         let Some(record) = self.record(id) else { return };
         let delivered = |found: &[Connection]| !found.iter().any(|connection| connection.pending && !connection.open);
@@ -47,8 +47,8 @@ impl ContainerManagerInner {
     /// Waits until the load balancers stop routing to a task that is being stopped because it is unhealthy.
     ///
     /// Managers normally stop a task only after it has left all load balancers. An unhealthy task is stopped by the
-    /// agent, so it must wait until the managers have passed its health on to the nodes. The state machine limits how
-    /// long this takes.
+    /// agent instead, so the agent must wait until the managers have notified the nodes that the task is unhealthy. The
+    /// state machine limits the wait.
     async fn leave_balancers(&self, record: &ContainerRecord) {
         let Some(owner) = record.task else { return };
         let receives_traffic = || {

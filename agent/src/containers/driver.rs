@@ -16,7 +16,7 @@ use crate::shim_client::ShimClientError;
 use crate::task::{Action, ContainerState, DesiredState, Event, StateMachine};
 use crate::{Error, Result, clock};
 
-/// The maximum time that the timer sleeps.
+/// The maximum time that the state machine timer sleeps between deadline checks.
 const MAX_SLEEP: Duration = Duration::from_secs(3600);
 
 /// How long a start waits for the previous run to release its ports.
@@ -56,8 +56,8 @@ impl ContainerManagerInner {
         }
     }
 
-    /// Emits the action `network` for each of the container's networks, and the action `volume` for each of its
-    /// volumes.
+    /// Emits an event for each of the container's networks and volumes. `network` and `volume` are the event actions,
+    /// such as `connect` and `mount`.
     fn emit_resource_events(&self, record: &ContainerRecord, network: &str, volume: &str) {
         if record.labels.contains_key(BUILD_LABEL) {
             return;
@@ -98,7 +98,7 @@ impl ContainerManagerInner {
         self.wake.notify_one();
     }
 
-    /// Marks a container as paused without emitting an event, because it was paused under the previous daemon.
+    /// Records that a container was already paused when the daemon started. Emits no event.
     fn adopt_pause(&self, id: ContainerId) {
         if let Some(entry) = self.state.lock().entries.get_mut(&id) {
             entry.step(Event::Paused(true), clock::now());
@@ -184,8 +184,8 @@ impl ContainerManagerInner {
         self.executor.networks().choose_ports(ports, of(true), of(false))
     }
 
-    /// Waits until the previous run has released its dynamic ports. Otherwise they would appear to be in use by another
-    /// process.
+    /// Waits until the container's previous run has released its dynamic host ports, which would otherwise appear to be
+    /// in use by another process.
     async fn await_port_release(&self, id: ContainerId, generation: u64) {
         if generation > 1 && self.state.lock().entries.get(&id).is_some_and(|entry| has_dynamic_ports(&entry.record)) {
             drop(self.executor.networks().lock(id).lock().await);
@@ -263,8 +263,9 @@ impl ContainerManagerInner {
         }
     }
 
-    /// Puts a container on hold if it failed to start or exited because the node has no lease. This is not a failure:
-    /// the container resumes with the next lease.
+    /// Makes a container wait for the node's lease, if the container needs the lease and the node does not hold it.
+    /// Called after an exit or a failed start, which then does not count as a failure. The container starts again once
+    /// the node has a lease.
     fn hold_without_lease(self: &Arc<Self>, record: &ContainerRecord) {
         let runs = || {
             self.state
@@ -322,11 +323,11 @@ impl ContainerManagerInner {
         self.dispatch(id, event);
     }
 
-    /// Removes an unused volume. If `except` is given, that container and any others that are being removed do not
-    /// count as users.
+    /// Removes an unused volume. If `except` is given, neither that container nor any container that is being removed
+    /// counts as a user.
     ///
-    /// The check and the removal of the name happen under the container state lock. Containers are registered and
-    /// inherit volumes under the same lock, so none can start using the volume in between.
+    /// The volume is checked and unregistered under the container state lock. Containers acquire volumes under the same
+    /// lock, so no container can start using the volume between the two steps.
     ///
     /// # Errors
     /// Returns [`Error::VolumeInUse`], [`Error::NoSuchVolume`] or [`Error::Io`].
@@ -427,8 +428,8 @@ impl ContainerManager {
         shared.dispatch(id, if again { Event::Run } else { Event::Tick });
     }
 
-    /// Removes container directories that have no record. They remain if a creation was never acknowledged or a removal
-    /// was interrupted.
+    /// Removes container directories that have no record. Such directories are left behind if a creation was never
+    /// acknowledged or a removal was interrupted.
     fn remove_orphaned_dirs(&self) {
         let root = self.shared.executor.paths().containers();
         let Ok(entries) = std::fs::read_dir(&root) else { return };

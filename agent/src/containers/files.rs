@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn user_pause_is_not_undone() {
+    async fn refused_temporary_pause_does_not_undo_user_pause() {
         let shim = shim();
         let refuses = async {
             let mut stream = shim.accept().await;

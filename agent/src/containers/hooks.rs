@@ -63,8 +63,8 @@ impl ContainerManagerInner {
         self.state.lock().entries.get(&id).map_or(Duration::MAX, |entry| entry.machine.hook_timeout(phase))
     }
 
-    /// Executes a hook and returns its exit code and output. The process is killed on disconnect, because the next
-    /// daemon reruns unfinished hooks.
+    /// Executes a hook and returns its exit code and output. The shim kills the hook if the daemon disconnects, because
+    /// a restarted daemon reruns unfinished hooks.
     async fn exec_hook(&self, id: ContainerId, hook: &Hook) -> Result<(u8, Vec<u8>)> {
         let exec = ContainerId::from_random(random::bits256()?).to_string();
         let command = hook.command.join(" ");

@@ -17,7 +17,7 @@ use crate::task::DesiredState;
 #[derive(Debug, Default)]
 pub struct ContainerIndex {
     all: BTreeMap<ContainerId, Entry>,
-    /// The index keys of all containers except the one that is checked out.
+    /// The index keys of all containers except `checked_out`.
     index: BTreeSet<(IndexKey, Option<ContainerId>)>,
     /// The container that was last borrowed mutably. It is missing from the index, so queries examine it directly.
     checked_out: Option<ContainerId>,
@@ -26,7 +26,8 @@ pub struct ContainerIndex {
 /// A key under which a container is indexed.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum IndexKey {
-    /// The container has this address, either in use or only remembered. This variant must sort first.
+    /// The container has this address. `used` is false if a stopped container only remembers the address. This variant
+    /// must sort first.
     Address { network: NetworkId, address: IpAddr, used: bool },
     /// The container's state machine needs a tick at this time.
     Deadline(Duration),
@@ -85,7 +86,8 @@ impl ContainerIndex {
         self.all.get_mut(id)
     }
 
-    /// Takes container `id` out of the index, and re-indexes the container that was checked out before.
+    /// Removes container `id` from the index so that it can be modified, and re-indexes the previously modified
+    /// container.
     fn check_out(&mut self, id: ContainerId) {
         if self.checked_out == Some(id) {
             return;
@@ -127,13 +129,13 @@ impl ContainerIndex {
         self.between(key, key).into_iter().filter_map(|id| self.all.get(&id))
     }
 
-    /// Returns the earliest time at which a container needs a tick.
+    /// Returns the earliest deadline of any container's state machine, as a monotonic clock reading.
     pub fn deadline(&self) -> Option<Duration> {
         let first = self.iter_from(&IndexKey::Deadline(Duration::ZERO)).next().and_then(|(_, id)| self.all.get(&id));
         first.into_iter().chain(self.checked_out_entry()).filter_map(|entry| entry.machine.deadline()).min()
     }
 
-    /// Returns the containers that need a tick at `now`.
+    /// Returns the containers whose state machine deadline is at or before `now`.
     pub fn due(&self, now: Duration) -> Vec<ContainerId> {
         self.between(&IndexKey::Deadline(Duration::ZERO), &IndexKey::Deadline(now))
     }

@@ -73,11 +73,11 @@ pub struct CreateContainer {
     pub auto_remove: bool,
     /// Whether to also publish all exposed ports.
     pub publish_all: bool,
-    /// The streams that the creating client attaches to, and its container ID file.
+    /// The streams that the client attaches to, and the file to which it writes the container ID (`--cidfile`).
     pub attach: AttachConfig,
     /// The task that owns the container, or `None` for a standalone container.
     pub task: Option<TaskRef>,
-    /// The payloads of the container's secrets and configs. Empty if managers send them.
+    /// The payloads of the container's secrets and configs. Empty if the payloads come from the managers instead.
     pub contents: SecretPayloads,
 }
 
@@ -334,8 +334,8 @@ impl ContainerManager {
         }
     }
 
-    /// Returns one container for each image that a container runs or mounts, preferring running containers. A container
-    /// whose image is not resolved yet is not counted.
+    /// Maps each image that a container runs or mounts to one such container, preferring a running one. Containers
+    /// whose image is not resolved yet are skipped.
     pub fn image_users(&self) -> image::catalog::ImageUsers {
         let mut users = image::catalog::ImageUsers::new();
         for entry in self.shared.state.lock().entries.values() {
@@ -354,7 +354,8 @@ impl ContainerManager {
         users
     }
 
-    /// Returns the containers that use a volume or are about to inherit it from their predecessor in a slot.
+    /// Returns the containers that use a volume, including those about to inherit it from the previous container in
+    /// their service slot.
     pub fn users_of_volume(&self, name: &str) -> Vec<ContainerId> {
         let owner = self.shared.executor.volumes().get(name).and_then(|volume| volume.owner);
         let state = self.shared.state.lock();
@@ -403,12 +404,13 @@ impl ContainerManager {
         Ok(record)
     }
 
-    /// Returns a counter that increases whenever a container or volume changes, for loops that scan all of them.
+    /// Returns a receiver for a counter that increases whenever a container or volume changes. Loops that scan all
+    /// containers or volumes wait on it.
     pub(crate) fn changes(&self) -> watch::Receiver<u64> {
         self.shared.changes.subscribe()
     }
 
-    /// Aborts all actions in progress, as a daemon exit would. The next daemon resumes them.
+    /// Aborts all container actions in progress, as a daemon exit would. The actions resume when the daemon restarts.
     pub(crate) async fn abort_actions(&self) {
         let mut work = std::mem::take(&mut *self.shared.work.lock());
         work.shutdown().await;

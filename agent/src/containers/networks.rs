@@ -38,7 +38,7 @@ impl ContainerManager {
             return Err(Error::PredefinedNetwork(name));
         }
         if view.assigned {
-            let reason = "it belongs to a project: use `orca down` to remove it with the project".into();
+            let reason = "the network belongs to a project: use `orca down` to remove it with the project".into();
             return Err(Error::Network { name, reason });
         }
         self.remove_network_if_unused(&view, running_on)?;

@@ -112,7 +112,7 @@ impl ContainerManager {
         Ok(())
     }
 
-    /// Renames a standalone container. The new name resolves on its networks when this returns.
+    /// Renames a standalone container. When this returns, DNS resolves the new name on the container's networks.
     ///
     /// # Errors
     /// Returns [`Error::NameInUse`], [`Error::Name`] or [`Error::NamedByService`].

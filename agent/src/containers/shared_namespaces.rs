@@ -15,7 +15,7 @@ use crate::record::ContainerRecord;
 use crate::task::{ContainerState, Event, StopOptions};
 use crate::{Error, Result};
 
-/// How long a task's container waits for the containers whose namespaces it joins.
+/// How long a task's container waits for another container to start before joining that container's namespaces.
 const OWNER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Identifies one run of a container by its init PID and start time.
@@ -28,13 +28,13 @@ struct NamespaceSharer {
     /// The namespace's name in `/proc/<PID>/ns`: `net` or `ipc`.
     namespace: &'static str,
     run: RunId,
-    /// The current runs of the containers that may own the namespace.
+    /// The current run (init PID and start time) of each container that may own the namespace.
     owners: Vec<RunId>,
 }
 
 impl ContainerManagerInner {
-    /// Returns the init processes of the containers whose PID and IPC namespaces `record` joins. Fails if one of them
-    /// is not running.
+    /// Returns the init processes of the containers that own the PID and IPC namespaces that `record` joins. Fails if
+    /// an owner is not running.
     pub(super) fn namespace_owners(&self, record: &ContainerRecord) -> Result<NamespaceOwners> {
         let state = self.state.lock();
         let ipc = match bundle::ipc_namespace_owner(&record.spec.ipc) {
@@ -51,8 +51,8 @@ impl ContainerManagerInner {
         Ok(NamespaceOwners { pid: pid.map(|(_, peer)| peer), ipc })
     }
 
-    /// Waits, with a timeout, until the containers whose namespaces a task's container joins are running. Their project
-    /// may be restarting or replacing them.
+    /// Delays the start of a task's container until the owners of its shared namespaces are running, or until a
+    /// timeout. The project may be restarting or replacing the owners.
     pub(super) async fn await_owners(&self, id: ContainerId) {
         let mut changes = self.changes.subscribe();
         let deadline = tokio::time::Instant::now() + OWNER_TIMEOUT;
@@ -66,8 +66,8 @@ impl ContainerManagerInner {
 
     /// Restarts containers whose shared network or IPC namespace is stale.
     ///
-    /// A restarted container gets new namespaces, which would leave the containers that joined it stranded in the old
-    /// ones. PID namespaces need no handling, because their processes exit with the owner.
+    /// When the owner of a namespace restarts, it gets a new namespace, and the containers that joined it are left in
+    /// the old one. PID namespaces need no handling, because their processes exit with the owner.
     pub(super) fn restart_sharers(self: &Arc<Self>) {
         let sharers = self.state.lock().sharers();
         let stale: Vec<NamespaceSharer> = sharers.into_iter().filter(NamespaceSharer::is_stale).collect();
@@ -84,7 +84,8 @@ impl ContainerManagerInner {
 }
 
 impl NamespaceSharer {
-    /// Returns whether at least one owner is running and no owner is in this container's namespace.
+    /// Returns whether the shared namespace is stale: an owner is running, but in a different namespace than this
+    /// container.
     fn is_stale(&self) -> bool {
         let (pid, _) = self.run;
         let of = |pid: u32| fs::read_link(PathBuf::from(format!("/proc/{pid}/ns/{}", self.namespace))).ok();
@@ -94,8 +95,8 @@ impl NamespaceSharer {
 }
 
 impl State {
-    /// Returns the running containers that join other containers' namespaces, with the owners. Skips one-off and
-    /// auto-remove containers, whose command must not run twice.
+    /// Returns the running containers that have joined another container's namespace, each with the namespace's owners.
+    /// Skips one-off and auto-remove containers, because a restart would run their command twice.
     fn sharers(&self) -> Vec<NamespaceSharer> {
         let mut found = Vec::new();
         // Do not restart a container that was asked to stop.

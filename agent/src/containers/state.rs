@@ -31,7 +31,8 @@ pub struct Entry {
     pub machine: StateMachine,
     /// Publishes the container's progress to waiters.
     pub progress: watch::Sender<Progress>,
-    /// The runs of the namespace owners that last caused this container to be restarted.
+    /// The init PIDs and start times of the namespace owners when this container was last restarted to rejoin them.
+    /// Prevents restart loops.
     pub restarted_for: Vec<RunId>,
     /// The generation of the last run that was assigned its addresses.
     pub addressed_generation: u64,
@@ -85,8 +86,8 @@ impl Entry {
         }
     }
 
-    /// Returns whether the container holds its addresses exclusively. A stopped container only remembers them, and so
-    /// does a starting container until they are revalidated.
+    /// Returns whether the container's IP addresses are reserved for it. This is false for a stopped container, which
+    /// only remembers its last addresses, and for a starting container until the addresses are revalidated.
     pub fn has_addresses(&self) -> bool {
         match self.machine.state() {
             ContainerState::Starting => self.addressed_generation == self.machine.generation(),
@@ -186,8 +187,8 @@ impl State {
         self.entries.iter().find(|(_, entry)| belongs_to_task(entry)).map(|(id, _)| *id)
     }
 
-    /// Returns the containers whose network `record` may join: the container that it names, or all containers of the
-    /// service that it names. Empty if it does not share a network.
+    /// Returns the containers that may own the network namespace that `record` joins: the named container, or all
+    /// containers of the named service. Empty if `record` does not share a network.
     ///
     /// # Errors
     /// Returns [`Error::NoSuchContainer`] or [`Error::AmbiguousContainer`].

@@ -20,13 +20,15 @@ const GRANT_TIMEOUT: Duration = Duration::from_secs(15);
 /// The static addresses that this node claims.
 #[derive(Debug, Default)]
 pub struct Claims {
-    /// The claims as last reported to the managers. A claim that is dropped and added again gets a new ticket.
+    /// The claims as last reported to the managers. A claim that is dropped and added again gets a new `ticket`, which
+    /// makes the managers decide on it again.
     reported: Vec<AddressClaim>,
-    /// The prospective records of containers that are being connected to a network.
+    /// The records that containers will have once their pending `network connect` succeeds.
     connecting: Vec<Weak<ContainerRecord>>,
 }
 
-/// Keeps addresses claimed while a container is being connected, until its record has them or the attempt fails.
+/// Keeps static addresses claimed during a `network connect`, until they are stored in the container's record or the
+/// attempt fails.
 pub struct ClaimGuard<'a> {
     shared: &'a ContainerManagerInner,
     record: Option<Arc<ContainerRecord>>,
@@ -40,7 +42,7 @@ impl Drop for ClaimGuard<'_> {
 }
 
 impl ContainerManager {
-    /// Returns this node's claims, followed by its responses to other nodes' claims.
+    /// Returns this node's static IP claims, followed by its responses to the claims of other nodes.
     pub(crate) async fn claims(&self) -> Vec<AddressClaim> {
         let networks = self.shared.executor.networks();
         let (mut claims, answers) = {

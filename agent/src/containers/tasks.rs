@@ -44,7 +44,7 @@ impl ContainerManager {
 
 impl ContainerManagerInner {
     /// Waits until a manager has sent the secrets and configs of a task's container. This is needed after a reboot if
-    /// they were not stored on the node.
+    /// the payloads were not stored on the node.
     pub(super) async fn await_payloads(&self, id: ContainerId) {
         let (mut contents, mut changes) = (self.executor.contents(), self.changes.subscribe());
         loop {
@@ -117,7 +117,7 @@ impl ContainerManagerInner {
             }
             Action::ReportShutdown(task) => {
                 if let Some(task) = desired.tasks.get(&task) {
-                    self.report(task, TaskState::Shutdown, "there is no container", None);
+                    self.report(task, TaskState::Shutdown, "the task has no container", None);
                 }
             }
             Action::DropReport(task) => {
@@ -139,7 +139,9 @@ impl ContainerManagerInner {
                     self.dispatch(container, Event::Tick);
                 }
             }
-            Err(error) => self.report(task, TaskState::Rejected, "could not be accepted", Some(error.to_string())),
+            Err(error) => {
+                self.report(task, TaskState::Rejected, "the task could not be accepted", Some(error.to_string()))
+            }
         }
     }
 

@@ -7,11 +7,11 @@ use super::state::State;
 use crate::record::{ContainerRecord, VolumeUse};
 use crate::{Error, Result};
 
-/// Returns the mounts of `record`, with each [`MountSource::VolumesOf`] replaced by the mounts of the container that it
-/// names. If targets conflict, the container's own mount or the earlier mount wins.
+/// Returns the mounts of `record`, with each [`MountSource::VolumesOf`] replaced by the mounts of the named container.
+/// If targets conflict, the container's own mount or the earlier mount wins.
 ///
-/// Also returns the inherited anonymous volumes that, as in Docker, are removed with the last container that uses them.
-/// A service's anonymous volumes are excluded, because they pass to the next container in the slot.
+/// Also returns the inherited anonymous volumes. As in Docker, these are removed with the last container that uses
+/// them. A service's anonymous volumes are excluded, because they pass to the next container in the slot.
 ///
 /// # Errors
 /// Returns [`Error::NoSuchContainer`].
@@ -39,7 +39,7 @@ pub fn mounts(state: &State, record: &ContainerRecord) -> Result<(Vec<Mount>, Ve
     Ok((mounts, anonymous))
 }
 
-/// Returns the containers whose mounts are inherited, in Docker's format `CONTAINER[:ro]`.
+/// Returns the `--volumes-from` entries in `mounts`, in Docker's format `CONTAINER[:ro]`.
 pub fn sources(mounts: &[Mount]) -> Vec<String> {
     let source = |mount: &Mount| match &mount.source {
         MountSource::VolumesOf { container } => {

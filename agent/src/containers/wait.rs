@@ -46,8 +46,8 @@ pub async fn until(mut progress: watch::Receiver<Progress>, condition: WaitCondi
     }
 }
 
-/// Waits until a run has started since `before`. Fails if the start fails, or if the container is stopped or removed
-/// first.
+/// Waits until the container has started again after the snapshot `before`. Fails if the start fails, or if the
+/// container is stopped or removed first.
 pub async fn started(mut progress: watch::Receiver<Progress>, before: &Progress) -> Result<()> {
     // A restarting container stays active between runs. A container that is still being prepared has no new exit yet.
     let is_stopped = |now: &Progress| !now.active && (now.exits > before.exits || now.stopped);
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn stop_before_start_fails_the_start_wait() {
+    async fn waiting_for_start_fails_if_container_is_stopped_first() {
         let sender = watch::Sender::new(Progress::default());
         let before = Progress::default();
         let waiting = started(sender.subscribe(), &before);

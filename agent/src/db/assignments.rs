@@ -17,7 +17,8 @@ use crate::Result;
 
 /// The table of assignments. Databases from the first releases do not have it.
 pub(crate) const ASSIGNED: TableDefinition<'static, &str, &[u8]> = TableDefinition::new("assigned");
-/// The key of the row that marks the set of tasks as complete.
+/// The key of a marker row that shows that assignments have been stored. It distinguishes an empty set of tasks from no
+/// assignments.
 const COMPLETE: &str = "complete";
 /// The key of the row that holds the secrets and configs.
 const CONTENTS: &str = "contents";
@@ -96,8 +97,8 @@ impl StoredAssignments {
 
     /// Returns the encrypted row of secrets and configs.
     ///
-    /// Returns `None` and deletes the key if there is nothing to store. Also returns `None` if encryption fails, for
-    /// example on a full disk. The next assignments then trigger a retry.
+    /// If there is nothing to store, deletes the encryption key and returns `None`. Also returns `None` if encryption
+    /// fails, for example on a full disk. Encryption is retried when the next assignments arrive.
     fn encrypted_row(&mut self, next: &Assignments) -> Option<Vec<u8>> {
         let encrypted = match next.secrets.is_empty() && next.configs.is_empty() {
             true => self.secret_store.delete_key().map(|()| None),
@@ -123,7 +124,7 @@ fn without_status(task: &Task) -> Task {
     Task { status: TaskStatus::default(), meta: Meta::default(), ..task.clone() }
 }
 
-/// Returns the assignments without the tasks whose secrets or configs are missing, and which therefore cannot start.
+/// Returns a copy of `assigned` without the tasks that cannot start because a secret or config is missing.
 pub fn startable_assignments(assigned: &Assignments) -> Assignments {
     let mut startable = assigned.clone();
     startable.tasks.retain(|_, task| {

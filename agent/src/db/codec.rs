@@ -1,4 +1,4 @@
-//! Encodes and decodes database records. Both directions list every field, so that a forgotten field is a compile
+//! Encodes and decodes database records. Every field is listed explicitly, so that forgetting a new field is a compile
 //! error.
 
 use std::path::Path;
@@ -343,7 +343,7 @@ pub fn read_networks(wire: wire::NetworksRecord) -> DecodeResult<Assignments> {
 /// A row of the assignments table.
 #[derive(Debug)]
 pub enum AssignedRow {
-    /// The marker that the set of tasks is complete.
+    /// A marker that shows that assignments have been stored, even if they contain no tasks.
     Complete,
     /// A task without its status.
     Task(Box<Task>),

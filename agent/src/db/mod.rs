@@ -130,8 +130,8 @@ impl Db {
         }
     }
 
-    /// Queues a write of the network state that containers need to start without a manager: networks, endpoints and
-    /// peer nodes.
+    /// Queues a write of the networks, endpoints and peer nodes, which let containers start while no manager is
+    /// reachable.
     pub fn save_networks(&self, assignments: &Assignments) {
         self.writer.write(vec![(Key::networks(), Some(codec::networks(assignments)))]);
     }

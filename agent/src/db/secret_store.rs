@@ -35,10 +35,13 @@ impl SecretStore {
     pub fn load(database: &Path) -> Result<Self> {
         let path = database.with_file_name(KEY_FILE);
         let cipher = match std::fs::read_to_string(&path) {
-            Ok(text) => Some(parse(&text).ok_or_else(|| Error::Damaged {
-                path: path.clone(),
-                reason:
-                    "invalid or unsupported key file; remove it, and the managers will send the secrets again".into(),
+            Ok(text) => Some(parse(&text).ok_or_else(|| {
+                Error::Damaged {
+                    path: path.clone(),
+                    reason:
+                        "invalid or unsupported key file; remove the file, and the managers will send the secrets again"
+                            .into(),
+                }
             })?),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
             Err(error) => return Err(Error::io("read", &path)(error)),
@@ -46,7 +49,7 @@ impl SecretStore {
         Ok(Self { path, cipher })
     }
 
-    /// Returns whether a key exists, which means that encrypted data may be stored.
+    /// Returns whether an encryption key exists, in which case the database may contain encrypted rows.
     pub fn has_key(&self) -> bool {
         self.cipher.is_some()
     }

@@ -268,7 +268,7 @@ async fn assignments_are_persisted_with_secrets_encrypted() {
 }
 
 #[tokio::test]
-async fn secrets_are_dropped_when_key_is_lost() {
+async fn stored_secrets_are_dropped_when_encryption_key_is_lost() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("agent.db");
     let (secret, config) = (SecretId::from_random(8), ConfigId::from_random(9));

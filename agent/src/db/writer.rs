@@ -11,7 +11,8 @@ use tokio::sync::oneshot;
 use super::{ASSIGNED, CONTAINERS, DbPath, LOCAL_NETWORKS, NETWORKS, VOLUMES};
 use crate::{Error, Result};
 
-/// How long a write that is not awaited is delayed, so that it can be batched.
+/// How long a queued write may be delayed so that it can be batched with others. Writes that a caller awaits are not
+/// delayed.
 const BATCH_DELAY: Duration = Duration::from_millis(25);
 /// The delay before retrying a failed commit, for example on a full disk.
 const RETRY_DELAY: Duration = Duration::from_secs(1);

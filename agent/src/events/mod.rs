@@ -18,8 +18,8 @@ use crate::record::{BUILD_LABEL, ContainerRecord};
 
 /// The maximum number of events in the history.
 const MAX_HISTORY_EVENTS: usize = 4096;
-/// The maximum size of the history, in bytes. It is needed because every container event repeats the labels of the
-/// container's image.
+/// The maximum size of the history, in bytes. Limiting the event count is not enough, because every container event
+/// repeats the labels of the container's image.
 const MAX_HISTORY_BYTES: usize = 16 << 20;
 /// The number of events that a slow subscriber can lag behind before it loses some.
 const BACKLOG: usize = 4096;
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn history_is_bounded_and_live_events_follow() {
+    fn history_is_bounded_by_count_and_subscribers_get_new_events() {
         let events = Events::default();
         for number in 0..MAX_HISTORY_EVENTS + 10 {
             events.record(EventType::Volume, "create", number.to_string(), &[("driver", "local".into())]);

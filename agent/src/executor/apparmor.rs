@@ -26,9 +26,9 @@ pub fn is_active() -> bool {
     fs::read_to_string(ENABLED).is_ok_and(|text| text.trim() == "Y") && Path::new(LOADED).exists()
 }
 
-/// Loads the default profile if necessary, and returns whether it is loaded. Blocks.
+/// Loads the default AppArmor profile if necessary, and returns whether it is loaded. Blocks the calling thread.
 ///
-/// This never fails. As in Docker, a node without `apparmor_parser` runs containers without a profile.
+/// Always returns `Ok`. As in Docker, a node without `apparmor_parser` runs containers without a profile.
 pub fn load() -> Result<bool> {
     let loaded = ensure_loaded(DEFAULT_PROFILE);
     if let Err(error) = &loaded {
@@ -48,12 +48,12 @@ pub fn ensure_loaded(profile: &str) -> Result<()> {
     }
     let invalid = |reason| Error::Spec { key: "apparmor profile", value: profile.into(), reason };
     if profile != DEFAULT_PROFILE {
-        return Err(invalid("it is not loaded into the kernel: load it with apparmor_parser -r".into()));
+        return Err(invalid("the profile is not loaded into the kernel: load it with apparmor_parser -r".into()));
     }
     let parser = PARSERS.iter().find(|path| Path::new(path).exists());
-    let parser =
-        parser.ok_or_else(|| invalid("it can't be loaded without apparmor_parser: install apparmor".into()))?;
-    run_parser(parser).map_err(|reason| invalid(format!("it can't be loaded: {parser}: {reason}")))
+    let parser = parser
+        .ok_or_else(|| invalid("the profile can't be loaded without apparmor_parser: install apparmor".into()))?;
+    run_parser(parser).map_err(|reason| invalid(format!("the profile can't be loaded: {parser}: {reason}")))
 }
 
 /// Compiles and loads the default profile with `parser`, killing the parser if it hangs.

@@ -27,7 +27,7 @@ struct RuntimeConfig {
 }
 
 impl Executor {
-    /// Writes the bundle for one run of a container. Blocks.
+    /// Writes the OCI bundle for one run of a container. Blocks the calling thread.
     pub(super) fn write_bundle(&self, record: &ContainerRecord, peers: NamespaceOwners, generation: u64) -> Result<()> {
         let image = self.images.get(&record.image_id)?;
         let lower = self.container_layers(record, &image)?;

@@ -77,7 +77,7 @@ fn device(node: &DeviceNode, (uid, gid): (u32, u32)) -> Result<HostDevice> {
     let found = fs::metadata(source)
         .map_err(|error| invalid(error.to_string()))
         .map(|metadata| host_device(Path::new(source), Path::new(&node.path), &metadata, &access))?;
-    let found = found.ok_or_else(|| invalid("it is not a device".into()))?;
+    let found = found.ok_or_else(|| invalid("the path is not a device".into()))?;
     let (major, minor) = (node.major.unwrap_or(found.major), node.minor.unwrap_or(found.minor));
     if node.major.is_some() && (major, minor) != (found.major, found.minor) {
         let reason =
@@ -93,7 +93,7 @@ fn device(node: &DeviceNode, (uid, gid): (u32, u32)) -> Result<HostDevice> {
     })
 }
 
-/// Converts the CDI mounts to bind mounts. Fails with the path if a source does not exist on the host.
+/// Converts the CDI mounts to bind mounts. Returns [`Error::BindSource`] if a source does not exist on the host.
 pub fn mounts(edits: &Edits) -> Result<Vec<MountPoint>> {
     edits.mounts.iter().map(mount).collect()
 }

@@ -1,4 +1,5 @@
-//! Looks up the host devices that a container uses, and the numbers of the block devices that it has I/O limits on.
+//! Looks up the host devices that a container uses, and the major and minor numbers of the block devices in its I/O
+//! limits.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -42,7 +43,7 @@ fn spec_devices(spec: &ContainerSpec) -> Result<Vec<HostDevice>> {
         collect(source, Path::new(&device.target), &device.permissions, &mut found)
             .map_err(|error| invalid(error.to_string()))?;
         if found.len() == before {
-            return Err(invalid("it is not a device or a directory that contains devices".into()));
+            return Err(invalid("the path is not a device or a directory that contains devices".into()));
         }
     }
     Ok(found)
@@ -102,7 +103,7 @@ pub fn block_devices(spec: &ContainerSpec) -> Result<DeviceNumbers> {
         let invalid = |reason: String| Error::Spec { key: "block device", value: path.to_owned(), reason };
         let metadata = fs::metadata(path).map_err(|error| invalid(error.to_string()))?;
         if metadata.mode() & libc::S_IFMT != libc::S_IFBLK {
-            return Err(invalid("it is not a block device".into()));
+            return Err(invalid("the path is not a block device".into()));
         }
         let numbers = (rustix::fs::major(metadata.rdev()).into(), rustix::fs::minor(metadata.rdev()).into());
         Ok((path.to_owned(), numbers))

@@ -51,8 +51,8 @@ impl Executor {
 
     /// Populates a new container's empty volumes with the image's files at their mount targets.
     ///
-    /// As in Docker, other containers can then use the volumes before this container runs. Volumes that are separate
-    /// filesystems are mounted and populated when it starts.
+    /// As in Docker, this happens at creation, so that other containers can use the volumes before this container runs.
+    /// Volumes that are separate filesystems are only mounted and populated when the container starts.
     ///
     /// # Errors
     /// Fails if a layer is corrupt or the disk is full.
@@ -80,7 +80,7 @@ impl Executor {
         .await
     }
 
-    /// Releases the mounts that were held for a container's run.
+    /// Releases a container's references to shared mounts after a run, and unmounts those that are no longer used.
     pub async fn release_mounts(&self, id: ContainerId) {
         let volumes = self.volumes.clone();
         let release = move || {
@@ -126,7 +126,7 @@ impl Executor {
     }
 
     /// Describes how the file helper should mount a stopped container's layers. Changes persist only if `writable` is
-    /// true. Volume filesystems are mounted on behalf of `holder`.
+    /// true. Volume filesystems stay mounted until the name `holder` is released.
     ///
     /// # Errors
     /// Fails if a layer is corrupt or a bind mount source is missing.

@@ -65,7 +65,7 @@ fn controllers(unified: bool) -> BTreeSet<String> {
     hierarchies.flat_map(|options| options.split(',')).map(str::to_owned).collect()
 }
 
-/// The cgroup v1 controllers in whose hierarchies every container has a cgroup.
+/// The cgroup v1 controllers under which every container gets a cgroup.
 const CONTROLLERS: [&str; 12] = [
     "blkio",
     "cpu",
@@ -99,7 +99,8 @@ fn hierarchies(mountinfo: &str) -> BTreeMap<String, PathBuf> {
     found
 }
 
-/// Returns the name of the block I/O weight file. The root cgroup does not have it, so child cgroups are searched.
+/// Returns the name of the block I/O weight file that the kernel provides. Searches child cgroups, because the root
+/// cgroup has no such file.
 fn io_weight(unified: bool) -> Option<String> {
     let (root, files) = match unified {
         true => ("/sys/fs/cgroup", ["io.bfq.weight", "io.weight"]),
@@ -140,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn combined_hierarchies_are_listed_under_each_name() {
+    fn combined_cgroup_hierarchies_are_listed_under_each_controller() {
         let text = "24 23 0:2 / /sys/fs/cgroup rw - tmpfs tmpfs rw\n\
             25 24 0:3 / /sys/fs/cgroup/cpu,cpuacct rw,nosuid shared:9 - cgroup cgroup rw,cpu,cpuacct\n\
             26 24 0:4 / /sys/fs/cgroup/systemd rw - cgroup cgroup rw,name=systemd\n\

@@ -1,7 +1,7 @@
 //! The init layer: a read-only layer between a container's image and its writable layer, as in Docker (ADR 44).
 //!
-//! It covers whatever the image has at the paths that the runtime mounts on or writes to. Because it is a lower layer,
-//! it is not part of `diff`, `commit` or a build step's result.
+//! The layer hides whatever the image has at the paths that the runtime mounts on or writes to. As a lower layer, it is
+//! not part of `diff`, `commit` or a build step's result.
 
 use std::fs::{self, File, Permissions};
 use std::io;

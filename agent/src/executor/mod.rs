@@ -1,11 +1,11 @@
 //! Executes container actions. The executor makes no decisions and holds no container state.
 //!
 //! - [`host`](Host), `apparmor`: host detection
-//! - `bundle`, `devices`, `cdi`, `users`: the files and resources passed to a shim
+//! - `bundle`, `devices`, `cdi`, `userns`: the files and resources passed to a shim
 //! - `shim`: starting, watching and cleaning up shims
 //! - `recover`: recovery of the previous daemon's containers
 //! - `files`: access to the files of stopped containers
-//! - `init_layer`: covers the image's files at the paths that the runtime uses
+//! - `init_layer`: hides the image's files at the paths that the runtime uses
 
 pub(crate) mod apparmor;
 mod bundle;
@@ -195,8 +195,8 @@ impl Executor {
         blocking("looking up an image", move || Ok(images.get(&reference)?)).await
     }
 
-    /// Looks up a task's image. If it is missing and `reference` includes a digest, pulls it from other nodes or its
-    /// registry and then calls `on_pulled`.
+    /// Looks up a task's image. If the image is missing and `reference` includes a digest, pulls the image from other
+    /// nodes or its registry and then calls `on_pulled`.
     ///
     /// # Errors
     /// Returns [`image::Error::NoSuchImage`]. Also fails if the pull fails, or if the image's manifest or config is

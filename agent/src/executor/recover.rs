@@ -14,7 +14,7 @@ pub enum Recovered {
     NeverStarted,
     /// The container is running.
     Running {
-        /// The generation of the run.
+        /// The generation of the run, which increases each time the container starts.
         generation: u64,
         /// The host PID of the init process.
         pid: u32,
@@ -23,13 +23,13 @@ pub enum Recovered {
     },
     /// The last run has exited.
     Exited {
-        /// The generation of the run.
+        /// The generation of the run, which increases each time the container starts.
         generation: u64,
         exit: Exit,
     },
     /// The last run failed to start.
     Failed {
-        /// The generation of the run.
+        /// The generation of the run, which increases each time the container starts.
         generation: u64,
     },
 }
@@ -44,7 +44,7 @@ impl Executor {
         match shim_client::state(&bundle).await {
             Ok(state) => match state.status {
                 // The previous daemon exited between creating and starting the container, possibly before connecting
-                // its network. Kill it, so that the next run recreates it.
+                // its network. Kill the container, so that the next run recreates it.
                 Status::Created => {
                     self.kill(id).await;
                     return match self.wait_for_shim_exit(id).await {

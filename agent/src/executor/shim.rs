@@ -24,7 +24,7 @@ const NOT_STARTED: i32 = 125;
 /// The maximum size of a shim's startup report, in bytes.
 const REPORT_MAX: u64 = 64 << 10;
 
-/// A run that has started.
+/// The init process and shim of a container that has just started.
 #[derive(Debug)]
 pub struct StartedRun {
     /// The host PID of the init process.
@@ -182,8 +182,8 @@ impl Executor {
         if let Err(error) = self.wait_for_shim_exit(id).await {
             tracing::warn!(container = %id.short(), %error, "failed to check whether the shim has exited");
         }
-        // A shim that is killed after writing its exit record can leave resources behind. It removes its state
-        // directory last, so that directory shows whether it finished.
+        // A shim that is killed after writing its exit record can leave resources behind. The shim removes its state
+        // directory last, so a remaining directory means that its cleanup did not finish.
         let is_clean = !tokio::fs::try_exists(self.paths.shim_state(id)).await.unwrap_or(false);
         if let Some(record) = self.exit_record(id, generation).await.filter(|_| is_clean) {
             return to_exit(&record);

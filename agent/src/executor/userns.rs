@@ -32,8 +32,8 @@ const IDMAPPED_LAYERS: (u32, u32) = (5, 19);
 
 /// Returns the staging directory for containers with a user namespace.
 ///
-/// Each shim mounts there, in its own mount namespace, the paths that the container's init process must reach. Unlike
-/// the node's own directories, this directory and its ancestors are accessible to all users.
+/// Each shim bind-mounts the paths that the container's init process needs into this directory, in the shim's own mount
+/// namespace. Unlike the node's other directories, this directory and its ancestors are accessible to all users.
 pub fn staging_dir(key: &NodeKey) -> PathBuf {
     PathBuf::from(format!("/run/orca-{key}"))
 }
@@ -95,8 +95,8 @@ fn namespace_inode(path: &Path) -> Result<u64> {
 }
 
 impl Executor {
-    /// Returns the user namespace that must own a run's network namespace, or `None` for the host's. A container that
-    /// joins other containers' namespaces also joins the user namespace that owns them.
+    /// Returns the user namespace that must own a container's network namespace, or `None` for the host's user
+    /// namespace. A container that joins another container's namespaces must also join that container's user namespace.
     pub(super) fn network_owner(
         &self,
         record: &ContainerRecord,
@@ -126,10 +126,10 @@ impl Executor {
         Ok(Some(OwningUserns::Existing(first.clone())))
     }
 
-    /// Returns the ID space of the files at the mount source `source`.
+    /// Returns whether the files at the mount source `source` are owned by host IDs or container IDs.
     ///
-    /// Files in volumes have container IDs, like files in layers. Files in bind mounts have them only if idmapped binds
-    /// are enabled. A volume that points to a host path has host IDs.
+    /// Files in volumes have container IDs, like files in layers, unless the volume points to a host path. Files in
+    /// bind mounts have container IDs only if idmapped binds are enabled.
     pub(super) fn source_ownership(&self, record: &ContainerRecord, source: &Path) -> Ownership {
         let is_bind = |mount: &model::Mount| match &mount.source {
             MountSource::Bind { path, .. } => Path::new(path) == source,

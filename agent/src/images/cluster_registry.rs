@@ -25,7 +25,7 @@ use crate::offload::blocking;
 
 /// Interval at which a manager checks the other managers for missed tag changes.
 const SYNC_INTERVAL: Duration = Duration::from_secs(60);
-/// Retry interval used if this node is not a manager, or if not all managers responded.
+/// The delay before the next tag synchronization if this node is not a manager, or if not all managers responded.
 const SYNC_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Returns whether `name` refers to the cluster registry.
@@ -54,7 +54,7 @@ impl ImageSources {
         own.into_iter().chain(others).max_by_key(|known| (known.tagged_at, known.digest))
     }
 
-    /// Pushes a local image, with all its platforms, to the other managers under its name.
+    /// Pushes a local image, with all its platforms, to the cluster registry by replicating it to the other managers.
     ///
     /// # Errors
     /// Fails if this node is not a cluster manager, the reference has a digest, or the image is missing. Managers that
@@ -209,7 +209,11 @@ impl TagReplicator {
         let (Ok(Route::Manifest { name, reference: TagOrDigest::Tag(tag) }), true) =
             (route::parse(uri.path()), digest.is_none() == is_removal)
         else {
-            return Some(response::error(StatusCode::BAD_REQUEST, "UNSUPPORTED", "a tag and a digest are needed"));
+            return Some(response::error(
+                StatusCode::BAD_REQUEST,
+                "UNSUPPORTED",
+                "invalid replication request: a tag and a digest are needed",
+            ));
         };
         // Managers of the previous version do not send a timestamp.
         let since =

@@ -47,7 +47,8 @@ impl ImagePeers {
 
     /// Returns the other managers, which are the only nodes that are trusted to resolve image names.
     ///
-    /// None of this data comes from a worker: the addresses come from the managers, and the role from the certificate.
+    /// A worker cannot pose as a manager: the addresses come from the managers, and the role is verified from the
+    /// certificate.
     pub fn managers(&self) -> Vec<Peer> {
         let ManagerEndpoints { identity, addresses, image_addr: own, .. } = self.managers.borrow().clone();
         let Some(identity) = identity else { return Vec::new() };
@@ -134,7 +135,7 @@ impl ImageSources {
         Ok(fetching.await?)
     }
 
-    /// Returns the number of bytes that [`fetch`](Self::bring) would download.
+    /// Returns the number of bytes that [`fetch`](Self::fetch) would download.
     ///
     /// # Errors
     /// Fails if neither another node nor the registry provides that information.

@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn pull_progress_is_tracked() {
+    async fn pull_progress_tracks_bytes_and_retry_reason() {
         let (pulls, image) = (ActivePulls::default(), "web:2".parse::<Reference>().unwrap());
         let layer = |name: &str, state, current, detail: Option<&str>| {
             let (digest, detail) = (Digest::sha256(name.as_bytes()), detail.map(str::to_owned));

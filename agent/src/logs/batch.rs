@@ -77,8 +77,8 @@ pub struct Text {
 }
 
 impl Text {
-    /// Creates a text collector. `timestamps` prefixes each line with its time, and `details` with its labels,
-    /// environment variables and tag.
+    /// Creates a text collector. If `timestamps` is true, each line is prefixed with its time. If `details` is true,
+    /// each line is prefixed with its labels, environment variables and tag.
     pub fn new(timestamps: bool, details: bool) -> Self {
         Self { timestamps, details, ..Self::default() }
     }
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn split_line_gets_a_single_prefix() {
+    fn line_split_across_records_gets_one_prefix() {
         let mut text = Text::new(true, true);
         text.push(line(false, "lo", r#"{"b":"x y","a":"1/2"}"#));
         text.push(line(true, "error\n", ""));

@@ -54,8 +54,8 @@ impl LogFile {
         Ok(Self { id: FileId::from_file(&file)?, file, is_compressed })
     }
 
-    /// Returns whether this is the file `held`, or its compressed copy. Inode numbers can be reused, so callers should
-    /// pick the newest file that matches.
+    /// Returns whether this file has the ID `held` or is a compressed copy of that file. Inode numbers can be reused,
+    /// so callers should pick the newest file that matches.
     pub fn is_same_as(&mut self, held: FileId) -> bool {
         self.id == held
             || self.is_compressed && self.id.device == held.device && self.original_inode() == Some(held.inode)
@@ -166,7 +166,8 @@ pub fn open_all(path: &Path) -> Result<Vec<LogFile>> {
     Err(Error::io("open", path)(io::Error::new(ErrorKind::Interrupted, "the log is rotated too often to be read")))
 }
 
-/// Opens the log's files, newest first. Tolerates a gap of one number, which occurs while a rotation renames the files.
+/// Opens the log's files, newest first. One missing file number is tolerated, because a rotation in progress leaves
+/// such a gap.
 fn open_once(path: &Path) -> Result<Vec<LogFile>> {
     let mut files = Vec::new();
     let mut missing = 0;

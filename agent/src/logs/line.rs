@@ -41,7 +41,7 @@ pub struct Decoder {
     attrs: Vec<u8>,
 }
 
-/// The fields other than the text that the fast path extracts.
+/// The fields that the fast-path parser extracts from a log line, apart from its text.
 struct FastFields<'a> {
     stderr: bool,
     stamp: &'a [u8],

@@ -75,8 +75,8 @@ pub fn read<C: Collect>(path: PathBuf, query: Query, collect: C) -> Batches<C> {
     follow(path, query, collect, std::future::ready(()))
 }
 
-/// Reads the log at `path` and follows new output. Stops when `ended` has resolved, which signals that the container
-/// exited, and all output is read.
+/// Reads the log at `path` and follows new output. The future `ended` signals that the container has exited. Once it
+/// resolves, the remaining output is read and the stream ends.
 ///
 /// A missing file is treated as an empty log.
 pub fn follow<C: Collect>(

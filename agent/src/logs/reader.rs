@@ -50,7 +50,7 @@ struct Position {
     /// The read buffer. Its first `partial` bytes are the start of an incomplete line.
     buffer: Vec<u8>,
     partial: usize,
-    /// Whether the incomplete line is being skipped because it is longer than any that the shim writes.
+    /// Whether the rest of the current line is being skipped because it exceeds `MAX_LINE_BYTES`.
     skipping: bool,
 }
 
@@ -188,8 +188,8 @@ impl Position {
         self.buffer.copy_within(start..start + self.partial, 0);
     }
 
-    /// Rewinds if the file was truncated. A single-file log is emptied when it is full, and a partially written line
-    /// may be cut off.
+    /// Rewinds if the file was truncated. The shim empties a single-file log when it is full, and may cut off a
+    /// partially written line.
     fn handle_truncation(&mut self) -> io::Result<()> {
         let Source::Plain { file, offset } = &mut self.source else { return Ok(()) };
         let size = file.metadata()?.size();

@@ -21,7 +21,8 @@ struct Count<'a> {
 }
 
 impl Count<'_> {
-    /// Counts `line` and returns whether it precedes the last `wanted` lines.
+    /// Counts `line` if it matches the query. Returns true if `line` comes before the last `wanted` lines, which ends
+    /// the scan.
     fn is_before(&mut self, line: &Line<'_>) -> bool {
         if !self.query.wants_stream(line) || self.query.is_after(line) {
             return false;
@@ -137,7 +138,7 @@ fn find_forwards(file: &LogFile, count: &mut Count<'_>) -> io::Result<Option<u64
     if count.found < count.wanted {
         return Ok(scan.too_old);
     }
-    // If newer files already supplied enough lines, the first of them may start in this file.
+    // If newer files already supplied enough lines, the first of those lines may still start in this file.
     let unfinished = scan.unfinished.filter(|_| count.wanted > 0);
     Ok(Some(scan.lines.front().copied().or(unfinished).unwrap_or(end)))
 }

@@ -111,7 +111,7 @@ fn corrupt_lines_are_skipped() {
 }
 
 #[test]
-fn tail_counts_split_line_once() {
+fn tail_counts_line_split_across_records_once() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("c.log");
     for text in ["first\n", "long", "er", " line\n", "unfinished"] {
@@ -190,7 +190,7 @@ fn reader_continues_after_its_file_is_compressed() {
 }
 
 #[tokio::test]
-async fn follow_stops_when_receiver_drops_or_until_passes() {
+async fn follow_stops_when_receiver_is_dropped_or_until_time_passes() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("c.log");
     append(&path, &encode(1, false, "1\n"));

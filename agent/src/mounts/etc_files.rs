@@ -59,8 +59,8 @@ pub fn update_hosts(text: &str, spec: &ContainerSpec, hostname: &str, before: &[
     kept
 }
 
-/// Generates `resolv.conf` for a container on a network. It uses the embedded DNS server, and the spec's search domains
-/// and options or else the host's.
+/// Generates `resolv.conf` for a container on a network, with the embedded DNS server as the nameserver. Search domains
+/// and options come from the spec, or from the host if the spec sets none.
 pub fn resolv_conf(spec: &ContainerSpec, host_file: &str) -> String {
     let search = if spec.dns_search.is_empty() { keyword_values(host_file, "search") } else { spec.dns_search.clone() };
     let mut options =
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_update_changes_only_own_entries() {
+    fn hosts_file_update_changes_only_the_containers_own_entries() {
         let [a, b] = ["10.0.0.2", "10.1.0.2"].map(|address| address.parse().unwrap());
         let text = "127.0.0.1\tlocalhost\n10.0.0.2\tweb\n10.9.9.9 by-hand";
         let spec = ContainerSpec::default();

@@ -14,8 +14,8 @@ use crate::{Error, Result};
 /// The path of the init binary in the container, as in Docker.
 pub const INIT: &str = "/sbin/docker-init";
 
-/// Returns the mount for the init binary. Each daemon copies the binary on first use, because an existing copy may be
-/// from another version.
+/// Returns the mount for the init binary. The binary is copied on first use after each daemon start, because an
+/// existing copy may be from another version.
 ///
 /// # Errors
 /// Fails if the copy cannot be written, for example because the disk is full.

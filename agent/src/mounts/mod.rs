@@ -3,8 +3,8 @@
 //! - [`Volumes`]: the node's volumes, of the types that `driver` supports
 //! - [`RefCountedMounts`]: reference-counted mounts on the host
 //! - [`etc_files`]: generates `hosts` and `resolv.conf` (pure)
-//! - `contents`: writes secret and config files
-//! - `filled`: renders templated secrets and configs
+//! - `secrets`: writes secret and config files
+//! - `templated`: renders templated secrets and configs
 //! - [`prepare_all`]: prepares all mounts of a container as [`MountPoint`]s for its bundle
 
 mod driver;

@@ -53,7 +53,8 @@ pub struct MountContext<'a> {
     pub hostname: &'a str,
     /// The CPU architecture: `x86_64` or `aarch64`.
     pub architecture: &'a str,
-    /// The holder on whose behalf filesystems are mounted.
+    /// The name under which reference-counted mounts are held: the container ID for a run, or a unique name for a file
+    /// operation.
     pub holder: &'a str,
     /// The container's ID mappings, or `None` if it uses the host's user namespace.
     pub map: Option<&'a IdMap>,
@@ -72,10 +73,10 @@ impl MountContext<'_> {
         self.holder == record.id.to_string()
     }
 
-    /// Returns the root filesystem and path from which to populate `volume` if it is empty.
+    /// Returns the root filesystem and the path in it from which to populate `volume` if the volume is empty.
     ///
-    /// Returns `None` for a host directory when the container has a user namespace, because that directory uses host
-    /// IDs rather than container IDs.
+    /// Returns `None` if the volume is a host directory and the container has a user namespace, because that directory
+    /// uses host IDs rather than container IDs.
     pub(super) fn populate_from<'s>(&'s self, volume: &'s VolumeUse) -> Option<(&'s MergedRoot, &'s str)> {
         let is_hosts = self.map.is_some() && self.volumes.is_host_path(&volume.name);
         (!is_hosts).then_some((self.root, volume.target.as_str()))
@@ -213,8 +214,8 @@ pub fn hostname(dir: &Path) -> Result<String> {
     Ok(read_etc_file(&dir.join("hostname"))?.trim().to_owned())
 }
 
-/// Returns open options with `O_NONBLOCK`. A container can hold a lease on its files in `/etc`, which would otherwise
-/// block open(2) for 45 seconds (fcntl(2), "Leases").
+/// Returns open options with `O_NONBLOCK`. Without the flag, a container that holds a file lease on its `/etc` files
+/// could block open(2) for 45 seconds (fcntl(2), "Leases").
 fn nonblocking_options() -> fs::OpenOptions {
     let mut options = fs::OpenOptions::new();
     options.custom_flags(libc::O_NONBLOCK);

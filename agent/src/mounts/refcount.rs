@@ -1,8 +1,8 @@
 //! Reference-counted mounts on the host: volumes backed by filesystems, images, and subpaths.
 //!
-//! Each is mounted when the first container needs it and unmounted when the last one exits. The references can be
-//! rebuilt from the running containers, so a killed daemon leaks nothing. The next daemon registers the mounts of
-//! running containers and unmounts the rest.
+//! Each is mounted when the first container needs it and unmounted when the last one exits. No mount leaks if the
+//! daemon is killed: after a restart, the daemon rebuilds the references from the running containers and unmounts the
+//! rest.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -18,12 +18,12 @@ use rustix::mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
 use crate::keyed_lock::KeyedLocks;
 use crate::{Error, Result};
 
-/// A set of host mounts, each with the holders that use it.
+/// A set of reference-counted host mounts. Each reference is a named holder, such as a container ID.
 #[derive(Debug)]
 pub struct RefCountedMounts {
     root: PathBuf,
-    /// The holders of each mount point. Never locked during a mount, so an unresponsive file server blocks only the
-    /// callers that need that server.
+    /// The holders of each mount point. This lock is never held while mounting, so an unresponsive file server blocks
+    /// only the callers that need that server.
     holders: Mutex<BTreeMap<PathBuf, BTreeSet<String>>>,
     /// Per-mount-point locks, held while mounting or unmounting. The keys are paths as they appear in the mount table.
     mount_locks: KeyedLocks<PathBuf, Mutex<()>>,
@@ -131,7 +131,8 @@ impl RefCountedMounts {
 /// Unmounts everything at or below `dir`.
 ///
 /// # Errors
-/// Fails if a mount remains. Removing the directory would then delete that mount's files.
+/// Fails if a mount remains. The caller must not remove `dir` in that case, because that would delete the mount's
+/// files.
 pub fn unmount_all(dir: &Path) -> Result<()> {
     for point in mounted_at(dir)?.into_iter().rev() {
         umount2(&point, MntFlags::MNT_DETACH).map_err(Error::io("unmount", &point))?;
@@ -205,7 +206,8 @@ pub fn mount_layers(layers: &[PathBuf], point: &Path) -> Result<()> {
     mount(Some("overlay"), point, Some("overlay"), MsFlags::MS_RDONLY, Some(options.as_str())).map_err(failed)
 }
 
-/// Bind-mounts the open file or directory `found` at `point`, regardless of what its path now resolves to.
+/// Bind-mounts the open file or directory `found` at `point`. Using the descriptor makes later changes to its path
+/// irrelevant.
 ///
 /// # Errors
 /// Fails if the kernel rejects the mount.

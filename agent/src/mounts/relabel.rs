@@ -39,7 +39,8 @@ pub fn labels(record: &ContainerRecord) -> Option<Labels> {
     confined.then(|| selinux::labels(&record.spec.security.labels, record.id)).flatten()
 }
 
-/// Returns the file label for `:z` or `:Z`. A private label uses the container's own level.
+/// Returns the SELinux file label for a `:z` (shared) or `:Z` (private) mount. A private label uses the container's own
+/// level.
 fn label(relabel: Relabel, own: Option<&Labels>, container: ContainerId) -> String {
     match (relabel, own) {
         (Relabel::Shared, Some(own)) => selinux::shared_label(&own.mount),
@@ -67,7 +68,7 @@ fn may_be_relabelled(path: &Path, relabel: Relabel) -> Result<()> {
     Ok(())
 }
 
-/// Labels a container's layers, so that it can map their files while confined by SELinux.
+/// Applies SELinux labels to a container's layers, so that a confined container can memory-map the files in them.
 ///
 /// When a process changes the protection of mapped memory, the kernel checks the label of the file in its layer, not
 /// the label of the overlay mount.
@@ -80,8 +81,8 @@ pub fn label_layers(labels: &Labels, lower: &[PathBuf], upper: &Path) -> Result<
     set_once(upper, &labels.mount)
 }
 
-/// Labels `path` like [`set`], unless `path` itself already has the label. In that case, its contents were created by
-/// processes that may use that label.
+/// Labels `path` recursively like [`set`], but does nothing if `path` itself already has the label. Files added since
+/// then were created by processes that may use that label.
 ///
 /// # Errors
 /// Returns [`Error::Io`] if a label cannot be set.
@@ -156,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn shared_and_private_labels_use_correct_level() {
+    fn private_label_uses_container_level_and_shared_label_uses_s0() {
         let shared = "system_u:object_r:container_file_t:s0";
         assert_eq!(label(Relabel::Shared, None, id(1)), shared);
         let private = label(Relabel::Private, None, id(1));

@@ -39,13 +39,14 @@ impl SecretPayloads {
         self.secrets.is_empty() && self.configs.is_empty()
     }
 
-    /// Checks that the secrets and the configs each have either no payloads or one per entry in `spec`.
+    /// Checks that the number of secret payloads is zero or matches `spec`, and likewise for configs.
     pub fn check(&self, spec: &ContainerSpec) -> Result<()> {
         for (kind, given, wanted) in
             [("secrets", self.secrets.len(), spec.secrets.len()), ("configs", self.configs.len(), spec.configs.len())]
         {
             if given > 0 && given != wanted {
-                let reason = format!("the container has {wanted} of them, but {given} payloads were provided");
+                let reason =
+                    format!("the container has {wanted} entries in its spec, but {given} payloads were provided");
                 return Err(Error::Spec { key: kind, value: given.to_string(), reason });
             }
         }

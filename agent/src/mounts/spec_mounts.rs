@@ -67,8 +67,8 @@ pub fn prepare_mount(
     }
 }
 
-/// Changes `rprivate` to `rslave` if `source` overlaps the data directory, as Docker does. A private copy of the node's
-/// volume and image mounts would keep their filesystems busy.
+/// Changes `rprivate` to `rslave` if `source` overlaps the data directory, as Docker does. With `rprivate`, the
+/// container would keep copies of the node's volume and image mounts, and their filesystems would stay busy.
 fn effective_propagation(data_dir: &Path, source: &Path, propagation: Propagation) -> Propagation {
     match propagation {
         Propagation::Rprivate if data_dir.starts_with(source) || source.starts_with(data_dir) => Propagation::Rslave,
@@ -79,7 +79,7 @@ fn effective_propagation(data_dir: &Path, source: &Path, propagation: Propagatio
 fn host_path(path: &str, create: bool) -> Result<PathBuf> {
     let source = Path::new(path);
     if !source.is_absolute() {
-        let reason = "it must be an absolute path on this node".into();
+        let reason = "the source must be an absolute path on this node".into();
         return Err(Error::Spec { key: "bind source", value: path.into(), reason });
     }
     if create && !source.exists() {
@@ -118,7 +118,7 @@ fn tmpfs(mount: &Mount, size: Option<u64>, mode: Option<u32>, options: &[String]
     MountPoint { target: mount.target.clone(), kind: "tmpfs", source: "tmpfs".into(), options: all }
 }
 
-/// Mounts an image's files on behalf of the current holder, and returns the mount point.
+/// Mounts an image's files, holding the mount under the name `sources.holder`, and returns the mount point.
 fn mount_image(image: &str, id: Option<&str>, sources: &MountContext<'_>) -> Result<PathBuf> {
     let found = sources.images.store.get(id.unwrap_or(image))?;
     let layers = sources.images.store.prepare(&found, sources.images.unpacker)?;
@@ -134,8 +134,9 @@ fn mount_image(image: &str, id: Option<&str>, sources: &MountContext<'_>) -> Res
 
 /// Mounts a subpath of a volume or image, and returns the mount point.
 ///
-/// The kernel resolves the subpath and follows only symlinks that stay inside the volume or image. The result gets a
-/// dedicated mount point, because the path could resolve differently by the time the container is created.
+/// The kernel resolves the subpath and follows only symlinks that stay inside the volume or image. The resolved file is
+/// bind-mounted at a dedicated mount point, because the path could resolve differently by the time the container is
+/// created.
 fn mount_subpath(
     record: &ContainerRecord,
     index: usize,

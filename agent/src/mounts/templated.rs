@@ -31,7 +31,7 @@ pub struct RenderContext<'a> {
 /// Returns [`Error::Template`], which names the file and never includes secret data.
 pub fn render(kind: &'static str, name: &str, text: &[u8], context: &RenderContext<'_>) -> Result<Vec<u8>> {
     let failed = |reason: String| Error::Template { kind, name: name.to_owned(), reason };
-    let text = std::str::from_utf8(text).map_err(|_| failed("it is not text (invalid UTF-8)".into()))?;
+    let text = std::str::from_utf8(text).map_err(|_| failed("the template is not text (invalid UTF-8)".into()))?;
     let template = Template::parse_with(text, &["env", "secret", "config"]);
     let template = template.map_err(|error| failed(error.to_string()))?;
     let find = |function: &str, wanted: &str| find(function, wanted, context);
@@ -75,8 +75,8 @@ fn find(function: &str, wanted: &str, context: &RenderContext<'_>) -> Result<Str
     String::from_utf8(content.to_vec()).map_err(|_| format!("{function} target {wanted} is not text"))
 }
 
-/// Returns whether `wanted` refers to this secret or config. It can be the absolute target path, the path relative to
-/// the default directory, or the object's name.
+/// Returns whether `wanted` refers to this secret or config. `wanted` can be the absolute target path, the path
+/// relative to the default directory, or the object's name.
 fn matches_target(file: &FileTarget, name: &str, wanted: &str) -> bool {
     let short = file.path.strip_prefix("/run/secrets/").unwrap_or_else(|| file.path.trim_start_matches('/'));
     file.path == wanted || short == wanted || name == wanted

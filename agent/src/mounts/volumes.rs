@@ -61,7 +61,8 @@ impl Volumes {
         &self.mounts
     }
 
-    /// Registers `holder`, a running container, as a user of those volumes in `names` that are mounted filesystems.
+    /// Registers the running container `holder` as a user of the volumes in `names`. Only volumes that are mounted
+    /// filesystems are tracked.
     pub fn adopt<'a>(&self, names: impl Iterator<Item = &'a str>, holder: &str) {
         for name in names {
             let driver = self.get(name).map(|record| Driver::from_spec(name, &record.spec));
@@ -95,7 +96,7 @@ impl Volumes {
         self.records.lock().values().cloned().collect()
     }
 
-    /// Returns the named volumes without driver options, whose data exists only on this node.
+    /// Returns the names of the volumes whose data exists only on this node: named volumes without driver options.
     pub fn node_local_names(&self) -> BTreeSet<String> {
         let records = self.records.lock();
         let here = records.values().filter(|volume| !volume.anonymous && volume.spec.driver_opts.is_empty());
@@ -157,15 +158,16 @@ impl Volumes {
             return Ok(false);
         }
         if spec.external {
-            let reason = "it is declared external but does not exist on this node; create it with `orca volume create`";
+            let reason =
+                "the volume is declared external but does not exist on this node; create it with `orca volume create`";
             return Err(Error::Volume { name: name.into(), reason: reason.into() });
         }
         records.insert(name.clone(), wanted);
         Ok(true)
     }
 
-    /// Returns the newest volume that earlier containers left for the given slot and target. Only volumes that were
-    /// created for spec version `since` or later and are not excluded count.
+    /// Returns the name of the newest anonymous volume that an earlier container left behind for the same service slot
+    /// and mount target. Skips volumes in `excluded` and volumes created for a spec version before `since`.
     pub fn find_reusable(&self, slot_owner: &VolumeOwner, since: u64, excluded: &BTreeSet<String>) -> Option<String> {
         let records = self.records.lock();
         let is_match = |owner: &VolumeOwner| owner.same_slot_and_target(slot_owner) && owner.spec_version >= since;
@@ -177,8 +179,8 @@ impl Volumes {
 
     /// Returns the directory to mount for a volume, creating it if necessary.
     ///
-    /// If `fill` is given and the volume is empty, it is populated from that path in the image. A volume that is a
-    /// separate filesystem is mounted on behalf of `holder`.
+    /// `fill` is an image's root filesystem and a path in it, from which the volume is populated if it is empty. A
+    /// volume that is a separate filesystem stays mounted until the name `holder` is released.
     pub fn source(&self, name: &str, fill: Option<(&MergedRoot, &str)>, holder: &str) -> Result<PathBuf> {
         let filling = self.volume_locks.get(name.to_owned());
         let _alone = filling.lock();
@@ -255,8 +257,8 @@ impl Volumes {
         names.for_each(|name| drop(records.remove(name)));
     }
 
-    /// Detaches a volume and its directory from its name, so that the name can be reused immediately. Pass the result
-    /// to [`discard`](Self::discard).
+    /// Unregisters a volume and moves its directory aside, so that its name can be reused immediately. Pass the result
+    /// to [`discard`](Self::discard) to delete the files.
     ///
     /// The caller must check that the volume is unused, under a lock that prevents new users.
     ///
@@ -471,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn slot_reuses_newest_volume_since_spec_version() {
+    fn slot_reuses_newest_volume_not_older_than_minimum_spec_version() {
         let dir = tempfile::tempdir().unwrap();
         let volumes = Volumes::new(dir.path().into(), dir.path().join("mounts"), BTreeMap::new());
         let slot_owner = |slot: u32, target: &str, spec_version: u64| VolumeOwner {

@@ -27,8 +27,8 @@ const DRIFT_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval at which a warning that needs the administrator's attention is repeated.
 const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
-/// After a drift check, polling pauses for this multiple of the check's duration, however often other programs change
-/// the network.
+/// After a drift check, polling pauses for the check's duration multiplied by this factor. This limits the cost when
+/// other programs change the network often.
 const DRIFT_CHECK_COOLDOWN_FACTOR: u32 = 100;
 
 /// A fully applied plan, used as the starting point for incremental updates.
@@ -210,7 +210,10 @@ impl ApplyLoop {
                 }
             }
             Ok(Err(error)) => applied.fatal_error = Some(error.to_string()),
-            Err(_) => applied.fatal_error = Some("worker thread terminated unexpectedly".into()),
+            Err(_) => {
+                applied.fatal_error =
+                    Some("the worker thread that applies the network plan terminated unexpectedly".into())
+            }
         }
         if applied.fatal_error.is_none() {
             self.update_netd(Tables::new(names, &node_plan), &mut applied).await;
@@ -220,8 +223,8 @@ impl ApplyLoop {
         applied
     }
 
-    /// Adds new containers incrementally, if nothing else has changed. Returns `None` on any failure so that a full
-    /// pass runs, which either repairs the problem or reports it for the affected containers.
+    /// Applies only the additions for new containers, if nothing else has changed. Returns `None` on any failure. The
+    /// caller then runs a full pass, which either repairs the problem or reports it for the affected containers.
     async fn apply_incremental(&mut self, before: Baseline) -> Option<(Baseline, net::netd::Report)> {
         let inputs = self.controller.snapshot_inputs();
         let (part, names) = incremental_plan(
@@ -362,8 +365,8 @@ impl ApplyLoop {
     }
 }
 
-/// Returns whether a poll should trigger a full drift check. A failed pass is retried on the next poll, because until
-/// it succeeds clients are still routed by the old rules, possibly to backends that no longer exist.
+/// Returns whether a poll should trigger a full drift check. Always true after a failed pass, because traffic follows
+/// the old rules until a pass succeeds, possibly to backends that no longer exist.
 fn is_drift_check_due(failed: bool, since: Duration, may_have_drifted: impl FnOnce() -> bool) -> bool {
     failed || since >= DRIFT_CHECK_INTERVAL || may_have_drifted()
 }

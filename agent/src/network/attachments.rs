@@ -17,8 +17,8 @@ use super::resolved::ResolvedNetwork;
 use crate::record::ContainerRecord;
 use crate::{Error, Result};
 
-/// The addresses held by other containers, each with its network. The lists are unsorted, because a container that
-/// keeps its address does not need them sorted.
+/// The IP addresses held by other containers, each with its network. The lists are unsorted, which saves work in the
+/// common case that a container keeps its address.
 #[derive(Debug, Default)]
 pub struct HeldAddresses {
     /// Addresses in use, which cannot be assigned to another container.
@@ -79,7 +79,8 @@ impl NetworkController {
         used.extend(services.filter(|on| on.network == network.id).flat_map(|on| on.vips.iter().copied()));
         let kept = record.attachments.iter().find(|attachment| attachment.network == network.id);
         let kept = kept.map(|attachment| attachment.addresses.as_slice()).unwrap_or_default();
-        // Ignore claims on an address that this container is already using: this node rejects those claims.
+        // Ignore other nodes' claims on an address that this container is already using, because this node rejects such
+        // claims.
         let claims = || {
             remote_claims(&assigned, node, network.id).filter(|it| !(held.is_using_own && kept.contains(&it.address)))
         };
@@ -101,8 +102,8 @@ impl NetworkController {
             match (network.subnet_and_blocks(family), fixed) {
                 (Some((subnet, blocks)), fixed) => {
                     let kept = kept.iter().copied().find(|address| Family::of(*address) == family);
-                    // Every node has the same `bridge` subnet, and a published port can only balance across distinct
-                    // addresses, so derive the address from the task ID.
+                    // On `bridge`, derive a task's address from its ID. Every node has the same `bridge` subnet, and a
+                    // published port can only balance across distinct addresses.
                     let task = record.task.filter(|_| network.id == self.bridge.id);
                     let kept = kept.or_else(|| subnet.nth(task?.task.bits() % subnet.size()));
                     let mut used = used.clone();
@@ -175,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stopped_container_keeps_address_until_needed() {
+    fn stopped_container_address_is_reused_only_if_requested_or_none_is_free() {
         let subnet: IpSubnet = "10.0.0.0/29".parse().unwrap();
         let address = |last: u8| IpAddr::from([10, 0, 0, last]);
         let used = [address(1)];

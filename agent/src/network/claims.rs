@@ -1,5 +1,5 @@
-//! This node's handling of claims on static addresses that lie outside the claiming node's address blocks (ADR 40).
-//! Pure.
+//! Static IP claims. A node must claim a static address that lies outside its own address blocks. This module checks
+//! this node's claims and responds to those of other nodes (ADR 40). Pure.
 
 use std::net::IpAddr;
 
@@ -18,16 +18,16 @@ pub fn needs_claim(assigned: &Assignments, network: &ResolvedNetwork, address: I
     is_shared && network.link.link == NetworkDriver::Routed && is_beyond
 }
 
-/// Returns the managers' decision on exactly this claim. The ticket must match, because an earlier claim on the same
-/// address may have been granted and then released.
+/// Returns the managers' decision on the claim `own`. The claim's `ticket` must match too, because an earlier claim on
+/// the same address may have been granted and then released.
 pub fn status<'a>(assigned: &'a Assignments, own: &AddressClaim) -> Option<&'a ReservationStatus> {
     let is_same_claim =
         |claim: &&AddressClaim| (claim.node, claim.address, claim.ticket) == (own.node, own.address, own.ticket);
     Some(&assigned.networks.get(&own.network)?.claims.iter().find(is_same_claim)?.verdict)
 }
 
-/// Returns this node's responses to other nodes' open claims on addresses in its blocks. `holder` returns the name of
-/// the local container that uses an address.
+/// Returns this node's responses to undecided claims that other nodes have made on addresses in this node's blocks.
+/// `holder` returns the name of the local container that uses an address.
 pub fn responses(
     assigned: &Assignments,
     node: NodeId,

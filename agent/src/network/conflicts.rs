@@ -99,8 +99,8 @@ fn outermost(all: impl IntoIterator<Item = (IpSubnet, String)>) -> BTreeMap<IpSu
 }
 
 impl NetworkController {
-    /// Returns the networks to exclude from the plan, each with the reason. An existing network that a host subnet
-    /// overlaps later is not excluded, because its containers are running.
+    /// Returns the networks to exclude from the plan, each with the reason. A network that already exists is never
+    /// excluded for overlapping a host subnet that appeared later, because its containers are running.
     pub(super) fn excluded_networks(&self, inputs: &Inputs<'_>) -> BTreeMap<NetworkId, String> {
         let mut all = overlapping_local(inputs);
         let networks = plan::networks(&Inputs { excluded: &all, ..*inputs });
@@ -178,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reported_subnets_are_capped_and_private_first() {
+    fn reported_subnets_are_capped_and_prefer_private_ranges() {
         let subnet = |text: &str| text.parse::<IpSubnet>().unwrap();
         let public = (1..=255).map(|n| (IpSubnet::new([8, n, 0, 0].into(), 16).unwrap(), "device eth1".to_owned()));
         let own = [("10.4.0.7/32", "device eth0"), ("10.4.0.0/24", "device eth0"), ("172.30.0.0/16", "network bridge")];

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn new_container_is_incremental_unless_other_inputs_changed() {
+    fn adding_container_is_incremental_unless_other_inputs_changed() {
         with_inputs(endpoint(EndpointMode::Vip, vec![]), sandbox("tool", &[(1, 70)]), |before| {
             let [coming, ready] = [false, true].map(|ready| {
                 let mut all = before.sandboxes.clone();
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn published_port_is_incremental_unless_number_is_shared() {
+    fn publishing_port_is_incremental_unless_port_number_is_already_published() {
         let at = |number, active| Sandbox { ports: vec![port(number, PublishMode::Host)], ..active };
         let service = endpoint(EndpointMode::Vip, vec![port(80, PublishMode::Ingress)]);
         with_inputs(service, at(81, sandbox("tool", &[(1, 70)])), |before| {

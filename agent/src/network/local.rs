@@ -197,8 +197,8 @@ impl NetworkController {
 pub fn bridge_subnet(node: NodeId, default: IpSubnet, contents: &LoadedState) -> IpSubnet {
     let id = predefined_id(BRIDGE, node);
     let attachments = contents.containers.iter().flat_map(|record| &record.attachments);
-    // Containers on the network keep their addresses. After a reboot there are none, and containers get new addresses
-    // when they start.
+    // Only addresses in a subnet that is still configured in the kernel must be kept. After a reboot there are none,
+    // and containers get new addresses when they start.
     let observed = net::netlink::observe(&NodeKey::from_node_id(node)).ok();
     let is_configured = |address: &IpAddr| {
         observed.as_ref().is_none_or(|found| found.subnets.keys().any(|subnet| subnet.contains(*address)))

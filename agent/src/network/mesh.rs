@@ -15,15 +15,16 @@ use tokio::time::Instant;
 use super::NetworkController;
 use crate::offload::blocking;
 
-/// Upper limit of the mesh MTU regardless of the underlying network, so that a packet still fits where packets are
-/// coalesced.
+/// The maximum mesh MTU in bytes, even if the underlying network allows more. It ensures that a packet still fits when
+/// packets are coalesced.
 const MAX_MTU: u32 = 8_920;
-/// Interval between path MTU probes when no node's address has changed. It is shorter than the ten minutes for which
-/// the kernel caches the result (ip(7)).
+/// Interval between path MTU probes when no node's address has changed. The kernel caches a path MTU for ten minutes
+/// (ip(7)), which is longer than this interval.
 const MTU_PROBE_INTERVAL: Duration = Duration::from_secs(300);
 /// Initial retry interval for path MTU probes while some nodes do not respond. Those nodes may not know this node yet.
 const MTU_RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// Nodes that join within this interval are probed together.
+/// The delay before probing the path MTU after a change, so that nodes that join at about the same time are probed
+/// together.
 const MTU_PROBE_DEBOUNCE: Duration = Duration::from_secs(1);
 
 impl NetworkController {

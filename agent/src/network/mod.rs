@@ -110,7 +110,7 @@ pub enum OwningUserns {
     Existing(PathBuf),
 }
 
-/// A container whose network namespace and name resolution files are shared by another container.
+/// The network namespace and name resolution files of a container whose network another container joins.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NetnsOwner {
     /// Path at which the network namespace is bind-mounted.
@@ -188,8 +188,8 @@ impl NetworkController {
         self.request_apply();
     }
 
-    /// Looks up a network by name or ID. If a swarm network and a local network have the same name, tasks get the swarm
-    /// network and standalone containers get the local one.
+    /// Looks up a network by name or ID. If a swarm network and a local network have the same name, returns the local
+    /// network if `standalone` is true and the swarm network otherwise.
     pub fn get_by_name(&self, name: &str, standalone: bool) -> Option<ResolvedNetwork> {
         if name == BRIDGE || name == "default" {
             return Some(ResolvedNetwork::from(&self.bridge));
@@ -237,8 +237,8 @@ impl NetworkController {
         specs.iter().map(find).collect()
     }
 
-    /// Returns `mode` with every network given by name, replacing IDs and the implicit default. Fails if a network
-    /// appears twice.
+    /// Returns a copy of `mode` in which network IDs and the implicit default network are replaced by network names.
+    /// Fails if a network appears twice.
     pub fn canonicalize(&self, mode: &NetworkMode) -> Result<NetworkMode> {
         let NetworkMode::Networks(_) = mode else { return Ok(mode.clone()) };
         let mut specs: Vec<AttachmentSpec> = Vec::new();
@@ -265,7 +265,8 @@ impl NetworkController {
         }
     }
 
-    /// Sets the host IP of ports that have none to the default of the container's first network.
+    /// Fills in the host IP of each port that has none, using the default host binding of the container's first
+    /// network.
     ///
     /// # Errors
     /// Fails if there are ports but all networks bypass the host (macvlan, ipvlan), since such networks cannot publish
@@ -301,7 +302,7 @@ impl NetworkController {
         self.locks.get(id)
     }
 
-    /// Clears the shared-namespace entry of a removed container.
+    /// Forgets which network namespace a container shares. Called when the container is removed.
     pub fn clear_netns_owner(&self, id: ContainerId) {
         self.state.lock().shared_netns.remove(&id);
     }
@@ -316,8 +317,8 @@ impl NetworkController {
         self.state.lock().shared_netns.get(&id).cloned()
     }
 
-    /// Creates the network namespace for a container run and, if `owner` is given, binds the user namespace that owns
-    /// it.
+    /// Creates the network namespace for a container run. If `owner` is given, that user namespace owns the network
+    /// namespace and is also bind-mounted.
     ///
     /// # Errors
     /// Returns [`Error::PortAllocated`] if a published port is in use, or the kernel's error. Nothing is left behind on
@@ -371,8 +372,8 @@ impl NetworkController {
         applied.check_container(record.id, &self.published_ports(record))
     }
 
-    /// Adopts a container run that the previous daemon connected. Call [`Self::finish_restore`] once all runs are
-    /// adopted.
+    /// Registers a running container whose network was set up before the daemon restarted. Call
+    /// [`Self::finish_restore`] once all such containers are registered.
     pub fn adopt(&self, record: &ContainerRecord, generation: u64) {
         if record.network != NetworkMode::Host && !record.network.is_shared() {
             let mut active = self.build_sandbox(record, generation);
@@ -381,8 +382,8 @@ impl NetworkController {
         }
     }
 
-    /// Removes interfaces that a running container should no longer have, which remain if the previous daemon was
-    /// killed mid-operation.
+    /// Removes a running container's interfaces on networks that it is no longer connected to. Such interfaces remain
+    /// if the previous daemon was killed mid-operation.
     pub async fn remove_stale_interfaces(&self, record: &ContainerRecord, generation: u64) {
         let Some(active) = self.state.lock().sandboxes.get(&record.id).cloned() else { return };
         let wanted = active.attachments.iter().map(|on| on.interface.clone()).collect();
@@ -463,8 +464,8 @@ impl NetworkController {
         Ok(())
     }
 
-    /// Removes the network namespace of one container run, leaving that of a later run untouched. Its interfaces are
-    /// removed asynchronously by the next apply pass.
+    /// Removes the network namespace of the container run `generation`, without affecting later runs. The run's
+    /// interfaces are removed asynchronously by the next apply pass.
     ///
     /// The caller must hold the container's [`Self::lock`].
     pub async fn remove_sandbox(&self, id: ContainerId, generation: u64) {
@@ -522,8 +523,8 @@ impl NetworkController {
             self.state.lock().clear_remote_endpoints();
         }
         let has_networks = !self.assignments().networks.is_empty() || !self.state.lock().local.is_empty();
-        // The last removal may have been interrupted before its interfaces were deleted, and netd keeps their
-        // namespaces open.
+        // Apply the plan even if no container is left: an interrupted removal may have left interfaces behind, and netd
+        // keeps their namespaces open.
         if used || has_networks || !is_bare || net::netd::Client::connect(self.paths.run()).await.is_ok() {
             self.request_apply();
         }

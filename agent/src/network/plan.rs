@@ -21,8 +21,8 @@ use super::BRIDGE;
 use super::remote_names::remote_containers;
 use super::resolved::ResolvedNetwork;
 
-/// The containers that currently have a network namespace. Clones share their entries, which makes detecting changes
-/// cheap.
+/// The containers that currently have a network namespace. The entries are reference-counted, which makes comparing two
+/// snapshots of the map cheap.
 pub type Sandboxes = BTreeMap<ContainerId, Arc<Sandbox>>;
 
 /// The network configuration of a container that currently has a network namespace.
@@ -34,7 +34,7 @@ pub struct Sandbox {
     pub task: Option<TaskId>,
     /// The container's service, or `None` for a standalone container.
     pub service: Option<model::ServiceId>,
-    /// The container run that the namespace belongs to.
+    /// The generation of the container run that the namespace belongs to. It increases with each start.
     pub generation: u64,
     /// Path at which the namespace is bind-mounted.
     pub netns: PathBuf,
@@ -177,7 +177,8 @@ pub fn plan(inputs: &Inputs<'_>) -> NodePlan {
             plan.draining.extend(addresses().filter(|_| !serves(backend)));
         }
     }
-    // A lost task's static address may already belong to its replacement.
+    // Do not treat an address as lost if it is in use again: a lost task's static address may already belong to its
+    // replacement.
     let is_here = |address: &IpAddr| plan.attachments.iter().any(|on| on.addresses.contains(address));
     let lost = inputs.assigned.endpoints.values().flat_map(|endpoint| endpoint.lost.iter().copied());
     plan.lost = lost.filter(|address| !plan.running.contains(address) && !is_here(address)).collect();
@@ -353,8 +354,8 @@ fn plan_ports(plan: &mut NodePlan, inputs: &Inputs<'_>) {
     let mut published = standalone_ports(plan, inputs);
     let mut crossing = IngressPlan::default();
     for active in inputs.sandboxes.values().filter(|active| active.ready) {
-        // Accept traffic from other nodes for as long as the container runs, regardless of which node receives its
-        // assignments first.
+        // Accept routing mesh traffic for as long as the container runs, because other nodes may receive their
+        // assignments before or after this node.
         let service = active.service.and_then(|service| inputs.assigned.endpoints.get(&service));
         let ingress = service.into_iter().flat_map(|of| &of.ports).filter(|port| port.mode == PublishMode::Ingress);
         let here = ingress.flat_map(|port| {
@@ -387,8 +388,8 @@ fn plan_ports(plan: &mut NodePlan, inputs: &Inputs<'_>) {
     plan.ports.iter_mut().for_each(|port| port.backends.truncate(MAX_BACKENDS));
 }
 
-/// Returns the destinations of a service port on one task, local or remote, or none if the task does not accept
-/// traffic. Records remote destinations in `crossing` for the routing mesh.
+/// Returns the addresses to which a service port forwards for one task, local or remote. Empty if the task does not
+/// accept traffic. Also records remote addresses in `crossing` for the routing mesh.
 fn backend_targets(
     endpoint: &ServiceEndpoint,
     port: &PortSpec,
@@ -403,8 +404,8 @@ fn backend_targets(
     }
     let peer = plan.mesh.iter().flat_map(|mesh| &mesh.mesh.peers).find(|peer| peer.node == backend.node);
     let Some(peer) = peer.filter(|_| port.mode == PublishMode::Ingress) else { return Vec::new() };
-    // For an IPv6-only port, netd proxies to IPv4 addresses. Drop those whose network is not on this node, or the
-    // connection would leave through the default route.
+    // For an IPv6-only port, netd proxies to IPv4 addresses. Drop IPv4 addresses whose network is not on this node,
+    // because connections to them would leave through the default route.
     let subnets = || plan.networks.iter().flat_map(|network| &network.subnets);
     let is_ipv6_port = port.host_ip.is_some_and(|address| address.is_ipv6());
     found.retain(|at| !is_ipv6_port || at.is_ipv6() || subnets().any(|side| side.subnet.contains(at.ip())));
@@ -499,7 +500,8 @@ fn dns_client(inputs: &Inputs<'_>, tables: &Tables, active: &Sandbox) -> DnsClie
     let networks: Vec<_> = active.attachments.iter().map(|on| on.network).collect();
     let links = active.attachments.iter().flat_map(|on| &on.links);
     let links = links.map(|(alias, name)| (alias.to_ascii_lowercase(), name.clone()));
-    // Forwarded DNS queries are external access, so a container without it may only use servers on its own networks.
+    // Forwarding a DNS query counts as external access. A container without external access may therefore only use DNS
+    // servers on its own networks.
     let has_egress = networks.iter().any(|network| !inputs.is_internal(*network));
     let is_on_own_network =
         |address| networks.iter().filter_map(|id| tables.zones.get(id)).any(|zone| zone.contains(address));

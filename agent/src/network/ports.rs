@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn previous_port_is_preferred_and_stopped_ports_are_last() {
+    fn previous_port_is_preferred_and_ports_of_stopped_containers_are_used_last() {
         let of = |before, used: &[u16], kept: &[u16]| {
             let of = |number| match (used.contains(&number), kept.contains(&number)) {
                 (true, _) => PortUsage::Used,

@@ -1,7 +1,7 @@
 //! DNS names of standalone containers on other nodes. Pure.
 //!
-//! Those nodes choose the names themselves, so the names must never shadow one that the managers assigned to a service
-//! or task (ADR 45).
+//! Other nodes choose these names without involving the managers. A name is therefore dropped if it would shadow the
+//! name of a service or task (ADR 45).
 
 use std::collections::BTreeSet;
 

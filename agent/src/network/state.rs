@@ -1,4 +1,4 @@
-//! The inputs that callers of the network controller write, all behind one lock.
+//! The network controller's mutable inputs, guarded by a single lock.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -19,7 +19,7 @@ pub(super) enum Phase {
     TornDown,
 }
 
-/// See [`NetworkController`](super::NetworkController) for the locking rule.
+/// The mutable inputs of the network plan. See [`NetworkController`](super::NetworkController) for the locking rule.
 pub(super) struct State {
     pub phase: Phase,
     /// This node's ID as used in the current assignments.
@@ -61,8 +61,8 @@ impl State {
         }
     }
 
-    /// Drops cached backends and containers of other nodes. They are stale after a reboot, so no traffic is routed to
-    /// them until the managers send new assignments.
+    /// Drops the cached backends and containers of other nodes, which are stale after a reboot. No traffic is routed to
+    /// other nodes until the managers send new assignments.
     pub fn clear_remote_endpoints(&mut self) {
         let mut assigned = Assignments::clone(&self.assigned);
         for endpoint in assigned.endpoints.values_mut() {

@@ -11,7 +11,7 @@ use net::nft::ForwardPolicy;
 use super::NetworkController;
 use crate::{Error, Result};
 
-/// What the apply loop has found out about the node's network.
+/// The state of the node's network, as published by the apply loop.
 #[derive(Debug, Clone, Default)]
 pub(super) struct NetworkStatus {
     /// The result of the latest completed pass. The other fields may already come from the pass in progress.
@@ -99,10 +99,10 @@ impl NetworkController {
         let _ = tokio::time::timeout(timeout, status.wait_for(|status| status.applied.request >= request)).await;
     }
 
-    /// Returns the warnings for a user who creates a container, including those about published ports if `publishes` is
-    /// set.
+    /// Returns the network warnings to show when a container is created. Includes warnings about published ports if
+    /// `publishes` is true.
     ///
-    /// The host's firewall is first examined when the network is first applied, so this waits for that.
+    /// Waits for the first apply pass, because that pass examines the host's firewall.
     pub async fn creation_warnings(&self, publishes: bool) -> Vec<String> {
         if self.status.borrow().applied.request == 0 {
             self.apply_now().await;

@@ -138,7 +138,7 @@ fn plan_is_valid_and_default_route_skips_internal_networks() {
 }
 
 #[test]
-fn named_interfaces_keep_names_and_others_fill_gaps() {
+fn named_interfaces_keep_their_names_and_others_get_first_unused_name() {
     let given = |names: &[&str]| {
         let given: Vec<_> = names.iter().map(|name| (!name.is_empty()).then(|| (*name).to_owned())).collect();
         interface_names(&given)
@@ -263,7 +263,7 @@ fn ingress_ports_reach_remote_tasks_through_mesh() {
 }
 
 #[test]
-fn routes_port_targets_and_dns_are_per_family() {
+fn default_routes_port_targets_and_dns_are_per_address_family() {
     let six = |n: u8| IpAddr::from([0xfd00, n.into(), 0, 0, 0, 0, 0, 9]);
     let mut tool = sandbox("tool", &[(1, 70), (2, 70)]);
     tool.attachments[1].addresses.push(six(2));
@@ -346,7 +346,7 @@ fn remote_standalone_containers_resolve_on_their_networks() {
 }
 
 #[test]
-fn ports_clash_unless_addresses_differ() {
+fn same_port_conflicts_unless_host_address_or_protocol_differs() {
     let on = |host_ip: Option<&str>, published| PortSpec {
         host_ip: host_ip.map(|text| text.parse().unwrap()),
         ..port(published, PublishMode::Host)
@@ -436,7 +436,7 @@ fn vip_and_port_conflicts_leave_rest_of_service_working() {
 }
 
 #[test]
-fn only_addresses_from_an_old_subnet_are_dropped() {
+fn only_addresses_outside_current_subnet_are_dropped_from_plan() {
     let mut endpoint = endpoint(EndpointMode::Vip, vec![port(80, PublishMode::Ingress)]);
     endpoint.backends[2].serves = true;
     endpoint.backends[2].attachments[0].addresses = vec![address(9, 67).into()];

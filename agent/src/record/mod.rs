@@ -38,7 +38,8 @@ pub struct ContainerRecord {
     pub publish_all: bool,
     /// The `--volumes-from` arguments, as `CONTAINER[:ro]`. The inherited mounts are included in the spec.
     pub volumes_from: Vec<String>,
-    /// The streams that the creating client attached to, and its container ID file.
+    /// The streams that the client attached to at creation, and the file to which it wrote the container ID
+    /// (`--cidfile`).
     pub attach: AttachConfig,
     /// The task that owns the container, or `None` for a standalone container.
     pub task: Option<TaskRef>,
@@ -94,8 +95,9 @@ pub struct TaskRef {
     pub slot: u32,
     /// The version of the service spec that the task was created from.
     pub spec_version: u64,
-    /// If set, anonymous volumes are kept for the next container in the slot, which reuses those created since this
-    /// spec version. If `None`, they are removed with the container.
+    /// The oldest spec version whose anonymous volumes this task reuses from earlier containers in its slot. If set,
+    /// the task's own anonymous volumes are also kept for the next container. If `None`, they are removed with the
+    /// container.
     pub volumes_since: Option<u64>,
     /// The fencing token. If set, the container may run only while the node holds a lease.
     pub fence: Option<u64>,
@@ -126,7 +128,8 @@ pub struct VolumeUse {
     pub anonymous: bool,
 }
 
-/// A service slot and mount target. Successive containers in the slot reuse the same anonymous volume.
+/// The service slot and mount target that an anonymous volume belongs to. Successive containers in the slot reuse the
+/// volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumeOwner {
     pub service: ServiceId,

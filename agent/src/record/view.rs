@@ -34,7 +34,8 @@ pub struct ContainerView {
     pub publish_all: bool,
     /// The `--volumes-from` arguments, as `CONTAINER[:ro]`.
     pub volumes_from: Vec<String>,
-    /// The streams that the creating client attached to, and its container ID file.
+    /// The streams that the client attached to at creation, and the file to which it wrote the container ID
+    /// (`--cidfile`).
     pub attach: AttachConfig,
     /// The effective entrypoint and command.
     pub args: Vec<String>,

@@ -30,8 +30,8 @@ use crate::{Error, Result, clock};
 /// Number of messages buffered for a slow client. With shim chunks of up to 128 KiB this is 4 MiB. When the buffer is
 /// full the container blocks, as in Docker, so no output is lost.
 const CHANNEL_CAPACITY: usize = 32;
-/// How long the final message waits for the node to record the exit, so that the client's next command sees the
-/// container as stopped.
+/// How long to wait for the node to record a container's exit before the exit code is sent to the client. The wait
+/// ensures that the client's next command sees the container as stopped.
 const EXIT_RECORD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One client's attachment to a container.
@@ -52,7 +52,7 @@ pub async fn attach(
 ) -> Result<ResponseStream<wire::StreamOutput>, Status> {
     let first = inputs.message().await?.and_then(|message| message.input);
     let Some(attach_input::Input::Start(start)) = first else {
-        return Err(Status::invalid_argument("the first attach message must be a start message"));
+        return Err(Status::invalid_argument("protocol error: the first attach message must be a start message"));
     };
     start.size.map(terminal_size).transpose()?;
     let id = service.resolve(&start.container)?;
@@ -82,8 +82,8 @@ fn next_exit(containers: &ContainerManager, id: ContainerId) -> Result<BoxFuture
     }
 }
 
-/// Attaches to the shim. If `is_running`, the process may already have drawn on its terminal, so the size is briefly
-/// changed to force a redraw, as in Docker.
+/// Attaches to the shim and sets the terminal size. If `is_running` is true, the size is first changed briefly to make
+/// the process redraw its screen, as in Docker.
 async fn open(bundle: &Path, start: &wire::AttachStart, is_running: bool) -> Result<Session> {
     let mut session = shim_client::attach(bundle, start.stdin).await?;
     // An invalid size was already rejected.
@@ -109,9 +109,9 @@ impl Attachment {
         Ok(())
     }
 
-    /// Starts the container, attaching between its creation and its start. Output flows before the start is known to
-    /// have succeeded. If the start fails, the client gets that error instead, and the attachment ends because its
-    /// receiver is dropped.
+    /// Starts the container, attaching to it before its process runs. Output is streamed before the start is known to
+    /// have succeeded. If the start fails, the client gets the error instead of the stream, which drops the receiver
+    /// and ends the attachment.
     async fn serve_from_start(self) -> Result<()> {
         let (containers, id) = (self.containers.clone(), self.container.id);
         let waiting = Arc::new(Mutex::new(Some(self)));
@@ -203,8 +203,8 @@ impl Attachment {
     }
 }
 
-/// Sends the logs written so far. The log contains only complete lines, so the client may see only the second part of a
-/// line that is being written right now.
+/// Sends the logs written so far. Only complete lines are logged, so the client may miss the beginning of a line that
+/// is still being written.
 async fn send_logs(path: PathBuf, sender: &OutputSender) -> Result<()> {
     let query = Query { until: Some(clock::wall()), ..Query::default() };
     let mut batches = logs::read(path, query, Text::default());

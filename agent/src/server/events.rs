@@ -13,8 +13,8 @@ use tonic::Status;
 use super::{NodeService, ResponseStream};
 use crate::{Error, clock};
 
-/// Number of messages buffered for a slow client. A client that also overruns the event backlog gets an error about
-/// missed events.
+/// Number of messages buffered for a slow client. A client that falls further behind than this buffer and the event
+/// log's own backlog gets an error about missed events.
 const CHANNEL_CAPACITY: usize = 64;
 
 pub async fn events(

@@ -30,7 +30,7 @@ pub async fn exec(
 ) -> Result<ResponseStream<wire::StreamOutput>, Status> {
     let first = inputs.message().await?.and_then(|message| message.input);
     let Some(exec_input::Input::Start(start)) = first else {
-        return Err(Status::invalid_argument("the first exec message must be a start message"));
+        return Err(Status::invalid_argument("protocol error: the first exec message must be a start message"));
     };
     let id = service.resolve(&start.container)?;
     let container = service.containers().get(id)?;
@@ -93,7 +93,7 @@ async fn serve(
     let _ = sender.send(last).await;
 }
 
-/// The execs whose exit is being awaited, as pairs of container ID and exec ID.
+/// The exec processes that have not exited yet, as pairs of container ID and exec ID.
 #[derive(Debug, Default)]
 pub struct ActiveExecs(Mutex<BTreeSet<(ContainerId, String)>>);
 
@@ -168,7 +168,7 @@ async fn environment(bundle: &Path) -> Vec<String> {
 }
 
 /// Builds the shim's exec request. The shim takes any unspecified environment, user or working directory from the
-/// container. If the container's environment `own` sets `TERM`, it takes precedence over the default `xterm`.
+/// container. `own` is the container's environment. With a TTY, `TERM` defaults to `xterm` unless `own` sets it.
 fn exec_request(start: wire::ExecStart, own: &[String]) -> Result<ExecRequest, Status> {
     let wire::ExecStart {
         container: _,
@@ -215,13 +215,13 @@ mod tests {
     }
 
     #[test]
-    fn command_is_required() {
+    fn exec_requires_a_command() {
         assert!(exec_request(start(&[]), &[]).is_err());
         assert!(exec_request(start(&[""]), &[]).is_err());
     }
 
     #[test]
-    fn unset_options_default_to_the_containers() {
+    fn unset_exec_options_are_inherited_from_the_container() {
         let request = exec_request(wire::ExecStart { user: Some(String::new()), ..start(&["sh"]) }, &[]).unwrap();
         assert_eq!((request.user, request.cwd, request.env), (None, None, Vec::<String>::new()));
     }

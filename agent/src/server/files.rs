@@ -56,7 +56,9 @@ impl Files for NodeService {
                 .process
                 .wait()
                 .await
-                .map(|_| Status::internal("nothing was copied"))
+                .map(|_| {
+                    Status::internal("internal error: the file helper exited without output, so nothing was copied")
+                })
                 .unwrap_or_else(Status::from));
         };
         let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
@@ -73,7 +75,9 @@ impl Files for NodeService {
         use wire::copy_to_request::Part;
         let mut stream = request.into_inner();
         let Some(Part::Header(header)) = stream.message().await?.and_then(|message| message.part) else {
-            return Err(Status::invalid_argument("the first message of a copy must be its header"));
+            return Err(Status::invalid_argument(
+                "invalid upload stream: the first message of a copy must be its header",
+            ));
         };
         let id = self.resolve(&header.container)?;
         let wire::CopyToHeader { container: _, path, keep_owners, replace, remove, keep_directories } = header;
@@ -117,7 +121,9 @@ impl Files for NodeService {
                 .process
                 .wait()
                 .await
-                .map(|_| Status::internal("nothing was exported"))
+                .map(|_| {
+                    Status::internal("internal error: the file helper exited without output, so nothing was exported")
+                })
                 .unwrap_or_else(Status::from));
         }
         self.containers().emit_event(id, "export", &[]);
@@ -231,14 +237,16 @@ async fn next_changes(output: &mut Output) -> Vec<wire::Change> {
     changes
 }
 
-/// Streams a client's archive to the helper process. If the client disconnects, the process must not treat that as the
-/// end of the archive.
+/// Streams a client's archive to the helper process. A client disconnect is returned as an error, because the helper
+/// must not treat it as the end of the archive.
 async fn send(process: &mut HelperProcess, stream: &mut Streaming<wire::CopyToRequest>) -> Result<(), Status> {
     use wire::copy_to_request::Part;
     let Some(mut input) = process.input() else { return Ok(()) };
     while let Some(message) = stream.message().await? {
         let Some(Part::Chunk(chunk)) = message.part else {
-            return Err(Status::invalid_argument("every message after the first must be a chunk"));
+            return Err(Status::invalid_argument(
+                "invalid upload stream: every message after the first must be a chunk",
+            ));
         };
         if input.write_all(&chunk).await.is_err() {
             // The process exited early and will report its own error.

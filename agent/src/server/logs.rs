@@ -18,7 +18,7 @@ const LINE_CAPACITY: usize = 256;
 /// Number of batched messages buffered for a slow client.
 const BATCH_CAPACITY: usize = 4;
 
-/// Streams logs with one line per message, for clients that predate [`read_logs`].
+/// Streams logs with one line per message, for clients that predate [`logs_batched`].
 pub async fn logs(
     service: &NodeService,
     request: wire::LogsRequest,

@@ -62,8 +62,8 @@ pub struct NodeParts {
     pub data_dir: PathBuf,
     /// Notified when a reset completes, which makes the daemon exit.
     pub shutdown: Arc<Notify>,
-    /// Applies one `--change` instruction of a commit or import. The Dockerfile parser is in the `builder` crate, which
-    /// depends on this one.
+    /// Applies one `--change` instruction of a commit or import. This is a callback because the Dockerfile parser is in
+    /// the `builder` crate, which depends on this crate.
     pub apply_change: fn(&mut image::manifest::RunConfig, &str) -> image::Result<()>,
 }
 
@@ -80,7 +80,8 @@ impl NodeService {
         Self { parts: Arc::new(parts), execs: Arc::default(), pipe_broker: Arc::default() }
     }
 
-    /// Returns the broker from which local clients get pipes for their execs.
+    /// Returns the broker that hands out pipes, through which local clients exchange data directly with an exec
+    /// process.
     pub fn pipe_broker(&self) -> Arc<PipeBroker> {
         self.pipe_broker.clone()
     }

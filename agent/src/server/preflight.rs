@@ -54,8 +54,8 @@ fn published(service: &NodeService) -> Vec<PublishedPorts> {
     services.chain(standalone.map(|view| PublishedPorts { holder: view.name, ports: view.ports })).collect()
 }
 
-/// Returns warnings about services that can still run. The `network` warnings are included only if a service is
-/// attached to a network.
+/// Returns warnings about conditions that do not prevent the services from running. The `network` warnings are included
+/// only if a service is attached to a network.
 fn warnings(specs: &[ServiceSpec], network: Vec<String>) -> Vec<String> {
     let mut found = Vec::new();
     if specs.iter().any(|spec| matches!(spec.network, NetworkMode::Networks(_))) {
@@ -164,7 +164,8 @@ fn port_problem(port: &PortSpec, own: &[&PublishedPorts], others: &[&PublishedPo
     }
 }
 
-/// How long a released port may stay bound, until netd receives its next update.
+/// How long to wait for a port that was just unpublished to become free. The port stays bound until netd receives its
+/// next update.
 const PORT_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Tries to bind a port, retrying briefly. After `down`, the port is released slightly later than the service is
@@ -181,7 +182,8 @@ fn bind_with_retry(address: SocketAddr, protocol: Protocol) -> std::io::Result<(
     }
 }
 
-/// Binds the port and releases it immediately. Listening also detects sockets that share their port.
+/// Tests whether a port is free by binding and immediately releasing it. For TCP, listening also detects sockets that
+/// allow port sharing.
 fn try_bind(address: SocketAddr, protocol: Protocol) -> std::io::Result<()> {
     match protocol {
         Protocol::Tcp => TcpListener::bind(address).map(drop),
@@ -251,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_bind_file_causes_warning() {
+    fn missing_bind_source_that_looks_like_a_file_causes_warning() {
         let bind = |path: &str, target: &str| Mount {
             target: target.into(),
             read_only: false,
@@ -275,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn network_warnings_need_a_networked_service() {
+    fn network_warnings_are_shown_only_if_a_service_uses_a_network() {
         let closed = || vec!["closed".to_owned()];
         let web = spec("web", Vec::new());
         assert_eq!(warnings(std::slice::from_ref(&web), closed()), closed());
@@ -283,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn port_conflict_names_holder_and_ignores_own_ports() {
+    fn port_conflict_error_names_the_owner_and_ignores_the_services_own_ports() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let number = listener.local_addr().unwrap().port();
         let published = [PublishedPorts { holder: "db".into(), ports: vec![port(number)] }];

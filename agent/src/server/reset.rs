@@ -13,7 +13,7 @@ use crate::containers::ContainerManager;
 use crate::node::Node;
 
 /// Removes all containers, networks, volumes and images, then shuts down the daemon. Containers are removed first
-/// because they use the rest. Anything that cannot be removed is reported and does not stop the reset.
+/// because they use the other resources. Anything that cannot be removed is reported and does not stop the reset.
 pub async fn reset(service: &NodeService, _: wire::ResetRequest) -> Result<wire::ResetResponse, Status> {
     let parts = service.parts.clone();
     // Run in a separate task, so that a client disconnect cannot leave the node half reset.

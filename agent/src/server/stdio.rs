@@ -85,8 +85,9 @@ pub async fn pump_input<T>(
     read: impl Fn(T) -> Option<Input>,
 ) -> Result<(), Status> {
     while let Some(message) = client.message().await? {
-        let input = read(message)
-            .ok_or_else(|| Status::invalid_argument("only the first message of a stream may be a start message"))?;
+        let input = read(message).ok_or_else(|| {
+            Status::invalid_argument("protocol error: only the first message of a stream may be a start message")
+        })?;
         let sent = match input {
             Input::Stdin(bytes) => session.stdin(&bytes).await,
             Input::CloseStdin => session.close_stdin().await,
@@ -192,7 +193,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn dropped_client_gets_data_loss_error() {
+    async fn client_disconnected_for_reading_slowly_gets_data_loss_error() {
         let (_dir, mut session) = session(|mut stream| async move {
             send_reply(&mut stream, &Reply::Dropped { reason: "too far behind".into() }).await;
         })

@@ -70,7 +70,7 @@ impl Upload {
 }
 
 fn unexpected_message() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidInput, "every message after the first must be a chunk")
+    io::Error::new(io::ErrorKind::InvalidInput, "invalid upload stream: every message after the first must be a chunk")
 }
 
 fn broken(status: &Status) -> io::Error {

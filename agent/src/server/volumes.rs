@@ -62,8 +62,10 @@ fn size(volumes: &Volumes, name: &str) -> Option<u64> {
     volumes.directory(name).map(|directory| image::fs_archive::dir_size(&directory))
 }
 
-/// Returns whether an unused anonymous volume may be inherited by the next container in its service slot. `places` is
-/// complete only for volumes created up to `newest`, so any other volume is assumed to be needed.
+/// Returns whether an unused anonymous volume must be kept for the next container in its service slot.
+///
+/// `places` lists the current service slots, but only accounts for volumes created up to the time `newest`. A newer
+/// volume, or any volume if `newest` is `None`, is assumed to be needed.
 fn is_reserved_for_slot(
     owner: &VolumeOwner,
     created_at: i64,

@@ -7,8 +7,8 @@ const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
 /// Maximum timeout for connecting to a remote manager.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// The connect timeout as a multiple of the current backoff. It starts short, so that one hung manager does not use up
-/// the time after which this node is marked down.
+/// The connect timeout as a multiple of the current backoff delay. Early timeouts are short, so that this node can try
+/// another manager before it is marked down if one manager hangs.
 const CONNECT_FACTOR: u32 = 10;
 
 /// The backoff state of the attempts to connect to a manager.
@@ -50,7 +50,7 @@ impl Backoff {
 mod tests {
     use super::*;
 
-    /// `docs/guides/cluster.md` promises this for a partitioned node.
+    /// `docs/guides/cluster.md` promises that a partitioned node retries at least every five seconds.
     #[test]
     fn retries_within_five_seconds_after_long_partition() {
         let (mut attempts, mut elapsed) = (Backoff::default(), Duration::ZERO);

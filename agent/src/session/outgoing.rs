@@ -1,4 +1,5 @@
-//! Keeps the agent's messages below [`AGENT_MESSAGE_MAX`]. A larger one would end every session of the node.
+//! Keeps the agent's messages below [`AGENT_MESSAGE_MAX`]. An oversized message would end the session, and would be
+//! sent again after every reconnect.
 
 use api::dispatcher::{Statuses, TaskReport};
 use api::types::NodeDescription;
@@ -36,7 +37,8 @@ fn truncate(text: &mut String) {
     text.truncate(end.unwrap_or(0));
 }
 
-/// Converts a description for sending, shortening its longest list until it fits.
+/// Converts a node description to protobuf. If it is too large, its longest lists (volumes, attached containers,
+/// claims) are truncated until it fits.
 pub fn description(description: model::NodeDescription) -> NodeDescription {
     let mut wire = NodeDescription::from(description);
     while wire.encoded_len() > PAYLOAD_MAX {

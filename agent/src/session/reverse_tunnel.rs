@@ -38,7 +38,8 @@ impl ReverseTunnel {
         Self { services, open: Mutex::default() }
     }
 
-    /// Opens the tunnel requested by `call`, dialing the manager of the session that delivered the request.
+    /// Opens the tunnel that a manager requested with `call`. `failures` selects the manager to dial, and must be the
+    /// value with which the current session connected.
     pub fn open(&self, managers: ManagerEndpoints, failures: usize, call: DialRequest) {
         let mut open = self.open.lock();
         while open.try_join_next().is_some() {}

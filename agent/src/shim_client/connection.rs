@@ -16,7 +16,8 @@ use super::{Result, ShimClientError};
 
 /// Maximum number of stdin bytes sent in one frame.
 const CHUNK_BYTES: usize = 256 * 1024;
-/// Size of one read: two output frames of the size that shims send. A frame split across reads has to be copied.
+/// Size of one read, in bytes. It fits two full output frames from a shim, because a frame that is split across reads
+/// has to be copied.
 const READ_BYTES: usize = 2 * (HEADER_LEN + 128 * 1024);
 
 /// A frame received from the shim.

@@ -84,7 +84,8 @@ pub async fn exec(bundle: &Path, request: ExecRequest) -> Result<(Session, i32)>
     exec_with(bundle, request, None).await
 }
 
-/// Like [`exec`], but passes pipes to a client, which the shim may use for the input and the first part of the output.
+/// Like [`exec`], but gives the shim `pipes` that lead directly to the client. The shim may use them for the input and
+/// the first part of the output.
 ///
 /// # Errors
 /// The same as for [`exec`].

@@ -83,7 +83,7 @@ async fn requests_succeed_or_return_shim_error() {
 }
 
 #[tokio::test]
-async fn no_output_is_lost_when_the_input_is_dropped() {
+async fn dropping_session_input_does_not_lose_output() {
     let shim = shim();
     let server = async {
         let mut stream = shim.accept().await;

@@ -1,8 +1,8 @@
 //! Decides when a stopping container has responded to all requests on its open connections.
 //!
-//! No new connections arrive by then. A process that exits immediately on its stop signal would cut off responses in
-//! progress, whereas an idle keep-alive connection can be closed safely. The kernel has no notion of requests and
-//! responses, so this uses the times at which data was last received and sent.
+//! The container no longer receives new connections at this point. A process that exits immediately on its stop signal
+//! would cut off responses in progress, whereas an idle keep-alive connection can be closed safely. The kernel has no
+//! notion of requests and responses, so they are inferred from the times at which data was last received and sent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,7 @@ const QUIET_PERIOD: Duration = Duration::from_millis(250);
 /// A new connection is expected to send its first request within this time.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The connections that a drain is waiting for, as they were when it started.
+/// Tracks the connections that had a request in progress when the container began to stop.
 #[derive(Debug, Clone, Default)]
 pub struct Drain {
     waits: BTreeMap<u64, Connection>,
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn repeated_requests_do_not_delay_drain() {
+    fn new_requests_on_open_connection_do_not_extend_drain() {
         let requested = connection(1, 9, 10, 20);
         let mut drain = Drain::new(&[requested, connection(2, 9, 10, 20)]);
         assert!(!drain.poll_complete(&[requested, connection(2, 9, 10, 20)]));
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn first_request_is_not_mistaken_for_a_second() {
+    fn drain_waits_for_first_request_on_new_connection() {
         let mut drain = Drain::new(&[connection(1, 0, 10, 10)]);
         let requested = Connection { sent: 1, ..connection(1, 9, 10, 5) };
         assert!(!drain.poll_complete(&[requested]));

@@ -21,8 +21,8 @@ pub enum Event {
     Run,
     /// A user restarted the container.
     Restart {
-        /// The value of the task's `restarts` counter that this restart fulfils, or `None` for a restart that only this
-        /// node knows of.
+        /// The value of the task's `restarts` counter once this restart is done, or `None` for a local restart that the
+        /// managers did not request.
         count: Option<u64>,
         /// How to stop the current run.
         options: StopOptions,
@@ -80,8 +80,8 @@ pub enum Event {
 }
 
 impl Event {
-    /// Returns the event for a change in a task's run request, given the number of restarts already done. A stopped
-    /// container with a pending restart starts only once.
+    /// Converts a change of a task's run request (stop, start or restart) into an event. `restarts_done` is the number
+    /// of requested restarts already performed. A stopped container with a pending restart starts only once.
     pub fn from_run_request(before: RunRequest, intent: RunRequest, restarts_done: u64) -> Option<Self> {
         let options = StopOptions::default();
         match (before.stopped, intent.stopped) {
@@ -106,7 +106,7 @@ pub struct StopOptions {
 }
 
 impl StopOptions {
-    /// The options for a user who kills the current run with `SIGKILL` instead of stopping the container.
+    /// The options that represent `kill` with `SIGKILL`, as opposed to a graceful stop.
     pub const KILL: Self = Self { signal: Some(signal::KILL), grace: Some(Duration::MAX) };
 
     /// Returns whether these options are [`Self::KILL`].

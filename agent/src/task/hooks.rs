@@ -1,7 +1,7 @@
 //! Lifecycle hooks: commands that run in a container after it starts and before its stop signal.
 //!
-//! Hooks run sequentially. If the daemon dies, the next daemon reruns the hook that was in progress, but not those that
-//! had finished.
+//! Hooks run sequentially. After a daemon restart, the hook that was in progress is run again, but finished hooks are
+//! not.
 
 use std::time::Duration;
 
@@ -12,8 +12,8 @@ use crate::health::Monitor;
 /// Timeout for a `post_start` hook of a service task. It equals the time that Kubernetes waits for a stalled rollout.
 const POST_START_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Timeout for a `pre_stop` hook if the grace period is zero. With no grace period, the user may rely on the hook to
-/// stop the process cleanly.
+/// Timeout for a `pre_stop` hook if the grace period is zero. The hook still gets time to run, because the user may
+/// rely on it to stop the process cleanly.
 const ZERO_GRACE_PRE_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The point in a container's lifecycle at which a hook runs.
@@ -92,8 +92,8 @@ impl StateMachine {
         Some(vec![Action::Hook { phase: HookPhase::PreStop, index: self.pre_stop_finished, thaw }])
     }
 
-    /// Returns the timeout for a hook. A hung hook of a service task must not block a rollout. Hooks of containers
-    /// started by `up` have no timeout, as in Docker Compose.
+    /// Returns the timeout for a hook. Hooks of service tasks have a timeout, so that a hung hook cannot block a
+    /// rollout. Hooks of containers started by `up` have none, as in Docker Compose.
     pub fn hook_timeout(&self, phase: HookPhase) -> Duration {
         match phase {
             _ if !self.policy.restart.ends_unhealthy => Duration::MAX,
@@ -106,7 +106,7 @@ impl StateMachine {
     }
 
     /// Handles a finished hook. A failed `post_start` hook fails the container. A failed `pre_stop` hook does not
-    /// prevent it from stopping.
+    /// prevent the container from stopping.
     pub(super) fn on_hook_finished(&mut self, phase: HookPhase, index: u32, result: HookResult) {
         if self.hook != Some((phase, index)) || !matches!(self.state, ContainerState::Running { .. }) {
             return;

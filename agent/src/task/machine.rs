@@ -44,11 +44,13 @@ pub struct StateMachine {
     pub(super) generation: u64,
     /// The number of consecutive restarts by the restart policy, which determines the backoff.
     pub(super) attempts: u64,
-    /// The number of restarts by the restart policy since a user or a starting daemon last started the container.
+    /// The number of restarts by the restart policy since the container was last started by a user or at daemon
+    /// startup.
     pub(super) restart_count: u32,
     /// The times of recent restarts, for a restart policy with a window.
     pub(super) restarted_at: Vec<Timestamp>,
-    /// The wall clock minus the monotonic clock, in nanoseconds, on which `restarted_at` is based.
+    /// The wall clock minus the monotonic clock, in nanoseconds. A change in this offset means that the wall clock was
+    /// set, and `restarted_at` is then shifted to match.
     pub(super) clock_offset: Option<i64>,
     pub(super) restarts_wanted: u64,
     pub(super) restarts_done: u64,
@@ -57,7 +59,7 @@ pub struct StateMachine {
     pub(super) monitor: Option<Monitor>,
     /// The monotonic time at which the current run started.
     pub(super) run_started_at: Option<Duration>,
-    /// The health that the previous daemon last recorded for an adopted run.
+    /// The health status that was saved before the daemon restarted, for a container that kept running.
     pub(super) restored_health: Health,
     /// The monotonic time at which to retry a failed removal.
     pub(super) remove_retry_at: Option<Duration>,
@@ -69,8 +71,8 @@ pub struct StateMachine {
     pub(super) pre_stop_finished: u32,
     /// Whether a `post_start` hook was killed, in which case the current run must be stopped.
     pub(super) post_start_killed: bool,
-    /// Whether a `post_start` hook has failed. The current run is stopped and not restarted. The task is marked failed
-    /// only once the run has exited, because another task may then replace it.
+    /// Whether a `post_start` hook has failed, in which case the container is stopped and not restarted. The task is
+    /// marked failed only after the container has exited, because a failed task may be replaced immediately.
     pub(super) post_start_failed: bool,
     /// Whether a user has sent a termination signal to the current run, which prevents a restart.
     pub(super) user_signaled: bool,
@@ -395,8 +397,8 @@ impl StateMachine {
         }
         let user_signaled = std::mem::take(&mut self.user_signaled);
         if user_signaled {
-            // The managers do not know that a killed task was meant to stop, so it counts as finished and they may
-            // replace it.
+            // Only a standalone container is marked as stopped. The managers do not know that a killed task was meant
+            // to stop, so the task counts as finished and they may replace it.
             self.stopped = self.policy.standalone;
         }
         if self.rerun || self.stopped || !matches!(self.desired_state, DesiredState::Run) {
@@ -500,8 +502,8 @@ impl StateMachine {
         }
     }
 
-    /// Advances the task of a stopped container. Once the container has exited, the task counts as running. A container
-    /// that is only prepared leaves the task state unchanged.
+    /// Updates the task state of a container that a user has stopped. If the container has exited, the task still
+    /// counts as running. If the container is only prepared, the task state is unchanged.
     fn advance_stopped(&mut self) {
         self.restarts_done = self.restarts_wanted;
         if matches!(self.state, ContainerState::Exited) {
@@ -589,6 +591,7 @@ impl StateMachine {
         self.reconcile_idle(now)
     }
 
+    /// Moves the task state forward to `to`. Does nothing if the state is terminal or already at or past `to`.
     pub(super) fn advance(&mut self, to: TaskState) {
         if !self.task_state.is_terminal() && to > self.task_state {
             self.task_state = to;

@@ -28,7 +28,8 @@ pub struct Policy {
     pub hooks: HookCounts,
     /// Whether to remove the container once it has stopped.
     pub auto_remove: bool,
-    /// Whether the container belongs to no task, and so can be started again after it has finished.
+    /// Whether the container is standalone (belongs to no task). A standalone container can be started again after it
+    /// has finished.
     pub standalone: bool,
 }
 
@@ -49,8 +50,8 @@ impl Policy {
         [signal::KILL, signal::TERM, signal::INT, self.stop_signal].contains(&signal)
     }
 
-    /// Returns whether a container stays stopped after a user's signal terminates it, as in Docker and Compose. For a
-    /// Swarm task, that exit is treated like any other crash.
+    /// Returns whether a container stays stopped after a user's signal terminates it, as in Docker and Compose. False
+    /// for a Swarm task, whose exit is then treated like any other crash.
     pub fn stops_on_user_signal(&self) -> bool {
         !self.restart.ends_unhealthy
     }
@@ -61,8 +62,8 @@ impl Policy {
         self.restart.delay.unwrap_or_else(|| (BACKOFF_MIN * (1 << doublings)).min(BACKOFF_MAX))
     }
 
-    /// Returns how long a restart counts toward the maximum, as in Swarm. `None` means until a user starts the
-    /// container again, as in Docker.
+    /// Returns the time window within which restarts count toward `max_attempts`, as in Swarm. `None` means that all
+    /// restarts count until a user starts the container again, as in Docker.
     pub fn window(&self) -> Option<Duration> {
         self.restart.max_attempts.and(self.restart.window).filter(|window| !window.is_zero())
     }

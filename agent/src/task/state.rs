@@ -79,7 +79,7 @@ pub struct PersistedState {
     pub prepared: bool,
     /// Whether preparing the container failed.
     pub rejected: bool,
-    /// Whether a run was about to start.
+    /// Whether the container was starting or waiting to be restarted when the state was saved.
     pub pending: bool,
     /// The furthest state that the task has reached.
     pub task_state: TaskState,
@@ -89,7 +89,8 @@ pub struct PersistedState {
     pub generation: u64,
     /// The number of consecutive restarts by the restart policy.
     pub attempts: u64,
-    /// The number of restarts by the restart policy since a user or a starting daemon last started the container.
+    /// The number of restarts by the restart policy since the container was last started by a user or at daemon
+    /// startup.
     pub restart_count: u32,
     /// The times of recent restarts, for a restart policy with a window.
     pub restarted_at: Vec<Timestamp>,

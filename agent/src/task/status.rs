@@ -143,7 +143,7 @@ impl StateMachine {
         self.error.as_deref()
     }
 
-    /// Replaces the policy with that of another task. It applies from the next step.
+    /// Replaces the container's policy. The new policy applies from the next [`step`](Self::step).
     pub fn set_policy(&mut self, policy: Policy) {
         self.policy = policy;
     }

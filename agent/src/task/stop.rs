@@ -21,7 +21,7 @@ impl StateMachine {
         (self.options, self.stopping) = (options, None);
     }
 
-    /// Handles a termination signal from a user. It has no effect on a container that has already stopped for good.
+    /// Handles a termination signal from a user. Does nothing if the container is neither running nor about to run.
     pub(super) fn on_user_signal(&mut self) {
         match self.state {
             ContainerState::Waiting { .. } if self.policy.stops_on_user_signal() => {

@@ -97,7 +97,7 @@ fn task_waits_in_ready_until_desired_running() {
 }
 
 #[test]
-fn prepare_failure_rejects_and_start_failure_fails() {
+fn prepare_failure_rejects_task_and_start_failure_fails_task() {
     let mut harness = Harness::new(policy(RestartCondition::Always), DesiredState::Run);
     harness.step(Event::Tick);
     assert_eq!(harness.step(Event::PrepareFailed("no such image: x".into())), []);
@@ -258,7 +258,7 @@ fn auto_remove_removes_stopped_standalone_container() {
 }
 
 #[test]
-fn adopting_task_reruns_same_container() {
+fn new_task_that_adopts_exited_container_starts_it_again() {
     let mut harness = Harness::running(policy(RestartCondition::No));
     harness.exited(1);
     assert_eq!(harness.machine.task_state(), TaskState::Failed);
@@ -385,7 +385,7 @@ proptest! {
 }
 
 #[test]
-fn paused_container_is_not_probed_and_unpauses_to_stop() {
+fn paused_container_is_not_probed_and_is_unpaused_when_stopped() {
     let health = Healthcheck { test: Some(HealthTest::Shell("true".into())), ..Healthcheck::default() };
     let check = crate::health::Check::resolve(Some(&health), None, &["sh".into()]);
     let mut harness = Harness::new(Policy { health: check, ..policy(RestartCondition::No) }, DesiredState::Run);
@@ -478,7 +478,7 @@ fn failed_post_start_hook_fails_task_permanently() {
 }
 
 #[test]
-fn killed_post_start_hook_defers_to_restart_policy() {
+fn restart_policy_applies_after_post_start_hook_is_killed() {
     for (condition, stays_exited) in [(RestartCondition::Always, false), (RestartCondition::No, true)] {
         // Either the hook's exit or the container's may be reported first.
         for hook_first in [true, false] {

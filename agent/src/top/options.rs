@@ -1,4 +1,4 @@
-//! Parses the ps(1) arguments that apply to one container into columns and their headers. Pure.
+//! Parses the ps(1) arguments of `top` into columns and their headers. Pure.
 
 use super::Column;
 use crate::{Error, Result};
@@ -9,8 +9,8 @@ fn titled(columns: &[Column]) -> Columns {
     columns.iter().map(|column| (*column, column.title().to_owned())).collect()
 }
 
-/// Adds the headers of the predefined ps(1) formats, which label the user and command columns differently than `-o`
-/// does.
+/// Pairs each column with its header in the predefined ps(1) formats, such as `-f`. These label the user and command
+/// columns differently than `-o` does.
 fn with_format_titles(columns: &[Column]) -> Columns {
     let title = |column: &Column| match column {
         Column::User => "UID",
@@ -90,8 +90,8 @@ pub fn columns(args: &[String]) -> Result<Columns> {
     Ok(columns)
 }
 
-/// Parses a group of single-letter options. If it contains `o`, returns the rest of the group, which starts a column
-/// list.
+/// Parses a group of single-letter options such as `-ef`. If the group contains `o`, returns the text after it, which
+/// is the start of a column list.
 fn parse_letters<'a>(letters: &'a str, dash: bool, found: &mut Option<Columns>) -> Result<Option<&'a str>> {
     for (index, letter) in letters.char_indices() {
         match (letter, dash) {

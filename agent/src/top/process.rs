@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stat_parses_with_parentheses_in_process_name() {
+    fn proc_stat_is_parsed_when_process_name_contains_parentheses() {
         let stat = "42 (a) b (c) S 7 42 42 34816 42 4194304 1 0 0 0 250 150 0 0 20 5 3 0 1000 8192000 300 \
                     18446744073709551615 1 1 0 0 0 0 0 0 65536 1 0 0 17 1 0 0 0 0 0";
         let process = parse(stat).unwrap();

@@ -1,5 +1,7 @@
-//! Reconciles this node's containers with its assignments. Pure. Reconciliation is total and idempotent: if its actions
-//! are interrupted, the next call returns the remaining ones.
+//! Reconciles this node's containers with its assignments. Pure.
+//!
+//! Reconciliation works from any state and is idempotent: if its actions are interrupted, the next call returns the
+//! remaining ones.
 
 #[cfg(test)]
 mod tests;
@@ -17,7 +19,7 @@ pub struct Observed {
     pub containers: BTreeMap<ContainerId, ObservedContainer>,
     /// The last reported states of tasks without a container, which were either rejected before creation or removed.
     pub reports: BTreeMap<TaskId, TaskState>,
-    /// Whether the node has a lease.
+    /// Whether the node holds the lease that allows singleton tasks to run.
     pub leased: bool,
 }
 
@@ -53,12 +55,15 @@ pub enum Action {
     DropReport(TaskId),
 }
 
-/// Margin above a task's last known revision. Managers may have seen later revisions than their assignments show, and
-/// each daemon start skips 2^20 revisions.
+/// The amount added to a task's last known status revision to get a revision that is certainly higher. It must be
+/// large, because managers may have seen later revisions than their assignments show, and each daemon start skips 2^20
+/// revisions.
 const REVISION_MARGIN: u64 = 1 << 40;
 
-/// Returns the revision for a task's first status report. Managers ignore lower revisions, so it exceeds all earlier
-/// ones, including those of a previous daemon for a removed container, even if the clock was set back since.
+/// Returns the revision for a task's first status report.
+///
+/// Managers ignore reports with old revisions, so the result exceeds every earlier revision of the task. This includes
+/// revisions that a previous daemon reported for a removed container, even if the clock has been set back since.
 pub fn first_revision(task: &Task, now: Timestamp) -> u64 {
     u64::try_from(now.0).unwrap_or(1).max(task.status.revision.saturating_add(REVISION_MARGIN))
 }
@@ -155,8 +160,9 @@ fn reconcile_missing(
         Some((id, holder)) if holder.task.is_some() && holder.is_idle => {
             Some(Action::SetDesiredState { container: *id, desired_state: removal(holder.keeps_volumes) })
         }
-        // Wait for an earlier task's running container, which its own desired state will stop. If a standalone
-        // container has the name, let the creation fail with an error that names it.
+        // The name is taken. If an earlier task's container is still running, wait, because its own desired state will
+        // stop it. If a standalone container has the name, let the creation fail with an error that identifies that
+        // container.
         Some((_, holder)) => holder.task.is_none().then_some(Action::Create(task.id)),
     }
 }

@@ -54,7 +54,7 @@ fn observed(containers: impl IntoIterator<Item = (ContainerId, ObservedContainer
 const REMOVE: DesiredState = DesiredState::Remove { volumes: true, force: false };
 
 #[test]
-fn tasks_get_containers_and_desired_states() {
+fn reconcile_creates_missing_containers_and_updates_desired_states() {
     let (one, two) = (task(1, "web-1", TaskState::Ready), task(2, "web-2", TaskState::Running));
     let all = desired([one.clone(), two.clone()]);
     assert_eq!(reconcile(&all, &Observed::default()), [Action::Create(one.id), Action::Create(two.id)]);
@@ -66,7 +66,7 @@ fn tasks_get_containers_and_desired_states() {
 }
 
 #[test]
-fn unassigned_containers_are_removed_but_standalone_kept() {
+fn containers_of_unassigned_tasks_are_removed_but_standalone_containers_are_kept() {
     let now = observed([
         (id(1), container("web-1", Some(1), DesiredState::Run)),
         (id(2), container("mine", None, DesiredState::Run)),
@@ -125,7 +125,7 @@ fn run_request_is_applied_before_desired_state() {
 }
 
 #[test]
-fn new_task_waits_for_container_name() {
+fn new_task_waits_until_its_container_name_is_free() {
     let new = task(2, "web-1", TaskState::Running);
     let holder = |desired_state, is_idle| {
         let mut holder = container("web-1", Some(1), desired_state);

@@ -12,7 +12,7 @@ pub const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The delay between retries.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A change in the managers' availability that lasts long enough to report to the user.
+/// The start or end of a manager outage that lasts long enough to report to the user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConnectionEvent {
     /// A request and its immediate retry have both failed.
@@ -27,7 +27,7 @@ pub enum RetryError {
     /// The failure is not transient.
     #[error("{}", super::status_message(.0))]
     Permanent(#[source] Status),
-    /// The managers stayed unavailable for the whole window. Holds the last failure.
+    /// The managers stayed unavailable until the retry timeout expired. Contains the last failure.
     #[error(transparent)]
     TimedOut(Error),
 }
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn retries_immediately_then_times_out() {
+    async fn first_retry_is_immediate_and_later_retries_time_out() {
         let mut window = RetryWindow::new(Duration::ZERO, |_| {});
         window.wait_to_retry(broken_pipe()).await.unwrap();
         let error = window.wait_to_retry(broken_pipe()).await.unwrap_err();

@@ -118,7 +118,7 @@ impl TryFrom<types::LocalState> for model::LocalState {
 
     fn try_from(projects: types::LocalState) -> Result<Self, Error> {
         let types::LocalState { networks, secrets, configs, services, tasks, firewall, releases } = projects;
-        // Any node can send these rules, and sorting them takes quadratic time.
+        // Limit the rule count before converting: any node can send these rules, and sorting them takes quadratic time.
         if firewall.len() > model::MAX_FIREWALL_RULES {
             return Err(Error::invalid("projects.firewall", format!("{} rules", firewall.len())));
         }

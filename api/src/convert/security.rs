@@ -1,17 +1,17 @@
-//! Conversions for namespace modes and security options. Modes that the first wire version cannot express are sent in
-//! an extra field, in Docker's syntax.
+//! Conversions for namespace modes and security options. The legacy `pid` and `ipc` fields can only express `private`
+//! and `host`, so other modes are sent in `pid_mode` and `ipc_mode`, in Docker's syntax.
 
 use model::{IpcMode, NamespaceMode, PidMode};
 
 use super::{WireEnum, parse_field};
 use crate::{Error, types};
 
-/// Returns the value of the legacy `pid` field.
+/// Returns the value of the legacy `pid` wire field, which can only express `Host` and `Private`.
 pub fn legacy_pid(mode: &PidMode) -> NamespaceMode {
     if *mode == PidMode::Host { NamespaceMode::Host } else { NamespaceMode::Private }
 }
 
-/// Returns the value of the legacy `ipc` field.
+/// Returns the value of the legacy `ipc` wire field, which can only express `Host` and `Private`.
 pub fn legacy_ipc(mode: &IpcMode) -> NamespaceMode {
     if *mode == IpcMode::Host { NamespaceMode::Host } else { NamespaceMode::Private }
 }

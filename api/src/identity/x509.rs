@@ -10,7 +10,7 @@ use rustls::pki_types::alg_id::ECDSA_SHA256;
 
 use crate::Error;
 
-/// RFC 5280, 4.1.
+/// An X.509 certificate (RFC 5280, section 4.1).
 #[derive(Sequence)]
 struct Certificate<'a> {
     tbs_certificate: TbsCertificate<'a>,
@@ -38,8 +38,8 @@ struct TbsCertificate<'a> {
     extensions: AnyRef<'a>,
 }
 
-/// Returns `certificate` as issued by `ca`, whose P-256 key is `ca_key`. Only the issuer, the signature and its
-/// algorithm change. All certificates are DER.
+/// Re-signs `certificate` with `ca` as its issuer. `ca_key` is the P-256 key of `ca`. Only the issuer, the signature
+/// and its algorithm change. All certificates are DER.
 pub fn reissue(certificate: &[u8], ca: &[u8], ca_key: &KeyPair) -> Result<Vec<u8>, Error> {
     let no_ca = |_| Error::Identity { what: "CA", reason: "not a CA certificate".into() };
     let issuer = Certificate::from_der(ca).map_err(no_ca)?.tbs_certificate.subject;

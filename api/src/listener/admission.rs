@@ -40,7 +40,8 @@ pub struct Admission {
 
 struct Connection {
     peer: SocketAddr,
-    /// Changes only while the pools are locked. `None` once the connection is closed.
+    /// The connection's stage, owner and deadline, or `None` once it is closed. Changes only while the pools are
+    /// locked.
     state: watch::Sender<Option<ConnectionState>>,
     bytes_left: AtomicUsize,
     last_active: AtomicU64,
@@ -54,7 +55,8 @@ struct ConnectionState {
 }
 
 impl Admission {
-    /// Creates the admission control of the service `name`. Its limits follow the process's `RLIMIT_NOFILE`.
+    /// Creates the admission control for the service `name`. The connection limits scale with the process's
+    /// `RLIMIT_NOFILE`.
     pub fn new(name: &'static str) -> Arc<Self> {
         Self::with_limits(name, |stage| {
             let descriptors = getrlimit(Resource::Nofile).current.and_then(|limit| usize::try_from(limit).ok());
@@ -200,7 +202,7 @@ impl Slot {
         }
     }
 
-    /// Records traffic.
+    /// Records that the connection has just sent or received data.
     pub(super) fn touch(&self) {
         self.connection.last_active.store(self.admission.ticks.fetch_add(1, Relaxed), Relaxed);
     }

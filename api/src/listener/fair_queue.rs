@@ -7,11 +7,12 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::pool::Owner;
 
-/// Sources are hashed into a fixed number of lanes, so the queue keeps no state per source.
+/// The number of per-source queues ("lanes"). Source addresses are hashed into the lanes, so no state is kept per
+/// source.
 const LANES: usize = 256;
 
-/// A semaphore that serves sources round-robin (stochastic fair queueing). However many requests one source has
-/// waiting, another source waits for only a few of them.
+/// A semaphore that serves source addresses round-robin (stochastic fair queueing). A source with many waiting requests
+/// delays another source by only a few of them.
 pub struct FairQueue {
     hasher: RandomState,
     lanes: Vec<Semaphore>,
@@ -49,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn another_source_overtakes_a_backlog() {
+    fn new_source_is_served_before_another_sources_backlog() {
         let (queue, mut context) = (FairQueue::new(1), Context::from_waker(Waker::noop()));
         let flooder = IpAddr::from([192, 0, 2, 0]);
         let mut others = (1..=255).map(|host| IpAddr::from([192, 0, 2, host]));

@@ -27,7 +27,7 @@ impl Owner {
     }
 }
 
-/// Connections by owner. Each list is in order of arrival and not empty.
+/// The connections of one stage, grouped by owner. Each owner's list is in order of arrival and is never empty.
 pub(super) struct Pool<T> {
     owners: BTreeMap<Owner, Vec<(Instant, T)>>,
     len: usize,
@@ -129,7 +129,8 @@ mod tests {
             Self { pool: Pool::default(), limits: stage.limits(1 << 20), now: Instant::now() }
         }
 
-        /// Connection 0 is the most recently active one.
+        /// Adds connection `number` from `source` and returns the evicted connection, if any. Connection 0 always
+        /// counts as the most recently active one.
         fn add(&mut self, source: u32, number: u32) -> Option<u32> {
             self.now += Duration::from_micros(10);
             let owner = Owner::from_address(Ipv4Addr::from_bits(source).into());
@@ -155,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn distributed_flood_does_not_evict_smaller_source() {
+    fn flood_from_many_addresses_does_not_evict_source_with_one_connection() {
         let mut pool = TestPool::new(Stage::Handshake);
         pool.add(1, 0);
         let evicted: Vec<u32> = (1..=5000).filter_map(|number| pool.add(2 + number % 200, number)).collect();
@@ -164,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_behind_one_address_evict_stalled_connections() {
+    fn stalled_connections_are_evicted_before_those_sharing_an_address() {
         let mut pool = TestPool::new(Stage::Handshake);
         assert_eq!((0..1024).filter_map(|number| pool.add(100 + number, number)).count(), 0);
         pool.now += Duration::from_secs(2);

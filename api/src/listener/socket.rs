@@ -17,7 +17,7 @@ const SEND_TIMEOUT_MS: u32 = 60_000;
 pub struct Socket {
     stream: TcpStream,
     slot: Slot,
-    /// `None` once the connection is closed.
+    /// A future that completes when the connection must close. `None` once the connection is closed.
     closed: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
 }
 
@@ -29,7 +29,7 @@ impl Socket {
         Self { stream, closed: Some(Box::pin(slot.clone().closed())), slot }
     }
 
-    /// Returns the handle that moves this connection between stages.
+    /// Returns the connection's [`Slot`], which callers use to move it to another stage.
     pub fn slot(&self) -> &Slot {
         &self.slot
     }

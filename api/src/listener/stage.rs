@@ -55,8 +55,8 @@ impl Stage {
 
     /// Returns the stage's limits for a process that may open `descriptors` files.
     pub(super) fn limits(self, descriptors: usize) -> Limits {
-        // A daemon has at most ten such pools on its three listeners, so unauthenticated peers get at most half of its
-        // descriptors.
+        // Each unauthenticated pool gets 1/20 of the file descriptors. A daemon has at most ten such pools on its three
+        // listeners, so together they use at most half.
         let unauthenticated = |seconds, bytes| {
             let total = (descriptors / 20).clamp(8, 1024);
             Limits { total, per_owner: total * 5 / 8, deadline: Some(Duration::from_secs(seconds)), bytes }
@@ -65,18 +65,18 @@ impl Stage {
         match self {
             // A ClientHello with post-quantum key shares has about 2 KiB.
             Self::Connected => unauthenticated(10, Some(16 << 10)),
-            // The server reads nothing, or one buffer of a request body.
+            // No byte limit is needed: in this stage the server reads at most one buffer of a request body.
             Self::Queued => unauthenticated(30, None),
             Self::Handshake => unauthenticated(10, Some(64 << 10)),
             // A join request has about 1 KiB and may wait 15 s for an election. The byte limit also bounds HTTP/2
             // floods of RST_STREAM (CVE-2023-44487), CONTINUATION (CERT VU#421644), PING and SETTINGS frames.
             Self::Anonymous => unauthenticated(30, Some(32 << 10)),
             Self::Public | Self::User => {
-                // A transfer also has a file open.
+                // Each image transfer needs a descriptor for its file in addition to the socket.
                 let total = (descriptors / 8).clamp(8, 2048);
                 long_lived(total, total * 3 / 4)
             }
-            // A session, up to 256 streams for `exec` and `logs`, and image transfers.
+            // A worker needs one session, up to 256 streams for `exec` and `logs`, and image transfers.
             Self::Worker(_) => long_lived(descriptors / 2, (descriptors / 8).clamp(8, 320)),
             Self::Trusted => long_lived(usize::MAX, usize::MAX),
         }

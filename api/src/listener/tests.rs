@@ -12,7 +12,8 @@ use tokio::sync::mpsc;
 use super::stage::Limits;
 use super::{Admission, Socket, Stage};
 
-/// Two connections per source and stage. Only `Handshake` has a deadline that a test can reach.
+/// Returns test limits of two connections per source and stage. Only `Handshake` has a deadline short enough to expire
+/// during a test.
 fn small(stage: Stage) -> Limits {
     let deadline = Duration::from_millis(if stage == Stage::Handshake { 1 } else { 3_600_000 });
     let real = stage.limits(1024);
@@ -50,7 +51,7 @@ async fn works((client, socket): &mut (TcpStream, Socket)) -> bool {
 }
 
 #[tokio::test]
-async fn silent_connections_evict_only_each_other() {
+async fn idle_new_connections_do_not_evict_connections_in_later_stages() {
     let mut server = Server::start().await;
     let mut joining = server.connect(Stage::Anonymous).await;
     let (_client, mut oldest) = server.connect(Stage::Connected).await;
@@ -92,7 +93,7 @@ async fn byte_limit_applies_only_before_authentication() {
 }
 
 #[test]
-fn worker_limit_spans_addresses_and_spares_other_workers() {
+fn worker_connection_limit_is_per_node_not_per_address() {
     let admission = Admission::with_limits("test", small);
     let connect = |node, host| {
         let slot = admission.admit(SocketAddr::from(([192, 0, 2, host], 1)));

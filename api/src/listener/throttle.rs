@@ -1,4 +1,4 @@
-//! Limits how often a peer can cause a log line.
+//! Rate-limits log messages that a remote peer can trigger.
 
 use std::time::{Duration, Instant};
 

@@ -88,8 +88,9 @@ impl Handshakes {
             slot.enter(Stage::Queued);
             let permit = self.signing.acquire(slot.peer().ip()).await;
             slot.enter(Stage::Handshake);
-            // This computes the server's first flight; awaiting the result sends it. On a runtime thread it would slow
-            // the accept loop to the same rate, and a flood would wait in the kernel's queue, which is not fair.
+            // `into_stream` computes the server's first handshake messages, and awaiting its result sends them. Run it
+            // on a blocking thread. On a runtime thread it would slow down the accept loop, and a flood would then wait
+            // in the kernel's accept queue, which is not fair between sources.
             let rest = tokio::task::spawn_blocking(move || hello.into_stream(config)).await?;
             drop(permit);
             rest.await
@@ -117,7 +118,7 @@ impl Client {
         self.stream.get_ref().1.alpn_protocol() == Some(ALPN_H2)
     }
 
-    /// Returns the handle that moves this connection between stages.
+    /// Returns the connection's [`Slot`], which callers use to move it to another stage.
     pub fn slot(&self) -> &Slot {
         self.stream.get_ref().0.slot()
     }

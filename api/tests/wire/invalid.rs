@@ -69,7 +69,7 @@ fn out_of_range_prefix_and_subnet_are_rejected() {
 }
 
 #[test]
-fn duplicate_object_is_rejected() {
+fn duplicate_task_id_in_assignments_is_rejected() {
     let mut wire = types::AssignmentsDiff::from(samples::assignments_diff());
     wire.tasks.push(wire.tasks[0].clone());
     let error = model::AssignmentsDiff::try_from(wire).unwrap_err().to_string();

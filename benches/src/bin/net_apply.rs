@@ -14,7 +14,8 @@ use net::plan::{NetworkPlan, NodeKey, NodePlan, SubnetPlan, VipPlan};
 const SERVICES: u32 = 1_000;
 const BACKENDS: u32 = 10;
 const ROUNDS: u32 = 20;
-/// Upper limits for the kernel time of one change, the time of 1,000 changes in one batch, and memory use.
+/// Performance targets: the kernel time of one change and the total time of 1,000 changes in one batch (both in
+/// milliseconds), and memory use in MiB.
 const TARGET_KERNEL_MS: u32 = 20;
 const TARGET_BURST_MS: u32 = 300;
 const TARGET_MIB: u32 = 50;

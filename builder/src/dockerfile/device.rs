@@ -5,7 +5,8 @@ use super::Reason;
 /// A device that a RUN instruction requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Device {
-    /// `vendor.com/class=name`. Without a name, selects the first device of the class; `*` selects all.
+    /// The device name, `vendor.com/class=name`. Omitting `=name` selects the first device of the class, and `=*`
+    /// selects all.
     pub name: String,
     /// Whether the RUN fails if the device is unavailable.
     pub required: bool,
@@ -21,7 +22,7 @@ impl Device {
                 Some(("required", value @ ("true" | "false"))) => device.required = value == "true",
                 _ if !device.name.is_empty() => {
                     return Err(format!(
-                        "invalid --device={text}: only required may follow the device name, got {field:?}"
+                        "invalid --device={text}: only the option \"required\" may follow the device name, got {field:?}"
                     ));
                 }
                 Some(("name", name)) => device.name = name.to_owned(),

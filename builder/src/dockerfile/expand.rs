@@ -7,8 +7,8 @@ use super::glob::ShellPattern;
 
 /// Maximum nesting depth of `${…}` expressions.
 const DEPTH_LIMIT: usize = 8;
-/// Maximum number of bytes that variables may expand to in one instruction, and may hold in one stage. Without a limit,
-/// `ARG A=$A$A` doubles the size on every line.
+/// Maximum size in bytes of the variable expansions in one instruction, and of all variable values in one stage.
+/// Without a limit, repeating `ARG A=$A$A` would double the size on every line.
 const VALUES_LIMIT: usize = 1 << 20;
 
 /// Fails if `bytes` exceeds the size limit for variables.
@@ -38,7 +38,7 @@ pub(super) fn word_end(text: &str, escape: char) -> Result<usize, Reason> {
     }
 }
 
-/// Splits `text` at whitespace outside quotes. The words keep their quotes and escapes, which [`Expander::word`]
+/// Splits `text` at whitespace outside quotes. The words keep their quotes and escapes, which [`Expander::expand_word`]
 /// removes.
 ///
 /// # Errors
@@ -106,7 +106,7 @@ impl<'a> Expander<'a> {
     /// Expands the text of a heredoc, in which quotes are literal.
     ///
     /// # Errors
-    /// See [`Expander::word`].
+    /// See [`Expander::expand_word`].
     pub fn expand_heredoc(&self, text: &str) -> Result<String, Reason> {
         self.expand(text, 0, false)
     }
@@ -119,7 +119,7 @@ impl<'a> Expander<'a> {
 
     fn expand(&self, text: &str, depth: usize, quotes: bool) -> Result<String, Reason> {
         if depth > DEPTH_LIMIT {
-            return Err(format!("variables nest deeper than {DEPTH_LIMIT}"));
+            return Err(format!("variables nest deeper than {DEPTH_LIMIT} levels"));
         }
         let mut out = String::with_capacity(text.len());
         let mut rest = text;
@@ -257,7 +257,7 @@ impl<'a> Expander<'a> {
     /// Expands the variables in a pattern and preserves its escapes.
     fn pattern(&self, text: &str, depth: usize) -> Result<String, Reason> {
         if depth > DEPTH_LIMIT {
-            return Err(format!("variables nest deeper than {DEPTH_LIMIT}"));
+            return Err(format!("variables nest deeper than {DEPTH_LIMIT} levels"));
         }
         let mut out = String::new();
         let mut rest = text;

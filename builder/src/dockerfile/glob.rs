@@ -2,7 +2,7 @@
 
 use super::Reason;
 
-/// Maximum number of steps for one match. Larger combinations of value and pattern are rejected.
+/// Maximum number of steps for one pattern match. A value and pattern that could need more steps are rejected.
 const WORK_LIMIT: usize = 5_000_000;
 
 /// A pattern of `*`, `?` and literal characters that is matched against parts of a variable's value.

@@ -78,7 +78,8 @@ pub struct PlannedStage {
 pub struct Graph {
     /// The plan of each stage by index, or `None` if the stage is not needed.
     pub stages: Vec<Option<PlannedStage>>,
-    /// The needed stages in dependency order. Stages that only ONBUILD triggers need may follow their dependents.
+    /// The needed stages, each after its dependencies. Exception: a stage that is needed only by an ONBUILD trigger may
+    /// come after the stage that depends on it.
     pub order: Vec<usize>,
     /// The index of the target stage.
     pub target: usize,

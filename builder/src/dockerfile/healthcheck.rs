@@ -5,7 +5,7 @@ use super::{Healthcheck, Reason, lexer};
 
 /// The minimum duration that Docker accepts: one millisecond.
 const MIN_DURATION_NS: i64 = 1_000_000;
-/// About 127 years.
+/// The maximum duration that is accepted: about 127 years.
 const MAX_DURATION_NS: i64 = 4_000_000_000_000_000_000;
 
 pub(super) fn parse(text: &str, escape: char) -> Result<Healthcheck, Reason> {
@@ -58,10 +58,10 @@ fn duration(text: &str) -> Result<i64, Reason> {
         model::duration::parse(text).map_err(|_| format!("{text:?} is not a duration such as 30s or 1m30s"))?;
     let total = i64::try_from(parsed.as_nanos()).unwrap_or(i64::MAX);
     if total > MAX_DURATION_NS {
-        return Err(format!("{text:?} is too long"));
+        return Err(format!("duration {text:?} is too long"));
     }
     if total != 0 && total < MIN_DURATION_NS {
-        return Err(format!("{text:?} is shorter than 1ms"));
+        return Err(format!("duration {text:?} is shorter than 1ms"));
     }
     Ok(total)
 }

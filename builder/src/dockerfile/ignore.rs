@@ -153,8 +153,8 @@ fn parts(pattern: &str) -> Result<Vec<Part>, Reason> {
 
 /// Expands a pattern into equivalent patterns in which `**` is always a whole path component.
 ///
-/// As in Docker, `a**b` matches `ab`, and `b` at any depth below `a*`. A leading `**b` matches every name that ends
-/// with `b`; if `b` contains wildcards, it must match the whole name.
+/// As in Docker, `a**b` matches `ab`, and also `b` at any depth below a directory that matches `a*`. A leading `**b`
+/// matches every name that ends with `b`, unless `b` contains wildcards, in which case `b` must match the whole name.
 fn expand_double_stars(pattern: &str) -> Result<Vec<String>, Reason> {
     let (mut found, mut rest) = (vec![String::new()], pattern);
     while let Some(at) = find_double_star(rest) {

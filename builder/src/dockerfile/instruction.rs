@@ -294,7 +294,7 @@ fn run(flags: &mut Flags<'_>, rest: &str, heredocs: Vec<Heredoc>, escape: char) 
     }
     let security = flags.take_one("security")?;
     if let Some(other) = security.as_deref().filter(|mode| !["sandbox", "insecure"].contains(mode)) {
-        return Err(format!("security {other:?} is not valid: expected sandbox or insecure"));
+        return Err(format!("--security value {other:?} is not valid: expected sandbox or insecure"));
     }
     let devices = flags.take_all("device")?.iter().map(|text| Device::parse(text)).collect::<Result<_, _>>()?;
     let command = if heredocs.is_empty() { command(rest) } else { Command::Shell(rest.to_owned()) };

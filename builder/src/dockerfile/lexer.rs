@@ -39,7 +39,7 @@ pub(super) struct Line {
     pub(super) span: Span,
     pub(super) text: String,
     pub(super) heredocs: Vec<Heredoc>,
-    /// The instruction's last line number, if it contains an empty continuation line.
+    /// The instruction's last line number. Set only if the instruction contains an empty continuation line.
     pub(super) empty_continuation: Option<usize>,
 }
 
@@ -49,7 +49,7 @@ pub(super) struct Line {
 /// Fails on an invalid or duplicate directive, or an unterminated heredoc.
 pub(super) fn split(text: &str) -> Result<(Directives, Vec<Line>), ParseError> {
     if text.len() > SIZE_LIMIT {
-        let message = format!("the Dockerfile has {} bytes, more than {SIZE_LIMIT}", text.len());
+        let message = format!("the Dockerfile has {} bytes, more than the limit of {SIZE_LIMIT}", text.len());
         return Err(ParseError::at(Span::line(1), message));
     }
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);

@@ -53,7 +53,7 @@ const CHANGE_INSTRUCTIONS: &str =
 /// Maximum length of a `--change` instruction, in bytes.
 const LENGTH_LIMIT: usize = 64 << 10;
 
-/// The error message for an invalid instruction. The caller adds the instruction's text.
+/// The reason why an instruction is invalid, as an error message. The caller adds the instruction's text.
 pub type Reason = String;
 
 /// An inclusive range of Dockerfile lines, numbered from 1.

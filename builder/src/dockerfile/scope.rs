@@ -10,11 +10,12 @@ use super::{Arg, Expander, Reason};
 /// Proxy variables. They need no ARG and are not part of a step's cache key.
 const PROXIES: [&str; 5] = ["http_proxy", "https_proxy", "ftp_proxy", "no_proxy", "all_proxy"];
 
-/// The build argument that namespaces cache mounts. Builds with different values do not share them.
+/// The build argument that namespaces cache mounts. Builds with different values do not share cache mounts.
 pub const CACHE_NAMESPACE: &str = "BUILDKIT_CACHE_MOUNT_NS";
 /// The build argument that sets the hostname of RUN containers.
 pub const HOSTNAME: &str = "BUILDKIT_SANDBOX_HOSTNAME";
-/// Build arguments that need no ARG. The last two have no effect: they request behavior that is always on.
+/// Build arguments that are accepted without an ARG instruction. The last two have no effect: they request behavior
+/// that is always on.
 const PREDEFINED_ARGS: [&str; 7] = [
     "SOURCE_DATE_EPOCH",
     "BUILDKIT_CONTEXT_KEEP_GIT_DIR",
@@ -38,8 +39,8 @@ impl Scope {
         current.or_else(|| config.env_value(name).map(str::to_owned))
     }
 
-    /// Clears the value of each argument for which `is_set` is true, so that the environment variable with that name
-    /// wins. Call this after ENV, and when a stage inherits an environment.
+    /// Clears the value of each build argument for whose name `is_set` returns true, so that the environment variable
+    /// of the same name takes precedence. Call this after ENV, and when a stage inherits an environment.
     pub fn unset_overridden(&mut self, is_set: impl Fn(&str) -> bool) {
         self.args.iter_mut().filter(|(name, _)| is_set(name)).for_each(|(_, value)| *value = None);
     }

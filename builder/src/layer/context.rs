@@ -97,8 +97,8 @@ impl Context {
         }
     }
 
-    /// Adds a file. Files are numbered from 0 in the order of arrival. A directory may be added after its children, or
-    /// never.
+    /// Adds a file. `number` is its position in the order of arrival, starting at 0. Parent directories may be added
+    /// after their children, or not at all.
     ///
     /// # Errors
     /// Returns [`Error::InvalidEntry`] or [`Error::ContextTooLarge`].

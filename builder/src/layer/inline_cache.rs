@@ -34,8 +34,9 @@ pub fn cached_steps<L>(
     if layers.next().is_some() { Vec::new() } else { found }
 }
 
-/// Builds a cache-only image that contains each recorded step of `images` once, whatever their platforms. The image is
-/// labeled with `platform`, so that builders of that platform find it. Steps beyond the layer limit are dropped.
+/// Builds an image that serves only as a build cache. It contains each recorded step of `images` once, from all of
+/// their platforms. The image is labeled with `platform`, so that builders of that platform find it. Steps beyond the
+/// layer limit are dropped.
 pub fn cache_image<'i>(
     images: impl IntoIterator<Item = (&'i ImageConfig, &'i [BuiltLayer])>,
     platform: &Platform,

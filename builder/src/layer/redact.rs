@@ -2,7 +2,7 @@
 
 /// Returns `url` with its password replaced by `***`, for messages and progress output (BuildKit CVE-2023-26054).
 ///
-/// A user name without a password is hidden too in HTTP URLs, where it is usually a token.
+/// In HTTP URLs, a user name without a password is hidden too, because it is usually a token.
 pub fn redact_url(url: &str) -> String {
     let redacted = url.split_once("://").and_then(|(scheme, rest)| {
         let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));

@@ -12,7 +12,8 @@ use crate::dockerfile::{IgnoreRules, clean_path};
 /// Maximum directory depth.
 const DEPTH_LIMIT: usize = 256;
 
-/// Bounds the memory of one COPY. Symlinks to `.` make a pattern such as `*/*/*/*` match exponentially many paths.
+/// A memory budget for the paths of one COPY. It is needed because symlinks to `.` can make a pattern such as `*/*/*/*`
+/// match exponentially many paths.
 struct Budget(ContextLimits);
 
 impl Budget {
@@ -129,8 +130,8 @@ pub(super) fn select_with_limits(
     Ok(selection)
 }
 
-/// Removes the `/./` pivot from a source and returns the number of components before it. With `--parents`, `a/./b`
-/// preserves only the part after the pivot.
+/// Removes the `/./` marker from a source path. Returns the number of components before the marker, and the path
+/// without it. With `--parents`, `a/./b` preserves only the part after the marker.
 fn split_pivot(source: &str, parents: bool) -> (usize, String) {
     let trimmed = source.trim_start_matches('/').trim_start_matches("./");
     match trimmed.split_once("/./").filter(|_| parents) {
@@ -266,7 +267,7 @@ fn walk(
     depth: usize,
 ) -> Result<()> {
     if depth > DEPTH_LIMIT {
-        let reason = format!("it is deeper than {DEPTH_LIMIT} directories");
+        let reason = format!("the directory tree is deeper than {DEPTH_LIMIT} directories");
         return Err(Error::Rootfs { path: display_path(relative), reason });
     }
     let dir = join(root, relative);

@@ -267,7 +267,8 @@ fn add_follows_image_symlinks_without_escaping_root() {
     // A file that is not an archive is copied unchanged, with the requested owner.
     assert_eq!(added(b"plain").unwrap(), ["t.tar 644 0:0 plain"]);
     assert_eq!(added(b"\xfd7zXZ\0 and more").unwrap(), ["t.tar 644 0:0 \u{fffd}7zXZ\0 and more"]);
-    // The same archive as xz and bzip2, then an xz archive whose header requests 1 GiB of memory.
+    // Test the same archive compressed with xz and with bzip2, then an xz archive whose header requests 1 GiB of
+    // memory.
     for (compressed, expected) in [
         (
             "/Td6WFoAAATm1rRGAgAhAQwAAACPmEGc4Af/ADldADwAM1AYaImC7aeAafrabh37Vt2UQ4kkeSHJXaMc1BfOnVG+ZSgRNIUHnO8wwyiiggdr7EE4cATMAAAAAADS+K6ec5c1AAABVYAQAAAAlKrpfrHEZ/sCAAAAAARZWg==",

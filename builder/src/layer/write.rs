@@ -200,7 +200,7 @@ impl<'a, W: Write> LayerWriter<'a, W> {
             name.push(b'/');
         }
         if !self.written.insert(path.to_vec()) {
-            // The path is overwritten, so later hard links must not point to it as the old file.
+            // This path is being overwritten, so stop using it as the target for later hard links to the old file.
             self.links.retain(|_, first| first.as_slice() != path);
         }
         let (mut kind, mut xattrs) = (info.kind.clone(), info.xattrs.clone());
@@ -253,7 +253,7 @@ impl<'a, W: Write> LayerWriter<'a, W> {
         Ok(())
     }
 
-    /// Extracts a file if it is an archive. Returns whether it was.
+    /// Extracts the file `source` into `base` if it is an archive. Returns whether it was an archive.
     fn try_extract(&mut self, from: &dyn FileTree, source: &[u8], base: &[u8]) -> Result<bool> {
         if !is_archive(from, source)? {
             return Ok(false);
@@ -297,8 +297,8 @@ impl<'a, W: Write> LayerWriter<'a, W> {
 }
 
 impl<W: Write> LayerWriter<'_, W> {
-    /// Returns the destination of an archive entry. Symlinks of the image in its parent path are followed; symlinks
-    /// from the archive are not.
+    /// Returns the destination path of an archive entry. In the entry's parent path, symlinks from the image are
+    /// followed, but symlinks from the archive are not.
     fn entry_destination(&self, base: &[u8], parts: &[&[u8]]) -> Result<Vec<u8>> {
         let (name, dirs) = parts.split_last().map_or((&b""[..], &[][..]), |(name, dirs)| (*name, dirs));
         let is_in_layer = (1..=dirs.len()).any(|depth| self.written.contains(&join(base, &dirs[..depth].join(&b'/'))));

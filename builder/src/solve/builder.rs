@@ -70,7 +70,7 @@ impl Builder {
             host: Platform::host(),
         };
         let mut graph = Graph::plan(file, &options)?;
-        // A check without a target covers all stages.
+        // In lint-only mode (`--check`) without a target, all stages are checked.
         let check_all = start.check && start.target.is_empty();
         for stage in (0..file.stages.len()).filter(|_| check_all) {
             graph.add_stage(file, &options, stage)?;
@@ -113,7 +113,9 @@ impl Builder {
 
     /// Returns the plan of a stage.
     pub(super) fn stage_plan(&self, stage: usize) -> Result<PlannedStage> {
-        self.graph().stages[stage].clone().ok_or_else(|| BuildError::invalid("the stage is not needed"))
+        self.graph().stages[stage]
+            .clone()
+            .ok_or_else(|| BuildError::invalid("the stage is not needed by the build target, so it has no plan"))
     }
 
     /// Schedules the stages that the `ONBUILD` triggers of a stage's base image depend on.

@@ -42,8 +42,8 @@ impl CopyPart {
     /// Starts the layer's cache key with everything except the source files.
     fn key(&self, state: &StageState) -> KeyWriter {
         let kind = if self.link { "copy --link" } else { "copy" };
-        // User and group names are resolved in the underlying layers, so only numeric owners make the layer independent
-        // of them.
+        // With `--link`, the key can omit the underlying layers, but only if the owner is numeric. User and group names
+        // are resolved in those layers.
         let is_number = |owner: &String| owner.bytes().all(|byte| byte.is_ascii_digit() || byte == b':');
         let is_independent = self.link && self.chown.iter().all(is_number);
         let mut key = if is_independent { KeyWriter::new(kind) } else { state.key(kind) };
@@ -66,8 +66,8 @@ impl Builder {
         for part in self.copy_parts(state, copy).await? {
             let (mut key, mut content_key) = (part.key(state), None);
             match &part.from {
-                // Identical source layers are enough for a cache hit. If they differ, the copied files may still be
-                // identical.
+                // Key on the source layers first, since identical layers are enough for a cache hit. If the layers
+                // differ, fall back to `content_key`, because the copied files may still be identical.
                 CopySource::Local(source @ Source::Layers(layers)) => {
                     key.field("layers").field(layers.chain().map(|chain| chain.to_string()).unwrap_or_default());
                     let (source, taken, key) = (source.clone(), part.clone(), part.key(state));
@@ -91,8 +91,8 @@ impl Builder {
         self.hash_selection(source, &selection, key).await
     }
 
-    /// Splits an instruction into layers. There is one layer, except that each remote source of `ADD` gets a separate
-    /// one.
+    /// Splits an instruction into parts, each of which becomes one layer. Each remote source of `ADD` is a separate
+    /// part; all other sources share one.
     async fn copy_parts(self: &Arc<Builder>, state: &StageState, copy: &Copy) -> Result<Vec<CopyPart>> {
         let expand = |text: &String| self.expand(state, text);
         let chmod = copy.chmod.as_ref().map(expand).transpose()?;

@@ -57,7 +57,7 @@ pub struct BuildJob {
     images: Mutex<BTreeMap<(String, String), SharedCell<Image>>>,
     /// Started steps, by cache key and whether the cache may be used.
     steps: Mutex<BTreeMap<(CacheKey, bool), SharedCell<CacheRecord>>>,
-    /// Names of steps without work that have already been reported to the client.
+    /// Names of the no-op steps that have already been reported to the client.
     reported_steps: Mutex<BTreeSet<String>>,
     /// Leases that keep created and cached layers until the build ends.
     leases: Mutex<Vec<Lease>>,
@@ -182,7 +182,7 @@ impl BuildJob {
     }
 
     /// Pulls an image. An image for another platform is pulled by digest, so that the local tag keeps referring to the
-    /// node's platform.
+    /// image for the node's platform.
     async fn pull(&self, step: u32, name: &str, platform: &Platform) -> Result<Image> {
         let (credentials, mut reference) = (self.client.credentials(name).await?, name.to_owned());
         if *platform != Platform::host() {
@@ -206,8 +206,8 @@ impl BuildJob {
         self.find_local(&reference, platform).await?.ok_or_else(missing)
     }
 
-    /// Resolves a cluster registry image for another platform. All platforms of the image are fetched, which managers
-    /// already have.
+    /// Resolves a cluster registry image for another platform. If that platform is not stored locally, fetches all
+    /// platforms of the image from peers. Managers already store all platforms.
     async fn cluster_image(&self, name: Reference, platform: &Platform) -> Result<Image> {
         let sources = &self.node.image_sources;
         let known = match name.digest() {
@@ -257,7 +257,8 @@ impl BuildJob {
         self.steps.lock().entry((key, cached)).or_default().clone()
     }
 
-    /// Reports a step that needs no work, once for all platforms.
+    /// Reports a no-op step to the client as cached. Each step name is reported only once, even if several platforms
+    /// share the step.
     pub(super) async fn report_noop_step(&self, name: String) -> Result<()> {
         if self.reported_steps.lock().insert(name.clone()) {
             let step = self.client.start_step(name).await?;

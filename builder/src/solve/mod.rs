@@ -52,7 +52,7 @@ pub type OutputStream = ReceiverStream<Result<wire::BuildOutput, Status>>;
 pub async fn build(images: &ImagesService, mut inputs: Streaming<wire::BuildInput>) -> Result<OutputStream, Status> {
     use wire::build_input::Input;
     let Some(Input::Start(start)) = inputs.message().await?.and_then(|message| message.input) else {
-        return Err(Status::invalid_argument("the first build message must be a start message"));
+        return Err(Status::invalid_argument("invalid build stream: the first build message must be a start message"));
     };
     let names = start.tags.iter().map(|tag| tag.parse::<Reference>()).collect::<Result<Vec<_>, _>>();
     let names = names.map_err(Error::from)?;

@@ -22,7 +22,8 @@ use crate::layer::KeyWriter;
 pub const SCRIPTS_DIR: &str = "/dev/pipes";
 /// Directory with the values of secret environment variables, one file per variable.
 const SECRET_ENV_DIR: &str = "/dev/variables";
-/// Path of the helper that sets those variables and then runs the command. The name cannot clash with a variable's.
+/// Path of the helper that sets the secret environment variables and then runs the command. The file name cannot clash
+/// with a variable name.
 const ENV_HELPER: &str = "/dev/variables/.orca";
 
 /// The parsed mounts and heredoc scripts of a `RUN` instruction.
@@ -52,7 +53,8 @@ pub struct PreparedMounts {
     pub secret_data: Vec<SecretData>,
     pub configs: Vec<ConfigFile>,
     pub config_data: Vec<Vec<u8>>,
-    /// Names of variables whose values are passed in files, because a container's own environment is stored on disk.
+    /// Names of the secret environment variables. Their values are passed in files, because a container's environment
+    /// is stored on disk.
     variables: Vec<String>,
     /// Environment variables to set on the container.
     pub env: BTreeMap<String, String>,
@@ -69,7 +71,7 @@ pub struct PreparedMounts {
 }
 
 impl PreparedMounts {
-    /// Returns the command line, wrapped in the helper if any variables come from secrets.
+    /// Returns the command line, prefixed with [`ENV_HELPER`] if any environment variables come from secrets.
     pub fn command(&self, args: &[String]) -> Vec<String> {
         if self.variables.is_empty() {
             return args.to_vec();
@@ -277,8 +279,8 @@ impl Builder {
         Ok(bind(&path_on_host))
     }
 
-    /// Returns the directory of a cache, the same for all mounts of one `RUN`. If a private cache is in use, this `RUN`
-    /// gets a temporary directory instead.
+    /// Returns the directory of a cache mount. All mounts of one `RUN` with the same cache ID share the directory. If a
+    /// private cache is in use elsewhere, this `RUN` gets a temporary directory instead.
     async fn cache_dir(&self, id: String, sharing: Sharing, mounted: &mut PreparedMounts) -> Result<PathBuf> {
         if let Some(dir) = mounted.caches.get(&id) {
             return Ok(dir.clone());

@@ -1,4 +1,4 @@
-//! Remote sources of `ADD`. The client fetches them, and only if the step is not cached.
+//! Remote sources of `ADD`: URLs and Git repositories. The client downloads a source only if the step is not cached.
 
 use std::sync::Arc;
 

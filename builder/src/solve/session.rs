@@ -154,7 +154,7 @@ impl BuildSession {
         }
     }
 
-    /// Requests the digests of the given files.
+    /// Requests the digests of the files with the indexes `numbers`, and stores the digests in `context`.
     pub async fn digests(&self, origin: &Origin, context: &Context, numbers: Vec<u32>) -> Result<()> {
         if numbers.is_empty() {
             return Ok(());
@@ -178,7 +178,8 @@ impl BuildSession {
         }
     }
 
-    /// Requests the contents of the given files.
+    /// Requests file contents from the client and stores them in `context`. `wanted` lists each file's index and its
+    /// size in bytes.
     pub async fn contents(&self, origin: &Origin, context: &Arc<Context>, wanted: Vec<(u32, u64)>) -> Result<()> {
         if wanted.is_empty() {
             return Ok(());

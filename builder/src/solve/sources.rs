@@ -108,9 +108,9 @@ impl Builder {
         .await
     }
 
-    /// Selects the source of a mount: one file or directory. As in BuildKit, `path` is not a pattern. Several matches
-    /// could write through each other's symlinks, in a directory that the host then mounts (compare Buildah
-    /// CVE-2024-1753).
+    /// Selects the source of a mount: one file or directory. As in BuildKit, `path` is not a glob pattern. With a
+    /// pattern, one match could be written through a symlink created by another match, in a directory that the host
+    /// then mounts (compare Buildah CVE-2024-1753).
     pub(super) async fn select_mount_path(&self, source: &Source, path: &str) -> Result<Selection> {
         let path = path.to_owned();
         self.select_with(source, move |files| select_path(files, &path)).await

@@ -69,8 +69,8 @@ impl Builder {
         }
     }
 
-    /// Forwards one message in a separate task, so that the exchange completes even if the requesting process exits.
-    /// Otherwise the next request would receive this response.
+    /// Forwards one message to the client's SSH agent and returns the response. The exchange runs in a separate task,
+    /// so it completes even if the requesting process exits. Otherwise the next request would receive this response.
     async fn call_agent(self: &Arc<Builder>, id: &str, message: Vec<u8>) -> Option<Vec<u8>> {
         let (builder, id) = (self.clone(), id.to_owned());
         tokio::spawn(async move { builder.client.call_agent(&id, message).await.ok() }).await.ok().flatten()

@@ -68,8 +68,7 @@ impl Builder {
         for instruction in triggers.iter().chain(&stage.instructions) {
             let done = self.instruction(&mut cursor, &mut state, instruction).await;
             done.map_err(|failure| failure.at(instruction.span))?;
-            // Instructions that create no layer never await. Yield so that thousands of them do not block a daemon
-            // thread.
+            // Yield so that thousands of metadata-only instructions, which never await, do not block a daemon thread.
             tokio::task::yield_now().await;
         }
         Ok(state)

@@ -7,7 +7,7 @@ use image::store::{BuiltLayer, CacheKey};
 use crate::dockerfile::Scope;
 use crate::layer::{KeyWriter, inline_cache};
 
-/// The `DEFAULT_PATH` for an image built from `scratch` or from a base image that sets none.
+/// The `PATH` variable for an image built from `scratch` or from a base image that sets none.
 const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// The image that a stage has built so far, and the stage's variables.
@@ -38,8 +38,8 @@ impl StageState {
         StageState { config, layers: Vec::new(), scope: Scope::default(), created: now, has_cmd: false }
     }
 
-    /// Creates the state for a base image. As in BuildKit, an image without a `DEFAULT_PATH`, such as an imported one,
-    /// gets the default.
+    /// Creates the state for a base image. As in BuildKit, an image that does not set `PATH`, such as an imported one,
+    /// gets [`DEFAULT_PATH`].
     pub fn from_image(mut config: ImageConfig, layers: Vec<BuiltLayer>, created: i64) -> StageState {
         if config.config.env_value("PATH").is_none() {
             config.config.env.push(DEFAULT_PATH.to_owned());
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn image_without_path_gets_default() {
+    fn image_without_path_variable_gets_default_path() {
         let env = |own: &[&str]| {
             let mut config = ImageConfig::default();
             config.config.env = own.iter().map(|entry| (*entry).to_owned()).collect();

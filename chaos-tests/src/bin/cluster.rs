@@ -97,8 +97,8 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
     }
 }
 
-/// Returns the path of the `orca` binary next to this executable. Under Cargo, builds it first, so that it comes from
-/// the same source tree.
+/// Returns the path of the `orca` binary next to this executable. When run by Cargo, builds that binary first, so that
+/// both come from the same source tree.
 fn default_orca_binary() -> Result<PathBuf, String> {
     let own = std::env::current_exe().map_err(|error| format!("cannot locate the current executable: {error}"))?;
     if let Some(tree) = std::env::var_os("CARGO_MANIFEST_DIR") {

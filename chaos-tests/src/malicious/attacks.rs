@@ -101,8 +101,8 @@ fn take_service_name(scenario: &mut Scenario) {
     scenario.send_forged_description(|sent| sent.attached = vec![attached]);
 }
 
-/// Claims the victim's address twice, because managers match a response to a claim by the state version that recorded
-/// the claim.
+/// Claims the victim's address, then reports the claim a second time to forge a grant. The second report is needed
+/// because a response must name the state version at which the claim was recorded.
 fn claim_victim_address(scenario: &mut Scenario) {
     let (node, verdict) = (scenario.attacker, ReservationStatus::Granted);
     let attachments = scenario.victim_container().map(|container| container.attachments).unwrap_or_default();

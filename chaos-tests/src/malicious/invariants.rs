@@ -41,7 +41,10 @@ impl Scenario {
 
 fn inherits_no_labels(scenario: &Scenario) -> Result<(), String> {
     let node = scenario.world.state().nodes.get(&scenario.attacker);
-    require(node.is_some_and(|node| node.spec.labels.is_empty()), "the attacker is not a new node without labels")
+    require(
+        node.is_some_and(|node| node.spec.labels.is_empty()),
+        "the attacker did not join as a new node without labels",
+    )
 }
 
 fn gets_no_other_secrets(scenario: &Scenario) -> Result<(), String> {
@@ -59,7 +62,10 @@ fn changes_no_other_tasks(scenario: &Scenario) -> Result<(), String> {
     let tasks = &scenario.world.state().tasks;
     let mut reports = scenario.victim_reports.iter();
     let are_intact = reports.all(|(id, status)| tasks.get(id).is_some_and(|task| task.status == *status));
-    require(are_intact && scenario.victim_reports.len() == 2, "the victim's tasks are not as it reported them")
+    require(
+        are_intact && scenario.victim_reports.len() == 2,
+        "the stored statuses of the victim's tasks differ from what the victim reported",
+    )
 }
 
 fn has_only_leased_addresses(scenario: &Scenario) -> Result<(), String> {

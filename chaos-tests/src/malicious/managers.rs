@@ -1,4 +1,4 @@
-//! The calls that a worker can make. They go through the real validation code, as in the dispatcher and the membership
+//! The manager RPCs that a worker can call. They use the same validation code as the real dispatcher and membership
 //! service.
 
 use manager::assignment::assignments;

@@ -43,8 +43,8 @@ pub struct Scenario {
     departed: NodeId,
     /// The attacker's current node.
     attacker: NodeId,
-    /// Node identities under which the attacker has left the cluster. It still has their certificates and open
-    /// sessions.
+    /// The attacker's former node IDs, with which it has left the cluster. The attacker still holds their certificates
+    /// and open sessions.
     abandoned: Vec<NodeId>,
     /// The times at which the attacker caused log entries.
     writes: Vec<Duration>,

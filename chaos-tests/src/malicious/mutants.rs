@@ -1,4 +1,4 @@
-//! Mutants that each disable one of the managers' defences.
+//! Mutants (deliberate bugs) that each disable one of the managers' defences against a malicious worker.
 
 use model::{ContainerStatus, NodeDescription, TaskStatus};
 
@@ -19,7 +19,7 @@ pub enum Mutant {
     TrustsContainerIds,
     /// A standalone container may take a service's DNS name.
     TrustsDnsNames,
-    /// A node can grant its own address claim, in place of the node that leases the address.
+    /// A node can grant its own static IP claim, although only the node that owns the address block may do so.
     ClaimantGrantsOwnClaim,
     /// A node may use another node's mesh endpoint.
     TrustsEndpoints,

@@ -56,8 +56,8 @@ impl Scenario {
         this
     }
 
-    /// Runs a task on the private network on the attacker's node and then removes its service, which must revoke the
-    /// node's access to that network.
+    /// Runs a task on the attacker's node, attached to the private network, and then removes the task's service. The
+    /// removal must revoke the node's access to that network.
     fn run_job_on_attacker(&mut self) {
         let mut spec = service(JOB, &[PRIVATE]);
         spec.placement.constraints.extend(format!("node.id=={}", self.attacker).parse::<model::Constraint>().ok());

@@ -1,4 +1,4 @@
-//! Simulated node clocks. Each drifts slightly, and its wall-clock time is occasionally stepped.
+//! Simulated node clocks. Each clock drifts slightly, and its wall-clock time occasionally jumps.
 
 use std::time::Duration;
 
@@ -42,7 +42,7 @@ impl Clock {
 
     /// Converts a duration measured by this clock to a real duration.
     pub fn to_real(self, counted: Duration) -> Duration {
-        // Round up, so that the clock has reached the value by then.
+        // Round up, so that this clock has measured at least `counted` after the returned duration.
         counted * NOMINAL_RATE / self.rate + Duration::from_nanos(1)
     }
 
@@ -52,7 +52,7 @@ impl Clock {
     }
 }
 
-/// Returns a random clock skew in seconds. Occasionally it is off by a full day in either direction.
+/// Returns a random clock skew in seconds. Occasionally the skew includes a full day in either direction.
 pub fn random_skew(random: &mut Random) -> i64 {
     let seconds = i64::try_from(random.below(2 * MAX_SKEW_SECS + 1)).unwrap_or_default();
     let days = random.pick(&[0, 0, 0, 0, 0, 0, 0, 0, 1, -1]).unwrap_or_default();

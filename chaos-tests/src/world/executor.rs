@@ -18,7 +18,7 @@ use crate::stacks::Behaviour;
 /// A simulated container shim.
 #[derive(Debug, Clone)]
 pub struct Shim {
-    /// The run generation of the container.
+    /// Identifies which run of the container this shim belongs to.
     pub generation: u64,
     pub pid: u32,
     pub started_at: Timestamp,
@@ -95,7 +95,10 @@ impl World {
         let pid = 100 + u32::try_from(self.random.below(30_000)).unwrap_or_default();
         let (started_at, since) = (self.node_wall_time(node), now);
         if self.nodes[node].shims.get(&id).is_some_and(Shim::is_running) {
-            self.record_violation(format!("container {} is started while its process runs", id.short()));
+            self.record_violation(format!(
+                "container {} was started while its previous process was still running",
+                id.short()
+            ));
         }
         self.assign_addresses(node, id);
         self.nodes[node].shims.insert(id, Shim { generation, pid, started_at, since, exit: None });
@@ -207,7 +210,7 @@ impl World {
 
     fn remove(&mut self, node: usize, id: ContainerId) {
         if self.nodes[node].shims.get(&id).is_some_and(Shim::is_running) {
-            self.record_violation(format!("container {} is removed while its process runs", id.short()));
+            self.record_violation(format!("container {} was removed while its process was still running", id.short()));
         }
         if self.inject_failure(5) {
             self.emit_later(node, id, 5, 100, TaskEvent::RemoveFailed("device or resource busy".into()));

@@ -12,7 +12,7 @@ use crate::event::Event;
 pub enum KillPoint {
     /// The leader is killed before the plan is committed, so the plan is lost.
     Before(u64),
-    /// The plan is committed, but the leader is killed before it learns that.
+    /// The plan is committed, but the leader is killed before it receives the confirmation.
     After(u64),
 }
 

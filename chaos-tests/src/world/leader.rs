@@ -18,7 +18,7 @@ use super::session::Session;
 use crate::event::{Author, Event, Proposal};
 use crate::mutant::Mutant;
 
-/// The delay for which the real leader loop waits to batch further changes.
+/// How long the real leader loop waits for further changes before it plans.
 const COALESCE: Duration = Duration::from_millis(5);
 /// The number of entries that the `LosesEntries` mutant drops on a leader change.
 const LOST_ENTRIES: usize = 8;
@@ -45,17 +45,17 @@ pub struct Manager {
     earlier: VecDeque<State>,
     /// The number of proposals that this leader has made.
     proposals: u64,
-    /// The number of the leader's in-flight proposal.
+    /// The sequence number of the leader's in-flight proposal, if any.
     in_flight: Option<u64>,
     /// The arrival time of the leader's last proposal. Later proposals cannot overtake it.
     last_arrival: Duration,
-    /// Whether an entry of this term is in the log, after which no entry of an earlier term can follow.
+    /// Whether an entry of the current term is in the log. Once it is, proposals from earlier terms are discarded.
     confirmed: bool,
     /// Whether any node is down.
     any_down: bool,
     /// The time of the next check for tasks to orphan on nodes that are down.
     orphan_check_at: Option<Duration>,
-    /// The earliest time for another orphan check, while the previous result is still in flight.
+    /// The earliest time for the next orphan check. The delay gives the previous check's proposal time to commit.
     orphan_check_not_before: Duration,
     plan_scheduled: bool,
     /// The time of the next check for missed heartbeats.
@@ -211,7 +211,8 @@ impl World {
         }
     }
 
-    /// Dispatches to the nodes whose task stops were held back, after a load balancer has made progress.
+    /// Schedules a dispatch to each node that has a task stop waiting for load balancers to drain. Called after a load
+    /// balancer has made progress.
     pub(super) fn dispatch_held(&mut self) {
         for node in std::mem::take(&mut self.manager.held) {
             self.schedule_dispatch(node);

@@ -37,8 +37,8 @@ use invariants::{Invariant, Observation};
 pub use leader::Manager;
 pub use node::{ContainerRecord, Node};
 
-/// A run with more events per node than this is considered a livelock. The longest correct runs stay below a third of
-/// it.
+/// Maximum number of events per node in one run. A run that exceeds it is considered a livelock. The longest correct
+/// runs use less than a third of this limit.
 const MAX_EVENTS_PER_NODE: u64 = 60_000;
 
 /// The complete state of a simulation.
@@ -169,7 +169,7 @@ impl World {
         u32::try_from(self.nodes.len() / 3).unwrap_or(u32::MAX).max(1)
     }
 
-    /// Returns the true virtual wall-clock time.
+    /// Returns the simulated wall-clock time, without any node's clock skew.
     fn wall_time(&self) -> Timestamp {
         Timestamp(1_700_000_000_000_000_000).plus(self.queue.now())
     }

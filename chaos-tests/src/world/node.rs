@@ -31,7 +31,7 @@ pub struct Node {
     pub alive: bool,
     /// Whether the node is partitioned from the managers.
     pub partitioned: bool,
-    /// The time since which the daemon has been running and reachable.
+    /// The time at which the daemon last became running and reachable, or `None` if it currently is not.
     pub reachable_since: Option<Duration>,
     /// The container database. Survives daemon restarts.
     pub containers: BTreeMap<ContainerId, ContainerRecord>,
@@ -70,7 +70,7 @@ pub struct ContainerRecord {
     pub ports: Vec<u16>,
     /// Whether the container belongs to a job and runs once to completion.
     pub is_job: bool,
-    /// The number of times that the container has actually been started. Runs under a lease are not counted, because a
+    /// The number of times that the container has actually been started. Singleton starts are not counted, because a
     /// singleton starts again with each new lease regardless of its restart policy.
     pub runs: u64,
     /// The number of times that a user has requested another run.
@@ -234,7 +234,8 @@ impl World {
 
     /// Kills the node's daemon for a random time.
     pub(super) fn kill_daemon(&mut self, node: usize) {
-        // Lease enforcement falls to the shims only if the daemon is down for longer than a lease.
+        // For this mutant, keep the daemon down for longer than a lease, because only then must the shims enforce the
+        // lease.
         let max_ms = if self.mutant == Some(Mutant::OutlivesLease) { 30_000 } else { 8_000 };
         let downtime = self.random.millis(50, max_ms);
         self.kill_daemon_for(node, downtime);

@@ -31,9 +31,9 @@ pub struct Session {
     needs_lease: bool,
     /// Whether a dispatch is already scheduled.
     dispatch_scheduled: bool,
-    /// The time of the next check whether a held-back task stop can be sent.
+    /// The time of the next check of whether a task stop that is waiting for load balancers to drain can be sent.
     recheck_at: Option<Duration>,
-    /// The time of the latest heartbeat that has not been answered with a lease.
+    /// The arrival time of the latest heartbeat for which the manager has not yet sent a lease renewal.
     heartbeat: Option<Duration>,
     /// The arrival time of the last message. Later messages cannot overtake it.
     last_arrival: Duration,
@@ -96,7 +96,8 @@ impl World {
         NodeDescription { nano_cpus, memory, labels, generic, volumes, ..NodeDescription::default() }
     }
 
-    /// Schedules a description update if the node has a session. A new session always starts with one.
+    /// Schedules sending the node's description if the node has a session. Without a session nothing is needed, because
+    /// every new session starts by sending the description.
     pub(super) fn schedule_description(&mut self, node: usize) {
         if let Some(session) = self.nodes[node].daemon.session {
             let delay = self.random.millis(5, 60);
@@ -197,8 +198,8 @@ impl World {
         } else if self.manager.balancers.step(id, number, Progress::Unchanged { version }) {
             self.dispatch_held();
         }
-        // Send the lease after the assignments from the same state, and only to a ready node, whose tasks are not being
-        // replaced.
+        // Send the lease after the assignments that were computed from the same state. Only a ready node gets a lease,
+        // because the tasks of other nodes may be getting replaced.
         let is_ready = self.manager.state.nodes.get(&id).is_some_and(|node| node.state == NodeState::Ready);
         if let Some(heartbeat) = heartbeat.filter(|_| is_ready) {
             self.manager.sessions.entry(node).and_modify(|session| session.heartbeat = None);

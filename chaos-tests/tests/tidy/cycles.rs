@@ -1,14 +1,14 @@
 //! Checks that the top-level modules of each crate, and the CLI's command modules, form no import cycle.
 //!
-//! An import is a path that reaches the modules' parent from `crate::` or through enough `super::`. Test code and names
-//! that the parent re-exports are not followed.
+//! A module imports a sibling if it names the sibling in a path that starts with `crate::` or `super::`. Test code and
+//! names that the parent module re-exports are ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use super::source::{code, crates, files, location, root, without_tests};
 
-/// For each top-level module, the modules that it imports, each with one file that does so.
+/// For each top-level module, the modules that it imports, each with the location of one importing file.
 type Imports = BTreeMap<String, BTreeMap<String, String>>;
 
 pub fn violations() -> Vec<String> {

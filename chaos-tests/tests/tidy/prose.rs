@@ -24,7 +24,7 @@ const BANNED: &[(&str, &str)] = &[
     ("whoever", "the caller, or any user who"),
 ];
 
-/// A line of a Markdown file, or a comment that has a line to itself.
+/// A line of a Markdown file, or a source line that contains only a comment.
 struct Line {
     location: String,
     text: String,
@@ -67,8 +67,8 @@ pub fn missing_paths() -> Vec<String> {
     found
 }
 
-/// Returns the relative paths that `line` has in backticks, without a `:line` or `#anchor` suffix. Of a path with a
-/// glob or a placeholder, only the directories before it are returned.
+/// Returns the relative paths that `line` has in backticks, without a `:line` or `#anchor` suffix. A path with a glob
+/// or a placeholder is cut off before that component.
 fn quoted_paths(line: &str) -> Vec<&str> {
     let is_pattern = |part: &str| part.contains(['*', '{', '<', '$', '…']) || is_placeholder(part);
     let words = line.split('`').skip(1).step_by(2).flat_map(str::split_whitespace);
@@ -93,7 +93,8 @@ pub fn long_comments() -> Vec<String> {
     long.map(|line| format!("{}: more than {MAX_COLUMNS} columns", line.location)).collect()
 }
 
-/// URLs and table rows are exempt, because they cannot be wrapped.
+/// Returns whether a comment line exceeds `MAX_COLUMNS`. Lines with URLs and table rows are exempt, because they cannot
+/// be wrapped.
 fn is_too_long(comment: &str) -> bool {
     let is_table = comment.trim_start_matches([' ', '/', '!']).starts_with('|');
     comment.chars().count() > MAX_COLUMNS && !comment.contains("://") && !is_table
@@ -120,14 +121,14 @@ fn paths_are_extracted_from_backticks() {
 }
 
 #[test]
-fn only_wrappable_comments_are_too_long() {
+fn line_width_check_exempts_urls_and_tables() {
     let filler = "x".repeat(MAX_COLUMNS);
     assert!(is_too_long(&format!("// {filler}")));
     assert!(!is_too_long(&format!("//! | {filler} |")) && !is_too_long(&format!("// https://{filler}")));
 }
 
 #[test]
-fn only_whole_words_are_banned() {
+fn banned_word_check_matches_only_whole_words() {
     assert_eq!(banned_in("Whoever reads the packet filter.").len(), 2);
     assert_eq!(banned_in("A multitasker, unheeding.").len(), 0);
 }

@@ -159,12 +159,12 @@ fn identifiers(line: &str) -> Vec<(&str, bool)> {
 }
 
 #[test]
-fn listed_directories_must_exist() {
+fn purity_check_reports_missing_listed_directory() {
     assert_eq!(missing(&["model/src", "model/moved"]).len(), 1);
 }
 
 #[test]
-fn header_declares_a_module_pure() {
+fn pure_marker_counts_only_in_module_header_text() {
     assert!(claims_purity("//! Parses names.\n//! Pure: reads no files.\n"));
     for text in ["//! Pure modules:", "//! - `merge`: merges lines. Pure.", "//! Reads files.\n\n/// Pure."] {
         assert!(!claims_purity(text), "{text}");

@@ -7,7 +7,7 @@ use super::source::{code, files, location, root, without_tests};
 const RAW: &[&str] =
     &["io::stdout", "io::stderr", "stdout()", "stderr()", "print!", "println!", "eprint!", "write_raw"];
 
-/// Paths below `cli/src` that may write directly, with a description of what they write.
+/// Paths below `cli/src` that may write directly to stdout or stderr, each with a description of what it writes.
 const ALLOWED: &[(&str, &str)] = &[
     ("output/safe.rs", "escaped text"),
     ("logging/mod.rs", "log lines with escaped fields"),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::{Client, DEFAULT_HOST, DaemonTarget};
 use crate::error::{Error, Result};
 
-/// The log file of an automatically started daemon, which rotates it.
+/// The log file of an automatically started daemon. The daemon rotates the file.
 pub const LOG_PATH: &str = "/var/log/orca.log";
 
 /// The maximum time to wait for the daemon to accept connections.

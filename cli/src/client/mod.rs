@@ -105,7 +105,8 @@ impl Client {
         DockerConfig::read().proxies(&self.address)
     }
 
-    /// Fetches pipes for direct exec I/O, if the target node is on this machine.
+    /// Requests pipes from the daemon so that `exec` I/O can bypass gRPC. Returns `None` if the daemon is remote or
+    /// requests are forwarded to another node.
     pub async fn exec_pipes(&self) -> Option<ClientPipes> {
         match Endpoint::parse(&self.address).ok()? {
             Endpoint::Unix(socket) if self.target_node.is_none() => ClientPipes::fetch(&socket).await,

@@ -33,7 +33,7 @@ const LOCAL_KINDS: [&str; 4] = ["container", "image", "network", "volume"];
 /// The object types that managers store. They are searched after the local types.
 const CLUSTER_KINDS: [&str; 5] = ["service", "task", NODE, "secret", "config"];
 
-/// The only cluster object type that a standalone node does not have.
+/// The `node` object type. It is the only cluster object type that does not exist on a standalone node.
 const NODE: &str = "node";
 
 /// Prints a JSON array with one object per name. Reports unknown names on stderr.
@@ -71,7 +71,8 @@ async fn search(client: &mut Client, name: &str, args: &InspectArgs) -> Result<J
         match find(client, kind, name, args).await {
             Err(Error::NotFound { .. }) => {}
             Ok(container) if kind == "container" && matched_by_task_id(&container, name) => {}
-            // The container's node may be down while the managers still know its task.
+            // Keep searching and report this error only if nothing else matches. The container's node may be down while
+            // the managers still know its task.
             Err(error) if kind == "container" => missing = error,
             found => return found,
         }
@@ -85,14 +86,16 @@ async fn search(client: &mut Client, name: &str, args: &InspectArgs) -> Result<J
     Err(missing)
 }
 
-/// Returns whether a container was found by the ID of its task. In that case, the name refers to the task.
+/// Returns whether `name` matched the container only as the ID of its task. If so, `inspect` shows the task instead of
+/// the container.
 fn matched_by_task_id(container: &Json, name: &str) -> bool {
     let text = |key: &str| container[key].as_str().unwrap_or_default();
     let is_named = text("Name").trim_start_matches('/') == name.trim_start_matches('/');
-    // SERVICE.SLOT is also a name of the container.
+    // A name with a dot has the form `SERVICE.SLOT`, which names the container rather than the task.
     !is_named && !text("Id").starts_with(name) && !name.contains('.')
 }
 
+/// Looks up an object of the type `kind`, such as `"image"`, and returns its Docker inspect object.
 pub async fn find(client: &mut Client, kind: &'static str, name: &str, args: &InspectArgs) -> Result<Json> {
     let found = match kind {
         "container" => container::inspect::find(client, name, args.size).await,

@@ -326,14 +326,15 @@ pub fn main() -> ExitCode {
         Command::Run(_)
         | Command::Create(_)
         | Command::Container(ContainerCommand::Run(_) | ContainerCommand::Create(_)) => compat::BAD_FLAG,
-        // These commands use the other exit codes to report the outcome of the services, including a job's exit code.
+        // Commands that wait for services reserve the other exit codes for the outcome of those services, including a
+        // job's exit code.
         _ if wait_flags.is_some() => compat::BAD_FLAG,
         _ => 1,
     };
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(source) => {
-            eprintln!("orca: cannot start: {source}");
+            eprintln!("orca: cannot start the async runtime: {source}");
             return ExitCode::FAILURE;
         }
     };
@@ -444,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn run_accepts_command_flags_after_image() {
+    fn run_passes_flags_after_image_to_the_container_command() {
         let cli = Cli::try_parse_from(["orca", "run", "--rm", "-it", "-p", "80:80", "busybox", "ls", "-l", "--color"]);
         let Command::Run(args) = cli.unwrap().command else { panic!("expected the run command") };
         drop(args);

@@ -1,7 +1,8 @@
 //! Docker CLI compatibility: accepts Docker's command-line syntax, and explains why a command or flag is unsupported.
 //!
-//! `docker-cli.tsv` lists all of Docker's commands and flags. A test checks that each is either accepted, or rejected
-//! by name with the reason from `refused.tsv`. `docs/reference/docker-commands.md` is generated from both files.
+//! `docker-cli.tsv` lists all of Docker's commands and flags. A test checks that Orca either accepts each one, or
+//! rejects it with an error that names it and gives the reason from `refused.tsv`. `docs/reference/docker-commands.md`
+//! is generated from both files.
 
 mod noop_flags;
 mod tables;
@@ -74,7 +75,8 @@ pub fn parse_args(mut root: Command, args: &[OsString]) -> Result<ArgMatches, Us
     let program = std::iter::once(OsString::from("orca"));
     let matches = root.try_get_matches_from_mut(program.chain(args.iter().cloned()));
     let matches = matches.and_then(|matches| match walk(&root, &words).unknown {
-        // In commands with trailing arguments, such as `run`, clap mistakes an unknown flag for the first of them.
+        // Report unknown flags that clap accepted. In commands with trailing arguments, such as `run`, clap mistakes an
+        // unknown flag for the first trailing argument.
         Some(flag) => {
             let mut error = clap::Error::new(ErrorKind::UnknownArgument).with_cmd(&root);
             error.insert(ContextKind::InvalidArg, ContextValue::String(flag));
@@ -106,8 +108,8 @@ pub fn with_docker_flag_syntax(command: Command) -> Command {
 }
 
 fn bool_flag(arg: Arg) -> Arg {
-    // Read the environment variable here. Otherwise clap would treat its value as given on the command line and reject
-    // unknown values.
+    // Read the flag's environment variable here instead of through clap. clap would treat the variable as a
+    // command-line value, and reject anything that is not a valid boolean.
     let variable = arg.get_env().and_then(std::env::var_os);
     let is_set = variable.is_some_and(|value| compose_bool(&value.to_string_lossy()));
     arg.env(None::<&'static str>)
@@ -158,8 +160,8 @@ fn usage_error(root: &Command, args: &[String], error: clap::Error) -> UsageErro
     UsageError { unsupported, path: position.path, error, code }
 }
 
-/// The position that a command line reaches in the command tree: the command, as named in `docker-cli.tsv`, and the
-/// remaining arguments.
+/// The result of matching a command line against the command tree: the subcommand that was reached, as named in
+/// `docker-cli.tsv`, and the remaining arguments.
 struct CommandPosition<'a> {
     command: String,
     /// The subcommand names from the root.
@@ -169,7 +171,7 @@ struct CommandPosition<'a> {
     unknown: Option<String>,
 }
 
-/// Follows the arguments through the command tree, up to the first unknown one.
+/// Matches the arguments against the command tree, and stops at the first one that is not a known flag or subcommand.
 fn walk<'a>(root: &Command, args: &'a [String]) -> CommandPosition<'a> {
     let mut command = root;
     let mut path: Vec<&str> = Vec::new();
@@ -228,6 +230,7 @@ pub fn flag_arg_count(command: &Command, word: &str) -> Result<usize, String> {
     Ok(1)
 }
 
+/// Returns the first argument of `command` that satisfies `predicate`.
 pub fn find(command: &Command, predicate: impl Fn(&Arg) -> bool) -> Option<&Arg> {
     command.get_arguments().find(|arg| predicate(arg))
 }
@@ -253,8 +256,8 @@ fn unsupported_flag(command: &str, flag: &str) -> Option<String> {
     unsupported_message(command, name, flag)
 }
 
-/// Returns the message for a no-op flag that was given an unsupported value, or `None` for any other flag. `arg` is the
-/// flag as clap displays it.
+/// Returns the error message for a no-op flag (see `noop_flags`) that was given an unsupported value, or `None` for any
+/// other flag. `arg` is the flag as clap displays it.
 fn unsupported_value(command: &str, arg: &str) -> Option<String> {
     let flag = arg.split(['[', ' ']).next()?;
     let is_noop = matches!(tables::rule(command, flag)?.state, tables::SupportStatus::Only(_));

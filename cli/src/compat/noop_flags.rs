@@ -1,5 +1,5 @@
-//! No-op flags: Docker flags that Orca accepts only with the value that matches its fixed behaviour. Scripts often pass
-//! them explicitly.
+//! No-op flags: Docker flags that have no effect in Orca. Each is accepted only with the value that describes what Orca
+//! always does, because scripts often pass that value explicitly.
 
 use clap::{Arg, ArgAction, Command};
 

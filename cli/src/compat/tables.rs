@@ -66,7 +66,8 @@ pub fn rules() -> impl Iterator<Item = Rule> {
     })
 }
 
-/// Returns the first matching rule. The last rule in the file matches everything.
+/// Returns the first rule in `refused.tsv` that matches `command` and `flag`. The last rule in the file matches
+/// everything.
 pub fn rule(command: &str, flag: &str) -> Option<Rule> {
     rules().find(|rule| rule.matches(command, flag))
 }

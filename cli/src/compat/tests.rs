@@ -173,7 +173,7 @@ fn noop_flags_accept_only_their_fixed_value() {
 }
 
 #[test]
-fn bool_flags_accept_go_syntax_and_last_wins() {
+fn bool_flags_accept_go_syntax_and_last_occurrence_wins() {
     let flag =
         |name: &'static str| Arg::new(name).long(name).short(name.chars().next()).action(clap::ArgAction::SetTrue);
     let root = with_docker_flag_syntax(Command::new("x").subcommand(Command::new("y").args([flag("all"), flag("rm")])));
@@ -204,7 +204,7 @@ fn docker_md_is_up_to_date() {
     );
 }
 
-/// A rule that matches nothing is stale. The final catch-all rule is exempt.
+/// Checks that every rule in `refused.tsv` matches at least one command or flag. The final catch-all rule is exempt.
 #[test]
 fn no_rule_is_stale() {
     let root = tree();

@@ -1,5 +1,7 @@
-//! Tests that every flag the CLI accepts is read by its command, so that none is silently ignored. The compiler cannot
-//! detect this, because clap's derived code uses every field, so the test searches the source.
+//! Tests that every flag the CLI accepts is read by its command, so that no flag is silently ignored.
+//!
+//! The test searches the source code. The compiler cannot report unused flags, because the code that clap derives uses
+//! every field.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

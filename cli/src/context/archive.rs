@@ -24,7 +24,7 @@ pub fn export(context: &Context, file: Option<PathBuf>) -> Result<()> {
         }
         return std::io::stdout().write_all(&bytes).map_err(error);
     }
-    // The archive may contain a private key.
+    // Create the file with mode 0600, because the archive may contain a private key.
     let mut options = std::fs::OpenOptions::new();
     let mut out = options.write(true).create_new(true).mode(0o600).open(&path).map_err(error)?;
     out.write_all(&bytes).map_err(error)?;

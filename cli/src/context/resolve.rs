@@ -97,7 +97,9 @@ impl ConnectionOptions {
         }
     }
 
-    /// Returns the name of the effective context. A host address selects the default context, unless `--context` is
+    /// Returns the name of the context that commands use. `current` is the context selected by `orca context use`.
+    ///
+    /// If `--host` or the environment gives a daemon address, the result is the default context, unless `--context` is
     /// given.
     pub fn effective_context(&self, current: &str) -> String {
         let name = match (&self.context, &self.host, &self.environment_host, &self.environment_context) {

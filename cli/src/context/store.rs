@@ -9,7 +9,7 @@ use super::DEFAULT;
 use crate::client::DEFAULT_HOST;
 use crate::error::{Error, Result};
 
-/// The maximum number of bytes read from a file.
+/// The maximum number of bytes read from a context file, configuration file or context archive.
 pub const FILE_MAX: u64 = 1 << 20;
 
 /// A named daemon endpoint.
@@ -64,7 +64,8 @@ impl Context {
 #[serde(default, rename_all = "camelCase")]
 struct Config {
     orca_context: Option<String>,
-    /// The key that earlier releases used, and that Docker uses for its own current context.
+    /// The fallback if `orca_context` is not set. Earlier releases stored the current context under this key, and
+    /// Docker uses it for its own current context.
     current_context: String,
 }
 

@@ -13,7 +13,7 @@ pub fn serve(address: SocketAddr) -> Result<()> {
     let mut buffer = vec![0; DATAGRAM_MAX];
     loop {
         let (length, peer) = socket.recv_from(&mut buffer)?;
-        // A failed reply affects only that client.
+        // Ignore send errors, which affect only this client.
         let _ = socket.send_to(&buffer[..length], peer);
     }
 }

@@ -60,7 +60,7 @@ pub fn serve(address: SocketAddr, handler: impl Fn(Request) -> Response + Send +
         }
         let (handler, open) = (Arc::clone(&handler), Arc::clone(&open));
         std::thread::spawn(move || {
-            // An early disconnect affects only that client.
+            // Ignore errors such as an early disconnect, which affect only this client.
             let _ = handle_connection(connection, &*handler);
             open.fetch_sub(1, Ordering::Relaxed);
         });

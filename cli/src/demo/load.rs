@@ -12,7 +12,7 @@ use super::http;
 /// The counts of responses and failures.
 #[derive(Debug, Default)]
 struct Tally {
-    /// The number of responses by first line, which names the task.
+    /// The number of successful responses, keyed by the first line of the body, which names the responding task.
     responses: BTreeMap<String, u32>,
     failures: BTreeMap<String, u32>,
 }

@@ -102,8 +102,8 @@ fn listen(port: u16) -> SocketAddr {
     SocketAddr::from(([0, 0, 0, 0], port))
 }
 
-/// Installs handlers that exit on SIGTERM and SIGINT. PID 1 of a PID namespace ignores signals for which it has no
-/// handler (pid_namespaces(7)).
+/// Installs handlers that exit on SIGTERM and SIGINT. The demo runs as PID 1 in a container, and PID 1 ignores signals
+/// for which it has no handler (pid_namespaces(7)).
 fn exit_on_signal() {
     extern "C" fn handler(_signal: libc::c_int) {
         // SAFETY: _exit(2) is async-signal-safe.

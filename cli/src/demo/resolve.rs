@@ -1,5 +1,5 @@
-//! Resolves host names with the DNS server in `/etc/resolv.conf`. The C library's resolver loads modules at run time,
-//! which a static binary must not do.
+//! Resolves host names by querying the DNS server in `/etc/resolv.conf` directly. The C library's resolver is not used
+//! because it loads modules at run time, which a static binary must not do.
 
 use std::io::{Error, ErrorKind, Result};
 use std::net::{IpAddr, SocketAddr};

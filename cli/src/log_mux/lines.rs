@@ -169,7 +169,7 @@ pub mod tests {
     }
 
     #[test]
-    fn resuming_after_tail_loses_no_same_timestamp_lines() {
+    fn resume_after_tail_keeps_lines_with_equal_timestamps() {
         let mut cursor = LogCursor::default();
         assert_eq!(cursor.advance_and_tail(lines("1 a\n2 b\n2 c\n"), 1), lines("2 c\n"));
         assert_eq!(cursor.resume(), Some(("2", false)));

@@ -23,13 +23,13 @@ pub struct LineMerger {
 }
 
 impl LineMerger {
-    /// Makes other sources wait for the existing lines of `source`.
+    /// Holds back the lines of other sources while `source` may still deliver older existing lines.
     pub fn wait_for(&mut self, source: usize) {
         self.catching_up.insert(source);
         self.awaited.insert(source);
     }
 
-    /// Stops making other sources wait for `source`.
+    /// Stops holding back the lines of other sources for `source`.
     pub fn stop_waiting_for(&mut self, source: usize) {
         self.catching_up.remove(&source);
         self.awaited.remove(&source);

@@ -1,5 +1,8 @@
 //! Merges the logs of several containers into one stream: existing lines in timestamp order, then new lines as they
-//! arrive. Reading resumes without duplicates when a container restarts or its node becomes reachable again.
+//! arrive.
+//!
+//! A run is the time from one start of a container to its exit. Reading resumes without duplicates when a container
+//! restarts or its node becomes reachable again.
 //!
 //! - [`lines`]: splits a container's log into lines and tracks the read position. Pure.
 //! - [`merge`]: merges lines by timestamp. Pure.
@@ -31,7 +34,7 @@ const CHANNEL_CAPACITY: usize = 64;
 /// The start time of each container's latest run, by container ID.
 pub type StartTimes = BTreeMap<String, Timestamp>;
 
-/// An event in the merged log stream. Containers are identified by the index that [`LogMux::read`] returned.
+/// An event in the merged log stream. Containers are identified by the index that [`LogMux::add_reader`] returned.
 #[derive(Debug)]
 pub enum LogEvent {
     /// Lines that are ready to print. May be empty when a container's run has been read to its end.
@@ -59,7 +62,7 @@ pub struct LogMux {
 #[derive(Debug, Default)]
 struct ExpectedRuns {
     runs: StartTimes,
-    /// Whether further runs may follow.
+    /// Whether containers may still start or restart.
     more_runs: bool,
 }
 
@@ -100,8 +103,8 @@ impl LogMux {
         Self { merger, sources, active, missing, has_started: false, expected, events, sender }
     }
 
-    /// Sets the current containers and whether further runs may follow. Call this before [`read`](Self::read) for any
-    /// of them.
+    /// Sets the latest start time of each container, and whether containers may still start or restart. Call this
+    /// before [`add_reader`](Self::add_reader) for any of these containers.
     pub fn set_expected(&mut self, runs: StartTimes, more_runs: bool) {
         for (container, run) in &runs {
             if let Some((index, last)) = self.sources.get_mut(container).filter(|(_, last)| last != run) {
@@ -117,14 +120,15 @@ impl LogMux {
         self.sources.contains_key(container)
     }
 
-    /// Starts reading the logs of the request's container and returns its index, counted from 0. `has_exited` indicates
-    /// that the container has exited.
+    /// Starts reading the logs of the container that `request` names. Returns the zero-based index that identifies the
+    /// container in events. Set `has_exited` if the container has already exited.
     pub fn add_reader(&mut self, client: Client, request: LogsRequest, has_exited: bool) -> usize {
         let index = self.sources.len();
         let run = self.expected.borrow().runs.get(&request.container).copied().unwrap_or_default();
         self.sources.insert(request.container.clone(), (index, run));
         self.active.insert(index);
-        // Once the merge has started, other containers do not wait for the existing lines of a newly added one.
+        // Wait for this container's existing lines only if merging has not started yet. A container that is added later
+        // must not delay the others.
         if !self.has_started {
             self.merger.wait_for(index);
         }
@@ -146,7 +150,7 @@ impl LogMux {
         self.sources.get(container).is_some_and(|(index, _)| self.active.contains(index))
     }
 
-    /// Returns whether no container's lines are missing.
+    /// Returns whether the logs are complete: no container has a read failure that it has not recovered from.
     pub fn is_complete(&self) -> bool {
         self.missing.is_empty()
     }
@@ -265,7 +269,8 @@ impl LogReader {
             _ if from_node && status.code() == Code::FailedPrecondition => {
                 self.send(ReaderEvent::NotStored(status)).await?
             }
-            // A leader change drops the connection but loses no lines.
+            // Do not report the first retryable failure, because a leader change drops the connection without losing
+            // lines.
             1 if retryable => self.send(ReaderEvent::Delayed).await?,
             1 | 2 => self.send(ReaderEvent::Failed(status)).await?,
             _ => {}
@@ -294,8 +299,8 @@ impl LogReader {
             self.send_new_lines(lines).await;
         }
         let rest = splitter.finish();
-        // Only part of a write that is in progress may have arrived. Leave the cursor open in that case, so that all
-        // lines with its timestamp are read again.
+        // A running container may be in the middle of a write, so more lines with the last timestamp may follow. In
+        // that case, do not mark the cursor as caught up, so that the next read includes that timestamp again.
         let may_be_partial = !follow && !self.has_exited && rest.is_empty();
         self.send_new_lines(rest).await;
         if !may_be_partial {
@@ -305,8 +310,10 @@ impl LogReader {
         Ok(())
     }
 
-    /// Reads the last `tail` lines before following. All lines of one write share a timestamp and are returned again on
-    /// resume, so the cursor must count all of them, even if the tail includes only the last few.
+    /// Reads the last `tail` lines before following the log.
+    ///
+    /// All lines of one write share a timestamp, and resuming at that timestamp returns all of them again. The cursor
+    /// must therefore count every line with that timestamp, even if the tail includes only the last few.
     async fn read_tail(&mut self, tail: u64) -> Result<(), Status> {
         // Fetch at least one line even for `--tail 0`, to find where new output starts. Fetch one extra, because the
         // last line may be incomplete.
@@ -362,7 +369,8 @@ impl LogReader {
 
     async fn send_lines(&self, lines: Vec<Line>) {
         if !lines.is_empty() {
-            // The receiver may have been dropped. The next checked send detects that.
+            // Ignore the error if the receiver was dropped. The read loop stops when its next status event cannot be
+            // sent.
             let _ = self.send(ReaderEvent::Lines(lines)).await;
         }
     }

@@ -25,7 +25,7 @@ const DAEMON_LOG_MAX_BYTES: u64 = 10 << 20;
 /// The size at which netd's log is rotated. The log is in the run directory, which is usually in RAM.
 const NETD_LOG_MAX_BYTES: u64 = 1 << 20;
 
-/// The crates that a bare log level applies to.
+/// The crates that a log level without a module name, such as `debug`, applies to.
 const ORCA_CRATES: &[&str] =
     &["agent", "builder", "compose", "daemon", "docker_api", "image", "manager", "net", "orca", "registry", "shim"];
 
@@ -70,8 +70,8 @@ fn level(text: &str) -> Result<LevelFilter, String> {
 
 /// Returns a filter that applies `level` to Orca's crates and `WARN` to other crates.
 fn default_filter(level: LevelFilter) -> EnvFilter {
-    // openraft warns when a caller has stopped waiting for a response. h2 warns once per connection that resets too
-    // many streams, so any peer could fill the log.
+    // Suppress two noisy warnings. openraft warns when a caller has stopped waiting for a response. h2 warns about each
+    // connection that resets too many streams, which would let any peer fill the log.
     let others = "warn,openraft::raft::responder=error,h2=error";
     EnvFilter::new(ORCA_CRATES.iter().fold(others.to_owned(), |list, name| format!("{list},{name}={level}")))
 }
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn bare_level_applies_to_orca_and_list_to_named_modules() {
+    fn single_level_applies_to_orca_crates_and_directives_to_named_modules() {
         assert!(enabled!("debug", "manager::raft", DEBUG) && !enabled!("INFO", "manager::raft", DEBUG));
         assert!(enabled!("info", "daemon::serve", INFO) && enabled!("info", "docker_api", INFO));
         assert!(enabled!("debug", "hyper", WARN) && !enabled!("debug", "hyper", INFO));

@@ -30,8 +30,8 @@ struct Window {
 impl Limiter {
     /// Records an occurrence of the line with the hash `line` at the monotonic time `now`.
     ///
-    /// Returns `None` if the line must be suppressed, or else the number of occurrences suppressed since it was last
-    /// logged. That number is lost if the line's expired window was evicted to make room.
+    /// Returns `None` if the line must be suppressed. Otherwise returns how many occurrences were suppressed since the
+    /// line was last logged, or 0 if that count was evicted to make room for other lines.
     fn admit(&mut self, line: u64, now: Duration) -> Option<u64> {
         let is_current = |window: &Window| now < window.start + WINDOW;
         if self.windows.len() >= TRACKED_MAX && !self.windows.contains_key(&line) {

@@ -1,8 +1,8 @@
-//! Bounds a log file that is a process's standard error.
+//! Limits the size of the log file that is the process's standard error.
 //!
-//! Other processes, such as a previous netd, may have the same file open and cannot be made to reopen it. So a full log
-//! is copied to `NAME.1` and truncated, like logrotate's `copytruncate`. Lines that another process writes during the
-//! copy can be lost.
+//! A full log is copied to `NAME.1` and then truncated, like logrotate's `copytruncate`. Renaming would not work,
+//! because other processes, such as a previous netd, may have the file open and cannot be made to reopen it. Lines that
+//! another process writes during the copy can be lost.
 
 use std::fs::{self, File};
 use std::io;
@@ -20,8 +20,8 @@ pub struct LogRotation {
 }
 
 impl LogRotation {
-    /// Returns `None` unless `stream` is the regular file at `path`. Other destinations are managed by the parent
-    /// process.
+    /// Creates a size limit for `stream` if it is the regular file at `path`. Returns `None` for any other destination,
+    /// which the parent process manages.
     pub fn new(stream: impl AsFd, path: &Path, max_bytes: u64) -> Option<Self> {
         let (open, named) = (fstat(stream).ok()?, stat(path).ok()?);
         let is_same = (open.st_dev, open.st_ino) == (named.st_dev, named.st_ino);
@@ -40,9 +40,10 @@ impl LogRotation {
     }
 
     fn save_copy(&self, stream: BorrowedFd<'_>) -> io::Result<u64> {
-        // The stream is write-only, and the file may have been renamed since it was opened.
+        // Reopen the file through `/proc`, because `stream` is write-only and the file may have been renamed since it
+        // was opened.
         let mut log = File::open(format!("/proc/self/fd/{}", stream.as_raw_fd()))?;
-        // If the old copy cannot be removed, creating the new one fails.
+        // Ignore the error: if the old copy still exists, creating the new one fails below.
         let _ = fs::remove_file(&self.previous);
         io::copy(&mut log, &mut File::options().write(true).create_new(true).mode(0o600).open(&self.previous)?)
     }
@@ -58,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn open_log_is_bounded_and_keeps_one_private_copy() {
+    fn rotation_limits_log_size_and_keeps_one_owner_only_copy() {
         let dir = tempfile::tempdir().unwrap();
         let (path, previous) = (dir.path().join("netd.log"), dir.path().join("netd.log.1"));
         let (mut log, mut other_writer) = (open_private_log(&path).unwrap(), open_private_log(&path).unwrap());

@@ -7,7 +7,7 @@ use model::{AttachmentSpec, EndpointOptions, MacAddress, NetworkMode};
 
 use super::ValueError;
 
-/// The standalone endpoint flags such as `--ip`, which apply to the first `--network`.
+/// The values of flags such as `--ip` and `--network-alias`, which apply to the first `--network`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FirstNetworkFlags {
     /// Values of `--network-alias`.

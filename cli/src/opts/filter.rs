@@ -34,7 +34,7 @@ impl Filters {
     /// Adds a condition.
     pub fn add(&mut self, key: &str, value: &str) -> Result<(), ValueError> {
         let pattern = |text: &str| regex::RegexBuilder::new(text).size_limit(PATTERN_MAX).build();
-        // Match an invalid regular expression literally.
+        // If the value is not a valid regular expression, match it as literal text.
         let regex = pattern(value).or_else(|_| pattern(&regex::escape(value))).map_err(|error| error.to_string())?;
         self.by_key.entry(key.to_owned()).or_default().push((value.to_owned(), regex));
         Ok(())

@@ -126,8 +126,8 @@ pub fn restart(text: &str) -> Result<RestartPolicy, ValueError> {
     Ok(RestartPolicy { condition, max_attempts, ..RestartPolicy::default() })
 }
 
-/// Parses `KEY=VALUE` and `KEY` items into a map. A bare `KEY` takes its value from this process's environment, and is
-/// omitted if it is not set there.
+/// Parses `KEY=VALUE` and `KEY` items into a map. A bare `KEY` takes its value from `lookup`, which usually reads this
+/// process's environment, and is omitted if `lookup` finds none.
 pub fn environment(
     items: &[String],
     lookup: impl Fn(&str) -> Option<String>,
@@ -149,8 +149,8 @@ pub fn environment(
     Ok(map)
 }
 
-/// Returns the variables that are given without a value and are not set in this process either. The container must not
-/// inherit them from its image.
+/// Returns the variables that are given as a bare `KEY` and for which `lookup` finds no value. These must be unset in
+/// the container, even if its image sets them.
 pub fn unset_variables(items: &[String], lookup: impl Fn(&str) -> Option<String>) -> Vec<String> {
     items.iter().filter(|item| !item.contains('=') && lookup(item).is_none()).cloned().collect()
 }

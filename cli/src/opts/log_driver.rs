@@ -4,8 +4,8 @@ use model::{LogConfig, LogDriver};
 
 use crate::error::{Error, Result};
 
-/// Parses `--log-driver` and `--log-opt`, and validates each option. Their combination can only be validated after
-/// merging with the daemon's defaults.
+/// Parses `--log-driver` and `--log-opt`, and validates each option on its own. The options can be validated together
+/// only after the daemon's defaults have been merged in.
 pub fn config(driver: Option<&str>, options: &[String]) -> Result<LogConfig> {
     updated_config(LogDriver::Default, driver, options)
 }

@@ -32,7 +32,7 @@ fn checked_target(target: &str) -> Result<String, ValueError> {
         return Err(format!("the target {target:?} must be an absolute path").into());
     }
     if target.trim_end_matches('/').is_empty() {
-        return Err("the target must not be the root".into());
+        return Err("the target must not be the root directory (/)".into());
     }
     Ok(target.into())
 }
@@ -45,7 +45,8 @@ fn bind(working_directory: &Path, path: &str, create: bool) -> Result<MountSourc
 }
 
 fn volume_by_name(name: Option<&str>) -> Result<MountSource, ValueError> {
-    // A service template is validated later, once it is expanded. Outside a service it is rejected as an invalid name.
+    // Skip validation if the name contains a service template, which is validated after expansion. Outside a service,
+    // such a name is later rejected as invalid.
     if let Some(name) = name.filter(|name| !name.contains("{{")) {
         model::check_object_name("volume", name).map_err(|error| error.to_string())?;
     }
@@ -58,10 +59,11 @@ fn apply_volume_option(mount: &mut Mount, option: &str) -> Result<(), ValueError
     match (option, &mut mount.source) {
         ("ro" | "readonly", _) => mount.read_only = true,
         ("rw", _) => mount.read_only = false,
-        // Hints for Docker Desktop's file sharing; on Linux every mount is consistent.
+        // Ignore these hints for Docker Desktop's file sharing. On Linux, every mount is consistent.
         ("consistent" | "cached" | "delegated" | "default", _) => {}
         ("nocopy", MountSource::Volume { no_copy, .. }) => *no_copy = true,
-        // Orca creates the volume and already gives it the SELinux label of its containers.
+        // Ignore relabeling for volumes, because Orca already gives a volume the SELinux label of its containers when
+        // it creates the volume.
         ("z" | "Z", MountSource::Volume { .. }) => {}
         ("z", MountSource::Bind { relabel, .. }) => *relabel = Some(Relabel::Shared),
         ("Z", MountSource::Bind { relabel, .. }) => *relabel = Some(Relabel::Private),
@@ -137,7 +139,7 @@ pub fn parse_mount(value: &str, working_directory: &Path) -> Result<Mount, Value
             "source" | "src" => fields.source = value.into(),
             "target" | "dst" | "destination" => fields.target = value.into(),
             "readonly" | "ro" => fields.read_only = parse_bool(key, value, has_value)?,
-            // A hint for Docker Desktop; on Linux every mount is consistent.
+            // Validate and ignore this hint for Docker Desktop. On Linux, every mount is consistent.
             "consistency" => match value {
                 "consistent" | "cached" | "delegated" | "default" => {}
                 _ => {

@@ -64,15 +64,17 @@ pub fn network(value: &str) -> Result<AttachmentSpec, ValueError> {
     if attachment.network.is_empty() { Err("missing network name: expected name=NAME".into()) } else { Ok(attachment) }
 }
 
-/// Combines the network attachments of a service into a network mode. Without any, its containers have external
-/// connectivity but cannot reach other containers.
+/// Combines the network attachments of a service into a network mode. If there are none, the service's containers can
+/// reach external hosts but not other containers.
 pub fn networks(attachments: Vec<AttachmentSpec>) -> Result<NetworkMode, ValueError> {
     let contains = |name: &str| attachments.iter().any(|attachment| attachment.network == name);
     match attachments.len() {
         0 => Ok(NetworkMode::Networks(vec![AttachmentSpec { network: "bridge".into(), ..AttachmentSpec::default() }])),
         1 if contains("host") => Ok(NetworkMode::Host),
         1 if contains("none") => Ok(NetworkMode::None),
-        _ if contains("host") || contains("none") => Err("host and none cannot be combined with other networks".into()),
+        _ if contains("host") || contains("none") => {
+            Err("the networks host and none cannot be combined with other networks".into())
+        }
         _ => Ok(NetworkMode::Networks(attachments)),
     }
 }

@@ -109,8 +109,8 @@ fn execute(template: &Template, data: &Value, missing: MissingField) -> Result<S
     if is_plain(&text) {
         return Ok(text);
     }
-    // With escaped data, any control character in the output comes from the template. If there is none, escaping the
-    // first output is better, because functions such as `json` ran on the real values.
+    // `styled` uses escaped data, so any control character in it comes from the template. If `styled` has none, escape
+    // `text` instead: there, functions such as `json` saw the real values.
     let styled = run(&map_text(data, escape))?;
     Ok(if is_plain(&styled) { escape(&text) } else { styled })
 }
@@ -135,8 +135,8 @@ fn map_text(value: &Value, change: fn(&str) -> String) -> Value {
     }
 }
 
-/// Prints a Compose-style list: only `ids` if given, otherwise a table, a single JSON array, or a template per row.
-/// Template tables use the field names as headers.
+/// Prints a Compose-style list. If `ids` is given, prints only the IDs. Otherwise prints a table, a single JSON array,
+/// or a template per row, depending on `format`. Template tables use the field names as headers.
 pub fn print(format: &Format, ids: Option<Vec<String>>, rows: Vec<Json>, table: impl FnOnce() -> Table) -> Result<()> {
     let text = match (ids, format) {
         (Some(ids), _) => lines(ids),
@@ -184,8 +184,8 @@ pub fn print_inspected(format: Option<&str>, found: &[Json]) -> Result<()> {
     }
 }
 
-/// Prints a single object, such as the version. Uses `format` if given, and otherwise the human-readable text from the
-/// closure.
+/// Prints a single object, such as the version. Uses `format` if given, and otherwise the human-readable text from
+/// `default_text`.
 pub fn print_one(
     format: Option<&str>,
     kind: &'static str,

@@ -188,8 +188,8 @@ fn format_warning(kind: ProgressMode, message: &str) -> String {
     }
 }
 
-/// Returns the JSON form of an error. A failed wait includes its outcome, because the exit code alone is ambiguous: it
-/// may come from a job's container.
+/// Returns the JSON form of an error. For [`Error::WaitFailed`] the object includes an `outcome` field, because the
+/// exit code alone is ambiguous: it may be the exit code of a job's container.
 fn error_json(error: &Error, code: u8) -> serde_json::Value {
     let mut object = serde_json::json!({ "error": true, "message": error.to_string(), "code": code });
     if let Error::WaitFailed { outcome, .. } = error {

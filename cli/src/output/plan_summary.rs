@@ -40,8 +40,7 @@ pub fn action_name(action: PlanAction) -> &'static str {
     }
 }
 
-/// Returns the line that announces a service's changes while they are applied, in Docker's wording (`Updating service
-/// …`).
+/// Returns the line that is printed when a service's changes are applied, in Docker's wording (`Updating service …`).
 pub fn progress_line(plan: &Plan, service: &ServicePlan) -> String {
     let verb = match service.action() {
         PlanAction::Created => "Creating",
@@ -83,8 +82,8 @@ pub fn changes(plan: &Plan, service: &ServicePlan) -> String {
     printable(&text)
 }
 
-/// Returns a template that describes the change to a task, and the node that it happens on. In the template, `#` stands
-/// for the number of tasks and `@` for the list of nodes.
+/// Returns a template that describes the change to a task, and the name of the affected node. In the template, `#`
+/// stands for the number of tasks and `@` for the list of nodes.
 fn describe_task_change(plan: &Plan, task: &TaskPlan) -> (String, Option<String>) {
     let (from, to) = (plan.node_name(&task.from).to_owned(), plan.node_name(&task.to).to_owned());
     match (task.action(), &task.pending_reason) {

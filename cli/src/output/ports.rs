@@ -6,8 +6,8 @@ use docker_api::convert::summary::{exposed, host_addresses, is_up, protocol};
 
 use super::human::bracketed;
 
-/// A range of consecutive ports that have the same numbers in the container and on the host. An empty address means
-/// that they are not published.
+/// A range of consecutive ports that have the same numbers in the container and on the host. If `address` is empty, the
+/// ports are not published.
 struct PortRange {
     first: u32,
     last: u32,

@@ -43,7 +43,8 @@ impl Progress {
         self.notes.insert(service.to_owned(), printable(&line));
     }
 
-    /// Updates the display with the current state of `tasks`.
+    /// Updates the display with the current state of `tasks`. `waiting` holds the reason why each waiting task has not
+    /// started.
     pub fn update(&mut self, tasks: &[Task], waiting: &BTreeMap<TaskId, String>) {
         let tenths = u64::try_from(self.started.elapsed().as_millis() / 100).unwrap_or(u64::MAX);
         let mut changed = Vec::new();

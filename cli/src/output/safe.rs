@@ -1,9 +1,9 @@
-//! The only way for text to reach standard output and standard error (ADR 48).
+//! Escapes text for the terminal. All text on standard output and standard error must go through this module (ADR 48).
 //!
 //! Names, labels and error messages come from images, registries and workers, and a terminal executes the control
-//! characters in them (CWE-150). [`SafeText`] escapes everything that is put into it, except sequences that are written
-//! in Orca's source. `chaos-tests/tests/tidy/terminal.rs` lists the files that may bypass it, to copy a container's own
-//! output or an archive.
+//! characters in them (CWE-150). [`SafeText`] escapes all text except the escape sequences that are written in Orca's
+//! source. A few files bypass it to copy a container's own output or an archive; `chaos-tests/tests/tidy/terminal.rs`
+//! lists them.
 
 use std::fmt::{self, Write as _};
 use std::io::{self, Write as _};
@@ -23,7 +23,7 @@ pub fn is_plain(text: &str) -> bool {
     !text.contains(needs_escape)
 }
 
-/// Text that is safe to print.
+/// Text that is safe to print to a terminal, because untrusted control characters have been escaped.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SafeText(String);
 
@@ -40,8 +40,8 @@ impl SafeText {
         Self(text)
     }
 
-    /// Appends text. Newlines and tabs are kept, CRLF becomes a newline, and other control characters are written as
-    /// `\u001b`. That is also their escape in JSON and in quoted YAML, so such documents keep their meaning.
+    /// Appends text. Newlines and tabs are kept, CRLF becomes a newline, and other control characters are escaped in
+    /// the form `\u001b`. JSON and quoted YAML use the same escape, so such documents keep their meaning.
     pub fn push(&mut self, text: &str) -> &mut Self {
         if is_plain(text) {
             self.0.push_str(text);

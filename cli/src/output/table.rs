@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn line_without_column_resets_its_width() {
+    fn column_width_resets_after_line_without_tabs() {
         assert_eq!(align("a-very-long-cell\tb\nplain\nc\td\n\n"), "a-very-long-cell   b\nplain\nc         d\n\n");
         assert_eq!(align("one\tü\tx\nthree and more\ty\n"), "one              ü         x\nthree and more   y\n");
     }

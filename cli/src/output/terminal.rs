@@ -29,7 +29,7 @@ pub fn size() -> Option<api::node::TerminalSize> {
     Some(api::node::TerminalSize { rows: size.ws_row.into(), columns: size.ws_col.into() })
 }
 
-/// Fails if standard input is not a terminal, which attaching to a container's TTY requires.
+/// Fails if standard input is not a terminal. Attaching to a container's TTY requires a terminal.
 pub fn require_tty() -> Result<()> {
     if stdin_is_terminal() {
         return Ok(());

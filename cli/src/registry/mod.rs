@@ -38,8 +38,8 @@ impl From<registry::Error> for Error {
     }
 }
 
-/// Returns a client with which the CLI contacts registries directly. `insecure` lists the registries that do not need
-/// verified TLS.
+/// Returns a client that contacts registries directly, without the daemon. `insecure` lists the registries that do not
+/// need verified TLS.
 pub fn direct_client(insecure: Vec<InsecureRegistry>) -> Registries {
     Registries::new(Settings {
         mirrors: Vec::new(),
@@ -94,6 +94,7 @@ pub fn credentials(reference: &Reference) -> Result<Option<Credentials>> {
     Ok(lookup_credentials(reference)?.map(to_proto))
 }
 
+/// Converts registry credentials to the format of the daemon API.
 pub fn to_proto(credentials: registry::Credentials) -> Credentials {
     match credentials {
         registry::Credentials::Password { username, password } => {

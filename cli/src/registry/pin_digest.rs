@@ -76,7 +76,7 @@ pub async fn pin_images(
 /// An image reference resolved for the whole cluster.
 #[derive(Clone)]
 struct PinnedImage {
-    /// The image reference, with a digest if it can have one.
+    /// The image reference, including its digest. An image ID has no digest and is kept unchanged.
     image: String,
     /// The platforms that the image supports.
     platforms: Vec<String>,
@@ -96,8 +96,11 @@ pub async fn pin_image(client: &mut Client, service: &mut ServiceSpec) -> Result
     Ok(())
 }
 
-/// Pulls private images to the connected node with the user's credentials. An image counts as private if the node can
-/// get it neither from another node nor anonymously from its registry. The other nodes then fetch it from this node.
+/// Pulls private images to the connected node with the user's credentials. The other nodes then fetch the images from
+/// that node.
+///
+/// An image counts as private if the node can neither fetch it from another node nor pull it anonymously from its
+/// registry.
 pub async fn pull_private(client: &mut Client, images: BTreeSet<String>, quiet: bool) -> Result<()> {
     let request = MissingImagesRequest { images: images.into_iter().collect() };
     let missing = client.node.missing_images(request).await?.into_inner().images;

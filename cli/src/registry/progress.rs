@@ -107,7 +107,8 @@ impl ProgressBars {
         self.update_line(&id, layer_status(layer, self.push), !is_transferring && self.separator != " ");
     }
 
-    /// Sets the status text of the line `id`. If lines are not redrawn, the change is only printed if `plain` is set.
+    /// Sets the status text of the line `id`. When the display does not redraw lines in place, the new text is printed
+    /// only if `plain` is set.
     pub fn update_line(&mut self, id: &str, text: String, plain: bool) {
         if self.quiet {
             return;

@@ -104,7 +104,7 @@ fn lacks_image(status: &tonic::Status) -> bool {
     status.code() == Code::NotFound && status.message().starts_with(NO_SUCH_IMAGE)
 }
 
-/// Returns whether `image` is a reference. An image ID cannot be pulled.
+/// Returns whether `image` is a reference that can be pulled, as opposed to an image ID.
 fn could_be_pulled(image: &str) -> bool {
     image.parse::<image::Reference>().is_ok()
 }

@@ -11,7 +11,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::client::Client;
 
-/// Returns a dialer for connections on which a node serves the registry API, for both pulling and pushing.
+/// Returns a dialer that opens tunnels to the node's registry API, for both pulling and pushing.
 pub fn registry_dialer(client: &Client) -> TunnelDialer {
     let images = client.images.clone();
     Arc::new(move || {

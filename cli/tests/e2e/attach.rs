@@ -212,7 +212,7 @@ fn run_proxies_signals_to_container() {
 }
 
 #[test]
-fn cidfile_auto_remove_and_container_prune() {
+fn cidfile_auto_remove_and_container_prune_work() {
     let mut node = Node::start().with_busybox();
     let file = node.files().join("id");
     let path = file.to_str().unwrap();
@@ -281,13 +281,14 @@ fn update_changes_limits_live_and_persists_them() {
 }
 
 #[test]
-fn final_exec_output_reaches_late_reader() {
+fn slow_reader_receives_end_of_exec_output() {
     let node = Node::start().with_busybox();
     node.ok(&["run", "-d", "--name", "box", "--network", "none", "busybox", "sleep", "1000"]);
     let script = "dd if=/dev/zero bs=64k & sleep 2; kill -9 $!; wait; echo the end >&2";
     let mut exec = node.orca_command(&["exec", "box", "sh", "-c", script]);
     let exec = exec.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    // Stall like a pager, for longer than the shim waits for the output of leftover processes.
+    // Stall like a pager. The delay is longer than the time for which the shim waits for output from leftover
+    // processes.
     std::thread::sleep(Duration::from_secs(14));
     let stderr = String::from_utf8(exec.wait_with_output().unwrap().stderr).unwrap();
     assert!(stderr.ends_with("the end\n"), "{stderr}");
@@ -325,7 +326,8 @@ fn nonblocking_stdio_pipes_lose_no_data() {
         let mut child =
             node.orca_command(command_args).args(["sh", "-c", script]).stdin(input).stdout(output).spawn().unwrap();
         let (mut output_reader, mut text) = (BufReader::new(output_reader), String::new());
-        // After the first line the client has hit an empty stdin, and it will soon hit a full stdout.
+        // By the first line of output, the client has found stdin empty, and it will soon find stdout full. Both cause
+        // `EAGAIN`.
         output_reader.read_line(&mut text).unwrap();
         feed.write_all(b"late\n").unwrap();
         drop(feed);

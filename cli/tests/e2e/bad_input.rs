@@ -90,7 +90,7 @@ fn too_many_published_ports_are_rejected() {
 }
 
 #[test]
-fn port_conflict_is_reported_without_affecting_holder() {
+fn port_conflict_is_reported_and_existing_container_keeps_running() {
     let node = Node::start().with_busybox();
     node.ok(&["run", "-d", "--name", "holder", "-p", "8085:80", "busybox", "sleep", "1000"]);
     let file = node.file(
@@ -104,7 +104,7 @@ fn port_conflict_is_reported_without_affecting_holder() {
 }
 
 #[test]
-fn errors_name_unreadable_files() {
+fn unreadable_file_error_names_the_file() {
     let node = Node::start().with_busybox();
     let service = |rest: &str| format!("services: {{ a: {{ image: busybox, {rest} }} }}");
     let table = [

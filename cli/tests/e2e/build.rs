@@ -179,7 +179,7 @@ const RUN_AND_COPY_DOCKERFILE: &str = "FROM busybox AS other\nRUN echo app:x:7:7
     RUN [\"touch\", \"/two words\"]\nSHELL [\"/bin/touch\"]\nRUN /by-the-shell\n";
 
 #[test]
-fn run_forms_and_copy_flags_are_supported() {
+fn run_variants_and_copy_flags_are_supported() {
     let node = node_with_context(&[("Dockerfile", RUN_AND_COPY_DOCKERFILE), ("a/b/in", ""), ("a/no.md", "")]);
     let progress = build(&node, &["-t", "forms", "--allow", "security.insecure", "ctx"]);
     assert!(progress.contains(" of a program"), "{progress}");
@@ -263,8 +263,8 @@ fn build_errors_report_dockerfile_line() {
     );
     assert!(node.fails(1, &["build", "-t", "BAD NAME", "ctx"]).contains("--tag"));
     assert_eq!(node.ok(&["ps", "-aq"]), "");
-    // A user's container cannot pose as a build container, which is hidden from listings and removed at the next daemon
-    // start.
+    // Users cannot label a container as a build container. Build containers are hidden from listings and removed at the
+    // next daemon start.
     assert!(node.fails(125, &["create", "-l", "io.orca.build=x", "busybox"]).contains("io.orca.build"));
     node.file("ctx/Dockerfile", "FROM busybox\nLABEL io.orca.build=x\n");
     node.ok(&["build", "-q", "-t", "marked", "ctx"]);

@@ -37,7 +37,7 @@ fn vendor_spec(path: &str) -> String {
 }
 
 #[test]
-fn cdi_devices_are_set_up_from_vendor_specs() {
+fn cdi_specs_set_up_devices_in_containers() {
     let node = node_with_cdi_specs();
     let run = |args: &[&str]| node.ok(&[&["run", "--rm"], args].concat());
     let script = "echo $VENDOR $GPU0; ls /dev | grep gpu; cat /usr/lib/lib.so; echo x > /dev/gpu0";
@@ -83,7 +83,7 @@ fn cdi_devices_are_set_up_from_vendor_specs() {
         let error = node.fails(125, &[&["run", "--rm"], flags, &["busybox", "true"]].concat());
         assert!(error.contains(expected), "{flags:?}: {error}");
     }
-    // An invalid spec file is named when a device is not found, and does not affect other devices.
+    // The error for a missing device names any invalid spec file. The invalid file does not affect other devices.
     node.file("cdi/broken.yaml", "kind: [");
     run(&["--device", "nvidia.com/gpu=0", "busybox", "true"]);
     let error = node.fails(125, &["run", "--rm", "--device", "other.test/class=one", "busybox", "true"]);

@@ -1,7 +1,7 @@
-//! Tests for cgroup v2, AppArmor and clock changes. Most machines have the first two, but the test machine may not.
+//! Tests for cgroup v2, AppArmor and clock changes.
 //!
-//! The binary therefore runs in User-Mode Linux (Debian's `user-mode-linux`), a kernel that runs as a process, with the
-//! host's file system mounted read-only.
+//! The test machine may lack cgroup v2 and AppArmor, so `orca` runs in User-Mode Linux (Debian's `user-mode-linux`).
+//! That is a kernel that runs as a process, with the host's file system mounted read-only.
 
 use crate::kernel;
 
@@ -9,7 +9,7 @@ use crate::kernel;
 fn containers_work_on_cgroup_v2_and_survive_clock_changes() {
     let scripts = [("init.sh", include_str!("cgroup_v2/init.sh")), ("clock.sh", include_str!("cgroup_v2/clock.sh"))];
     let dir = kernel::guest_files("uml", &scripts);
-    // Start a manager with a correct clock as a peer for the guest, whose clock is changed.
+    // Start a manager whose clock stays correct. It is the peer of the guest, whose clock the test changes.
     let cluster = crate::cluster::start(1);
     let first = cluster.host(1);
     first.ok(&["swarm", "init", "--advertise-addr", "10.77.0.1", "--cert-expiry", "36h"]);
@@ -80,8 +80,8 @@ fn containers_work_on_cgroup_v2_and_survive_clock_changes() {
     assert_eq!(process(), steady, "a leader whose clock is ahead has restarted a container: {all_output}");
 }
 
-/// Checks the results of setting the clock one day ahead and back. Neither running containers nor current or later
-/// operations may be affected.
+/// Checks the results of setting the clock one day ahead and then back. The changes must not affect running containers,
+/// operations in progress or later operations.
 fn check_clock_change(guest: &kernel::GuestOutput) {
     let assert_lines = |name: &str, lines: &[&str]| assert_eq!(guest.lines(name), lines, "{name}: {guest}");
     // With the clock ahead: a job succeeds, and a release that fails during monitoring is rolled back.

@@ -160,7 +160,8 @@ fn join_requires_valid_token() {
     let wrong = if secret.ends_with('1') { "2" } else { "1" };
     let error = join(&format!("{prefix}-{}{wrong}", &secret[..24]));
     assert!(error.contains("join token is not valid"), "{error}");
-    // With another cluster's token, the node sends nothing to a manager that does not match the token.
+    // Given another cluster's token, the node detects that the manager does not match the token, and sends nothing to
+    // it.
     second.ok(&["swarm", "init", "--advertise-addr", &second.address()]);
     let other = second.ok(&["swarm", "join-token", "-q", "worker"]);
     second.ok(&["swarm", "leave", "--force"]);
@@ -186,7 +187,7 @@ fn join_requires_valid_token() {
     assert_eq!(node_ls(first).len(), 2);
 }
 
-/// Returns the number of the leader's host, as reported by the running host `via`.
+/// Asks host `via`, which must be running, for the host number of the leader.
 fn leader(cluster: &Cluster, via: usize) -> Option<usize> {
     let nodes = node_ls(cluster.host(via));
     let leader = nodes.iter().find(|line| line.ends_with(" Leader"))?;
@@ -307,7 +308,7 @@ fn drain_pause_and_rebalance_control_task_placement() {
     first.ok(&[&again[..], &["shop_web"]].concat());
     cluster.wait_for("host2 has no tasks", || task_nodes(first) == ["host1"; 6] && containers().is_empty());
     first.ok(&["node", "update", "--availability", "active", "host2"]);
-    // A service returns to the node that holds its volume, however busy that node is.
+    // A recreated service is placed on the node that holds its volume, even if that node is busy.
     let volume_service =
         ["service", "create", "-q", "--name", "keeper", "--network", "none", "--stop-grace-period", "0s"];
     let volume_service = [&volume_service[..], &["--mount", "type=volume,source=kept,target=/kept"]].concat();

@@ -40,7 +40,8 @@ fn nodes_reconnect_after_address_change() {
     deploy(first, 3);
     cluster.wait_for("all tasks are running", || task_nodes(first).len() == 3);
     let before = third.ok(&["ps", "-q"]);
-    // Move one of two managers. There is no quorum without it, so its new address cannot be committed first.
+    // Change the address of one of the two managers. There is no quorum without that manager, so the new address cannot
+    // be committed before it reconnects.
     cluster.kill_daemon(1);
     change_address(cluster.host(1), "10.77.0.11");
     cluster.start_daemon(1);
@@ -52,14 +53,14 @@ fn nodes_reconnect_after_address_change() {
         recorded_address(second, "host1") == "10.77.0.11 10.77.0.11:2377"
     });
     cluster.wait_for("all nodes are ready", || all_are_ready(&cluster, 1) && all_are_ready(&cluster, 2));
-    // Move a worker by restarting it with `--advertise-addr`.
+    // Change a worker's address by restarting it with `--advertise-addr`.
     cluster.stop_daemon(3);
     cluster.host(3).run(&["ip", "addr", "add", "10.77.0.33/24", "dev", "eth0"]);
     cluster.hosts[2].args = vec!["--advertise-addr".into(), "10.77.0.33".into()];
     cluster.start_daemon(3);
     cluster.wait_for("host3's new address is recorded", || recorded_address(cluster.host(1), "host3") == "10.77.0.33");
-    // Move the only manager while the workers are down. The user supplies the new address by running `swarm join`
-    // again.
+    // Change the only manager's address while the workers are down. The user gives them the new address by running
+    // `swarm join` again.
     cluster.host(1).ok(&["node", "demote", "host2"]);
     cluster.wait_for("only one manager is left", || {
         !node_ls(cluster.host(1)).iter().any(|line| line.ends_with("eachable"))

@@ -34,7 +34,7 @@ fn other_hosts(number: usize) -> Vec<usize> {
     (1..=3).filter(|other| *other != number).collect()
 }
 
-/// Sets a node label, as a write that can be read back later.
+/// Sets a node label through host `via`. The tests use labels as writes that they can read back later.
 fn write_label(cluster: &Cluster, via: usize, value: &str) {
     cluster.host(via).ok(&["node", "update", "--label-add", &format!("{value}=yes"), "host1"]);
 }
@@ -116,7 +116,7 @@ fn hung_leader_loses_no_writes_and_restarts_no_containers() {
 }
 
 #[test]
-fn leader_that_cannot_receive_is_replaced() {
+fn leader_that_cannot_receive_messages_is_replaced() {
     let cluster = start(None);
     let first = leader(&cluster, 1).unwrap();
     let [second, third] = other_hosts(first)[..] else { panic!() };

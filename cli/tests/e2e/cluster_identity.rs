@@ -67,8 +67,8 @@ const SERVE_SCRIPT: &str = "cd $0; cfssl serve -address 10.77.0.200 -ca ca.pem -
 
 const SIGN_URL: &str = "https://10.77.0.200:8888/api/v1/cfssl/sign";
 
-/// An external CA: Cloudflare's CFSSL. It signs for clients that present a certificate from the cluster's CA or from
-/// this CA.
+/// An external CA, run with Cloudflare's CFSSL. It accepts signing requests from clients whose certificate was issued
+/// by the cluster's CA or by this CA.
 pub struct CfsslServer {
     server: Child,
     dir: tempfile::TempDir,

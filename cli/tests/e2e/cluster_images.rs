@@ -69,7 +69,8 @@ fn local_image_is_distributed_to_all_nodes() {
     assert!(image.starts_with("busybox:latest@sha256:"), "{image}");
     assert!(cluster.hosts.iter().all(|host| digest(host) == image), "all nodes run the same digest");
     assert_eq!(cluster.host(3).ok(&["ps", "--format", "{{.Image}}"]), "busybox:latest\n");
-    // Nodes serve content by digest, including ranges, to any node. They resolve tags only for managers.
+    // A node serves content by digest, including byte ranges, to any other node. Only managers may request content by
+    // tag.
     let (first, second, third) = (cluster.host(1), cluster.host(2), cluster.host(3));
     let (_, manifest) = image.split_once('@').unwrap();
     let name = "library/busybox/manifests/latest?ns=docker.io";

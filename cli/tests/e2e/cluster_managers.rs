@@ -7,7 +7,7 @@ use std::os::unix::net::UnixStream;
 use crate::cluster::{deploy, node_ls, start, task_nodes, with_busybox};
 use crate::hosts::{Cluster, Host};
 
-/// More entries than the Raft log retains after a snapshot.
+/// Number of Raft log entries to write. It exceeds the number that the log retains after a snapshot.
 const ENTRY_COUNT: usize = 6_400;
 const CONCURRENT_WRITERS: usize = 32;
 
@@ -140,7 +140,7 @@ fn returning_manager_follows_leader_promoted_in_its_absence() {
 /// The leader transfers leadership while its leave request is in flight, so the request must be retried on the other
 /// manager.
 #[test]
-fn leaving_leader_waits_for_raft_removal() {
+fn leader_leaving_swarm_waits_for_its_removal_from_raft() {
     let mut cluster = start(2);
     cluster.form(2, 0);
     cluster.wait_for("two managers are reachable", || reachable_managers(&cluster, 2) == 2);
@@ -154,7 +154,7 @@ fn leaving_leader_waits_for_raft_removal() {
     let other = cluster.host(3 - old_leader);
     assert_eq!(other.ok(&["node", "ls", "--format", "{{.ManagerStatus}}"]).trim(), "Leader");
     write_label(other, "alone");
-    // Its agent may have sent one last heartbeat while leaving, so the status can lag.
+    // The agent of the node that left may have sent one last heartbeat, so the node's status can lag.
     cluster
         .wait_for("the node that left is down", || node_ls(other).contains(&format!("host{old_leader} Down Active")));
 }
@@ -202,7 +202,7 @@ async fn assert_worker_calls_are_denied(worker: api::tls::Identity, manager: Str
     denied(membership.issue_node_certificate(issue).await.unwrap_err(), "only request certificates for itself");
     let vote = RaftClient::new(channel.clone()).vote(RaftMessage { format: 1, ..RaftMessage::default() }).await;
     denied(vote.unwrap_err(), "cannot be called by a worker");
-    // A session in another node's name would receive that node's secrets.
+    // A session opened under another node's ID must be denied, because it would receive that node's secrets.
     let node = model::NodeId::from_random(7).to_string();
     let description = Some(api::types::NodeDescription::default());
     let hello = Hello { protocol: api::version::SESSION.lowest, node, description, ..Hello::default() };

@@ -42,8 +42,8 @@ fn daemon_upgrade_keeps_traffic_flowing_and_rolls_back_on_failure() {
     with_busybox(&cluster);
     cluster.form(1, 1);
     let (host, second) = (cluster.host(1), cluster.host(2));
-    // Query a container continuously, by name and from outside. Its DNS name, addresses and process must survive the
-    // upgrade.
+    // Send requests to a container continuously, both by DNS name and from outside the cluster. The container's DNS
+    // name, addresses and process must survive the upgrade.
     host.ok(&["network", "create", "n"]);
     let web = "mkdir /w; printf ok > /w/index.html; exec httpd -f -h /w";
     host.ok(&["run", "-d", "--name", "web", "--network", "n", "-p", "8080:80", "busybox", "sh", "-c", web]);
@@ -151,7 +151,8 @@ fn mixed_version_managers_stay_consistent_during_upgrade() {
     with_busybox(&cluster);
     cluster.form(3, 0);
     cluster.wait_for("three managers are reachable", || reachable_managers(&cluster, 1) == 3);
-    // A node whose import needs a feature that older managers lack cannot join, and keeps its local state.
+    // `swarm join --import` needs a feature that the older managers lack, so the node cannot join yet and keeps its
+    // local state.
     let fourth = cluster.host(4);
     let file = tempfile::NamedTempFile::new().unwrap();
     let text = "services:\n  a:\n    image: busybox\n    command: sleep 600\n    stop_grace_period: 0s\n";
@@ -241,7 +242,8 @@ fn release_processes(cluster: &Cluster, name: &str) -> Vec<String> {
     found
 }
 
-/// With `ORCA_PREVIOUS=/path/to/orca`, the nodes start as that earlier build, limited to the previous feature level.
+/// If `ORCA_PREVIOUS=/path/to/orca` is set, the nodes start with that earlier binary. In any case, they start limited
+/// to the previous feature level.
 #[test]
 fn stack_deploy_and_rollback_work_at_previous_feature_level() {
     let before = (api::feature_level::LEVEL - 1).to_string();

@@ -14,7 +14,7 @@ fn images(node: &Node) -> String {
 }
 
 #[test]
-fn kill_removes_orphans() {
+fn kill_with_remove_orphans_flag_removes_orphans() {
     let node = Node::start().with_busybox();
     node.file("compose.yml", FILE);
     node.ok(&["up", "-d"]);
@@ -60,7 +60,7 @@ services:
 }
 
 #[test]
-fn all_resources_creates_unused_resources() {
+fn all_resources_flag_creates_unused_resources() {
     let node = Node::start().with_busybox();
     let unused = format!("{FILE}volumes: {{used-by-nobody: {{labels: {{mine: '1'}}}}}}\n");
     node.file("compose.yml", &unused);
@@ -157,7 +157,7 @@ services:
 }
 
 #[test]
-fn diverged_volume_is_recreated_only_when_confirmed() {
+fn volume_with_changed_options_is_recreated_only_when_confirmed() {
     let node = Node::start().with_busybox();
     let file = |options: &str| {
         format!(

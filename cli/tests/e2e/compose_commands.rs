@@ -123,7 +123,7 @@ volumes: {data: {}}
 }
 
 #[test]
-fn created_containers_wait_for_start() {
+fn created_containers_do_not_run_until_started() {
     let mut node = Node::prepare(&[]);
     for line in [
         "add table inet strict",
@@ -145,7 +145,7 @@ fn created_containers_wait_for_start() {
     );
     assert_eq!(states(), "shop-db-1 created\nshop-web-1 created\n");
     assert_eq!(node.ok(&["volume", "ls", "-q"]), "shop_data\n");
-    // A container that is only created does not hold its published port.
+    // A container that has been created but not started does not hold its published port.
     node.ok(&["run", "--rm", "-p", "8080:80", "busybox", "true"]);
     compose(&["start", "db"]);
     assert_eq!(states(), "shop-db-1 running\nshop-web-1 created\n");

@@ -29,8 +29,7 @@ fn stdout_and_stderr(output: &Output) -> (String, String) {
 fn up_honors_attach_abort_and_recreate_flags() {
     let node = Node::start().with_busybox();
     node.file("compose.yml", FILE);
-    // A job that succeeds is ignored. The failing job is the only thing that stops the project, and it sets the exit
-    // code.
+    // A job that succeeds does not stop the project. Only the failing job stops it, and sets the exit code.
     let up = |args: &[&str]| {
         let args = [&["compose", "--profile", "jobs", "up", "--abort-on-container-failure"], args].concat();
         let output = node.orca(&args);
@@ -70,7 +69,7 @@ fn up_honors_attach_abort_and_recreate_flags() {
 }
 
 #[test]
-fn docker_compose_scripts_keep_working() {
+fn common_docker_compose_script_idioms_work() {
     let node = Node::start().with_busybox();
     let file = "
 name: habits
@@ -82,7 +81,7 @@ services:
     node.file(".env", "COLOUR=red\n");
     let compose = |args: &[&str]| node.ok(&[&["compose"], args].concat());
     compose(&["up", "-d", "web"]);
-    // A service without containers is not an error, but a service that is not in the file is.
+    // Naming a service that has no containers is not an error. Naming a service that is not in the file is an error.
     assert_eq!((compose(&["ps", "-q", "db"]), compose(&["stop", "db"])), (String::new(), String::new()));
     compose(&["down", "db"]);
     assert!(node.fails(1, &["compose", "ps", "-q", "dp"]).contains("No such service: dp"));

@@ -141,7 +141,7 @@ fn compose_file_loads_from_git_repository() {
 }
 
 #[test]
-fn missing_git_is_reported_without_credentials() {
+fn missing_git_error_does_not_leak_credentials() {
     let node = Node::prepare(&[]);
     let output = node
         .orca_command(&["compose", "-f", "https://user:secret@host.invalid/shop.git", "config"])

@@ -53,7 +53,7 @@ impl PruneLoop {
 }
 
 #[test]
-fn prune_spares_volumes_being_inherited_or_mounted() {
+fn prune_keeps_volumes_being_inherited_or_mounted() {
     let node = node_with_project();
     node.ok(&["up", "-d"]);
     write(&node, "kept");

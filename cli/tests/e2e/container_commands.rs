@@ -48,7 +48,7 @@ fn paused_container_stays_paused_until_unpaused_or_stopped() {
 }
 
 #[test]
-fn rename_updates_dns_completion_and_stored_state() {
+fn rename_updates_dns_shell_completion_and_stored_state() {
     let mut node = Node::start().with_busybox();
     node.ok(&["run", "-d", "--name", "old", "busybox", "sleep", "1000"]);
     node.ok(&["run", "-d", "--name", "peer", "busybox", "sleep", "1000"]);

@@ -114,7 +114,7 @@ fn container_defaults_match_docker() {
 }
 
 #[test]
-fn restart_policy_reruns_same_container() {
+fn restart_policy_restarts_container_in_place() {
     let node = Node::start().with_busybox();
     let id = node.ok(&["run", "-d", "--restart", "on-failure:2", "busybox", "sh", "-c", "echo run; exit 4"]);
     let id = id.trim();

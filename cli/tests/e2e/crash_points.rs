@@ -1,7 +1,7 @@
-//! Traces processes with ptrace(2), and kills one just before a chosen step.
+//! Traces processes with ptrace(2), and kills one of them just before a chosen step.
 //!
-//! Every system call counts as a step unless it is known to have no externally visible effect. System calls that new
-//! code introduces are therefore covered automatically.
+//! A step is any system call, except those known to have no externally visible effect. System calls that new code
+//! introduces are therefore covered automatically.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -23,7 +23,8 @@ pub type StepCounts = BTreeMap<Component, u64>;
 /// The result of tracing processes while a command runs.
 pub struct Trace {
     pub steps: StepCounts,
-    /// The number of the system call before which the victim was killed, if it was.
+    /// The number of the system call that the process was about to make when it was killed, or `None` if no process was
+    /// killed.
     pub killed_at: Option<i64>,
 }
 
@@ -136,7 +137,8 @@ struct SyscallInfo {
     rest: [u64; 2],
 }
 
-/// The `op` of a system call entry, and the signal of a system call stop (ptrace(2)). The `libc` crate defines neither.
+/// The `op` value that marks a system call entry (ptrace(2)). The `libc` crate defines neither this constant nor
+/// `SYSCALL_STOP`, the signal of a system call stop.
 const SYSCALL_INFO_ENTRY: u8 = 1;
 const SYSCALL_STOP: i32 = libc::SIGTRAP | 0x80;
 
@@ -237,7 +239,8 @@ impl Tracer {
         }
     }
 
-    /// Resumes a thread after a stop. Returns `false` if the victim was killed instead.
+    /// Resumes a thread after a stop. Returns `false` if the thread reached the crash point and its process was killed
+    /// instead.
     fn resume(&mut self, thread: i32, status: i32) -> bool {
         let (event, signal) = (status >> 8, status & 0xff);
         let Some((component, process)) = self.threads.get(&thread).copied() else {
@@ -283,8 +286,8 @@ impl Tracer {
     }
 }
 
-/// Runs `command` while tracing `processes` and any shims that they spawn. If `kill_before` is set, that component is
-/// killed before the step with that number.
+/// Runs `command` while tracing `processes` and any shims that they spawn. If `kill_before` is `Some((component, n))`,
+/// the component is killed just before its `n`th step.
 pub fn trace_command(
     mut command: Command,
     processes: &[(Component, i32)],

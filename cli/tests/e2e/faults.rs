@@ -36,7 +36,8 @@ fn kill_component(node: &Node, victim: Component) {
     }
 }
 
-/// Selects the crash points: all of them, or `ORCA_FAULTS` of them spread across every command and victim.
+/// Selects the crash points to test, as tuples of command, component and step. `ORCA_FAULTS` is `all`, or the number of
+/// points to spread across the commands and components.
 fn select_crash_points(step_counts: &[(&'static str, StepCounts)]) -> Vec<(&'static str, Component, u64)> {
     let setting = std::env::var("ORCA_FAULTS").unwrap_or_else(|_| "20".into());
     let seed: u64 = std::env::var("ORCA_SEED").ok().and_then(|text| text.parse().ok()).unwrap_or(1);

@@ -92,7 +92,7 @@ fn cp_honors_archive_and_follow_link_flags() {
     node.ok(&["cp", "-a", "box:/kept", out.to_str().unwrap()]);
     let found = fs::metadata(&out).unwrap();
     assert_eq!((found.uid(), found.mode() & 0o7777), (1234, 0o4755));
-    // A followed symlink keeps its own name.
+    // With `-L`, the copy is named after the symlink, not after its target.
     node.ok(&["exec", "box", "sh", "-c", "mkdir /d /real && echo y > /real/f && ln -s /real /d/l"]);
     node.ok(&["cp", "-L", "box:/d/l", node.files().join("followed").to_str().unwrap()]);
     assert_eq!(read_text(&node.files().join("followed/f")), "y\n");
@@ -198,7 +198,7 @@ t.close()
 }
 
 #[test]
-fn diff_export_and_commit_are_consistent() {
+fn diff_export_and_commit_reflect_container_changes() {
     let node = Node::start().with_busybox();
     let script = "echo more >> /etc/passwd; rm -rf /var/data; mkdir /new; echo n > /new/file; touch /wh; \
                   mkdir -p /root/deep; chown 7:8 /new/file; ln /new/file /new/same; sleep 1000";

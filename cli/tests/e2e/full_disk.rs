@@ -16,7 +16,7 @@ fn fill_disk(path: &Path) {
 }
 
 #[test]
-fn full_disk_is_reported_spares_containers_and_recovers() {
+fn full_disk_is_reported_keeps_containers_running_and_is_recoverable() {
     let mut node = Node::prepare(&[]);
     node.mount_disk("96m");
     node.start_daemon();

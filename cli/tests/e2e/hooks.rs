@@ -53,7 +53,7 @@ fn post_start_and_pre_stop_hooks_run_in_order() {
 }
 
 #[test]
-fn failing_post_start_hook_fails_container_and_up() {
+fn failing_post_start_hook_stops_container_and_fails_up() {
     let node = Node::start().with_busybox();
     let text = r#"
 name: failing

@@ -46,7 +46,7 @@ for kind, ip, port in (words.split() for words in sys.argv[1:]):
 "#;
 
 /// Script that connects from one source port to all given addresses, keeping all connections open. For each connection
-/// it prints the first line received, and whether its data was echoed intact.
+/// it prints the first line received, and whether the server echoed the test data intact.
 const SAME_PORT_TCP: &str = r#"
 import socket, sys, os, threading
 port, socks = None, []
@@ -249,8 +249,8 @@ fn published_port_works_on_every_node_and_preserves_client_ip() {
     // From each node, connect to itself, to the other nodes, and to loopback.
     for (index, host) in cluster.hosts.iter().enumerate() {
         let runs_task = index + 1 == number;
-        // The task's node skips IPv6 requests to other nodes. Those would be routed back to it, and its peers know it
-        // only by its advertised address.
+        // On the task's node, skip IPv6 requests to other nodes. They would be routed back to the task's node, which
+        // its peers know only by its advertised address.
         let is_supported = |text: &&String| !runs_task || !text.contains(':') || text.contains(&all[index].1);
         let mut args: Vec<String> = all_requests.iter().filter(is_supported).cloned().collect();
         let request_count = args.len();
@@ -278,8 +278,8 @@ fn published_port_works_on_every_node_and_preserves_client_ip() {
         assert_eq!(replies, [expected], "{address}");
     }
 
-    // With `x-orca-source: snat`, the backend sees the entry node's address. On the task's own node it sees the
-    // network's address.
+    // With `x-orca-source: snat`, the backend sees the address of the node that the client connected to. If that is the
+    // task's own node, the backend sees an address of the container network.
     for (index, address) in ipv4.iter().enumerate() {
         let source = replies(&[client_arg("tcp", address, 8082)]).remove(0);
         let is_node =
@@ -306,7 +306,7 @@ fn check_connection_survives_netd_restart(cluster: &Cluster, entry: &Host, task_
     };
     wait_for_replies(&mut client);
     let mut successors = Vec::new();
-    // Replace netd on each node. The successor inherits its sockets, interfaces and key.
+    // Replace netd on each node. The new netd inherits the sockets, interfaces and key of the old one.
     for host in [entry, task_host] {
         let successor = replace_netd(cluster, host);
         let longest = wait_for_replies(&mut client).max(wait_for_replies(&mut client));
@@ -315,7 +315,7 @@ fn check_connection_survives_netd_restart(cluster: &Cluster, entry: &Host, task_
         assert!(longest < 5_000, "{longest} ms");
         successors.push(successor);
     }
-    // Kill netd on each node. The successor has the same key and initiates new sessions.
+    // Kill netd on each node. The new netd has the same key and initiates new WireGuard sessions.
     for host in [entry, task_host] {
         let pid = netd_pid(host);
         host.run(&["kill", "-9", &pid]);

@@ -140,7 +140,7 @@ fn resource_limits_are_written_to_cgroups() {
         ] {
             assert_eq!(read(controller, file), value, "{file}");
         }
-        // Newer kernels ignore the soft limit. A warning is printed in exactly that case.
+        // Newer kernels ignore the soft limit. Orca prints a warning if and only if the limit was ignored.
         let is_reserved = read("memory", "memory.soft_limit_in_bytes") == (32 << 20).to_string();
         assert_ne!(is_reserved, stderr.contains("this kernel has no soft limits"), "{stderr}");
         assert!(read("memory", "memory.oom_control").contains("oom_kill_disable 1"));
@@ -215,7 +215,7 @@ fn only_granted_devices_are_accessible() {
 }
 
 #[test]
-fn unsupported_run_flags_are_rejected_by_name() {
+fn unsupported_run_flags_fail_with_specific_errors() {
     let node = Node::start().with_busybox();
     for (flags, expected) in [
         (&["--kernel-memory", "10m"][..], "--kernel-memory"),

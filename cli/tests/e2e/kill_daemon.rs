@@ -37,7 +37,7 @@ fn containers_and_logs_survive_repeated_daemon_kills() {
 }
 
 #[test]
-fn exit_while_daemon_is_down_is_recorded() {
+fn container_exit_is_recorded_if_daemon_was_down() {
     let mut node = Node::start().with_busybox();
     node.ok(&["run", "-d", "--name", "brief", "busybox", "sh", "-c", "sleep 0.5; exit 5"]);
     node.kill_daemon();

@@ -89,7 +89,8 @@ pub fn open_fd_count(pid: i32) -> usize {
     fs::read_dir(format!("/proc/{pid}/fd")).map_or(0, Iterator::count)
 }
 
-/// Returns a snapshot once it stops changing. The interfaces of a removed container are deleted shortly after it.
+/// Returns a snapshot once it stops changing. A container's network interfaces are deleted shortly after the container
+/// is removed.
 pub fn stable_snapshot(node: &Node) -> Resources {
     let mut last = snapshot(node);
     loop {

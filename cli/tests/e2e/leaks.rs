@@ -56,9 +56,10 @@ fn containers_leave_nothing_behind() {
     });
 }
 
-/// Otherwise each container would be more expensive to start than the previous one.
+/// If each shim inherited the namespace mounts of all other containers, every container would be more expensive to
+/// start than the previous one.
 #[test]
-fn shim_does_not_see_other_containers_namespaces() {
+fn shim_does_not_see_namespaces_of_other_containers() {
     let node = Node::start_with(&["--add-runtime", "runc=/usr/sbin/runc"]).with_busybox();
     for (name, runtime) in [("one", "orca"), ("two", "runc"), ("three", "orca"), ("four", "runc")] {
         node.ok(&["run", "-d", "--name", name, "--runtime", runtime, "busybox", "sleep", "1000"]);

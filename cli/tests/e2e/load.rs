@@ -134,7 +134,8 @@ fn record(stats: &Mutex<LoadStats>, started: Instant, response: Result<bool, (Lo
     }
 }
 
-/// Sends a request on the given connection, or on a new one. The error includes whether part of a response had arrived.
+/// Sends a request on the `reusable` connection, or on a new one. On failure, the `bool` is `true` if part of a
+/// response had arrived.
 async fn send_request(
     stats: &Mutex<LoadStats>,
     reusable: Option<Connection>,

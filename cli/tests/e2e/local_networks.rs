@@ -172,7 +172,7 @@ fn assert_only_second_network(node: &Node) {
 }
 
 #[test]
-fn container_shares_network_namespace_of_another() {
+fn container_can_share_network_namespace_of_another_container() {
     let mut node = Node::start().with_busybox();
     node.ok(&["run", "-d", "--name", "web", "--hostname", "front", "busybox", "httpd", "-f", "-p", "80", "-h", "/etc"]);
     let get =
@@ -211,7 +211,7 @@ fn container_shares_network_namespace_of_another() {
         let (a, b) = (namespace(node, a), namespace(node, b));
         !a.is_empty() && a == b
     };
-    // A restarted container gets a new network namespace, and containers that share it follow.
+    // A restarted container gets a new network namespace. Containers that shared the old namespace move to the new one.
     let before = namespace(&node, "pair-web-1");
     node.ok(&["compose", "-f", file, "restart", "web"]);
     assert_ne!(namespace(&node, "pair-web-1"), before);

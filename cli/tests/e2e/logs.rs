@@ -18,7 +18,7 @@ fn line_numbers(text: &str) -> Vec<u32> {
 }
 
 #[test]
-fn follow_sees_every_line_once_across_rotations() {
+fn logs_follow_prints_every_line_once_across_rotations() {
     let node = Node::start().with_busybox();
     let lines = 60_000;
     let options = ["--log-opt", "max-size=100k", "--log-opt", "max-file=200", "--log-opt", "compress=true"];
@@ -109,7 +109,7 @@ fn log_details_long_lines_and_driver_options_work() {
 }
 
 #[test]
-fn journald_and_syslog_get_every_line_and_logs_works() {
+fn journald_and_syslog_drivers_deliver_every_line_and_keep_local_copy() {
     let dir = tempfile::tempdir().unwrap();
     let journal_path = dir.path().join("journal");
     let journal = UnixDatagram::bind(&journal_path).unwrap();
@@ -190,7 +190,7 @@ fn journald_and_syslog_get_every_line_and_logs_works() {
 
 /// A misbehaving container must not affect other containers.
 #[test]
-fn log_flood_and_unread_stdin_do_not_block_others() {
+fn log_flood_and_unread_stdin_do_not_block_other_containers() {
     let node = Node::start().with_busybox();
     node.ok(&["run", "-d", "--name", "flood", "--log-opt", "max-size=1m", "--log-opt", "max-file=2", "busybox", "yes"]);
     let mut non_reader = node

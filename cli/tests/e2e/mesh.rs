@@ -87,8 +87,8 @@ fn container_address(host: &Host, container: &str) -> String {
     host.ok(&["inspect", "-f", format, container]).split_whitespace().next().unwrap().to_owned()
 }
 
-/// Sends `times` requests to `name` from a container. Returns the backend's hostname and the client address it saw for
-/// each request, sorted.
+/// Sends `times` requests to `name` from the container `client`. Returns one pair per request, sorted: the backend's
+/// hostname, and the client address that the backend saw.
 fn query_backends(host: &Host, client: &str, name: &str, times: usize) -> Vec<(String, String)> {
     let find = format!(
         "case {name} in *.*|*:*) a={name};; *) a=$(nslookup -type=a {name} | sed -n 's/^Address: //p' | head -n 1);; esac"
@@ -237,8 +237,8 @@ fn check_attachable_network(cluster: &Cluster) {
     manager.ok(&["network", "rm", "there"]);
 }
 
-/// Checks static addresses. `db` on the worker starts with an address outside all node blocks of `data`, and then takes
-/// one from the block of the manager, which runs `three`.
+/// Checks static addresses on the network `data`. The worker's container `db` starts with an address outside every
+/// node's address block. It then takes an address from the block of the manager, which runs the container `three`.
 fn check_static_addresses(cluster: &Cluster, manager: &Host, worker: &Host) {
     let run = |address| ["run", "--rm", "--network", "data", "--ip", address, "busybox", "true"];
     let refused = manager.fails(&run("10.99.0.10"));
@@ -491,8 +491,8 @@ fn services_reach_each_other_across_nodes() {
         found.status.code() == Some(1) && output.contains(&silent) && output.contains("allow UDP port 2378"),
         "{output}"
     );
-    // A worker that advertises another node's address is rejected. A manager is trusted, and the conflict is reported
-    // with both nodes.
+    // A worker that advertises the address of another node is rejected. A manager that does so is trusted, and the
+    // reported conflict lists both nodes.
     let taken = cluster.host(3).address();
     for number in [2, 1] {
         cluster.kill_daemon(number);
@@ -512,7 +512,7 @@ fn services_reach_each_other_across_nodes() {
 }
 
 #[test]
-fn prefer_local_and_dnsrr_select_backends() {
+fn prefer_local_picks_local_task_and_dnsrr_returns_all_tasks() {
     let cluster = start(2);
     let service = |name: &str, how: &str| {
         format!(

@@ -1,5 +1,5 @@
-//! Tests for `orca daemon --metrics-addr`: the values that a node serves, and that docs/reference/metrics.md lists
-//! exactly those metrics.
+//! Tests for `orca daemon --metrics-addr`. They check the values that a node serves, and that docs/reference/metrics.md
+//! lists exactly the served metrics.
 
 use std::collections::BTreeSet;
 
@@ -58,8 +58,8 @@ fn served_metrics_match_documentation() {
     assert_eq!(served_metrics(&text), listed, "docs/reference/metrics.md differs from /metrics");
 }
 
-/// Returns the metrics in docs/reference/metrics.md: those of every manager, and the additional ones of multi-node
-/// clusters.
+/// Returns two sets of metrics from docs/reference/metrics.md: those that every manager serves, and those that appear
+/// only in multi-node clusters.
 pub fn documented_metrics() -> [BTreeSet<String>; 2] {
     let page = include_str!("../../../docs/reference/metrics.md");
     let (all, cluster_only) = page.split_once("\n## Other nodes\n").unwrap();
@@ -89,7 +89,7 @@ fn parse_row(line: &str) -> Option<String> {
 }
 
 #[test]
-fn metrics_port_serves_only_metrics_and_reports_conflict() {
+fn metrics_port_serves_only_metrics_and_port_conflict_is_reported() {
     let node = Node::start_with(&["--metrics-addr", ADDRESS]);
     let code = |arguments: &[&str]| {
         let fixed = ["curl", "-s", "-o", "/dev/null", "-w", "%{http_code}", "--max-time", "10"];

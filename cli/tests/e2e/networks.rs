@@ -120,8 +120,8 @@ fn dns_and_add_host_flags_are_applied() {
     };
     assert!(inside(&["--dns", "192.0.2.53"]).contains("NXDOMAIN"));
     assert!(inside(&["--dns", "192.0.2.53", "--dns", "10.88.0.53"]).contains("203.0.113.3"));
-    // Without `--dns`, the host's servers are used. `/etc/resolv.conf` is this machine's, but in the node's namespace
-    // the test owns those addresses.
+    // Without `--dns`, the host's servers are used. The node reads this machine's `/etc/resolv.conf`, so the test
+    // starts a fake server at one of those addresses in the node's namespace.
     let servers = net::dns::parse_resolv_conf(&std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default());
     if let Some(server) = servers.iter().find(|server| server.is_ipv4()) {
         start_dns_server(&node, server.ip(), [203, 0, 113, 2]);

@@ -58,7 +58,7 @@ fn check_partition_heals(cluster: &Cluster) {
     let resolves =
         |name: &str| worker.ok(&["exec", "client", "sh", "-c", "nslookup $0 || true", name]).contains("Name:");
     leader.ok(&["swarm", "update", "--dispatcher-heartbeat", "1m"]);
-    // A standalone container, so it survives whatever happens to the tasks.
+    // Use a standalone container as the client, because it keeps running even if the tasks are rescheduled.
     worker.ok(&["run", "-d", "--name", "client", "--network", "shop_default", "busybox", "sleep", SLEEP_SECONDS]);
     create("early");
     cluster.wait_for("traffic flows between the nodes", || reaches(worker, "client", "early"));

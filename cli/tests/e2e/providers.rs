@@ -40,7 +40,7 @@ services:
 "#;
 
 #[test]
-fn provider_plugin_provides_service() {
+fn provider_plugin_is_invoked_and_sets_variables_for_dependents() {
     let node = Node::start().with_busybox();
     let path = install_executable(&node, "docker-testcloud", PROVIDER);
     let calls = || std::fs::read_to_string(node.files().join("bin/calls")).unwrap_or_default();
@@ -92,7 +92,7 @@ case "$1" in ls) echo '[{"tags":["ai/here"]}]';; status) echo '{"endpoint":"http
 "#;
 
 #[test]
-fn models_require_and_use_docker_model() {
+fn compose_models_are_set_up_through_docker_model_plugin() {
     let node = Node::start().with_busybox();
     node.file(
         "compose.yml",

@@ -64,7 +64,7 @@ fn system_prune_removes_unused_objects() {
 }
 
 #[test]
-fn until_has_one_grammar_for_every_kind_of_object() {
+fn until_filter_accepts_same_time_formats_in_all_prune_commands() {
     let node = Node::start().with_busybox();
     node.ok(&["run", "--name", "ended", "busybox", "true"]);
     node.ok(&["commit", "ended", "made"]);
@@ -89,8 +89,8 @@ fn until_has_one_grammar_for_every_kind_of_object() {
         assert_eq!(remaining(), [true; 3], "{command:?}");
     }
 
-    // A time without a zone is local. The day of the container's creation ends before it in a zone 24 hours ahead of
-    // UTC, and after it in a zone behind UTC.
+    // A time without a zone is interpreted as local time. The filter is 23:59:59 on the container's creation date. That
+    // is before the creation in a zone 24 hours ahead of UTC, and after the creation in a zone behind UTC.
     let created = node.ok(&["inspect", "--format", "{{.Created}}", "ended"]);
     let until = format!("until={}T23:59:59", &created[.."2006-01-02".len()]);
     let prune_in = |zone: &str| {

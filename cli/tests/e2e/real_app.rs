@@ -6,7 +6,7 @@ use std::process::Command;
 use crate::support::Node;
 
 #[test]
-fn real_application_keeps_data_across_daemon_crash_and_down() {
+fn real_application_keeps_data_across_daemon_crash_and_compose_down() {
     let mut node = Node::start();
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned();
     let images = node.files().join("images");

@@ -29,7 +29,7 @@ fn backup_is_verified_and_restored_on_another_machine() {
     // Use a heartbeat period that is longer than it takes to replace the manager.
     cluster.host(1).ok(&["swarm", "update", "--dispatcher-heartbeat", "60s"]);
     deploy(cluster.host(1), 2);
-    // Switch to an external CA. No manager has its key, and it signs only for nodes of the cluster.
+    // Switch to an external CA. No manager has the CA's key, and the CA signs only for nodes of the cluster.
     let cfssl = CfsslServer::start(&cluster, &cluster.host(1).ok(&["swarm", "ca"]));
     let external_cert = cluster.host(1).ok(&["swarm", "ca", "--rotate", "--external-ca", &cfssl.flag()]);
     assert_eq!(external_cert, cfssl.certificate());
@@ -90,7 +90,7 @@ fn backup_is_verified_and_restored_on_another_machine() {
     let third = cluster.host(3);
     third.ok(&["node", "update", "--label-add", "a=b", "host2"]);
     assert!(third.ok(&["swarm", "backup", "--key-file", &key_file, &backup]).contains("Nodes:    2"));
-    // Rotate back to a built-in CA. The external CA cross-signs it and is not needed afterwards.
+    // Rotate back to a built-in CA. The external CA cross-signs the new CA and is not needed afterwards.
     let builtin_cert = third.ok(&["swarm", "ca", "--rotate"]);
     assert!(builtin_cert.starts_with("-----BEGIN CERTIFICATE") && builtin_cert != external_cert);
     drop(cfssl);

@@ -53,7 +53,7 @@ fn saved_plan_is_applied_exactly_or_rejected() {
     let last = String::from_utf8_lossy(&applied.stderr).lines().last().unwrap().to_owned();
     let last: Value = serde_json::from_str(&last).unwrap();
     assert_eq!((last["id"].as_str(), last["text"].as_str()), (Some("Service shop_web"), Some("Converged")));
-    // The same file plans no change, and a manually scaled replica count is kept.
+    // Planning the same file again shows no change, and a manually scaled replica count is kept.
     node.ok(&["service", "scale", "-q", "shop_web=2"]);
     let same = plan(&[]);
     assert_eq!(exit_code(&same), Some(0), "{}", combined_output(&same));
@@ -102,7 +102,7 @@ fn saved_plan_is_applied_exactly_or_rejected() {
 }
 
 #[test]
-fn project_plan_matches_up() {
+fn compose_plan_predicts_changes_made_by_up() {
     let node = Node::start().with_busybox();
     node.file(
         "compose.yml",

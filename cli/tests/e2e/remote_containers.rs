@@ -187,7 +187,7 @@ fn commands_report_that_node_is_down() {
     });
     let error = first.fails(&["logs", "-f", &lost]);
     assert!(error.contains("node host3 is down"), "{error}");
-    // If only the daemon restarts, the next call waits for it to reconnect.
+    // If only a node's daemon restarts, the next request to that node waits for the daemon to reconnect.
     cluster.kill_daemon(2);
     cluster.start_daemon(2);
     let first = cluster.host(1);

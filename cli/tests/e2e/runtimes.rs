@@ -5,8 +5,8 @@ use std::process::Stdio;
 
 use crate::support::Node;
 
-/// Wrapper that hides the cgroup v2 mount, because Debian's crun does not support hybrid cgroups. The `cgroup_v2` test
-/// runs crun without it.
+/// Wrapper script that hides the cgroup v2 mount from crun, because Debian's crun does not support hybrid cgroups. The
+/// `cgroup_v2` test runs crun without this wrapper.
 const CRUN_WRAPPER: &str = "#!/bin/sh
 exec unshare --mount sh -c 'umount /sys/fs/cgroup/unified 2>/dev/null; exec crun \"$@\"' sh \"$@\"
 ";
@@ -96,7 +96,7 @@ fn runc_behaves_like_builtin_runtime() {
 }
 
 #[test]
-fn runtimes_are_selected_by_registered_name_only() {
+fn runtime_must_be_selected_by_registered_name_not_path() {
     let directory = tempfile::tempdir().unwrap();
     let node = node_with_runtimes(directory.path());
     assert_eq!(node.ok(&["run", "--rm", "--runtime", "orca", "busybox", "echo", "built in"]), "built in\n");

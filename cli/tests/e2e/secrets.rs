@@ -125,7 +125,7 @@ fn changed_secret_file_triggers_rolling_update() {
 }
 
 #[test]
-fn secret_reaches_only_its_nodes_and_is_never_plaintext_on_disk() {
+fn secret_reaches_only_nodes_that_use_it_and_is_never_plaintext_on_disk() {
     let cluster = start_cluster(3);
     let leader = cluster.host(1);
     create_object(leader, "secret", &[], "key", SECRET_MARKER);

@@ -84,8 +84,8 @@ fn services_work_on_standalone_node() {
     host.ok(&["service", "scale", "-q", "web=2"]);
     let (exit, error) = exit_code_and_stderr(host, &["service", "scale", "-q", "web=2", "nope=2"]);
     assert!(exit == Some(122) && error.contains("No such service: nope"), "{exit:?} {error}");
-    // Of two concurrent updates, the later one wins. The first command does not report that update's outcome as its
-    // own.
+    // Of two concurrent updates, the later one wins. The first command must not report the later update's outcome as
+    // its own.
     let mut first =
         host.orca_command(&["service", "update", "-q", "--update-monitor", "1m", "--env-add", "B=1", "web"]);
     let first = first.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();

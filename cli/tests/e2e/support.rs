@@ -1,4 +1,5 @@
-//! A single-node test fixture with a dedicated directory, network namespace and daemon. All are removed on drop.
+//! A single-node test fixture with its own directory, network namespace and daemon. Dropping the fixture removes all
+//! three.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -43,7 +44,7 @@ impl Node {
         node
     }
 
-    /// Creates the host without starting a daemon.
+    /// Creates the node's directory and network namespace without starting a daemon.
     pub fn prepare(args: &[&str]) -> Self {
         let prefix = format!("orca-t{}-{}-", std::process::id(), NEXT_ID.fetch_add(1, Ordering::Relaxed));
         let dir = tempfile::Builder::new().prefix(&prefix).tempdir().unwrap();
@@ -113,7 +114,8 @@ impl Node {
         self.dir.path()
     }
 
-    /// Returns the node key that appears in the names of the node's cgroups and network interfaces.
+    /// Returns the short identifier, derived from the node ID, that appears in the names of the node's cgroups and
+    /// network interfaces.
     pub fn key(&self) -> String {
         let text = std::fs::read_to_string(self.data_dir().join("node.json")).unwrap();
         let document: serde_json::Value = serde_json::from_str(&text).unwrap();

@@ -25,7 +25,8 @@ impl TestCa {
         Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
     }
 
-    /// Issues a certificate, writes `cert.pem`, `key.pem` and the `ca.pem` of `trusted` to `dir`, and returns `dir`.
+    /// Issues a certificate and writes it to `dir` as `cert.pem` and `key.pem`. Also writes the CA certificate of
+    /// `trusted` as `ca.pem`. Returns `dir`.
     fn issue(&self, dir: &Path, trusted: &TestCa, spec: CertSpec<'_>) -> PathBuf {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new(vec![spec.name.to_owned()]).unwrap();

@@ -9,8 +9,8 @@ use crate::cluster::{start, task_nodes, with_busybox};
 use crate::hosts::{Cluster, Host};
 use crate::load::LoadGenerator;
 
-/// HTTP server script that responds after a delay, keeps connections alive, and has no graceful shutdown. In a bad
-/// release, replica 4 fails to start.
+/// HTTP server script that responds after a delay, keeps connections alive, and has no graceful shutdown. It exits at
+/// startup if `RELEASE` is `bad-4`, which makes replica 4 of a bad release fail.
 const SERVER: &str = r#"
 import http.server, os, socketserver, time
 if os.environ['RELEASE'] == 'bad-4': raise SystemExit(1)
@@ -26,8 +26,9 @@ class Server(http.server.ThreadingHTTPServer):
 Server(('', 80), Handler).serve_forever()
 "#;
 
-/// Server script that sends its random name in reply to each datagram, and repeatedly on each connection until two
-/// seconds after SIGTERM. It exits when all connections are finished and no more datagrams arrive.
+/// Server script that picks a random name. It replies to each datagram with the name, and sends the name repeatedly on
+/// each TCP connection until two seconds after SIGTERM. It exits when all connections are finished and no more
+/// datagrams arrive.
 const SLOW_SERVER: &str = r#"
 import os, signal, socket, threading, time
 name, ends, answering, asked = os.urandom(4).hex().encode() + b'\n', threading.Event(), set(), 0
@@ -176,7 +177,8 @@ try: print(s.recv(1))
 except OSError as e: print(type(e).__name__)
 ";
 
-/// Opens an idle connection from a task to the task on host `other`, using that task's own address.
+/// Opens an idle connection from a task on another host to the task on host `other`, using the target task's own
+/// address.
 fn open_idle_connection(cluster: &Cluster, other: usize) -> Child {
     let on = |host: &Host| host.ok(&["ps", "-q", "--filter", "name=shop_web"]).lines().next().map(str::to_owned);
     let target = cluster.host(other);

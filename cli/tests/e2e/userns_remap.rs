@@ -60,8 +60,8 @@ fn container_root_is_unprivileged_on_host() {
         "the process has remapped IDs on the host"
     );
 
-    // Layers, volumes and Orca's generated files belong to the container's users. On disk they all have the container's
-    // IDs.
+    // Inside the container, image layers, volumes and Orca's generated files belong to the container's users. On disk,
+    // they are stored with the IDs that the container sees, not the remapped ones.
     let inside = |path: &str| node.ok(&["exec", "web", "stat", "-c", "%u:%g", path]);
     for path in ["/", "/bin/busybox", "/etc/hosts", "/etc/hostname", "/etc/resolv.conf", "/fresh", "/dev", "/dev/pts"] {
         assert_eq!(inside(path), "0:0\n", "{path}");
@@ -180,7 +180,7 @@ fn container_root_is_unprivileged_on_host() {
 }
 
 #[test]
-fn remapping_rejects_incompatible_flags_and_allows_userns_host() {
+fn userns_remap_rejects_incompatible_flags_and_allows_userns_host() {
     let node = remapped_node("1000:alice", &["--idmap-binds"]);
     let host_userns = std::fs::read_link("/proc/self/ns/user").unwrap().display().to_string() + "\n";
     let link = ["busybox", "readlink", "/proc/self/ns/user"];

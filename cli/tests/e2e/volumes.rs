@@ -13,7 +13,7 @@ fn is_mounted(node: &Node, path: &str) -> bool {
 }
 
 #[test]
-fn volume_with_file_system_is_mounted_only_while_in_use() {
+fn volume_with_mount_options_is_mounted_only_while_in_use() {
     let mut node = Node::start().with_busybox();
     node.ok(&["volume", "create", "-o", "type=tmpfs", "-o", "o=size=1m,uid=1000", "-o", "device=tmpfs", "fast"]);
     let mounted = |node: &Node| is_mounted(node, "volumes/fast/_data");

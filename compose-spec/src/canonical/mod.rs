@@ -276,7 +276,8 @@ fn string_as_field(node: &mut Node, key: &str) {
     }
 }
 
-/// Converts a list of names, `[a, b]`, to a mapping, `{a: …, b: …}`.
+/// Converts a list of names, `[a, b]`, to a mapping, `{a: …, b: …}`. Each value is null, or the `depends_on` defaults
+/// if `dependency` is set.
 pub fn names_to_mapping(node: Node, dependency: bool) -> Node {
     let Value::List(items) = node.value else { return node };
     let mut map = Map::new();

@@ -9,8 +9,8 @@ use crate::typed;
 /// Attributes excluded from the hash, because changing them does not require recreating the container.
 const UNHASHED_KEYS: [&str; 5] = ["build", "pull_policy", "scale", "depends_on", "profiles"];
 
-/// Returns the hex SHA-256 of the service's JSON, encoded as Go would encode it. The keys in `excluded` are also
-/// excluded.
+/// Returns the hex SHA-256 of the service's JSON, encoded as Go would encode it. Omits the keys in `excluded` and in
+/// [`UNHASHED_KEYS`].
 pub fn service_hash(service: &Node, excluded: &[&str]) -> String {
     sha256_hex(go_json(&service_json(service, excluded)).as_bytes())
 }

@@ -1,4 +1,5 @@
-//! Substitutes variables in every string value, then casts the values at the paths where Compose does so.
+//! Substitutes variables in every string value, then converts strings to numbers or booleans at the same key paths as
+//! Docker Compose.
 
 mod cast;
 pub mod template;

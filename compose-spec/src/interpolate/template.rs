@@ -30,7 +30,7 @@ impl std::fmt::Display for TemplateError {
                 write!(f, "required variable {name} is missing a value")
             }
             Self::Required { name, reason } => write!(f, "required variable {name} is missing a value: {reason}"),
-            Self::TooDeep => write!(f, "nested deeper than {DEPTH_LIMIT} levels"),
+            Self::TooDeep => write!(f, "variable substitutions are nested deeper than {DEPTH_LIMIT} levels"),
         }
     }
 }

@@ -37,8 +37,9 @@ fn collect(node: &Node, found: &mut BTreeMap<String, Variable>) {
     }
 }
 
-/// Collects the variables in `text`. If a variable appears more than once, the precedence follows compose-go: nested
-/// references, then earlier ones up to the last brace on the line, then later ones.
+/// Collects the variables in `text`. If a variable appears more than once, the reference that wins is chosen as in
+/// compose-go. A nested reference overrides the one that contains it. Among the `${…}` references on one line, the
+/// first wins. References after the line's last brace override those before it.
 fn collect_from_text(text: &str, found: &mut BTreeMap<String, Variable>, depth: usize) {
     if depth > DEPTH_LIMIT {
         return;

@@ -15,7 +15,7 @@ const FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.ym
 const OVERRIDE_NAMES: [&str; 4] =
     ["compose.override.yml", "compose.override.yaml", "docker-compose.override.yml", "docker-compose.override.yaml"];
 
-/// The discovered inputs of a load.
+/// The files, directory and environment that a project is loaded from.
 pub struct LoadPlan {
     /// Absolute paths of the Compose files. `-` is standard input.
     pub files: Vec<PathBuf>,

@@ -1,5 +1,5 @@
-//! Deduplicates sequences whose items have an identity. A later item replaces the earlier item with the same identity
-//! and takes its position.
+//! Deduplicates lists whose items have an identifying key, such as a volume's target. A later item replaces the earlier
+//! item with the same key and takes its position.
 
 use std::collections::HashMap;
 
@@ -44,10 +44,10 @@ fn identity(path: &[&str]) -> Option<Identity> {
     }
 }
 
-/// Deduplicates every sequence under `node` whose items have an identity.
+/// Deduplicates every list under `node` whose items have an identifying key.
 ///
 /// # Errors
-/// Returns [`Error::Invalid`] for an item that has no identity, such as a volume without a target.
+/// Returns [`Error::Invalid`] for an item that lacks its key, such as a volume without a target.
 pub fn enforce(node: &mut Node, path: &KeyPath) -> Result<(), Error> {
     match &mut node.value {
         Value::Map(map) => {

@@ -126,7 +126,7 @@ impl ExtendsResolver<'_, '_, '_> {
                 return Err(Error::Read { at: extends.span.into(), what: "fetch", file, reason }.into());
             }
         };
-        // Remove the file from the cache while its services are resolved. A nested reference to it loads it again, and
+        // Remove the file from the cache while its services are resolved. A nested reference loads the file again, and
         // the cycle check stops any loop.
         let mut file = match self.bases.remove(&path) {
             Some(file) => file,

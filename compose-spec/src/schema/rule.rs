@@ -29,7 +29,7 @@ pub enum Constraint {
     Enum(&'static [&'static str]),
     /// The value must be in this inclusive range.
     Range(i64, i64),
-    /// The value must contain two characters that form the start of a valid container name.
+    /// The value must contain a match for the container name pattern `[a-zA-Z0-9][a-zA-Z0-9_.-]+`.
     ContainerName,
     /// The value must contain the name of a pull policy.
     PullPolicy,
@@ -81,6 +81,7 @@ pub const fn scalar(types: Types) -> Rule {
     Rule::Scalar(types, Constraint::None)
 }
 
+/// Creates the rule for a mapping with fixed, optional keys. `x-…` keys are also allowed.
 pub const fn object(fields: &'static [(&'static str, Rule)]) -> Rule {
     Rule::Object(Object { fields, required: &[], extensions: true })
 }
@@ -93,6 +94,7 @@ pub const fn list(items: &'static Rule) -> Rule {
     Rule::List { items, unique: false }
 }
 
+/// Creates the rule for a list whose items must be unique.
 pub const fn set(items: &'static Rule) -> Rule {
     Rule::List { items, unique: true }
 }

@@ -42,7 +42,7 @@ pub struct BuildConfig {
     pub pull: bool,
     /// The platform that the service's containers run on, if specified.
     pub platform: Option<String>,
-    /// Target platforms when the image is built without being run. If empty, only `platform` is built.
+    /// The platforms to build for when the image is only built and not run. If empty, only `platform` is built.
     pub platforms: Vec<String>,
     /// Additional named contexts: directories or `docker-image://NAME`.
     pub contexts: BTreeMap<String, String>,

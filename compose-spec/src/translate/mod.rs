@@ -170,7 +170,7 @@ fn service_spec(
             errors,
         );
     }
-    // The deploy code reads this key, which preserves a replica count that was set by scaling the service.
+    // Mark the key as read. The deploy code uses it to preserve a replica count that was set by scaling the service.
     fields.take("x-orca-replicas");
     spec.singleton = singleton(&fields, errors);
     fields.finish(errors);
@@ -202,7 +202,7 @@ fn mode(service: Service, replicas: u32) -> ServiceMode {
     }
 }
 
-/// Marks as read and validates the attributes that are not translated here, because normalization already applied them
+/// Validates the attributes that need no translation, and marks them as read. Normalization has already applied them,
 /// or other commands read them.
 fn check_untranslated(fields: &Fields, errors: &mut Vec<Error>) {
     for (key, _) in report::NON_CONTAINER_ATTRIBUTES {

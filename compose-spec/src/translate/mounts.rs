@@ -74,6 +74,7 @@ fn volume(project: &Project, mount: &Fields, key: Option<String>, errors: &mut V
     MountSource::Volume { name, no_copy, subpath, spec }
 }
 
+/// Translates the top-level volume `key`, and adds the Compose labels unless the volume is external.
 pub fn volume_spec(project: &Project, key: &str, node: &Node, errors: &mut Vec<Error>) -> VolumeSpec {
     let fields = Fields::new(node, format!("volumes.{key}"));
     fields.take("name");
@@ -102,7 +103,7 @@ fn bind(mount: &Fields, path: String, errors: &mut Vec<Error>) -> MountSource {
     let (mut create, mut propagation) = (false, Propagation::default());
     let (mut recursive, mut relabel) = (Recursive::default(), None);
     if let Some(options) = mount.nested("bind") {
-        // The canonical form omits `true`, so a missing value means true.
+        // The canonical form omits `create_host_path: true`, so a missing value means true.
         create = options.take("create_host_path").and_then(Node::as_bool).unwrap_or(true);
         propagation = options.text("propagation").map_or(Propagation::Rprivate, |value| {
             Propagation::from_name(&value).unwrap_or_else(|| {

@@ -124,7 +124,7 @@ pub fn deploy(fields: &Fields, is_stack: bool, spec: &mut ServiceSpec, errors: &
         (spec.update, spec.rollback) = (Some(UpdateConfig::default()), Some(UpdateConfig::default()));
     }
     let Some(deploy) = fields.nested("deploy") else { return };
-    // These keys are translated together with the replica count, the restart policy and the resources.
+    // These keys are translated elsewhere, so only mark them as read.
     for key in ["replicas", "restart_policy", "resources"] {
         deploy.take(key);
     }
@@ -166,7 +166,7 @@ pub fn deploy(fields: &Fields, is_stack: bool, spec: &mut ServiceSpec, errors: &
             section.invalid("failure_action", "the failure action of a rollback must be pause or continue", errors);
         }
         section.finish(errors);
-        // Otherwise the section has no effect, and `stack_only_warning` warns the user.
+        // Outside a stack the section has no effect, and `stack_only_warning` warns the user.
         if is_stack {
             *slot = Some(config);
         }

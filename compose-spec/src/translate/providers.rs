@@ -83,7 +83,7 @@ pub fn check_provider(service: Service, fields: Fields, errors: &mut Vec<Error>)
     for key in ["provider", "depends_on", "profiles", "develop", "networks"] {
         fields.take(key);
     }
-    // Every service has these in its canonical form.
+    // The canonical form adds these keys to every service, so accept them if they are null.
     for key in ["entrypoint", "command"] {
         if service.node.get(key).is_some_and(Node::is_null) {
             fields.take(key);
@@ -98,8 +98,8 @@ pub fn check_provider(service: Service, fields: Fields, errors: &mut Vec<Error>)
     fields.finish_with(Some("a provider service has no containers"), errors);
 }
 
-/// Returns the container services that `service` depends on. A dependency on a provider service is replaced by that
-/// service's dependencies.
+/// Returns the container services that `service` depends on. A dependency on a provider service is replaced by the
+/// provider service's own dependencies.
 pub fn dependencies(project: &Project, service: Service) -> BTreeMap<String, Dependency> {
     let mut found = BTreeMap::new();
     // This loop terminates because the project has no dependency cycles.
@@ -134,7 +134,8 @@ pub fn all_dependents(project: &Project, provided: &str) -> Vec<String> {
     found
 }
 
-/// Returns the direct dependents of the provider service `provided`, which receive its variables.
+/// Returns the services that depend directly on the provider service `provided`. These services receive the environment
+/// variables that the provider sets.
 pub fn dependents<'a>(project: &'a Project, provided: &str) -> Vec<&'a str> {
     let depends = |service: &Service| service.dependencies().any(|(name, _)| name == provided);
     project.services().filter(depends).map(|service| service.name).collect()

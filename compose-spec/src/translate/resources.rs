@@ -10,8 +10,8 @@ use crate::node::Node;
 
 const NANO: f64 = 1e9;
 
-/// Returns the service's limits and reservations, and its reserved devices. Validation has already checked that values
-/// set in both locations are equal.
+/// Returns the service's limits and reservations, and its reserved devices. If a value is set both on the service and
+/// under `deploy.resources`, validation has already checked that the two are equal.
 pub fn translate_resources(fields: &Fields, errors: &mut Vec<Error>) -> (Resources, Vec<DeviceRequest>) {
     let mut limits = Limits {
         nano_cpus: nano_cpus(fields, "cpus", errors).filter(|cpus| *cpus > 0),

@@ -237,7 +237,7 @@ networks:
 }
 
 #[test]
-fn link_aliases_are_added_to_every_attachment() {
+fn link_aliases_apply_to_every_network_of_the_service() {
     let stack = stack(
         r#"
 name: shop
@@ -309,7 +309,7 @@ networks: {{front: {{}}, back: {{}}}}
 }
 
 #[test]
-fn published_ports_require_host_routed_network() {
+fn publishing_ports_is_rejected_with_only_ipvlan_networks() {
     let text = "name: p\nservices:\n  a: {image: a, ports: ['80:80'], networks: [lan]}\n  b: {image: a, ports: ['81:80'], networks: [lan, default]}\nnetworks: {lan: {driver: ipvlan, driver_opts: {parent: eth0, ipvlan_mode: l3}}}\n";
     let found = translation_errors(text);
     assert_eq!(found.len(), 1, "{found:#?}");
@@ -372,7 +372,7 @@ fn translates_isolation_and_resource_settings() {
 }
 
 #[test]
-fn extensions_configure_load_balancing() {
+fn x_orca_keys_configure_load_balancing() {
     let text = |source: &str, affinity: &str, prefer: &str| {
         let text = format!(
             "services:\n  a:\n    image: x\n    ports: [{{target: 80, published: '80', x-orca-source: {source}, x-other: 1}}]\n    \
@@ -440,7 +440,7 @@ fn applies_service_selection_and_scale() {
 }
 
 #[test]
-fn config_hash_tracks_service_and_configs_but_not_scale() {
+fn config_hash_changes_with_image_and_config_content_but_not_scale() {
     let hash = |text: &'static str| {
         stack(text).services.last().unwrap().container.labels["com.docker.compose.config-hash"].clone()
     };
@@ -484,7 +484,7 @@ fn translates_device_requests() {
 }
 
 #[test]
-fn pre_start_hooks_become_dependency_services() {
+fn pre_start_hooks_become_services_that_their_owner_depends_on() {
     let stack = stack(
         "name: p\nservices:\n  app:\n    image: web\n    user: '7'\n    container_name: own\n    ports: ['80:80']\n    networks: {n: {aliases: [a], ipv4_address: 10.1.0.9}}\n    depends_on: {db: {condition: service_healthy}}\n    volumes: [data:/d, /anonymous, ./b:/b]\n    tmpfs: /t\n    environment: {A: 1, B: 2}\n    pre_start:\n      - {command: one, environment: {B: 3}}\n      - {image: other, privileged: true}\n  db: {image: x, network_mode: none}\nnetworks: {n: {ipam: {config: [{subnet: 10.1.0.0/24}]}}}\nvolumes: {data: {}}\n",
     );
@@ -534,7 +534,7 @@ fn stack_networks_are_not_attachable_by_default() {
 }
 
 #[test]
-fn build_ssh_is_translated_from_list_and_map() {
+fn build_ssh_accepts_list_and_map_syntax() {
     for text in [
         "services: {app: {build: {context: ., ssh: [default, key=/keys/id]}}}",
         "services: {app: {build: {context: ., ssh: {default: null, key: /keys/id}}}}",

@@ -9,8 +9,8 @@ use crate::project::Project;
 use crate::service::Service;
 use crate::suggest;
 
-/// Checks the enabled services of a project. Services listed in `requested` count as available regardless of their
-/// profiles, because selecting them enables them.
+/// Checks the enabled services of a project. A service listed in `requested` is a valid dependency even if its profiles
+/// are inactive, because selecting a service enables it.
 ///
 /// # Errors
 /// Returns all errors found. A dependency cycle is reported only if there are no other errors.

@@ -166,7 +166,7 @@ impl TreeBuilder {
             return Err(Error::NonStringKey { at: span.into(), place: self.location(), key: key.into() });
         }
         if self.stack.len() >= DEPTH_LIMIT {
-            return Err(Self::error(span, format!("nested deeper than {DEPTH_LIMIT} levels")));
+            return Err(Self::error(span, format!("YAML is nested deeper than {DEPTH_LIMIT} levels")));
         }
         let mut node = Node::new(value, span);
         node.directive = tag.and_then(directive);
@@ -193,7 +193,7 @@ impl TreeBuilder {
             return Err(Self::error(span, "cycle detected: an alias refers to a node that contains it"));
         }
         let Some((target, size, depth)) = self.anchors.get(&id) else {
-            return Err(Self::error(span, "unknown alias"));
+            return Err(Self::error(span, "unknown alias: no YAML anchor has this name"));
         };
         if self.stack.len() + depth > DEPTH_LIMIT {
             return Err(Self::error(span, format!("aliases nest deeper than {DEPTH_LIMIT} levels")));
@@ -250,12 +250,14 @@ fn expand_merge(map: &mut Map, merged: Node) -> Result<(), Error> {
     let sources = match merged.value {
         Value::Map(_) => vec![merged],
         Value::List(items) => items,
-        _ => return Err(TreeBuilder::error(merged.span, "<< needs a mapping or a list of mappings")),
+        _ => {
+            return Err(TreeBuilder::error(merged.span, "the YAML merge key << needs a mapping or a list of mappings"));
+        }
     };
     for source in sources {
         let span = source.span;
         let Value::Map(entries) = source.value else {
-            return Err(TreeBuilder::error(span, "<< needs a mapping or a list of mappings"));
+            return Err(TreeBuilder::error(span, "the YAML merge key << needs a mapping or a list of mappings"));
         };
         for (key, node) in entries {
             map.entry(key).or_insert(node);

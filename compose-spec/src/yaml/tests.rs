@@ -45,7 +45,7 @@ fn keys_and_values_record_source_positions() {
 }
 
 #[test]
-fn merge_keys_prefer_local_then_earlier_values() {
+fn merge_key_prefers_own_keys_then_earlier_merged_mappings() {
     let node = parse_one("a: &a {x: 1, y: 1}\nb: &b {x: 2, z: 2}\nc: {y: 3, <<: [*a, *b]}\n");
     let c = node.get("c").unwrap();
     assert_eq!(["x", "y", "z"].map(|key| c.get(key).unwrap().as_int().unwrap()), [1, 3, 2]);
@@ -63,7 +63,7 @@ fn parse_errors_include_position() {
 }
 
 #[test]
-fn alias_bombs_are_bounded() {
+fn exponential_alias_expansion_is_rejected() {
     let mut bomb = String::from("a0: &a0 [x,x,x,x,x,x,x,x,x]\n");
     for level in 1..12 {
         let row = vec![format!("*a{}", level - 1); 9].join(",");
@@ -82,7 +82,7 @@ fn aliases_cannot_exceed_depth_limit() {
 }
 
 #[test]
-fn aliases_preserve_merge_directives() {
+fn aliases_preserve_reset_and_override_tags() {
     let node = parse_one("a: &a !reset\nb: *a\nc: !override [1]\n");
     assert_eq!(node.get("b").unwrap().directive, Some(Directive::Reset));
     assert_eq!(node.get("c").unwrap().directive, Some(Directive::Override));

@@ -14,7 +14,7 @@ pub const PORT: u16 = 2377;
 pub struct AddressSpec {
     /// The address that other nodes connect to, with an optional port.
     pub advertise: String,
-    /// The address of the cluster port, with an optional port.
+    /// The address that the cluster listener binds to, with an optional port number.
     pub listen: String,
     /// The address for container traffic from other nodes, without a port.
     pub data_path: String,
@@ -69,9 +69,9 @@ impl AddressSpec {
 
     /// Resolves the flags to addresses.
     ///
-    /// Without an advertise address or a specific listen address, uses the first of: the previous address `before`, if
-    /// this machine still has it; the source address of the route to `managers`; the source address of the default
-    /// route.
+    /// If there is neither an advertise address nor a specific listen address, advertises the first of these that
+    /// exists: the previous address `before`, if this machine still has it; the source address of the route to
+    /// `managers`; the source address of the default route.
     pub(super) fn resolve(&self, managers: &[SocketAddr], before: Option<IpAddr>) -> Result<Addresses, Status> {
         let (host, port) = parse_host_port("--listen-addr", &self.listen)?;
         let listen = SocketAddr::new(host.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), port.unwrap_or(PORT));
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn daemon_flags_apply_to_every_request() {
+    fn daemon_address_flags_are_merged_into_requests_and_conflicts_rejected() {
         let flags = address_flags("", "eth0");
         assert_eq!(address_flags(":9", "").merge_daemon_flags(&flags).unwrap(), address_flags(":9", "eth0"));
         assert!(address_flags("", "10.0.0.1").merge_daemon_flags(&flags).unwrap_err().message().contains("eth0"));

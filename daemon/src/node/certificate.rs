@@ -25,7 +25,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for one call to a manager. Long enough to outlast a leader election.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The time that a manager may lag behind the manager that admitted this node.
+/// How long to retry a request that a manager rejects because it has not yet replicated this node's admission.
 const MAX_REPLICATION_LAG: Duration = Duration::from_secs(5);
 
 /// Tries each manager address in order, and returns the result from the first manager that is available.
@@ -53,8 +53,8 @@ async fn call_manager<R, F: Future<Output = Result<tonic::Response<R>, Status>>>
     Err(last)
 }
 
-/// Returns the validity period of a newly received certificate by this machine's clock, regardless of the manager's
-/// clock.
+/// Returns the start and end of a new certificate's validity period, measured by this machine's clock. Only the length
+/// of the period is taken from the manager's response.
 fn local_validity(reply: &IssueNodeCertificateResponse) -> (Timestamp, Timestamp) {
     let (now, lifetime) = (agent::clock::wall(), Timestamp(reply.expires_at).since(Timestamp(reply.issued_at)));
     (now, now.plus(lifetime))
@@ -148,7 +148,7 @@ impl ClusterNode {
         tls.ok_or_else(|| Status::failed_precondition("this node is not part of a cluster"))
     }
 
-    /// Returns whether the node's current certificate is valid, so that managers accept it.
+    /// Returns whether the node's current certificate is valid. Managers accept only valid certificates.
     pub(super) fn has_valid_certificate(&self) -> bool {
         self.managers.borrow().identity.as_ref().is_some_and(|identity| identity.is_valid())
     }
@@ -210,15 +210,15 @@ impl ClusterNode {
         };
         let tls = match self.has_valid_certificate() {
             true => self.client()?,
-            // Connect anonymously: the managers recognize the public key. If the node trusts two CAs, either may have
-            // signed the managers' certificates by now.
+            // Connect without a client certificate: the managers identify the node by its public key. Accept every CA
+            // that the node trusts, because during a CA rotation either CA may have signed the managers' certificates.
             false => Arc::new(api::tls::anonymous_client(&membership.ca).map_err(internal)?),
         };
         call_manager(&membership.manager_addresses(), &tls, call).await
     }
 
-    /// Notifies the managers that this node is leaving. Without `force`, the node stays if it has projects that run on
-    /// no other node, and their names are returned.
+    /// Notifies the managers that this node is leaving. Unless `force` is set, the managers keep the node if it has
+    /// projects that run on no other node. Returns the names of those projects, or an empty string.
     pub(super) async fn notify_leave(&self, membership: &MembershipState, force: bool) -> Result<String, Status> {
         let call = |mut client: MembershipClient<Channel>| async move {
             client.leave_cluster(LeaveClusterRequest { protect_projects: !force }).await

@@ -17,7 +17,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
 use url::Url;
 
-/// The timeout for a signing request. Nodes wait for the result.
+/// The timeout for a signing request. The node that requested the certificate is blocked until the request ends.
 const SIGN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum response size in bytes.
 const MAX_RESPONSE_BYTES: u64 = 1 << 20;

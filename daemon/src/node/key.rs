@@ -1,8 +1,8 @@
 //! The node's private key.
 //!
 //! With `--autolock`, the key is encrypted together with this manager's state, so a stolen disk cannot be used to
-//! impersonate a manager. The agent keeps running while the manager waits for the unlock key. For that it has a second
-//! key, with a worker certificate.
+//! impersonate a manager. The agent has a separate key with a worker certificate, so it can keep running while the
+//! manager waits for the unlock key.
 
 use api::identity::NodeKey;
 use manager::Manager;
@@ -78,7 +78,7 @@ impl ClusterNode {
             self.store_key_unencrypted().map_err(internal)?;
             return Ok(true);
         }
-        // Managers of the previous release do not support a second key.
+        // Managers of the previous release do not support a separate agent key, so leave the node key unencrypted.
         if manager.feature_level() == 0 {
             return Ok(true);
         }

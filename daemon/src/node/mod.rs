@@ -49,7 +49,8 @@ use state_file::{MembershipState, StateFiles};
 pub use address::AddressSpec;
 pub use service::SwarmApi;
 
-/// The name of the membership file format and the version that this release writes. Earlier versions can be read too.
+/// The name of the membership file format, and the version that this release writes. This release also reads earlier
+/// versions.
 pub const FORMATS: &[(&str, u32)] = &[("cluster-membership", state_file::FORMAT)];
 
 /// The channels that the agent and the cluster node share. Created before either is started.
@@ -114,11 +115,12 @@ pub struct ClusterNode {
     running: Mutex<Components>,
 }
 
-/// The running manager and listener. The mutex around this value is held during role changes.
+/// The running manager and cluster listener. A role change holds the mutex around this value until the change is
+/// complete.
 #[derive(Default)]
 struct Components {
     manager: Option<Arc<Manager>>,
-    /// The key that locks the manager's state.
+    /// The autolock key that is needed to decrypt the manager's state, if autolock is enabled.
     unlock_key: Option<UnlockKey>,
     listener: Option<Listener>,
 }
@@ -180,7 +182,8 @@ impl ClusterNode {
         {
             Manager::wipe(&self.data_dir).map_err(failed("remove its previous cluster state"))?;
         }
-        // A key that was encrypted with deleted manager state cannot be decrypted, so treat the manager as locked.
+        // Treat the manager as locked if the node key is encrypted but the manager state that is needed to decrypt it
+        // was deleted.
         let is_lost = || Ok::<_, Error>(self.files.encrypted_key()?.is_some() && !Manager::has_state(&self.data_dir));
         if membership.role == NodeRole::Manager
             && (Manager::is_locked(&self.data_dir).map_err(failed("start its manager"))? || is_lost()?)
@@ -201,8 +204,8 @@ impl ClusterNode {
             self.clear_membership();
             return Ok(());
         }
-        // The reconcile loop opens the cluster port, so that containers and commands do not wait for another process to
-        // release it.
+        // Leave opening the cluster port to the reconcile loop, so that startup does not block if another process still
+        // holds the port.
         Ok(())
     }
 
@@ -220,8 +223,8 @@ impl ClusterNode {
         self.managers.send_replace(ManagerEndpoints::local(self.socket.clone()));
     }
 
-    /// Activates a membership: publishes its identity and addresses for connections to other managers and for the
-    /// agent's sessions.
+    /// Publishes the membership's TLS identity and addresses, so that connections to other managers and the agent's
+    /// sessions use them.
     fn activate(&self, membership: &MembershipState) -> Result<()> {
         let (presented, key) = self.active_credentials(membership)?;
         let identity = presented.identity(&key);
@@ -300,8 +303,8 @@ impl ClusterNode {
         self.wipe_manager(running).await
     }
 
-    /// Stops the manager and deletes its state without decrypting the node key. Use this when the key is deleted too,
-    /// or cannot be decrypted.
+    /// Stops the manager and deletes its state without decrypting the node key. Use this only if the node key will also
+    /// be deleted, or cannot be decrypted.
     async fn wipe_manager(&self, running: &mut Components) -> Result<()> {
         self.stop_manager(running).await;
         running.unlock_key = None;
@@ -364,7 +367,8 @@ impl ClusterNode {
     }
 }
 
-/// Returns a layer that replaces the inner service with the router, which already holds the services that it routes to.
+/// Returns a tower layer that discards the inner service and uses `router` instead. The router already holds the
+/// services that it routes to.
 fn tower_layer(router: Router) -> impl tower::Layer<Routes, Service = Router> + Clone {
     tower::layer::layer_fn(move |_: Routes| router.clone())
 }

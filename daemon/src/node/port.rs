@@ -22,7 +22,8 @@ const ANONYMOUS_STREAMS: u32 = 2;
 /// The maximum number of concurrent requests on a worker's connection. The manager's middleware also limits them across
 /// connections.
 const WORKER_STREAMS: u32 = 128;
-/// The maximum number of bytes that a worker's connection may send before the manager reads them.
+/// The HTTP/2 flow-control window for a worker's connection: the number of bytes that the worker may send before the
+/// manager reads them.
 const WORKER_WINDOW: u32 = 2 * api::tunnel::WINDOW;
 
 /// Returns the admission stage of a client after its TLS handshake. A certificate without a node ID is treated as
@@ -37,7 +38,8 @@ pub fn classify(caller: &Caller) -> Stage {
 
 /// Serves `clients` until the future is dropped.
 pub async fn serve(mut clients: mpsc::Receiver<Client>, router: Router, images: Arc<PeerImageServer>) {
-    // The channels need no bound: each connection in them still counts against the limits of its stage.
+    // Unbounded channels are safe here, because each queued connection still counts against the connection limit of its
+    // admission stage.
     let channel = || {
         let (sender, receiver) = mpsc::unbounded_channel::<Client>();
         (sender, UnboundedReceiverStream::new(receiver).map(Ok::<_, Infallible>))
@@ -76,7 +78,7 @@ pub async fn serve(mut clients: mpsc::Receiver<Client>, router: Router, images: 
     }
 }
 
-/// Serves the distribution API, which other nodes call over HTTP/1.1 with their registry client.
+/// Serves the OCI distribution API on this connection. Other nodes use the API to pull images over HTTP/1.1.
 fn serve_images(client: Client, images: Arc<PeerImageServer>) {
     let caller = client.connect_info();
     tokio::spawn(registry::server::serve_connection(client, move |request| {

@@ -31,7 +31,8 @@ pub async fn run(cluster: Arc<ClusterNode>) {
             None => true,
         };
         let next = cluster.membership().map(|membership| renewal_time(&membership).since(agent::clock::wall()));
-        // A renewal time in the past means that the node key is encrypted, so that certificate cannot be renewed now.
+        // Ignore a renewal time in the past. It means that the node key is encrypted, so the node's certificate cannot
+        // be renewed yet.
         let next = next.filter(|next| !next.is_zero()).map_or(CHECK_INTERVAL, |next| next.min(CHECK_INTERVAL));
         let pause = if done { next } else { RETRY_INTERVAL };
         tokio::select! {
@@ -64,8 +65,8 @@ fn is_due(membership: &MembershipState, now: Timestamp) -> bool {
     now >= renewal_time(membership) || now < membership.issued_at
 }
 
-/// The backoff for certificate requests. The first request is immediate. The delay grows while renewal stays due, for
-/// example when the managers do not respond.
+/// Exponential backoff for certificate renewal. The first attempt is immediate, and the delay doubles, up to a limit,
+/// with each further attempt, for example while the managers do not respond.
 #[derive(Default)]
 struct RenewalBackoff {
     next: Option<Instant>,
@@ -236,7 +237,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn renewal_backs_off_and_resets_on_change() {
+    fn certificate_renewal_backs_off_and_resets_when_managers_change() {
         let (mut backoff, start, mut now, mut attempts) =
             (RenewalBackoff::default(), Instant::now(), Duration::ZERO, 0);
         while now < Duration::from_secs(3600) {

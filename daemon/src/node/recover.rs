@@ -27,14 +27,16 @@ use super::{ClusterNode, Components, address, bind};
 const MAX_BACKUP_BYTES: usize = 4 << 30;
 /// The connection timeout for checking whether another manager of the cluster is still alive.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The time that a leader has to prove that it can commit changes.
+/// How long to wait for the leader to commit a change, when checking whether the cluster still has a quorum.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Receives a complete backup from the client, then decrypts it.
 pub async fn receive(mut parts: Streaming<RestoreRequest>) -> Result<(RestoreHeader, Backup), Status> {
     use restore_request::Part;
     let Some(Part::Header(header)) = parts.message().await?.and_then(|message| message.part) else {
-        return Err(Status::invalid_argument("the first message of a restore must be its header"));
+        return Err(Status::invalid_argument(
+            "invalid restore stream: the first message of a restore must be its header",
+        ));
     };
     let mut bytes = Vec::new();
     while let Some(RestoreRequest { part }) = parts.message().await? {
@@ -143,8 +145,8 @@ impl ClusterNode {
         Ok(membership)
     }
 
-    /// Issues a certificate to this manager after its own has expired during downtime. The other managers' certificates
-    /// may have expired too, so none of them can be asked.
+    /// Issues a new certificate to this manager from its own copy of the CA. Used when the certificate expired during
+    /// downtime: the other managers cannot be asked, because their certificates may have expired too.
     ///
     /// Returns `None` if the state does not list this node as a manager, or if the new certificate is not valid by the
     /// local clock.
@@ -159,7 +161,8 @@ impl ClusterNode {
             return Ok(None);
         }
         let renewed = self.with_self_issued_certificate(membership.clone(), &key, &state).await?;
-        // A clock that starts in 1970 is usually corrected soon, and the previous certificate may then be valid again.
+        // Keep the previous certificate if the new one is not valid by the local clock. A wrong clock, such as one that
+        // starts in 1970, is usually corrected soon, and the previous certificate may then be valid again.
         Ok(Some(renewed).filter(|renewed| renewed.identity(&key).is_valid()))
     }
 
@@ -188,8 +191,8 @@ impl ClusterNode {
         }
     }
 
-    /// Returns the leader if it can commit changes. The last leader known to this manager may be down or may have lost
-    /// its quorum.
+    /// Returns the leader's address, or `this node`, if the leader can commit changes. The check is needed because the
+    /// last known leader may be down or may have lost its quorum.
     async fn working_leader(&self, manager: &manager::Manager) -> Option<String> {
         let store = manager.store();
         let leader = store.leadership().borrow().clone();

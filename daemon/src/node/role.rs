@@ -41,13 +41,13 @@ fn data_path_port(number: u32) -> Result<u16, Status> {
     })
 }
 
-/// Returns the state that exists only in this node's manager while the node is standalone.
+/// Returns the projects and other objects in this node's manager. On a standalone node, they are stored nowhere else.
 fn local_state(running: &Components) -> LocalState {
     running.manager.as_ref().map(|manager| manager.store().snapshot().projects()).unwrap_or_default()
 }
 
-/// Returns a summary, in parentheses, of the state that is lost if the last manager leaves. Empty for any other
-/// manager.
+/// Returns a summary, in parentheses, of the state that would be lost if this node left as the last manager. Returns an
+/// empty string if this node is not the last manager.
 fn last_manager_summary(running: &Components) -> String {
     let is_last = running.manager.as_ref().is_some_and(|manager| is_last_manager(manager));
     let state = if is_last { local_state(running).summary() } else { String::new() };
@@ -142,7 +142,8 @@ impl ClusterNode {
         Ok(InitResponse { node, worker_token: token.to_string(), address })
     }
 
-    /// Fails if the node has local state that would be lost, unless `discard` is set.
+    /// Fails if the node has local state that would be lost, unless `discard` is set. `instead` is inserted into the
+    /// error message to suggest an alternative to `--discard`.
     pub(super) fn check_discard(running: &Components, discard: bool, instead: &str) -> Result<(), Status> {
         match local_state(running).summary() {
             own if own.is_empty() || discard => Ok(()),
@@ -201,7 +202,11 @@ impl ClusterNode {
         let listener = bind(addresses.listen).await?;
         let key = self.key().map_err(internal)?;
         let cluster = running.manager.as_ref().map(|manager| manager.store().cluster());
-        let membership = MembershipState::new(cluster.ok_or_else(|| internal("no manager"))?, address_flags, addresses);
+        let membership = MembershipState::new(
+            cluster.ok_or_else(|| internal("this node has no manager"))?,
+            address_flags,
+            addresses,
+        );
         let candidate = (membership, availability(request.availability)?);
         let membership = certificate::join_with_token(&token, &managers, &key, candidate).await?;
         if !imported.summary().is_empty() {
@@ -353,7 +358,7 @@ impl ClusterNode {
         self.wipe_manager(running).await.map_err(internal)?;
         self.delete_identity().map_err(internal)?;
         self.status.send_replace(SessionStatus::default());
-        // Clear this before the manager starts, so that the manager and the agent both use the local ID.
+        // Clear the membership before the manager starts, so that the manager and the agent both use the local node ID.
         self.clear_membership();
         self.run_manager(running, None).await.map_err(internal)
     }

@@ -18,9 +18,10 @@ use crate::error::{Error, Result};
 const DIR: &str = "swarm";
 const FILE: &str = "node.json";
 const KEY: &str = "key.pem";
-/// The node key while autolock is enabled, encrypted with the key of the manager's state.
+/// The name of the file that holds the node key while autolock is enabled. The node key is encrypted with the same key
+/// as the manager's state.
 const ENCRYPTED_KEY: &str = "key.sealed";
-/// The key that the agent uses while its manager is locked.
+/// The name of the file that holds the key that the agent uses while the manager is locked.
 const AGENT_KEY: &str = "agent.pem";
 /// The version of the membership file format.
 pub const FORMAT: u32 = 1;
@@ -47,8 +48,8 @@ pub struct MembershipState {
     pub role: NodeRole,
     /// The CA certificate in PEM format. Contains both CA certificates during a root rotation.
     pub ca: String,
-    /// The SHA-256 digest of the CA certificate that issued the node's certificate. Empty means the only certificate in
-    /// `ca`.
+    /// The SHA-256 digest of the CA certificate that issued the node's certificate. If empty, the issuer is the only
+    /// certificate in `ca`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub authority: Vec<u8>,
     /// The node's certificate followed by the CA certificate, in PEM format.
@@ -118,8 +119,8 @@ impl MembershipState {
         let Addresses { listen, advertised: address, data_path } = addresses;
         let (before, now) = (self.address.to_string(), address.to_string());
         let managers = self.managers.iter().map(|manager| if *manager == before { &now } else { manager }.clone());
-        // The first manager never joined, so it has no recorded address yet. Record the old address so that the change
-        // is reported.
+        // The first manager never joined, so it has no recorded address yet. Record the old address, so that the
+        // reconcile loop detects the change and reports the new address to the managers.
         let told = if address.ip() == self.address.ip() { self.told } else { self.told.or(Some(self.address.ip())) };
         Self { listen, address, data_path, managers: managers.collect(), said: Some(flags), told, ..self.clone() }
     }
@@ -223,7 +224,7 @@ impl StateFiles {
         Ok(key)
     }
 
-    /// Returns the encrypted node key written by [`save_encrypted_key`](Self::seal_key), if there is one.
+    /// Returns the encrypted node key written by [`save_encrypted_key`](Self::save_encrypted_key), if there is one.
     pub fn encrypted_key(&self) -> Result<Option<Vec<u8>>> {
         let path = self.dir.join(ENCRYPTED_KEY);
         match fs::read(&path) {
@@ -297,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn state_files_are_private_and_can_be_deleted() {
+    fn state_files_are_readable_only_by_owner_and_can_be_deleted() {
         let dir = tempfile::tempdir().unwrap();
         let files = StateFiles::new(dir.path());
         assert!(files.load().unwrap().is_none());

@@ -1,5 +1,6 @@
-//! Checks whether another binary supports the formats that this node uses on disk and in processes that outlive the
-//! daemon. Each release reads the versions that it writes and all earlier ones, which golden files enforce.
+//! Checks whether another `orca` binary supports the data formats that this node uses, both on disk and in processes
+//! that outlive the daemon. Each release must read the format versions that it writes and all earlier versions; golden
+//! files enforce this.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,8 +12,8 @@ use tokio::process::Command;
 
 /// The time allowed for a binary to list the formats that it supports.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
-/// The delay before retrying an exec that failed because a freshly forked child still had the new file open for
-/// writing.
+/// The delay before retrying an exec that failed with `ETXTBSY`. That happens while a newly forked child still has the
+/// new binary open for writing.
 const BUSY_RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// Returns the name of each format and the version that this release writes.
@@ -42,8 +43,8 @@ pub(super) enum Incompatible {
     OldFormat { release: String, name: &'static str, supported: u32, needed: u32 },
 }
 
-/// Checks that `program` supports all formats on this node, where the managers use the Raft log at feature level
-/// `level`. Returns the binary's release.
+/// Checks that `program` supports every data format that this node uses, and returns the binary's release. `level` is
+/// the managers' feature level, which is the required version of the Raft log format.
 pub(super) async fn check(program: &Path, level: u32) -> Result<String, Incompatible> {
     let output = tokio::time::timeout(QUERY_TIMEOUT, query_formats(program)).await;
     let output = output.map_err(|_| Incompatible::Timeout)?.map_err(Incompatible::Exec)?;
@@ -90,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn release_must_support_all_formats_in_use() {
+    fn new_binary_must_support_all_formats_in_use() {
         let compare = |text: &str| compare(text, [("agent-database", 2), ("raft-log", 1)].into_iter());
         assert_eq!(compare("orca 1.2.3\n2 agent-database\n9 raft-log\n1 more\n").unwrap(), "1.2.3");
         let error = compare("orca 0.9.0\n1 agent-database\n1 raft-log\n").unwrap_err().to_string();

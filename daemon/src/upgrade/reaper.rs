@@ -1,5 +1,5 @@
-//! Reaps the children inherited from the daemon that this process ran before an upgrade. Most are shims, which exit
-//! with their containers. Without reaping, each would remain a zombie.
+//! Reaps the child processes that the previous daemon started before an in-place upgrade. Most are shims, which exit
+//! with their containers and would otherwise remain zombies.
 
 use rustix::process::{Pid, WaitOptions, waitpid};
 use tokio::signal::unix::{SignalKind, signal};

@@ -30,7 +30,8 @@ struct Inner {
     cluster: Arc<ClusterNode>,
     started_at: Timestamp,
     rollback_reason: String,
-    /// Sends the path of the staged binary to the main loop, which then shuts the daemon down. Locked during an upload.
+    /// Sends the path of the staged binary to the main loop, which then shuts the daemon down. An upload holds the
+    /// mutex, so only one upgrade runs at a time.
     upgrade_tx: Mutex<mpsc::Sender<PathBuf>>,
 }
 

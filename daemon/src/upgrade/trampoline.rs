@@ -1,10 +1,11 @@
 //! The trampoline that runs between the old and the new daemon during an upgrade.
 //!
-//! After a graceful shutdown, the old daemon's process executes this small part of the same binary. It starts the new
-//! binary as a trial daemon on the node's real state and waits for it to become ready. On success, the new binary
+//! After a graceful shutdown, the old daemon re-executes its own binary as the trampoline. The trampoline starts the
+//! new binary as a trial daemon on the node's real state and waits for it to become ready. On success, the new binary
 //! replaces the old file and is executed in this process. On failure, the old binary is executed again.
 //!
-//! The supervisor sees one process that never exits. After a power failure, the path always holds a complete binary.
+//! The PID never changes, so the service manager sees no exit. The binary is replaced atomically, so it is complete
+//! even after a power failure.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -26,7 +27,7 @@ pub(super) const ROLLBACK_REASON_VAR: &str = "ORCA_GONE_BACK";
 /// The environment variable that names the service manager's readiness socket (sd_notify(3)).
 const NOTIFY_SOCKET_VAR: &str = "NOTIFY_SOCKET";
 
-/// The time allowed for the trial daemon to become ready, and again for it to exit.
+/// The timeout for the trial daemon to become ready. The same timeout applies separately to its shutdown.
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(90);
 /// The interval for checking whether the trial daemon has exited.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -172,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn new_binary_is_staged_next_to_current_one() {
+    fn new_binary_is_staged_in_same_directory_as_current_binary() {
         assert_eq!(staging_path(Path::new("/usr/local/bin/orca")), Path::new("/usr/local/bin/.orca.next"));
     }
 }

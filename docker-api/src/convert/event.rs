@@ -1,4 +1,4 @@
-//! Events.
+//! Converts events to Docker's event messages.
 
 use api::node::Event;
 

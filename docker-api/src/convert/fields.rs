@@ -1,4 +1,4 @@
-//! Conversions of the fields that several objects have.
+//! Conversions of fields that are common to several Docker objects.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Images.
+//! Converts images to the output of `image inspect`.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,8 @@ use serde_json::Value as Json;
 use super::fields::{STORAGE_DRIVER, optional_time};
 use crate::types::{DriverData, ImageInspect, ImageMetadata, RootFs};
 
-/// Describes an image. If its config is not valid JSON, the fields that come from the config are empty.
+/// Builds the output of `image inspect`. If the image config is not valid JSON, the fields that come from the config
+/// are empty.
 pub fn image_inspect(image: &Image) -> ImageInspect {
     let document: Json = serde_json::from_str(&image.config_json).unwrap_or_default();
     let text = |key: &str| document.get(key).and_then(Json::as_str).unwrap_or_default();
@@ -43,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_and_order_match_docker() {
+    fn image_inspect_keys_and_their_order_match_docker() {
         let config = r#"{"author":"me","variant":"v8","config":{"Cmd":["sh"]},"history":[{"comment":"imported"}]}"#;
         let image = Image { id: "sha256:a".into(), config_json: config.into(), ..Default::default() };
         let object = json!(image_inspect(&image));

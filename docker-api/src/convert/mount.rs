@@ -1,4 +1,4 @@
-//! Mounts, in the forms of `--mount` and `-v`.
+//! Converts mounts to Docker's `--mount` and `-v` forms.
 
 use model::{MountSource, Propagation, Recursive};
 
@@ -56,7 +56,8 @@ pub fn needs_long_syntax(mount: &model::Mount) -> bool {
     match &mount.source {
         MountSource::Bind { create, .. } => !create,
         MountSource::Volume { subpath, spec, .. } => {
-            // Compose projects attach the volume's creation options to every mount, so those do not count.
+            // Ignore the labels and driver options of a Compose volume, because Compose attaches them to every mount of
+            // the volume.
             let from_compose = spec.labels.keys().any(|key| key.starts_with("com.docker."));
             subpath.is_some() || !(from_compose || spec.labels.is_empty() && spec.driver_opts.is_empty())
         }

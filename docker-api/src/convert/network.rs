@@ -1,4 +1,4 @@
-//! Networks.
+//! Converts networks to the output of `network inspect`.
 
 use api::network::{Endpoint, Network};
 use api::types::{AddressRange, Backend, LocalNetwork, PortSpec, ServiceEndpoint};
@@ -8,8 +8,8 @@ use crate::types::{
     self, BackendInfo, ConfigReference, EndpointResource, Ipam, IpamConfig, NetworkTaskInfo, OrderedMap, ServiceInfo,
 };
 
-/// Describes a network without its services, which [`network_services`] provides. Returns `None` if the message lacks
-/// the network's definition.
+/// Builds the output of `network inspect`, except for the services, which [`network_services`] provides. Returns `None`
+/// if `network.network` is not set.
 pub fn network(network: &Network) -> Option<types::Network> {
     let local = network.network.as_ref()?;
     let containers = network.endpoints.iter().map(|endpoint| (endpoint.container.clone(), endpoint_resource(endpoint)));
@@ -90,7 +90,7 @@ fn endpoint_resource(endpoint: &Endpoint) -> EndpointResource {
     let address = |v6: bool| endpoint.addresses.iter().find(|address| address.contains(':') == v6);
     EndpointResource {
         name: endpoint.name.clone(),
-        // A container has only one endpoint per network, so its ID also identifies the endpoint.
+        // A container has only one endpoint per network, so the container ID also serves as the endpoint ID.
         endpoint_id: endpoint.container.clone(),
         mac_address: endpoint.mac.clone(),
         ipv4_address: address(false).cloned().unwrap_or_default(),

@@ -1,4 +1,4 @@
-//! Swarm nodes.
+//! Converts swarm nodes to the output of `node inspect`.
 
 use model::NodeState;
 
@@ -7,8 +7,8 @@ use crate::types::{
     EngineDescription, ManagerStatus, Node, NodeDescription, NodeSpec, NodeStatus, Platform, ResourceObject,
 };
 
-/// Describes a node. `leader` is the ID of the Raft leader, and `unreachable` has the IDs of the managers that the
-/// leader cannot reach.
+/// Builds the output of `node inspect`. `leader` is the ID of the Raft leader, and `unreachable` lists the IDs of the
+/// managers that the leader cannot reach.
 pub fn node(node: &model::Node, leader: &str, unreachable: &[String]) -> Node {
     let id = node.id.to_string();
     let is_leader = id == leader;

@@ -1,4 +1,4 @@
-//! Secrets and configs.
+//! Converts secrets and configs to the output of `secret inspect` and `config inspect`.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

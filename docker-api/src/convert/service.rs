@@ -1,4 +1,4 @@
-//! Services.
+//! Converts services to the output of `service inspect`.
 
 use model::{EndpointMode, PortSpec, PublishMode, Vip};
 

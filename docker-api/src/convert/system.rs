@@ -14,7 +14,7 @@ use crate::types::{
     RegistryServiceConfig, Runtime, SwarmInfo, SystemInfo, SystemVersion,
 };
 
-/// Describes a node at the time `now`. The client section is left unset.
+/// Builds the output of `info` for a node, with `now` as the system time. The client section is left unset.
 pub fn system_info(
     node: &GetNodeResponse,
     registries: &GetRegistriesResponse,
@@ -112,7 +112,8 @@ fn runtimes(programs: &BTreeMap<String, String>) -> BTreeMap<String, Runtime> {
     all.map(|(name, path)| (name.to_owned(), Runtime { path: path.into() })).collect()
 }
 
-/// Describes a node's swarm membership from its local state. [`add_cluster`] adds what only the leader knows.
+/// Builds the swarm section of `info` from the node's local state. [`add_cluster`] adds the information that comes from
+/// the leader.
 pub fn swarm_info(swarm: &GetSwarmResponse) -> SwarmInfo {
     if swarm.cluster.is_empty() {
         return SwarmInfo { local_node_state: "inactive".into(), ..SwarmInfo::default() };

@@ -1,4 +1,4 @@
-//! Tasks.
+//! Converts tasks to Docker's task objects.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,8 @@ use super::fields::meta;
 use super::task_spec::task_spec;
 use crate::types::{AttachedNetwork, ContainerStatus, Empty, NetworkAttachment, Task, TaskStatus};
 
-/// Describes a task. Its spec has no placement rules, because only the service stores them.
+/// Converts a task to Docker's task object. The resulting spec has no placement rules, because only the service stores
+/// them.
 pub fn task(task: &model::Task) -> Task {
     let (container, network) = (task.spec.container.clone(), task.spec.network.clone());
     let attachments = task.status.container.iter().flat_map(|container| &container.attachments);

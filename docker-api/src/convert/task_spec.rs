@@ -1,4 +1,4 @@
-//! The task template of a service.
+//! Converts a service spec to Docker's task template.
 
 use model::{HostAddress, NetworkMode, RestartCondition, ServiceSpec};
 

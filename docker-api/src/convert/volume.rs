@@ -1,11 +1,11 @@
-//! Volumes.
+//! Converts volumes to the output of `volume inspect`.
 
 use model::Timestamp;
 
 use super::fields::non_empty;
 use crate::types::Volume;
 
-/// Describes a volume, without its size and the containers that use it.
+/// Builds the output of `volume inspect`. Omits the volume's size and the containers that use it.
 pub fn volume(volume: &api::node::Volume) -> Volume {
     Volume {
         created_at: Timestamp(volume.created_at).to_rfc3339(),

@@ -155,7 +155,7 @@ pub struct ContainerConfig {
     pub labels: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "is_default")]
     pub stop_signal: String,
-    /// In seconds, or -1 to wait indefinitely.
+    /// The stop timeout in seconds, or -1 to wait indefinitely.
     #[serde(skip_serializing_if = "is_default")]
     pub stop_timeout: Option<i64>,
 }

@@ -22,7 +22,7 @@ pub struct HostConfig {
     pub auto_remove: bool,
     pub volume_driver: String,
     pub volumes_from: Option<Vec<String>>,
-    /// Rows and columns.
+    /// The terminal size, as rows and columns.
     pub console_size: [u32; 2],
     #[serde(skip_serializing_if = "is_default")]
     pub annotations: BTreeMap<String, String>,
@@ -49,7 +49,7 @@ pub struct HostConfig {
     #[serde(rename = "UTSMode")]
     pub uts_mode: String,
     pub userns_mode: String,
-    /// In bytes.
+    /// The size of `/dev/shm` in bytes.
     pub shm_size: u64,
     #[serde(skip_serializing_if = "is_default")]
     pub sysctls: BTreeMap<String, String>,
@@ -115,7 +115,7 @@ pub struct LogConfig {
     pub config: BTreeMap<String, String>,
 }
 
-/// When a container is restarted after it exits.
+/// The policy for restarting a container after it exits.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct RestartPolicy {

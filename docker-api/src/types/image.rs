@@ -23,7 +23,7 @@ pub struct ImageInspect {
     #[serde(skip_serializing_if = "is_default")]
     pub variant: String,
     pub os: String,
-    /// In bytes.
+    /// The size of the image in bytes.
     pub size: u64,
     pub graph_driver: DriverData,
     #[serde(rename = "RootFS")]
@@ -41,7 +41,7 @@ pub struct RootFs {
     pub layers: Vec<String>,
 }
 
-/// Information that is local to a node and not part of the image.
+/// Image metadata that is stored on the node and is not part of the image.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ImageMetadata {

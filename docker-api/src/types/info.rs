@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::{GenericResource, OrderedMap, is_default};
 
-/// System-wide information about a node, as far as Docker's fields apply to Orca.
+/// System-wide information about a node. Contains the subset of Docker's fields that applies to Orca.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct SystemInfo {
@@ -53,7 +53,7 @@ pub struct SystemInfo {
     pub registry_config: RegistryServiceConfig,
     #[serde(rename = "NCPU")]
     pub ncpu: u64,
-    /// In bytes.
+    /// The node's total memory in bytes.
     pub mem_total: u64,
     pub generic_resources: Option<Vec<GenericResource>>,
     pub docker_root_dir: String,
@@ -77,7 +77,7 @@ pub struct SystemInfo {
     #[serde(rename = "CDISpecDirs")]
     pub cdi_spec_dirs: Vec<String>,
     pub warnings: Option<Vec<String>>,
-    /// Not part of the Engine API: the CLI fills it in.
+    /// The client section. It is not part of the Engine API; the CLI fills it in.
     #[serde(skip_serializing_if = "is_default")]
     pub client_info: Option<ClientInfo>,
     pub swarm: SwarmInfo,
@@ -148,7 +148,8 @@ pub struct ClientInfo {
     pub warnings: Option<Vec<String>>,
 }
 
-/// A node's membership in a swarm. The counts and the cluster are set only on a manager that can reach the leader.
+/// A node's membership in a swarm. `nodes`, `managers` and `cluster` are set only on a manager that can reach the
+/// leader.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct SwarmInfo {

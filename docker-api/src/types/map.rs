@@ -26,6 +26,6 @@ impl<V: Serialize> Serialize for OrderedMap<V> {
     }
 }
 
-/// The JSON object `{}`. Docker writes a set as a map with these values.
+/// The empty JSON object `{}`. Docker serializes a set as a map whose values are all `{}`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub struct Empty {}

@@ -9,7 +9,7 @@ use super::{OrderedMap, is_default};
 /// Maps a container port, such as `80/tcp`, to its host bindings, or to `None` if it is not published.
 pub type PortMap = OrderedMap<Option<Vec<PortBinding>>>;
 
-/// The network state of a container. The top-level addresses are those on its first network.
+/// The network state of a container. The top-level address fields describe the container's first network.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct NetworkSettings {

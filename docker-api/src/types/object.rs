@@ -13,7 +13,7 @@ pub struct Meta {
     pub updated_at: String,
 }
 
-/// A number that increases with every change.
+/// The version of a swarm object, which increases with every change to the object.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ObjectVersion {
@@ -48,7 +48,7 @@ pub struct GenericResource {
     pub discrete_resource_spec: DiscreteResourceSpec,
 }
 
-/// A number of interchangeable units of one kind.
+/// A countable generic resource: its kind, such as `gpu`, and the number of units.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct DiscreteResourceSpec {

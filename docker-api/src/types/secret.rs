@@ -44,7 +44,7 @@ pub struct Config {
 pub struct ConfigSpec {
     pub name: String,
     pub labels: BTreeMap<String, String>,
-    /// Base64-encoded.
+    /// The config's content, Base64-encoded.
     pub data: String,
     #[serde(skip_serializing_if = "is_default")]
     pub templating: Option<Driver>,

@@ -122,6 +122,6 @@ pub struct EndpointPortConfig {
 pub struct EndpointVirtualIp {
     #[serde(rename = "NetworkID")]
     pub network_id: String,
-    /// In CIDR notation.
+    /// The virtual IP in CIDR notation.
     pub addr: String,
 }

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::{HealthConfig, Mount, Platform, ResourceObject, Ulimit, is_default};
 
-/// What a task runs, and where.
+/// The template for a service's tasks: their container, resources, restart policy, placement and networks.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct TaskSpec {
@@ -56,7 +56,7 @@ pub struct ContainerSpec {
     pub mounts: Vec<Mount>,
     #[serde(skip_serializing_if = "is_default")]
     pub stop_signal: String,
-    /// In nanoseconds.
+    /// The time between the stop signal and SIGKILL, in nanoseconds.
     #[serde(skip_serializing_if = "is_default")]
     pub stop_grace_period: Option<u64>,
     #[serde(skip_serializing_if = "is_default")]
@@ -147,7 +147,7 @@ pub struct Limit {
     pub pids: Option<i64>,
 }
 
-/// When a task is replaced after it exits. Durations are in nanoseconds.
+/// The policy for replacing a task after it exits. Durations are in nanoseconds.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct TaskRestartPolicy {
@@ -168,14 +168,14 @@ pub struct Placement {
     pub constraints: Vec<String>,
     #[serde(skip_serializing_if = "is_default")]
     pub preferences: Vec<PlacementPreference>,
-    /// The limit per node. Zero means unlimited.
+    /// The maximum number of replicas per node. Zero means unlimited.
     #[serde(skip_serializing_if = "is_default")]
     pub max_replicas: u32,
     #[serde(skip_serializing_if = "is_default")]
     pub platforms: Vec<Platform>,
 }
 
-/// A scheduling goal that, unlike a constraint, excludes no node.
+/// A soft placement rule. Unlike a constraint, a preference never excludes a node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct PlacementPreference {

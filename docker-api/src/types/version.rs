@@ -1,4 +1,4 @@
-//! The response of `GET /version`, and the output of `version` that contains it.
+//! The response of `GET /version`, and the output of `orca version`, which includes that response.
 
 use serde::Serialize;
 

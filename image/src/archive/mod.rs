@@ -48,7 +48,8 @@ pub(crate) const PATH_LIMIT: usize = 4096;
 /// Maximum number of path components. Walking or removing a tree needs one file descriptor per level.
 pub(crate) const DEPTH_LIMIT: usize = 256;
 
-/// Maximum compression ratio. Real layers stay below it; only the runs of zeros in a decompression bomb exceed it.
+/// Maximum ratio of uncompressed to compressed size. Real layers stay below this ratio; only the runs of zeros in a
+/// decompression bomb exceed it.
 const MAX_COMPRESSION_RATIO: u64 = 200;
 /// Uncompressed size, in bytes, that is accepted regardless of the compression ratio.
 const RATIO_EXEMPT_BYTES: u64 = 1 << 30;

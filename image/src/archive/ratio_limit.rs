@@ -29,8 +29,8 @@ impl<R: Read> Read for CountingReader<R> {
     }
 }
 
-/// A reader that fails with [`Error::LimitExceeded`] if the decoder `inner` exceeds the compression ratio of any
-/// legitimate archive.
+/// A reader that wraps a decompressor and fails with [`Error::LimitExceeded`] if the output exceeds
+/// [`max_uncompressed_size`] for the input read so far.
 pub(crate) struct RatioLimited<R> {
     inner: R,
     bytes_read: Rc<Cell<u64>>,

@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn preserves_order_and_reports_error_after_data() {
+    fn read_ahead_preserves_order_and_reports_error_after_data() {
         for size in [0, 1, CHUNK_SIZE - 1, CHUNK_SIZE, CHUNK_SIZE + 1, 2 * CHUNK_COUNT * CHUNK_SIZE + 7] {
             let bytes: Vec<u8> = (0..size).map(|at| (at % 251) as u8).collect();
             let (read, end) = read_all(&bytes[..]);

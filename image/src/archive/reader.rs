@@ -19,7 +19,7 @@ pub struct TarReader<R> {
     limits: Limits,
     entries: u64,
     total_bytes: u64,
-    /// Unread bytes of the current entry's content. `padding` more bytes follow them.
+    /// Number of unread bytes in the current entry's content, not counting the `padding` that follows.
     content_left: u64,
     padding: u64,
 }

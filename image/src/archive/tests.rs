@@ -39,7 +39,7 @@ fn reads_long_names_and_contents() {
 }
 
 #[test]
-fn truncation_yields_error_or_complete_entries() {
+fn truncated_archive_yields_error_or_only_complete_entries() {
     let bytes = archive(&[("a", &[7; 700]), ("b", b"x")]);
     for length in 0..bytes.len() - 1024 {
         match read_all(&bytes[..length], Limits::default()) {
@@ -91,7 +91,7 @@ fn sparse_file_error_names_the_entry() {
 }
 
 #[test]
-fn compression_is_detected_and_drained() {
+fn decoder_detects_compression_and_drains_its_input() {
     let plain = archive(&[("a", b"hello")]);
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     gzip.write_all(&plain).unwrap();

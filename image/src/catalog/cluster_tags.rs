@@ -1,4 +1,4 @@
-//! Tags of `registry.orca`, which all managers share: one manager's view of them, and the updates that it has missed.
+//! Tracks the `registry.orca` tags that all managers share, and finds the tag updates that this manager has missed.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,8 @@ use super::Catalog;
 use crate::digest::Digest;
 use crate::reference::{CLUSTER_DOMAIN, Reference};
 
-/// How long a removed tag is remembered, in seconds. A manager that is offline for longer would restore the tag.
+/// How long a removed tag is remembered, in seconds. A manager that stays offline for longer would bring the removed
+/// tag back when it returns.
 const TOMBSTONE_TTL_SECS: i64 = 90 * 86_400;
 
 /// The digest that a tag points to, and when it was set. If two records conflict, the greater (newer) record wins.
@@ -23,7 +24,8 @@ pub struct TagRecord {
 /// Tag records, keyed by canonical name.
 pub type ClusterTags = BTreeMap<String, TagRecord>;
 
-/// Returns the newest records in `others` that are missing from `local`, or that are newer and have a different digest.
+/// Returns the tag records that this manager has missed. For each tag, takes the newest record in `others`, and keeps
+/// it if `local` lacks the tag or has an older record with a different digest.
 pub fn missed_updates(local: &ClusterTags, others: impl IntoIterator<Item = ClusterTags>) -> ClusterTags {
     let mut newest = ClusterTags::new();
     for (name, tag_record) in others.into_iter().flatten() {
@@ -43,8 +45,8 @@ impl Catalog {
         self.images.values().flat_map(|record| &record.tags).filter(is_published)
     }
 
-    /// Returns the digest of the top-level manifest or index, covering all platforms, that is retained for a name. The
-    /// name may have a tag or a digest.
+    /// Returns the digest of the top-level (all-platform) manifest or index that is retained for the image reference
+    /// `text`. The reference may have a tag or a digest.
     pub fn top_digest(&self, text: &str) -> Option<Digest> {
         let name = text.parse::<Reference>().ok()?.with_default_tag();
         let (tag, repository) = (name.to_string(), format!("{}:", name.name()));

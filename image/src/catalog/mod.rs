@@ -27,8 +27,8 @@ pub const VERSION: u64 = 1;
 pub struct ImageRecord {
     /// The image's manifest.
     pub manifest: Descriptor,
-    /// The image's manifests from before its layers were compressed. Services may still reference them, and nodes
-    /// request them by digest.
+    /// The manifests that the image had before its layers were compressed. Services may still reference these
+    /// manifests, and nodes request them by digest.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier: Vec<Descriptor>,
     /// Total uncompressed size of the layers, in bytes.
@@ -48,8 +48,9 @@ pub struct ImageRecord {
     /// When each tag was last assigned, in seconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tag_times: BTreeMap<String, i64>,
-    /// Top-level digests of tags that refer to more than this image. This is either an index, whose platforms are all
-    /// retained with the tag, or the digest on which all managers agree for a `registry.orca` tag.
+    /// Maps a tag to its top-level digest, for tags that refer to more than this image. The digest is either that of an
+    /// index, in which case all platforms are retained with the tag, or the digest on which all managers agree for a
+    /// `registry.orca` tag.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub whole: BTreeMap<String, Digest>,
 }
@@ -59,7 +60,7 @@ pub struct ImageRecord {
 pub struct Catalog {
     version: u64,
     images: BTreeMap<Digest, ImageRecord>,
-    /// When each removed `registry.orca` tag was removed, in seconds since the Unix epoch.
+    /// Tombstones: maps each removed `registry.orca` tag to its removal time, in seconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     withdrawn: BTreeMap<String, i64>,
 }
@@ -70,7 +71,7 @@ impl Default for Catalog {
     }
 }
 
-/// The version field of the catalog file. It is parsed first, because it determines the format of the rest.
+/// The version field of the catalog file. It is parsed first, because it determines the format of the rest of the file.
 #[derive(Deserialize)]
 struct Versioned {
     version: u64,
@@ -90,10 +91,10 @@ impl Catalog {
         parse_json(&what, bytes)
     }
 
-    /// Serializes the catalog.
+    /// Serializes the catalog as JSON.
     ///
     /// # Errors
-    /// The signature allows [`Error::InvalidDocument`], but these types always serialize.
+    /// Never fails in practice. A serialization failure would be returned as [`Error::InvalidDocument`].
     pub fn to_bytes(&self) -> Result<Vec<u8>> {
         to_json("image catalog", self)
     }
@@ -284,7 +285,8 @@ impl ImageRecord {
 
     /// Records that the image was received or tagged at `now`.
     fn touch(&mut self, now: i64) {
-        // Tags from older records fall back to the record's time. Save that time per tag before it changes.
+        // Tags in older records have no entry in `tag_times` and fall back to `self.tagged`. Copy that time to each tag
+        // before overwriting it.
         self.tag_times = self.tags.iter().map(|tag| (tag.clone(), self.tagged_at(tag))).collect();
         self.tagged = Some(now);
     }

@@ -16,7 +16,7 @@ pub struct ImageUser {
     pub running: bool,
 }
 
-/// One container per image in use, preferably a running container.
+/// Maps each image in use to one container that uses it, preferably a running one.
 pub type ImageUsers = BTreeMap<Digest, ImageUser>;
 
 /// One effect of removing an image, as Docker reports it.
@@ -87,7 +87,8 @@ impl ImageRecord {
         let repository = name.name();
         let tagged = self.tags.iter().any(|tag| tag.starts_with(&format!("{repository}:")));
         if !tagged {
-            // Without a tag in this repository, its digests would keep the image alive for no reason.
+            // The last tag in this repository is gone. Remove the repository's digests too, or they would prevent the
+            // image from being deleted.
             let prefix = format!("{repository}@");
             let (removed, kept): (BTreeSet<_>, BTreeSet<_>) =
                 std::mem::take(&mut self.digests).into_iter().partition(|digest| digest.starts_with(&prefix));

@@ -43,7 +43,7 @@ fn images_are_found_by_name_id_prefix_and_digest() {
 }
 
 #[test]
-fn recent_digests_follow_tag_time() {
+fn recent_digests_prefer_most_recently_tagged_images() {
     let mut catalog = catalog();
     catalog.add(id(3), Descriptor::new(MEDIA_MANIFEST, id(103), 7), vec![], NOW + 9);
     assert_eq!(catalog.recent_digests(9), BTreeSet::from([id(101), id(102)]), "the third image is untagged");

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::error::{Error, Result};
 
-/// The reserve is the disk size divided by this number, up to `MAX_RESERVE` bytes.
+/// The reserved disk space is the disk size divided by this number (2%), up to `MAX_RESERVE` bytes.
 const RESERVE_DIVISOR: u64 = 50;
 const MAX_RESERVE: u64 = 1 << 30;
 /// Number of bytes written between two checks of the free space.
@@ -17,7 +17,8 @@ const CHECK_INTERVAL_BYTES: u64 = 1 << 20;
 pub(crate) struct DiskBudget(u64);
 
 impl DiskBudget {
-    /// Accounts for writing `bytes` more to `file`, which is at `path`.
+    /// Records that `bytes` more bytes will be written to `file` at `path`, and checks the free disk space when the
+    /// budget runs out.
     ///
     /// # Errors
     /// Returns [`Error::DiskFull`] if the free space is below the reserve, or [`Error::Io`].

@@ -230,7 +230,8 @@ pub(crate) struct StagingFile {
 
 impl Drop for StagingFile {
     fn drop(&mut self) {
-        // A published file no longer exists at this path. Files left by a crash are removed when the store is opened.
+        // Ignore errors: a published file no longer exists at this path. Files left by a crash are removed when the
+        // store is opened.
         let _ = fs::remove_file(&self.path);
     }
 }
@@ -288,8 +289,8 @@ impl Write for BlobWriter {
         self.budget.consume(&self.file, &self.staged.path, bytes.len() as u64)?;
         let count = self.file.write(bytes).map_err(|error| match error.kind() {
             io::ErrorKind::Interrupted => error,
-            // Add the path. Otherwise a caller that tees an archive into this writer would report a read error on the
-            // archive.
+            // Add the path to the error. Otherwise a caller that tees an archive into this writer would report the
+            // failure as an error reading the archive.
             _ => Error::io("write", self.staged.path.display(), error).into(),
         })?;
         self.writeback.record_write(&self.file, count);

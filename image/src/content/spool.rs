@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use super::DiskBudget;
 
-/// A file writer that fails when free disk space drops below the reserve.
+/// A file writer that fails when free disk space drops below the amount reserved for running containers.
 pub struct Spool<'f> {
     file: &'f File,
     /// The file's directory, for error messages.

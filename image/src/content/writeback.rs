@@ -1,7 +1,7 @@
 //! Syncs a large file in the background while it is being written.
 //!
-//! Otherwise the disk would be idle until the final sync, and the writer idle during it. Only starting the writeback
-//! (`sync_file_range`) is not enough for disks with a large cache, such as virtual disks.
+//! Without this, the disk would be idle until the final sync, and the writer would then have to wait for all the data.
+//! Merely starting the writeback (`sync_file_range`) is not enough for disks with a large cache, such as virtual disks.
 
 use std::fs::File;
 use std::io;
@@ -15,7 +15,8 @@ const SYNC_INTERVAL_BYTES: usize = 32 << 20;
 pub(super) struct Writeback {
     unsynced: usize,
     syncing: Option<JoinHandle<io::Result<()>>>,
-    /// The error of a background sync. The kernel reports lost writes only once, so the final sync would succeed.
+    /// The error of a failed background sync, saved for `finish`. The kernel reports lost writes only once, so the
+    /// final sync would otherwise hide the failure.
     failure: Option<io::Error>,
 }
 

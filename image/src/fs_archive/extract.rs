@@ -60,9 +60,9 @@ pub struct ExtractOptions {
     pub keep_directories: bool,
     /// How symlinks in paths are resolved.
     pub resolve_mode: ResolveMode,
-    /// The only top-level name that the archive may contain, and the name to extract it as. `.` stands for the
-    /// directory itself. Other entries are rejected, so that the sender cannot overwrite files next to the requested
-    /// one.
+    /// If set, a pair `(from, to)`: the only top-level name that the archive may contain, and the name to extract it
+    /// as. `.` stands for the directory itself. Other entries are rejected, so that the sender cannot overwrite files
+    /// next to the requested one.
     pub rename: Option<(Vec<u8>, Vec<u8>)>,
 }
 
@@ -109,8 +109,8 @@ struct Extraction<'a> {
     resolve_flags: ResolveFlags,
     /// The most recently opened parent directory, cached because entries usually arrive grouped by directory.
     cached: Option<(Vec<u8>, OwnedFd)>,
-    /// The stack of nested directories being populated, with their mtimes. Adding entries changes a directory's mtime,
-    /// so it is set only after the archive has moved on.
+    /// The stack of nested directories being populated, with their mtimes. A directory's mtime is set only after its
+    /// last entry is extracted, because adding entries changes the mtime.
     pending_mtimes: Vec<(Vec<u8>, (i64, u32))>,
     /// The start time of the extraction, from the coarse clock that filesystems use for timestamps.
     started_at: (i64, i64),
@@ -190,8 +190,8 @@ impl<'a> Extraction<'a> {
         };
         let copy = fd.try_clone().map_err(|error| write_error(entry, error))?;
         let stat = rustix::fs::fstat(&fd).map_err(|error| write_error(entry, error))?;
-        // If the archive returns to a directory, the directory already has its final mtime. Remember that mtime so that
-        // it can be restored.
+        // An archive may revisit a directory whose final mtime was already set. Save that mtime so that it can be
+        // restored afterwards.
         let (changed, modified) =
             ((stat.st_ctime, stat.st_ctime_nsec as i64), (stat.st_mtime, stat.st_mtime_nsec as i64));
         if changed >= self.started_at
@@ -243,7 +243,10 @@ impl<'a> Extraction<'a> {
 
     fn apply(&mut self, entry: &Entry, content: &mut impl Read) -> Result<()> {
         if entry.kind.is_forbidden_device() {
-            return Err(Error::entry(&entry.path, "device nodes cannot be copied: create it with mknod"));
+            return Err(Error::entry(
+                &entry.path,
+                "device nodes cannot be copied: create the device with mknod instead",
+            ));
         }
         let parts = components(&entry.path)?;
         // An entry for the destination directory itself is ignored.
@@ -354,8 +357,8 @@ impl<'a> Extraction<'a> {
         linked.map_err(|error| write_error(entry, error))
     }
 
-    /// Creates a symlink, FIFO or harmless device. Another process may replace it immediately, so the name is never
-    /// followed, and the mode is set at creation.
+    /// Creates a symlink, FIFO or allowed device node. Sets the mode at creation and never follows the new name,
+    /// because another process may replace the file at any time.
     fn special(&mut self, parent: &OwnedFd, name: &CStr, entry: &Entry) -> Result<()> {
         let failed = |error: Errno| write_error(entry, error);
         let mode = Mode::from_raw_mode(self.mode(entry));

@@ -2,7 +2,7 @@
 
 use std::io;
 
-/// The ID that stands for an unmapped ID (`/proc/sys/kernel/overflowuid`).
+/// The ID reported for a UID or GID that has no mapping (`/proc/sys/kernel/overflowuid`).
 const OVERFLOW_ID: u32 = 65_534;
 
 /// The UID and GID mappings of a user namespace. Each range is (first ID inside, first ID outside, count). An empty

@@ -1,4 +1,5 @@
-//! A file in a tree. It is opened with `O_PATH` without following symlinks, then inspected, and only then read.
+//! Safe access to one file in a tree: the file is opened with `O_PATH` without following symlinks, then inspected, and
+//! only then read.
 
 use std::ffi::{CStr, CString};
 use std::fs::File;
@@ -12,7 +13,7 @@ use super::{IdMap, xattr};
 use crate::archive::{Entry, Kind};
 use crate::error::{Error, Result};
 
-/// Maximum number of entries in one directory, because their names are sorted in memory.
+/// Maximum number of entries in one directory. The limit bounds the memory needed to sort their names.
 const NAMES_LIMIT: usize = 1_000_000;
 
 /// A file of any type, held by an `O_PATH` descriptor, which cannot block or activate a device.
@@ -68,7 +69,7 @@ impl Node {
         Ok(names)
     }
 
-    /// Opens this regular file for reading. It is the same inode even if the name has since been replaced.
+    /// Opens this regular file for reading. Opens the original inode even if another file has since taken its name.
     pub(super) fn content(&self) -> Result<File, Errno> {
         let path = format!("/proc/self/fd/{}", self.fd.as_raw_fd());
         let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
@@ -93,7 +94,7 @@ impl Node {
             path.push(b'/');
         }
         let (uid, gid) = ids.to_container((stat.st_uid, stat.st_gid));
-        // The xattrs of a symlink are only relevant to the host.
+        // Skip the xattrs of a symlink, which are only relevant to the host.
         let xattrs = if matches!(kind, Kind::Symlink(_)) { Vec::new() } else { xattr::read(&self.fd)? };
         Ok(Some(Entry { path, kind, mode: stat.st_mode & 0o7777, uid, gid, mtime: (stat.st_mtime, 0), xattrs }))
     }

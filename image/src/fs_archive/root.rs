@@ -10,8 +10,8 @@ use rustix::io::Errno;
 use crate::error::{Error, Result};
 use crate::symlink;
 
-/// Maximum number of attempts for a lookup that a concurrent rename anywhere on the host interrupts (openat2(2),
-/// `EAGAIN`).
+/// Maximum number of attempts for one path lookup. openat2(2) fails with `EAGAIN` if a rename anywhere on the host
+/// races with the lookup.
 const ATTEMPTS: usize = 1000;
 
 /// An open directory that serves as the root for path lookups.
@@ -79,8 +79,8 @@ impl Root {
         self.resolve(path, OFlags::PATH | OFlags::NOFOLLOW).map_err(|error| failed("open", path, error))
     }
 
-    /// Resolves the symlinks in `path` and returns the resulting path. The result is only a hint that the caller
-    /// resolves again, because the tree may have changed by then.
+    /// Resolves the symlinks in `path` and returns the resulting path. The result is only a hint: the tree may change,
+    /// so the caller must resolve it again.
     fn follow(&self, path: &[u8]) -> Vec<u8> {
         let link = |here: &[u8]| -> Result<Option<Vec<u8>>, Infallible> {
             let node = self.resolve(here, OFlags::PATH | OFlags::NOFOLLOW);

@@ -1,4 +1,4 @@
-//! Reads extended attributes (xattrs), keeping only those that belong to the file itself.
+//! Reads a file's extended attributes (xattrs), omitting those that belong to the host or to overlayfs.
 
 use std::os::fd::{AsRawFd, OwnedFd};
 

@@ -1,4 +1,5 @@
-//! OCI image layouts: directories, or archives of them, that store images with all their platforms as a registry does.
+//! OCI image layouts: a directory (or an archive of one) that stores images with all their platforms, as a registry
+//! does.
 
 #[cfg(test)]
 mod tests;

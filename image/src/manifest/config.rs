@@ -47,7 +47,7 @@ impl ImageConfig {
 pub struct RunConfig {
     #[serde(deserialize_with = "null_is_default", skip_serializing_if = "String::is_empty")]
     pub user: String,
-    /// Keys are `port/protocol`. The values are empty objects, which is how Go serializes sets.
+    /// The exposed ports, keyed by `port/protocol`. The values are empty objects, which is how Go serializes sets.
     #[serde(deserialize_with = "null_is_default", skip_serializing_if = "BTreeMap::is_empty")]
     pub exposed_ports: BTreeMap<String, Unit>,
     /// Environment variables as `KEY=value`, in order.
@@ -59,7 +59,7 @@ pub struct RunConfig {
     pub cmd: Option<Vec<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub healthcheck: Option<Healthcheck>,
-    /// Keys are paths in the container.
+    /// The volumes that the image declares, keyed by path in the container.
     #[serde(deserialize_with = "null_is_default", skip_serializing_if = "BTreeMap::is_empty")]
     pub volumes: BTreeMap<String, Unit>,
     #[serde(deserialize_with = "null_is_default", skip_serializing_if = "String::is_empty")]
@@ -107,7 +107,8 @@ pub struct Unit {}
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Healthcheck {
-    /// `["NONE"]`, `["CMD", argv…]` or `["CMD-SHELL", command]`. An empty list inherits the test.
+    /// The health check command: `["NONE"]`, `["CMD", argv…]` or `["CMD-SHELL", command]`. An empty list inherits the
+    /// command.
     #[serde(deserialize_with = "null_is_default", skip_serializing_if = "Vec::is_empty")]
     pub test: Vec<String>,
     #[serde(skip_serializing_if = "is_zero")]

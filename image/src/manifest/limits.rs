@@ -12,7 +12,8 @@ pub const PORT_LIMIT: usize = 3 * 65_535;
 const FIELD_BYTES: usize = 2 << 20;
 /// Maximum number of entries in one list or map.
 const FIELD_ENTRIES: usize = 10_000;
-/// Maximum number of volumes. Each costs a directory, a copy of the image's files and a mount per container.
+/// Maximum number of volumes that an image may declare. For every container, each volume needs a directory, a copy of
+/// the image's files and a mount.
 const VOLUME_LIMIT: usize = 1000;
 /// Maximum number of history entries, enough for ten Dockerfiles of the maximum length.
 const HISTORY_LIMIT: usize = 100_000;
@@ -79,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn oversized_fields_are_rejected_by_name() {
+    fn oversized_field_error_names_the_field() {
         let volumes =
             |count: usize| (0..count).map(|n| (format!("/{n}"), json!({}))).collect::<serde_json::Map<_, _>>();
         let large = "x".repeat(FIELD_BYTES + 1);

@@ -101,11 +101,11 @@ impl Manifest {
         Manifest { schema_version: 2, media_type: Some(MEDIA_MANIFEST.to_owned()), config, layers }
     }
 
-    /// Parses a manifest.
+    /// Parses a manifest. `what` names the document in errors.
     ///
     /// # Errors
-    /// Returns [`Error::InvalidDocument`] if it is malformed, has another schema version, or has more than
-    /// [`LAYER_LIMIT`] layers.
+    /// Returns [`Error::InvalidDocument`] if the manifest is malformed, has a schema version other than 2, or has more
+    /// than [`LAYER_LIMIT`] layers.
     pub fn parse(what: &str, bytes: &[u8]) -> Result<Manifest> {
         let manifest: Manifest = parse_json(what, bytes)?;
         if parse_json::<Shape>(what, bytes)?.suggests_index() {
@@ -203,7 +203,7 @@ impl Index {
     /// Serializes an OCI index that lists `manifests`.
     ///
     /// # Errors
-    /// The signature allows [`Error::InvalidDocument`], but these types always serialize.
+    /// Never fails in practice. A serialization failure would be returned as [`Error::InvalidDocument`].
     pub fn write(manifests: &[Descriptor]) -> Result<Vec<u8>> {
         let index = serde_json::json!({"schemaVersion": 2, "mediaType": MEDIA_INDEX, "manifests": manifests});
         to_json("image index", &index)
@@ -212,8 +212,8 @@ impl Index {
 
 const AMBIGUOUS: &str = "it is ambiguous: it has the fields or media type of both a manifest and an index";
 
-/// The fields that distinguish a manifest from an index. A document with both kinds could resolve one digest to two
-/// different images, depending on the reader (CVE-2021-41190).
+/// The fields that distinguish a manifest from an index. A document that has the fields of both is rejected, because
+/// different readers could resolve its digest to different images (CVE-2021-41190).
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Shape {

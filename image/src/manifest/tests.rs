@@ -73,7 +73,7 @@ fn unsupported_schema_and_rootfs_type_are_rejected() {
 }
 
 #[test]
-fn platforms_match_by_variant() {
+fn platform_matching_compares_os_architecture_and_variant() {
     let p = |text: &str| text.parse::<Platform>().unwrap();
     assert!(p("linux/arm64").can_run(&p("linux/arm64/v8")));
     assert!(p("linux/x86_64").can_run(&p("linux/amd64")));
@@ -86,7 +86,7 @@ fn platforms_match_by_variant() {
 }
 
 #[test]
-fn env_is_set_in_place() {
+fn set_env_replaces_existing_variable_in_place() {
     let mut config = RunConfig::default();
     config.set_env("A", "1");
     config.set_env("AB", "2");

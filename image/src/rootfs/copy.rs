@@ -119,8 +119,8 @@ pub(super) fn hard_link(root: &OwnedFd, first: &[u8], target: &OwnedFd, name: &C
     rustix::fs::linkat(&dir, file, target, name, AtFlags::empty())
 }
 
-/// Sets the permissions of the FIFO or device `name`, which must still have the file type in `mode`. fchmodat(2) would
-/// follow a symlink that has replaced the node (moby CVE-2021-41089).
+/// Sets the permissions of the FIFO or device `name`. Fails with `ESTALE` if its file type no longer matches `mode`.
+/// Avoids fchmodat(2), which would follow a symlink that has replaced the node (moby CVE-2021-41089).
 pub(super) fn set_node_mode(dir: &OwnedFd, name: &CStr, mode: u32) -> Result<(), Errno> {
     let node = rustix::fs::openat(dir, name, OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?;
     if FileType::from_raw_mode(rustix::fs::fstat(&node)?.st_mode) != FileType::from_raw_mode(mode) {

@@ -35,6 +35,7 @@ impl Leaf {
     }
 }
 
+/// An entry in the merged view: a directory or any other kind of file.
 pub enum MergedEntry {
     Dir(MergedDir),
     Leaf(Leaf),
@@ -70,7 +71,7 @@ impl MergedDir {
         rustix::fs::fstat(&self.fds[0]).map_err(|error| Error::io("stat", path, error))
     }
 
-    /// Looks up `name` in this directory without following symlinks.
+    /// Looks up `name` in this directory without following symlinks. `path` is used only in error messages.
     pub fn lookup(&self, name: &[u8], path: &str) -> Result<Option<MergedEntry>> {
         let failed = |error: Errno| Error::io("look up", path, error);
         let name = CString::new(name)

@@ -87,7 +87,7 @@ fn trees_are_copied_with_owners_and_hard_links() {
     assert!(root.copy_tree("/etc/passwd", &whole).is_err());
 }
 
-/// Reproduces the states that a container sharing the volume can create between two steps of the copy.
+/// Simulates the changes that a container sharing the volume could make between two steps of the copy.
 #[test]
 fn copy_up_does_not_follow_symlinks_swapped_into_the_volume() {
     use rustix::io::Errno;

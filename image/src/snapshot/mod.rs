@@ -47,7 +47,7 @@ pub(crate) struct Layer<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct UnpackStats {
     pub(crate) entries: u64,
-    /// Uncompressed size of the archive.
+    /// Uncompressed size of the archive, in bytes.
     pub(crate) bytes: u64,
 }
 
@@ -81,8 +81,8 @@ impl Snapshots {
         self.root.join(chain_id.hex()).join("fs")
     }
 
-    /// Unpacks `layer` unless its snapshot already exists, in which case the blob is not read and `None` is returned.
-    /// Concurrent calls for the same layer wait for the first.
+    /// Unpacks `layer` into its snapshot. If the snapshot already exists, returns `None` without reading the blob.
+    /// Concurrent calls for the same layer wait for the first call to finish.
     pub(crate) fn ensure(&self, layer: &Layer<'_>, limits: Limits, unpacker: &Unpacker) -> Result<Option<UnpackStats>> {
         let target = self.dir(&layer.chain_id);
         let mut busy = self.busy.lock();

@@ -9,7 +9,8 @@ use rustix::io::Errno;
 
 use crate::error::{Error, Result};
 
-/// Directories deeper than this are first moved to the top of the tree, which bounds file descriptor and stack use.
+/// Maximum depth of recursion. Deeper directories are first moved to the top of the tree, which bounds file descriptor
+/// and stack use.
 const MAX_OPEN: usize = 32;
 
 /// Removes the directory `path` and its contents. Succeeds if the directory does not exist.

@@ -39,8 +39,8 @@ pub(crate) fn c_string(name: &[u8]) -> Result<CString> {
 
 /// Opens parent directories under one root, and creates those that the archive omits.
 ///
-/// Adding entries changes a directory's mtime, so the mtime is restored as soon as unpacking moves on to another
-/// directory. Deferring this to the end would let an archive use unbounded memory.
+/// A directory's mtime is restored as soon as unpacking moves on to another directory, because adding entries changes
+/// it. Restoring all mtimes at the end would let an archive use unbounded memory.
 pub(super) struct DirOpener {
     root: OwnedFd,
     lower: MergedRoot,

@@ -262,8 +262,8 @@ fn create_file(parent: &OwnedFd, name: &CStr, entry: &Entry, fill: impl FnOnce(&
         .map_err(|error| unpack_error(entry, error))
 }
 
-/// Creates a symlink, FIFO or device. Their metadata cannot be set through a descriptor, so this uses paths, which is
-/// safe because no other process writes to the directory.
+/// Creates a symlink, FIFO or device. Sets the metadata by path, because it cannot be set through a descriptor for
+/// these file types. This is safe because no other process writes to the directory.
 fn create_special(parent: &OwnedFd, name: &CStr, entry: &Entry) -> Result<(), Errno> {
     let node = |kind, device| rustix::fs::mknodat(parent, name, kind, Mode::empty(), device);
     match &entry.kind {

@@ -28,7 +28,7 @@ const VERSION: u32 = 1;
 const ALIAS_VERSION: u32 = 2;
 /// The `version` of records for cache mounts.
 const MOUNT_VERSION: u32 = 3;
-/// Lower bound of the cache size limit in bytes, regardless of the disk size.
+/// The smallest size limit of the build cache, in bytes. It applies when 10% of the filesystem would be less.
 const CACHE_MIN: u64 = 2 << 30;
 
 /// The cached result of one build step.
@@ -43,8 +43,8 @@ pub struct CacheRecord {
     pub chain: Option<Digest>,
     /// Creation time, in seconds since the Unix epoch.
     pub created: i64,
-    /// The cache key of an equivalent step. That step has the same input content, however it was produced, and
-    /// therefore the same result.
+    /// In an alias record, the cache key of an equivalent step: one with identical input content, and therefore the
+    /// same result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub same: Option<CacheKey>,
 }
@@ -167,8 +167,8 @@ impl Store {
     /// Returns [`Error::DigestMismatch`] or another error if the layer is invalid. The record is not stored in that
     /// case.
     pub fn import_cache_record(&self, key: &CacheKey, mut record: CacheRecord, source: impl Read) -> Result<()> {
-        // Use a lease rather than the lock: `source` may be slow, and the lock would block garbage collection
-        // meanwhile.
+        // Take a lease instead of `gc_lock`. Reading `source` may be slow, and holding the lock would block garbage
+        // collection for that long.
         let _lease = self.lease(record.digests());
         if let Some(layer) = &mut record.layer {
             let info = match self.layer_info(&layer.descriptor).ok().flatten() {
@@ -241,11 +241,11 @@ impl Store {
         Ok(())
     }
 
-    /// Removes the records that `should_remove` selects, except cache mounts that a `RUN` is using, and then the layers
-    /// that are no longer referenced. Returns the removed records.
+    /// Removes the records that `should_remove` selects, then deletes the layers that are no longer referenced. Cache
+    /// mounts that a `RUN` is using are kept. Returns the removed records.
     pub fn prune_cache(&self, should_remove: impl Fn(&CacheEntry) -> bool) -> Result<Vec<CacheEntry>> {
-        // Cache mounts are measured before the lock is taken and deleted after it is released, so that other operations
-        // do not wait for that.
+        // Measure cache mounts before taking the lock, and delete them after releasing it, so that this slow work does
+        // not block other operations.
         let mut removed: Vec<CacheEntry> = self.cache_entries()?.into_iter().filter(should_remove).collect();
         let trash = self.trash();
         let _alone = self.gc_lock.write();

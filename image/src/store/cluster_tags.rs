@@ -9,8 +9,8 @@ use crate::manifest::Index;
 use crate::reference::Reference;
 
 impl Store {
-    /// Returns this node's view of the cluster registry's tags, including removed ones. Omits tags for which the node
-    /// lacks some platforms, for example because it pulled only one.
+    /// Returns this node's view of the cluster registry's tags, including removed tags. Omits a tag if the node lacks
+    /// some of its platforms, for example because the node pulled only one.
     pub fn published(&self) -> ClusterTags {
         let (names, tombstones) = {
             let catalog = self.catalog.lock();
@@ -20,7 +20,8 @@ impl Store {
         let known = names.into_iter().filter_map(|name| {
             let known =
                 self.resolve_tag(&name.parse::<Reference>().ok()?).filter(|known| self.is_complete(&known.digest))?;
-            // Skip an index that the tag does not retain: its other platforms, left over from a build, are garbage.
+            // Skip an index that is not recorded as the tag's top-level digest. Its other platforms are left over from
+            // a build and may be garbage-collected.
             let is_index = Index::parse("the index", &self.document(&known.digest)?).is_ok();
             let is_retained = !is_index || self.catalog.lock().top_digest(&name).is_some();
             is_retained.then_some((name, TagRecord { since: known.tagged_at, digest: Some(known.digest) }))

@@ -13,8 +13,8 @@ use crate::manifest::{Descriptor, MEDIA_LAYER_GZIP, to_json};
 
 impl Store {
     /// Compresses the uncompressed layers of the image `id` and gives the image a new manifest. The old manifest and
-    /// its layers are retained, because services may reference them. Compression is deterministic, so layers that a
-    /// registry already has are recognized.
+    /// its layers are retained, because services may reference them. Compression is deterministic, so a layer that was
+    /// pushed before gets the same digest again.
     ///
     /// # Errors
     /// Returns the errors of [`Store::get`], or [`Error::Io`].

@@ -93,8 +93,8 @@ impl Store {
         records.into_iter().filter_map(|(id, record)| self.unless_removed(&id, summary((id, record)))).collect()
     }
 
-    /// Passes through the result of reading the image `id`, or returns `None` if the read failed because the image has
-    /// been removed.
+    /// Returns `None` if `read` failed because the image `id` has been removed in the meantime. Otherwise returns
+    /// `Some(read)`.
     pub fn unless_removed<T, E>(&self, id: &Digest, read: Result<T, E>) -> Option<Result<T, E>> {
         Some(read).filter(|read| read.is_ok() || self.catalog.lock().get(id).is_some())
     }

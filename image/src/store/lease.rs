@@ -29,10 +29,10 @@ pub struct Lease {
 
 impl Store {
     /// Protects `digests` (blob digests and snapshot chain IDs) from garbage collection, whether or not they exist yet.
-    /// Content that is found after this call remains until the lease is dropped.
+    /// Any of this content that exists after the call returns is kept until the lease is dropped.
     pub fn lease(&self, digests: impl IntoIterator<Item = Digest>) -> Lease {
-        // A running garbage collection has already read the leases, so wait for it to finish before the caller looks
-        // for the leased content.
+        // Wait for a running garbage collection to finish before the caller looks for the leased content. That
+        // collection has already read the leases, and would not see this one.
         let _shared = self.gc_lock.read();
         let digests: BTreeSet<Digest> = digests.into_iter().collect();
         let mut counts = self.leases.counts.lock();

@@ -24,7 +24,8 @@ const FILE_LIMIT: u64 = 20_000;
 /// Maximum total bytes of manifests, indexes and configs read from one archive. Indexes can list the same document many
 /// times at every level, so a small archive could otherwise cost unbounded time and memory.
 const READ_LIMIT: u64 = 128 << 20;
-/// Minimum number of bytes that each document counts towards [`READ_LIMIT`].
+/// Minimum number of bytes that each document counts towards [`READ_LIMIT`], which also limits the number of tiny
+/// documents.
 const READ_MINIMUM: u64 = 4 << 10;
 /// Maximum number of links followed to resolve one file name in an archive.
 const LINK_LIMIT: usize = 8;

@@ -2,7 +2,7 @@
 //!
 //! One process owns the directory, enforced by a lock file. Each catalog change is one atomic rename of `index.json`.
 //! Content is published before the catalog references it, so a crash at any step leaves only garbage, which
-//! [`Store::collect`] removes. `staging/` is emptied when the store is opened.
+//! [`Store::collect_garbage`] removes. `staging/` is emptied when the store is opened.
 
 mod build;
 mod cache;
@@ -67,7 +67,7 @@ pub struct Store {
     /// Read-locked while adding content to the catalog, and write-locked during garbage collection. Must only be held
     /// briefly.
     gc_lock: RwLock<()>,
-    /// Protects content from garbage collection during operations that take too long to hold the lock.
+    /// Leases that protect content from garbage collection during operations that are too slow to hold `gc_lock`.
     leases: Arc<lease::Leases>,
     /// Temporary images that a build needs for one step, with their reference counts.
     temp_images: Mutex<BTreeMap<Digest, (Image, usize)>>,
@@ -165,7 +165,7 @@ impl Store {
         self.read_image(id, &record)
     }
 
-    /// Returns up to `limit` digests of the most recently tagged images. See [`Catalog::latest`].
+    /// Returns up to `limit` digests of the most recently tagged images. See [`Catalog::recent_digests`].
     pub fn recently_tagged(&self, limit: usize) -> BTreeSet<Digest> {
         self.catalog.lock().recent_digests(limit)
     }
@@ -230,8 +230,8 @@ impl Store {
         MergedRoot::new(self.lower_dirs(image))
     }
 
-    /// Deletes the blobs and snapshots that no image references. `effective_context` holds the IDs of the snapshots
-    /// that containers have mounted.
+    /// Deletes the blobs and snapshots that no image references. `in_use` holds the IDs of the snapshots that
+    /// containers have mounted.
     ///
     /// # Errors
     /// Returns [`Error::Io`], in which case the remaining garbage is deleted by the next run. If an image's manifest or
@@ -242,8 +242,9 @@ impl Store {
         self.sweep(in_use, &trash)
     }
 
-    /// Like [`Store::collect`], for callers that already hold the write lock. Garbage is only moved into `trash`. Drop
-    /// `trash` after releasing the lock, because every container start waits for that lock.
+    /// Like [`Store::collect_garbage`], for callers that already hold the write lock. Garbage is only moved into
+    /// `trash`, and is deleted when `trash` is dropped. Release the lock before dropping `trash`, because every
+    /// container start waits for that lock.
     fn sweep(&self, in_use: &BTreeSet<Digest>, trash: &trash::Trash<'_>) -> Result<GcStats> {
         let records: Vec<(Digest, ImageRecord)> =
             self.catalog.lock().images().map(|(id, record)| (*id, record.clone())).collect();
@@ -266,19 +267,19 @@ impl Store {
         let blobs = self.content.list()?.into_iter().collect();
         let snapshots = self.snapshots.list()?.into_iter().collect();
         let plan = gc::plan(&images, in_use, &blobs, &snapshots);
-        // Blobs first: removing them needs no disk space and frees some.
+        // Remove blobs first, because that needs no disk space and frees some.
         plan.blobs.iter().try_for_each(|digest| trash.discard(&self.content.path(digest)))?;
         plan.snapshots.iter().try_for_each(|chain_id| trash.discard(&self.snapshots.path(chain_id)))?;
         Ok(GcStats { blobs: plan.blobs.len(), snapshots: plan.snapshots.len() })
     }
 
-    /// Returns the IDs of the image's snapshots. While a container uses the image, pass them to [`Store::collect`] as
-    /// `effective_context`.
+    /// Returns the IDs of the image's snapshots. While a container uses the image, pass them to
+    /// [`Store::collect_garbage`] as `in_use`.
     pub fn snapshot_ids(image: &Image) -> BTreeSet<Digest> {
         chain_ids(&image.config.rootfs.diff_ids).into_iter().collect()
     }
 
-    /// Returns the registry digests of all images. These protect any stored indexes from garbage collection.
+    /// Returns the registry digests of all images. Garbage collection keeps any stored index with one of these digests.
     fn registry_digests(&self) -> BTreeSet<Digest> {
         self.catalog.lock().images().flat_map(|(_, record)| record.registry_digests().collect::<Vec<_>>()).collect()
     }

@@ -64,7 +64,8 @@ impl Store {
         Ok(())
     }
 
-    /// Returns the digest of the index that the name `text` resolves to, if the store retains all of its platforms.
+    /// Returns the digest of the index that the name `text` resolves to. Returns `None` unless the store retains the
+    /// index with all of its platforms.
     pub fn index_digest(&self, text: &str) -> Option<Digest> {
         let root = self.catalog.lock().top_digest(text)?;
         Index::parse("the index", &self.document(&root)?).ok().map(|_| root)
@@ -75,7 +76,8 @@ impl Store {
         self.reachable_digests(root).is_ok_and(|tree| tree.iter().all(|digest| self.content.contains(digest)))
     }
 
-    /// Returns whether the image of `root` for `platform` is stored.
+    /// Returns whether the manifest that `root` (a manifest or index) selects for `platform` is stored, with all of its
+    /// layers.
     pub fn has_platform(&self, root: &Digest, platform: &Platform) -> bool {
         let found = self.select_manifest("the index", root, |index| Ok(index.pick("the index", platform)?.digest));
         found.is_ok_and(|(digest, _)| self.complete_manifest(&digest).is_some())

@@ -25,7 +25,8 @@ pub struct LayerInfo {
 /// The result of resolving a tag on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TagInfo {
-    /// The digest by which to fetch the image: that of its manifest, or of the index in its registry.
+    /// The digest by which to fetch the image. This is the digest of the image's manifest, or of the index in its
+    /// registry.
     pub digest: Digest,
     /// Whether the image came from a registry, where the tag may have moved since.
     pub pulled: bool,
@@ -60,8 +61,8 @@ impl Store {
         Ok(LayerInfo { diff_id, size })
     }
 
-    /// Stores a layer blob from `source` without decompressing it. [`unpack_pulled_layers`](Self::unpacking_pulled)
-    /// verifies the content later.
+    /// Stores a layer blob from `source` without decompressing it. [`Self::unpack_pulled_layers`] verifies the
+    /// uncompressed content later.
     ///
     /// # Errors
     /// Returns [`Error::DigestMismatch`], [`Error::SizeMismatch`], [`Error::LimitExceeded`] or [`Error::Io`]. Nothing
@@ -150,8 +151,8 @@ impl Store {
         self.catalog.lock().by_name(text)
     }
 
-    /// Returns the digest of the index or manifest that the tag `text` retains with all platforms. Otherwise returns
-    /// the digest of the image's manifest.
+    /// Returns the top-level digest of the image `text`: the digest of the index or manifest that its tag retains with
+    /// all platforms, or else the digest of the image's own manifest.
     ///
     /// # Errors
     /// Returns the errors of [`Store::get`].
@@ -167,9 +168,9 @@ impl Store {
         let record = catalog.get(&catalog.by_name(&tag)?)?;
         let repo_digests = record.digests_of(name);
         let pulled = !repo_digests.is_empty();
-        // Prefer the index if it is stored, because registries serve it and other architectures need it. An image that
-        // no registry has under this name keeps its original digest, even if it was recompressed for a push under
-        // another name.
+        // Prefer the registry's index if it is stored, because registries serve that digest and nodes of other
+        // architectures need it. If no registry has the image under this name, use the original manifest digest, even
+        // if the image was recompressed for a push under another name.
         let first = record.earlier.first().unwrap_or(&record.manifest).digest;
         let stored = || repo_digests.into_iter().find(|digest| self.complete_manifest(digest).is_some());
         let digest = record.whole.get(&tag).copied().or_else(stored).unwrap_or(first);
@@ -189,9 +190,8 @@ impl Store {
         if is_known || is_retained() { self.complete_manifest(digest) } else { None }
     }
 
-    /// Returns the manifest or index `digest` if all layers that it lists are stored. An image that was pulled through
-    /// another manifest may have differently compressed layers, so a client could not fetch this manifest's layers from
-    /// this node.
+    /// Returns the manifest or index `digest` if all layers that it lists are stored. They may be missing if the image
+    /// was pulled through another manifest with differently compressed layers.
     pub(super) fn complete_manifest(&self, digest: &Digest) -> Option<Vec<u8>> {
         let bytes = self.document(digest)?;
         let layers = Manifest::parse("a manifest", &bytes).map(|manifest| manifest.layers).unwrap_or_default();
@@ -258,8 +258,8 @@ impl Store {
         self.catalog.lock().tags_of(&name.name()).into_iter().map(|(tag, _)| tag).collect()
     }
 
-    /// Returns the repositories in the registry `domain` that are known to have had the layer `blob`, excluding
-    /// `except`.
+    /// Returns the repositories in the registry `domain` that are known to have had the layer `blob`, other than the
+    /// repository `except`.
     pub fn repositories_with(&self, domain: &str, blob: &Digest, except: &str) -> Vec<String> {
         let records: Vec<(Digest, ImageRecord)> =
             self.catalog.lock().images().map(|(id, record)| (*id, record.clone())).collect();

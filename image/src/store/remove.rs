@@ -1,5 +1,5 @@
-//! `rmi` and `image prune`. The images that containers use are queried while the garbage collection lock is held
-//! exclusively, so that the store cannot change between the check and the removal.
+//! `rmi` and `image prune`. Both query which images are in use while holding the garbage collection lock exclusively,
+//! so that the store cannot change between the check and the removal.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -123,7 +123,7 @@ pub(crate) fn write_layout(
     for (digest, size) in blobs {
         let mut content = content.open_verified(digest, *size)?;
         tar.append_data(&mut header(EntryType::Regular, 0o644, *size), path(digest), &mut content)?;
-        // The tar writer stops at the blob's size, but the digest is only verified at end of file, so read on.
+        // Read on to the end of the file, which triggers the digest check. The tar writer stops after the blob's size.
         io::copy(&mut content, &mut io::sink())?;
     }
     for (name, document) in documents.iter().chain([&("oci-layout", marker())]) {

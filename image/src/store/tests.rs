@@ -402,7 +402,8 @@ fn leased_and_in_use_content_survives_gc() {
     assert_eq!(store.get(&id.to_string()).unwrap().id, id);
 }
 
-/// A waiting garbage collection blocks all later readers of the lock, and every container start takes that lock.
+/// Holding `gc_lock` during slow work would delay container starts: they take the read lock, and a waiting garbage
+/// collection blocks all later readers.
 #[test]
 fn slow_operations_do_not_hold_gc_lock() {
     struct Source<'a>(&'a Store, &'a [u8]);
@@ -449,7 +450,7 @@ fn compression_is_idempotent_and_preserves_image_id() {
     assert!(store.served_manifest(&before).is_some() && store.served_blob(&Digest::sha256(&tar)).is_some());
     let after = Digest::sha256(&store.get_with_manifest("app:1").unwrap().2);
     assert_eq!((store.image_id_for(&before), store.image_id_for(&after)), (Some(id), Some(id)));
-    // The tag resolves to the old digest until a registry has it under a new one.
+    // The tag resolves to the old digest until a registry has the image under a new digest.
     assert_eq!(store.resolve_tag(&name).unwrap().digest, before);
     store.record_repo_digest(&name, after, &id).unwrap();
     assert_eq!(store.resolve_tag(&name).unwrap().digest, after);

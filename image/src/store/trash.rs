@@ -30,8 +30,8 @@ impl Trash<'_> {
         if self.dir.as_ref().is_some_and(|dir| fs::rename(path, dir.path().join(&name)).is_ok()) {
             return Ok(());
         }
-        // Even on a full disk, one more entry fits into the existing staging directory, which is emptied on the next
-        // start.
+        // Fall back to the staging directory, which is emptied on the next start. It already exists, so one more entry
+        // fits even on a full disk.
         let aside = self.store.root.join("staging").join(name);
         let result = if path.is_dir() { fs::rename(path, &aside) } else { fs::remove_file(path) };
         match result {

@@ -1,8 +1,8 @@
 //! A 2 KiB histogram for openraft's batch size statistics.
 //!
-//! openraft depends on the crate `base2histogram`, whose tables for sixteen resolutions take 24 MiB as soon as any of
-//! them is used. This replacement implements the part of that API that openraft compiles against, at the only
-//! resolution that openraft uses: four buckets per power of two.
+//! This crate replaces openraft's dependency `base2histogram`, which allocates 24 MiB of tables for sixteen resolutions
+//! as soon as any one is used. It implements only the part of that API that openraft needs, at the only resolution that
+//! openraft uses: four buckets per power of two.
 #![forbid(unsafe_code)]
 
 use std::fmt;
@@ -13,8 +13,8 @@ const SUB_BITS: u32 = 2;
 /// Number of buckets: one for each value below 4, then four for each of the remaining 62 powers of two.
 const BUCKETS: usize = 4 + 62 * 4;
 
-/// A histogram with logarithmic buckets. `T` is the per-period metadata type of the upstream `base2histogram` crate,
-/// which openraft does not use.
+/// A histogram with logarithmic buckets. `T` exists only for compatibility with `base2histogram`, where it is the type
+/// of per-period metadata. openraft does not use it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Histogram<T = ()> {
     counts: Vec<u64>,
@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_bucket_begins_where_the_one_before_ends() {
+    fn bucket_ranges_are_contiguous() {
         for index in 0..BUCKETS {
             assert_eq!(bucket(least(index)), index);
             if index > 0 {
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn percentiles_are_within_a_quarter() {
+    fn percentiles_are_at_most_25_percent_below_true_value() {
         let mut histogram = Histogram::<()>::new();
         assert_eq!(histogram.percentile_stats().p99, 0);
         (1..=1000).for_each(|value| histogram.record(value));

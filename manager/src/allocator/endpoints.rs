@@ -12,14 +12,15 @@ use crate::state::{BRIDGE, Command, State};
 /// The range for dynamically assigned ports. It starts at the same port as Swarm's default range.
 const DYNAMIC_PORTS: std::ops::RangeInclusive<u16> = 30_000..=32_767;
 
-/// Addresses and ports that are in use. Those that users chose explicitly take precedence over allocated ones.
+/// The addresses and ports that are in use. The `fixed_` sets hold those that users chose explicitly, which take
+/// precedence over allocated ones.
 struct InUse {
     fixed_addresses: BTreeSet<IpAddr>,
     addresses: BTreeSet<IpAddr>,
     fixed_ports: BTreeSet<(Protocol, u16)>,
     ports: BTreeSet<(Protocol, u16)>,
-    /// For each address block, the offset below which no address is free. It saves each service from rescanning the
-    /// addresses of the services before it.
+    /// For each address block, the offset at which to start searching, because no lower address is free. This avoids
+    /// rescanning the same addresses for every service.
     search_start: BTreeMap<(NetworkId, IpSubnet), u128>,
 }
 
@@ -88,10 +89,10 @@ fn vips(state: &State, service: &Service, taken: &mut InUse) -> Vec<Vip> {
     families.filter_map(|(network, is_ipv4)| vip(network, is_ipv4, service, taken)).collect()
 }
 
-/// Returns the first network that has no VIP left for a service that has never run.
+/// Returns the first network on which a new service could not get a VIP, because none is left.
 ///
-/// A service that has already run continues without a VIP. Its name then resolves to its tasks' addresses, as it always
-/// does for a single-node Compose service.
+/// Returns `None` for a service that has already run, which continues without a VIP. Its name then resolves to its
+/// tasks' addresses, as it always does for a single-node Compose service.
 pub fn network_missing_vip<'a>(state: &'a State, service: &Service) -> Option<&'a Network> {
     let lacks = |network: &&Network| {
         let has = |is_ipv4: bool| {
@@ -113,7 +114,8 @@ pub fn network_missing_vip<'a>(state: &'a State, service: &Service) -> Option<&'
 fn vip_blocks(network: &Network, is_ipv4: bool) -> impl Iterator<Item = IpSubnet> {
     let of_family =
         network.subnets.iter().filter(move |subnet| subnet.is_ipv4() == is_ipv4 && !network.spec.is_shared_link());
-    // Nodes keep blocks that they leased before IPv6 VIPs were introduced.
+    // Skip an IPv6 VIP block that overlaps a node's block. Nodes keep the blocks that they leased before IPv6 VIPs were
+    // introduced.
     let is_ours =
         move |part: &IpSubnet| is_ipv4 || !network.leases.values().flatten().any(|block| block.overlaps(part));
     of_family.filter_map(|subnet| vip_block(&network.spec.ipam.range_of(*subnet))).filter(is_ours)

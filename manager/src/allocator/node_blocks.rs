@@ -17,12 +17,13 @@ const SMALL_BLOCK_PREFIX: u8 = 29;
 /// Prefix length of the largest single block for a node with many tasks: 64 addresses. Also the minimum size of the VIP
 /// block.
 const LARGE_BLOCK_PREFIX: u8 = 26;
-/// Bits added to a subnet's prefix length to get that of a node's block. The result is clamped between `BLOCK_PREFIX`
-/// and `SMALL_BLOCK_PREFIX`.
+/// The number of bits by which a node's block prefix is longer than the subnet's prefix. The resulting prefix length is
+/// clamped between `BLOCK_PREFIX` and `SMALL_BLOCK_PREFIX`.
 const NODE_BLOCK_BITS: u8 = 6;
-/// Bits added to a subnet's prefix length to get that of its VIP block. This gives 1,024 VIPs in a default subnet.
+/// The number of bits by which the VIP block's prefix is longer than the subnet's prefix. This gives 1,024 VIPs in a
+/// default subnet.
 const VIP_BLOCK_BITS: u8 = 4;
-/// Addresses reserved for standalone containers on each node. Small networks reserve fewer.
+/// The number of addresses reserved for standalone containers on each node. Small networks reserve fewer.
 const SPARE_ADDRESSES: u128 = 8;
 
 /// Leases as many address blocks as each node's tasks need, and releases the leases that workers no longer need.
@@ -88,7 +89,7 @@ pub fn allocate(state: &State, scope: &DirtySet, commands: &mut Vec<Command>) {
     }
 }
 
-/// Releases leases that their nodes may no longer hold.
+/// Releases the address blocks of workers that no longer qualify for a lease in a network (see [`may_hold_lease`]).
 fn release(state: &State, scope: &DirtySet, commands: &mut Vec<Command>) {
     for node in scope.nodes(state).filter(|node| state.is_worker(*node)) {
         for network in state.networks.values().filter(|network| network.leases.contains_key(&node)) {
@@ -102,8 +103,8 @@ fn release(state: &State, scope: &DirtySet, commands: &mut Vec<Command>) {
 
 /// Returns whether `node` may have a lease in `network`.
 ///
-/// A lease gives access to the whole network, so a worker has one only while it has a reason to be there. Managers are
-/// trusted and keep their leases.
+/// A lease gives access to the whole network. A worker therefore has one only while it runs a task on the network, has
+/// a pinned service there, or may attach containers to it. Managers are trusted and keep their leases.
 fn may_hold_lease(state: &State, network: &Network, node: NodeId) -> bool {
     let is_pinned = |service: &Service| {
         !service.removing
@@ -152,8 +153,9 @@ fn usable_addresses(subnet: IpSubnet, blocks: &[IpSubnet], reserved: &BTreeSet<I
     blocks.iter().map(|block| block.size()).sum::<u128>().saturating_sub(unusable as u128)
 }
 
-/// Returns the first free block that holds at most `missing` addresses, or else a block of the smallest size. Prefers
-/// blocks without static addresses, which the node would have to keep free.
+/// Returns a free block for a node that needs `missing` more addresses. The block has at most that many addresses,
+/// unless even the smallest block size is larger. Prefers blocks without static addresses, which the node would have to
+/// keep free.
 fn free_block(
     network: &Network,
     subnet: IpSubnet,

@@ -54,8 +54,9 @@ fn used_subnets(state: &State) -> BTreeSet<IpSubnet> {
     of_networks.chain(state.nodes.values().flat_map(|node| node.description.subnets.keys())).copied().collect()
 }
 
-/// Like `taken`, but ignores the subnets that workers report, so that one worker cannot exhaust the pools. The
-/// scheduler keeps a network's tasks off any node whose subnets overlap the network.
+/// Returns the used subnets like [`used_subnets`], but ignores those that workers report, so that one worker cannot
+/// exhaust the pools. If a chosen subnet overlaps a worker's subnet, the scheduler keeps the network's tasks off that
+/// worker.
 fn trusted_used_subnets(state: &State) -> BTreeSet<IpSubnet> {
     let is_initialized = state.cluster.as_ref().is_some_and(|cluster| cluster.identity.is_some());
     let is_trusted = |node: &&Node| !is_initialized || node.spec.role == NodeRole::Manager;

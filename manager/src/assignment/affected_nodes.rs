@@ -12,7 +12,8 @@ use model::{
 use super::{is_per_node, orphaned_addresses};
 use crate::state::{State, uses_routing_mesh};
 
-/// If more objects than this have changed, recomputing a node's full assignments is cheaper than an incremental update.
+/// The maximum number of changed objects for an incremental update. With more changes, recomputing a node's full
+/// assignments is cheaper.
 const MAX_INCREMENTAL_CHANGES: usize = 200;
 
 /// The nodes whose [`assignments`](super::assignments) or cluster view may differ between two states.
@@ -29,7 +30,7 @@ pub struct AffectedNodes {
 /// The parts of a node's assignments that may differ between two states.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Changes {
-    /// All assignments must be recomputed.
+    /// Whether all of the node's assignments must be recomputed.
     pub everything: bool,
     /// Changed tasks that are or were assigned to the node.
     pub tasks: BTreeSet<TaskId>,
@@ -187,8 +188,8 @@ impl AffectedNodes {
         }
     }
 
-    /// Adds all nodes with a lease in the network. If the network is per-node and its spec and subnets are unchanged,
-    /// adds only those whose lease changed.
+    /// Marks the nodes that have a lease in the network as affected. For a per-node network whose spec and subnets are
+    /// unchanged, marks only the nodes whose own lease changed.
     fn add_lease_holders(&mut self, old: Option<&Network>, new: Option<&Network>) {
         let same = |(old, new): &(&Network, &Network)| (&old.spec, &old.subnets) == (&new.spec, &new.subnets);
         let per_node = old.zip(new).filter(same).filter(|(_, new)| is_per_node(new));
@@ -198,8 +199,8 @@ impl AffectedNodes {
         self.nodes.extend(holders.filter(concerns));
     }
 
-    /// Adds the nodes that need this service: the nodes on its networks, plus all nodes for an ingress port, or the
-    /// nodes of its tasks for other ports.
+    /// Marks the nodes that need this service's endpoint as affected. These are the nodes on its networks, plus all
+    /// nodes if it has an ingress port, or the nodes that run its tasks if it has only other ports.
     fn add_service(&mut self, state: &State, service: &Service) {
         self.all_nodes |= uses_routing_mesh(service);
         if !self.all_nodes && !service.endpoint.ports.is_empty() {

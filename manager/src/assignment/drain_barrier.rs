@@ -12,14 +12,14 @@ use model::{Assignments, ContainerPhase, NodeId, NodeState, Service, Task, TaskI
 use super::AffectedNodes;
 use crate::state::{State, uses_routing_mesh};
 
-/// How long a task's shutdown waits for nodes to acknowledge. A node that misses this timeout is not waited for again
-/// until it has caught up.
+/// How long a task's shutdown waits for nodes to acknowledge that they no longer route to it. Later shutdowns do not
+/// wait for a node that missed this timeout, until that node has caught up.
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of unacknowledged messages tracked per node.
 const UNACKNOWLEDGED_MAX: usize = 1024;
 
-/// Tracks the state version that each agent has acknowledged, and the task shutdowns that wait for them. It is kept
-/// only in the leader's memory, so a new leader collects acknowledgements again.
+/// Tracks the state version that each agent has acknowledged, and the task shutdowns that wait for those
+/// acknowledgements. This data is kept only in the leader's memory, so a new leader collects acknowledgements again.
 #[derive(Debug, Clone, Default)]
 pub struct DrainBarrier {
     nodes: BTreeMap<NodeId, NodeAcks>,
@@ -40,6 +40,7 @@ struct NodeAcks {
     affected_version: u64,
     /// Unacknowledged messages, as (sequence number, state version).
     sent: VecDeque<(u64, u64)>,
+    /// Whether the node missed a drain deadline and has not caught up yet. Shutdowns do not wait for such a node.
     late: bool,
 }
 
@@ -50,7 +51,7 @@ struct PendingShutdown {
     version: u64,
     /// The time at which to stop waiting for acknowledgements.
     deadline: Duration,
-    /// Whether the shutdown has been released to the task's node.
+    /// Whether the wait is over, so that the shutdown is sent to the node that runs the task.
     released: bool,
 }
 
@@ -139,8 +140,8 @@ impl DrainBarrier {
         awaited
     }
 
-    /// Resets the desired state of stopping tasks to `Running` in a node's assignments while load balancers may still
-    /// route to them.
+    /// Hides pending shutdowns from a node while load balancers may still route to the tasks. It does so by resetting
+    /// their desired state to `Running` in `assigned`.
     ///
     /// Returns when to check again if no acknowledgement arrives first, or `None` if no shutdown was delayed.
     pub fn delay_shutdowns(&mut self, state: &State, assigned: &mut Assignments, now: Duration) -> Option<Duration> {
@@ -268,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn late_node_delays_shutdown_once_and_down_node_never() {
+    fn shutdown_waits_once_for_late_node_and_never_for_down_node() {
         let (mut world, mut balancers) = stopping_task();
         acknowledge(&world, &mut balancers, 1, 1);
         acknowledge(&world, &mut balancers, 2, 1);

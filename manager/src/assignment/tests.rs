@@ -53,7 +53,7 @@ fn node_receives_only_what_its_tasks_need() {
 }
 
 #[test]
-fn node_receives_metadata_of_unrouted_service() {
+fn node_receives_labels_of_own_service_without_networks_or_ports() {
     let mut world = TestCluster::new(2);
     let labels = [("tier".to_owned(), "front".to_owned())].into();
     world.up(stack([ServiceSpec { labels, network: model::NetworkMode::Host, ..service("web") }])).unwrap();

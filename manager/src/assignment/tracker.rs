@@ -30,8 +30,8 @@ impl AssignmentTracker {
 
     /// Updates the tracker to the node's [`assignments`] in `state` and returns the diff to send.
     ///
-    /// `due` must cover all changes since the previous call. `hold` may withhold task updates, and receives those tasks
-    /// again on the next call.
+    /// `due` must cover all changes since the previous call. The `hold` callback may edit the new assignments to
+    /// withhold task updates. Withheld tasks are passed to `hold` again on the next call.
     pub fn update(
         &mut self,
         state: &State,

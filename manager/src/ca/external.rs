@@ -20,7 +20,7 @@ const CA_PROFILE: &str = "CA";
 pub struct SigningRequest {
     /// The URL of the signing server.
     pub url: String,
-    /// The CA certificate in PEM. It must also have issued the server's TLS certificate.
+    /// The CA certificate in PEM. The signing server's TLS certificate must also be issued by this CA.
     pub ca: String,
     /// The PKCS #10 request in PEM.
     pub csr: String,
@@ -32,7 +32,7 @@ pub struct SigningRequest {
     pub profile: &'static str,
 }
 
-/// The reason why the signing server of an external CA provided no certificate.
+/// The error returned when the signing server of an external CA does not provide a certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum SignerError {
     #[error("no response within {seconds} s")]
@@ -107,8 +107,8 @@ pub async fn issue(
     Ok(IssuedCertificate { chain, key, expires_at })
 }
 
-/// Verifies that a certificate matches the request and returns its expiry time. An extra name could turn a worker into
-/// a manager.
+/// Verifies that an issued certificate matches the request, and returns its expiry time. The names must match exactly,
+/// because an extra name could turn a worker into a manager.
 fn verify_issued(
     ca: &str,
     chain: &str,

@@ -18,7 +18,7 @@ use crate::error::Error;
 
 /// Validity period of the CA certificate: 20 years.
 const CA_VALIDITY: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
-/// How far certificates are backdated, to tolerate machines with slow clocks.
+/// How far the start of a certificate's validity is set in the past, to tolerate machines with slow clocks.
 const BACKDATED: Duration = Duration::from_secs(2 * 24 * 3600);
 /// Minimum validity period of a certificate, the same as in Swarm.
 pub const EXPIRY_MIN: Duration = Duration::from_secs(3600);
@@ -83,7 +83,7 @@ pub fn new_identity(cluster: ClusterId, now: Timestamp) -> Result<RootCa, Error>
     })
 }
 
-/// Generates a built-in CA to replace the current built-in CA, which cross-signs it.
+/// Generates a new built-in CA for a rotation, and cross-signs it with the current built-in CA.
 ///
 /// # Errors
 /// Returns [`Error::Ca`] if generation or signing fails.
@@ -92,10 +92,10 @@ pub fn new_cross_signed_ca(identity: &RootCa, cluster: ClusterId, now: Timestamp
     Ok(RootRotation { cross: cross_sign(identity, &next.ca)?, ..next })
 }
 
-/// Generates a built-in CA to replace an external CA, which must still cross-sign it.
+/// Generates a built-in CA to replace an external CA. The caller must still have the external CA cross-sign the result.
 ///
-/// CFSSL-compatible servers are written in Go, so the subject is encoded the way Go encodes it. It then matches the
-/// subject of the cross-signed certificate.
+/// The subject is encoded as Go encodes it, because CFSSL-compatible servers are written in Go and the subject must
+/// match that of the cross-signed certificate.
 ///
 /// # Errors
 /// Returns [`Error::Ca`] if generation fails.
@@ -131,8 +131,8 @@ fn sign(ca: &str, key: &SecretData, certificate: &str) -> Result<String, Error> 
     key.and_then(|key| key.cross_sign(ca, certificate)).map_err(ca_error)
 }
 
-/// Returns the SHA-256 digest of the issuing CA's certificate, which is the new CA during a rotation. Nodes report this
-/// digest for the CA that issued their certificate.
+/// Returns the SHA-256 digest of the issuing CA's certificate. During a rotation, the issuing CA is the new one. Each
+/// node reports the same kind of digest for the CA that issued its certificate.
 ///
 /// # Errors
 /// Returns [`Error::Ca`] if the certificate is invalid.
@@ -168,8 +168,8 @@ pub struct Request<'a> {
 /// An issued node certificate.
 #[derive(Debug, Clone)]
 pub struct IssuedCertificate {
-    /// The node's certificate followed by the CA's (both CAs' during a rotation), in PEM. A node that only has the CA's
-    /// digest finds the CA certificate here.
+    /// The PEM chain: the node's certificate followed by the CA certificate, or by both CA certificates during a
+    /// rotation. A joining node that knows only the CA's digest gets the CA certificate from this chain.
     pub chain: String,
     /// The public key that identifies the node from now on (SubjectPublicKeyInfo).
     pub key: Vec<u8>,

@@ -14,7 +14,7 @@ fn not_found(id: &str) -> Status {
     ))
 }
 
-/// Returns the pending requests, followed by the usable approvals whose request this leader does not have.
+/// Returns the pending import requests, followed by the usable approvals for which this leader has no request.
 fn summaries(api: &ControlApi) -> Vec<ImportSummary> {
     let (state, now) = (api.store.snapshot(), now());
     let mut imports: Vec<ImportSummary> = Vec::new();

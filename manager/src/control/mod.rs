@@ -68,8 +68,8 @@ pub struct ControlApi {
 }
 
 impl ControlApi {
-    /// Creates the service. `nodes` explains why tasks on down nodes are waiting, and `signers` is the client for an
-    /// external CA.
+    /// Creates the service. `nodes` is used to report why tasks on down nodes have not been rescheduled. `signers` is
+    /// the client for an external CA.
     pub fn new(
         store: Arc<Store>,
         nodes: Arc<NodeMonitor>,
@@ -79,7 +79,8 @@ impl ControlApi {
         Self { store, nodes, request_meta: RequestMeta::default(), settings_lock: Arc::default(), signers, imports }
     }
 
-    /// Returns a copy of the service that carries the actor and request ID of `request_id`.
+    /// Returns a copy of the service that attributes its proposals to the actor and request ID of the given gRPC
+    /// request.
     fn for_request<T>(&self, request_id: &Request<T>) -> Self {
         let actor = request_id.extensions().get::<Actor>().map(|Actor(actor)| actor.clone()).unwrap_or_default();
         let request_id = request_id.extensions().get::<RequestId>().map_or(0, |RequestId(number)| *number);

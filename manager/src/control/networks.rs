@@ -14,11 +14,12 @@ use crate::store::id_source;
 /// How long a request waits for the cluster to converge. Containers stop within 10 s unless they have a longer grace
 /// period.
 const CONVERGE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long nodes may take to report that a container has stopped.
+/// How long to wait for nodes to report that a container has stopped.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub async fn create(api: &ControlApi, request: CreateNetworkRequest) -> Result<CreateNetworkResponse, Status> {
-    let spec = request.spec.ok_or_else(|| Status::invalid_argument("the request has no spec"))?;
+    let spec =
+        request.spec.ok_or_else(|| Status::invalid_argument("cannot create the network: the request has no spec"))?;
     let spec = Box::new(NetworkSpec::try_from(spec)?);
     let name = spec.name.clone();
     let needs_subnet = !spec.ipam.no_ipv4 && !spec.subnets.iter().any(IpSubnet::is_ipv4);

@@ -21,12 +21,12 @@ use crate::store::Store;
 
 /// Minimum heartbeat timeout. Busy machines would miss a shorter one.
 const HEARTBEAT_MIN: Duration = Duration::from_millis(500);
-/// The time within which all live managers respond to a new leader.
+/// How long to wait for all live managers to respond to a new leader.
 const MANAGER_CONTACT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often to check whether the managers have responded to a new leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Returns the cluster and its nodes, with all secrets removed.
+/// Returns the cluster and its nodes, with the CA keys, join secrets and unlock key removed.
 pub fn cluster(api: &ControlApi) -> GetClusterResponse {
     let state = api.store.snapshot();
     let hidden = || SecretData::new(Vec::new());
@@ -119,7 +119,9 @@ pub async fn set_firewall_rule(
     api: &ControlApi,
     request: SetFirewallRuleRequest,
 ) -> Result<SetFirewallRuleResponse, Status> {
-    let rule = request.rule.ok_or_else(|| Status::invalid_argument("the request has no rule"))?;
+    let rule = request
+        .rule
+        .ok_or_else(|| Status::invalid_argument("cannot set the firewall rule: the request has no rule"))?;
     let FirewallRule { clients, access } = rule.try_into()?;
     let (before, is_done) = (api.store.snapshot(), api.is_already_applied());
     let applied =

@@ -16,7 +16,7 @@ use crate::store::{id_source, now};
 pub fn plan(api: &ControlApi, request: PlanRequest) -> Result<PlanResponse, Status> {
     let PlanRequest { change, save } = request;
     let state = api.store.snapshot();
-    let change = change.ok_or_else(|| Status::invalid_argument("the request has no change"))?;
+    let change = change.ok_or_else(|| Status::invalid_argument("the request has no change to plan"))?;
     let saved = match &change {
         Change::ApplyStack(request) if save => Some(request.clone()),
         _ if save => return Err(Status::invalid_argument("only the plan of a stack can be saved")),

@@ -76,16 +76,16 @@ fn last_good(state: &State, stack: &str) -> Result<u64, Status> {
     good.map(|pair| pair[0].number).ok_or_else(|| Status::failed_precondition(message()))
 }
 
-/// Returns whether `release` failed: it was rolled back, or one of its service updates was in progress, paused or
-/// rolled back when `next` was deployed.
+/// Returns whether `release` failed. It failed if it was rolled back, or if one of its service updates was in progress,
+/// paused or rolled back when the following release, `next`, was deployed.
 fn has_failed(state: &State, release: &Release, next: &Release) -> bool {
     // Compare state versions rather than times, because clocks may have been set back.
     let version_of =
         |release: &Release| state.audit_log.events().find(|event| event.at == release.at).map(|event| event.version);
     let (start, end) = (version_of(release).unwrap_or_default(), version_of(next).unwrap_or_default());
     let events: Vec<&AuditEvent> = state.audit_log.events().filter(|event| event.version < end).collect();
-    // The audit log may retain less history for managers' events than for users'. The outcome of an update before that
-    // point is unknown.
+    // The audit log may drop the managers' events sooner than users' events. The outcome of an update that is older
+    // than the oldest manager event is unknown.
     let known_since = events.iter().find(|event| event.actor.is_empty()).map(|oldest| oldest.version);
     let failed = |spec: &ServiceSpec| {
         let update = |event: &&AuditEvent| {

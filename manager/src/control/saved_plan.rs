@@ -73,7 +73,8 @@ fn non_container_steps(steps: &[PlanStep]) -> Vec<PlanStep> {
 /// Applies a saved plan, provided that it would still have the same effects.
 pub async fn apply(api: &ControlApi, encrypted: &[u8]) -> Result<ApplyPlanResponse, Status> {
     let saved = decrypt(&api.store, encrypted)?;
-    let request = saved.request.clone().ok_or_else(|| Status::invalid_argument("the plan has no stack"))?;
+    let request =
+        saved.request.clone().ok_or_else(|| Status::invalid_argument("invalid saved plan: the plan has no stack"))?;
     let declared = stacks::parse_apply_request(&api.store.snapshot(), request)?;
     let stack = declared.stack.name.clone();
     let names = declared.stack.services.iter().map(|service| service.name.clone()).collect();

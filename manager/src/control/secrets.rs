@@ -18,7 +18,7 @@ fn ids() -> Result<IdSource, Status> {
 }
 
 fn require_spec<T>(spec: Option<T>) -> Result<T, Status> {
-    spec.ok_or_else(|| Status::invalid_argument("the request has no spec"))
+    spec.ok_or_else(|| Status::invalid_argument("cannot create the secret or config: the request has no spec"))
 }
 
 pub async fn create_secret(api: &ControlApi, request: CreateSecretRequest) -> Result<CreateSecretResponse, Status> {

@@ -12,7 +12,8 @@ use crate::state::{Command, State};
 use crate::store::id_source;
 
 fn parse_spec(state: &State, spec: Option<api::types::ServiceSpec>) -> Result<Box<ServiceSpec>, Status> {
-    let spec = spec.ok_or_else(|| Status::invalid_argument("the request has no spec"))?;
+    let spec =
+        spec.ok_or_else(|| Status::invalid_argument("cannot create or update the service: the request has no spec"))?;
     let mut spec = ServiceSpec::try_from(spec)?;
     // Managers of the previous release do not support `unset_env` and would reject the whole spec. The CLI warns about
     // this.

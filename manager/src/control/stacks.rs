@@ -28,7 +28,9 @@ const PATH_LABELS: [&str; 2] = ["com.docker.compose.project.working_dir", "com.d
 
 /// Converts the request to a state machine command.
 pub fn parse_apply_request(state: &State, request: ApplyStackRequest) -> Result<ApplyStack, Status> {
-    let stack = request.stack.ok_or_else(|| Status::invalid_argument("the request has no stack"))?;
+    let stack = request
+        .stack
+        .ok_or_else(|| Status::invalid_argument("invalid ApplyStack request: the request has no stack"))?;
     let mut stack = model::Stack::try_from(stack).map_err(Status::from)?;
     for spec in &mut stack.services {
         let before = state.service_named(&spec.name).map(|before| &before.spec.container);
@@ -53,8 +55,8 @@ pub fn parse_apply_request(state: &State, request: ApplyStackRequest) -> Result<
     })
 }
 
-/// Keeps the previous path labels if the service definition is unchanged. Deploying the same file from another
-/// directory, such as a new CI checkout, then changes nothing.
+/// Keeps the previous values of [`PATH_LABELS`] if the service definition is unchanged. As a result, deploying the same
+/// file from another directory, such as a new CI checkout, changes nothing.
 fn keep_path_labels(labels: &mut BTreeMap<String, String>, before: &BTreeMap<String, String>) {
     if labels.get(CONFIG_HASH_LABEL).is_none_or(|hash| before.get(CONFIG_HASH_LABEL) != Some(hash)) {
         return;
@@ -66,8 +68,8 @@ fn keep_path_labels(labels: &mut BTreeMap<String, String>, before: &BTreeMap<Str
     }
 }
 
-/// Returns whether the same definition was last deployed before managers supported `unset_env`. That difference alone
-/// must not recreate containers.
+/// Returns whether `before` is the same definition as `now`, but was deployed before managers supported `unset_env`. A
+/// difference in `unset_env` alone must not recreate the containers.
 fn predates_unset_env(before: &ContainerSpec, now: &ContainerSpec) -> bool {
     let is_same =
         before.labels.get(CONFIG_HASH_LABEL).is_some_and(|hash| now.labels.get(CONFIG_HASH_LABEL) == Some(hash));

@@ -23,7 +23,8 @@ use crate::worker_input::{Account, Sender, validate_description, validate_status
 /// Interval between attempts to write a node's description while the disk is full.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Validated statuses that wait for the node's write budget. Only the newest status of each task is kept.
+/// Validated task statuses that are held back until the node's write rate limit allows them. Only the newest status of
+/// each task is kept.
 type Pending = BTreeMap<TaskId, TaskStatus>;
 
 /// The receiving side of one node's session.
@@ -34,7 +35,8 @@ pub struct Inbound<'a> {
 }
 
 impl Inbound<'_> {
-    /// Handles messages until the stream ends. A throttled node's heartbeats are still read, so it does not go down.
+    /// Handles messages until the stream ends. Heartbeats are read even while the node is throttled, so that it is not
+    /// marked down.
     pub async fn receive(
         &self,
         mut incoming: Streaming<AgentMessage>,
@@ -73,7 +75,9 @@ impl Inbound<'_> {
                     description_tx.send_replace(Some(validate_description(&state, sender, description.try_into()?)?));
                 }
                 Some(FromAgent::Hello(_)) => {
-                    return Err(Status::invalid_argument("the agent sent a second hello message"));
+                    return Err(Status::invalid_argument(
+                        "protocol error: the agent sent a second hello message in one session",
+                    ));
                 }
                 None => {
                     return Err(Status::invalid_argument(
@@ -98,13 +102,15 @@ impl Inbound<'_> {
         Ok(None)
     }
 
-    /// Charges a worker for a write. Returns the time to wait if its budget is used up.
+    /// Counts a write against a worker's rate limit. Returns the time to wait if the limit is exceeded. Managers are
+    /// not limited.
     fn charge(&self, account: Account, bytes: impl FnOnce() -> usize) -> Result<Option<Duration>, Status> {
         let sender = Sender::current(&self.shared.store.snapshot(), self.caller, self.node)?;
         Ok(if sender.is_worker() { self.shared.throttle.try_spend(account, bytes()).err() } else { None })
     }
 
-    /// Writes the node's newest description whenever it changes. Returns only with the reason to end the session.
+    /// Writes the node's newest description to the store whenever it changes. Runs until the session must end, and
+    /// returns the status to end it with.
     pub async fn sync_description(&self, mut description_rx: watch::Receiver<Option<NodeDescription>>) -> Status {
         loop {
             let description = description_rx.borrow_and_update().clone();

@@ -3,8 +3,8 @@
 //!
 //! - `session`: the lifecycle of one stream
 //! - `sessions`: keeps one live session per node
-//! - `reports`: batches all agents' task statuses into one log entry
-//! - `progress`: tracks the acknowledgements that task shutdowns wait for
+//! - `status_batcher`: batches all agents' task statuses into one log entry
+//! - `acks`: tracks the acknowledgements that task shutdowns wait for
 //! - `inbound`: validates and throttles messages from an agent
 
 mod acks;
@@ -84,8 +84,9 @@ impl Dispatcher for DispatcherApi {
         let ticket = tokio::time::timeout(session::HELLO_TIMEOUT, incoming.message()).await;
         let ticket =
             ticket.map_err(|_| Status::deadline_exceeded("the agent did not send a tunnel ticket within 10 s"))??;
-        let ticket =
-            ticket.ok_or_else(|| Status::invalid_argument("the first message of a tunnel must be a ticket"))?;
+        let ticket = ticket.ok_or_else(|| {
+            Status::invalid_argument("protocol error: the first message of a tunnel must be a ticket")
+        })?;
         self.shared.node_proxy.accept_tunnel(from, &ticket.data, incoming).map(Response::new)
     }
 }

@@ -107,7 +107,7 @@ struct ParsedHello {
 
 fn parse_hello(message: Option<AgentMessage>) -> Result<ParsedHello, Status> {
     let Some(AgentMessage { message: Some(FromAgent::Hello(hello)) }) = message else {
-        return Err(Status::invalid_argument("the first message of a session must be a hello"));
+        return Err(Status::invalid_argument("protocol error: the first message of a session must be a hello message"));
     };
     let Hello { protocol, highest_protocol, node, description, supports_tunnels } = hello;
     let supported = Versions::advertised(protocol, highest_protocol);
@@ -115,8 +115,8 @@ fn parse_hello(message: Option<AgentMessage>) -> Result<ParsedHello, Status> {
         .negotiate("this manager", ("the agent", supported))
         .map_err(|error| Status::failed_precondition(error.to_string()))?;
     let node = node.parse().map_err(|error: model::ParseIdError| Status::invalid_argument(error.to_string()))?;
-    let description =
-        description.ok_or_else(|| Status::invalid_argument("the hello message has no node description"))?;
+    let description = description
+        .ok_or_else(|| Status::invalid_argument("protocol error: the hello message has no node description"))?;
     Ok(ParsedHello {
         node,
         description: description.try_into()?,
@@ -223,8 +223,8 @@ async fn send(
             drop(permit);
             record_event(Event::Unchanged { version: state.version });
         }
-        // Send the lease after the assignments of the same state, so that it cannot keep a task running that has moved
-        // to another node.
+        // Send the lease only after the assignments from the same state version. Otherwise the lease could keep a task
+        // running that has moved to another node.
         let needs_lease = tracker.current().tasks.values().any(|task| task.fencing_token.is_some());
         let heartbeat = *heartbeat_channel.borrow_and_update();
         if needs_lease && heartbeat != answered && may_have_lease(shared, &state, node) {
@@ -246,8 +246,8 @@ async fn send(
     }
 }
 
-/// Returns whether the node may get a lease for singleton tasks. If the node is down or this manager is no longer the
-/// leader, another node may already be running them.
+/// Returns whether the node may get a lease for singleton tasks. It may not if it is down or this manager is no longer
+/// the leader, because another node may already be running those tasks.
 fn may_have_lease(shared: &DispatcherState, state: &State, node: NodeId) -> bool {
     let is_ready = state.nodes.get(&node).is_some_and(|node| node.state == NodeState::Ready);
     is_ready && shared.nodes.may_have_lease(node) && shared.store.raft().is_confirmed()

@@ -1,5 +1,5 @@
-//! Keeps one live session per node, and notifies sessions of state changes that affect their node. A new session ends
-//! the node's previous one, whose agent has exited or lost its stream.
+//! Keeps one live session per node, and notifies each session of the state changes that affect its node. A new session
+//! ends the node's previous session, because the agent has either restarted or lost that stream.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

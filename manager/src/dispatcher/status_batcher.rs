@@ -81,8 +81,8 @@ fn commands(batch: &Batch) -> Vec<Command> {
     batch.iter().map(command).collect()
 }
 
-/// Proposes a batch, retrying until it is committed, because agents do not resend reports within a session. Drops the
-/// batch if this manager stops or loses leadership, since agents resend everything to a new leader.
+/// Proposes a batch and retries until it is committed, because agents do not resend reports within a session. Drops the
+/// batch if this manager stops or loses leadership. That is safe, because agents resend everything to a new leader.
 async fn propose(store: &Store, queue: &mut mpsc::Receiver<Report>, mut batch: Batch) {
     let mut delay = INITIAL_RETRY_DELAY;
     loop {

@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn dry_run_covers_whole_update_despite_delay() {
+    fn dry_run_predicts_whole_update_without_waiting_for_update_delay() {
         let mut world = TestCluster::new(2);
         let first = world.apply_command(shop("a", 2), |_| ());
         let created = summarize(&world, first);
@@ -330,8 +330,8 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
-        /// A saved plan is compared with a new dry run of the same change, so the result must not depend on random IDs.
-        /// The second change runs just after a node has joined.
+        /// The result of a dry run must not depend on random IDs, because a saved plan is later compared with a new dry
+        /// run of the same change. The second change in this test runs just after a node has joined.
         #[test]
         fn plan_is_independent_of_ids_and_matches_outcome(
             seeds: [u32; 3],

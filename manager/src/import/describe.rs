@@ -29,7 +29,10 @@ pub(super) fn describe(projects: &LocalState) -> String {
     }
 
     let sections: [(&str, Vec<Block>); 7] = [
-        ("Projects (a later deploy under the same name gives its secrets to their services)", stacks(projects)),
+        (
+            "Projects (their services will receive the secrets of any later deployment with the same project name)",
+            stacks(projects),
+        ),
         ("Services (they run only on the joining node)", current_services.collect()),
         ("Networks", current_networks.collect()),
         ("Secrets", secrets.collect()),

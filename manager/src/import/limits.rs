@@ -3,7 +3,8 @@
 use model::{LocalState, Network, Release, Service};
 use prost::Message;
 
-/// Maximum number of networks, and of services. Managers compare each of them with all the others.
+/// The maximum number of networks, and also of services, in an import. Managers compare each such object with all the
+/// others, so the cost is quadratic.
 const OBJECTS_MAX: usize = 2_000;
 /// Maximum number of firewall rules. The limit for the whole cluster is 1,000.
 const RULES_MAX: usize = 100;
@@ -11,7 +12,8 @@ const RULES_MAX: usize = 100;
 const ENCODED_MAX: usize = 15 << 20;
 /// Maximum estimated bytes of a decoded request.
 const DECODED_MAX: usize = 128 << 20;
-/// Maximum bytes of the description, which is all that the leader keeps of a pending request.
+/// The maximum size of an import's description in bytes. The leader keeps the description of a pending request, but not
+/// its contents.
 const DESCRIPTION_MAX: usize = 1 << 20;
 /// Bytes of a gRPC frame header: the compression flag and the length.
 const FRAME_HEADER: usize = 5;
@@ -25,7 +27,7 @@ pub enum LimitError {
     DecodedTooLarge,
     #[error("the import request is malformed")]
     Malformed,
-    /// `what` is a plural noun, such as "networks".
+    /// The import has more than `limit` objects of one kind. `what` is a plural noun, such as "networks".
     #[error("it has {count} {what}, and a node can import at most {limit}: remove some first")]
     TooMany { what: &'static str, count: usize, limit: usize },
     #[error("it is too large to show for approval: remove some projects from the node first")]
@@ -60,7 +62,8 @@ pub fn check_encoded(body: &[u8]) -> Result<(), LimitError> {
     }
     let (&[flag, length @ ..], payload) = body.split_first_chunk::<FRAME_HEADER>().ok_or(LimitError::Malformed)?;
     let request = EncodedRequest::decode(payload).map_err(|_| LimitError::Malformed)?;
-    // A repeated field would be merged by the real decoder. An empty one is not counted by `encoded_len`.
+    // Require a single `projects` field, because the real decoder would merge repeated ones. `encoded_len` does not
+    // count an empty field, which takes 2 bytes.
     let is_single = payload.len() <= request.encoded_len().max(2);
     if flag != 0 || u32::from_be_bytes(length) as usize != payload.len() || !is_single {
         return Err(LimitError::Malformed);

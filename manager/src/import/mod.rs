@@ -16,7 +16,7 @@ use crate::state::{ApplyError, Command, Entry, ImportApproval, State, codec, nex
 pub use limits::{LimitError, check_encoded};
 pub use pending::{PendingImport, PendingImports};
 
-/// The feature level that introduced approvals.
+/// The feature level that introduced import approvals.
 const LEVEL: u32 = 2;
 
 /// The outcome of reviewing an import request.

@@ -26,7 +26,7 @@ fn review_error(projects: LocalState) -> String {
 }
 
 #[test]
-fn approval_survives_new_node_id_and_task_status() {
+fn approval_stays_valid_when_node_id_or_task_status_changes() {
     let (mut alone, mut world) = (shop(), TestCluster::joined());
     let request = pending(&world, 9, &alone.state.projects());
     world.apply([Command::SetImportApproval { id: request.id, approved: true }]);
@@ -92,7 +92,7 @@ fn invalid_and_oversized_requests_never_become_pending() {
     assert!(changed(&|it| it.services[0].spec.mode = replicas(u32::MAX)).contains("it has 4294967295 replicas"));
     assert!(changed(&|it| it.services = vec![it.services[0].clone(); 2001]).contains("it has 2001 services"));
     assert!(changed(&|it| it.services[0].spec.container.image = "x".repeat(2 << 20)).contains("too large to show"));
-    // The secret claims a stack that an operator will deploy later.
+    // The secret is labeled as part of a stack that is not in the import, but that an operator might deploy later.
     let squatted = changed(&|it| it.secrets[0].spec.stack = Some("future".into()));
     assert!(squatted.contains("it uses secret \"shop_key\", which is not part of the import"), "{squatted}");
 }
@@ -128,7 +128,7 @@ fn pending_requests_are_bounded_and_expire() {
 }
 
 #[test]
-fn memory_bomb_is_rejected_before_decoding() {
+fn request_with_huge_decoded_size_is_rejected_before_decoding() {
     let framed = |payload: &[u8]| [&[0][..], &u32::try_from(payload.len()).unwrap().to_be_bytes(), payload].concat();
     let valid = api::swarm::ImportRequest { projects: Some(shop().state.projects().into()) }.encode_to_vec();
     assert_eq!(check_encoded(&framed(&valid)), Ok(()));

@@ -15,7 +15,7 @@ fn is_done(state: &State) -> Result<bool, Error> {
     Ok(nodes.all(|node| node.description.authority == authority))
 }
 
-/// Finishes CA rotations as they become complete. Runs for one leader term.
+/// Finishes each CA rotation as soon as every node has a new certificate. Runs for one leader term.
 pub async fn run(store: &Store) {
     let mut changes = store.watch();
     let mut backoff = Backoff::default();

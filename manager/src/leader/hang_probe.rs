@@ -1,6 +1,6 @@
-//! Detects managers whose daemon is hung, with a TCP probe to the daemon's port. The kernel still accepts connections
-//! for a hung daemon. It refuses them if the daemon has exited, and a dead or partitioned machine does not respond at
-//! all.
+//! Detects managers whose daemon is hung, with a TCP probe to the daemon's port. If the daemon is hung, the kernel
+//! still accepts the connection. If the daemon has exited, the kernel refuses it. A dead or partitioned machine does
+//! not respond at all.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -21,13 +21,13 @@ pub const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of unanswered TCP keepalive probes after which the connection fails.
 const KEEPALIVE_RETRIES: u32 = 3;
 
-/// The managers that were probed last, and the connections to those that are hung.
+/// The state of the hang detection: the most recently probed managers, and the open connections to those that are hung.
 #[derive(Default)]
 pub struct HangProbes {
     probed: BTreeMap<NodeId, SocketAddr>,
     probed_at: Option<Instant>,
-    /// Connections stay open, because other nodes soon fill the listen backlog of a hung daemon and a new connection
-    /// would fail.
+    /// The connections to hung managers. They are kept open because other nodes soon fill a hung daemon's listen
+    /// backlog, and a new connection would then fail.
     open: BTreeMap<NodeId, TcpStream>,
 }
 
@@ -48,8 +48,8 @@ impl HangProbes {
         Some(self.open.keys().copied().collect())
     }
 
-    /// Returns the managers to probe: those with tasks that could be rescheduled and that Raft cannot reach. A
-    /// previously hung manager stays included until its agent reconnects to the leader.
+    /// Returns the managers to probe: those that Raft cannot reach and that have tasks which could be rescheduled. A
+    /// manager that was found to be hung stays included until its agent reconnects to the leader.
     fn suspects(&self, store: &Store) -> BTreeMap<NodeId, SocketAddr> {
         let state = store.snapshot();
         let is_down = |node: &NodeId| state.nodes.get(node).is_some_and(|node| node.state == NodeState::Down);

@@ -1,11 +1,11 @@
-//! The loops that run only on the leader. They start when this manager is elected and are cancelled at any point when
-//! its term ends. The next leader derives any unproposed work from the state again.
+//! The loops that run only on the leader. They start when this manager is elected, and may be cancelled at any point
+//! when its term ends. The next leader recomputes any unfinished work from the state.
 //!
 //! - `plan`: runs all reconcilers on one draft of the state. Pure
-//! - `decide`: proposes a plan after every change and at the next deadline
-//! - `managers`: reconciles the Raft membership
-//! - `rotation`: finishes a CA rotation
-//! - `level`: raises the cluster's feature level
+//! - `reconcile_loop`: proposes a plan after every change and at the next deadline
+//! - `raft_membership`: reconciles the Raft membership
+//! - `ca_rotation`: finishes a CA rotation
+//! - `feature_level`: raises the cluster's feature level
 //! - [`NodeMonitor`]: marks nodes as ready or down
 
 mod backoff;

@@ -86,7 +86,8 @@ impl NodeMonitor {
         }
     }
 
-    /// Resets the tracker for a new term, but allows for longer leases that the previous leader may have granted.
+    /// Resets the tracker for a new leader term. Starts with the longest lease that the previous leader may have
+    /// granted as the timeout.
     fn start_term(&self, state: &State, wall: Timestamp) {
         let alive = std::mem::take(&mut *self.inner.lock()).newly_alive;
         if let Some(cluster) = &state.cluster {
@@ -164,8 +165,9 @@ impl NodeMonitor {
         commands
     }
 
-    /// Returns whether a node that just sent a heartbeat may run singleton tasks. Its tasks may be about to move: a
-    /// leader that was stalled orphans the tasks of nodes whose heartbeats it has not read yet.
+    /// Returns whether a node that just sent a heartbeat may run singleton tasks. Returns `false` if the last check
+    /// decided to orphan the node's tasks. That can happen to a live node if the leader was stalled and had not read
+    /// its heartbeats yet.
     pub fn may_have_lease(&self, node: NodeId) -> bool {
         !self.inner.lock().orphaned_nodes.contains(&node)
     }
@@ -243,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn new_leader_honors_leases_from_longer_heartbeat() {
+    fn new_leader_waits_for_leases_granted_before_heartbeat_was_shortened() {
         let (mut world, seconds, day) = (TestCluster::new(2), Duration::from_secs, Duration::from_secs(86_400));
         world.up(stack([ServiceSpec { singleton: true, ..rolling("web", |_| ()) }])).unwrap();
         world.finish();
@@ -264,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn new_leader_grants_full_deadline_to_unseen_nodes() {
+    fn new_leader_waits_full_timeout_before_marking_node_down() {
         let (mut state, node) = (State::default(), NodeId::from_random(1));
         apply_commands(&mut state, vec![Command::RegisterNode { node, description: NodeDescription::default() }]);
         let mut watch = NodeMonitor::default();

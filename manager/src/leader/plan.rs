@@ -16,7 +16,8 @@ use crate::{allocator, scheduler};
 /// Maximum number of rounds per plan. Several are needed because tasks need networks, networks need leases, and
 /// scheduling needs both. Remaining work goes into the next plan.
 const MAX_ROUNDS: usize = 8;
-/// The initial soft limit on commands per log entry. It bounds the entry's size and lets other proposals through.
+/// The initial soft limit on commands per log entry. It limits the entry's size, so that other proposals do not wait
+/// long behind it.
 const MAX_COMMANDS: usize = 4096;
 /// How far the wall clock may drift from the monotonic clock between two plans, in addition to 1% of the elapsed time.
 /// A larger difference counts as a clock jump.
@@ -32,8 +33,8 @@ pub struct PlanOutcome {
     pub refused: Option<ApplyError>,
 }
 
-/// The objects that the leader still has to reconcile. It starts with all objects, and then holds those that changed
-/// since the previous plan.
+/// The objects that the leader still has to reconcile. Initially these are all objects. Later they are only the objects
+/// that changed since the previous plan.
 #[derive(Debug, Clone)]
 pub struct WorkQueue {
     /// The state that the previous plan was based on.
@@ -83,7 +84,7 @@ impl WorkQueue {
         self.dirty = DirtySet::everything();
     }
 
-    /// Computes a plan for the dirty objects. They stay dirty until [`mark_committed`](Self::taken) is called.
+    /// Computes a plan for the dirty objects. They stay dirty until [`mark_committed`](Self::mark_committed) is called.
     pub fn plan(&mut self, state: &State, now: Timestamp, ids: &mut IdSource) -> PlanOutcome {
         self.dirty.mark_changes(&self.last_state, state);
         self.last_state = state.clone();
@@ -165,8 +166,10 @@ fn run_reconcilers(
 }
 
 impl PlanOutcome {
-    /// Applies `commands` to the draft and adds them to the plan. Object versions from the draft are newer than any in
-    /// the real state. They count as versions of the entry itself, so they are never stale.
+    /// Applies `commands` to the draft state and adds them to the plan.
+    ///
+    /// Later commands may expect object versions from the draft, which are newer than any in the real state. The state
+    /// machine treats those as versions of the entry itself, so it never rejects them as stale.
     fn apply_to_draft(&mut self, draft: &mut State, now: Timestamp, commands: Vec<Command>) {
         if commands.is_empty() {
             return;
@@ -206,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn one_entry_schedules_whole_stack() {
+    fn whole_stack_is_scheduled_in_one_log_entry() {
         let mut state = State::default();
         let mut ids = IdSource::new(1);
         let apply_stack = ApplyStack {

@@ -62,8 +62,8 @@ fn pending_changes(state: &State, members: &[Member], own: u64) -> Vec<Membershi
     joining.chain(departed.map(|(node, _)| MembershipChange::ClearManager(node.id))).chain(leaving).collect()
 }
 
-/// Checks that the remaining managers would have a quorum without `node`. Raft keeps the node as a voter until they do,
-/// so the user who demotes it needs to know why.
+/// Checks that the remaining managers would have a quorum without `node`. Without such a quorum, Raft keeps the node as
+/// a voter, and this error explains why to the user who demotes it.
 ///
 /// # Errors
 /// Returns [`Error::WouldLoseQuorum`] with the unreachable managers.
@@ -108,7 +108,8 @@ pub async fn run(store: &Store) {
         match apply_first_possible(store, pending.clone()).await {
             Ok(()) => backoff.reset(),
             Err(error) => {
-                // Cut the backoff short if a manager joins or leaves, so that a blocked change does not delay it.
+                // End the backoff early if a manager joins or leaves, so that the new change does not wait behind a
+                // blocked one.
                 let others =
                     async { while changes.changed().await.is_ok() && current_pending_changes(store) == pending {} };
                 tokio::select! {

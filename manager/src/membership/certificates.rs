@@ -1,4 +1,5 @@
-//! `Membership.Issue`: the first certificate of a new node, and renewals (ADR 38, ADR 45).
+//! `Membership.IssueNodeCertificate`: issues the first certificate of a new node, and renews certificates (ADR 38, ADR
+//! 45).
 
 use api::identity::is_signed_by;
 use api::swarm::{IssueNodeCertificateRequest, IssueNodeCertificateResponse};
@@ -61,7 +62,7 @@ impl MembershipApi {
         })
     }
 
-    /// Creates a node with a random id. `request.node` is ignored.
+    /// Prepares the admission of a joining node under a random id. `request.node` is ignored.
     fn join(&self, role: NodeRole, request: &IssueNodeCertificateRequest, key: Vec<u8>) -> Result<Grant, Status> {
         if role == NodeRole::Worker && self.throttle.try_spend(Account::Joins, 0).is_err() {
             // The middleware and the joining node retry on this code.

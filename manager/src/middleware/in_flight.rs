@@ -1,4 +1,5 @@
-//! Limits the number of requests that one worker has in progress, and so the memory that it can consume on a manager.
+//! Limits the number of requests that one worker has in progress, which also limits the memory that the worker can
+//! consume on a manager.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,14 +16,15 @@ type Key = (NodeId, String);
 #[derive(Clone, Default)]
 pub struct InFlight(Arc<Mutex<BTreeMap<Key, usize>>>);
 
-/// Counts one request until it is dropped.
+/// A guard that counts one request as in progress until the guard is dropped.
 pub struct Permit {
     counts: InFlight,
     key: Key,
 }
 
 impl InFlight {
-    /// Counts a worker's request to a `path` that it may call. Returns `None` for other callers.
+    /// Counts a worker's request to the RPC at `path` as in progress. The request must already be authorized. Returns
+    /// `None` if the caller is not a worker, because only workers are limited.
     ///
     /// # Errors
     /// Returns `RESOURCE_EXHAUSTED` if the worker has reached [`authz::concurrency_max`].
@@ -41,7 +43,7 @@ impl InFlight {
 }
 
 impl Permit {
-    /// Keeps the permit until the returned future, which never completes, is dropped.
+    /// Returns a future that never completes and that holds the permit until it is dropped.
     pub async fn hold(self) -> Status {
         let _permit = self;
         std::future::pending().await

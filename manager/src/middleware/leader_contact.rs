@@ -1,5 +1,5 @@
-//! Tracks contact with the leader. A manager relies on its state to identify other managers only while a leader keeps
-//! that state up to date.
+//! Tracks when this manager last heard from the leader. Without recent contact, the local state may be too stale to
+//! identify other managers.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,7 +11,8 @@ use parking_lot::Mutex;
 use crate::authz::{self, Caller, Denial};
 use crate::store::Store;
 
-/// After this long (four heartbeats) without contact from a known leader, this manager's state may be stale.
+/// How long a manager may go without contact from a known leader before its state counts as possibly stale. This equals
+/// four Raft heartbeats.
 const STALE_AFTER: Duration = Duration::from_secs(1);
 
 /// The time of the last message from a leader that is listed in the state.

@@ -107,12 +107,12 @@ async fn concurrent_settings_updates_are_all_applied() {
 }
 
 #[tokio::test]
-async fn removed_node_loses_its_open_streams() {
+async fn open_streams_end_when_node_leaves_cluster() {
     audit_stream_ends_after(|node| Command::NodeLeft { node: node.id }).await;
 }
 
 #[tokio::test]
-async fn demoted_manager_loses_its_open_streams() {
+async fn open_streams_end_when_manager_is_demoted() {
     let spec = model::NodeSpec { role: NodeRole::Worker, ..model::NodeSpec::default() };
     audit_stream_ends_after(|node| Command::UpdateNode { node: node.id, spec, expected_version: node.meta.version })
         .await;

@@ -35,7 +35,7 @@ impl<K: Unpin> http_body::Body for Guarded<K> {
         let frame = ready!(Pin::new(&mut self.inner).poll_frame(cx));
         let Some(Err(error)) = frame else { return Poll::Ready(frame) };
         self.done = true;
-        // A stream that ends without a gRPC status gives the client no reason.
+        // End with an explicit gRPC status, so that the client learns why the stream stopped.
         let lost = format!("lost connection to {}: {}", self.origin, error.message());
         Poll::Ready(Some(trailers_frame(&Status::aborted(lost))))
     }

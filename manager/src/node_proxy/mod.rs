@@ -38,9 +38,10 @@ pub const NODE_HEADER: HeaderName = HeaderName::from_static(tunnel::NODE_HEADER)
 const MAX_TUNNELS: usize = 256;
 /// Maximum number of concurrent tunnels to one node.
 const MAX_TUNNELS_PER_NODE: usize = 64;
-/// RPCs that share tunnels. Following a service's logs makes one call per task, and a node may have hundreds of tasks.
+/// The log-streaming RPCs, which share tunnels. Following a service's logs makes one call per task, and a node may have
+/// hundreds of tasks.
 const LOG_RPC_PATHS: [&str; 2] = ["/orca.node.v1.Node/Logs", "/orca.node.v1.Node/LogsBatched"];
-/// Maximum number of log calls that share one tunnel.
+/// The maximum number of log-streaming RPCs that share one tunnel.
 const MAX_CALLS_PER_TUNNEL: u32 = 16;
 /// Flow-control window in bytes of each call on a shared tunnel, so that a slow reader does not block the others.
 const SHARED_STREAM_WINDOW: u32 = WINDOW / 8;
@@ -63,7 +64,7 @@ pub struct NodeProxy {
     pending: Mutex<BTreeMap<Ticket, PendingDial>>,
     permits: Arc<Semaphore>,
     node_permits: Mutex<BTreeMap<NodeId, Arc<Semaphore>>>,
-    /// The tunnels that log calls share, by node.
+    /// The tunnels that log-streaming RPCs share, by node.
     shared_tunnels: Mutex<BTreeMap<NodeId, Vec<Weak<Tunnel>>>>,
 }
 
@@ -76,7 +77,7 @@ struct Tunnel {
 #[derive(Clone)]
 struct OpenTunnel {
     channel: Channel,
-    /// Can be upgraded only while the tunnel is open.
+    /// A weak reference that can be upgraded only while the tunnel is open.
     alive: Weak<()>,
 }
 
@@ -278,7 +279,7 @@ impl NodeProxy {
         let PendingDial { node, sender } =
             match self.pending.lock().entry(Ticket::try_from(ticket).map_err(|_| unknown())?) {
                 Entry::Vacant(_) => return Err(unknown()),
-                // The ticket stays valid for the node that it was issued to.
+                // Reject the caller but keep the ticket, which stays valid for the node that it was issued to.
                 Entry::Occupied(entry) if from.is_some_and(|from| from != entry.get().node) => {
                     return Err(Status::permission_denied("the tunnel ticket was issued to another node"));
                 }

@@ -85,8 +85,8 @@ fn evaluate_dependency(state: &State, service: &Service, other: &Service, depend
     failed_dependency_update(service, other, dependency.condition).map_or(outcome, DependencyStatus::Failed)
 }
 
-/// Returns whether a dependency that must complete, such as a migration, has failed and restarts indefinitely. An
-/// update of `service` does not wait for such a task.
+/// Returns whether `task` belongs to a dependency that must complete, such as a migration, but keeps failing and
+/// restarting without limit. An update of `service` does not wait for such a task.
 fn is_restarting_forever(service: &Service, task: &Task, condition: DependencyCondition) -> bool {
     let restarts = task.status.container.as_ref().map_or(0, |container| container.restart_count);
     let is_endless = restarts > 0 && task.spec.container.restart.may_restart_forever(restarts);
@@ -94,11 +94,11 @@ fn is_restarting_forever(service: &Service, task: &Task, condition: DependencyCo
     updates && is_endless && condition == DependencyCondition::ServiceCompletedSuccessfully
 }
 
-/// Returns why an update of `service` cannot proceed if the update of its dependency, started at the same time or
-/// later, was paused or rolled back. The dependency's tasks then run the wrong version.
+/// Returns the reason why the update of `service` is blocked by a failed update of its dependency `other`, or `None`.
 ///
-/// With `failure_action: continue` the service accepts those tasks, unless the dependency must complete successfully,
-/// as a migration does.
+/// The update is blocked if the dependency's update started at the same time or later, and was paused or rolled back.
+/// The dependency's tasks then run the wrong version. With `failure_action: continue` the service accepts those tasks,
+/// unless the dependency must complete successfully, as a migration does.
 fn failed_dependency_update(service: &Service, other: &Service, condition: DependencyCondition) -> Option<String> {
     let continues_on_failure =
         service.spec.update.is_some_and(|update| update.failure_action == FailureAction::Continue);

@@ -1,4 +1,4 @@
-//! Reconciles jobs, whose tasks run to completion. A new spec starts a new iteration with no completed tasks.
+//! Reconciles jobs, whose tasks run to completion. Changing a job's spec runs the job again from the start.
 
 use std::collections::BTreeMap;
 

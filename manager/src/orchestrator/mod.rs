@@ -1,7 +1,7 @@
 //! The orchestrator, which turns services into tasks: `reconcile(state, now) -> commands`.
 //!
-//! It never fails and it converges. After its commands are applied, another call returns only follow-up steps, such as
-//! replacing a deleted task or deleting a removed service's networks.
+//! Reconciling never fails, and repeated calls converge. After the commands are applied, another call returns only
+//! follow-up steps, such as replacing a deleted task or deleting a removed service's networks.
 
 pub mod dependencies;
 pub mod jobs;
@@ -74,8 +74,8 @@ pub fn reconcile_some(
     ids: &mut IdSource,
 ) -> Plan {
     let mut plan = Plan { limits, ..Plan::default() };
-    // Sort by name. The order decides which work is deferred to a later entry, and so where tasks are placed, which
-    // must not depend on random IDs.
+    // Sort by name, so that task placement does not depend on random IDs. The order decides which work is deferred to a
+    // later log entry, which affects placement.
     let mut services: Vec<&Service> = scope.services(state).collect();
     services.sort_by_key(|service| &service.spec.name);
     for service in services {
@@ -108,8 +108,8 @@ pub fn reconcile_some(
 /// The maximum expected clock skew between managers.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(60);
 
-/// Returns the time `wait` after `then`. If `then` predates the last clock jump or is too far in the future, its real
-/// age is unknown. The wait is then counted from the time since which the clock has been stable.
+/// Returns the deadline that is `wait` after `then`. If `then` is before the last clock jump or too far in the future,
+/// it is unreliable. The wait then starts at `stable_since`, the time since which the clock has not jumped.
 fn time_after(then: Timestamp, wait: Duration, now: Timestamp, stable_since: Timestamp) -> Timestamp {
     let is_known = (stable_since..=now.plus(MAX_CLOCK_SKEW)).contains(&then);
     (if is_known { then } else { stable_since }).plus(wait)

@@ -15,9 +15,9 @@ use model::{Node, NodeState, Task, TaskId, TaskState};
 use crate::liveness::{Liveness, fencing_delay};
 use crate::state::{Command, State};
 
-/// How long tasks wait when most nodes are lost together, as a multiple of the heartbeat timeout.
+/// How long orphaning is delayed when most nodes are lost together, as a multiple of the heartbeat timeout.
 const MASS_FAILURE_TIMEOUTS: u32 = 6;
-/// How long running containers stay on a node whose daemon is hung.
+/// How long orphaning is delayed for the running tasks of a node whose daemon is hung.
 const HUNG_DAEMON_GRACE: Duration = Duration::from_secs(60);
 
 /// The decisions for the tasks on down nodes.
@@ -109,7 +109,8 @@ fn detect_mass_failure(state: &State, liveness: &Liveness, now: Duration) -> Opt
     for node in state.nodes.values().filter(|node| node.state != NodeState::Unknown) {
         let silence = liveness.since_heartbeat(node.id, now);
         let has_tasks = || state.tasks_on(node.id).any(|task| can_orphan(state, node, task));
-        // Down nodes always count, because a new leader has only just started measuring their silence.
+        // A node that is marked down always counts as lost, because a new leader knows of no missed heartbeats from
+        // before its term.
         let is_lost = node.state == NodeState::Down || silence > liveness.timeout() / 2;
         // Ignore nodes that went down long ago, whose tasks are already orphaned.
         if node.state == NodeState::Ready || silence < MASS_FAILURE_TIMEOUTS * liveness.timeout() && has_tasks() {
@@ -120,7 +121,8 @@ fn detect_mass_failure(state: &State, liveness: &Liveness, now: Duration) -> Opt
     (lost > 1 && 2 * lost > total).then_some(DelayReason::MassFailure { lost, total })
 }
 
-/// Returns whether the task keeps working without its daemon. A task with a lease does not, because its shim stops it.
+/// Returns whether the task keeps running while its node's daemon is hung. A task with a lease does not, because its
+/// shim stops the container when the lease expires.
 fn needs_no_daemon(task: &Task) -> bool {
     task.status.state == TaskState::Running && task.desired == TaskState::Running && task.fencing_token.is_none()
 }
@@ -130,8 +132,8 @@ pub fn affected_by_hang(state: &State, node: &Node) -> bool {
     state.tasks_on(node.id).any(|task| needs_no_daemon(task) && can_orphan(state, node, task))
 }
 
-/// Returns whether the task may be orphaned. A task that is pinned to the node waits for it, unless the task is being
-/// shut down anyway.
+/// Returns whether the task may be orphaned. A task that is pinned to the node is not orphaned, unless it is being shut
+/// down anyway.
 fn can_orphan(state: &State, node: &Node, task: &Task) -> bool {
     let pinned = state.services.get(&task.service).is_some_and(|service| service.spec.placement.node == Some(node.id));
     !task.status.state.is_terminal() && (!pinned || task.desired > TaskState::Running)
@@ -187,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn single_node_and_pinned_tasks_are_not_orphaned() {
+    fn tasks_are_not_orphaned_if_pinned_or_on_the_only_node() {
         for (nodes, pinned) in [(1, false), (2, true)] {
             let mut world = first_node_down(nodes, pinned);
             let before = world.task("web");

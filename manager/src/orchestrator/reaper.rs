@@ -74,8 +74,8 @@ impl<'a> References<'a> {
     }
 }
 
-/// Removes unreferenced networks, secrets and configs that belong to a stack, and unreferenced superseded secrets and
-/// configs. A stack creates its objects together with their services, so an unused one is a leftover.
+/// Removes networks, secrets and configs that nothing references, if they belong to a stack or are superseded. An
+/// unused stack object is a leftover, because a stack creates its objects together with their services.
 pub fn reap_unused(state: &State, plan: &mut Plan) {
     let mut used = References::default();
     // Also keep the objects that a rollback would need.

@@ -42,7 +42,7 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
         } else if desired.contains(task.slot_key()) {
             tasks_by_slot.entry(task.slot_key()).or_default().push(task);
         }
-        // Tasks on paused or down nodes stay unchanged until their node is available again.
+        // Tasks on paused or down nodes stay unchanged until the node is available again.
     }
     if service.removing {
         return;
@@ -79,8 +79,8 @@ fn build_slot<'a>(state: &State, service: &Service, key: SlotKey, tasks: &[&'a T
     }
 }
 
-/// Returns whether two containers of one slot cannot or must not exist together, even if one is stopped. This applies
-/// to singletons, fixed container names and static addresses.
+/// Returns whether a slot's old container must be gone before the new one is created. This is true for singletons, and
+/// for services with a fixed container name or a static IP address.
 fn is_exclusive(service: &Service) -> bool {
     let is_fixed = |a: &model::AttachmentSpec| a.ipv4_address.is_some() || a.ipv6_address.is_some();
     service.spec.singleton
@@ -138,7 +138,8 @@ impl SlotReconciler<'_, '_> {
         slot.has_stopping_task && order(self.service) == UpdateOrder::StopFirst
     }
 
-    /// Takes the first step of replacing `old`.
+    /// Takes the first step of replacing `old`: creates the new task, or shuts `old` down if it has terminated or
+    /// cannot coexist with the new task.
     fn start_replacement(&mut self, slot: &Slot<'_>, old: &Task) {
         if is_terminated(old) || self.may_start && is_exclusive(self.service) {
             self.plan.commands.push(shut_down(old));
@@ -159,7 +160,8 @@ impl SlotReconciler<'_, '_> {
         self.plan.commands.push(create(self.service, task).share_spec_with(self.plan.commands.last()));
     }
 
-    /// Continues a replacement. The old tasks stop once the new one is serving or, with stop-first, is ready to start.
+    /// Advances a replacement whose new task already exists. The old tasks stop once the new task is serving or, with
+    /// stop-first order, is ready to start.
     fn continue_replacement(&mut self, slot: &Slot<'_>, current: &Task, old: &[&Task]) {
         let is_spare = |old: &&Task| {
             let same = old.spec_version == current.spec_version && !is_terminated(old);

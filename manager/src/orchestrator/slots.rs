@@ -8,7 +8,7 @@ use crate::state::State;
 
 /// The slots of a service that should have a task.
 pub enum DesiredSlots {
-    /// This many numbered slots, starting at 1.
+    /// A fixed number of slots, numbered from 1.
     Numbered(u32),
     /// One slot per eligible node, for a global service.
     PerNode {

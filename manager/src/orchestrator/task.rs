@@ -33,8 +33,8 @@ pub fn create(service: &Service, task: Task) -> Command {
     Command::CreateTask { task: Box::new(task), expected_version: service.meta.version }
 }
 
-/// Reconciles a task that matches its service's spec. Replaces the task if it failed and may be retried, and starts it
-/// once its dependencies are met.
+/// Reconciles an up-to-date task. Replaces the task if it failed and may be retried, and starts it once the service's
+/// dependencies are met.
 pub fn reconcile_task(
     state: &State,
     service: &Service,
@@ -91,8 +91,8 @@ fn is_ready(state: &State, node: model::NodeId) -> bool {
     state.nodes.get(&node).is_some_and(|node| node.state == model::NodeState::Ready)
 }
 
-/// Returns the delay before a failed task is replaced, or `None` if it is not replaced. A crashed task is not replaced,
-/// because its node has already restarted the container as often as the restart policy allows.
+/// Returns the delay before a failed task is replaced, or `None` if the task is not replaced. A task whose container
+/// crashed is not replaced, because the node has already restarted the container as often as the restart policy allows.
 pub fn replacement_delay(service: &Service, task: &Task) -> Option<Duration> {
     let policy = &task.spec.container.restart;
     let limit = policy.max_attempts.filter(|_| service.spec.uses_rolling_updates());
@@ -109,8 +109,9 @@ pub fn replacement_delay(service: &Service, task: &Task) -> Option<Duration> {
     }
 }
 
-/// Returns whether the task failed and predates the update or rollback now in progress, such as one that a user
-/// resumed. It is then replaced immediately with a reset attempt count, regardless of its restart policy.
+/// Returns whether the task has failed and was created before the current update or rollback started, as happens when a
+/// user resumes a paused update. Such a task is replaced immediately, regardless of the restart policy, and its count
+/// of failed attempts is reset.
 pub fn is_retried_by_update(service: &Service, task: &Task) -> bool {
     let is_older = |update: &UpdateStatus| update.state.is_in_progress() && task.meta.created_at < update.started_at;
     let has_failed = matches!(task.status.state, TaskState::Failed | TaskState::Rejected | TaskState::Orphaned);
@@ -142,15 +143,15 @@ pub fn must_evict(state: &State, service: &Service, task: &Task) -> bool {
     runs && node.is_some_and(is_ineligible)
 }
 
-/// Returns whether a restart was requested just as the container exited, and so was never executed. The agent ignores
-/// tasks that have terminated.
+/// Returns whether a restart request was missed because the container exited at the same time. The agent does not
+/// restart tasks that have terminated.
 fn restart_was_missed(task: &Task) -> bool {
     let done = task.status.container.as_ref().map_or(0, |container| container.restarts_done);
     let ended = matches!(task.status.state, TaskState::Complete | TaskState::Failed);
     ended && !task.intent.stopped && task.intent.restarts > done
 }
 
-/// Builds a new task for a slot. Its desired state is the one given, or `Ready` while the service's dependencies are
+/// Builds a new task for a slot. The task's desired state is `limit`, or `Ready` while the service's dependencies are
 /// not met.
 pub fn new_task(
     state: &State,
@@ -197,8 +198,8 @@ fn stopped(stopped: bool) -> RunRequest {
     RunRequest { stopped, ..RunRequest::default() }
 }
 
-/// Builds the immutable spec of a new task. Secret and config references normally have IDs. Those in services created
-/// before IDs were recorded are resolved by name.
+/// Builds the immutable spec of a new task. Secret and config references without an ID, which come from services
+/// created before IDs were recorded, are resolved by name.
 fn task_spec(state: &State, service: &Service) -> TaskSpec {
     let mut container = service.spec.container.clone();
     container.restart.ends_unhealthy = service.spec.uses_rolling_updates() && state.has_feature_level(1);

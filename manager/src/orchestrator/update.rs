@@ -34,7 +34,7 @@ pub fn active_config(service: &Service) -> UpdateConfig {
     config.unwrap_or_default()
 }
 
-/// Returns whether old tasks are stopped even if their replacements have failed.
+/// Returns whether the update should stop old tasks even if their replacements have failed.
 pub fn continues_on_failure(service: &Service) -> bool {
     let settled = service
         .update
@@ -86,15 +86,17 @@ pub fn advance(
     Some(UpdateBudget(limit.saturating_sub(busy)))
 }
 
-/// Returns whether a task created by this update has failed. A retry counts as failed until it is serving or has
-/// completed.
+/// Returns whether a task created by this update has failed. A task that replaces a failed attempt counts as failed
+/// until it is serving or has completed.
 fn has_failed(slot: &Slot<'_>, task: &Task, update: &UpdateStatus) -> bool {
     let is_new = task.meta.created_at >= update.started_at;
     is_new && (slot.is_failing || task.failed_attempts > 0 && !task.status.is_serving() && !is_complete(task))
 }
 
-/// Returns whether the task has failed, restarted or become unhealthy. A task whose completion other services wait for,
-/// such as a migration, may restart: it fails only when its restart policy stops retrying.
+/// Returns whether the task has failed, restarted or become unhealthy.
+///
+/// If other services wait for the task to complete, as with a migration, a restart alone is not a failure as long as
+/// the restart policy limits the number of attempts.
 pub fn is_failing(state: &State, service: &Service, task: &Task) -> bool {
     let container = task.status.container.as_ref();
     let is_unstable =
@@ -170,8 +172,8 @@ fn fail(
     Some(UpdateBudget(0))
 }
 
-/// Completes the update once all tasks are replaced and the monitoring period has passed. Tasks that are already
-/// retries are not monitored.
+/// Completes the update once all tasks are replaced and the monitoring period has passed. Tasks that replace a failed
+/// attempt are not monitored.
 fn finish(
     service: &Service,
     slots: &[Slot<'_>],

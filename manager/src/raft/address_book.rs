@@ -1,5 +1,5 @@
-//! The addresses and feature levels of other managers. A manager is identified by its key, not its address. If it
-//! moves, the address that it reports is used even before the Raft membership is updated.
+//! The addresses and feature levels of other managers. A manager is identified by its key, not its address. When a
+//! manager's address changes, peers use the new address that it reports, even before the Raft membership is updated.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -20,7 +20,7 @@ pub struct AddressBook {
 struct Entry {
     /// The address in the Raft membership.
     configured: String,
-    /// The address that the manager has reported since `listed` last changed.
+    /// The address that the manager has reported for itself since `configured` last changed.
     reported: Option<SocketAddr>,
     /// The manager's feature level, known once it has responded.
     level: Option<u32>,

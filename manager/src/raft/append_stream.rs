@@ -1,5 +1,5 @@
-//! Sends heartbeats and small entries to another manager over one long-lived stream. A separate RPC for each would cost
-//! several times as much as its payload.
+//! Sends heartbeats and small entries to another manager over one long-lived gRPC stream. The overhead of a separate
+//! RPC per message would be several times the cost of the payload.
 
 use api::swarm::RaftMessage;
 use api::swarm::raft_client::RaftClient;
@@ -19,8 +19,8 @@ pub enum AppendStream {
     Closed,
     /// The stream is open, and every message sent has received its response.
     Open(mpsc::UnboundedSender<RaftMessage>, Box<Streaming<RaftMessage>>),
-    /// The peer runs an older release without the stream. The stream is tried again after a call fails, because the
-    /// peer may have been upgraded.
+    /// The peer runs an older release that lacks the streaming RPC, so unary calls are used. Streaming is tried again
+    /// after a call fails, because the peer may have been upgraded.
     Unsupported,
 }
 
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn stream_is_tried_once_with_older_release() {
+    async fn streaming_is_tried_only_once_when_peer_lacks_it() {
         assert_eq!(stream_counts(false, None).await, [1; 5]);
     }
 }

@@ -1,5 +1,6 @@
-//! Proposal batching. Each batch costs every manager messages and an fsync regardless of its size, so proposals that
-//! arrive while a batch is in flight wait for the next one. A lone proposal is sent immediately.
+//! Proposal batching. Proposals that arrive while a batch is in flight are collected into the next batch, because every
+//! batch costs network messages and an fsync on each manager, regardless of its size. If no batch is in flight, a
+//! proposal is sent immediately.
 
 use std::time::Duration;
 
@@ -18,11 +19,11 @@ use crate::error::Error;
 
 /// Maximum number of proposals in a batch. Also the capacity of the queue.
 const MAX_BATCH: usize = 256;
-/// Maximum time that a batch in flight delays the next one. This lets batches overlap on high-latency links, and a
-/// batch that cannot reach a quorum does not delay the rejection of later proposals.
+/// Maximum time to wait for the batch in flight before sending the next one. The limit lets batches overlap on
+/// high-latency links. It also keeps a batch that cannot reach a quorum from delaying the errors for later proposals.
 const MAX_BATCH_WAIT: Duration = Duration::from_millis(10);
-/// With at least this many concurrent proposals, callers that just got a response are likely to propose again, so the
-/// batcher waits `COMMIT_DELAY` for them (PostgreSQL's `commit_siblings` and `commit_delay`).
+/// Number of concurrent proposals from which the batcher waits up to `COMMIT_DELAY` for more. Under such load, callers
+/// that just got a response are likely to propose again. Modeled on PostgreSQL's `commit_siblings` and `commit_delay`.
 pub const COMMIT_SIBLINGS: usize = 5;
 const COMMIT_DELAY: Duration = Duration::from_millis(2);
 

@@ -45,7 +45,7 @@ struct KeyFile {
 
 impl RaftKey {
     /// Loads the key from `dir`. A wrapped key requires the unlock key. If there is neither a key nor a log, creates a
-    /// key for the cluster `joins`, or for a new cluster.
+    /// new key for the cluster ID in `joins`, or for a new cluster if `joins` is `None`.
     pub fn load_or_create(
         dir: &Path,
         has_log: bool,

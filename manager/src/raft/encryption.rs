@@ -33,7 +33,7 @@ pub enum RecordAad {
     WrappedKey,
     /// The node's private key, stored next to the log.
     NodeKey,
-    /// A plan that a user saved to a file.
+    /// A deployment plan that a user saved to a file.
     Plan,
     /// The header record of a backup.
     BackupHeader,

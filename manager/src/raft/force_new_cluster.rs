@@ -32,8 +32,8 @@ fn write_error(path: &Path) -> impl Fn(std::io::Error) -> Error + '_ {
     move |source| Error::file("write", path, source)
 }
 
-/// Creates a Raft directory whose log starts after a snapshot. `state` receives the new member's Raft ID and returns
-/// the encoded state for the snapshot.
+/// Creates a Raft directory with a snapshot and an empty log. The `state` callback receives the new member's Raft ID
+/// and returns the encoded state for the snapshot.
 pub async fn create_from_state(
     dir: &Path,
     cluster: ClusterId,
@@ -58,8 +58,9 @@ pub async fn create_from_state(
     written
 }
 
-/// Turns the log into that of a single-member group by appending `entry` and then a membership with only this member.
-/// `entry` receives the member's Raft ID. All existing entries count as committed, as if this member had been elected.
+/// Makes this node the only member of its Raft group. Appends the entry that the `entry` callback builds from this
+/// member's Raft ID, and then a membership that contains only this member. All existing entries count as committed, as
+/// if this member had been elected leader.
 pub async fn force_single_member(
     dir: &Path,
     node: NodeId,
@@ -79,8 +80,8 @@ pub async fn force_single_member(
         let term = vote.map_or(0, |vote| vote.leader_id.term).max(last.leader_id.term) + 1;
         let leader_id = LeaderId::new(term, id);
         let at = |index| LogId { leader_id, index };
-        // In this order, a leader that uses the new membership already has the first entry in its state, so it does not
-        // re-add the lost members.
+        // The membership comes last, so that a leader using it has already applied the first entry and does not re-add
+        // the lost members.
         let entries = [
             Entry { log_id: at(last.index + 1), payload: Payload::Normal(Proposal(entry(id)?.into())) },
             Entry { log_id: at(last.index + 2), payload: Payload::Membership(single_member(id, address)?) },

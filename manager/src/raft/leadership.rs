@@ -1,4 +1,4 @@
-//! Leadership tracking, and the timers that each Raft role needs. These timers cause almost all wakeups of an idle
+//! Tracks Raft leadership and runs the heartbeat and election timers. These timers cause almost all wakeups of an idle
 //! manager.
 
 use std::sync::Arc;
@@ -68,8 +68,8 @@ pub async fn watch_leadership(raft: OpenRaft, address_book: Arc<AddressBook>, le
         let (alone, is_leader) = (is_sole_voter(&raft), matches!(now, Leadership::Leader { .. }));
         // A learner needs heartbeats too: they show that it is reachable and can be promoted.
         let has_peers = !alone || raft.learner_ids().next().is_some();
-        // openraft's timer ticks five times per heartbeat. A leader only needs the heartbeat, so it triggers that
-        // directly.
+        // A leader disables openraft's timer, which ticks five times per heartbeat interval, and triggers heartbeats
+        // directly instead.
         raft.runtime_config().tick(has_peers && !is_leader);
         let running = match now {
             Leadership::Stopped { .. } => return,

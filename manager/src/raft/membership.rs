@@ -25,8 +25,8 @@ const CONTACT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Timeout for a leadership transfer.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Returns whether a member has responded to this leader recently. Always returns `true` on a follower, which has no
-/// such information.
+/// Returns whether a member has responded to this leader recently. Always returns `true` on a follower, because only
+/// the leader tracks responses.
 fn is_reachable(metrics: &RaftMetrics<Types>, id: u64) -> bool {
     let Some(heartbeats) = metrics.heartbeat.as_ref().filter(|_| id != metrics.id) else { return true };
     heartbeats.get(&id).and_then(Option::as_ref).is_some_and(|at| at.elapsed() <= UNREACHABLE_AFTER)
@@ -45,8 +45,8 @@ pub fn members(metrics: &RaftMetrics<Types>) -> Vec<Member> {
     membership.nodes().map(member).collect()
 }
 
-/// Returns the unreachable voters if the voters selected by `stay` would have no quorum without them. Returns an empty
-/// list if they would have a quorum.
+/// Checks whether the voters for which `stay` returns `true` have a reachable majority. Returns an empty list if they
+/// do, and otherwise the Raft IDs of those that are unreachable.
 pub fn missing_for_quorum(members: &[Member], stay: impl Fn(&Member) -> bool) -> Vec<u64> {
     let voters = members.iter().filter(|member| member.is_voter && stay(member));
     let (heartbeats, unreachable): (Vec<&Member>, Vec<&Member>) = voters.partition(|member| member.is_reachable);
@@ -116,10 +116,11 @@ pub async fn remove(raft: &OpenRaft, id: u64) -> Result<(), Error> {
     .await
 }
 
-/// Returns the current membership, and a precondition that it is still unchanged.
+/// Returns the current membership, and a precondition that makes a later change fail if the membership has changed in
+/// the meantime.
 ///
-/// openraft lets a removed leader continue briefly, but asserts that it makes no membership changes. In that case this
-/// returns `Error::NotLeader`, which leaves the change to the next leader.
+/// Returns `Error::NotLeader` if this node is no longer a voter, which leaves the change to the next leader. openraft
+/// lets a removed leader continue briefly, but panics if that leader changes the membership.
 fn current_membership(raft: &OpenRaft) -> Result<(Arc<StoredMembership>, Precondition<Types>), Error> {
     let group = raft.metrics().borrow_watched().membership_config.clone();
     let voters = group.get_joint_config().last();
@@ -132,9 +133,9 @@ fn current_membership(raft: &OpenRaft) -> Result<(Arc<StoredMembership>, Precond
 
 /// Adds or removes one voter or member with a single log entry.
 ///
-/// openraft's `change_membership` writes two entries. If the leader fails between them, the group is left in a joint
-/// configuration that needs two majorities, and in which the departing member can become the leader. Earlier releases
-/// did that, so any joint configuration that they left is resolved first.
+/// This avoids openraft's `change_membership`, which writes two entries. A leader failure between those entries leaves
+/// the group in a joint configuration, which needs two majorities and lets the departing member become the leader.
+/// Earlier Orca releases used `change_membership`, so any leftover joint configuration is resolved first.
 async fn change_in_one_entry(
     raft: &OpenRaft,
     edit: impl FnOnce(&mut BTreeSet<u64>, &mut BTreeMap<u64, Address>),
@@ -179,7 +180,7 @@ pub async fn transfer_leadership(raft: &OpenRaft, to: &[u64]) -> bool {
     is_done
 }
 
-/// Converts the openraft error of a failed write or membership change.
+/// Converts the openraft error from a failed write or membership change into this crate's error type.
 pub fn write_error(error: RaftError<Types, ClientWriteError<Types>>) -> Error {
     match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => Error::NotLeader,

@@ -1,18 +1,18 @@
-//! Raft: orders all changes and persists them. openraft implements the algorithm, and none of its types leave this
-//! module or reach the disk.
+//! Raft consensus: orders and persists all changes to the cluster state. The openraft crate implements the algorithm.
+//! Its types are not exposed outside this module or written to disk.
 //!
 //! - [`Raft`]: this manager's Raft member. It runs on dedicated threads, so that other load cannot delay it
 //! - [`Replica`]: the state machine that entries are applied to
-//! - `log`, `disk`, `intake`, `writer`: the log in redb, with group commit
-//! - `snapshot`, `machine`: Raft snapshots
-//! - `rounds`: proposal batching
-//! - `group`: membership changes
-//! - `rebuild`: recovery of a log as a single-member cluster
+//! - `log`, `storage`, `wal`, `writer`: the log in redb, with group commit
+//! - `snapshot`, `state_machine`: Raft snapshots
+//! - `batcher`: proposal batching
+//! - `membership`: membership changes
+//! - `force_new_cluster`: recovery of a log as a single-member cluster
 //! - `runtime`: the async runtime
 //! - `simulated`: the same source files, compiled against a virtual clock
 //! - `record`: the on-disk record format
-//! - `seal`, `key`: encryption at rest
-//! - `network`, `pace`, `directory`, `service`, `wire`: communication with other managers
+//! - `encryption`, `dek`: encryption at rest
+//! - `network`, `rpc_timeout`, `address_book`, `service`, `wire`: communication with other managers
 
 mod address_book;
 mod append_stream;
@@ -79,7 +79,8 @@ pub enum Reply {
 
 /// The replicated state machine.
 pub trait Replica: Send + Sync + 'static {
-    /// Applies the log entry at `index`. An error means that this release cannot decode the entry, and stops Raft.
+    /// Applies the log entry at `index`. Returns an error if this Orca version cannot decode the entry, which stops
+    /// Raft.
     fn apply(&mut self, index: u64, entry: &[u8]) -> Result<Reply, CodecError>;
     /// Captures the current state. The returned function encodes it, and can be called later on another thread.
     fn freeze(&self) -> Arc<dyn Fn() -> Vec<u8> + Send + Sync>;

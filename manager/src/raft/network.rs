@@ -44,8 +44,9 @@ pub struct PeerConfig {
 }
 
 impl PeerConfig {
-    /// Creates the settings from watches of the TLS configuration and of this manager's current or future listen
-    /// address (`ADDRESS:PORT`). `level` is this manager's feature level, at most [`api::feature_level::LEVEL`].
+    /// Creates the settings. `tls` tracks the TLS configuration, and `local_address` tracks the `ADDRESS:PORT` that
+    /// this manager listens on or will listen on. `level` is this manager's feature level, at most
+    /// [`api::feature_level::LEVEL`].
     pub fn new(
         tls: watch::Receiver<Option<Arc<ClientConfig>>>,
         local_address: watch::Receiver<String>,

@@ -32,10 +32,10 @@ pub type OpenRaft = openraft::Raft<Types, StateMachine>;
 
 /// Maximum size of one log entry in bytes.
 pub const MAX_ENTRY_BYTES: usize = 16 << 20;
-/// Free disk space in bytes that proposals must leave. Raft's own writes (votes, positions, a new leader's first entry)
-/// then still succeed when other processes fill the disk.
+/// Disk space in bytes that must remain free after a proposal. The reserve lets Raft's own writes (votes, log
+/// positions, a new leader's first entry) succeed even when other processes fill the disk.
 const DISK_RESERVE: u64 = 8 << 20;
-/// Free disk space in bytes above which the disk is assumed not to fill up between two checks.
+/// Free disk space in bytes above which the result of a space check is cached for `SPACE_CHECK_TTL`.
 const AMPLE_SPACE: u64 = 1 << 30;
 /// How long a check that found ample free disk space stays valid.
 const SPACE_CHECK_TTL: Duration = Duration::from_millis(100);
@@ -53,7 +53,7 @@ pub struct RaftConfig {
     pub node: NodeId,
     /// Settings for connecting to other managers.
     pub peers: PeerConfig,
-    /// The existing cluster to join; its managers add this node as a member. `None` creates a new cluster.
+    /// The ID of the existing cluster to join, whose managers add this node as a member. `None` creates a new cluster.
     pub joins: Option<ClusterId>,
     /// The unlock key, needed if the encryption key on disk is wrapped (autolock).
     pub unlock: Option<UnlockKey>,
@@ -366,23 +366,23 @@ pub(super) fn config() -> Config {
         election_timeout_min: 400,
         election_timeout_max: 700,
         enable_pre_vote: Some(true),
-        // After a power failure, a leader may lack entries that it already sent to followers. If it resumed in the same
-        // term, it would reuse their indexes for different entries.
+        // A restarted leader must not resume its term. After a power failure, it may lack entries that it already sent
+        // to followers, and would reuse their indexes for different entries.
         enable_leader_restore: Some(false),
-        // A member that returns with an older disk is caught up again instead of stopping the leader.
+        // Let a member that was restored from an older disk catch up again. Without this option, the leader would stop.
         allow_log_reversion: Some(true),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(5_000),
         max_in_snapshot_log_to_keep: 1_000,
-        // Per MiB of snapshot.
+        // In milliseconds per MiB of snapshot.
         install_snapshot_timeout: 10_000,
-        // Enabled later on nodes that may have to start an election.
+        // openraft's timer is enabled later, on nodes that may have to start an election.
         enable_tick: false,
         ..Config::default()
     }
 }
 
-/// Returns the options for confirming leadership. A quorum must have responded so recently that it cannot have elected
-/// another leader since. Otherwise heartbeats are sent immediately.
+/// Returns the options for confirming leadership. No messages are needed if a quorum responded too recently to have
+/// elected another leader. Otherwise, the leader sends heartbeats immediately and waits for the responses.
 pub(super) fn linearizer_options() -> LinearizerOption {
     LinearizerOption::new(None, true)
 }
@@ -427,8 +427,8 @@ pub(super) fn create_dir(dir: &Path) -> Result<(), Error> {
     created.map_err(|source| Error::file("create", dir, source))
 }
 
-/// Returns this manager's Raft ID, generating a random one on first start. Reusing an ID with an empty log would let
-/// the manager vote twice in one term.
+/// Returns this manager's Raft ID, generating a random one on first start. An empty log always gets a new ID, because
+/// reusing the old ID would let the manager vote twice in one term.
 pub(super) async fn member_id(log: &Log, path: &Path, node: NodeId) -> Result<u64, Error> {
     if let Some(MemberRecord { id, node: found }) = log.member()? {
         if found != node.to_string() {

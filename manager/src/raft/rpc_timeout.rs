@@ -14,7 +14,7 @@ use super::types::Types;
 
 /// Maximum time for a follower to write a received snapshot to disk and restore it.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(300);
-/// How long a commit notification waits for new entries that it can be sent with.
+/// How long a commit notification is held back, so that it can be merged into the next append request.
 const COMMIT_PIGGYBACK_DELAY: Duration = Duration::from_millis(20);
 
 /// Merges commit notifications into the next append request under load. openraft sends each commit in a separate
@@ -36,8 +36,8 @@ pub fn coalesce_commits(
     }))
 }
 
-/// Returns the timeout for an append request of `bytes` bytes. It allows for a 2 Mbit/s link and the follower's disk
-/// write. openraft's own timeout only suits heartbeats.
+/// Returns the timeout for an append request of `bytes` bytes, long enough for a 2 Mbit/s link and the follower's disk
+/// write. openraft's own timeout is only long enough for heartbeats.
 pub fn append_timeout(bytes: usize) -> Duration {
     Duration::from_secs(5 + (bytes as u64 >> 18))
 }

@@ -23,8 +23,8 @@ use super::wire::{
 
 /// Maximum size in bytes of a snapshot accepted from another manager.
 const MAX_SNAPSHOT_BYTES: u64 = 8 << 30;
-/// How long a manager rejects vote requests after startup: enough for several heartbeat round trips. This is longer
-/// than a leader relies on acknowledgements from before the restart.
+/// How long a manager rejects vote requests after startup. The delay covers several heartbeat round trips, and outlasts
+/// the time for which a leader trusts an acknowledgement sent before the restart.
 const STARTUP_VOTE_DELAY: Duration = Duration::from_millis(1_500);
 
 /// The Raft gRPC service that other managers call.
@@ -50,8 +50,8 @@ impl PeerApi {
         Self { raft, address_book, started: Instant::now(), snapshots }
     }
 
-    /// Validates a message and returns its body. The target ID is checked because the address may previously have
-    /// belonged to another manager.
+    /// Validates a message's format and target Raft ID, and returns the message body. The target can be wrong if this
+    /// manager's address previously belonged to another manager.
     fn body(&self, message: RaftMessage) -> Result<Vec<u8>, Status> {
         let RaftMessage { format, target, body, sender, address, level: _ } = message;
         check_format(format).map_err(|error| Status::failed_precondition(error.to_string()))?;
@@ -62,9 +62,9 @@ impl PeerApi {
         Ok(body)
     }
 
-    /// Rejects vote requests just after startup. This manager may have been restored from an older disk and lost
-    /// entries that it acknowledged, so it could vote for a candidate that lacks them. The delay lets a live leader
-    /// catch it up first.
+    /// Rejects vote requests just after startup, so that a live leader can first bring this manager up to date. A
+    /// manager restored from an older disk may have lost entries that it acknowledged, and could otherwise vote for a
+    /// candidate that lacks those entries.
     fn check_can_vote(&self) -> Result<(), Status> {
         match self.started.elapsed() < STARTUP_VOTE_DELAY {
             true => Err(Status::unavailable("this manager has just started, and does not vote yet")),
@@ -129,7 +129,8 @@ impl RaftApi for PeerApi {
 
     async fn snapshot(&self, request: Request<Streaming<RaftMessage>>) -> Result<Response<RaftMessage>, Status> {
         let mut stream = request.into_inner();
-        let head = stream.message().await?.ok_or_else(|| invalid("raft snapshot has no header"))?;
+        let head =
+            stream.message().await?.ok_or_else(|| invalid("invalid snapshot stream: raft snapshot has no header"))?;
         let head: SnapshotMessage = record::decode(&self.body(head)?).map_err(invalid)?;
         let length = head.length;
         if length > MAX_SNAPSHOT_BYTES {

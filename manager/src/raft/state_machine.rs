@@ -19,13 +19,14 @@ use crate::error::Error;
 
 /// Delay before retrying a snapshot write that failed because the disk is full.
 const FULL_DISK_RETRY: Duration = Duration::from_secs(5);
-/// A snapshot is postponed until the entries logged since the last one are this many times its size. This keeps
-/// snapshotting a fixed share of the work, however large the state grows (Ongaro, "Consensus: Bridging Theory and
-/// Practice", 5.1.2).
+/// A snapshot is postponed until the entries logged since the previous snapshot total this many times that snapshot's
+/// size. This keeps snapshotting a fixed share of the work, however large the state grows (Ongaro, "Consensus: Bridging
+/// Theory and Practice", 5.1.2).
 const EXPANSION_FACTOR: usize = 4;
-/// State size in bytes up to which snapshots are cheap enough never to be postponed.
+/// Snapshots of a state up to this size, in bytes, are cheap and are never postponed.
 const SMALL_STATE_BYTES: usize = 256 << 10;
 
+/// Adapts a [`Replica`] to openraft's state machine interface.
 pub struct StateMachine {
     replica: Box<dyn Replica>,
     applied: Option<LogId>,

@@ -1,5 +1,5 @@
 //! Storage for the Raft log: encrypted records in redb, written in batches. Under high load, batches go through the
-//! [write-ahead log](super::intake) (WAL) first.
+//! [write-ahead log](super::wal) (WAL) first.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::error::Error;
 pub const LOG: TableDefinition<u64, &[u8]> = TableDefinition::new("log");
 /// Encrypted metadata values by name.
 pub const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");
-/// The current WAL generation, whose entries are not in the database yet.
+/// Table that stores the current WAL generation number. WAL entries of that generation are not in the database yet.
 const WAL_GENERATION: TableDefinition<(), u64> = TableDefinition::new("turn");
 /// The pseudo-index that marks a WAL record as the committed log position.
 const COMMITTED_MARKER: u64 = u64::MAX;
@@ -38,7 +38,8 @@ pub enum Write {
         record: Vec<u8>,
         done: oneshot::Sender<std::io::Result<()>>,
     },
-    /// The committed log position, up to which entries are replayed at startup. It is batched with the next write.
+    /// Stores the committed log position, up to which entries are replayed at startup. The position is written together
+    /// with the next write.
     Committed(Vec<u8>),
     TruncateFrom(u64),
     PurgeTo {
@@ -171,7 +172,8 @@ fn recover(database: &Database, path: &Path) -> Result<Wal, Error> {
         .map_or(Ok(Vec::new()), |generation| wal::read(&file, generation))?
         .into_iter()
         .for_each(|record| pending.add(record));
-    // An older release without WAL support has since written these indexes, so the WAL's entries are stale.
+    // Discard stale WAL entries: an older release without WAL support has since written the same indexes to the
+    // database.
     if pending.entries.first().is_some_and(|(first, _)| Some(*first) <= last) {
         pending = Pending::default();
     }
@@ -293,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn small_batches_and_wal_failures_use_database() {
+    fn small_batches_and_failed_wal_writes_go_directly_to_database() {
         let dir = tempfile::tempdir().unwrap();
         let (storage, wal) = (Storage::open(&dir.path().join("log.redb")).unwrap(), dir.path().join("log.intake"));
         let entries: Vec<Record> = (0..20).map(|index| (index, vec![1])).collect();

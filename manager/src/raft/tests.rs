@@ -242,7 +242,8 @@ async fn committed_position_survives_clean_shutdown() {
     log.close().await;
 }
 
-/// Batches are limited both from memory and from disk, for followers on slow links. An oversized entry is sent alone.
+/// Checks the limit for batches read from the cache and from disk. The limit protects followers on slow links. An
+/// oversized entry is sent alone.
 #[tokio::test]
 async fn replication_batches_are_size_limited() {
     use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
@@ -335,7 +336,7 @@ async fn write_to_full_disk_waits_then_succeeds() {
 }
 
 #[tokio::test]
-async fn proposals_beyond_batch_size_apply_once_before_response() {
+async fn many_concurrent_proposals_are_each_applied_once_before_returning() {
     let dir = tempfile::tempdir().unwrap();
     let (raft, entries) = start(dir.path()).await;
     let expected: Vec<String> = (0..700).map(|number| format!("{number:03}")).collect();
@@ -377,7 +378,7 @@ fn entry(index: u64, bytes: Vec<u8>) -> super::types::Entry {
 }
 
 #[tokio::test]
-async fn commit_notifications_are_coalesced_under_load_except_the_last() {
+async fn commit_notifications_merge_into_next_append_under_load() {
     use futures::{StreamExt, stream};
 
     let request = |count: u64| openraft::raft::AppendEntriesRequest::<Types> {

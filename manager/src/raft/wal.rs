@@ -17,9 +17,10 @@ use crate::error::{DecryptError, Error};
 
 /// The version of the WAL file format.
 pub const FORMAT: u32 = 1;
-/// Size of the file in bytes. Its contents are also held in memory.
+/// Size of the WAL file in bytes. The records in the file are also held in memory.
 const FILE_SIZE: usize = 1 << 20;
-/// Frame alignment in bytes. A write never touches a block of an earlier frame, which a power cut could corrupt.
+/// Frame alignment in bytes. Alignment keeps a write from touching an earlier frame's block, which a power failure
+/// could otherwise corrupt.
 const BLOCK_SIZE: usize = 4096;
 
 /// A log entry's index and its encrypted record.
@@ -167,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn torn_tail_is_dropped_and_earlier_corruption_is_reported() {
+    fn torn_last_frame_is_dropped_and_corrupt_earlier_frame_is_an_error() {
         let [first, second] = [batch(0..3, 2000), batch(3..6, 2000)];
         let bytes = [encode_frame(7, first.iter()), encode_frame(7, second.iter())].concat();
         assert_eq!(parse_frames(&bytes, 7), Ok(batch(0..6, 2000)));

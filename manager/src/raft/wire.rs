@@ -11,8 +11,8 @@ use super::record::{EntryRecord, LogIdRecord, MembershipRecord, VoteRecord};
 use super::types::{LogId, SnapshotMeta, StoredMembership, Types, Vote};
 use crate::error::DecryptError;
 
-/// The message format version that this release writes. The previous release must be able to read it, so a new version
-/// is readable for one release before it is written.
+/// The message format version that this release writes. The previous release must be able to read this version, so
+/// support for reading a new version ships one release before that version is written.
 pub const FORMAT: u32 = 1;
 /// The message format versions that this release can read.
 const SUPPORTED_FORMATS: Versions = Versions { lowest: 1, highest: FORMAT };
@@ -30,7 +30,7 @@ fn log_id(record: Option<LogIdRecord>) -> Option<LogId> {
 }
 
 fn vote(record: Option<VoteRecord>) -> Result<Vote, DecryptError> {
-    record.map(Into::into).ok_or_else(|| DecryptError::Decode("the message has no vote".into()))
+    record.map(Into::into).ok_or_else(|| DecryptError::Decode("the raft message has no vote field".into()))
 }
 
 /// An AppendEntries request from the leader to a follower.
@@ -73,7 +73,9 @@ impl TryFrom<AppendMessage> for AppendEntriesRequest<Types> {
     fn try_from(message: AppendMessage) -> Result<Self, DecryptError> {
         let AppendMessage { vote: by, previous, entries, committed } = message;
         let entry = |IndexedEntry { index, entry }: IndexedEntry| {
-            entry.ok_or_else(|| DecryptError::Decode("an entry is missing".into()))?.into_entry(index)
+            entry
+                .ok_or_else(|| DecryptError::Decode("invalid AppendEntries request: an entry is missing".into()))?
+                .into_entry(index)
         };
         Ok(Self {
             vote: vote(by)?,

@@ -21,8 +21,8 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Starts the writer thread. `flushed` is called with an append's ticket once that append and all earlier ones can
-    /// be read from disk.
+    /// Starts the writer thread. The thread calls `flushed` with an append's ticket (sequence number) once that append
+    /// and all earlier ones can be read from disk.
     pub fn start(disk: Arc<Storage>, flushed: impl Fn(u64) + Send + 'static) -> Result<Self, Error> {
         let (queue, writes) = mpsc::channel();
         let run = move || run(&disk, &writes, &flushed);

@@ -6,7 +6,8 @@ use model::{NodeId, ServiceId, Task, TaskState};
 
 use crate::state::State;
 
-/// If more nodes than this have an image, it is nearby wherever a task runs, so no node is preferred.
+/// Maximum number of nodes to prefer because they have an image. If more nodes have the image, a copy is always nearby,
+/// so no node is preferred.
 const MAX_PREFERRED_NODES: usize = 64;
 
 /// For each image, the services that use it and the nodes that have it. The nodes are computed on first use.
@@ -23,9 +24,9 @@ impl<'a> ImageLocality<'a> {
         Self(images)
     }
 
-    /// Returns the nodes that have `image`: those that recently reported it, and those where a known task of any
-    /// service with this image got far enough to pull it. Returns an empty set if many or all nodes have it. The result
-    /// is cached, because many services may share an image.
+    /// Returns the nodes that have `image`: nodes that recently reported it, and nodes where a task with this image has
+    /// progressed past pulling it. Returns an empty set if all nodes, or more than `MAX_PREFERRED_NODES`, have the
+    /// image. The result is cached, because many services may share an image.
     pub fn nodes_with_image(&mut self, state: &State, image: &str) -> BTreeSet<NodeId> {
         let Some((services, holders)) = self.0.get_mut(image) else { return BTreeSet::new() };
         holders.get_or_insert_with(|| find_nodes(state, image, services)).clone()

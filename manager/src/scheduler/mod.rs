@@ -18,8 +18,10 @@ use node_info::AvailableResources;
 use volume_affinity::VolumeAffinity;
 
 /// The sort key that decides in which order nodes are tried: fewest live tasks of the service first, then fewest tasks
-/// overall. A node without the image counts as having one extra task. A stronger preference would crowd all services
-/// that use an image onto the nodes that have it.
+/// overall.
+///
+/// A node that lacks the image counts as having one extra task. The preference is kept this weak so that services do
+/// not crowd onto the nodes that already have their image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     service_tasks: usize,
@@ -37,7 +39,7 @@ pub struct Schedule {
 }
 
 /// Assigns a node to each unassigned task. Among the nodes that are ready, satisfy the constraints and have enough
-/// resources, it picks the one with the fewest tasks of the service, preferring nodes that have the image.
+/// resources, picks the node with the fewest tasks of the service, preferring nodes that have the image.
 pub fn schedule(state: &State) -> Schedule {
     let mut schedule = Schedule::default();
     let pending = pending(state);
@@ -74,8 +76,8 @@ pub fn schedule(state: &State) -> Schedule {
     schedule
 }
 
-/// Returns the unassigned tasks grouped by spec, ordered by service name and then by slot. IDs are random, so ordering
-/// by them would make two plans of the same change pick different nodes.
+/// Returns the unassigned tasks grouped by spec, ordered by service name and then by slot. The order avoids the random
+/// IDs, so that planning the same change twice picks the same nodes.
 fn pending(state: &State) -> Vec<((ServiceId, u64), Vec<&Task>)> {
     let mut pending: BTreeMap<(ServiceId, u64), Vec<&Task>> = BTreeMap::new();
     for task in state.unassigned_tasks() {
@@ -87,12 +89,12 @@ fn pending(state: &State) -> Vec<((ServiceId, u64), Vec<&Task>)> {
     pending
 }
 
-/// The scheduling view of all nodes.
+/// The scheduler's view of all nodes: their available resources, load and images.
 struct Nodes<'a> {
     state: &'a State,
     resources: BTreeMap<NodeId, AvailableResources<'a>>,
-    /// The nodes that have neither a task of the current service nor its image, fewest tasks first. All services share
-    /// this set, so placing a task stays cheap however many nodes there are.
+    /// The nodes that have neither a task nor the image of the service being scheduled, fewest tasks first. The set is
+    /// reused for all services, so placing a task stays cheap in a large cluster.
     order: BTreeSet<(usize, NodeId)>,
     images: ImageLocality<'a>,
 }
@@ -117,7 +119,7 @@ struct ServiceScheduler<'a, 'b> {
     task_counts: BTreeMap<NodeId, usize>,
     /// Number of the service's tasks on each node that are meant to keep running.
     live_counts: BTreeMap<NodeId, usize>,
-    /// The node of the live task in each slot. A new task for that slot replaces this task.
+    /// The node of each slot's live task, which a new task for the slot will replace.
     slot_nodes: BTreeMap<SlotKey, NodeId>,
     /// The nodes that have the service's image.
     image_nodes: BTreeSet<NodeId>,
@@ -125,8 +127,8 @@ struct ServiceScheduler<'a, 'b> {
     volume_affinity: Option<VolumeAffinity>,
     /// The nodes that have the image or a live task of the service, in rank order.
     order: BTreeSet<Rank>,
-    /// Nodes that were unsuitable for a task. They are unsuitable for all tasks with the same spec, because no
-    /// resources are freed during a pass.
+    /// Nodes that were unsuitable for a task. These nodes are skipped for other tasks with the same spec, because no
+    /// resources are freed during a scheduling pass.
     rejected: BTreeSet<NodeId>,
     reasons: BTreeMap<String, usize>,
     preferences: &'a [Attribute],
@@ -291,7 +293,7 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
         std::mem::take(&mut self.rejected).into_iter().for_each(|node| self.add_candidate(node));
     }
 
-    /// Returns all nodes to the shared order, ready for the next service.
+    /// Moves all nodes back into the shared candidate order, ready for the next service.
     fn finish(mut self) {
         self.reset_rejected();
         let theirs = self.order.iter().map(|rank| (self.nodes.tasks(rank.node), rank.node));
@@ -299,8 +301,8 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
         self.nodes.order.extend(theirs);
     }
 
-    /// Returns the suitable node that best spreads the service over the placement preferences: the one whose preference
-    /// values are shared by the fewest tasks of the service.
+    /// Returns the suitable node that best spreads the service according to its placement preferences. For example,
+    /// with a rack label as the preference, picks a node in the rack with the fewest tasks of the service.
     fn preferred(&mut self, task: &Task, preferences: &[Attribute]) -> Option<NodeId> {
         let all = self.nodes.order.iter().map(|(_, node)| self.rank(*node)).chain(self.order.iter().copied());
         let checked: Vec<(Rank, Option<String>)> =
@@ -317,7 +319,8 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
         found
     }
 
-    /// Counts the service's live tasks for each prefix of placement preference values.
+    /// Counts the service's live tasks in each branch of the placement preference tree. A branch is a prefix of a
+    /// node's preference values, such as `[zone]` or `[zone, rack]`.
     fn branch_counts(&self, preferences: &[Attribute]) -> BTreeMap<Vec<String>, usize> {
         let mut branches: BTreeMap<Vec<String>, usize> = BTreeMap::new();
         for (node, own) in self.live_counts.iter().filter(|(node, _)| self.nodes.resources.contains_key(node)) {

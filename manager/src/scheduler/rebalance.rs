@@ -21,8 +21,8 @@ pub struct Move {
     pub tasks: (usize, usize),
 }
 
-/// Returns the next move that improves a service's spread. It picks the first movable task on the node with the most
-/// tasks of the service.
+/// Returns the next task move that spreads a service more evenly, if any. Picks the first movable task on the node with
+/// the most tasks of the service.
 pub fn next_move(state: &State, service: &Service) -> Option<Move> {
     let mut nodes = Nodes::new(state);
     let mut group = ServiceScheduler::new(&mut nodes, service.id, &service.spec.container.image);

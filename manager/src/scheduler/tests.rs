@@ -52,7 +52,7 @@ fn tasks_stay_spread_during_rolling_updates() {
 }
 
 #[test]
-fn image_locality_counts_as_one_task() {
+fn node_without_image_counts_as_one_extra_task() {
     let mut world = TestCluster::new(3);
     let of = |key: &str, image: &str| {
         let mut spec = service(key);
@@ -199,7 +199,7 @@ fn label(world: &mut TestCluster, number: u128, key: &str, value: &str) {
 }
 
 #[test]
-fn service_spread_outranks_total_node_load() {
+fn spreading_a_service_takes_priority_over_total_node_load() {
     let mut world = TestCluster::new(2);
     let mut big = ServiceSpec { mode: replicas(6), ..service("big") };
     big.placement.node = Some(node(1));
@@ -254,7 +254,7 @@ fn tasks_are_spread_over_racks_before_nodes() {
 }
 
 #[test]
-fn generic_resources_and_host_ports_are_accounted() {
+fn generic_resources_and_host_ports_limit_placement() {
     let mut world = TestCluster::new(1);
     let mut description = crate::test_fixture::description();
     description.generic.insert("gpu".into(), 3);

@@ -10,13 +10,14 @@ use crate::state::State;
 #[derive(Debug, PartialEq, Eq)]
 pub struct VolumeAffinity {
     pub nodes: BTreeSet<NodeId>,
-    /// The explanation reported for all other nodes.
+    /// The reason to report when any other node is rejected, such as `volume data is on host1`.
     pub reason: String,
 }
 
-/// Returns the nodes that a service's volumes restrict its tasks to, or `None` if any node will do. A volume that does
-/// not exist yet is created wherever its task runs. If a service has more replicas than there are nodes with the
-/// volume, each node gets a separate copy.
+/// Returns the nodes that a service's tasks must run on because of its volumes, or `None` if there is no restriction.
+///
+/// A volume does not restrict placement if it does not exist yet, or if the service has more replicas than there are
+/// nodes with the volume. Each node that runs a task then gets a separate volume.
 pub fn volume_affinity(state: &State, service: &Service) -> Option<VolumeAffinity> {
     let slots = service.spec.mode.slots()? as usize;
     let mut affinity: Option<VolumeAffinity> = None;

@@ -15,7 +15,7 @@ pub struct ImportApproval {
 }
 
 impl ImportApproval {
-    /// How long an approval stays valid, and how long a request waits for one.
+    /// How long an approval stays valid, and how long an import request stays pending without an approval.
     pub const LIFETIME: Duration = Duration::from_secs(24 * 3600);
 
     /// Returns whether the approval allows an import at `now`.
@@ -23,7 +23,8 @@ impl ImportApproval {
         self.unused && now < self.expires_at
     }
 
-    /// Returns whether `node` has already used the approval, so that its request is a retry after a lost response.
+    /// Returns whether `node` has already used the approval. If so, another request from that node is a retry after a
+    /// lost response.
     pub fn was_used_by(&self, node: NodeId) -> bool {
         !self.unused && self.imported_by == Some(node)
     }

@@ -11,8 +11,8 @@ use model::{
 use super::ring::RingBuffer;
 use super::{Event, State};
 
-/// The most recent audit events. User events and manager events have separate buffers of equal size, so frequent node
-/// events cannot evict user events.
+/// The most recent audit events. Events caused by users and events caused by the managers have separate buffers of
+/// equal size, so frequent node events cannot evict user actions.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct AuditLog {
     users: RingBuffer<Arc<AuditEvent>>,
@@ -127,7 +127,8 @@ fn simple_change<T: PartialEq>(old: Option<T>, new: Option<T>, name: impl Fn(&T)
     Some((action, name(&object), Changes::default()))
 }
 
-/// Reports a replaced secret or config as one update. New data is stored as a new object with the same name.
+/// Reports a replaced secret or config as a single update. Without this, new data would appear as a remove and a
+/// create, because it is stored as a new object with the same name.
 fn merge_replacement(
     found: ObjectChange,
     before: &State,
@@ -162,7 +163,8 @@ fn service(old: Option<&Service>, new: Option<&Service>, by_user: bool) -> Objec
     } else if old.spec_version != new.spec_version {
         changes.record_names(&["force"]);
     }
-    // A joining node may start a rebalance of all services. The node's own event covers that.
+    // Log only rebalances that a user requested. A joining node may start a rebalance of all services, which the node's
+    // own event already covers.
     if by_user && new.rebalances && !old.rebalances {
         changes.record_names(&["rebalance"]);
     }
@@ -226,7 +228,8 @@ fn cluster(old: Option<&Cluster>, new: Option<&Cluster>) -> ObjectChange {
     (!changes.0.is_empty()).then(|| ("update", new.id.to_string(), changes))
 }
 
-/// Records each changed rule separately, in the syntax of `orca firewall`. The full rule set may have a thousand rules.
+/// Records each changed firewall rule separately, in the syntax of `orca firewall`. The full rule set is not recorded,
+/// because it may have a thousand rules.
 fn firewall(old: &Firewall, new: &Firewall, changes: &mut Changes) {
     let rules = |firewall: &Firewall| -> BTreeMap<FirewallMatch, FirewallAction> {
         firewall.rules().iter().map(|rule| (rule.clients, rule.access)).collect()
@@ -276,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn records_actor_and_changes_but_no_secrets() {
+    fn audit_log_records_actor_and_changes_but_not_secret_values() {
         let mut world = TestCluster::new(2);
         let web = |image: &str, count: u32, password: &str| {
             let mut web = rolling("web", |_| ());

@@ -16,7 +16,7 @@ pub struct Entry {
     pub now: Timestamp,
     /// The user who requested the change, as in [`model::AuditEvent::actor`].
     pub actor: String,
-    /// The idempotency key: each request ID changes the state at most once. 0 means none.
+    /// The idempotency key: each request ID changes the state at most once. 0 means that the entry has no request ID.
     pub request_id: u64,
     /// The commands, applied in order.
     pub commands: Vec<Command>,
@@ -83,7 +83,7 @@ pub enum Command {
         node: NodeId,
         reports: Vec<(TaskId, TaskStatus)>,
     },
-    /// Creates a task for the orchestrator.
+    /// Creates a task. Proposed by the orchestrator.
     CreateTask {
         task: Box<Task>,
         /// The expected version of the task's service.
@@ -229,7 +229,7 @@ pub enum Command {
     },
     /// Imports a joining node's projects and pins them to that node. Consumes the approval for this exact content.
     ImportProjects { node: NodeId, projects: Box<LocalState> },
-    /// Sets a node's second key, which authenticates it as a worker only.
+    /// Sets a node's agent key, a second public key that grants only the worker role.
     SetAgentKey { node: NodeId, key: Vec<u8> },
     /// Raises the cluster's feature level once all managers support it.
     SetLevel { level: u32 },
@@ -257,7 +257,7 @@ pub struct InitSwarm {
     pub data_path_port: u16,
 }
 
-/// The node that becomes the only manager of a cluster that has lost its managers.
+/// The parameters for making one node the only manager of a cluster that has lost its other managers.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ForceNewCluster {
     pub node: NodeId,
@@ -287,8 +287,8 @@ pub struct ApplyStack {
     pub renew_volumes: bool,
     /// Keys of services that keep their current replica count.
     pub keep_replicas: Vec<String>,
-    /// The state version that the deployment was planned against. It is rejected if the stack has changed since. `None`
-    /// skips the check.
+    /// The state version that the deployment was planned against. The deployment is rejected if the stack has changed
+    /// since that version. `None` skips the check.
     pub expected_version: Option<u64>,
     /// The source of IDs for new objects.
     pub ids: IdSource,

@@ -16,7 +16,7 @@ impl IdSource {
         Self(random)
     }
 
-    /// Returns the generator as it was right after producing `bits`.
+    /// Reconstructs the generator in the state that it had just after producing the ID `bits`.
     pub const fn after(bits: u128) -> Self {
         Self(bits.wrapping_mul(INVERSE))
     }
@@ -26,8 +26,8 @@ impl IdSource {
         self.0
     }
 
-    /// Returns the next ID that is not taken, so that a replayed entry cannot overwrite the objects that it created the
-    /// first time.
+    /// Returns the next ID for which `is_taken` returns `false`. Skipping taken IDs keeps a replayed entry from
+    /// overwriting the objects that it created the first time.
     pub fn next_unused(&mut self, is_taken: impl Fn(u128) -> bool) -> u128 {
         loop {
             let bits = self.next_id();
@@ -37,8 +37,7 @@ impl IdSource {
         }
     }
 
-    /// Returns the bits of the next ID. The counter is scrambled over all digits, so that consecutive IDs do not look
-    /// alike.
+    /// Returns the bits of the next ID. The counter value is scrambled, so that consecutive IDs do not look alike.
     pub fn next_id(&mut self) -> u128 {
         self.0 = self.0.wrapping_add(1);
         self.0.wrapping_mul(FACTOR)

@@ -16,7 +16,7 @@ pub struct Index {
     pub unassigned: OrdSet<TaskId>,
     /// Assigned, non-terminated tasks that have a static IP address.
     pub static_ip: OrdSet<TaskId>,
-    /// Tasks by the container that their node reports.
+    /// Tasks by the ID of their container, as reported by their node.
     pub containers: OrdSet<(ContainerId, TaskId)>,
     pub services_by_name: OrdMap<String, ServiceId>,
     /// Services by stack name, then by key within the stack.
@@ -32,8 +32,9 @@ pub struct Index {
     pub configs_by_name: OrdMap<NameKey, ConfigId>,
 }
 
-/// A fixed-size key for large name indexes: the first half of the name's SHA-256. Each change copies a path of the
-/// tree, and string keys would add one memory access per key.
+/// A fixed-size key for large name indexes: the first 128 bits of the name's SHA-256. It is faster than a string key,
+/// because each change copies a path of the persistent tree, and every string key on that path would cost an extra
+/// memory access.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NameKey(u128);
 

@@ -29,7 +29,7 @@ pub enum Violation {
     Overlap { kind: &'static str, first: IpSubnet, second: IpSubnet },
     #[error("services {first} and {second} share {address}")]
     SharedVip { first: ServiceId, second: ServiceId, address: IpAddr },
-    #[error("the address {address} of service {service} is leased to a node")]
+    #[error("VIP {address} of service {service} is inside an address block that is leased to a node")]
     LeasedVip { address: IpAddr, service: ServiceId },
 }
 

@@ -83,14 +83,14 @@ impl State {
         self.services.values().flat_map(|service| [Some(&service.spec), service.previous_spec()]).flatten()
     }
 
-    /// Returns the service specs stored in stack releases. A rollback to a release restores the configs of that time,
-    /// but resolves secrets by name, so it does not undo a secret rotation.
+    /// Returns the service specs stored in stack releases. Rolling back to a release restores that release's configs.
+    /// Secrets are resolved by name instead, so a rollback does not undo a secret rotation.
     pub fn release_specs(&self) -> impl Iterator<Item = &ServiceSpec> {
         self.releases.values().flatten().flat_map(|release| &release.services)
     }
 
-    /// Returns whether the audit log, releases and request IDs are recorded (feature level 1). All managers must
-    /// support them, or their states would diverge.
+    /// Returns whether the audit log, releases and request IDs are recorded. Recording requires feature level 1,
+    /// because the managers' states would diverge if only some of them recorded this history.
     pub fn keeps_history(&self) -> bool {
         self.has_feature_level(1)
     }
@@ -174,17 +174,17 @@ impl State {
         self.networks.get(self.index.networks_by_name.get(name)?)
     }
 
-    /// Returns whether standalone containers on `node` may join `network`. If so, the node serves the network even
-    /// without a task on it.
+    /// Returns whether standalone containers on `node` may join `network`. If so, the network is set up on the node
+    /// even if the node has no task on it.
     ///
-    /// This gives the node access to the network. Networks created by `orca up`, which runs on managers, are therefore
-    /// closed to workers.
+    /// Attaching gives the node access to the network, so workers may not attach to the networks that `orca up` creates
+    /// on managers.
     pub fn may_attach(&self, network: &Network, node: NodeId) -> bool {
         let is_shared = network.spec.stack.is_none() || network.spec.driver == "overlay";
         network.spec.attachable && (is_shared || !self.is_worker(node))
     }
 
-    /// Returns whether `node` is a worker of a swarm. The only node of a standalone daemon is not.
+    /// Returns whether `node` is a worker in a swarm. Returns `false` for a standalone daemon's node.
     pub fn is_worker(&self, node: NodeId) -> bool {
         let is_swarm = self.cluster.as_ref().is_some_and(|cluster| cluster.identity.is_some());
         is_swarm && self.nodes.get(&node).is_some_and(|node| node.spec.role == model::NodeRole::Worker)
@@ -216,7 +216,7 @@ impl State {
         self.configs.get(self.index.configs_by_name.get(&NameKey::new(name))?).map(Arc::as_ref)
     }
 
-    /// Returns the services of a stack, ordered by key.
+    /// Returns the services of a stack, ordered by key (the service's name in the Compose file).
     pub fn services_of_stack(&self, stack: &str) -> impl Iterator<Item = &Service> {
         let ids = self.index.services_by_stack.get(stack);
         ids.into_iter().flat_map(OrdMap::values).filter_map(|id| self.services.get(id))
@@ -235,7 +235,7 @@ impl State {
         }
     }
 
-    /// Looks up a service by its stack and its key in that stack.
+    /// Looks up a service by its stack and its key (the service's name in the Compose file).
     pub fn service_of_stack(&self, stack: &str, key: &str) -> Option<&Service> {
         self.services.get(self.index.services_by_stack.get(stack)?.get(key)?)
     }
@@ -275,8 +275,8 @@ impl State {
         }
     }
 
-    /// Shares the spec of `task` with an existing task if they are equal, since most tasks of a service have the same
-    /// spec. Only the first and last task in the index are compared, because the newest tasks are at one of the ends.
+    /// Saves memory by making `task` share an equal spec with an existing task of its service. Only the service's first
+    /// and last tasks in the index are compared, because the newest tasks are at one of those ends.
     fn share_spec(&self, task: &mut Task) {
         let Some(ids) = self.index.tasks_by_service.get(&task.service) else { return };
         let ends = ids.get_min().into_iter().chain(ids.get_max());

@@ -1,5 +1,5 @@
-//! A persistent ring buffer of the latest 1,000 items. It is cheap to append to on nearly every entry while readers
-//! keep older versions.
+//! A persistent (copy-on-write) ring buffer of the latest 1,000 items. Appending is cheap even while readers hold older
+//! versions, which matters because nearly every log entry appends.
 
 use std::sync::Arc;
 

@@ -1,5 +1,6 @@
-//! The task map. Tasks that were created together tend to change together, so they are stored next to each other. An
-//! entry that changes thousands of tasks then copies few tree nodes, and two versions of the map are cheap to compare.
+//! The task map. Tasks are stored in creation order, because tasks that were created together tend to change together.
+//! A log entry that changes thousands of tasks then copies few tree nodes, and two versions of the map are cheap to
+//! compare.
 
 use std::sync::Arc;
 
@@ -43,7 +44,7 @@ impl Tasks {
         self.0.is_empty()
     }
 
-    /// Iterates over all tasks. The order may differ between releases.
+    /// Iterates over all tasks. The order may differ between Orca versions.
     pub fn values(&self) -> impl Iterator<Item = &Arc<Task>> {
         self.0.values()
     }

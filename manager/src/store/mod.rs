@@ -142,7 +142,8 @@ impl Store {
     pub async fn propose_for(&self, meta: &RequestMeta, commands: Vec<Command>) -> Result<Applied, Error> {
         let begin = std::time::Instant::now();
         let level = self.level_for(&commands);
-        // Node reports stay valid for older managers when unsupported fields are stripped.
+        // Node reports may be sent without the fields that older managers do not support. Other commands with such
+        // fields are rejected.
         let are_reports =
             commands.iter().all(|it| matches!(it, Command::RegisterNode { .. } | Command::ReportStatuses { .. }));
         let meta = if self.shared.state().keeps_history() { meta.clone() } else { RequestMeta::default() };
@@ -186,7 +187,7 @@ impl Store {
     }
 }
 
-/// Returns the wall-clock time, which callers pass to the pure code as an argument.
+/// Returns the current wall-clock time. The pure modules never read the clock, so callers pass this value to them.
 pub fn now() -> Timestamp {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Timestamp(i64::try_from(since.as_nanos()).unwrap_or(i64::MAX))

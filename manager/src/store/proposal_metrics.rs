@@ -15,7 +15,7 @@ pub struct ProposalMetrics {
     failed: AtomicU64,
     /// Total duration of applied and rejected proposals, in microseconds.
     total_micros: AtomicU64,
-    /// The time of this manager's last plan as the leader, or 0 if it has never planned.
+    /// The time when this manager last ran the planner as the leader, or 0 if it never has.
     planned_at: AtomicI64,
 }
 

@@ -10,8 +10,8 @@ use crate::raft::{Applied, Replica, Reply};
 use crate::state::codec::CodecError;
 use crate::state::{self, State, codec};
 
-/// Maximum pause between two change notifications, in milliseconds. The pause is 1 ms per change in the last
-/// notification, so that watchers handle changes in batches under heavy write load.
+/// Maximum pause between two state change notifications, in milliseconds. After a notification, the store pauses 1 ms
+/// for each change that the notification covered, so that watchers handle changes in batches under heavy write load.
 const MAX_NOTIFY_PAUSE_MS: u64 = 10;
 
 /// Forwards state versions to watchers at a limited rate, until the sender of `versions` is dropped.
@@ -46,7 +46,7 @@ impl PublishedState {
     }
 }
 
-/// The owner of the state. Only Raft modifies it.
+/// The Raft state machine that owns the cluster state. Only Raft modifies the state.
 pub struct StateReplica {
     state: Arc<State>,
     shared: Arc<PublishedState>,

@@ -54,7 +54,7 @@ async fn state_is_restored_from_snapshot() {
 }
 
 #[tokio::test]
-async fn watchers_see_every_change_or_a_later_one() {
+async fn watcher_is_notified_of_applied_change() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path()).await;
     let mut versions = store.watch();

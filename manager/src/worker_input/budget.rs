@@ -1,18 +1,20 @@
-//! Rate limits for Raft log writes caused by workers: a token bucket per account, stored as a deadline (GCRA).
+//! Rate limits for Raft log writes caused by workers. Each account has a token bucket, implemented with the generic
+//! cell rate algorithm (GCRA), which stores a single timestamp per account.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::NodeId;
 
-/// The cost of one write: 20 writes per second.
+/// The time budget that one write uses up, which limits an account to 20 writes per second.
 const PER_WRITE: Duration = Duration::from_millis(50);
-/// The cost of one byte: 250 kB per second.
+/// The time budget that one byte uses up, which limits an account to 250 kB per second.
 const PER_BYTE: Duration = Duration::from_micros(4);
-/// The burst allowance of an account: 200 writes, or 2.5 MB.
+/// The time budget that an account may use in one burst, equal to 200 writes or 2.5 MB.
 const BURST: Duration = Duration::from_secs(10);
 
-/// The account that a write is charged to. The accounts are separate so that a busy node can still reconnect.
+/// The rate limit bucket that a write is charged to. A node has separate buckets, so that it can still reconnect after
+/// sending many updates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Account {
     /// A node's task statuses.
@@ -21,7 +23,7 @@ pub enum Account {
     Descriptions(NodeId),
     /// A node's new sessions and certificate renewals.
     Requests(NodeId),
-    /// All joins with the worker token.
+    /// All join requests that use the worker token, from any node.
     Joins,
 }
 

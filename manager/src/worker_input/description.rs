@@ -23,9 +23,10 @@ const GENERIC_MAX: usize = 16 << 10;
 const VOLUMES_MAX: usize = 512 << 10;
 const ATTACHED_MAX: usize = 256 << 10;
 const CLAIMS_MAX: usize = 256 << 10;
-/// The cluster size beyond which the list limits shrink proportionally, so that a join token cannot add gigabytes to
-/// the state.
+/// Number of nodes up to which the full list size limits apply. In larger clusters the limits shrink proportionally, so
+/// that the holder of a join token cannot add gigabytes to the state.
 const FULL_SIZE_NODES: usize = 64;
+/// Maximum factor by which the list size limits shrink in a large cluster.
 const DIVISOR_MAX: usize = 16;
 // Maximum numbers of entries.
 const SUBNETS_MAX: usize = 1024;
@@ -33,7 +34,7 @@ const IMAGES_MAX: usize = 64;
 const ALIASES_MAX: usize = 128;
 /// Length of the CA's SHA-256 digest in bytes.
 const CA_DIGEST_LEN: usize = 32;
-/// The shortest hostname that is compared with node ids. Shorter ones could match by chance.
+/// Minimum hostname length for the check against node ID prefixes. A shorter hostname could match an ID by chance.
 const ID_PREFIX_MIN: usize = 8;
 
 /// Returns the description to store for `sender`: bounded in size and free of control characters.
@@ -52,7 +53,7 @@ pub fn validate_description(
         description.mesh = description.mesh.filter(|mesh| endpoints(mesh).all(|at| is_reachable(state, at)));
         description.mesh.iter().flat_map(endpoints).try_for_each(|at| check_endpoint(state, sender.node, at))?;
         if let Some(mesh) = &mut description.mesh {
-            // Nodes trust image requests from a manager's address.
+            // Do not let a worker claim a manager's address, because nodes trust image requests from that address.
             mesh.images = mesh.images.filter(|at| !is_other_manager(state, sender.node, *at));
         }
         let is_shared = |network: &Network| network.leases.contains_key(&sender.node) && network.spec.name != BRIDGE;
@@ -64,7 +65,7 @@ pub fn validate_description(
 }
 
 fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
-    // No `..`: a new field must be given a bound here.
+    // Destructure without `..`, so that adding a field fails to compile until it gets a size limit here.
     let NodeDescription {
         hostname,
         architecture,
@@ -134,7 +135,7 @@ fn bound_claim(claim: AddressClaim) -> AddressClaim {
 }
 
 /// Rejects a hostname that is a prefix of another node's ID. Commands accept a hostname wherever they accept an ID, so
-/// `node update --label-add` could hit the wrong node.
+/// a command such as `node update --label-add` could otherwise change the wrong node.
 fn check_hostname(state: &State, node: NodeId, hostname: &str) -> Result<(), Rejection> {
     let is_unchanged = state.nodes.get(&node).is_some_and(|known| known.description.hostname == hostname);
     if is_unchanged || hostname.len() < ID_PREFIX_MIN {
@@ -170,8 +171,8 @@ pub(super) fn is_unicast(address: IpAddr) -> bool {
     !address.is_unspecified() && !address.is_multicast() && address != IpAddr::from([255; 4])
 }
 
-/// Rejects moving a node onto a live node's endpoint. A node's recorded addresses always pass, so that a worker cannot
-/// lock another node out by taking its endpoint while it restarts.
+/// Rejects `endpoint` if another ready node already uses it. A node's own recorded addresses are always accepted, so
+/// that an attacker cannot lock a node out by taking its endpoint during a restart.
 fn check_endpoint(state: &State, node: NodeId, endpoint: SocketAddr) -> Result<(), Rejection> {
     let canonical = |at: SocketAddr| (at.ip().to_canonical(), at.port());
     let holds =

@@ -12,8 +12,8 @@ use crate::state::State;
 ///
 /// Every session holds a copy of the peer list, so the leader's memory grows with the square of this number.
 const NODES_MAX: usize = 1_000;
-/// Maximum number of nodes that have a certificate but have never opened a session. An honest node is pending for about
-/// a second.
+/// Maximum number of pending nodes, which have a certificate but have never opened a session. A legitimate node is
+/// pending for about a second.
 const PENDING_MAX: usize = 256;
 
 /// A request with a valid join token.
@@ -36,7 +36,8 @@ pub struct Join<'a> {
 /// only for a worker token, so that managers can still be added.
 pub fn assign_id(state: &State, join: Join<'_>, fresh: NodeId) -> Result<NodeId, Rejection> {
     let same_key = || state.nodes.values().filter(|node| node.key == join.key);
-    // A public key proves nothing: every node presents it to any client that connects.
+    // A known key requires a signature. The public key alone proves nothing, because a node shows it to any client that
+    // connects.
     if !join.is_signed && same_key().next().is_some() {
         return Err(Rejection::UnsignedKey);
     }
@@ -66,9 +67,10 @@ pub fn validate_address(address: &str) -> Result<String, Rejection> {
     }
 }
 
-/// Returns the new advertise address of a node that renews its certificate, or `None` to keep the recorded one.
+/// Returns the new advertise address of a node that renews its certificate, or `None` to keep the recorded address.
 ///
-/// A worker cannot move to a live node's address. That is not an error, because the renewal must succeed anyway.
+/// If a worker requests the address of another ready node, returns `None` rather than an error, so that the certificate
+/// renewal still succeeds.
 ///
 /// # Errors
 /// Same as [`validate_address`].

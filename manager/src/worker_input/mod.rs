@@ -26,8 +26,8 @@ pub use status::validate_status;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sender {
     pub node: NodeId,
-    /// The sender's effective role. A manager's messages are bounded too, but ownership is not checked, because a
-    /// manager can write to the log anyway.
+    /// The sender's effective role. Size limits apply to all senders. Ownership checks are skipped for managers, which
+    /// can write to the Raft log directly anyway.
     pub role: NodeRole,
 }
 
@@ -57,7 +57,7 @@ impl Sender {
 /// The reason why a node's request is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
-    #[error("node {node} was removed from the cluster, or has left it: run `orca swarm leave --force` there")]
+    #[error("node {node} was removed from the cluster, or has left it: run `orca swarm leave --force` on that node")]
     NotMember { node: NodeId },
     #[error("hostname {hostname:?} could be mistaken for the id of node {other}: change the hostname")]
     Hostname { hostname: String, other: NodeId },
@@ -68,7 +68,9 @@ pub enum Rejection {
     EndpointInUse { endpoint: SocketAddr, holder: NodeId },
     #[error("the advertise address {address:?} is not an IP address")]
     Address { address: String },
-    #[error("the public key belongs to a node that has joined already, and the request is not signed with its key")]
+    #[error(
+        "cannot join: the public key belongs to a node that has joined already, and the request is not signed with its key (that node's private key)"
+    )]
     UnsignedKey,
     #[error(
         "the cluster already has {limit} {what}, which is the limit: remove unused nodes with `orca node rm --force`, and run \

@@ -14,21 +14,21 @@ use crate::state::{BRIDGE, State};
 // Maximum lengths in bytes.
 const MESSAGE_MAX: usize = 1 << 10;
 const ERROR_MAX: usize = 8 << 10;
-/// Highest accepted status revision. Agents start counting at their clock's nanoseconds, which fit an `i64`. Managers
-/// need higher revisions to orphan a task.
+/// Highest status revision accepted from an agent. The range above it is reserved for managers, which need a higher
+/// revision to orphan a task. Agents start counting from their clock in nanoseconds, which fits in an `i64`.
 const REVISION_MAX: u64 = u64::MAX - u32::MAX as u64;
 
-/// Returns the status to store for a task, or `None` if the report is to be ignored.
+/// Returns the status to store for a task, or `None` if the report must be ignored.
 ///
-/// A report is ignored if it is stale, is about another node's task, or names another node's container. Text is bounded
-/// and stripped of control characters. Addresses that a worker's task cannot have are removed, since other nodes put
-/// them into DNS and their load balancers.
+/// A report is ignored if it is stale, is about another node's task, or names another node's container. Text is
+/// truncated and stripped of control characters. IP addresses that a worker's task is not entitled to are removed,
+/// because other nodes would add them to DNS and to their load balancers.
 pub fn validate_status(state: &State, sender: Sender, task: TaskId, status: TaskStatus) -> Option<TaskStatus> {
     let task = state.tasks.get(&task).filter(|task| task.node == Some(sender.node))?;
     if status.revision > REVISION_MAX || !task.status.accepts(&status) {
         return None;
     }
-    // No `..`: a new field must be considered here.
+    // Destructure without `..`, so that adding a field fails to compile until it is validated here.
     let TaskStatus { state: reached, revision, at, message, error, mut container } = status;
     if let Some(container) = container.as_mut().filter(|_| sender.is_worker()) {
         if state.tasks_with_container(container.id).any(|other| other.node != task.node) {
@@ -62,7 +62,7 @@ fn own_attachments(state: &State, task: &Task, reported: &[Attachment]) -> Vec<A
     kept
 }
 
-/// Counts the task's networks that exist only on its node. Managers know neither their ids nor their subnets.
+/// Counts the task's node-local networks. Managers do not know the IDs or subnets of these networks.
 fn local_networks(state: &State, task: &Task) -> usize {
     let is_local =
         |on: &&AttachmentSpec| on.local || on.network == BRIDGE || state.network_named(&on.network).is_none();
@@ -80,8 +80,8 @@ fn retain(attachment: &Attachment, is_valid: impl Fn(IpAddr) -> bool) -> Attachm
     Attachment { network: attachment.network, addresses }
 }
 
-/// Returns whether the task may use `address`. It must be static in the task's spec, or be in its node's address blocks
-/// and not static for a task on another node.
+/// Returns whether the task may use `address`. The address must either be a static IP in the task's spec, or lie in the
+/// node's address blocks without being the static IP of a task on another node.
 fn owns(state: &State, task: &Task, (network, spec): (&Network, &AttachmentSpec), address: IpAddr) -> bool {
     let fixes = |spec: &AttachmentSpec| [spec.ipv4_address, spec.ipv6_address].contains(&Some(address));
     let holds = |other: &Task| other.node != task.node && other.spec.network.attachments().iter().any(fixes);
@@ -90,7 +90,8 @@ fn owns(state: &State, task: &Task, (network, spec): (&Network, &AttachmentSpec)
             && !state.static_ip_tasks().any(holds)
 }
 
-/// Returns whether `address` can be on a node-local network without referring to something else on other nodes.
+/// Returns whether `address` is acceptable on a node-local network: a unicast, non-loopback address that belongs to no
+/// cluster network or node.
 fn may_be_local(state: &State, address: IpAddr) -> bool {
     let mut subnets = state.networks.values().flat_map(|network| &network.subnets);
     let text = address.to_string();

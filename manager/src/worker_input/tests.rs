@@ -106,7 +106,7 @@ fn long_errors_are_truncated_not_rejected() {
 }
 
 #[test]
-fn every_field_of_a_description_is_bounded_and_printable() {
+fn every_node_description_field_is_size_limited_and_printable() {
     let world = cluster(vec![on(NET)]);
     let network = world.state.network_named(NET).unwrap().id;
     let texts = || (0..3_000).map(|number| format!("{number}\u{1b}\u{9b}\u{202e}{}", "x".repeat(number % 600)));
@@ -139,7 +139,7 @@ fn every_field_of_a_description_is_bounded_and_printable() {
 }
 
 #[test]
-fn unusual_honest_descriptions_are_stored_unchanged() {
+fn unusual_but_valid_node_description_is_stored_unchanged() {
     let sent = NodeDescription {
         hostname: "büro-1.example.com".into(),
         nano_cpus: 4096 * 1_000_000_000,
@@ -216,7 +216,7 @@ fn nodes_lose_access_when_they_leave_or_are_removed_or_demoted() {
 }
 
 #[test]
-fn budgets_limit_writes_and_bytes_per_account() {
+fn rate_limit_applies_to_writes_and_bytes_per_account() {
     let (mut budgets, second) = (Budgets::default(), Duration::from_secs(1));
     let mut spend = |id, bytes, now| {
         (0..999).take_while(|_| budgets.try_spend(Account::Statuses(node(id)), bytes, now).is_ok()).count()

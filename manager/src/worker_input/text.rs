@@ -25,7 +25,8 @@ fn sanitize(text: &str, max_bytes: usize, is_forbidden: impl Fn(char) -> bool) -
     kept.map(|(_, character)| if is_forbidden(character) { '?' } else { character }).chain(suffix.chars()).collect()
 }
 
-/// Yields items until they add up to `max_bytes`. Each costs a fixed overhead too, so that empty items are bounded.
+/// Yields items until their total size would exceed `max_bytes`. Each item counts 16 extra bytes, which limits the
+/// number of empty items.
 pub(super) fn take_bytes<T>(
     items: impl Iterator<Item = T>,
     max_bytes: usize,

@@ -1,5 +1,5 @@
-//! Event filters. An event must match every key, and at least one value of each key. For `label`, it must match all
-//! values. Pure.
+//! Event filters. An event passes if, for every filter key, it matches at least one of that key's values. For the
+//! `label` key, it must match all values. Pure.
 
 use std::collections::BTreeMap;
 

@@ -9,7 +9,8 @@ use crate::{AddressRange, IpSubnet};
 
 pub use request::{CreateNetwork, InvalidNetwork};
 
-/// The pool from which subnets are chosen when none is specified. It overlaps neither the managers' pool nor Docker's.
+/// The pool from which subnets are chosen when none is specified. It overlaps neither the managers' pool for cluster
+/// networks nor Docker's pools.
 const POOL: ([u8; 4], u8) = ([10, 64, 0, 0], 12);
 /// Prefix length of an automatically chosen IPv4 subnet, enough for about 1,000 containers.
 const DEFAULT_PREFIX_V4: u8 = 22;
@@ -80,8 +81,8 @@ pub enum IpamError {
     LinkLocal(IpSubnet),
 }
 
-/// Builds a network's address pools, one per family, from the requested options. The subnets do not overlap `taken`.
-/// IPv6 subnets are chosen from `ula`.
+/// Builds a network's address pools, one per address family, from the requested options. The subnets do not overlap
+/// `taken`. IPv6 subnets are chosen from `ula`, a unique local address prefix.
 pub fn pools(
     families: Families,
     request: &IpamRequest,
@@ -130,9 +131,9 @@ pub fn pools(
     }
 }
 
-/// Chooses the subnet of the default `bridge` network. If a container already has the address `held`, returns the
-/// subnet that contains it. Otherwise returns `default`, or a free subnet of the same size in 172.16.0.0/12 if
-/// `default` overlaps `taken`.
+/// Chooses the subnet of the default `bridge` network. `held` is the address of an existing container, if there is one,
+/// and the subnet that contains it is returned. Otherwise the result is `default`, or a free subnet of the same size in
+/// 172.16.0.0/12 if `default` overlaps `taken`.
 pub fn choose_bridge_subnet(default: IpSubnet, held: Option<IpAddr>, taken: &[IpSubnet]) -> IpSubnet {
     let others = (16u8..32).rev().filter_map(|second| IpSubnet::new([172, second, 0, 0].into(), default.prefix()));
     let fits = |subnet: &IpSubnet| match held {
@@ -218,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn bridge_avoids_subnet_used_by_host() {
+    fn default_bridge_avoids_subnets_used_by_host() {
         let [default, next] = ["172.30.0.0/16", "172.31.0.0/16"].map(subnet);
         assert_eq!(choose_bridge_subnet(default, None, &[]), default);
         assert_eq!(choose_bridge_subnet(default, None, &[subnet("172.30.4.0/24")]), next);
@@ -274,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn requested_options_are_applied_or_named_in_error() {
+    fn requested_ipam_options_are_applied_and_errors_name_invalid_ones() {
         let request = |range: &str, gateway: &str, auxiliary: &str| IpamRequest {
             subnets: vec![subnet("192.0.2.0/24")],
             ranges: (!range.is_empty()).then(|| subnet(range)).into_iter().collect(),

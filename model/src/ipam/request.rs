@@ -16,7 +16,8 @@ pub struct CreateNetwork {
     pub labels: BTreeMap<String, String>,
     /// Whether the network has no external access.
     pub internal: bool,
-    /// Informational for local networks, which standalone containers can always join.
+    /// The value of `--attachable`. It has no effect on local networks, because standalone containers can always join
+    /// them.
     pub attachable: bool,
     /// The enabled IP address families.
     pub families: Families,
@@ -24,7 +25,7 @@ pub struct CreateNetwork {
     pub ipam: IpamRequest,
 }
 
-/// An option of a new swarm network is invalid or cannot work across nodes.
+/// The error returned when an option of a new swarm network is invalid or cannot work across nodes.
 #[derive(Debug, thiserror::Error)]
 #[error("network {name}: {source}")]
 pub struct InvalidNetwork {
@@ -111,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_options_are_named_in_error() {
+    fn invalid_option_error_names_option_and_network() {
         let gateway = |request: &mut CreateNetwork| request.ipam.gateways = vec!["10.7.0.1".parse().unwrap()];
         let option = |key: &'static str, value: &'static str| {
             move |request: &mut CreateNetwork| request.options = [(key.to_owned(), value.to_owned())].into()

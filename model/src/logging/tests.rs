@@ -25,7 +25,7 @@ fn max_size_accepts_a_fraction() {
 }
 
 #[test]
-fn defaults_match_docker() {
+fn log_driver_defaults_match_docker() {
     let file = |driver| parse(driver, &[]).unwrap().file.map(|file| (file.max_size, file.max_files, file.compress));
     assert_eq!(file(LogDriver::JsonFile), Some((0, 1, false)));
     assert_eq!(file(LogDriver::Local), Some((20 << 20, 5, true)));
@@ -36,7 +36,7 @@ fn defaults_match_docker() {
 }
 
 #[test]
-fn invalid_options_are_rejected_by_name() {
+fn invalid_log_option_error_names_the_option() {
     use LogDriver::{Journald, JsonFile, Local, None, Syslog};
     for (driver, options, expected) in [
         (JsonFile, &[("max-size", "big")][..], "max-size=big: expected a size"),

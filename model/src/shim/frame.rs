@@ -12,8 +12,9 @@ pub const MAX_PAYLOAD: usize = MAX_FRAME - 1;
 /// The size of the frame header in bytes.
 pub const HEADER_LEN: usize = 5;
 
-/// The buffer size in bytes requested for each direction of a shim's socket, capped by the unprivileged limit
-/// (socket(7)). The default buffer is smaller than one input frame, so a writer would block mid-frame.
+/// The socket buffer size in bytes to request for each direction of a shim's socket. The kernel caps it at the limit
+/// for unprivileged processes (socket(7)). The default buffer is smaller than one input frame, so a writer would block
+/// mid-frame.
 pub const SOCKET_BUFFER: usize = 1 << 20;
 
 /// The type of a frame's payload.
@@ -44,7 +45,7 @@ pub enum FrameError {
     #[error("a frame of {0} bytes exceeds the limit of {MAX_FRAME}")]
     TooLong(usize),
     /// The length field is 0, so the frame has no kind byte.
-    #[error("a frame has no kind byte")]
+    #[error("invalid frame: a frame has no kind byte")]
     Empty,
     /// The kind byte is not a known [`Kind`].
     #[error("unknown frame kind {0}; the peer uses a newer protocol version")]

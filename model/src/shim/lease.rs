@@ -20,8 +20,8 @@ const FIRST_LINE: &str = "orca-lease 1\n";
 pub struct Lease {
     /// The path of the lease file.
     pub file: PathBuf,
-    /// The time after the lease expires at which the shim kills the container. Until then, the agent can stop it
-    /// gracefully.
+    /// How long the shim waits after the lease expires before it kills the container. During this time, the agent can
+    /// stop the container gracefully.
     pub grace: Duration,
 }
 

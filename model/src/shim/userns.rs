@@ -56,8 +56,8 @@ pub struct UsernsConfig {
     /// The path at which the user namespace is bind-mounted. It must equal the path in the OCI configuration.
     pub namespace: PathBuf,
     pub map: IdMap,
-    /// A world-accessible staging directory. The container's init process is unprivileged on the host, so the shim
-    /// mounts the paths that it needs here, in the shim's mount namespace.
+    /// A world-accessible staging directory. The shim mounts the paths that the container needs here, in the shim's own
+    /// mount namespace, because the container's init process is unprivileged on the host.
     pub stage: PathBuf,
     /// The paths to stage in addition to the root filesystem.
     pub binds: Vec<StagedBind>,

@@ -21,8 +21,8 @@ pub(super) const ID_LEN: usize = 2;
 /// Queries the upstream servers in order, over the transport that the client used. Moves on to the next server after an
 /// error, a timeout, SERVFAIL or REFUSED.
 ///
-/// Returns the last response received, or `None` if no server responds. The message ID of the response is not the
-/// client's.
+/// Returns the last response received, or `None` if no server responds. The response has a random message ID, which the
+/// caller must replace with the client's.
 pub(super) async fn query_upstream(servers: &[SocketAddr], query: &[u8], transport: Transport) -> Option<Vec<u8>> {
     let mut last = None;
     for &server in servers.iter().take(3) {
@@ -58,7 +58,7 @@ async fn query_udp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     let socket = UdpSocket::bind(SocketAddr::new(any, 0)).await?;
     socket.connect(server).await?;
     socket.send(query).await?;
-    // The client may have advertised any UDP payload size.
+    // Allocate the maximum size, because the client may have advertised any UDP payload size.
     let mut response = Vec::with_capacity(u16::MAX.into());
     // Skip responses that do not match the query. The caller's timeout bounds this loop.
     loop {

@@ -1,7 +1,8 @@
 //! Encodes and decodes DNS messages (RFC 1035, section 4; EDNS: RFC 6891). Pure.
 //!
-//! A node answers tens of thousands of queries per second, nearly all of the same form. The subset needed for that is
-//! small enough to parse and write directly. The tests check both directions against an independent implementation.
+//! A node answers tens of thousands of queries per second, nearly all of the same form. The part of DNS that they use
+//! is small enough to implement here without a library. The tests check encoding and decoding against an independent
+//! implementation.
 
 use std::net::IpAddr;
 

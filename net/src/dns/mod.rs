@@ -29,9 +29,11 @@ use crate::{Error, netlink::netns, nft};
 
 pub use crate::resolve::ADDRESS;
 
-/// Maximum number of concurrently forwarded queries per node, in addition to those reserved for each container.
+/// Size of the node-wide pool of concurrently forwarded queries. Each container also has a few reserved queries outside
+/// this pool.
 const MAX_FORWARDED: usize = 1024;
-/// Maximum number of concurrent TCP connections per node, in addition to those reserved for each container.
+/// Size of the node-wide pool of concurrent TCP connections. Each container also has a few reserved connections outside
+/// this pool.
 const MAX_CONNECTIONS: usize = 1024;
 
 /// The UDP and TCP sockets of a container's DNS server.
@@ -117,8 +119,8 @@ impl SharedState {
 
 /// Parses the `nameserver` lines of a resolv.conf(5) file and returns at most three servers, the limit of that format.
 ///
-/// A stub resolver at 127.0.0.53 is kept, because queries are forwarded from the host's namespace, where it is
-/// reachable. A link-local address, as advertised by routers, names its interface after a `%`.
+/// A stub resolver at 127.0.0.53 is kept: it is reachable because queries are forwarded from the host's namespace.
+/// Link-local IPv6 addresses may name an interface, as in `fe80::1%eth0`.
 pub fn parse_resolv_conf(text: &str) -> Vec<SocketAddr> {
     let server = |line: &str| {
         let mut fields = line.split_whitespace();

@@ -6,8 +6,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// One container's share of a resource, such as forwarded queries or TCP connections.
 ///
-/// A few units are reserved for the container. The rest also count against the node's pool, so other containers can use
-/// up the pool but cannot lock this container out.
+/// A few units are reserved for the container. Any further units also count against a node-wide pool. Other containers
+/// can use up the pool, but cannot take the reserved units.
 #[derive(Debug)]
 pub(super) struct Quota {
     reserved: Arc<Semaphore>,
@@ -23,7 +23,8 @@ pub(super) struct Permit {
 }
 
 impl Quota {
-    /// Creates a quota of `limit` units, of which `reserved` do not depend on `pool`.
+    /// Creates a quota of `limit` units. The first `reserved` units are always available, and the rest also take a unit
+    /// from `pool`.
     pub(super) fn new(reserved: usize, limit: usize, pool: &Arc<Semaphore>) -> Self {
         let burst = Arc::new(Semaphore::new(limit.saturating_sub(reserved)));
         Self { reserved: Arc::new(Semaphore::new(reserved)), burst, pool: Arc::clone(pool) }
@@ -44,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn exhausted_pool_does_not_affect_reserved_units() {
+    fn container_keeps_reserved_quota_when_node_pool_is_exhausted() {
         let pool = Arc::new(Semaphore::new(10));
         let quotas = [(); 3].map(|()| Quota::new(2, 8, &pool));
         let drain = |quota: &Quota| std::iter::from_fn(|| quota.try_acquire()).collect::<Vec<_>>();

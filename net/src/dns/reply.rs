@@ -25,7 +25,8 @@ pub enum Transport {
     Tcp,
 }
 
-/// Decides how to handle one DNS message received from the container `client`.
+/// Decides how to handle one DNS message received from the container `client`. `rotation` rotates the order of the
+/// returned addresses for round-robin.
 pub fn reply(tables: &Tables, client: ContainerId, bytes: &[u8], transport: Transport, rotation: usize) -> Reply {
     let question = match message::read(bytes) {
         Ok(question) => question,
@@ -126,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn hickory_parses_every_record_type() {
+    fn encoded_a_ptr_and_srv_records_parse_with_hickory_dns() {
         let resolve = |name: &str, kind| parsed_response(&encode_query(name, kind, None), 2, Transport::Udp);
         let response = resolve("wEb.Net.", RecordType::A);
         assert_eq!(response.queries[0].name().to_string(), "wEb.Net.", "the query name keeps its case");
@@ -164,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_queries_get_errors_and_responses_are_ignored() {
+    fn malformed_query_gets_error_and_incoming_response_is_ignored() {
         let mut broken = a_query("web.", None);
         broken.truncate(15);
         assert_eq!(parsed_response(&broken, 1, Transport::Udp).metadata.response_code, ResponseCode::FormErr);
@@ -178,7 +179,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_do_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..600)) {
+        fn arbitrary_query_bytes_do_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..600)) {
             if let Reply::Send(bytes) = reply(&tables(60), ME, &bytes, Transport::Udp, 3) {
                 prop_assert!(bytes.len() <= usize::from(message::MAX_UDP_SIZE));
             }

@@ -37,8 +37,8 @@ const MAX_QUERY_LEN: usize = 4096;
 /// Delay after a socket error, so that a persistent error does not cause a busy loop.
 const ERROR_DELAY: Duration = Duration::from_millis(50);
 
-/// Queries that are being forwarded, keyed by transport and content without the message ID. Clients that send the same
-/// query wait for the same response.
+/// Queries that are being forwarded, keyed by transport and by the query bytes after the message ID. Clients that send
+/// the same query wait for the same response.
 type InFlightQueries = HashMap<(Transport, Vec<u8>), Arc<OnceCell<Option<Vec<u8>>>>>;
 
 struct ContainerDns {

@@ -69,7 +69,7 @@ impl MeshBackend {
         }
     }
 
-    /// Sends a liveness probe to every peer, and returns how long the responses may take.
+    /// Sends a liveness probe to every peer, and returns how long the caller should wait for the responses.
     pub fn ping_peers(&self) -> Duration {
         match self {
             Self::Kernel(tunnel) => {
@@ -84,8 +84,8 @@ impl MeshBackend {
         }
     }
 
-    /// Sends each peer an MTU probe for every size in `lengths` that exceeds the largest size it has acknowledged.
-    /// `reset` first discards earlier results.
+    /// Sends MTU probes to each peer, one for each size in `lengths` (bytes) that exceeds the largest size the peer has
+    /// acknowledged. If `reset` is set, discards earlier results first.
     pub fn probe_mtu(&self, lengths: &[u16], reset: bool) {
         match self {
             Self::Kernel(tunnel) => tunnel.probe_mtu(lengths, reset),
@@ -102,8 +102,8 @@ impl MeshBackend {
         }
     }
 
-    /// Returns the observed endpoints that differ from the advertised ones. The result is empty for kernel WireGuard,
-    /// where the kernel stores them.
+    /// Returns the observed addresses of the peers whose packets do not come from their advertised address. Always
+    /// empty for kernel WireGuard, which tracks these addresses itself.
     pub fn roamed_endpoints(&self) -> RoamedEndpoints {
         match self {
             Self::Kernel(_) => RoamedEndpoints::new(),

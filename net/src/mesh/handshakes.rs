@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use model::IpSubnet;
 
-/// Number of handshake initiations per second above which the node counts as under load. Below that rate source
-/// addresses are not verified, so a per-source limit would let forged packets lock a peer out.
+/// Number of handshake initiations per second above which the per-source limit applies. Below this rate boringtun does
+/// not verify source addresses, so an attacker could use forged packets to exhaust a peer's limit.
 pub(super) const UNDER_LOAD: u64 = 2_000;
 /// Maximum number of handshake initiations per second from one IPv4 address or IPv6 /64 under load.
 const PER_SOURCE: u32 = 20;

@@ -1,7 +1,7 @@
 //! The mesh backend for kernel WireGuard. The kernel encrypts the traffic and keeps doing so after this process exits.
 //!
-//! This process only forwards the traffic of published-port clients. It uses the same encapsulation
-//! ([`packet::vxlan`](super::packet::vxlan)) as the userspace backend, so the two backends interoperate.
+//! This process only forwards traffic between nodes for external clients of published ports. It uses the same
+//! encapsulation ([`packet::vxlan`](super::packet::vxlan)) as the userspace backend, so the two backends interoperate.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -31,16 +31,16 @@ use crate::netlink::wireguard::{Device, add_inner_address};
 use crate::peers::{ConntrackZone, Ingress, Mesh, PeerState, PeerUpdate, diff_peers, tunnel_address};
 use crate::tun::{Kind, Queue};
 
-/// Interval between keepalives to each peer. They make stateful firewalls that admit only replies accept the peer's
-/// packets.
+/// Interval between keepalives to each peer. The keepalives open a path for the peer's packets through stateful
+/// firewalls that only accept replies.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Maps each peer's conntrack zone to its VXLAN address inside the tunnel, and back.
 #[derive(Default)]
 struct IngressRoutes {
     to: HashMap<ConntrackZone, SocketAddr>,
-    /// Keyed by address and port, because any user on a node can send from its inner address, but only netd can send
-    /// from the VXLAN port (moby CVE-2026-92542).
+    /// Maps a sender's tunnel address and port to its zone. The port is part of the key because any user on a node can
+    /// send from the node's tunnel address, but only netd can send from the VXLAN port (moby CVE-2026-92542).
     from: HashMap<(IpAddr, u16), ConntrackZone>,
 }
 
@@ -197,7 +197,8 @@ impl KernelTunnel {
                 add_inner_address(&mesh.device, tunnel_address(ingress.node).into())?;
             }
             forwarder.update_routes(mesh);
-            // The firewalls of new peers must see traffic from this node before client packets arrive.
+            // Send keepalives now, so that stateful firewalls see traffic between this node and new peers before any
+            // client packets arrive.
             if !is_known || !changes.steps.is_empty() {
                 forwarder.shared.send_keepalives();
             }
@@ -232,8 +233,8 @@ impl KernelTunnel {
         self.forwarder.iter().for_each(|forwarder| forwarder.shared.send_keepalives());
     }
 
-    /// Sends each peer an MTU probe for every size in `lengths` that exceeds the largest size it has acknowledged.
-    /// `reset` first discards earlier results.
+    /// Sends MTU probes to each peer, one for each size in `lengths` (bytes) that exceeds the largest size the peer has
+    /// acknowledged. If `reset` is set, discards earlier results first.
     pub fn probe_mtu(&self, lengths: &[u16], reset: bool) {
         let Some(IngressForwarder { shared, .. }) = &self.forwarder else { return };
         if reset {

@@ -35,6 +35,6 @@ pub use kernel::KernelTunnel;
 pub(crate) use userspace::generate_key;
 pub use userspace::{MeshHandover, UserspaceTunnel};
 
-/// The observed endpoints of peers whose packets arrive from an address other than the advertised one, because they are
-/// behind NAT.
+/// The address from which each peer's packets actually arrive, by public key. Lists only peers for which this differs
+/// from the advertised address, because they are behind NAT.
 pub type RoamedEndpoints = BTreeMap<MeshKey, SocketAddr>;

@@ -17,13 +17,13 @@ use super::userspace::TunnelState;
 use super::workers::{BatchSize, Outbound, encrypt_packet};
 use crate::tun::Queue;
 
-/// Number of packets, or of bytes, in one batch at which the load counts as heavy.
+/// The load counts as heavy if one batch has at least this many packets, or at least [`BUSY_BYTES`] bytes.
 const BUSY_PACKETS: usize = 4;
 const BUSY_BYTES: usize = 32 << 10;
 /// How long the sender thread stays active after the main thread wakes it.
 const SENDER_PERIOD: Duration = Duration::from_millis(250);
-/// How long the sender thread lets small packets accumulate, like interrupt moderation in a NIC. Waking the thread
-/// costs the producing process more than sending the packets does.
+/// How long the sender thread sleeps to let small packets accumulate, like interrupt moderation in a NIC. For the
+/// process that produces the packets, waking the sender thread is more expensive than sending them.
 const BATCH_DELAY: Duration = Duration::from_micros(60);
 
 /// A TUN queue and its UDP socket, shared by the main thread and the sender thread.
@@ -31,7 +31,7 @@ struct QueueWorker<'a> {
     shared: &'a TunnelState,
     queue: &'a Queue,
     socket: &'a Socket,
-    /// Locked from reading packets until they are sent, which preserves their order.
+    /// The send buffers. The lock is held from reading packets until they are sent, which preserves packet order.
     outbound: Mutex<Outbound>,
 }
 
@@ -49,8 +49,8 @@ pub(super) fn run_queue(shared: &TunnelState, index: usize) {
 }
 
 impl QueueWorker<'_> {
-    /// Runs the main thread, which blocks only while waiting for work. `wake_sender` passes the sender thread a
-    /// deadline until which to send. Dropping the channel stops that thread.
+    /// Runs the main thread, which blocks only while waiting for work. A deadline sent on `wake_sender` makes the
+    /// sender thread take over sending until that time. Dropping `wake_sender` stops the sender thread.
     fn run(&self, mut batch: RxBatch<'_>, wake_sender: Sender<Instant>) -> io::Result<()> {
         let (mut incoming, mut sender_deadline) = (Incoming::default(), Instant::now());
         loop {
@@ -98,7 +98,8 @@ impl QueueWorker<'_> {
             .read_batch(self.queue, |buffer, length, outgoing| encrypt_packet(self.shared, buffer, length, outgoing))
     }
 
-    /// Runs the sender thread, which sends queued packets until each deadline that it receives.
+    /// Runs the sender thread. Each time it receives a deadline on `wakeups`, it sends queued packets until that
+    /// deadline.
     fn run_sender(&self, wakeups: &Receiver<Instant>) -> io::Result<()> {
         for until in wakeups {
             loop {

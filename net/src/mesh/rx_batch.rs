@@ -33,8 +33,8 @@ pub(super) struct RxBatch<'a> {
     ingress: Option<IngressWriter<'a>>,
 }
 
-/// Writes packets of published-port clients to the ingress interface, and tracks which node the pending packets came
-/// from.
+/// Writes packets from external clients of published ports to the ingress interface, and tracks which node forwarded
+/// the pending packets.
 pub(super) struct IngressWriter<'a> {
     writer: QueueWriter<'a>,
     from: ConntrackZone,

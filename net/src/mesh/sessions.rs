@@ -28,7 +28,7 @@ pub(super) struct PeerSession {
     tunn: Mutex<Tunn>,
     /// Whether the peer has responded since the last ping.
     responded: AtomicBool,
-    /// Whether the peer sees this node behind NAT, and so needs keepalives from it.
+    /// Whether the peer has reported that this node is behind NAT, so that this node must send it keepalives.
     needs_keepalive: AtomicBool,
     /// Size in bytes of the largest MTU probe that the peer has acknowledged, or 0 if there is none.
     probed_mtu: AtomicU16,
@@ -54,7 +54,7 @@ impl PeerSession {
         }
     }
 
-    /// Records that the peer has responded (`true`) or that a response is pending (`false`).
+    /// Sets whether the peer has responded since the last ping.
     pub(super) fn set_responded(&self, responded: bool) {
         self.responded.store(responded, Ordering::Relaxed);
     }
@@ -74,17 +74,18 @@ impl PeerSession {
         self.probed_mtu.load(Ordering::Relaxed)
     }
 
-    /// Returns the advertised endpoint if it differs from the observed one.
+    /// Returns the peer's advertised address if its packets arrive from a different address, and `None` otherwise.
     pub(super) fn roamed_from(&self) -> Option<SocketAddr> {
         (self.endpoint() != self.advertised).then_some(self.advertised)
     }
 
-    /// Returns the peer's key and observed endpoint if that differs from the advertised one.
+    /// Returns the peer's key and the address that its packets arrive from, or `None` if that is the advertised
+    /// address.
     pub(super) fn roamed_to(&self) -> Option<(MeshKey, SocketAddr)> {
         self.roamed_from().map(|_| (self.key, self.endpoint()))
     }
 
-    /// Records that the peer sees this node behind NAT and needs keepalives.
+    /// Enables keepalives to this peer. Called when the peer reports that this node is behind NAT.
     pub(super) fn enable_keepalive(&self) {
         self.needs_keepalive.store(true, Ordering::Relaxed);
     }
@@ -108,7 +109,7 @@ pub(super) struct PeerTable {
     pub(super) owners: AllowedIps<usize>,
     /// This node's address inside the tunnel, if ingress forwarding is enabled.
     pub(super) local_address: Option<Ipv6Addr>,
-    /// The conntrack zone and inner address of each peer, in the order of `all`.
+    /// The conntrack zone and tunnel address of each peer, in the order of `all`.
     ingress_info: Vec<(ConntrackZone, Ipv6Addr)>,
     by_zone: HashMap<ConntrackZone, usize>,
     by_key: HashMap<[u8; 32], usize>,
@@ -177,7 +178,7 @@ impl PeerTable {
         self.by_index.get(&(number >> 8)).copied()
     }
 
-    /// Returns the conntrack zone and inner address of the peer at index `at`.
+    /// Returns the conntrack zone and tunnel address of the peer at index `at`.
     pub(super) fn ingress_info(&self, at: usize) -> Option<(ConntrackZone, Ipv6Addr)> {
         self.ingress_info.get(at).copied()
     }

@@ -14,8 +14,9 @@ const SOCKET_BUFFER_SIZE: libc::c_int = 4 << 20;
 pub const RECV_BATCH: usize = 8;
 /// Maximum size of a message in bytes.
 pub const MAX_MESSAGE_LEN: usize = 65_535;
-/// Maximum number of datagrams in one segmented message (`UDP_MAX_SEGMENTS`), and their maximum total size in bytes.
+/// Maximum number of datagrams in one segmented message (`UDP_MAX_SEGMENTS`).
 const MAX_SEGMENTS: usize = 64;
+/// Maximum total size in bytes of the datagrams in one segmented message.
 const MAX_SEGMENTED_LEN: usize = 65_000;
 
 /// A non-blocking UDP socket for mesh traffic.
@@ -236,7 +237,7 @@ struct Message {
     count: usize,
 }
 
-/// Number of bytes, and of messages, at which a send batch is full.
+/// A send batch is full once it holds this many bytes, or [`SEND_BATCH_MESSAGES`] messages.
 const SEND_BATCH_BYTES: usize = 4 * MAX_MESSAGE_LEN;
 const SEND_BATCH_MESSAGES: usize = 64;
 

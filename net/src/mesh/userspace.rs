@@ -235,8 +235,8 @@ impl UserspaceTunnel {
         Ok(())
     }
 
-    /// Replaces the set of peers, and starts a handshake with each new one immediately. Of two nodes, the handshake of
-    /// the one that learns of the other last succeeds.
+    /// Replaces the set of peers, and immediately starts a handshake with each new peer. If the peer does not know this
+    /// node yet, the handshake fails, and the peer starts its own once it learns of this node.
     pub fn set_peers(&self, mesh: &Mesh) {
         self.update_peers(mesh, &RoamedEndpoints::new());
     }
@@ -265,8 +265,8 @@ impl UserspaceTunnel {
         }
     }
 
-    /// Sends each peer an MTU probe for every size in `lengths` that exceeds the largest size it has acknowledged.
-    /// `reset` first discards earlier results.
+    /// Sends MTU probes to each peer, one for each size in `lengths` (bytes) that exceeds the largest size the peer has
+    /// acknowledged. If `reset` is set, discards earlier results first.
     pub fn probe_mtu(&self, lengths: &[u16], reset: bool) {
         let peers = self.shared.peers();
         for (at, session) in peers.all.iter().enumerate() {
@@ -284,13 +284,13 @@ impl UserspaceTunnel {
         self.shared.peers().all.iter().map(|session| session.probed_mtu()).collect()
     }
 
-    /// Sends keepalives to the peers that are behind NAT or that see this node behind NAT. The tunnel also does this
+    /// Sends a keepalive to each peer for which either end of the connection is behind NAT. The tunnel also does this
     /// periodically.
     pub fn send_keepalives(&self) {
         workers::send_keepalives(&self.shared);
     }
 
-    /// Returns the observed endpoints that differ from the advertised ones.
+    /// Returns the observed addresses of the peers whose packets do not come from their advertised address.
     pub fn roamed_endpoints(&self) -> RoamedEndpoints {
         self.shared.peers().all.iter().filter_map(|session| session.roamed_to()).collect()
     }

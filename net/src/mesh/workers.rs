@@ -23,8 +23,9 @@ const TICK: Duration = Duration::from_millis(250);
 /// Interval between keepalives when one of two peers is behind NAT. Without them the NAT mapping expires: RFC 4787
 /// requires two minutes, but many devices use 30 s.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(25);
-/// Number of bytes that WireGuard adds to a packet, and the size of its largest handshake message.
+/// Number of bytes that WireGuard adds to a packet.
 const OVERHEAD: usize = 32;
+/// Size in bytes of the largest WireGuard handshake message.
 pub(super) const HANDSHAKE_LEN: usize = 148;
 /// WireGuard message type of a handshake initiation.
 const HANDSHAKE_INITIATION: u8 = 1;
@@ -193,8 +194,8 @@ pub(super) fn send_probe(shared: &TunnelState, peers: &PeerTable, at: usize, pro
     }
 }
 
-/// Sends keepalives to the peers that are behind NAT or that see this node behind NAT. Only the side behind the NAT can
-/// open a mapping through it.
+/// Sends a keepalive to each peer for which either end of the connection is behind NAT. Only the node behind the NAT
+/// can open a mapping through it.
 pub(super) fn send_keepalives(shared: &TunnelState) {
     let peers = shared.peers();
     for (at, peer) in peers.all.iter().enumerate() {
@@ -213,7 +214,8 @@ pub(super) fn run_timers(shared: &TunnelState) {
             let to = peer.endpoint();
             if let TunnResult::WriteToNetwork(message) = peer.tunn().update_timers(&mut message) {
                 socket.send(message, to);
-                // A peer that does not respond at its observed endpoint may be back at the advertised one.
+                // Also send the handshake to the advertised address, because a peer that stopped responding at its
+                // observed address may have moved back.
                 if let Some(advertised) = peer.roamed_from().filter(|_| message.first() == Some(&HANDSHAKE_INITIATION))
                 {
                     socket.send(message, advertised);

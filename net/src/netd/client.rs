@@ -42,8 +42,8 @@ impl Client {
 
     /// Connects to netd, or starts it with `command` if it is not running. `command` must run [`main`](super::main).
     ///
-    /// If netd is running a different binary, as after an upgrade, a new netd is started to take over. `command`
-    /// determines where the output goes. The caller moves the process to a sibling cgroup.
+    /// If netd is running a different binary, as after an upgrade, a new netd is started to take over. The caller must
+    /// set up stdout and stderr on `command`, and move the new process to a sibling cgroup.
     pub async fn connect_or_spawn(run_dir: &Path, mut command: Command) -> Result<Self, Error> {
         let before = match Self::connect(run_dir).await {
             Ok(client) if runs_same_binary(client.pid, &command) => return Ok(client),
@@ -107,8 +107,8 @@ impl Client {
         self.send_update(request, sent).await
     }
 
-    /// Adds DNS entries and ports to the tables already sent over this connection. An existing name gains the new
-    /// addresses.
+    /// Adds DNS entries and ports to the tables already sent over this connection. If a DNS name already exists, the
+    /// new addresses are added to it.
     pub async fn add(&mut self, more: Tables) -> Result<Report, Error> {
         let sent = self
             .sent
@@ -219,7 +219,9 @@ pub(super) async fn handshake(stream: &mut UnixStream) -> Result<u32, Error> {
         Some(Reply::Hello { version: VERSION, pid }) => Ok(pid),
         Some(Reply::Hello { version, .. }) => Err(Error::NetdVersion { theirs: version, ours: VERSION }),
         Some(other) => Err(unexpected(&other)),
-        None => Err(Error::NetdMessage { reason: "netd closed the connection before sending its hello".into() }),
+        None => Err(Error::NetdMessage {
+            reason: "netd closed the connection before responding to the Hello request".into(),
+        }),
     }
 }
 

@@ -31,7 +31,7 @@ pub(super) async fn send(stream: &UnixStream, descriptors: &[BorrowedFd<'_>]) ->
     Ok(())
 }
 
-/// Receives as many descriptors as a handover lists.
+/// Receives the file descriptors that `handover` describes.
 pub(super) async fn receive(stream: &UnixStream, handover: &Handover) -> Result<Vec<OwnedFd>, Error> {
     let count = handover.held.iter().map(|held| match held {
         HandoverItem::Container { .. } => 2,

@@ -49,11 +49,12 @@ pub const SOCKET: &str = "netd.sock";
 /// How long netd keeps proxying existing connections after it has handed over to a successor.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// Packet sizes in bytes to probe if the largest size does not get through. They are the mesh MTUs for the smallest
-/// common jumbo frames, Ethernet (1500), PPPoE (1492), some clouds (1460) and VPNs (1400).
+/// Packet sizes in bytes to probe if the largest size does not get through. Each is the mesh MTU for a common link
+/// type: small jumbo frames, Ethernet (1500), PPPoE (1492), some clouds (1460) and VPNs (1400).
 const FALLBACK_MTUS: [u16; 5] = [8_000, 1_420, 1_412, 1_380, 1_320];
-/// Number of attempts for unacknowledged MTU probes, and the timeout for each attempt.
+/// Number of times that unacknowledged MTU probes are sent.
 const MTU_PROBE_ATTEMPTS: usize = 5;
+/// How long to wait for acknowledgements after each round of MTU probes.
 const MTU_PROBE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Interval between checks that each container's DNS redirect is still in place.
@@ -167,7 +168,8 @@ struct Netd {
     shutdown: Notify,
     /// The connection to the previous netd, which may still be proxying connections.
     predecessor: Mutex<Option<UnixStream>>,
-    /// The connection to the netd that took over, and the limit that tracks the proxied connections still open.
+    /// The connection to the netd that took over, and the [`ConnectionLimit`] used to wait for this process's remaining
+    /// proxied connections.
     successor: Mutex<Option<(UnixStream, ConnectionLimit)>>,
 }
 
@@ -236,7 +238,9 @@ impl Netd {
 
     async fn handle_client(&self, mut stream: UnixStream) -> Result<(), Error> {
         let Some(Request::Hello { version }) = protocol::read(&mut stream).await? else {
-            return Err(Error::NetdMessage { reason: "the first message is not a hello".into() });
+            return Err(Error::NetdMessage {
+                reason: "protocol error: the first message on a connection must be a Hello request".into(),
+            });
         };
         protocol::write(&mut stream, &Reply::Hello { version: VERSION, pid: std::process::id() }).await?;
         if version != VERSION {
@@ -244,7 +248,11 @@ impl Netd {
         }
         while let Some(request) = protocol::read(&mut stream).await? {
             match request {
-                Request::Hello { .. } => return Err(Error::NetdMessage { reason: "received a second hello".into() }),
+                Request::Hello { .. } => {
+                    return Err(Error::NetdMessage {
+                        reason: "protocol error: duplicate Hello request on one connection".into(),
+                    });
+                }
                 Request::SetTables(tables) => {
                     let report = self.state.lock().await.set_tables(*tables);
                     protocol::write(&mut stream, &Reply::Report(report)).await?;
@@ -297,7 +305,7 @@ impl Netd {
     }
 
     /// Probes the path MTU to the other nodes, up to `longest` bytes. Peers acknowledge each probe that they receive.
-    /// Larger probes are sent first, so an acknowledgement of only a smaller one means that the larger one was lost.
+    /// Larger probes are sent first, so if only a smaller probe is acknowledged, the larger one was lost.
     async fn probe_mtu(&self, longest: u32) -> PathMtu {
         let smallest = MIN_MTU as u16;
         let longest = u16::try_from(longest).unwrap_or(u16::MAX).max(smallest);

@@ -18,10 +18,11 @@ use crate::mesh::{RoamedEndpoints, generate_key};
 const FILE: &str = "secrets/mesh";
 /// Version of the file format.
 const VERSION: u32 = 1;
-/// Backward clock movement in seconds that is tolerated, to allow for rounding and a leap second.
+/// How many seconds the wall clock may move backwards before a new WireGuard key is needed. Allows for rounding and a
+/// leap second.
 const CLOCK_TOLERANCE: i64 = 2;
-/// Backward clock movement in seconds that is tolerated while the mesh is running. A running mesh starts its next
-/// handshake two minutes after the last one.
+/// Like [`CLOCK_TOLERANCE`], but applies while the mesh is running. It is larger because a running mesh does not start
+/// its next handshake until two minutes after the last one.
 const CLOCK_TOLERANCE_RUNNING: i64 = 60;
 
 /// The contents of the state file.
@@ -41,7 +42,7 @@ struct MeshRecord {
 pub(super) struct PersistedMesh {
     path: Option<PathBuf>,
     record: Option<MeshRecord>,
-    /// The uptime in seconds at which the clock offset was first found to be below the recorded one.
+    /// The uptime in seconds at which netd first noticed that the wall clock had been set back.
     behind_since: Option<i64>,
 }
 
@@ -83,9 +84,9 @@ impl PersistedMesh {
 
     /// Returns the stored private key, if any, and the observed peer endpoints.
     ///
-    /// Generates a new key if the node ID has changed or the clock was set back, because peers reject a handshake that
-    /// is older than the previous one. A running mesh tolerates a larger step, because its next handshake is not
-    /// immediate.
+    /// Generates a new key if the node ID has changed or the clock was set back. Peers would reject handshakes with the
+    /// old key whose timestamp is older than the previous one. If `is_running` is set, the clock may be set back
+    /// further, because the next handshake is not immediate.
     pub(super) fn restore(
         &mut self,
         node: Option<NodeId>,
@@ -184,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn lower_clock_offset_is_accepted_after_clock_catches_up() {
+    fn clock_set_back_is_accepted_once_wall_time_passes_its_previous_maximum() {
         let mut persisted = PersistedMesh::default();
         assert_eq!(persisted.max_clock_offset(500, 10), 500);
         persisted.save(None, [3; 32], RoamedEndpoints::new());

@@ -2,7 +2,7 @@
 //!
 //! nftables translates packets for a published port before they reach a socket, but it does not reserve the port. If no
 //! translation applies, the bound TCP socket is not listening, so clients get a reset. The IPv6 socket may also be used
-//! by the userland proxy ([`super::relay`]).
+//! by the userland proxy ([`super::tcp_proxy`]).
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -35,8 +35,9 @@ pub(super) fn reserve(reservation: Reservation) -> Result<Vec<OwnedFd>, Error> {
 
 fn bind_one(reservation: Reservation, address: IpAddr) -> Result<OwnedFd, Error> {
     let Reservation { protocol, port, .. } = reservation;
-    // Try without `SO_REUSEADDR` first, so that two reservations conflict. The retry with it only gets past leftovers
-    // of closed connections. It still fails for a listener or another reservation.
+    // Try without `SO_REUSEADDR` first, so that two reservations conflict. Then retry with `SO_REUSEADDR`, which
+    // succeeds if only closed connections still occupy the port. The retry still fails for a listener or another
+    // reservation.
     let bound = match try_bind(protocol, address, port, false) {
         Err(Errno::EADDRINUSE) if protocol == Protocol::Tcp => try_bind(protocol, address, port, true),
         other => other,
@@ -143,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn port_in_use_error_names_the_owner() {
+    fn port_in_use_error_names_the_process_using_the_port() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let message = reserve(reservation(Protocol::Tcp, port)).unwrap_err().to_string();

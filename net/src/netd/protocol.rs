@@ -62,8 +62,8 @@ impl Reservation {
         Self { host_ip: None, ..self }
     }
 
-    /// Returns the reservation that holds the IPv6 socket of a port. For a port on all addresses, TCP has both sockets
-    /// in one reservation, while other protocols need a separate one.
+    /// Returns the reservation that holds the IPv6 socket of `port`. A TCP port published on all addresses uses one
+    /// reservation for both IPv4 and IPv6. Other protocols use a separate IPv6 reservation.
     fn on_ipv6(port: &PortPlan) -> Self {
         let is_separate = port.protocol != Protocol::Tcp && port.host_ip.is_none();
         Self { host_ip: if is_separate { Some(Family::V6.unspecified()) } else { port.host_ip }, ..port.into() }
@@ -144,8 +144,9 @@ pub enum Request {
     AddNames(Box<resolve::Tables>),
     /// Adds DNS entries like `AddNames`, and also new ports. An older netd closes the connection on this request.
     AddTables(Box<Tables>),
-    /// Requests a handover to a successor. netd responds with [`Reply::Handover`] and then the descriptors. A second
-    /// `TakeOver` confirms their receipt, after which netd drains and exits.
+    /// Asks the running netd to hand its state over to the sender, a new netd. The response is [`Reply::Handover`],
+    /// followed by the file descriptors. The sender confirms receipt with a second `TakeOver`, after which the old netd
+    /// drains its connections and exits.
     TakeOver,
     /// Shuts netd down.
     Shutdown,
@@ -473,7 +474,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_do_not_panic(bytes: Vec<u8>) {
+        fn reading_frame_from_arbitrary_bytes_does_not_panic(bytes: Vec<u8>) {
             let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
             let _ = runtime.block_on(read::<Request>(&mut bytes.as_slice()));
         }

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use model::IpSubnet;
 use parking_lot::Mutex;
 
-/// IPv6 prefix lengths, each with the share of the node's capacity, in sixteenths, that one prefix of that length may
-/// use. One client often controls a whole /64 or /48. Every share is smaller than a port's, so no source can saturate a
-/// port.
+/// Pairs of an IPv6 prefix length and the share of the node's connection limit, in sixteenths, that one such prefix may
+/// use. Prefixes are limited because one client often controls a whole /64 or /48. Each share is below the per-port
+/// limit, so no source can saturate a port.
 const SHARES: [(u8, usize); 3] = [(128, 1), (64, 2), (48, 3)];
 
 /// Counts open connections by source prefix. Only prefixes with an open connection take memory.
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn source_prefixes_are_limited_and_released() {
+    fn connections_are_limited_per_source_prefix_and_released_on_drop() {
         let sources = SourceLimits::new(64);
         let flood = |client: &str| {
             std::iter::from_fn(|| sources.try_acquire(client.parse().unwrap())).take(100).collect::<Vec<_>>()

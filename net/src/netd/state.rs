@@ -1,4 +1,4 @@
-//! netd's sockets and servers, and their reconciliation with new tables.
+//! The sockets and servers that netd runs, and the logic that updates them when the agent sends new tables.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -39,7 +39,7 @@ pub(super) struct State {
     dns_repairs: Vec<String>,
     mesh: Option<MeshBackend>,
     persisted: PersistedMesh,
-    /// The mesh state received from the previous netd. It is not used until that process has stopped its mesh.
+    /// The mesh state received from the previous netd. It is not used until the previous netd has stopped its mesh.
     adopted: Option<(MeshHandover, Vec<OwnedFd>)>,
 }
 
@@ -98,13 +98,14 @@ impl State {
         changed.map(|(container, _)| *container).collect()
     }
 
-    /// Opens everything that the tables require and that is not open yet. `added` holds the new entries if the update
-    /// only added entries.
+    /// Starts the DNS servers, port reservations, proxies and mesh that the tables require and that are not running
+    /// yet. `changed` lists the containers whose namespace may have changed. `added` holds the new entries if the
+    /// update only added entries.
     fn reconcile(&mut self, changed: &BTreeSet<ContainerId>, added: Option<&Tables>) -> Report {
         let (mut report, tables) = (Report::default(), Arc::clone(&self.tables));
         self.dns.set_servers(host_servers());
-        // Skip unchanged containers, or adding one container would mean checking all others. Both maps are sorted, and
-        // every server has an entry in the DNS tables.
+        // Skip unchanged containers, so that adding one container does not check the namespaces of all others. Both
+        // maps are sorted, and every server has an entry in the DNS tables.
         let mut servers = self.servers.iter().peekable();
         let is_due = |(container, _): &(&ContainerId, _)| {
             let server = servers.next_if(|(served, _)| served == container);
@@ -261,8 +262,8 @@ impl State {
         Ok(())
     }
 
-    /// Stops serving after a successor has received the sockets. Existing proxied connections stay open, and the
-    /// returned limit tracks them.
+    /// Stops serving after a new netd has received the sockets. Existing proxied connections stay open. Use the
+    /// returned [`ConnectionLimit`] to wait for them to close.
     pub(super) fn finish_handover(&mut self) -> ConnectionLimit {
         self.proxies.values_mut().for_each(Proxy::hand_over);
         std::mem::take(self).connection_limit

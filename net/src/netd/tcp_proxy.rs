@@ -43,14 +43,14 @@ pub(super) struct ConnectionLimit {
 }
 
 impl ConnectionLimit {
-    /// Creates a limit that uses at most half of `files` descriptors, at two per connection. The rest are left for DNS
-    /// and reserved ports.
+    /// Creates a connection limit from the open file limit `files`. Connections take two descriptors each and may use
+    /// half of `files`. The rest is left for DNS and reserved ports.
     fn from_file_limit(files: u64) -> Self {
         let size = (files / 4).clamp(PORT_SHARE_DIVISOR as u64, MAX_CONNECTIONS) as u32;
         Self { free: Arc::new(Semaphore::new(size as usize)), size, sources: SourceLimits::new(size as usize) }
     }
 
-    /// Creates the limit for one port, which also counts against this limit.
+    /// Creates the limit for one port. The port's connections also count against this node-wide limit.
     fn for_port(&self, port: u16) -> PortLimit {
         let port_free = Arc::new(Semaphore::new(self.size as usize / PORT_SHARE_DIVISOR));
         PortLimit {
@@ -224,7 +224,7 @@ async fn proxy_connection(mut client: TcpStream, backend: SocketAddr) -> io::Res
             return Err(error);
         }
     };
-    // TCP keepalive releases the permit of a client whose host has disappeared.
+    // Enable TCP keepalive, so that the connection stops counting against the limit if the client's host disappears.
     let _ = (client.set_nodelay(true), server.set_nodelay(true), setsockopt(&client, sockopt::KeepAlive, &true));
     tokio::io::copy_bidirectional(&mut client, &mut server).await.map(drop)
 }

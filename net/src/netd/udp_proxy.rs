@@ -22,9 +22,9 @@ use super::tcp_proxy::{Backends, PortLimit};
 /// Idle timeout for a flow that is unanswered or was a single request and response. Matches the Linux default of
 /// `nf_conntrack_udp_timeout`.
 const FLOW_TIMEOUT: Duration = Duration::from_secs(30);
-/// Idle timeout for a flow that was answered and has continued. Matches `nf_conntrack_udp_timeout_stream`.
+/// Idle timeout for a long-lived flow that has received a reply. Matches `nf_conntrack_udp_timeout_stream`.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(120);
-/// Age from which further traffic makes an answered flow count as a stream.
+/// Minimum age at which a flow that has received a reply switches to [`STREAM_TIMEOUT`].
 const STREAM_MIN_AGE: Duration = Duration::from_secs(2);
 /// Maximum number of datagrams queued for one flow. Further datagrams are dropped.
 const QUEUE_LEN: usize = 64;
@@ -33,15 +33,15 @@ const QUEUED_BYTES: usize = 8 << 20;
 /// Maximum size of a datagram in bytes.
 const MAX_DATAGRAM_LEN: usize = 65_535;
 
-/// A client address and the host address that it sent to. Replies must come from that host address, or the client
-/// ignores them.
+/// Identifies a UDP flow by the client's address and the host address that the client sent to. Replies must come from
+/// that host address, or the client ignores them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Flow {
     client: SocketAddrV6,
     local: Ipv6Addr,
 }
 
-/// A queued datagram, with its share of [`QUEUED_BYTES`].
+/// A queued datagram, with the permit that counts its size against [`QUEUED_BYTES`].
 type Queued = (Vec<u8>, OwnedSemaphorePermit);
 
 /// Proxies the datagrams that arrive on a reserved IPv6 socket. Dropping the future closes all flows.
@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_answered_long_flows_get_stream_timeout() {
+    fn only_long_lived_udp_flows_with_replies_get_longer_timeout() {
         assert_eq!(idle_timeout(true, Duration::from_millis(3)), FLOW_TIMEOUT);
         assert_eq!(idle_timeout(true, STREAM_MIN_AGE), STREAM_TIMEOUT);
         assert_eq!(idle_timeout(false, STREAM_TIMEOUT), FLOW_TIMEOUT);

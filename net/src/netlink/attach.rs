@@ -55,8 +55,8 @@ pub fn attach(key: &NodeKey, network: &NetworkPlan, attachment: &AttachmentPlan)
     })
 }
 
-/// Returns [`HOST_SIDE_CONF`] adjusted for this host. If the host enables `rp_filter` globally, loose mode is the
-/// weakest setting an interface can have. Otherwise `rp_filter` is disabled, which saves a route lookup per packet.
+/// Returns [`HOST_SIDE_CONF`] with `rp_filter` disabled if possible, which saves a route lookup per packet. If the host
+/// enables `rp_filter` globally, an interface cannot disable it, so loose mode is kept.
 pub(super) fn host_side_conf() -> [(u16, u32); 3] {
     let all = std::fs::read_to_string("/proc/sys/net/ipv4/conf/all/rp_filter");
     let validates = all.map_or(true, |text| text.trim() != "0");

@@ -165,8 +165,8 @@ pub fn try_ipvlan(parent: &str, link: &NetworkLink) -> Result<(), Error> {
     socket.execute(&batch, &[])
 }
 
-/// Removes Orca's interfaces that are not in `desired` from a container. They remain if an earlier daemon was killed
-/// before it detached them.
+/// Removes the interfaces that Orca created in a container and that are not in `desired`. Such interfaces are left
+/// behind if an earlier daemon was killed before it detached them.
 pub fn remove_stale_interfaces(key: &NodeKey, path: &Path, desired: &BTreeSet<String>) -> Result<(), Error> {
     let Some(inside) = socket_in_netns(path)? else { return Ok(()) };
     let (alias, mut stale) = (key.alias(), Vec::new());

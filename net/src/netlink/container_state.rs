@@ -101,7 +101,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_text_does_not_panic(text: String) {
+        fn parsing_arbitrary_proc_net_text_does_not_panic(text: String) {
             let _ = listeners(&text, Protocol::Udp).count();
             let _ = parse_hex_address(&text);
         }

@@ -117,11 +117,11 @@ fn mark_rules(socket: &Netlink, key: &NodeKey) -> Result<BTreeSet<(Family, Connt
     Ok(found)
 }
 
-/// Returns the subnets that the host uses apart from this node's networks, each with its interface. A new network must
-/// not overlap them.
+/// Returns the subnets that the host already uses outside Orca's networks, each with its interface name. A new network
+/// must not overlap these subnets.
 ///
-/// They consist of route destinations, the host's addresses and the next hops of its routes. Default routes and similar
-/// catch-all routes are excluded.
+/// The result includes route destinations, the host's addresses and the next hops of its routes. Default routes and
+/// similar catch-all routes are excluded.
 pub fn host_subnets(key: &NodeKey) -> Result<Vec<(IpSubnet, String)>, Error> {
     let socket = Netlink::route()?;
     let (prefix, alias) = (key.device_prefix(), key.alias());
@@ -149,9 +149,9 @@ pub fn host_subnets(key: &NodeKey) -> Result<Vec<(IpSubnet, String)>, Error> {
     Ok(found.into_iter().filter_map(named).collect())
 }
 
-/// Returns whether a route is a catch-all like the default route. That is the case for a prefix of /8 or shorter, and
-/// for a route through a gateway or point-to-point link that covers a whole private range, as corporate networks and
-/// VPNs use.
+/// Returns whether a route is a catch-all like the default route. That applies to a prefix of /8 or shorter. It also
+/// applies to a route for a whole private range through a gateway or point-to-point link, which is common in corporate
+/// networks and VPNs.
 fn is_catch_all_route(destination: &IpSubnet, has_gateway: bool) -> bool {
     const PRIVATE: [([u8; 4], u8); 3] = [([10, 0, 0, 0], 8), ([172, 16, 0, 0], 12), ([192, 168, 0, 0], 16)];
     let covers =

@@ -49,8 +49,8 @@ pub fn ensure_ingress(key: &NodeKey, device: &str, mtu: u32, zones: &BTreeSet<Co
     Ok(())
 }
 
-/// Builds the routing table for a zone's mark. It has a default route through the zone's next hop, or directly through
-/// the interface if the destination node is not known yet.
+/// Builds the requests that fill the routing table for the fwmark of `zone`. The table has one default route: through
+/// the zone's next hop, or directly through the interface if the destination node is not known yet.
 fn zone_routes(device: u32, zone: ConntrackZone, family: Family) -> Result<Batch, Error> {
     let all = IpSubnet::new(family.unspecified(), 0).ok_or(Error::Malformed { what: "a route" })?;
     let via = (!zone.is_none()).then(|| family.zone_next_hop(zone));
@@ -66,8 +66,8 @@ fn rule(key: &NodeKey, zone: ConntrackZone, family: Family) -> MarkRule {
     MarkRule { family, mark: zone.mark(), priority: key.rule_priority() }
 }
 
-/// Removes the fwmark rules of a zone. Its routes become unused and are deleted with the interface. Succeeds if the
-/// rules do not exist.
+/// Removes the fwmark rules of a zone. The zone's routes become unused and are deleted with the ingress interface.
+/// Succeeds if the rules do not exist.
 pub fn remove_zone_rules(key: &NodeKey, zone: ConntrackZone) -> Result<(), Error> {
     let socket = Netlink::route()?;
     for family in Family::ALL {

@@ -201,7 +201,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_do_not_panic(bytes: Vec<u8>) {
+        fn parsing_arbitrary_netlink_bytes_does_not_panic(bytes: Vec<u8>) {
             for message in messages(&bytes) {
                 let _ = attributes(message.payload).count();
             }

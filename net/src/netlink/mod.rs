@@ -1,9 +1,9 @@
 //! Manages namespaces, interfaces, addresses and routes over rtnetlink (rtnetlink(7)), without running external
 //! commands.
 //!
-//! All functions operate on the network namespace of the calling thread, which for the agent is the host's. Work inside
-//! a container's namespace runs on a short-lived thread that enters it. Requests are sent in batches, and attaching a
-//! container takes two.
+//! All functions operate on the network namespace of the calling thread. In the agent, that is the host's namespace.
+//! Work inside a container's namespace runs on a short-lived thread that enters it. Requests are sent in batches;
+//! attaching a container takes two batches.
 
 mod attach;
 mod bridge;
@@ -118,8 +118,8 @@ pub fn disabled_forwarding_sysctl(family: Family) -> Option<&'static str> {
 
 const FORWARDING6: &str = "net/ipv6/conf/all/forwarding";
 
-/// Enables IPv6 forwarding. A forwarding host ignores router advertisements unless `accept_ra` is 2 (see the kernel's
-/// ip-sysctl documentation), so this sets it on the interfaces that currently accept them.
+/// Enables IPv6 forwarding. Also sets `accept_ra` to 2 on the interfaces that currently accept router advertisements,
+/// because a forwarding host would otherwise ignore them (see the kernel's ip-sysctl documentation).
 fn enable_ipv6_forwarding() -> Result<(), Error> {
     let root = Path::new("/proc/sys");
     if !has_ipv6() {
@@ -152,8 +152,8 @@ pub fn has_ipv6() -> bool {
 /// Sets a sysctl in the calling thread's network namespace, unless it already has the value.
 pub(crate) fn sysctl(name: &str, value: &str) -> Result<(), Error> {
     let path = Path::new("/proc/sys").join(name);
-    // Open the file only once if possible, because the kernel searches for the name among the entries of all network
-    // namespaces.
+    // Read and write through one open file if possible. Each open is slow, because the kernel searches for the name
+    // among the entries of all network namespaces.
     let file = std::fs::File::options().read(true).write(true).open(&path).ok();
     let current = file.as_ref().map_or_else(|| std::fs::read_to_string(&path), std::io::read_to_string);
     if current.is_ok_and(|current| current.trim() == value) {

@@ -32,7 +32,7 @@ impl Monitor {
     /// last call. Never blocks.
     pub fn has_changes(&self) -> bool {
         let mut changed = false;
-        // Notifications lost to a buffer overflow could have been anything, so they count as a change.
+        // Count lost notifications (after a buffer overflow) as a change, because their contents are unknown.
         let complete = self.socket.drain_notifications(|datagram| {
             changed |= messages(datagram).any(|message| self.is_relevant(message.kind, message.payload));
         });
@@ -44,7 +44,8 @@ impl Monitor {
             NEWLINK | DELLINK => {
                 let attributes = payload.get(LINK_HEADER_LEN..).unwrap_or_default();
                 let name = attribute(attributes, IFLA_IFNAME).map(read_text).unwrap_or_default();
-                // A new interface reports all flags as changed. Ignore that, because its creator brings it up.
+                // A new interface reports all flags as changed. Ignore that notification, because the code that created
+                // the interface also brings it up.
                 let changed = read_u32(payload, 12).filter(|changed| *changed != u32::MAX).unwrap_or_default();
                 let goes_down = read_u32(payload, 8).is_some_and(|flags| !flags & changed & IFF_UP != 0);
                 name.starts_with(&self.prefix) && (kind == DELLINK || goes_down)

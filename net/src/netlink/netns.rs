@@ -24,11 +24,11 @@ fn failed(step: &'static str, path: &Path, source: impl Into<io::Error>) -> Erro
 
 /// Creates a network namespace and bind-mounts it on `path`. The parent directory must exist.
 ///
-/// The loopback interface is up, and interfaces created later have IPv6 disabled. As in Docker, any user may bind
-/// privileged ports and use ping.
+/// In the new namespace, the loopback interface is up, and interfaces created later have IPv6 disabled. As in Docker,
+/// any user may bind privileged ports and use ping.
 ///
 /// # Errors
-/// Fails if `path` exists, because it may belong to a running container.
+/// Fails if `path` already exists, because it may belong to a running container.
 pub fn create(path: &Path) -> Result<(), Error> {
     create_mount_point(path)?;
     let result = on_thread(path, || {
@@ -61,7 +61,7 @@ pub fn mount_private_dir(dir: &Path) -> Result<(), Error> {
 
 /// Undoes [`mount_private_dir`].
 pub fn unmount_private_dir(dir: &Path) {
-    // The directory is not mounted if it was not empty when the node started.
+    // Ignore errors: `mount_private_dir` does not mount a directory that was not empty when the node started.
     let _ = umount2(dir, MntFlags::MNT_DETACH);
 }
 
@@ -82,7 +82,8 @@ pub(super) fn create_mount_point(path: &Path) -> Result<(), Error> {
     options.open(path).map(drop).map_err(|source| failed("create", path, source))
 }
 
-/// Applies the settings of every container to the current namespace: brings loopback up and sets the default sysctls.
+/// Applies the default container settings to the current network namespace: brings loopback up and sets the default
+/// sysctls.
 pub(super) fn prepare() -> Result<(), Error> {
     let mut batch = Batch::default();
     rtnetlink::set_up(&mut batch, rtnetlink::LOOPBACK);

@@ -42,8 +42,8 @@ pub fn ensure_reinject_veth(key: &NodeKey) -> Result<bool, Error> {
         rtnetlink::set_up(&mut batch, found.index);
         socket.execute(&batch, &[])?;
     }
-    // A copy that the host reroutes arrives on `lo` with the client's address, which strict source validation would
-    // drop.
+    // Switch `lo` to loose reverse-path filtering. A re-injected packet that the host reroutes arrives on `lo` with the
+    // client's source address, and strict filtering would drop it.
     let mode = |device| std::fs::read_to_string(format!("/proc/sys/net/ipv4/conf/{device}/rp_filter"));
     if ["all", "lo"].into_iter().any(|device| mode(device).is_ok_and(|mode| mode.trim() == "1")) {
         sysctl_if_present("net/ipv4/conf/lo/rp_filter", "2")?;
@@ -56,8 +56,8 @@ pub fn ensure_reinject_veth(key: &NodeKey) -> Result<bool, Error> {
         let [to, next_hop] = family.reinject_addresses();
         let mut batch = Batch::default();
         rtnetlink::add_neighbour(&mut batch, near.index, next_hop, PEER_MAC);
-        // Another daemon on the same kernel has the same route through its own interface, so each uses a different
-        // metric.
+        // Use a per-daemon metric, because another daemon on the same kernel has the same route through its own
+        // interface.
         let (via, metric) = (Some(next_hop), key.rule_priority());
         route::add_route(&mut batch, &Route { via, metric, ..Route::to(rtnetlink::host_subnet(to)?, near.index) });
         socket.execute(&batch, &[])?;

@@ -420,7 +420,8 @@ pub(super) struct Address<'a> {
     pub(super) no_prefix_route: bool,
 }
 
-/// Marks an address as Orca's. IPv4 uses the address label, and IPv6 uses the metric of the address's route.
+/// The values that identify an address as created by Orca: a label for IPv4, and the metric of the address's route for
+/// IPv6.
 pub(super) struct Mark<'a> {
     pub(super) label: &'a str,
     pub(super) metric: u32,

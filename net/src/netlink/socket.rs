@@ -26,8 +26,8 @@ thread_local! {
     static EXCHANGED: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
 }
 
-/// Returns the number of netlink bytes that this thread has sent and received. This measures work independently of the
-/// machine's speed.
+/// Returns the number of netlink bytes that this thread has sent and received. Unlike elapsed time, this measure of
+/// work does not depend on the machine's speed.
 pub(crate) fn bytes_exchanged() -> u64 {
     EXCHANGED.get()
 }
@@ -164,8 +164,8 @@ impl Netlink {
         errors.into_iter().find(|r| !tolerated.contains(&r.errno)).map_or(Ok(()), |r| Err(r.into()))
     }
 
-    /// Drains pending responses without blocking and returns the first error. A successful transaction that requested
-    /// no acknowledgement produces none.
+    /// Reads all pending responses without blocking and returns the first error, if any. A successful transaction
+    /// produces no response unless it requested an acknowledgement.
     pub(crate) fn pending_error(&self, batch: &Batch) -> Result<Option<NetlinkError>, Error> {
         let mut buffer = vec![0; RECEIVE_LEN];
         let mut first = None;

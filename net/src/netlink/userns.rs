@@ -26,8 +26,9 @@ fn failed(step: &'static str, path: &Path, source: impl Into<io::Error>) -> Erro
     Error::Netns { step, path: path.into(), source: source.into() }
 }
 
-/// Creates a network namespace like [`netns::create`] and mounts it at `netns`. Mounts the user namespace that owns it
-/// at `userns`. Both parent directories must exist, and neither file may exist.
+/// Creates a network namespace like [`netns::create`], owned by the user namespace `owner`. Mounts the network
+/// namespace at `netns` and the user namespace at `userns`. Both parent directories must exist, and neither file may
+/// exist.
 pub fn create(netns: &Path, userns: &Path, owner: Owner<'_>) -> Result<(), Error> {
     netns::create_mount_point(netns)?;
     let undo = |_: &Error| {

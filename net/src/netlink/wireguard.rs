@@ -257,8 +257,8 @@ impl Device {
     }
 }
 
-/// Adds this node's inner address, which is used for published-port traffic between nodes, to an interface. Its /64
-/// prefix also provides the route to the inner addresses of other nodes.
+/// Adds this node's tunnel address to the interface `device`. The address is used for published-port traffic between
+/// nodes, and its /64 prefix provides the route to the tunnel addresses of other nodes.
 pub(crate) fn add_inner_address(device: &str, address: IpAddr) -> Result<(), Error> {
     const PREFIX: u8 = 64;
     let socket = Netlink::route()?;

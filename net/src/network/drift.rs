@@ -29,8 +29,8 @@ impl Network {
         watch
     }
 
-    /// Returns the external changes to the parts of this node's kernel state that `plan` still needs. Does not modify
-    /// the kernel state.
+    /// Returns the changes that other programs made to this node's kernel objects, ignoring objects that `plan` no
+    /// longer needs. Does not modify the kernel state.
     pub fn find_drift(&self, plan: &NodePlan) -> Result<Vec<Drift>, Error> {
         let mut differences = self.link_drift(plan, &netlink::observe(&self.node_key)?);
         differences.extend(self.table_drift()?);
@@ -126,7 +126,8 @@ impl Network {
         Ok(all.into_iter().map(|message| Drift { kind: DriftKind::Filter, message }).collect())
     }
 
-    /// Discards the cached configuration of everything that may be damaged, so that it is set up again.
+    /// Discards the cached configuration of every interface that may have been changed externally, so that the next
+    /// apply configures it again.
     fn invalidate_damaged(&self, found: &Observed) {
         let is_intact = |device: &String, attachment: &AttachmentPlan, network: &NetworkPlan| match network.link {
             model::NetworkDriver::Routed => {

@@ -14,7 +14,7 @@ pub struct Overlap {
     pub name: String,
     /// The subnet of the network.
     pub subnet: IpSubnet,
-    /// The host subnet that is overlapped.
+    /// The host's subnet that overlaps `subnet`.
     pub host_subnet: IpSubnet,
     /// The interface of the host subnet.
     pub device: String,
@@ -24,8 +24,8 @@ pub struct Overlap {
 pub type HostSubnets = Vec<(IpSubnet, String)>;
 
 impl Network {
-    /// Returns the overlaps with host subnets of the `networks` that are not yet set up on this host. Existing networks
-    /// are skipped, because their containers are running.
+    /// Checks the `networks` that are not yet set up on this host, and returns those whose subnet overlaps one that the
+    /// host already uses. Existing networks are skipped, because their containers are running.
     ///
     /// # Errors
     /// Fails if the kernel state cannot be read.
@@ -67,8 +67,8 @@ impl Network {
         Ok(new)
     }
 
-    /// Returns the overlaps between the existing `networks` and host subnets, and the parts of the host subnets that
-    /// lie outside those networks.
+    /// Compares the existing `networks` with the subnets that the host uses. Returns the overlaps, and the host's
+    /// subnets with the networks' address ranges removed.
     ///
     /// # Errors
     /// Fails if the kernel state cannot be read.
@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn subnet_subtraction_returns_fewest_parts() {
+    fn subtracting_subnets_returns_the_fewest_remaining_subnets() {
         let subnets = |texts: &[&str]| texts.iter().map(|text| text.parse().unwrap()).collect::<Vec<IpSubnet>>();
         let left = |text: &str| subtract(text.parse().unwrap(), &subnets(&["10.128.32.0/20", "10.3.0.0/16"]));
         assert_eq!(left("10.4.0.0/16"), subnets(&["10.4.0.0/16"]));

@@ -8,9 +8,9 @@ use crate::plan::{AttachmentPlan, Family, NetworkPlan, NodePlan, PortPlan};
 use crate::ruleset::{Flow, FlowGuards, Ruleset, SetDelta, TableFamily};
 use crate::{Error, netlink, nft};
 
-/// Returns whether a port can be added to the tables of `plan` just by adding its own set elements. That is not the
-/// case for the first port, which also adds rules. Nor is it while a task on another node is draining, because every
-/// port then counts as forwarding to that node.
+/// Returns whether publishing another port only requires new set elements in the tables of `plan`. Returns `false` if
+/// the plan has no ports yet, because the first port also adds rules. Also returns `false` while a task on another node
+/// is draining, because every port then counts as forwarding to that node.
 pub(super) fn can_add_ports(plan: &NodePlan) -> bool {
     let is_remote = |address| plan.ingress().is_some_and(|(_, ingress)| ingress.away.contains_key(address));
     !plan.ports.is_empty() && !plan.draining.iter().any(is_remote)
@@ -26,8 +26,8 @@ impl LoadedRules {
         self.tables.keys().map(table).collect()
     }
 
-    /// Merges `part` and [its tables](Self::tables_for) into the loaded state, and returns the new elements of each
-    /// table. Returns `None` and changes nothing if `part` needs more than new set elements.
+    /// Merges the partial plan `part` and its `tables` (from [`Self::tables_for`]) into the loaded state, and returns
+    /// the new elements of each table. Returns `None` and changes nothing if `part` needs more than new set elements.
     fn add<'a>(&mut self, part: &NodePlan, tables: &'a [Ruleset]) -> Option<Vec<Vec<SetDelta<'a>>>> {
         if part
             .attachments
@@ -47,9 +47,11 @@ impl LoadedRules {
         Some(changes)
     }
 
-    /// Deletes conntrack entries for the ports of `part` that were created before it was [added](Self::add).
+    /// Deletes the conntrack entries for the published ports of `part` that were created before [`Self::add`] added
+    /// those ports.
     fn delete_flows_to(&self, part: &NodePlan) -> Result<(), Error> {
-        // List the host's addresses lazily. Such flows are rare, and the listing visits every container's interface.
+        // List the host's addresses only if a flow matches one of the ports. Matches are rare, and the listing visits
+        // every container's interface.
         let (new, local) = (FlowGuards::from_plan(part), OnceCell::new());
         let is_stale = |flow: Flow| {
             let local = || local.get_or_init(netlink::local_addresses).as_ref();
@@ -71,7 +73,7 @@ impl Network {
     /// Adds new containers to the last applied plan, with the same result as [`apply`](Self::apply). `networks` must be
     /// networks of that plan, and `attachments` and `ports` must be new.
     ///
-    /// Unless this returns `Ok(true)`, the caller must apply the whole plan.
+    /// Returns `true` if the containers were added. After `false` or an error, the caller must apply the whole plan.
     ///
     /// # Errors
     /// Fails if the additions are invalid or the kernel rejects a request.
@@ -169,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn full_set_or_new_network_requires_full_apply() {
+    fn adding_container_needs_full_apply_if_nft_set_is_full_or_network_is_new() {
         let plan = fixtures::plan();
         let mut loaded = full_tables(None, &plan);
         let mut adds = |part: NodePlan| {
@@ -180,7 +182,7 @@ mod tests {
         assert_eq!((10..100).filter(|&c| adds(part(&plan, &plan.networks[0], c, c))).count(), 64 - 4);
     }
 
-    /// Otherwise the container's ports would be forwarded to the other node.
+    /// An incremental update would leave the new container's ports forwarded to the other node.
     #[test]
     fn reusing_remote_task_address_requires_full_apply() {
         let plan = fixtures::ingress_plan();

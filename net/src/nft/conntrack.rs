@@ -37,8 +37,9 @@ struct Entry {
     zone: Option<Vec<u8>>,
 }
 
-/// Deletes the conntrack entries of a family for which `is_stale` returns `true`, and returns their number. Clients of
-/// established TCP connections are reset. Operates on the calling thread's network namespace.
+/// Deletes the conntrack entries of `family` for which `is_stale` returns `true`, and returns how many were deleted.
+/// Also resets the client side of the established TCP connections among them. Operates on the calling thread's network
+/// namespace.
 pub fn delete_stale_flows(family: Family, is_stale: impl Fn(Flow) -> bool) -> Result<usize, Error> {
     let header = nfgenmsg(nfproto(TableFamily::Host(family)), 0);
     let socket = Netlink::netfilter()?;
@@ -143,8 +144,8 @@ fn client(original: &[u8]) -> Option<SocketAddr> {
     Some(SocketAddr::new(address(original, 1)?, be16(attribute(attribute(original, TUPLE_PROTO)?, 2)?)?))
 }
 
-/// Returns the source (`which` = 1) or destination (`which` = 2) address of a tuple. These numbers are `CTA_IP_V4_SRC`
-/// and `CTA_IP_V4_DST`, and the IPv6 attributes are two higher.
+/// Returns the source (`which` = 1) or destination (`which` = 2) address of a conntrack tuple. `which` is the attribute
+/// type `CTA_IP_V4_SRC` or `CTA_IP_V4_DST`. The IPv6 attribute types are `which + 2`.
 fn address(tuple: &[u8], which: u16) -> Option<IpAddr> {
     let addresses = attribute(tuple, TUPLE_IP)?;
     if let Some(value) = attribute(addresses, which) {

@@ -188,7 +188,7 @@ mod tests {
     use crate::plan::{Family, fixtures};
 
     #[test]
-    fn differences_name_the_changed_object() {
+    fn table_differences_name_the_changed_chain_or_set() {
         let ruleset = Ruleset { table: "orca_x".into(), ..Ruleset::new(Family::V4, &fixtures::plan()) };
         let chains: ChainDigests = ruleset.chains.iter().map(|chain| (chain.name.clone(), 1)).collect();
         let wanted = TableDump::expected(&ruleset, chains);

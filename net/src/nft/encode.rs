@@ -26,7 +26,8 @@ const ELEMENT_INTERVAL_END: u32 = 1;
 /// `NFT_DATA_VERDICT`.
 const VERDICT_TYPE: u32 = 0xffff_ff00;
 const NFT_JUMP: i32 = -3;
-/// Number of set elements per message. At up to 100 bytes each, they stay below the 64 KiB limit of an attribute.
+/// Number of set elements per message. An element takes up to 100 bytes, so this many stay below the 64 KiB limit of a
+/// netlink attribute.
 const ELEMENTS_PER_MESSAGE: usize = 500;
 /// `NFTNL_UDATA_RULE_COMMENT`.
 pub(super) const RULE_COMMENT: u8 = 0;
@@ -106,8 +107,8 @@ fn add_contents(batch: &mut Batch, ruleset: &Ruleset, retained: &[SetDelta<'_>])
     }
 }
 
-/// Encodes a user data field, which the kernel only stores. The format is the one that `nft` reads: type, length and a
-/// NUL-terminated string.
+/// Encodes a comment as nftables user data, which the kernel stores without interpreting it. Uses the format that `nft`
+/// reads: type, length and a NUL-terminated string.
 pub(super) fn user_data(kind: u8, text: &str) -> Vec<u8> {
     let text = text.as_bytes().get(..COMMENT_LEN).unwrap_or(text.as_bytes());
     [&[kind, text.len() as u8 + 1], text, &[0]].concat()
@@ -190,8 +191,8 @@ fn add_set(
     });
 }
 
-/// Returns the `nft` data type ID, with six bits per field for a concatenation. The kernel only stores it, for `nft
-/// list`.
+/// Returns the `nft` data type ID, with six bits per field for a concatenation. The kernel does not interpret the ID;
+/// it is used only by `nft list`.
 fn type_number(family: Family, types: &[Type]) -> u32 {
     let address = match family {
         Family::V4 => 7,
@@ -314,7 +315,7 @@ fn data(parts: &[Datum], concatenated: bool) -> Vec<u8> {
             Datum::Protocol(protocol) => bytes.push(protocol_number(*protocol)),
             Datum::Port(port) => bytes.extend(port.to_be_bytes()),
             Datum::Slot(slot) => bytes.extend(slot.to_ne_bytes()),
-            // Verdicts and prefixes never occur in a concatenation (see `Ruleset::of`).
+            // Verdicts and prefixes never occur in a concatenation (see `Ruleset::new`).
             Datum::Prefix(_) | Datum::Jump(_) => {}
         }
         if concatenated {

@@ -70,7 +70,7 @@ pub(super) fn accept_devices(a: &mut Attributes, direction: Direction, prefix: &
     };
     // Interface matches do not depend on the address family.
     write_match(a, Family::V4, &condition);
-    // iptables lists only rules in its own format, which includes a counter.
+    // Add a counter, because iptables can only list rules in its own format, which includes one.
     expression(a, "counter", |_| {});
     write_action(a, Family::V4, &Action::Accept);
 }
@@ -213,8 +213,8 @@ fn write_action(a: &mut Attributes, family: Family, action: &Action) {
             });
         }
         Action::Duplicate { to, device } => {
-            // Index 0 would mean any device and send the copy to the default gateway. With an unused index, no copy is
-            // sent.
+            // If the device does not exist, use an unused index so that no copy is sent. Index 0 would mean any device
+            // and send the copy to the default gateway.
             let index = nix::net::if_::if_nametoindex(device.as_str()).unwrap_or(i32::MAX.unsigned_abs());
             let device_register = FIRST_REGISTER + u32::from(family.width()) / 32;
             immediate(a, &octets(*to));

@@ -98,8 +98,8 @@ fn rule_comment(devices: &str) -> String {
 /// Adds rules that accept this node's traffic to host firewall chains that would drop it, without overriding explicit
 /// denials.
 ///
-/// If other rules were appended after Orca's, moves Orca's rules back to the end. The result lists the chains that
-/// cannot be opened.
+/// If other rules were appended after Orca's, moves Orca's rules back to the end. The result also lists the chains that
+/// block traffic and to which the rules cannot be added.
 pub fn allow_forwarding(key: &NodeKey) -> Result<ForwardPolicy, Error> {
     let (own_table, devices) = (&key.table(), &key.device_prefix());
     let mark = rule_comment(devices);
@@ -183,8 +183,8 @@ fn insert_position(chain: &HostChain, all: &[HostRule], last: usize, mark: &str)
     if decides.iter().any(|rule| rule.mentions_our_devices && rule.comment != mark) {
         return Ok(InsertPosition::NotNeeded);
     }
-    // The reject rule may have been appended after this node's two rules. If one of the two is missing, both are
-    // inserted at the position of the remaining rule.
+    // The reject rule may have been appended after this node's two accept rules. If one accept rule is missing, insert
+    // both again at the position of the remaining one.
     let own = decides.iter().filter(|rule| rule.comment == mark).count();
     let first = decides.iter().position(|rule| rule.comment == mark);
     Ok(match (zones, first) {
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn both_accept_rules_are_required_before_a_reject() {
+    fn missing_accept_rule_is_reinserted_before_host_reject_rule() {
         let chain = HostChain { family: 2, table: "filter".into(), name: "FORWARD".into(), drops: true };
         let place = |comments: &[&str]| {
             let rule = |comment: &&str| HostRule {
@@ -404,7 +404,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_do_not_panic(bytes: Vec<u8>) {
+        fn parsing_host_rules_from_arbitrary_bytes_does_not_panic(bytes: Vec<u8>) {
             let _ = base_chain(FORWARD, &bytes);
             let _ = comment(&bytes);
             let chain = HostChain { family: 2, table: String::new(), name: String::new(), drops: true };

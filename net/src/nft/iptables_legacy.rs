@@ -14,10 +14,11 @@ use crate::netlink::message::read_text;
 const GET_INFO: libc::c_int = 64;
 const GET_ENTRIES: libc::c_int = 65;
 const INFO_LEN: usize = 84;
-/// Byte offsets: of the entries in the response, of the name in a target, and of a target's verdict or the name of the
-/// chain that it starts.
+/// Byte offset of the entries in an `IPT_SO_GET_ENTRIES` response.
 const ENTRIES_OFFSET: usize = 40;
+/// Byte offset of the name within a target.
 const NAME_OFFSET: usize = 2;
+/// Byte offset of the verdict within a target. A target that starts a chain has the chain's name there instead.
 const VERDICT_OFFSET: usize = 32;
 /// The name of the target that marks the start of a user-defined chain.
 const CHAIN_START_TARGET: &str = "ERROR";

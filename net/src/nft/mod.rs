@@ -70,9 +70,9 @@ const fn nfgenmsg(family: u8, resource: u16) -> [u8; 4] {
 /// Replaces the contents of tables in one transaction, in the calling thread's network namespace. Each pair holds the
 /// kernel's current ruleset, if known, and the new one.
 ///
-/// Chains are kept, and so are known sets where possible. A transaction is atomic, but the evaluation of a packet is
-/// not. A packet halfway through the old rules would find nothing in a map that was just deleted, and its connection
-/// would be refused.
+/// Existing chains and, where possible, sets are updated instead of recreated. This matters because a transaction can
+/// commit while a packet is halfway through the old rules. If a map had just been deleted, the packet's lookup would
+/// fail and its connection would be refused.
 pub fn replace(tables: &[(Option<&Ruleset>, &Ruleset)]) -> Result<(), Error> {
     let in_place = || {
         let mut batch = begin();
@@ -111,8 +111,8 @@ pub fn update_elements<'a>(tables: impl IntoIterator<Item = (&'a Ruleset, Vec<Se
     if batch.len() > 1 { commit(batch) } else { Ok(()) }
 }
 
-/// Adds a table, or falls back to [`replace`] if it exists. Adding takes a tenth of the time, because the kernel has
-/// nothing to wait for.
+/// Adds a table, or falls back to [`replace`] if it exists. Adding is tried first because it is ten times faster: the
+/// kernel does not have to wait for old rules to go out of use.
 pub fn add_or_replace(ruleset: &Ruleset) -> Result<(), Error> {
     let mut batch = begin();
     encode::table(&mut batch, ruleset, NLM_F_EXCL);

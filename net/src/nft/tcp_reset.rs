@@ -1,9 +1,9 @@
 //! Resets the clients of TCP connections whose conntrack entries were deleted.
 //!
-//! A client that is waiting for a response sends nothing, so it would never notice. A SYN-ACK makes it send a challenge
-//! ACK with its current sequence numbers (RFC 5961, section 4.2). That ACK is routed as a new flow, either to a host
-//! that does not know the connection or to no backend, and the reply is a valid RST. Conntrack does not start a
-//! connection from a SYN-ACK and passes it unchanged.
+//! A client that is waiting for a response sends nothing, so it would never notice that the connection is gone. Orca
+//! sends the client a SYN-ACK, which makes it reply with a challenge ACK that has its current sequence numbers (RFC
+//! 5961, section 4.2). That ACK is routed as a new flow, either to a host that does not know the connection or to no
+//! backend, and the reply is a valid RST. Conntrack passes the SYN-ACK unchanged and creates no entry for it.
 
 use std::net::{SocketAddr, UdpSocket};
 
@@ -12,8 +12,8 @@ use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
 use super::encode::{octets, protocol_number};
 use crate::mesh::packet::checksum;
 
-/// Sends a SYN-ACK to the client of each `(client, server)` pair, with the server's address as the source. If it is
-/// lost, the client's next packet triggers the reset instead.
+/// Sends a SYN-ACK to the client of each `(client, server)` pair, with the server's address as the source. If the
+/// SYN-ACK is lost, the client's next packet triggers the reset instead.
 pub(super) fn send(connections: &[(SocketAddr, SocketAddr)]) {
     let Some((client, _)) = connections.first() else { return };
     let domain = if client.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };

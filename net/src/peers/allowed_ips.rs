@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use model::IpSubnet;
 
-/// A longest-prefix-match table from prefixes to their owners, built for one lookup per packet.
+/// A longest-prefix-match table from IP prefixes to their owners. Lookups are fast enough to run for every packet.
 #[derive(Debug, Clone)]
 pub struct AllowedIps<T> {
     v4: Vec<Level<T>>,
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn families_are_separate_and_duplicates_are_rejected() {
+    fn lookup_separates_ipv4_from_ipv6_and_duplicate_prefix_is_rejected() {
         let prefix = |text: &str| text.parse::<IpSubnet>().unwrap();
         let claims = [("10.0.0.0/26", 1), ("10.0.0.7/32", 2), ("fd00::/74", 3), ("10.0.0.7/32", 4), ("0.0.0.0/0", 5)];
         let (owners, rejected) = AllowedIps::new(claims.map(|(text, owner)| (prefix(text), owner)));

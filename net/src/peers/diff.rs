@@ -65,10 +65,10 @@ fn allowed_ips_by_peer(peers: &[Peer]) -> BTreeMap<MeshKey, (&Peer, BTreeSet<IpS
     all
 }
 
-/// Computes the updates that turn the kernel's current peers into the desired peers.
+/// Computes the updates that turn the kernel's `current` peers into the `desired` peers.
 ///
-/// The first argument is the last applied configuration. If it is `None`, no drift is reported. `now` is the time since
-/// the Unix epoch.
+/// `applied` is the last applied configuration. If it is `None`, no drift is reported. `now` is the time since the Unix
+/// epoch.
 pub fn diff_peers(applied: Option<&[Peer]>, desired: &[Peer], current: &[KernelPeer], now: Duration) -> PeerDiff {
     let (is_known, applied) = (applied.is_some(), allowed_ips_by_peer(applied.unwrap_or_default()));
     let desired = allowed_ips_by_peer(desired);
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn roamed_peer_reverts_to_advertised_endpoint_after_timeout() {
+    fn peer_endpoint_reverts_to_advertised_address_after_session_timeout() {
         let applied = [peer(1, 1, [1].into())];
         let mut current = Vec::new();
         apply_updates(diff_peers(None, &applied, &[], NOW).steps, &mut current);

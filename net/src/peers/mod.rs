@@ -1,8 +1,8 @@
 //! The configuration and state of this node's WireGuard mesh peers. Pure.
 //!
-//! A peer is identified by its public key. Its prefixes are the addresses that it may send from and that are routed to
-//! it: its address blocks in the networks that both nodes serve, and single addresses. If two peers claim an address,
-//! the longest prefix wins, as in routing.
+//! A peer is identified by its public key. Its prefixes (WireGuard's allowed IPs) are the addresses that it may send
+//! from and that are routed to it. They consist of the peer's address blocks in the networks that both nodes serve,
+//! plus single addresses. If two peers claim an address, the longest prefix wins, as in routing.
 
 mod allowed_ips;
 mod diff;
@@ -26,8 +26,8 @@ pub const MTU: u32 = 1500 - OVERHEAD;
 /// The minimum MTU that IPv6 allows.
 pub const MIN_MTU: u32 = 1280;
 
-/// The number of bytes that the routing mesh adds to a client's packet between nodes: IPv6 40, UDP 8, VXLAN 8, Ethernet
-/// 14.
+/// The number of bytes that the routing mesh adds to a client's packet between nodes: 40 for IPv6, 8 for UDP, 8 for
+/// VXLAN and 14 for Ethernet.
 pub const INGRESS_OVERHEAD: u32 = 70;
 
 /// This node's WireGuard mesh configuration, including its peers.
@@ -68,7 +68,8 @@ pub struct Peer {
     pub node: NodeId,
     /// The peer's WireGuard public key.
     pub key: MeshKey,
-    /// The peer's advertised endpoint. The source of its last authenticated packet takes precedence.
+    /// The peer's advertised UDP address. If its last authenticated packet came from another address, that address is
+    /// used instead.
     pub endpoint: SocketAddr,
     /// The source addresses that the peer may use (WireGuard's allowed IPs).
     pub prefixes: BTreeSet<IpSubnet>,

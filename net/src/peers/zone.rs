@@ -1,8 +1,9 @@
 //! Conntrack zones that identify the node at which published-port traffic entered the cluster. Pure.
 //!
-//! A client that enters at another node keeps its source address, which does not reveal the entry node. Instead, netd
-//! gives the client's packets a source MAC address that identifies that node. The MAC address determines the
-//! connection's zone, the zone determines the mark of reply packets, and the mark selects the route back.
+//! When another node forwards a client's packets here, they keep the client's source address, which does not reveal
+//! that entry node. netd therefore gives the packets a source MAC address that identifies the entry node. The MAC
+//! address determines the connection's zone, the zone determines the mark of reply packets, and the mark selects the
+//! route back.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;
@@ -19,10 +20,11 @@ const MARK_PREFIX: u32 = 0x6f72_0000;
 const MAC_PREFIX: [u8; 4] = [2, 0x6f, 0x72, 0];
 /// The MAC address of this node's ingress interface.
 pub const LOCAL_MAC: [u8; 6] = [2, 0x6f, 0x72, 1, 0, 0];
-/// Zone numbers whose next hop would be an address that is already in use: 169.254.1.1 and 169.254.169.254.
+/// Zone numbers that are never assigned. A zone's next hop is 169.254.X.Y, built from its number, and these would give
+/// addresses that are already in use: 169.254.1.1 and 169.254.169.254.
 const RESERVED_ZONES: [u16; 2] = [0x0101, 0xa9fe];
 
-/// The conntrack zone number that identifies another node on this node.
+/// A conntrack zone number, which this node uses to identify one of the other nodes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ConntrackZone(u16);
@@ -36,7 +38,8 @@ impl ConntrackZone {
         *self == Self::NONE
     }
 
-    /// Returns the mark of packets that are routed to this zone's node. Their routing table has the same number.
+    /// Returns the fwmark of packets that are routed to this zone's node. The mark is also the ID of the routing table
+    /// for those packets.
     pub const fn mark(self) -> u32 {
         MARK_PREFIX | self.0 as u32
     }
@@ -102,7 +105,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_node_gets_a_unique_zone(ids: BTreeSet<u128>) {
+        fn every_node_gets_a_unique_conntrack_zone(ids: BTreeSet<u128>) {
             let nodes: BTreeSet<NodeId> = ids.into_iter().map(NodeId::from_random).collect();
             let zones = assign_zones(nodes.iter().copied());
             prop_assert_eq!(zones.len(), nodes.len());
@@ -117,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn zone_numbers_are_stable() {
+    fn conntrack_zone_of_a_node_is_stable() {
         // Client connections outlive the daemon, so a node's zone must not change.
         let node = NodeId::from_random(1);
         assert_eq!(assign_zones([node])[&node], ConntrackZone(PINNED));

@@ -21,12 +21,12 @@ pub struct Observed {
     pub subnets: BTreeMap<IpSubnet, IpAddr>,
     /// Routes to other nodes, each with its source address.
     pub remote_routes: BTreeMap<IpSubnet, IpAddr>,
-    /// The zones of the nodes for which a policy routing rule selects routes by mark.
+    /// The zones that have an fwmark policy routing rule. Each zone stands for another node.
     pub mark_rules: BTreeSet<ConntrackZone>,
     /// The zones whose mark-based routing is in place, per address family.
     pub mark_routes: BTreeSet<(Family, ConntrackZone)>,
-    /// The interface of each single address: the target of a container's host route, or the bridge that holds a gateway
-    /// address.
+    /// Maps an address to its interface: a container's address to the veth that it is routed to, or a gateway address
+    /// to the bridge that holds it.
     pub address_devices: BTreeMap<IpAddr, String>,
     /// Maps each bridge port to its bridge.
     pub bridge_ports: BTreeMap<String, String>,
@@ -58,7 +58,8 @@ impl Observed {
         }
     }
 
-    /// Adds the containers of a partial plan whose networks already exist.
+    /// Records the interfaces and addresses of the containers in the partial plan `part`. Their networks must already
+    /// exist.
     pub(crate) fn add(&mut self, part: &NodePlan) {
         let (at, ports) = device_assignments(part);
         self.devices.extend(devices(part).0);
@@ -80,9 +81,9 @@ pub enum Action<'a> {
     AddAddress(IpAddr),
     /// Routes a subnet to the loopback interface.
     ///
-    /// This gives the host's own packets to VIPs a route, and keeps packets to unassigned addresses off the default
-    /// route. IPv6 has no such routes. An IPv6 subnet is instead unreachable except for container addresses, and each
-    /// VIP is local to the host.
+    /// The route lets the host itself send packets to VIPs, and keeps packets to unassigned addresses off the default
+    /// route. IPv6 cannot route a subnet to loopback. An IPv6 subnet is instead unreachable except for container
+    /// addresses, and each VIP is local to the host.
     AddSubnet {
         subnet: IpSubnet,
         /// The host's address in the subnet.
@@ -236,8 +237,8 @@ fn device_assignments(plan: &NodePlan) -> (BTreeMap<IpAddr, String>, BTreeMap<St
     (at, ports)
 }
 
-/// Returns the interfaces that have this node's name prefix, and separately the re-injection pair and the macvlan and
-/// ipvlan parents.
+/// Returns two sets of interface names that the plan needs. The first has the interfaces with this node's name prefix.
+/// The second has the re-injection veth pair and the macvlan and ipvlan parents.
 fn devices(plan: &NodePlan) -> (BTreeSet<String>, BTreeSet<String>) {
     let is_host_routed = |a: &&AttachmentPlan| plan.network(a.network).is_some_and(NetworkPlan::is_host_routed);
     let mut devices: BTreeSet<String> =

@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn each_missing_object_is_reported_once() {
+    fn each_missing_kernel_object_is_reported_once_as_drift() {
         let plan = fixtures::ingress_plan();
         let applied = Observed::from_plan(&plan, &BTreeSet::new());
         let device = plan.device(&plan.attachments[0]);

@@ -2,8 +2,8 @@
 //!
 //! The kernel picks a random slot for each new connection, so a backend's share of traffic is proportional to its
 //! number of slots. Tables are filled as in Maglev (Eisenbud et al., NSDI 2016, section 3.4): shares differ by at most
-//! one slot, and the result depends only on the set of backends. Updating a table moves as few slots as even shares
-//! allow. Adding or removing a backend moves only that backend's share.
+//! one slot, and the result depends only on the set of backends. An update moves only the slots needed to keep the
+//! shares equal. Adding or removing a backend moves only that backend's share.
 
 use std::collections::BTreeMap;
 use std::hash::Hash;
@@ -21,7 +21,7 @@ pub enum SizeClass {
     Large,
 }
 
-/// The maximum number of backends per load balancer. Each then has four slots in the largest table.
+/// The maximum number of backends per load balancer. At this limit, each backend has four slots in the largest table.
 pub const MAX_BACKENDS: usize = 4096;
 
 impl SizeClass {
@@ -78,7 +78,8 @@ pub fn fill_slots<B: Clone + Ord + Hash + ToString>(backends: &[B], class: SizeC
     table.into_iter().flatten().filter_map(|index| backends.get(index).cloned()).collect()
 }
 
-/// Updates a slot table so that remaining backends keep their slots, as far as even shares allow.
+/// Updates a slot table for a new set of backends. Remaining backends keep their slots, except those that must move to
+/// keep the shares equal.
 ///
 /// `None` in `previous` marks the slot of a removed backend. If the table size has changed, the table is rebuilt.
 pub fn update_slots<B: Clone + Ord + Hash + ToString>(
@@ -164,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn size_class_gives_each_backend_four_slots() {
+    fn size_class_gives_each_backend_at_least_four_slots() {
         for count in [1, 16, 17, 256, 257, MAX_BACKENDS] {
             assert!(SizeClass::for_backends(count).slots() as usize >= 4 * count);
         }
@@ -196,7 +197,8 @@ mod tests {
                 prop_assert_eq!((next.len(), counts.len()), (class.slots() as usize, list.len()));
                 prop_assert!(counts.values().max().unwrap() - counts.values().min().unwrap() <= 1);
                 if !table.is_empty() {
-                    // A slot moves only if its backend was removed, or if a new backend or an even share needs it.
+                    // A slot moves only if its backend was removed, or if another backend needs it to reach an equal
+                    // share.
                     let before = shares(&table);
                     let moved = table.iter().zip(&next).filter(|(a, b)| a != b).count();
                     let gained: usize = counts.iter().map(|(b, n)| n.saturating_sub(*before.get(b).unwrap_or(&0))).sum();

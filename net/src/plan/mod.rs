@@ -67,8 +67,8 @@ pub struct NodePlan {
     /// The addresses of running tasks to which this node no longer sends new connections.
     #[serde(default)]
     pub draining: BTreeSet<IpAddr>,
-    /// The addresses of orphaned tasks on nodes that are down. This node rejects traffic to them, because their own
-    /// node cannot.
+    /// The addresses of orphaned tasks on nodes that are down. This node rejects traffic to these addresses, because
+    /// the nodes that ran the tasks cannot.
     #[serde(default)]
     pub lost: BTreeSet<IpAddr>,
 }
@@ -88,10 +88,10 @@ pub struct MeshPlan {
 /// The routing mesh: published-port backends that are reached across nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IngressPlan {
-    /// Backends on other nodes, each with the published ports (protocol and number) that forward to it, and its node
-    /// for that port.
+    /// The backends on other nodes. Maps each backend address to the published ports that forward to it, as (protocol,
+    /// port number, zone of the backend's node).
     ///
-    /// An address alone does not identify a backend: every node has the same addresses on its `bridge` network.
+    /// An address alone does not identify a backend, because every node has the same addresses on its `bridge` network.
     pub away: BTreeMap<IpAddr, BTreeSet<(Protocol, u16, ConntrackZone)>>,
     /// The local backends (address, protocol, port) to which other nodes may forward clients.
     pub here: BTreeSet<(IpAddr, Protocol, u16)>,
@@ -133,8 +133,8 @@ pub struct NetworkPlan {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubnetPlan {
     pub subnet: IpSubnet,
-    /// The node's address in the subnet. The host uses it as the source towards containers, and containers reach the
-    /// host at it.
+    /// The node's address in the subnet. It is the source address of the host's packets to containers, and the address
+    /// at which containers reach the host.
     pub gateway: IpAddr,
 }
 

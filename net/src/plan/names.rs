@@ -58,7 +58,8 @@ impl NodeKey {
 
     /// Returns the name of the sending side of the veth pair that re-injects packets accepted by the host firewall.
     ///
-    /// Neither side has the prefix of container interfaces, because the packets are external traffic.
+    /// Neither side uses the name prefix of container interfaces, so that the rules treat the packets as external
+    /// traffic.
     pub fn reinject_tx_device(&self) -> String {
         format!("q{}asks", self.0)
     }
@@ -80,7 +81,8 @@ impl NodeKey {
         format!("o{}{}", self.0, base36(hash, DEVICE_LEN))
     }
 
-    /// Returns the alias that marks an interface as this node's when Orca cannot choose its name.
+    /// Returns the interface alias that marks an interface as belonging to this node. Used for interfaces whose name
+    /// Orca cannot choose.
     pub fn alias(&self) -> String {
         format!("orca {}", self.0)
     }

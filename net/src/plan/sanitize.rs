@@ -85,8 +85,8 @@ impl NodePlan {
 
     /// Removes backends that are outside the plan's networks.
     ///
-    /// A task may still have an address from its network's previous subnet, which must not invalidate the whole
-    /// service.
+    /// A task may still have an address from its network's previous subnet. Dropping only that backend keeps the rest
+    /// of the service working.
     fn remove_stray_backends(&mut self) {
         let Self { networks, vips, ports, mesh, .. } = self;
         for vip in vips {

@@ -8,8 +8,8 @@ use super::sanitize::{PlanItem, Rejection};
 use super::{AttachmentPlan, Family, MAX_BACKENDS, NetworkPlan, NodePlan, PortPlan};
 use crate::Error;
 
-/// The owner of an address. Every change validates all addresses, so the owner is formatted only when there is an
-/// error.
+/// The owner of an address, for error messages. It is formatted lazily, because every plan change validates all
+/// addresses.
 #[derive(Clone, Copy)]
 enum Owner<'a> {
     Gateway(&'a NetworkPlan),
@@ -106,7 +106,7 @@ impl NodePlan {
             let container = Owner::Container(attachment);
             if !inside.insert((attachment.container, &attachment.interface)) {
                 let what = format!("interface {} of {container}", attachment.interface);
-                let error = Error::Conflict { what, first: "one network".into(), second: "another".into() };
+                let error = Error::Conflict { what, first: "one network".into(), second: "another network".into() };
                 return Err(PlanItem::from_attachment(attachment).reject(error));
             }
             if let Some(first) = outside.insert(self.device(attachment), container) {
@@ -145,7 +145,7 @@ impl NodePlan {
             check_backend_count(&what, port.backends.len()).map_err(reject)?;
             for family in Family::ALL.into_iter().filter(|family| port.serves_family(*family)) {
                 if !seen.insert((family, port.protocol, port.published, port.host_address())) {
-                    let error = Error::Conflict { what, first: "one service".into(), second: "another".into() };
+                    let error = Error::Conflict { what, first: "one service".into(), second: "another service".into() };
                     return Err(reject(error));
                 }
             }

@@ -1,6 +1,6 @@
 //! Resolves DNS names for containers. Pure.
 //!
-//! A [`Zone`] holds the records of one network. An [`DnsClient`] describes a container and its networks. [`lookup`]
+//! A [`Zone`] holds the records of one network. A [`DnsClient`] describes a container and its networks. [`lookup`]
 //! answers a query or decides to forward it upstream.
 
 #[cfg(test)]
@@ -19,8 +19,8 @@ pub const ADDRESS: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 11)
 
 /// The TTL of DNS responses in seconds.
 ///
-/// Containers start and stop within seconds, and a query takes only microseconds. One second still lets a busy loop use
-/// its cache.
+/// The TTL is short because containers start and stop within seconds, and a query takes only microseconds. It is not
+/// zero, so that a client that resolves a name in a tight loop can still cache the result.
 pub const TTL: u32 = 1;
 
 /// All DNS records of a node, and the containers that may query them.
@@ -46,8 +46,8 @@ impl Tables {
         Some(Self { zones, clients: added_entries(&self.clients, &before.clients)? }).filter(|_| has_all)
     }
 
-    /// Adds to each name the addresses that it has in `others`. Passing the result to [`Self::extend`] on `others` then
-    /// removes no address.
+    /// Returns these tables with each name also resolving to the addresses that it has in `others`. Use this before
+    /// `others.extend(…)`, which would otherwise replace the existing addresses of those names.
     #[must_use]
     pub fn with_addresses_from(mut self, others: &Self) -> Self {
         for (id, zone) in &mut self.zones {
@@ -112,12 +112,12 @@ pub struct DnsClient {
     pub netns: PathBuf,
     /// The networks whose names the container can resolve, in order of priority.
     pub networks: Vec<NetworkId>,
-    /// Whether unknown names are forwarded upstream. A container that is only on internal networks may use only servers
-    /// on those networks.
+    /// Whether unknown names are forwarded upstream. A container that is attached only to internal networks may use
+    /// only upstream servers on those networks.
     pub forward: bool,
     /// The upstream servers. If empty, the host's servers are used.
     pub servers: Vec<SocketAddr>,
-    /// The container's links: lowercase aliases, each mapped to the name that it resolves as.
+    /// The container's links (`--link`). Maps each lowercase alias to the DNS name that is looked up instead.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub links: BTreeMap<String, String>,
 }
@@ -288,8 +288,8 @@ fn canonical(name: &str) -> String {
     name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase()
 }
 
-/// Answers a container's DNS query. `rotation` selects which address comes first, which spreads out clients that always
-/// use the first one.
+/// Answers a container's DNS query. `rotation` selects which address comes first, which balances the load from clients
+/// that always use the first address.
 ///
 /// If a name exists on several of the container's networks, the first network with a record of the requested type wins.
 /// As in Docker, an unknown single-label name is forwarded, because the host's servers may resolve it.

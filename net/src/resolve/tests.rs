@@ -50,7 +50,7 @@ fn address(text: &str) -> LookupResult {
 }
 
 #[test]
-fn incremental_update_reproduces_new_tables() {
+fn extending_old_tables_with_added_entries_yields_new_tables() {
     let before = tables();
     let mut after = tables();
     let client = after.clients[&id(1)].clone();
@@ -80,7 +80,7 @@ fn incremental_update_reproduces_new_tables() {
 }
 
 #[test]
-fn resolution_depends_on_the_client_networks() {
+fn name_resolves_only_on_the_querying_containers_networks() {
     assert_eq!(query(1, "web", QueryType::A), address("10.1.0.2"));
     assert_eq!(query(3, "web", QueryType::A), address("10.2.0.9"));
     assert_eq!(query(3, "web", QueryType::Aaaa), address("fd00:2::9"));
@@ -106,7 +106,7 @@ fn link_alias_resolves_only_for_its_container() {
 }
 
 #[test]
-fn names_are_case_insensitive_and_may_be_qualified() {
+fn names_are_case_insensitive_and_accept_a_network_suffix() {
     assert_eq!(query(1, "WeB.", QueryType::A), address("10.1.0.2"));
     assert_eq!(query(1, "web.APP_back", QueryType::A), address("10.2.0.9"));
     assert_eq!(query(2, "web.app_back", QueryType::A), LookupResult::Forward);
@@ -130,7 +130,7 @@ fn only_external_names_from_non_internal_containers_are_forwarded() {
 }
 
 #[test]
-fn reverse_lookups_in_own_subnets_are_answered_locally() {
+fn reverse_lookups_in_container_subnets_are_answered_locally() {
     assert_eq!(query(1, "5.0.1.10.in-addr.arpa", QueryType::Ptr), LookupResult::Name("web-1.app_front".into()));
     assert_eq!(query(1, "99.0.1.10.in-addr.arpa.", QueryType::Ptr), LookupResult::NxDomain);
     assert_eq!(query(1, "8.8.8.8.in-addr.arpa", QueryType::Ptr), LookupResult::Forward);
@@ -143,7 +143,7 @@ fn reverse_lookups_in_own_subnets_are_answered_locally() {
 }
 
 #[test]
-fn srv_lookup_returns_targets_of_the_name() {
+fn srv_lookup_returns_service_hosts_and_port() {
     let mut tables = tables();
     let front = tables.zones.get_mut(&network(1)).unwrap();
     front.set_reverse(ip("10.1.0.2"), "web.app_front");
@@ -171,7 +171,7 @@ fn srv_lookup_returns_targets_of_the_name() {
 }
 
 #[test]
-fn response_addresses_rotate() {
+fn dns_response_addresses_rotate_round_robin() {
     let tables = tables();
     let first = |rotation| match lookup(&tables, id(1), "tasks.web", QueryType::A, rotation) {
         LookupResult::Addresses(list) => list[0],

@@ -14,11 +14,13 @@ use super::delta::keep_capacity;
 use super::{Action, Datum, EtherType, Field, Hook, Match, Ruleset, Set, TableFamily, Type};
 use crate::plan::{Family, NodePlan};
 
-/// The sets of assigned IP addresses, and of the bridge port that owns each one.
+/// The name of the set of IP addresses assigned to containers and gateways.
 const ASSIGNED_IPS: &str = "given";
+/// The name of the set of (bridge port, IP address) pairs that a port may use.
 const IP_OWNERS: &str = "owners";
-/// The sets of assigned MAC addresses, and of the bridge port that owns each one.
+/// The name of the set of MAC addresses assigned to containers.
 const ASSIGNED_MACS: &str = "given_macs";
+/// The name of the set of (bridge port, MAC address) pairs that a port may use.
 const MAC_OWNERS: &str = "mac_owners";
 
 impl Ruleset {

@@ -37,7 +37,8 @@ use crate::plan::{AttachmentPlan, Family, NetworkPlan, NodePlan};
 /// The chain that rejects every packet: TCP with a reset, and other protocols with ICMP.
 pub(super) const REJECT_CHAIN: &str = "reject_all";
 
-/// The set of subnets that are never a valid external source, because their outbound traffic is masqueraded.
+/// The name of the set of container subnets that external packets must not use as their source. Traffic from these
+/// subnets is masqueraded, so their addresses never appear outside.
 const INNER_SET: &str = "inner";
 
 /// The chain for packets that arrive on Orca's own interfaces.

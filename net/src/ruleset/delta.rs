@@ -1,6 +1,6 @@
 //! Computes incremental updates between tables that differ only in set elements. Pure.
 //!
-//! Without them, adding one container would rewrite the elements of all the others.
+//! Without incremental updates, adding one container would rewrite the set elements of all other containers.
 
 use std::cmp::Ordering;
 
@@ -37,7 +37,8 @@ impl Ruleset {
         Some(changes)
     }
 
-    /// Returns the updates of the sets that can be kept when the rules are replaced.
+    /// Returns the element updates for each set that can be kept, instead of recreated, when this table's rules are
+    /// replaced with those of `next`.
     pub(crate) fn reusable_sets<'a>(&'a self, next: &'a Self) -> Vec<SetDelta<'a>> {
         let stays = |after: &'a Set| {
             let before = self.set(&after.name)?;
@@ -69,7 +70,8 @@ impl Ruleset {
     pub(crate) fn add(&mut self, changes: &[SetDelta<'_>]) {
         for Set { name, elements, .. } in &mut self.sets {
             let mut rest = changes.iter().find(|change| change.set == name).map_or(&[][..], |change| &change.added);
-            // A port's slots are adjacent. Insert them as one run, so that the following elements move only once.
+            // The load balancer slots of one port are adjacent. Insert them together, so that the following elements
+            // are shifted only once.
             while let Some(&first) = rest.first() {
                 let at = elements.partition_point(|known| known <= first);
                 let (run, later) =
@@ -113,7 +115,8 @@ fn delta<'a>(before: &'a Set, after: &'a Set) -> Option<SetDelta<'a>> {
     fits.then_some(SetDelta { set: &before.name, removed, added })
 }
 
-/// Returns a capacity of at least twice the number of elements, so that adding a container rarely requires a new table.
+/// Returns the capacity for a set with this many elements. It is at least twice as large, so that adding a container
+/// rarely requires replacing the table.
 pub(super) fn capacity(elements: usize) -> u32 {
     const MIN_CAPACITY: u32 = 64;
     u32::try_from(elements.saturating_mul(2)).unwrap_or(u32::MAX / 2).next_power_of_two().max(MIN_CAPACITY)

@@ -50,8 +50,8 @@ impl Ruleset {
 impl Ruleset {
     /// Builds the DNS redirect table with DNAT instead of port rewriting.
     ///
-    /// Since Linux 6.17, the kernel does not allow rewriting packets in network namespaces owned by another user
-    /// namespace.
+    /// This is the fallback for network namespaces owned by another user namespace, where Linux 6.17 and later do not
+    /// allow rewriting packets.
     pub fn translated_name_server(udp: u16, tcp: u16) -> Self {
         let element = |(protocol, listen_port)| Element {
             key: vec![Datum::Protocol(protocol), Datum::Port(ADDRESS.port())],

@@ -91,7 +91,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn chain_agrees_with_firewall_rules(rules in rules()) {
+        fn nft_chain_allows_the_same_clients_as_the_firewall_rules(rules in rules()) {
             let mut plan = fixtures::plan();
             plan.firewall = rules.into_iter().collect::<Firewall>();
             for family in Family::ALL {

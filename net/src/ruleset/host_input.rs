@@ -1,11 +1,11 @@
 //! Rules that subject published ports to the host firewall's input chains (ADR 30). Pure.
 //!
-//! Input chains never see traffic that is forwarded to a container. So the first packet of each connection from outside
-//! keeps its destination and passes the input hook like a packet for a local program. After the host's last rule, a
-//! copy is re-injected through a veth pair and translated, and the original is dropped.
+//! Input chains never see traffic that is forwarded to a container. The first packet of each external connection
+//! therefore skips DNAT and passes the input hook like a packet for a local program. After the host's last rule, a copy
+//! is re-injected through a veth pair and translated, and the original is dropped.
 //!
-//! A packet is re-injected at most once. The argument uses only interfaces, which a firewall cannot change, and no
-//! marks, conntrack state or chain order:
+//! A packet is re-injected at most once. This guarantee relies only on interfaces, which a host firewall cannot change,
+//! and not on marks, conntrack state or chain order:
 //! 1. [`confine_copies`] lets a copy leave only through the veth pair or `lo`, so it can only arrive on one of these.
 //! 2. [`reinject_chain`] never copies a packet that arrived on one of these.
 
@@ -17,14 +17,15 @@ use crate::plan::{Family, NodePlan};
 /// The published ports that have backends of the table's family.
 const FILTERED_PORTS: PortSets = PortSets(["host_filtered_at", "host_filtered"]);
 
-/// Returns the sets of host-filtered ports, or `None` if the host firewall is not used.
+/// Returns the sets of published ports that the host firewall filters, or `None` if the host firewall is not used.
 pub(super) fn ports(family: Family, plan: &NodePlan) -> Option<[Set; 2]> {
     let with_backends =
         plan.ports.iter().filter(|port| port.serves_family(family) && !port.backends_of(family).is_empty());
     plan.uses_host_firewall().then(|| FILTERED_PORTS.sets(with_backends))
 }
 
-/// Matches packets to a published port that come neither from a container nor from the host, and are not copies.
+/// Matches external packets to a published port. Excludes packets from containers, packets from the host, and
+/// re-injected copies.
 fn from_outside(plan: &NodePlan) -> impl Iterator<Item = Vec<Match>> {
     FILTERED_PORTS.either().into_iter().filter(|_| plan.uses_host_firewall()).map(|port| {
         vec![
@@ -54,8 +55,8 @@ pub(super) fn reinject_chain(family: Family, plan: &NodePlan) -> Option<Chain> {
         .then(|| chain("host_accepted", Hook::LastInput, from_outside(plan).flat_map(with_backends).collect()))
 }
 
-/// Returns the chain that drops copies which policy routing sends to another interface, from where they could come
-/// back.
+/// Returns the chain that drops re-injected copies if policy routing sends them to an interface other than the veth
+/// pair or `lo`. Such a copy could come back and be re-injected again.
 ///
 /// At the postrouting hook, the input interface of a copy is the device that `dup` named (Linux 5.5 and later). No
 /// route lookup follows that hook.
@@ -69,10 +70,10 @@ pub(super) fn confine_copies(plan: &NodePlan) -> Option<Chain> {
     plan.uses_host_firewall().then(|| chain("reinjected", Hook::LastPostrouting, rules))
 }
 
-/// Returns the rules that let DNAT apply to copies which arrive on `lo`.
+/// Returns the rules that enable connection tracking, and so DNAT, for re-injected copies that arrive on `lo`.
 ///
-/// A copy passes the output hook. If a rule of the host changes its mark there, the kernel routes it again by its
-/// destination, which is local. Unlike a veth pair, `lo` keeps the copy exempt from connection tracking.
+/// A copy passes the output hook. If a host firewall rule changes the copy's mark there, the kernel routes it again by
+/// its destination, which is local. Unlike a veth pair, `lo` leaves the copy untracked.
 pub(super) fn track_rerouted(plan: &NodePlan) -> impl Iterator<Item = Rule> {
     FILTERED_PORTS.either().into_iter().filter(|_| plan.uses_host_firewall()).map(|port| {
         let matches = vec![Match::Untracked, Match::FromDevice("lo".into()), port, Match::RemoteSource];

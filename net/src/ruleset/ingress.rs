@@ -20,11 +20,12 @@ use crate::plan::{Family, NodePlan};
 
 /// Maps a published port and a backend on another node to the mark that routes to that node.
 const REMOTE_MARKS_MAP: &str = "remote_backend_marks";
-/// The set of remote backends without their marks. Linux 6.1 rejects a plain membership test on a map.
+/// The name of the set of backends on other nodes. It duplicates addresses from [`REMOTE_MARKS_MAP`], because Linux 6.1
+/// rejects a plain membership test on a map.
 const REMOTE_BACKENDS_SET: &str = "remote_backends";
 /// The set of local backends with their ports.
 const LOCAL_BACKENDS_SET: &str = "local_backends";
-/// The set that pairs each other node's address with the backends on that node.
+/// The name of the set of (node address, backend address) pairs for the backends on other nodes.
 const BACKEND_NODES_SET: &str = "nodes_of_backends";
 const CHAIN: &str = "from_ingress";
 
@@ -145,7 +146,7 @@ impl IngressRules {
     pub(super) fn chain(&self) -> Chain {
         let published = in_set(&port_key_shape(true).1, LOCAL_BACKENDS_SET);
         let rules = vec![
-            // The backend would see the node's own address as the client.
+            // Drop loopback sources, because the backend would see the node's own address as the client.
             rule("forged loopback source", vec![Match::InLoopback(Field::Source)], Action::Drop),
             rule("published ports", vec![published], Action::Accept),
             rule("not published", Vec::new(), Action::Drop),
@@ -171,9 +172,9 @@ impl IngressRules {
 
     /// Returns the SNAT rules for traffic that leaves through the ingress interface.
     ///
-    /// Clients keep their addresses, unless the port uses SNAT or a reply could not reach them. The latter applies to
-    /// this host's 127.0.0.1 and to a node that is forwarded to its own backend. These clients are masqueraded as this
-    /// node.
+    /// Clients normally keep their addresses. They are masqueraded as this node if the port uses SNAT, or if a reply
+    /// could not reach them. Replies cannot reach a client on this host's 127.0.0.1, or a client that is itself the
+    /// node on which the backend runs.
     pub(super) fn snat_rules(&self, family: Family, snat: impl Iterator<Item = Vec<Match>>) -> Vec<Rule> {
         let mut rules = Vec::new();
         if family == Family::V4 {
@@ -202,14 +203,15 @@ impl IngressRules {
         let not_a_vip = || Match::OriginalDestination { set: "subnets".into(), negate: true };
         let mark_remote = || {
             let matches = vec![Match::OriginalDirection, Match::IsDnat, not_a_vip()];
-            // The connection's protocol and port, not the packet's: ICMP errors must follow their connection.
+            // Use the connection's protocol and port instead of the packet's, so that ICMP errors are routed like their
+            // connection.
             let fields = vec![Field::OriginalProtocol, Field::OriginalPort, Field::Destination];
             rule("on to the backend's node", matches, Action::MarkFromMap { fields, map: REMOTE_MARKS_MAP.into() })
         };
         // The host's own packets are rerouted right after DNAT, before the backend's mark is set. Until then they get a
         // placeholder mark that has a route to any destination.
         let to_ports = REMOTE_PORTS.either().map(|condition| {
-            // Only the host's own packets: marking a re-injected packet would reroute it.
+            // Match only the host's own packets, because marking a re-injected packet would reroute it.
             let matches = vec![Match::ToDevice("lo".into()), condition, Match::LocalDestination(true)];
             rule("which way is not known yet", matches, Action::Mark(unmarked))
         });

@@ -131,7 +131,8 @@ fn port_map(
     let action = Action::Dnat { fields, map: name.into(), port: true };
     let mut matches = vec![Match::LocalDestination(true)];
     if family == Family::V6 {
-        // The kernel never delivers a reply from another address to ::1, so netd's proxy socket serves that address.
+        // Skip DNAT for ::1 and let netd's proxy serve it, because the kernel never delivers a reply from another
+        // address to ::1.
         matches.push(Match::NotLoopback(Field::Destination));
     }
     (ports, rule("published ports", matches, action))

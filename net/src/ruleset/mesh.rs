@@ -95,8 +95,8 @@ impl MeshRules {
     /// Returns the rule that drops all forwarded packets to the nodes' tunnel addresses, even for established
     /// connections.
     ///
-    /// A node trusts packets from another node's tunnel address, and they may encapsulate any client's traffic. A
-    /// container's packet would be masqueraded as this node and gain that trust.
+    /// A node trusts packets from another node's tunnel address, which may encapsulate any client's traffic. Without
+    /// this rule, a container's packet would be masqueraded as this node and be trusted too.
     pub(super) fn protect_tunnel_rule(&self) -> Option<Rule> {
         let inner = tunnel_subnet().filter(|_| self.family == Family::V6)?;
         let to_a_node = vec![Match::InPrefix(Field::Destination, inner)];

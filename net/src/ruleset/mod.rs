@@ -192,7 +192,7 @@ pub enum Field {
     /// The destination IP address.
     Destination,
     SourceMac,
-    /// The IP address that a neighbour message claims: the ARP sender address, or the target of an IPv6 neighbour
+    /// The IP address that the sender claims to own: the ARP sender address, or the target of an IPv6 neighbour
     /// advertisement.
     ClaimedAddress,
     /// The transport protocol.
@@ -339,7 +339,7 @@ pub enum Action {
     },
     /// Sets the conntrack zone of the original direction from the source MAC address, which identifies the entry node.
     ZoneFromMac,
-    /// Ends the packet's exemption from connection tracking, by assigning the default zone.
+    /// Enables connection tracking for an untracked packet, by assigning it the default conntrack zone.
     Track,
     /// Sets the packet's mark.
     Mark(u32),

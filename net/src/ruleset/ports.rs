@@ -23,12 +23,13 @@ impl PortSets {
         })
     }
 
-    /// Returns two alternative matches. A packet to one of the ports satisfies at least one of them.
+    /// Returns one match per set, for use in two separate rules. A packet to any of the ports satisfies at least one
+    /// match.
     pub(super) fn either(self) -> [Match; 2] {
         self.named().map(|(name, bound)| in_set(&port_key_shape(bound).1, name))
     }
 
-    /// Returns two matches that both hold for a packet to none of the ports.
+    /// Returns two matches for use in one rule. Both hold only if the packet is not addressed to any of the ports.
     pub(super) fn neither(self) -> [Match; 2] {
         self.named().map(|(name, bound)| not_in_set(&port_key_shape(bound).1, name))
     }

@@ -1,10 +1,10 @@
 //! Decides which conntrack entries point to a backend that should no longer receive their traffic.
 //!
-//! A connection's NAT mapping is fixed by its first packet. Once the backend has replied, the flow stays with it for as
-//! long as it runs, even while it drains. Other entries must be deleted:
+//! A connection's NAT mapping is fixed by its first packet. Once a backend has replied, the flow stays with that
+//! backend until the backend stops, even while it drains. Other entries must be deleted, for these reasons:
 //! - A TCP or SCTP client that retransmits its handshake would be sent to the same dead node each time.
 //! - A UDP client that never pauses would keep its "no backend" entry after a backend appears.
-//! - A node that loses power does not close its connections. Its clients see only silence, including those that
+//! - A node that loses power does not close its connections. Its clients get no response, including those that
 //!   connected directly to a task's address.
 //! - After a server resets a connection, Linux keeps the entry for ten seconds and treats a SYN from the same port as
 //!   part of it (`nf_conntrack_tcp_packet` starts over only after a FIN, or a reset by the client). That client would
@@ -59,14 +59,15 @@ pub struct FlowGuards {
     local: BTreeSet<IpAddr>,
     /// The backends of published ports on other nodes, whether or not this node has their network.
     remote: BTreeSet<IpAddr>,
-    /// Tasks that are running or still have a local container. Their remaining flows are deleted when they are removed.
+    /// The addresses of tasks that are running or still have a local container. When such a task is removed, its
+    /// remaining conntrack entries are deleted.
     tracked: BTreeSet<IpAddr>,
     /// Orphaned tasks on nodes that are down.
     orphaned: BTreeSet<IpAddr>,
 }
 
 impl FlowGuards {
-    /// Builds the guards from a plan.
+    /// Collects the valid backends and task addresses from `plan`.
     pub fn from_plan(plan: &NodePlan) -> Self {
         let mut ports: BTreeMap<PortKey, BTreeSet<(IpAddr, u16)>> = BTreeMap::new();
         for port in &plan.ports {
@@ -84,7 +85,8 @@ impl FlowGuards {
         }
     }
 
-    /// Builds the guards for the next plan. A stopped task remains tracked until its container has left the network.
+    /// Returns the state for the next `plan`, like [`Self::from_plan`]. A stopped task stays tracked until its
+    /// container has left the network.
     pub fn updated(&self, plan: &NodePlan) -> Self {
         let mut next = Self::from_plan(plan);
         next.tracked.extend(self.tracked.intersection(&next.local));
@@ -103,8 +105,7 @@ impl FlowGuards {
         next.is_some_and(|((of, number, _), _)| (*of, *number) == (protocol, port))
     }
 
-    /// Adds new local containers and their published ports. Neither their addresses nor their ports may be in the
-    /// guards yet.
+    /// Adds the containers and published ports of the partial plan `part`. Their addresses and ports must all be new.
     pub(crate) fn add(&mut self, part: &NodePlan) {
         let Self { local, ports, .. } = Self::from_plan(part);
         self.local.extend(local);
@@ -122,7 +123,8 @@ impl FlowGuards {
         backends_invalidated(&self.vips, &next.vips) || backends_invalidated(&self.ports, &next.ports)
     }
 
-    /// Returns the tracked tasks that `next` no longer has. Flows may still point to them.
+    /// Returns the addresses of the tasks that `self` tracks and `next` does not. Conntrack entries may still point to
+    /// these tasks.
     pub fn removed_tasks(&self, next: &Self) -> BTreeSet<IpAddr> {
         self.tracked.difference(&next.tracked).copied().collect()
     }
@@ -253,8 +255,8 @@ mod tests {
             plan.running.remove(&remote);
         };
         assert_eq!(next(stops), (1, [true; 3], [true; 3]));
-        // A backend that is removed without draining, as when its node fails. Then a backend whose VIP is removed while
-        // it runs.
+        // Test a backend that is removed without draining, as when its node fails. Then test a running backend whose
+        // VIP is removed.
         assert_eq!(next(starts).0, 0);
         assert_eq!(next(stops), (1, [true; 3], [true; 3]));
         assert_eq!(next(starts).0, 0);

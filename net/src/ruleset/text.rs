@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn single_node_table_matches_golden() {
+    fn single_node_nft_table_matches_golden_file() {
         golden("node.nft", &fixtures::plan());
     }
 
@@ -289,7 +289,7 @@ mod tests {
 
     /// Checks only the rules that choose a slot, because the slot tables are the same as without affinity.
     #[test]
-    fn affinity_hashes_the_source_address() {
+    fn client_affinity_selects_slot_by_source_address_hash() {
         for family in Family::ALL {
             let text = Ruleset::new(family, &fixtures::sticky_plan()).to_text();
             let address = if family == Family::V4 { "ip saddr" } else { "ip6 saddr" };

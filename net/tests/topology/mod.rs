@@ -105,12 +105,14 @@ impl Topology {
         path
     }
 
+    /// Returns a command that runs `program` in the namespace `name`.
     pub fn command(&self, name: &str, program: &str) -> Command {
         let mut command = Command::new("nsenter");
         command.arg(format!("--net={}", self.path(name).display())).arg("--").arg(program);
         command
     }
 
+    /// Runs `ip` in the namespace `name`. Panics if the command fails.
     pub fn ip(&self, name: &str, arguments: &str) {
         // Pass the peer's namespace as standard input, so that ip(8) does not need a name for it.
         let outside = std::fs::File::open(self.path("outside")).unwrap();
@@ -147,7 +149,7 @@ impl Topology {
         socket
     }
 
-    /// Sends one datagram from a source address of a namespace.
+    /// Sends one datagram from the address `source` in the namespace `name`.
     pub fn send(&self, name: &str, source: &str, to: &str, payload: &[u8]) {
         let (source, to) = (SocketAddr::new(source.parse().unwrap(), 0), to.parse::<SocketAddr>().unwrap());
         self.within(name, || UdpSocket::bind(source).unwrap().send_to(payload, to).unwrap());
@@ -158,6 +160,7 @@ impl Topology {
         self.within("host", work)
     }
 
+    /// Starts [`SERVER`] in the namespace `name`, and returns its index for [`Self::kill`].
     pub fn serve(&self, name: &str, address: impl Into<IpAddr>, port: u16) -> usize {
         let address = address.into();
         self.spawn(name, SERVER, &[name, &address.to_string(), &port.to_string()])
@@ -261,6 +264,7 @@ pub fn attachment(path: &Path, c: u8, n: u8, interface: &str) -> AttachmentPlan 
     }
 }
 
+/// Returns a published port. Each backend is the last octet of a container's address on network 1, and a target port.
 pub fn port(protocol: Protocol, published: u16, backends: &[(u8, u16)]) -> PortPlan {
     let backends = backends.iter().map(|&(c, port)| SocketAddr::new(Ipv4Addr::new(10, 1, 0, c).into(), port)).collect();
     PortPlan { protocol, published, host_ip: None, backends, snat: false, affinity: false }
@@ -278,7 +282,8 @@ pub fn vip(backends: &[u8]) -> VipPlan {
 /// Returns the base plan with IPv6 on networks 1 to 3 (`fd00:N::/64`), and enables IPv6 on the host and the outside
 /// machine.
 ///
-/// Also adds the IPv6-only network 4 with container e (9), and the IPv4-only container f (10) on network 2.
+/// Also adds the IPv6-only network 4 with container e (`fd00:4::9`), and the IPv4-only container f (10.2.0.10) on
+/// network 2.
 pub fn dual_stack_plan(topology: &mut Topology) -> NodePlan {
     for (name, device, address) in [("host", "uplink0", HOST6), ("outside", "eth0", OUTSIDE6)] {
         let enable_ipv6 = format!(
@@ -311,7 +316,8 @@ pub fn dual_stack_plan(topology: &mut Topology) -> NodePlan {
 
 /// Returns the base plan, with networks 1 and 2 and the internal network 3.
 ///
-/// Containers a (5) and b (6) are on network 1, c (7) is on network 2, and b and d (8) are on network 3.
+/// Containers a (5) and b (6) are on network 1, c (7) is on network 2, and b and d (8) are on network 3. The number in
+/// parentheses is the last octet of the container's address.
 pub fn plan(topology: &mut Topology) -> NodePlan {
     let [a, b, c, d] = ["a", "b", "c", "d"].map(|name| topology.namespace(name));
     NodePlan {

@@ -29,7 +29,7 @@ pub struct ArtifactManifest {
     /// The artifact type. Before OCI 1.1, the config's media type served this purpose.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub artifact_type: Option<String>,
-    /// An empty config, of which only the media type matters.
+    /// The descriptor of the artifact's config. The config is empty; only its media type matters.
     pub config: Descriptor,
     /// The artifact's files.
     pub layers: Vec<Descriptor>,

@@ -127,10 +127,12 @@ impl Auth {
         offline_token: bool,
     ) -> Result<Token> {
         let insecure = |url: &Url| endpoint::may_be_insecure(url, &http.settings().insecure);
-        // The registry chooses the token server, but credentials must not be sent in cleartext.
+        // Validate the token server's URL like a redirect: the registry chooses that URL, but credentials must not be
+        // sent in cleartext.
         let realm = endpoint::redirect(url, realm, insecure(url));
         let realm = realm.map_err(|reason| Error::Redirect { url: endpoint::display_url(url), reason })?;
-        // An insecure registry does not make every other host insecure.
+        // Even if the registry is insecure, reject a downgrade to plain HTTP on another host, unless that host is
+        // configured as insecure too.
         let is_downgrade = url.scheme() == "https" && realm.url.scheme() == "http";
         if is_downgrade && realm.url.host() != url.host() && !insecure(&realm.url) {
             return Err(Error::PlainRealm { host: endpoint::authority(url), realm: endpoint::display_url(&realm.url) });

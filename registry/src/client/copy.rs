@@ -100,8 +100,8 @@ impl Registries {
         self.repository_client(remote)?.manifest(&tag_or_digest(&name)).await.map_err(|error| error.for_pull(&name))
     }
 
-    /// Returns the ID of the image whose manifest has the digest of `image`, as read from the node that `dialer`
-    /// connects to. The manifest is verified against that digest. Returns `None` for an index.
+    /// Fetches the manifest of `image` from the node that `dialer` connects to, verifies it against the digest in
+    /// `image`, and returns the image ID. Returns `None` for an index.
     ///
     /// # Errors
     /// Fails if the node does not return that manifest.
@@ -120,8 +120,8 @@ impl Registries {
         document.map_err(|error| error.for_pull(&remote.reference))
     }
 
-    /// Pushes `document` under the tag of `remote`, or untagged if `remote` has the document's digest. The content that
-    /// it references must already be in the repository.
+    /// Pushes `document` under the tag of `remote`. If `remote` names the document's digest, pushes it without a tag.
+    /// The content that the document references must already be in the repository.
     pub async fn put_manifest(&self, remote: &RemoteRef, document: &Document) -> Result<()> {
         let name = remote.reference.clone().with_default_tag();
         let digest = name.digest().filter(|digest| **digest == document.descriptor.digest);

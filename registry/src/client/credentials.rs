@@ -11,7 +11,7 @@ use super::{Error, Result};
 
 /// The key under which Docker stores the credentials for Docker Hub.
 const DEFAULT_KEY: &str = "https://index.docker.io/v1/";
-/// The username with which credential helpers mark the secret as an identity token.
+/// The placeholder username that credential helpers use to mark a secret as an identity token.
 const TOKEN_USER: &str = "<token>";
 
 /// Credentials for a registry. The `Debug` output omits secrets.
@@ -124,7 +124,8 @@ impl DockerConfig {
         auths.is_some_and(|auths| auths.keys().any(|key| key_matches(key, domain)))
     }
 
-    /// Stores `credentials` in the config. `None` writes an empty entry, which indicates that a helper stores them.
+    /// Stores `credentials` for `domain` in the config. `None` writes an empty entry, which indicates that a credential
+    /// helper stores the credentials.
     pub fn set(&mut self, domain: &str, credentials: Option<&Credentials>) {
         self.erase(domain);
         let entry = match credentials {
@@ -175,7 +176,7 @@ fn credentials(entry: &Value) -> Option<Credentials> {
     }
     let decoded = String::from_utf8(STANDARD.decode(text("auth")?).ok()?).ok()?;
     let (username, password) = decoded.split_once(':')?;
-    // Old versions of Docker padded with zero bytes.
+    // Old versions of Docker padded the password with zero bytes.
     let password = password.trim_end_matches('\0');
     Some(Credentials::Password { username: username.to_owned(), password: password.to_owned() })
 }

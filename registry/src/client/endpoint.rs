@@ -148,7 +148,7 @@ pub fn authority(url: &Url) -> String {
 /// Formats a URL for messages and logs, without the parts that may hold a secret: user, password, query and fragment.
 pub fn display_url(url: &Url) -> String {
     let mut url = url.clone();
-    // These fail only for a URL that cannot have a user.
+    // These calls fail only for a URL that cannot contain credentials.
     let _ = (url.set_username(""), url.set_password(None));
     url.set_query(None);
     url.set_fragment(None);
@@ -160,7 +160,7 @@ pub fn display_url(url: &Url) -> String {
 /// Returns the URL of a resource in a repository, `v2/<path>/<rest>`.
 ///
 /// # Errors
-/// The signature allows [`Error::InvalidSetting`], but a parsed reference never causes it.
+/// Returns [`Error::InvalidSetting`] if the result is not a valid URL, which cannot happen with a parsed reference.
 pub fn resource(base: &Url, reference: &Reference, rest: &str) -> Result<Url> {
     join(base, &format!("v2/{}/{rest}", reference.path()))
 }
@@ -168,7 +168,8 @@ pub fn resource(base: &Url, reference: &Reference, rest: &str) -> Result<Url> {
 /// Joins `path` to `base`.
 ///
 /// # Errors
-/// The signature allows [`Error::InvalidSetting`], but the paths that this crate builds never cause it.
+/// Returns [`Error::InvalidSetting`] if `path` is not a valid URL path, which cannot happen with the paths that this
+/// crate builds.
 pub fn join(base: &Url, path: &str) -> Result<Url> {
     base.join(path).map_err(|_| Error::InvalidSetting { text: path.to_owned(), reason: "not a valid URL path" })
 }

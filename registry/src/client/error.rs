@@ -111,7 +111,8 @@ impl Error {
         }
     }
 
-    /// Converts a connection failure during a download into a retryable error, since the server was reachable before.
+    /// Converts a connection failure into a retryable error. Used during a download, when the server is known to have
+    /// been reachable.
     pub(super) fn during_transfer(self) -> Error {
         match self {
             Error::Connect { host, reason } => Error::Interrupted { host, what: "a layer download".to_owned(), reason },

@@ -58,11 +58,12 @@ enum NodeTransport {
     Tunnel(TunnelDialer),
 }
 
-/// Response extension: the `host[:port]` that responded, if a redirect left the origin of the request.
+/// A response extension that holds the `host[:port]` that actually responded. Set only if a redirect led away from the
+/// request's origin.
 #[derive(Clone)]
 struct RedirectedTo(String);
 
-/// A request that can be sent again. It is not `Debug` because it holds credentials.
+/// An HTTP request that can be resent. It does not implement `Debug`, because it holds credentials.
 #[derive(Clone)]
 pub struct HttpRequest {
     pub method: Method,
@@ -71,7 +72,7 @@ pub struct HttpRequest {
     pub authorization: Option<String>,
     /// Whether the host may be used without verified TLS.
     pub insecure: bool,
-    /// Whether a public server directed the client here, so that only public addresses are allowed.
+    /// Whether the request may only go to a public address. Set when a public server directed the client to this URL.
     pub public_only: bool,
 }
 
@@ -124,13 +125,13 @@ impl HttpClient {
         HttpClient { node: Some(NodeTransport::Tunnel(dialer)), ..HttpClient::new(settings) }
     }
 
-    /// Makes all requests fail with [`Error::TooSlow`] once responses have fallen behind `minimum`.
+    /// Makes all requests fail with [`Error::TooSlow`] once the download rate has stayed below `minimum` for too long.
     #[must_use]
     pub fn with_minimum_rate(self, minimum: Option<MinimumRate>) -> HttpClient {
         HttpClient { meter: minimum.map(RateMeter::new), ..self }
     }
 
-    /// Returns whether responses have fallen behind the minimum rate.
+    /// Returns whether the download rate has stayed below the minimum for too long.
     pub fn is_too_slow(&self) -> bool {
         self.meter.as_ref().is_some_and(RateMeter::is_exhausted)
     }
@@ -150,7 +151,8 @@ impl HttpClient {
     ///
     /// Once a redirect leaves the origin of `call`, no `Authorization` is sent and `WWW-Authenticate` is removed from
     /// the response, so no caller can mistake a third party's challenge for the registry's (containerd CVE-2020-15157).
-    /// Redirects and challenges of another node are ignored: a worker could use them to make this node send requests.
+    /// If the server is a cluster node, its redirects and challenges are ignored, because a hostile worker could use
+    /// them to make this node send requests.
     pub async fn get(&self, call: &HttpRequest) -> Result<Response<Incoming>> {
         let (mut call, mut left_origin) = (call.clone(), false);
         for _ in 0..MAX_REDIRECTS {
@@ -179,11 +181,11 @@ impl HttpClient {
         Err(Error::Redirect { url: display_url(&call.url), reason: "too many redirects" })
     }
 
-    /// Checks a URL `to` that the server `from` supplied in a redirect, token realm or upload location. A public server
-    /// must not direct the client to a private address, because services there may trust this machine.
+    /// Validates the URL `to`, which the server `from` supplied as a redirect, token realm or upload location. A public
+    /// server must not direct the client to a private address, because services there may trust this machine.
     ///
-    /// Returns whether later requests are restricted to public addresses. Once `public` is set, the restriction
-    /// remains.
+    /// Returns whether later requests are restricted to public addresses. Pass the previous result as `public`: once
+    /// set, the restriction remains.
     ///
     /// # Errors
     /// Returns [`Error::Redirect`] if `to` is a forbidden IP address. Host names are checked later, when they are

@@ -58,8 +58,8 @@ impl Registries {
         Ok(RemoteImage { digest, manifest: document, config })
     }
 
-    /// Searches the registry of `remote` for repositories whose name contains its path. Uses the registry's search API,
-    /// or else its catalog.
+    /// Searches the registry of `remote`, using the repository path in `remote` as the search term. Uses the registry's
+    /// search API, or else its catalog.
     ///
     /// # Errors
     /// Fails if a request fails or the registry supports neither API.
@@ -69,7 +69,7 @@ impl Registries {
             results: Vec<SearchResult>,
         }
         let domain = remote.reference.domain();
-        // Parsing adds `library/` to a single word, but that prefix is not part of the search term.
+        // Reference parsing adds `library/` to a single-word name, but that prefix is not part of the search term.
         let term = remote.reference.path();
         let term = if domain == DEFAULT_DOMAIN { term.strip_prefix("library/").unwrap_or(term) } else { term };
         let repository = self.repository_client(remote)?;

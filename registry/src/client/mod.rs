@@ -104,7 +104,7 @@ pub struct Settings {
 /// A node's client for all registries.
 pub struct Registries {
     settings: Arc<Settings>,
-    /// Connects to a node that has the images of the cluster registry.
+    /// Dialer for a node that serves the images of the cluster registry.
     cluster: Option<TunnelDialer>,
     transfers: transfer::Transfers,
     uploads: Semaphore,

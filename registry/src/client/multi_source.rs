@@ -18,19 +18,19 @@ use super::{Error, Result, range};
 
 /// Size in bytes of the range requested from one source. About one range per source is buffered in memory.
 const RANGE_SIZE: u64 = 4 << 20;
-/// Number of consecutive missing or too slow ranges after which nodes that are still downloading the layer are no
-/// longer used.
+/// Partial sources are no longer used after this many consecutive ranges were missing or too slow.
 const MISSES_MAX: usize = 3;
-/// Total number of too slow ranges after which nodes that are still downloading the layer are no longer used. Without
-/// this limit, one fast range in three would keep a slow node in use.
+/// Partial sources are no longer used after this many ranges in total were too slow. Without this limit, a slow node
+/// could stay in use by delivering every third range quickly.
 const LATE_MAX: usize = 8;
-/// A range from a node that is still downloading counts as slow if it takes this long, including that node's wait for
-/// the data. The cause may be that node or the local link.
+/// Duration from which a range from a partial source counts as slow. It includes the time that the source itself waits
+/// for the data. The cause may be the source or the local link.
 const SLOW_THRESHOLD: Duration = Duration::from_millis(500);
-/// Once per this many slow ranges, one range is fetched from a node that has the whole layer, to find out whether the
-/// local link is the bottleneck. Comparing more often would make that node send much of the layer to every peer.
+/// Number of slow ranges between speed comparisons. A comparison fetches one range from a complete source, to find out
+/// whether the local link is the bottleneck. Comparing more often would make the complete source send much of the layer
+/// to every peer.
 const COMPARE_EVERY: usize = 8;
-/// A node that has the whole layer is preferred if it is this many times faster than a node that is still downloading.
+/// A complete source is preferred if it is this many times faster than a partial source.
 const SPEEDUP_FACTOR: u32 = 4;
 /// Timeout for downloading one range. It allows for several concurrent ranges on a slow link.
 const RANGE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -54,9 +54,9 @@ struct RangeDownload<'a> {
 /// Chooses the source of the next range, based on how earlier ranges performed. Pure.
 #[derive(Debug, Default)]
 struct SourceSelector {
-    /// Number of ranges that partial sources did not have or delivered too slowly. `misses` counts only the consecutive
-    /// ones.
+    /// Number of ranges that partial sources did not have or delivered too slowly.
     total_misses: usize,
+    /// Like `total_misses`, but counts only consecutive misses.
     misses: usize,
     /// Number of requests to partial sources that took too long, whether or not they succeeded.
     late: usize,
@@ -71,17 +71,18 @@ struct SourceSelector {
 }
 
 impl SourceSelector {
-    /// Returns the index of the partial source to use next, given how many there are, or `None` if partial sources
-    /// should not be used.
+    /// Returns the index of the partial source to use next, or `None` if partial sources should not be used. `partial`
+    /// is the number of usable partial sources.
     fn next_partial(&self, partial: usize) -> Option<usize> {
         self.total_misses.checked_rem(partial).filter(|_| self.misses < MISSES_MAX && self.late < LATE_MAX)
     }
 
-    /// Returns whether to retry the nearest node for the next range, although it was skipped earlier.
+    /// Returns whether to request the next range from the nearest partial source again, although that node was skipped
+    /// earlier.
     ///
-    /// That node may merely have started later, and two nodes that download from the same source each get half of its
-    /// bandwidth. Retries become exponentially rarer, because a range that the node lacks must be fetched from a
-    /// complete source.
+    /// The node may merely have started its download later. Going back to it is faster, because two nodes that download
+    /// from the same source each get half of that source's bandwidth. Retries become exponentially rarer, because a
+    /// range that the node lacks must be fetched from a complete source.
     fn should_retry_nearest(&mut self, index: usize) -> bool {
         self.requests += 1;
         index > 0 && self.requests > 2 && self.requests.is_power_of_two()
@@ -146,12 +147,14 @@ pub async fn download_ranges(
 }
 
 impl RangeDownload<'_> {
-    /// Returns the partial source to use next, and whether this is a [retry of the nearest node](Pace::looks_back).
+    /// Returns the partial source to use next, and whether this is a [retry of the nearest
+    /// node](SourceSelector::should_retry_nearest).
     fn next_partial_source(&self) -> Option<(&Arc<Repository>, bool)> {
         let usable: Vec<_> = self.sources.partial.iter().filter(|node| !node.is_unhealthy()).collect();
         let mut selector = self.selector.lock();
         let index = selector.next_partial(usable.len())?;
-        // A comparison range comes from a complete source, so it must not use up the retry of the nearest node.
+        // Skip the retry if the next range is a speed comparison. That range comes from a complete source, so the retry
+        // would be wasted.
         let is_retry = !selector.should_compare && selector.should_retry_nearest(index);
         Some((usable.get(if is_retry { 0 } else { index })?, is_retry))
     }

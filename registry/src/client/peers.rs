@@ -28,7 +28,7 @@ use super::{Error, Registries, Result, copy};
 const MAX_CONCURRENT_QUERIES: usize = 16;
 /// Maximum number of nodes that one image is downloaded from.
 const MAX_SOURCES: usize = 4;
-/// Maximum number of nodes to request partial content from while they may be pulling the same image.
+/// Maximum number of peers to use as partial sources, that is, nodes that may still be pulling the same image.
 const MAX_PEERS_AHEAD: usize = 3;
 /// Timeout for a node to report whether it has an image.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -42,16 +42,17 @@ pub struct Peer {
     /// The mutual TLS config, which verifies that node's identity and presents this node's certificate.
     pub config: Arc<ClientConfig>,
     /// Whether the peer precedes this node in an order that all nodes agree on. When several nodes pull an image
-    /// concurrently, each fetches partial content only from nodes before it, so they cannot deadlock.
+    /// concurrently, each node fetches partial content only from preceding nodes, which prevents deadlock.
     pub is_ahead: bool,
-    /// Whether the peer has a manager's address. This only orders the sources of a download; it grants no trust.
+    /// Whether the peer has a manager's address. This only affects the order in which sources are tried; it grants no
+    /// trust.
     pub is_manager: bool,
 }
 
 impl Registries {
     /// Fetches an image into `store`, like [`pull`](Self::pull). An image requested by digest is downloaded from the
-    /// `peers` that have it. Otherwise, or if they fail, it is pulled from its registry. On failure, the store's tags
-    /// are unchanged.
+    /// `peers` that have it. An image requested by tag, or one that no peer delivers, is pulled from its registry. On
+    /// failure, the store's tags are unchanged.
     pub async fn fetch(
         &self,
         store: &Arc<Store>,
@@ -66,7 +67,7 @@ impl Registries {
             let (sources, unresponsive) = self.find_sources(name, peers, &platform, &search).await;
             let holders = sources.iter().filter_map(|source| source.address());
             let excluded: Vec<SocketAddr> = holders.chain(unresponsive.iter().copied()).collect();
-            // Layers that are still being downloaded are unverified, and may be the cause of a failure.
+            // After a failure, stop using partial sources. Their data is unverified and may have caused the failure.
             let ahead = peers_ahead(peers, &excluded).filter(|_| !search.has_failures());
             let ahead: Vec<_> = ahead.filter_map(|peer| self.repository(peer, name, None)).map(Arc::new).collect();
             if self.fetch_from_nodes((&sources, &ahead), store, unpacker, &request, reporter).await {
@@ -133,8 +134,8 @@ impl Registries {
         request: &PullRequest,
         reporter: &Reporter,
     ) -> bool {
-        // A digest mismatch on a layer assembled from several nodes does not identify the faulty node, so retry each
-        // separately.
+        // If the combined attempt fails, retry each node separately. A digest mismatch on a layer assembled from
+        // several nodes does not identify the faulty node.
         let mut attempts = Vec::new();
         if !sources.is_empty() && sources.len() + ahead.len() > 1 {
             attempts.push((sources, ahead));
@@ -171,8 +172,8 @@ impl Registries {
         }
     }
 
-    /// Resolves the tag of `name` on `managers`. An image that was built, loaded or copied there wins over a pulled
-    /// image; after that, the newest wins.
+    /// Resolves the tag of `name` on `managers`. If they disagree, prefers an image that was built, loaded or copied to
+    /// a manager over a pulled image, and then the most recently tagged image.
     ///
     /// The responses cannot be verified, so each [`Peer::config`] must require a manager's certificate.
     pub async fn resolve_on_managers(&self, name: &Reference, managers: &[Peer]) -> Option<TagInfo> {
@@ -195,8 +196,8 @@ impl Registries {
         None
     }
 
-    /// Replicates the record for the tag of `name` to the managers `peers`, and returns each manager's result. They
-    /// fetch the image from other nodes.
+    /// Replicates the record for the tag of `name` to the managers `peers`, and returns each manager's result. Each
+    /// manager fetches the image itself from the nodes that have it.
     pub async fn replicate_tag(
         &self,
         name: &Reference,
@@ -289,8 +290,9 @@ type QueryResult = Result<Option<Holder>, Unresponsive>;
 
 /// Returns the preceding nodes that may be pulling the same image, nearest first.
 ///
-/// `excluded` excludes two groups. Unresponsive nodes would delay every layer. Nodes with the complete image are
-/// excluded so that their neighbors fetch from a node that is still pulling, and can pass the data on.
+/// `excluded` holds the unresponsive nodes, which would delay every layer, and the nodes that have the complete image.
+/// Skipping the latter makes this node fetch from a node that is still pulling, so that data is passed on from node to
+/// node.
 fn peers_ahead<'p>(peers: &'p [Peer], excluded: &[SocketAddr]) -> impl Iterator<Item = &'p Peer> {
     peers.iter().rev().filter(move |peer| peer.is_ahead && !excluded.contains(&peer.address)).take(MAX_PEERS_AHEAD)
 }
@@ -319,7 +321,7 @@ async fn query_peer(
 }
 
 fn not_found_error(name: &Reference, nodes: usize, error: &Error) -> Error {
-    // Tasks run without the user's registry credentials.
+    // Add a hint if access was denied, because tasks run without the user's registry credentials by default.
     let is_denied = matches!(error, Error::PullDenied { .. });
     let hint =
         if is_denied { "; run 'orca login', then create or update the service with --with-registry-auth" } else { "" };

@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 pub enum Event {
     /// A status line for the user.
     Message(String),
-    /// The hosts, with their ports, that the following content is requested from.
+    /// The hosts (`host[:port]`) from which the content is about to be requested.
     Sources(Vec<String>),
     /// The progress of one layer.
     Layer {
@@ -57,7 +57,7 @@ pub enum LayerState {
     Retrying,
 }
 
-/// Sends progress events. A closed receiver does not stop the transfer; drop the transfer's future to cancel it.
+/// Sends progress events. Closing the receiver does not stop the transfer. To cancel the transfer, drop its future.
 #[derive(Clone)]
 pub struct Reporter(mpsc::Sender<Event>);
 

@@ -28,7 +28,8 @@ const CHUNK_SIZE: usize = 128 << 10;
 const BUFFERED_CHUNKS: usize = 8;
 /// Interval between checks of upload progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
-/// Assumed rate, in bytes per second, at which a slow registry stores an uploaded blob.
+/// The assumed rate, in bytes per second, at which a slow registry stores an uploaded blob. Determines how long to wait
+/// for the response after the last byte is sent.
 const MIN_STORE_RATE: u64 = 1 << 20;
 /// Maximum number of source repositories to try for a cross-repository blob mount.
 const MOUNTS_MAX: usize = 3;

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn resume_accepts_only_contiguous_responses() {
+    fn resume_response_must_not_leave_a_gap() {
         assert_eq!((resume_header(0), resume_header(7).as_deref()), (None, Some("bytes=7-")));
         for (status, range, body) in [
             (200, None, BodyAction::Skip(7)),
@@ -115,7 +115,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn never_skips_more_than_already_downloaded(value in "bytes [0-9]{0,4}-[0-9]{0,4}/[0-9*]{0,3}|.{0,30}", have in 0u64..2000) {
+        fn resume_never_skips_more_bytes_than_already_downloaded(value in "bytes [0-9]{0,4}-[0-9]{0,4}/[0-9*]{0,3}|.{0,30}", have in 0u64..2000) {
             match check_response(206, Some(&value), have, 2000) {
                 BodyAction::Skip(count) => prop_assert!(count <= have),
                 BodyAction::Reject(_) => {}

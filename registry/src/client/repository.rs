@@ -44,7 +44,8 @@ pub const SINCE_PARAM: &str = "since";
 const REPLICATE_TIMEOUT: Duration = Duration::from_secs(1800);
 /// Timeout for another manager to remove a tag.
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Node-to-node header that marks an image as pulled from a registry, where the tag may have moved since.
+/// Node-to-node response header that marks an image as pulled from a registry. The tag may have moved in that registry
+/// since the pull.
 pub const PULLED_HEADER: HeaderName = HeaderName::from_static("orca-pulled");
 /// Node-to-node header with the time at which the image was tagged, in seconds since the Unix epoch.
 pub const NAMED_AT_HEADER: HeaderName = HeaderName::from_static("orca-named-at");
@@ -219,8 +220,8 @@ impl Repository {
         }
     }
 
-    /// Builds a request, and returns it with whether `url` has the registry's origin. Requests to other origins carry
-    /// no credentials.
+    /// Builds a request. Also returns whether `url` has the same origin as the registry. Requests to other origins
+    /// carry no credentials.
     async fn build_request(&self, method: Method, url: &Url, scope: &str) -> Result<(HttpRequest, bool)> {
         let (base, mut call) = (self.base().await?, HttpRequest::new(method, url.clone(), self.endpoint.insecure));
         let is_same_origin = base.origin() == url.origin();
@@ -406,7 +407,8 @@ impl Repository {
         Ok(next.map_err(|reason| Error::Redirect { url: endpoint::display_url(url), reason })?.url)
     }
 
-    /// Cancels an upload. Errors are ignored, because registries without support for this expire uploads automatically.
+    /// Cancels an upload. Errors are ignored, because registries that do not support cancellation expire uploads
+    /// automatically.
     pub async fn cancel_upload(&self, upload_url: &Url) {
         let _ = self.request(Method::DELETE, upload_url, &self.scope(Access::Push), &[]).await;
     }

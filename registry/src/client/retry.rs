@@ -30,7 +30,7 @@ pub async fn wait_before_retry(failures: u32, error: Error) -> Result<()> {
     else {
         return Err(error.with_attempts(failures));
     };
-    tracing::info!(%error, failures, ?wait, "retrying");
+    tracing::info!(%error, failures, ?wait, "registry request failed, retrying");
     tokio::time::sleep(wait).await;
     Ok(())
 }

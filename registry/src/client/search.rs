@@ -1,8 +1,9 @@
 //! Decides which nodes to query for an image after others have failed to deliver it. Pure.
 //!
-//! The first nodes to claim an image are tried first, and a hostile worker can always be first. So nodes that failed
-//! are excluded, and the managers are queried next. Nodes that were only slow are retried with a lower minimum rate
-//! when no other node is left, because the slow link may be this node's.
+//! Nodes are tried in the order in which they report having the image, and a hostile worker can always respond first.
+//! After a failure, the failed nodes are therefore excluded and the managers are queried next. When no other node is
+//! left, nodes that were merely slow are retried with a lower minimum rate, because the bottleneck may be this node's
+//! own link.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -11,9 +12,9 @@ use std::time::Duration;
 /// The lowest download rate that is accepted from a peer node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MinimumRate {
-    /// Must not be zero.
+    /// The minimum rate. Must not be zero.
     pub bytes_per_second: u32,
-    /// How far the node may fall behind the minimum rate.
+    /// How long a download may lag behind the minimum rate before it is aborted.
     pub grace: Duration,
 }
 
@@ -23,8 +24,8 @@ const RATES: [MinimumRate; 3] = [
     MinimumRate { bytes_per_second: 16 << 10, grace: Duration::from_secs(30) },
     MinimumRate { bytes_per_second: 1 << 10, grace: Duration::from_secs(120) },
 ];
-/// Delays before querying again when some nodes did not respond. They may be starting, or may not know yet that this
-/// node has joined.
+/// Successive delays before querying again when some nodes did not respond. Those nodes may be starting, or may not
+/// know yet that this node has joined.
 const DELAYS: [Duration; 3] = [Duration::from_millis(300), Duration::from_secs(1), Duration::from_secs(3)];
 /// Maximum number of rounds with failed downloads. Without a limit, a local failure such as a full disk would be
 /// retried with every node.

@@ -127,7 +127,8 @@ pub fn media_type(what: &str, document: &Document) -> Result<String> {
         let reason = "Docker's schema 1 is not supported: push the image again with a newer tool".to_owned();
         return Err(image::Error::InvalidDocument { what: what.to_owned(), reason }.into());
     }
-    // Otherwise the server's Content-Type would choose between two images with one digest (CVE-2021-41190).
+    // Reject a document with both fields. Otherwise the server could use Content-Type to serve two different images
+    // under one digest (CVE-2021-41190).
     if typed.manifests.is_some() && typed.layers.is_some() {
         let reason = "it is ambiguous: it has both \"manifests\" and \"layers\"".to_owned();
         return Err(image::Error::InvalidDocument { what: what.to_owned(), reason }.into());

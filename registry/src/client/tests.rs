@@ -165,7 +165,7 @@ async fn pull_falls_back_to_next_node() {
     }
 }
 
-/// If a different layer were accepted under this diff ID, all later pulls would use it in place of the real one.
+/// If a forged layer were accepted under this diff ID, all later pulls would use it in place of the real one.
 #[tokio::test(flavor = "multi_thread")]
 async fn diff_id_is_verified_even_if_already_unpacked() {
     let (honest, registries) = (image(), Registries::new(settings()));
@@ -313,7 +313,7 @@ async fn pull_succeeds_if_one_node_has_corrupt_layer() {
     assert!(to.get("app:1").is_ok());
 }
 
-/// Forwards and counts bytes. Stops when the count reaches `at`.
+/// Forwards bytes and adds their number to `count`. Stops when the count reaches `at`, or never if `at` is 0.
 async fn forward(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, count: &AtomicU64, at: u64) {
     let mut buffer = vec![0; 1 << 16];
     while let Ok(length @ 1..) = from.read(&mut buffer).await {

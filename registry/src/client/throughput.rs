@@ -7,10 +7,11 @@ use parking_lot::Mutex;
 
 use super::search::MinimumRate;
 
-/// Tracks one node against a [`MinimumRate`]. Only time spent waiting for the node counts, not time spent on the disk.
+/// Measures the download rate from one node and compares it with a [`MinimumRate`]. Only time spent waiting for the
+/// node counts, not time spent on disk I/O.
 pub struct RateMeter {
     minimum: MinimumRate,
-    /// The remaining grace period. Once it reaches zero, it stays zero.
+    /// How much longer the download may lag behind the minimum rate. Once this reaches zero, it stays zero.
     remaining: Mutex<Duration>,
 }
 
@@ -25,7 +26,7 @@ impl RateMeter {
         self.remaining.lock().is_zero()
     }
 
-    /// Awaits `receive`, and credits the node with the byte count that `bytes` returns for the output. Returns `None`
+    /// Awaits `receive` and records how long it took. `bytes` returns the number of bytes in its output. Returns `None`
     /// if the node is too slow.
     pub async fn measure<T>(&self, receive: impl Future<Output = T>, bytes: impl FnOnce(&T) -> usize) -> Option<T> {
         let (remaining, start) = (*self.remaining.lock(), Instant::now());

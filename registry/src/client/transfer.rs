@@ -138,7 +138,7 @@ async fn report_progress(transfer: &Transfer, is_owner: bool, layer: &Descriptor
             }
             TransferState::Done => return Ok(()),
             TransferState::Failed(error) => {
-                // The error belongs to the pull that started the download. The other pulls retry on their own.
+                // Only the pull that started the download receives its error. The other pulls retry independently.
                 let error = if is_owner { error.lock().take() } else { None };
                 return Err(error.unwrap_or(Error::Internal("downloading a layer for another pull")));
             }

@@ -6,8 +6,8 @@ use url::Url;
 use super::repository::{Repository, Upload};
 use super::{Error, Result};
 
-/// Number of failures after which a rejected resume is treated as a final error, instead of restarting the upload from
-/// the beginning.
+/// Limit on failed attempts. Below it, an upload whose resume is rejected restarts from the beginning. At the limit,
+/// the rejection is a final error.
 const RESTARTS_MAX: u32 = 3;
 
 /// The state of one blob upload across attempts.
@@ -50,7 +50,8 @@ impl<'a> BlobUpload<'a> {
     /// Returns the upload URL and the offset to send from, or `None` if the registry already has the whole blob.
     pub async fn resume_point(&mut self) -> Result<Option<(Url, u64)>> {
         if let Some(first) = self.initial_url.take() {
-            // This query also ensures that the client is authorized, because the mount request used a different token.
+            // The status query also obtains a token for the upload, because the mount request used a token with a
+            // different scope.
             let position = self.to.upload_status(&first, self.blob.size).await;
             return Ok(Some(position.unwrap_or((first, 0))));
         }
@@ -69,8 +70,8 @@ impl<'a> BlobUpload<'a> {
         }
     }
 
-    /// Records a failed attempt that started at byte `offset`. Returns whether to restart immediately from the
-    /// beginning, because some registries do not support resuming.
+    /// Records a failed attempt that started at byte `offset`. Returns true if the upload should restart immediately
+    /// from the beginning, which is needed for registries that do not support resuming.
     pub fn record_failure(&mut self, to: Url, offset: u64, error: &Error) -> bool {
         self.failures += 1;
         let should_restart = offset > 0 && !error.is_transient() && self.failures < RESTARTS_MAX;

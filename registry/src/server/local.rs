@@ -33,8 +33,8 @@ pub struct LocalServer {
     session: Mutex<Weak<CopySession>>,
 }
 
-/// State shared by all connected clients. As long as any client is connected, leases protect the content that clients
-/// have uploaded or looked up, even if it is untagged.
+/// State shared by all connected clients. Its leases protect the content that clients have uploaded or looked up from
+/// garbage collection, until the last client disconnects.
 struct CopySession {
     leases: Mutex<Vec<Lease>>,
     uploads: Uploads,

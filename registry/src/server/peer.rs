@@ -1,8 +1,8 @@
 //! Serves a node's images to the other nodes of its cluster.
 //!
 //! Any node may fetch manifests and blobs by digest, because only nodes that are meant to have an image know its
-//! digests. Resolving tags is limited to managers, which have access to everything anyway, except for tags in the
-//! cluster registry.
+//! digests. Any node may also resolve tags in the cluster registry. Only managers may resolve other tags; they have
+//! access to everything anyway.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,8 +22,8 @@ const MAX_CONCURRENT: usize = 64;
 
 /// How long a request waits for a range of a blob that this node is still downloading.
 const RANGE_WAIT_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long this node's download may stall before requests stop waiting for it. The value is generous because, on a
-/// slow link, data arrives in bursts of whole ranges.
+/// How long this node's own download of a blob may stall before requests for that blob stop waiting. The value is
+/// generous because, on a slow link, data arrives in bursts of whole ranges.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A read-only registry server for a node's image store.
@@ -116,8 +116,8 @@ impl PeerServer {
     }
 }
 
-/// Returns whether the store has an index's image for `platform`, or all of its images if `platform` is
-/// [`ALL_PLATFORMS`].
+/// Returns whether the store has the image for `platform` from the index `digest`. If `platform` is [`ALL_PLATFORMS`],
+/// all of the index's images must be stored.
 fn has_platform(store: &Store, digest: &Digest, platform: &str) -> bool {
     match platform.replace("%2F", "/").as_str() {
         ALL_PLATFORMS => store.is_complete(digest),

@@ -44,7 +44,8 @@ struct UploadSession {
     upload: Arc<tokio::sync::Mutex<Upload>>,
 }
 
-/// The data received so far. `writer` is `None` while a chunk is being received, and after a disk error.
+/// The data that an upload session has received so far. `writer` is `None` while a chunk is being received, and after a
+/// disk error.
 struct Upload {
     writer: Option<BlobWriter>,
     last_active: Instant,
@@ -76,7 +77,7 @@ impl Uploads {
             }
         }
         if random.is_err() || sessions.len() >= UPLOADS_MAX {
-            let message = "there are too many uploads: try again later";
+            let message = "there are too many uploads in progress: try again later";
             return Err(response::error(StatusCode::TOO_MANY_REQUESTS, "TOOMANYREQUESTS", message));
         }
         let id: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -173,7 +174,7 @@ impl Uploads {
             if actual == expected { commit(blob).map(|()| actual) } else { Ok(actual) }
         });
         let committed = committed.await;
-        // Close the session only after the commit: while open, it protects the other blobs of the same push from
+        // Close the session only after the commit. An open session protects the other blobs of the same push from
         // garbage collection.
         self.remove(id);
         match committed {
@@ -267,7 +268,7 @@ pub fn created(name: &str, digest: &Digest) -> HttpResponse {
 }
 
 fn upload_unknown() -> HttpResponse {
-    response::error(StatusCode::NOT_FOUND, "BLOB_UPLOAD_UNKNOWN", "unknown upload: start a new one")
+    response::error(StatusCode::NOT_FOUND, "BLOB_UPLOAD_UNKNOWN", "unknown upload session: start a new upload")
 }
 
 /// Parses the `digest` query parameter.

@@ -1,7 +1,8 @@
 //! The device filter on cgroup v2: a BPF program attached to the container's cgroup (bpf(2),
-//! `BPF_PROG_TYPE_CGROUP_DEVICE`). libcontainer can only load one through a C library, which Orca does not link.
+//! `BPF_PROG_TYPE_CGROUP_DEVICE`). libcontainer can only load such a program through a C library, which Orca does not
+//! link.
 //!
-//! [`program`] is a pure function from rules to instructions. Later rules override earlier ones, as on cgroup v1.
+//! [`compile`] is a pure function from rules to instructions. Later rules override earlier ones, as on cgroup v1.
 
 use std::fs::File;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
@@ -61,8 +62,8 @@ fn instruction(code: u8, destination: u8, source: u8, offset: i16, immediate: i3
     Instruction { code, registers: source << 4 | destination, offset, immediate }
 }
 
-/// Revokes the access to the host's console that `rules` do not grant, in the cgroup v1 directory `dir`. libcontainer
-/// allows the console in addition to the configured rules.
+/// Denies access to the host's console in the cgroup v1 directory `dir`, unless `rules` allow it. This is needed
+/// because libcontainer always allows the console in addition to the configured rules.
 ///
 /// # Errors
 /// Fails if `devices.deny` cannot be written.
@@ -75,7 +76,7 @@ pub fn deny_console(dir: &Path, rules: &[Rule]) -> Result<()> {
     std::fs::write(&path, format!("c 5:1 {access}")).map_err(ShimError::io("write", &path))
 }
 
-/// Returns which of `r` and `w` the rules deny for the console, character device 5:1.
+/// Returns the access types (`r`, `w` or both) that `rules` deny for the console, character device 5:1.
 fn denied_console_access(rules: &[Rule]) -> String {
     let is_denied = |access: &char| {
         let applies = |rule: &&Rule| {

@@ -7,7 +7,8 @@ use model::shim::Stats;
 
 use super::{Cgroup, CgroupMode};
 
-/// Threshold for "no limit", which cgroup v1 reports as `i64::MAX` rounded to the page size.
+/// Memory limits at or above this many bytes mean "no limit", which cgroup v1 reports as `i64::MAX` rounded to the page
+/// size.
 const V1_UNLIMITED: u64 = 1 << 62;
 
 impl Cgroup {

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn causes_contain_no_debug_output() {
+    fn described_cause_omits_rust_debug_output() {
         let mount = r#"failed to mount Mount { destination: "/etc/localtime", typ: Some("bind") }: io error"#;
         let io = "failed to prepare rootfs\terr=Mount(Io(Os { code: 2, kind: NotFound }))";
         let masked = "failed to mask\tpath=\"/proc/keys\"\terr=Nix(EPERM)";

@@ -1,5 +1,5 @@
-//! Compresses a rotated log file incrementally. The shim is single-threaded, and container output must not wait while
-//! 20 MB are compressed.
+//! Compresses a rotated log file in small steps. The shim is single-threaded, so compressing a 20 MB file in one call
+//! would stall the container's output.
 
 use std::fs::{self, File, FileTimes};
 use std::io::{self, ErrorKind, Read, Write};
@@ -22,8 +22,8 @@ pub struct Compressor {
 }
 
 impl Compressor {
-    /// Starts compressing `plain` into `packed`. Returns `None` on failure, in which case the uncompressed file stays
-    /// and log readers use it.
+    /// Starts compressing the file `plain` into the gzip file `packed`. Returns `None` on failure, in which case the
+    /// uncompressed file stays and log readers use it.
     pub fn open(plain: &Path, packed: &Path) -> Option<Self> {
         let from = File::open(plain).ok()?;
         let inode = from.metadata().ok()?.ino();

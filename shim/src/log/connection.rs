@@ -127,7 +127,7 @@ impl Connection {
         }
     }
 
-    /// Returns whether the server has closed a plain stream connection, which can only be detected by reading.
+    /// Returns whether the server has closed a non-TLS stream connection. Attempts a non-blocking read to find out.
     pub fn is_closed(&self) -> bool {
         if !self.is_stream || self.tls.is_some() {
             return false;

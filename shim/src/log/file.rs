@@ -10,7 +10,8 @@ use model::shim::LogConfig;
 use super::compress::Compressor;
 use crate::error::{Result, ShimError};
 
-/// An upper bound on an encoded line: 16 KiB at up to six bytes each once escaped, plus attributes.
+/// The maximum size in bytes of one JSON-encoded log line. A line has at most 16 KiB, escaping expands each byte to at
+/// most six, and attributes are added.
 const MAX_ENCODED_LINE: u64 = 256 * 1024;
 
 /// A container's log file, with rotation and compression.

@@ -63,7 +63,8 @@ impl LineSplitter {
     }
 }
 
-/// Returns the largest index at or up to three bytes below `at` that does not split a UTF-8 character.
+/// Returns the nearest UTF-8 character boundary at or before `at`. Looks back at most three bytes, and returns `at` if
+/// there is none.
 fn character_boundary(bytes: &[u8], at: usize) -> usize {
     let continues = |index: &usize| bytes.get(*index).is_some_and(|byte| byte & 0xc0 == 0x80);
     (at.saturating_sub(3)..=at).rev().find(|index| *index > 0 && !continues(index)).unwrap_or(at)

@@ -96,7 +96,8 @@ pub fn encode_syslog(message: &Message<'_>, config: &SyslogConfig) -> Vec<u8> {
     out.extend_from_slice(message.text);
     let is_rfc5424 = matches!(format, SyslogFormat::Rfc5424 | SyslogFormat::Rfc5424Micro);
     match address {
-        // RFC 5425 uses a length prefix instead of a trailing newline. Docker does so only in this case.
+        // RFC 5425 uses a length prefix instead of a trailing newline. Docker uses the prefix only for RFC 5424
+        // messages over TLS.
         SyslogAddress::Tls(_) if is_rfc5424 => {
             let count = format!("{} ", out.len());
             out.splice(0..0, count.into_bytes());

@@ -10,13 +10,14 @@ use std::time::{Duration, Instant};
 
 use super::connection::{Connection, SendStatus, Target};
 
-/// Bytes that may be queued in blocking mode before the container is blocked.
+/// Number of bytes that may be queued in blocking mode before the shim stops reading the container's output.
 const BLOCKING_BUFFER_BYTES: usize = 1 << 20;
-/// How long the container is blocked by a log server that accepts no messages.
+/// How long a log server may accept no messages before the queue starts dropping them instead of blocking the
+/// container.
 const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay before reconnecting after a connection error.
 const RECONNECT_DELAY: Duration = Duration::from_millis(500);
-/// Maximum number of messages sent per call, so that other work is not starved.
+/// Maximum number of messages sent per call to [`SendQueue::advance`], so that other work is not starved.
 const MAX_BURST: usize = 256;
 
 /// The send queue and connection for one log server.
@@ -29,7 +30,7 @@ pub struct SendQueue {
     blocking: bool,
     /// The earliest time of the next connection attempt.
     retry_at: Option<Instant>,
-    /// The time since which the server has accepted none of the queued messages.
+    /// When the server stopped accepting queued messages. `None` if sending is not stalled.
     stalled_since: Option<Instant>,
     /// Whether the stall timeout has expired. While set, new messages are dropped immediately.
     is_down: bool,
@@ -38,8 +39,8 @@ pub struct SendQueue {
 }
 
 impl SendQueue {
-    /// Creates a queue for `target`. With a `buffer` size in bytes, the queue is non-blocking and drops messages that
-    /// do not fit.
+    /// Creates a queue for `target`. If `buffer` is set, the queue is non-blocking: it holds that many bytes and drops
+    /// messages that do not fit.
     pub fn new(target: Target, buffer: Option<u64>) -> Self {
         let limit = buffer.map_or(BLOCKING_BUFFER_BYTES, |bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
         Self {
@@ -263,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn dead_server_blocks_only_until_stall_timeout() {
+    fn unresponsive_server_blocks_output_only_until_stall_timeout() {
         let address = model::SyslogAddress::Unixgram("/nonexistent/socket".into());
         let mut queue = SendQueue::new(Target::Syslog(address, None), None);
         let start = Instant::now();

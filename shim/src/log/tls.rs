@@ -117,7 +117,12 @@ impl Tls {
     /// Reads TLS data from the socket. Returns whether any was available.
     fn receive(&mut self, socket: &OwnedFd) -> io::Result<bool> {
         match self.connection.read_tls(&mut Socket(socket)) {
-            Ok(0) => return Err(io::Error::new(ErrorKind::UnexpectedEof, "the server has closed the connection")),
+            Ok(0) => {
+                return Err(io::Error::new(
+                    ErrorKind::UnexpectedEof,
+                    "TLS connection lost: the server has closed the connection",
+                ));
+            }
             Ok(_) => {}
             Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(false),
             Err(error) => return Err(error),

@@ -47,8 +47,8 @@ pub unsafe fn confine(process: &Process, filter: Option<&LinuxSeccomp>, keep: &[
         .map_err(|errno| launch_error("set user and groups", &errno))?;
     let syscall = create_syscall();
     capabilities::reset_effective(syscall.as_ref()).map_err(|error| launch_error("reset capabilities", &error))?;
-    // Without no_new_privs, the filter must be loaded before capabilities are dropped. With it, load the filter as late
-    // as possible.
+    // Without no_new_privs, the seccomp filter must be loaded before capabilities are dropped. With no_new_privs, load
+    // it as late as possible.
     let (early, late) = if process.no_new_privileges() == Some(true) { (None, filter) } else { (filter, None) };
     load_filter(early)?;
     if let Some(caps) = process.capabilities() {

@@ -1,6 +1,6 @@
 //! Closes the host's file descriptors in a process that has entered a container.
 //!
-//! Close-on-exec is not enough: until execve(2), `/proc/self/fd/N` gives access to whatever N refers to
+//! Close-on-exec is not enough: until execve(2), `/proc/self/fd/N` gives access to the host file behind descriptor N
 //! (CVE-2024-21626).
 
 use std::io;
@@ -8,7 +8,7 @@ use std::os::fd::RawFd;
 
 use crate::error::{Result, ShimError};
 
-/// An upper bound on the descriptors that libcontainer opens to create a container.
+/// An upper bound on the number of file descriptors that libcontainer opens to create a container.
 const LIBCONTAINER_DESCRIPTORS: RawFd = 64;
 
 /// The descriptors that the shim has open before it calls libcontainer.

@@ -44,8 +44,9 @@ pub struct Embedded {
 }
 
 impl Embedded {
-    /// Creates a runtime for the container in `spec`. `config_dir` contains the configuration that `init_process` was
-    /// taken from. `state_dir` is libcontainer's state directory.
+    /// Creates a runtime for the container in `spec`. `config_dir` contains the adjusted `config.json`, and
+    /// `init_process` holds the settings that were moved out of that file. `state_dir` is libcontainer's state
+    /// directory.
     #[must_use]
     pub fn new(
         spec: &ShimSpec,
@@ -80,7 +81,8 @@ impl Embedded {
         run_hooks_best_effort(hooks.unwrap_or_default(), &container.state);
     }
 
-    /// Takes the `poststart` hooks away from libcontainer, which would skip the remaining hooks after one fails.
+    /// Moves the `poststart` hooks from libcontainer's saved configuration into `self`, so that the shim runs them.
+    /// libcontainer would skip the remaining hooks after one fails.
     fn take_poststart(&mut self, container: &Container) -> std::result::Result<(), LibcontainerError> {
         let mut config = YoukiConfig::load(&container.root)?;
         if let Some(hooks) = &mut config.hooks {
@@ -190,7 +192,7 @@ impl Runtime for Embedded {
         let (pid, console) = join.spawn(io)?;
         drop(write);
         let terminal = match console {
-            // No master arrives if the process failed earlier. The error pipe reports why.
+            // The terminal master never arrives if the process failed before sending it. The error pipe reports why.
             Some(socket) if wants_terminal => terminal::receive_master(&socket, CONSOLE_TIMEOUT).ok(),
             _ => None,
         };
@@ -264,7 +266,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn create_error_has_one_prefix() {
+    fn create_error_does_not_repeat_its_prefix() {
         let message = |cause: &str| {
             let error = ShimError::Runtime { action: "create", message: "init failed".into() };
             with_cause(error, cause.into()).to_string()

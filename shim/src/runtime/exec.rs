@@ -1,8 +1,8 @@
 //! Starts an additional process in a running container (exec).
 //!
-//! libcontainer's tenant builder is not used: it omits the container's seccomp filter, needs a socket and an
-//! intermediate process per exec, and blocks while it reads errors. This module forks, joins the cgroups, enters the
-//! namespaces through the init process's pidfd, sets credentials, loads the filter and calls exec.
+//! libcontainer's own exec implementation (the "tenant builder") is not used: it omits the container's seccomp filter,
+//! needs a socket and an intermediate process per exec, and blocks while it reads errors. This module forks, joins the
+//! cgroups, enters the namespaces through the init process's pidfd, sets credentials, loads the filter and calls exec.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
@@ -50,7 +50,8 @@ enum ChildIo {
 }
 
 impl ExecLauncher<'_> {
-    /// Forks the process. Returns its host PID and, if it has a terminal, the socket on which the master will arrive.
+    /// Forks the process. Returns its host PID and, if it has a terminal, the socket on which the pseudo-terminal
+    /// master will arrive.
     ///
     /// # Errors
     /// Fails if the container has exited or a system call fails.
@@ -113,7 +114,8 @@ impl ExecLauncher<'_> {
             entered.map_err(|error| launch_error("enter cgroup", &format!("{}: {error}", file.display())))?;
         }
         if let Some(score) = self.process.oom_score_adj() {
-            // Do not inherit the shim's OOM score, which protects it more than a container.
+            // Use the container's OOM score. The inherited score would give this process the shim's stronger protection
+            // from the OOM killer.
             crate::daemonize::set_oom_score_adj(score.into());
         }
         let syscall = create_syscall();

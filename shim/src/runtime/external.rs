@@ -105,8 +105,8 @@ impl External {
                 command.stdin(stdin).stdout(stdout).stderr(stderr);
             }
             ProcessIo::Terminal => {
-                // Use a path relative to the working directory, which is the bundle directory that `create` changes to
-                // anyway. An absolute path may be too long for a socket address.
+                // Use a relative socket path, because an absolute path may be too long for a socket address. The
+                // working directory is the bundle directory, which `create` changes to anyway.
                 console = Some(ConsoleListener::bind(&self.config_dir)?);
                 command.args(["--console-socket", "console.sock"]);
             }
@@ -219,9 +219,11 @@ impl Runtime for External {
 /// `cwd`.
 ///
 /// # Errors
-/// Fails if the passwd or group file could block the runtime or change one of the supplementary groups `gids`, or if
-/// `cwd` resolves into the `/proc` entry of a process. The shim cannot close the runtime's descriptors, so it rejects
-/// the paths that could refer to one (CVE-2024-21626).
+/// Fails in these cases:
+/// - Reading the passwd or group file could block the runtime.
+/// - The group file would make the runtime replace one of the supplementary groups `gids` with another GID.
+/// - `cwd` resolves into the `/proc` entry of a process, where it could refer to one of the runtime's file descriptors.
+///   The shim cannot close those descriptors (CVE-2024-21626).
 pub fn check_process(root: &Rootfs, cwd: &str, gids: &[u32]) -> Result<String> {
     let database = crate::user_database::read(root)?;
     // runc also looks up a numeric supplementary group by name.

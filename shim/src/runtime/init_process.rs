@@ -1,8 +1,8 @@
 //! The final setup steps of a container's init process, which the shim performs instead of libcontainer.
 //!
-//! libcontainer would enter the working directory while the shim's descriptors are still open. It is therefore
-//! configured to run as root in `/` without a seccomp filter, and [`confine`] applies the real settings before the
-//! container counts as created.
+//! libcontainer would enter the working directory while the shim's descriptors are still open. The shim therefore
+//! configures libcontainer to run the process as root in `/` without a seccomp filter, and [`confine`] applies the real
+//! settings before the container counts as created.
 
 use std::collections::HashMap;
 use std::os::fd::RawFd;
@@ -38,8 +38,8 @@ impl InitProcess {
         let seccomp = config["linux"].as_object_mut().and_then(|linux| linux.remove("seccomp"));
         let seccomp = serde_json::from_value(seccomp.unwrap_or_default())?;
         if let Some(rest) = config["process"].as_object_mut() {
-            // The result always contains HOME. Without it libcontainer calls getpwuid(3), which loads NSS modules from
-            // the image.
+            // The environment always contains HOME. Without HOME, libcontainer calls getpwuid(3), which loads NSS
+            // modules from the image.
             let env = environment(process.env().as_deref().unwrap_or_default());
             rest.insert("env".into(), env.iter().map(|(name, value)| format!("{name}={value}")).collect());
             rest.insert("cwd".into(), json!("/"));

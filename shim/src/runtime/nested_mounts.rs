@@ -1,8 +1,9 @@
 //! Mounts whose target is inside a volume or bind mount.
 //!
-//! Another container that shares the volume can replace a directory of the target with a symlink after the target was
-//! validated (CVE-2021-30465). libcontainer therefore mounts these on the container's private `/dev`, and the init
-//! process moves each one to its target by file descriptor, without following symlinks.
+//! Another container that shares the volume can replace a directory in the target path with a symlink after the target
+//! was validated (CVE-2021-30465). libcontainer therefore creates these mounts in a staging directory in the
+//! container's private `/dev`. The init process then moves each mount to its target by file descriptor, without
+//! following symlinks.
 
 use std::io;
 use std::path::Path;
@@ -21,7 +22,8 @@ use crate::rootfs::{Rootfs, file_type, is_within};
 pub struct NestedMounts(Vec<String>);
 
 impl NestedMounts {
-    /// Redirects the nested mounts of `config` to the staging directory. `mounts` are the same mounts, resolved.
+    /// Redirects the nested mounts of `config` to the staging directory. `mounts` must list the mounts of `config` in
+    /// the same order, with resolved destinations.
     pub fn stage(config: &mut Value, mounts: &[MountView], spec: &ShimSpec) -> Self {
         let devices = mounts.iter().rev().find(|mount| mount.destination == "/dev");
         let can_stage = devices.is_some_and(|mount| mount.is_of_type("tmpfs") || mount.replaces_dev(spec));

@@ -21,7 +21,7 @@ pub struct ExecTemplate {
 pub struct ExecPlan {
     /// The container's configuration.
     pub spec: Spec,
-    /// The container's root, with its mounts.
+    /// The container's root file system, including its mounts.
     pub root: Rootfs,
     /// The container's process specification, with the request's overrides applied.
     pub process: Process,

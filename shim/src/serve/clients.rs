@@ -15,12 +15,13 @@ use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg}
 use super::Supervisor;
 use super::backlog::{self, Backlog};
 
-/// Bytes of unsent container output after which an attached client is disconnected.
+/// Maximum bytes of unsent container output per attached client. A client that exceeds this is disconnected, unless it
+/// is lossless.
 const OUTPUT_LIMIT: usize = 1 << 20;
-/// Bytes of unsent output after which the shim stops reading from the source pipes.
+/// Once a client has this many bytes of unsent output, the shim stops reading from the pipes that produce the output.
 const BACKPRESSURE: usize = 256 * 1024;
-/// Bytes read from a client per call: one full stdin frame as the daemon sends it. A partial frame would have to be
-/// moved within the buffer.
+/// Number of bytes read from a client per call. Matches the size of the daemon's largest stdin frame, which avoids
+/// moving partial frames within the buffer.
 const INPUT_CHUNK: usize = HEADER_LEN + 256 * 1024;
 /// Maximum number of concurrent connections.
 const MAX_CLIENTS: usize = 256;
@@ -43,7 +44,7 @@ pub enum Role {
         /// Whether a slow client blocks the container's output instead of being disconnected.
         lossless: bool,
     },
-    /// The client owns the exec with this ID.
+    /// The client started the exec process with this ID and handles its input and output.
     Exec(u64),
 }
 
@@ -63,7 +64,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Returns the file descriptor and the events to poll for.
+    /// Returns the file descriptor and the events to poll for. If `throttled` is set, does not poll for input.
     pub fn interest(&self, throttled: bool) -> (RawFd, i16) {
         let mut events = 0;
         if !throttled && !self.closing {
@@ -110,13 +111,14 @@ impl Client {
         }
     }
 
-    /// Writes `header` and `payload` without blocking and returns the number of bytes written. An error recurs when the
-    /// remainder is flushed.
+    /// Writes `header` and `payload` without blocking and returns the number of bytes written. Returns 0 on error; the
+    /// next flush hits the same error and handles it.
     fn write_now(&mut self, header: &[u8], payload: &[u8]) -> usize {
         self.stream.write_vectored(&[IoSlice::new(header), IoSlice::new(payload)]).unwrap_or(0)
     }
 
-    /// Returns whether the container's output must be paused until this lossless client catches up.
+    /// Returns whether the container's output must be paused, which is the case if this client is attached in lossless
+    /// mode and has fallen behind.
     pub fn blocks_output(&self) -> bool {
         matches!(self.role, Role::Attached { lossless: true, .. }) && !self.closing && self.is_behind()
     }
@@ -135,7 +137,7 @@ impl Client {
         }
         if !lossless && self.output.len() + bytes.len() > OUTPUT_LIMIT {
             let reason = format!(
-                "this client is more than {OUTPUT_LIMIT} bytes behind; read the remaining output from the container's log"
+                "output dropped: this client is more than {OUTPUT_LIMIT} bytes behind; read the remaining output from the container's log"
             );
             self.reply(&Reply::Dropped { reason });
             self.closing = true;
@@ -246,7 +248,8 @@ impl Supervisor {
         }
     }
 
-    /// Removes a disconnected client, and closes the standard input or detaches the exec that it owned.
+    /// Removes a disconnected client. Closes the container's standard input if the client was attached to it with
+    /// `StdinMode::Once`, and detaches the client's exec if it had one.
     pub(super) fn remove_client(&mut self, id: u64) {
         let Some(index) = self.clients.iter().position(|client| client.id == id) else { return };
         let client = self.clients.swap_remove(index);
@@ -262,7 +265,8 @@ impl Supervisor {
         }
     }
 
-    /// Returns whether reading from `client` must pause because its process is not consuming standard input.
+    /// Returns whether the shim must stop reading from `client` because the process that receives the client's input is
+    /// not consuming it.
     pub(super) fn is_throttled(&self, client: &Client) -> bool {
         match client.role {
             Role::Attached { stdin: true, .. } => self.input.as_ref().is_some_and(super::StdinSink::is_full),

@@ -1,4 +1,4 @@
-//! Exec processes. Each is owned by the connection that requested it.
+//! Exec processes. Each exec belongs to the client connection that requested it.
 
 use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
@@ -35,7 +35,8 @@ pub struct Exec {
     /// Standard output, or the terminal master.
     pub stdout: Option<OwnedFd>,
     pub stderr: Option<OwnedFd>,
-    /// The fast path that receives the output instead of the connection. Dropped at the latest when the process exits.
+    /// The fast path that splices output into a pipe passed by the client, bypassing the control connection. `None` if
+    /// unused, and always after the process exits.
     pub splicer: Option<Splicer>,
     is_terminal: bool,
     kill_on_disconnect: bool,
@@ -110,7 +111,8 @@ impl Supervisor {
         self.execs.iter_mut().find(|exec| exec.id == id)
     }
 
-    /// Checks whether the exec has executed its command, and reports the result to its client.
+    /// Checks whether the exec process has successfully called execve(2), and reports the result to the client that
+    /// requested the exec.
     pub(super) fn poll_exec_start(&mut self, id: u64) {
         let Some(exec) = self.exec_mut(id) else { return };
         let Some(reader) = &mut exec.error_pipe else { return };
@@ -183,7 +185,7 @@ impl Supervisor {
         exec.splicer = None;
         exec.stdin = None;
         let id = exec.id;
-        // Read everything that the process wrote, however far behind its client is. Only output that other processes
+        // Read everything that the process wrote, even if its client is far behind. Only output that other processes
         // write to these pipes may be dropped.
         for stream in [Stream::Stdout, Stream::Stderr] {
             (0..PIPE_MAX.div_ceil(READ_CHUNK)).for_each(|_| self.pump_exec(id, stream));

@@ -13,7 +13,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 const CLIENT_FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long to keep sending queued messages to the log server.
 const LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long to wait for a lossless client that makes no progress.
+/// How long to wait for a client attached in lossless mode that has stopped reading its output.
 const LOSSLESS_FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay between attempts to write the exit record.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -75,7 +75,8 @@ impl Supervisor {
         }
     }
 
-    /// Returns whether the container has exited and its output and execs have been drained or have timed out.
+    /// Returns whether the event loop can stop: the container has exited, and its output and execs have either ended or
+    /// timed out.
     pub(super) fn is_finished(&mut self) -> bool {
         let Some(ended) = &self.exited else { return false };
         let closed = self.output.stdout.is_none() && self.output.stderr.is_none();

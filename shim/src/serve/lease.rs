@@ -1,5 +1,5 @@
-//! Enforces the node lease for containers that require one. The shim kills the container when the lease expires, even
-//! if the agent is not running.
+//! Enforces the node lease, a time-limited permission from the cluster managers, for containers that require one. The
+//! shim kills the container when the lease expires, even if the agent is not running.
 
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::time::Duration;
@@ -13,8 +13,8 @@ use rustix::time::{
 use super::{Phase, Supervisor};
 use crate::error::{Result, ShimError};
 
-/// Interval at which an expired lease is checked again and SIGKILL is resent. This also covers a lease file that could
-/// not be read while it was being replaced.
+/// Interval at which an expired lease is checked again and SIGKILL is resent. The same interval applies if the lease
+/// file could not be read because it was being replaced.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Watches the lease that the container requires in order to run.
@@ -42,7 +42,7 @@ impl LeaseWatch {
         self.timer.as_raw_fd()
     }
 
-    /// Returns the boot time at which the container is killed unless the lease is renewed.
+    /// Returns the time, on the boot-time clock, at which the container is killed unless the lease is renewed.
     fn expiry(&self) -> Duration {
         let text = std::fs::read_to_string(&self.lease.file).unwrap_or_default();
         parse_lease(&text).map_or(Duration::ZERO, |until| until + self.lease.grace)

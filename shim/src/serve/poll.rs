@@ -55,7 +55,8 @@ impl Supervisor {
             polled.push(libc::pollfd { fd, events, revents: 0 });
             sources.push(source);
         };
-        // Poll starts before output and output before exits, so that clients receive events in order.
+        // Register the start notifications first, then output, then exits, so that clients receive events in that
+        // order.
         if let Some(reader) = &self.error_pipe {
             add(raw_fd(reader), libc::POLLIN, EventSource::Start);
         }

@@ -8,8 +8,8 @@ use super::{Phase, Supervisor};
 use crate::error::{Result, ShimError};
 
 impl Supervisor {
-    /// Handles every complete frame that a client has sent. Stops early if the client's process cannot accept more
-    /// input.
+    /// Handles every complete frame that a client has sent. Stops early if the process that receives the client's stdin
+    /// cannot accept more input.
     pub(super) fn handle_frames(&mut self, id: u64) {
         let Some(input) = self.client(id).map(super::Client::take_input) else { return };
         let mut taken = 0;

@@ -16,14 +16,15 @@ use super::streams::PIPE_SIZE;
 /// Splices framed exec output into the client's pipe.
 pub struct Splicer {
     pipe: OwnedFd,
-    /// The stream whose frame is blocked because the client's pipe is full.
+    /// The stream (stdout or stderr) with a frame that cannot be completed because the client's pipe is full.
     blocked: Option<Kind>,
     /// Payload bytes of the current frame that have not been spliced yet.
     remaining: usize,
 }
 
 impl Splicer {
-    /// Takes over `pipe` and writes an empty frame to signal to the client that its pipes are in use.
+    /// Takes ownership of the client's output `pipe`, and writes an empty frame to notify the client that the shim has
+    /// accepted the pipes it passed.
     pub fn open(pipe: OwnedFd) -> Result<Self> {
         fcntl_setfl(&pipe, OFlags::NONBLOCK)?;
         let mut splicer = Self { pipe, blocked: None, remaining: 0 };
@@ -114,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn fast_path_stops_when_announced_bytes_disappear() {
+    fn splicing_stops_if_source_pipe_is_drained_mid_frame() {
         let (_reader, writer) = pipe().unwrap();
         let mut splicer = Splicer::open(writer.into()).unwrap();
         assert!(splicer.forward(Kind::Stdout, &pipe_containing(&vec![7; 100_000])));

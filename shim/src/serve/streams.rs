@@ -17,9 +17,10 @@ use crate::log::Stream;
 use crate::runtime::ProcessIo;
 use crate::terminal;
 
-/// Bytes of buffered input after which the shim stops reading from a client until the process consumes some.
+/// Once this many bytes of stdin are buffered, the shim stops reading from the client until the process consumes some.
 pub const INPUT_LIMIT: usize = 256 * 1024;
-/// The capacity to which a pipe is grown once its default 64 KiB fill up, so that each loop iteration moves more data.
+/// The enlarged pipe capacity in bytes. A pipe is grown to this size when its default 64 KiB fill up, so that each
+/// event loop iteration moves more data.
 pub const PIPE_SIZE: usize = 256 * 1024;
 /// The default capacity of a pipe (pipe(7)).
 const DEFAULT_PIPE_SIZE: usize = 64 * 1024;
@@ -79,7 +80,8 @@ pub struct Output {
     pub is_terminal: bool,
 }
 
-/// Converts the shim's ends of the streams to non-blocking outputs and an input sink.
+/// Makes the shim's ends of a process's streams non-blocking, and returns them as the output streams and the stdin
+/// sink. For a terminal, uses `master` for both and applies `size`.
 pub fn connect(
     io: ContainerIo,
     master: Option<OwnedFd>,

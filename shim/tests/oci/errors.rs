@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use super::{ConfigChange, assert_rejected, mount, set};
 use crate::support::Sandbox;
 
-/// The operations that must fail without side effects according to the spec, in test order. For the shim, the bundle
-/// acts as the container ID, and `--cleanup` acts as `delete`.
+/// The operations that the OCI runtime spec requires to fail without side effects, in test order. For the shim, the
+/// bundle acts as the container ID, and `--cleanup` acts as `delete`.
 const INVALID_OPERATIONS: &str = "start of what runs\ncreate with a used id\ndelete of what runs\nstate of what is not there\nkill of what has ended\n";
 
 /// Returns the invalid operations that crun rejects. Also checks that the container keeps running until it is killed.

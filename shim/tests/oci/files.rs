@@ -140,7 +140,7 @@ fn mounts_below_dev_bind_do_not_propagate_to_host() {
 }
 
 #[test]
-fn later_host_mounts_reach_only_slave_binds() {
+fn new_host_mounts_propagate_only_into_slave_bind_mounts() {
     let dir = tempfile::tempdir().unwrap();
     let _mount = SharedMount::new(dir.path());
     let source = dir.path().to_str().unwrap().to_owned();

@@ -4,7 +4,8 @@ use serde::Deserialize;
 
 use super::{Edits, yaml};
 
-/// The maximum number of devices, or of edits of one kind. Real hardware stays far below it.
+/// The maximum number of devices in a CDI file, and of edits of each kind (such as mounts) for a container. Real
+/// hardware stays far below this limit.
 const MAX_ENTRIES: usize = 4096;
 /// The annotation that groups devices under one class name for `RUN --device`.
 const CLASS_ANNOTATION: &str = "org.mobyproject.buildkit.device.class";
@@ -40,7 +41,9 @@ pub enum EditError {
     PoststopHook,
     #[error("hook {0} must have an absolute path and a positive timeout")]
     Hook(String),
-    #[error("the container would have more than {MAX_ENTRIES} CDI edits of one kind")]
+    #[error(
+        "the container would have more than {MAX_ENTRIES} CDI edits of one kind (variables, devices, mounts or hooks)"
+    )]
     TooManyEdits,
 }
 

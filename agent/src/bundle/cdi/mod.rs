@@ -98,8 +98,8 @@ impl Registry {
 
     /// Resolves a `RUN --device` argument to qualified device names.
     ///
-    /// A kind alone selects its first device, and the name `*` selects all of its devices. Any other name selects a
-    /// device or a device class.
+    /// `KIND` selects the first device of that kind, and `KIND=*` selects all of them. `KIND=NAME` selects the device
+    /// or the device class called `NAME`.
     pub fn resolve_build_devices(&self, wanted: &str) -> Vec<String> {
         let (kind, name) = wanted.split_once('=').unwrap_or((wanted, ""));
         let mut found = self.device_names(kind);
@@ -159,8 +159,8 @@ impl Registry {
         names
     }
 
-    /// Returns the document index and device index for a qualified name. The last directory wins. Two definitions in
-    /// the same directory are an error.
+    /// Looks up a `KIND=NAME` device and returns its document index and device index. A definition in a later CDI
+    /// directory takes precedence. Two definitions in the same directory are an error.
     fn find(&self, qualified: &str) -> Result<(usize, usize)> {
         let (kind, name) = qualified.split_once('=').unwrap_or((qualified, ""));
         let mut found: Vec<(usize, usize)> = Vec::new();
@@ -185,7 +185,7 @@ impl Registry {
             }
             [(first, _), (second, _), ..] => {
                 let paths = (&self.documents[first].path, &self.documents[second].path);
-                Err(invalid_spec("device", qualified, format!("both {} and {} describe it", paths.0, paths.1)))
+                Err(invalid_spec("device", qualified, format!("both {} and {} define this device", paths.0, paths.1)))
             }
         }
     }

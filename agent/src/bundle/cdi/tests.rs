@@ -71,7 +71,7 @@ fn build_devices_resolve_by_name_wildcard_or_class() {
 }
 
 #[test]
-fn unsatisfiable_requests_name_the_device() {
+fn unsatisfiable_request_error_names_the_device() {
     let files = registry(&[(0, "/etc/cdi/nvidia.yaml", GPU), (0, "/etc/cdi/bad.json", "{")]);
     let fails = |registry: &Registry, request: DeviceRequest, words: &[&str]| {
         let error = registry.edits(&[request]).unwrap_err().to_string();

@@ -16,7 +16,7 @@ pub enum YamlError {
     DuplicateKey { line: usize, key: String },
     #[error("line {line}: {reason}")]
     Unsupported { line: usize, reason: &'static str },
-    #[error("the file is empty")]
+    #[error("the YAML file is empty")]
     Empty,
 }
 

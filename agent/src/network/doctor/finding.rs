@@ -9,10 +9,10 @@ use net::peers::PeerState;
 use net::plan::{AttachmentPlan, Drift, Family};
 use net::probe::Echo;
 
-/// The result of checking one hop on the path between containers.
+/// The result of one `network doctor` check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
-    /// The kind of hop, such as `kernel`, `mesh` or `port`.
+    /// The part of the network path that was checked, such as `kernel`, `mesh` or `port`.
     pub hop: &'static str,
     /// The container name, service name or peer node ID that the finding is about. Empty for the node itself.
     pub subject: String,

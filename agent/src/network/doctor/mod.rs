@@ -53,8 +53,8 @@ struct ServiceProbe {
 }
 
 impl NetworkController {
-    /// Checks every hop between containers for `services`, or for all services if the set is empty. `views` lists the
-    /// node's containers.
+    /// Checks every step of the network path between containers, for `services` or for all services if the set is
+    /// empty. `views` lists the node's containers.
     ///
     /// # Errors
     /// Fails if the kernel cannot be queried.

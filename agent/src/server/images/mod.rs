@@ -1,5 +1,5 @@
-//! Image RPCs. This file has those of the node service. `orca.image.v1.Images` is in [`server`], with handlers in
-//! [`names`], [`save`], [`registry_tunnel`] and [`registry`].
+//! Image RPCs. This file implements the image RPCs of the node service. `orca.image.v1.Images` is in [`server`], with
+//! handlers in [`names`], [`save`], [`registry_tunnel`] and [`registry`].
 
 mod names;
 mod registry;
@@ -43,7 +43,9 @@ pub async fn import_image(
 ) -> Result<wire::ImportImageResponse, Status> {
     use wire::import_image_request::Part;
     let Some(Part::Header(header)) = stream.message().await?.and_then(|message| message.part) else {
-        return Err(Status::invalid_argument("the first message of an import must be its header"));
+        return Err(Status::invalid_argument(
+            "invalid upload stream: the first message of an import must be its header",
+        ));
     };
     let name = header.reference.filter(|name| !name.is_empty());
     let mut options = ImportOptions {
@@ -76,7 +78,7 @@ pub async fn load_image(
 ) -> Result<wire::LoadImageResponse, Status> {
     use wire::load_image_request::Part;
     let Some(Part::Header(header)) = stream.message().await?.and_then(|message| message.part) else {
-        return Err(Status::invalid_argument("the first message of a load must be its header"));
+        return Err(Status::invalid_argument("invalid upload stream: the first message of a load must be its header"));
     };
     let platform = platform(header.platform.as_deref())?.unwrap_or_else(Platform::host);
     let upload = Upload::from_stream(stream, |message: wire::LoadImageRequest| match message.part? {
@@ -94,7 +96,7 @@ pub async fn load_image(
     Ok(wire::LoadImageResponse { loaded: loaded.into_iter().flat_map(name).collect() })
 }
 
-/// Emits an image event.
+/// Emits an image event. Its `name` attribute defaults to the image ID.
 pub fn emit_image_event(service: &NodeService, action: &str, id: &str, name: Option<String>) {
     let name = name.unwrap_or_else(|| id.to_owned());
     service.node().events.record(EventType::Image, action, id, &[("name", name)]);

@@ -149,8 +149,10 @@ pub async fn resolve(service: &ImagesService, request: wire::ResolveRequest) -> 
     Ok(wire::ResolveResponse { digest: digest.to_string(), platforms })
 }
 
-/// Resolves a tag for a service. In order of preference it uses an image built, loaded or copied on this manager, one
-/// on another manager, the registry's, and one that a manager pulled earlier. Tags on workers are never used (ADR 18).
+/// Resolves a service's image tag to a digest. Tags on workers are never used (ADR 18).
+///
+/// Prefers an image that was built, loaded or copied on this manager, then such an image on another manager. Otherwise
+/// asks the registry, and falls back to an image that a manager pulled earlier.
 async fn resolve_for_cluster(
     service: &ImagesService,
     name: Reference,
@@ -205,8 +207,8 @@ fn event_callback(
     move || node.events.record_image_transfer(action, &name)
 }
 
-/// Runs `work` and streams its progress to the client. Calls `on_success` if it succeeds, and cancels it if the client
-/// disconnects.
+/// Runs `work` and streams its progress to the client. Calls `on_success` if `work` succeeds. A client disconnect
+/// cancels `work`.
 fn stream_progress<F>(
     on_success: impl FnOnce() + Send + 'static,
     work: impl FnOnce(Reporter) -> F,

@@ -26,7 +26,7 @@ fn on_failure(max_attempts: u64, window: Option<u32>) -> Policy {
 }
 
 #[test]
-fn max_attempts_counts_all_restarts_or_only_window() {
+fn max_attempts_counts_restarts_within_window_or_all_if_no_window() {
     for (max_attempts, window, seconds, expected) in [
         (3, None, 0, 3),
         // Without a window, restarts count however long the runs last.
@@ -65,7 +65,7 @@ fn user_start_and_reboot_reset_restart_count() {
 }
 
 #[test]
-fn clock_change_affects_neither_window_nor_backoff() {
+fn wall_clock_change_affects_neither_restart_window_nor_backoff() {
     const DAY: i64 = 86_400_000_000_000;
     for jump in [DAY, -DAY] {
         let mut harness = Harness::running(on_failure(3, Some(3600)));

@@ -77,7 +77,7 @@ fn unhealthy_non_service_container_keeps_running() {
 }
 
 #[test]
-fn unhealthy_stop_runs_pre_stop_hooks_with_deadline() {
+fn pre_stop_hooks_of_unhealthy_container_are_limited_to_grace_period() {
     let hook = Action::Hook { phase: HookPhase::PreStop, index: 0, thaw: false };
     let mut harness = checked(true, on(RestartCondition::Always), 1);
     assert_eq!(probe(&mut harness, &[1, 1]), std::slice::from_ref(&hook));

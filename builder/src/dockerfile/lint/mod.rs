@@ -42,7 +42,7 @@ impl LintConfig {
                 ("skip", rules) if !rules.is_empty() => checks.skipped.extend(rules.split(',').map(str::to_owned)),
                 ("error", "true" | "1") => checks.is_error = true,
                 ("error", "false" | "0") => checks.is_error = false,
-                // This enables experimental rules, of which there are none.
+                // The `experimental` option is accepted and ignored, because there are no experimental rules.
                 ("experimental", _) => {}
                 _ => {
                     return Err(format!(
@@ -111,7 +111,8 @@ pub struct LintInput<'a> {
 /// Runs the build checks and returns the findings, sorted by line.
 ///
 /// # Errors
-/// Returns the stages whose base image config is needed to decide a rule. Add those configs to `bases` and retry.
+/// If a rule depends on a base image config that is not in `bases`, returns the indexes of the stages concerned. Add
+/// their base image configs to `bases` and retry.
 pub fn lint(input: LintInput<'_>) -> Result<Vec<Finding>, BTreeSet<usize>> {
     let mut found = syntax::check(input);
     found.extend(stages::check(input)?);

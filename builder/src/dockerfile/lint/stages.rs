@@ -18,7 +18,7 @@ struct StageState {
     scope: Scope,
     /// Whether the Dockerfile itself has set WORKDIR.
     has_workdir: bool,
-    /// The index of the root stage, if its base image config is not known.
+    /// The index of the stage that names the base image, if that image's config is not known yet.
     unknown_base: Option<usize>,
 }
 
@@ -34,8 +34,8 @@ impl Report<'_> {
         self.found.push(Finding::new(rule, span, message));
     }
 
-    /// Adds a finding that the base image may invalidate. If that image is not known, marks the stage `unknown` as
-    /// undecided.
+    /// Adds a finding that may turn out to be wrong once the base image config is known. If `unknown` holds a stage
+    /// index, marks that stage as undecided.
     fn add_tentative(&mut self, unknown: Option<usize>, rule: &'static str, span: Span, message: String) {
         if !self.checks.skips(rule) {
             self.undecided.extend(unknown);
@@ -144,7 +144,7 @@ impl StageState {
         }
     }
 
-    /// Checks the first WORKDIR only, because later ones are relative to it.
+    /// Reports a relative WORKDIR. Only the first WORKDIR is checked, because later ones are relative to it.
     fn working_dir(&mut self, text: &str, escape: char, span: Span, report: &mut Report<'_>) {
         let value = |name: &str| self.scope.value(&self.config, name);
         let path = Expander::new(&value, escape).expand_word(text).unwrap_or_default();

@@ -107,7 +107,7 @@ fn check_platform(stage: &Stage) -> Option<Finding> {
     }
     let platform: Platform = text.parse().ok().filter(|_| !text.contains('$'))?;
     let name = stage.name.as_deref().unwrap_or_default();
-    // A constant platform is intentional if the stage is named after it.
+    // Assume that a constant platform is intentional if the stage name contains its OS or architecture.
     let is_intentional = name.contains(&platform.os) || name.contains(&platform.architecture);
     let message = format!("FROM --platform flag should not use constant value {text:?}");
     (!is_intentional).then(|| Finding::new("FromPlatformFlagConstDisallowed", stage.span, message))

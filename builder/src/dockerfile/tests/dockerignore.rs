@@ -75,7 +75,7 @@ fn patterns_match_docker_behavior() {
 }
 
 #[test]
-fn directory_without_exceptions_is_pruned() {
+fn ignored_directory_is_pruned_unless_a_rule_reincludes_its_contents() {
     let ignore = IgnoreRules::parse("node_modules\nbuild\n!build/keep").unwrap();
     assert!(ignore.prunes(b"node_modules"));
     assert!(!ignore.prunes(b"build"));

@@ -98,7 +98,7 @@ fn rules_use_docker_names_and_messages() {
 }
 
 #[test]
-fn clean_or_skipped_rules_report_nothing() {
+fn clean_dockerfiles_and_skipped_rules_produce_no_findings() {
     for text in [
         "from scratch as a\ncopy a /\n",
         "ARG DEBUG\nFROM scratch${DEBUG}\nARG a=1 b=$a\nCOPY x$b$a /\nEXPOSE ${a:-80/TCP}\n",
@@ -117,7 +117,7 @@ fn clean_or_skipped_rules_report_nothing() {
 }
 
 #[test]
-fn base_image_is_requested_only_when_needed() {
+fn lint_requests_base_image_config_only_when_needed() {
     let text = "FROM golang AS a\nCOPY $GOPATH /\nFROM a\nCMD x\n";
     assert_eq!(lint_all(text, &[]), Err(BTreeSet::from([0])));
     let mut base = RunConfig::default();

@@ -126,7 +126,7 @@ proptest! {
 }
 
 #[test]
-fn expose_accepts_every_port_but_not_endless_ranges() {
+fn expose_accepts_all_ports_once_and_rejects_more() {
     let mut config = RunConfig::default();
     let error = apply_change(&mut config, "EXPOSE 1-65535 1-65535/udp 1-65535/sctp 1-65535").unwrap_err();
     assert!(error.to_string().contains("more than 196605 ports"), "{error}");

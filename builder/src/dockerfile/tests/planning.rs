@@ -99,7 +99,7 @@ fn onbuild_triggers_add_stage_dependencies() {
 }
 
 #[test]
-fn duplicate_stage_name_resolves_to_latest() {
+fn duplicate_stage_name_resolves_to_last_definition() {
     let graph = plan("FROM a AS x\nFROM x AS x\nFROM x\n", &options(None, &[], &[])).unwrap();
     assert_eq!((graph.order, graph.stages[2].as_ref().unwrap().base.clone()), (vec![0, 1, 2], Base::Stage(1)));
     let target = plan("FROM a AS x\nFROM b AS x\nFROM c\n", &options(Some("x"), &[], &[])).unwrap();

@@ -38,7 +38,7 @@ impl Invariant for Addresses {
 impl Addresses {
     fn claim(&mut self, world: &World, node: usize, container: ContainerId) -> Result<(), String> {
         let Some(record) = world.nodes[node].containers.get(&container) else { return Ok(()) };
-        // A node that does not know yet that its task is orphaned keeps following its last assignments.
+        // Skip orphaned tasks. A node keeps following its last assignments until it learns that its task is orphaned.
         if is_orphaned(world, (node, container)) {
             return Ok(());
         }

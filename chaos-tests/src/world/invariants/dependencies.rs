@@ -1,5 +1,5 @@
 //! Dependency order: the leader starts a task only after its service's dependencies have actually met their conditions.
-//! When both are removed, a dependency stops after its dependents.
+//! When a service and its dependency are removed together, the dependency stops last.
 
 use std::collections::BTreeMap;
 
@@ -95,8 +95,8 @@ impl Dependencies {
     }
 }
 
-/// Checks that a task is removed only after the tasks of all dependent services that the leader knew were also being
-/// removed.
+/// Checks that a task of a removed service is not removed while a dependent service still has tasks. Only dependents
+/// that the leader knew were also being removed are considered.
 fn check_removal_order(decided_on: &State, state: &State, task: &Task) -> Result<(), String> {
     let removing = decided_on.services.get(&task.service).filter(|service| service.removing);
     let Some(member) = removing.and_then(|service| service.spec.stack.as_ref()) else { return Ok(()) };

@@ -8,7 +8,8 @@ use model::{ContainerPhase, NodeState, PublishMode, ServiceEndpoint, TaskState};
 use super::{Invariant, Observation};
 use crate::world::World;
 
-/// The age after which a session or a container can be assumed to have caught up.
+/// Minimum age of a session or container before the check applies to it. Load balancer updates may not have reached a
+/// younger one yet.
 const SETTLE_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]

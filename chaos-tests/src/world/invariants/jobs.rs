@@ -11,7 +11,7 @@ use crate::world::World;
 /// Tracks which job containers and slots have completed.
 #[derive(Debug, Default)]
 pub struct Jobs {
-    /// For each container, the number of user-requested reruns when its last run started, and whether that run
+    /// For each container, the count of user-requested reruns at the start of its last run, and whether that run
     /// succeeded.
     runs: BTreeMap<ContainerId, (u64, bool)>,
     /// The container that completed each slot according to the managers, keyed by service, spec version and slot.

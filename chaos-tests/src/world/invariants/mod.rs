@@ -1,6 +1,6 @@
 //! Invariants that must hold at all times. They are checked against what actually happens in the simulation, not
-//! against the state that the managers and agents believe. To add one, create a file, declare its module and list it in
-//! [`all`].
+//! against what the managers and agents have recorded. To add an invariant, create a file, declare its module and list
+//! the invariant in [`all`].
 
 mod addresses;
 mod dependencies;
@@ -49,7 +49,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
 
 /// A property that must always hold. Implementations may keep state between checks.
 pub trait Invariant: Debug {
-    /// Checks the invariant after `moment`. `world` already reflects that event.
+    /// Checks the invariant after the event in `observation`. `world` already reflects that event.
     ///
     /// # Errors
     /// Returns a description of the violation.
@@ -97,8 +97,9 @@ impl Observation<'_> {
 }
 
 impl World {
-    /// Returns whether the checks that scan the entire state should run now. They run only every few entries, because
-    /// such violations persist for a while. They always run at [`Observation::Converged`].
+    /// Returns whether the expensive checks that scan the entire state should run now. Running them every few entries
+    /// is enough, because the violations that they find persist for a while. These checks also always run at
+    /// [`Observation::Converged`].
     fn is_full_check_due(&self) -> bool {
         let objects = self.state().tasks.len() + self.state().nodes.len();
         self.state().version.is_multiple_of(1 + objects as u64 / 4)

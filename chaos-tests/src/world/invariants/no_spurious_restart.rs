@@ -9,8 +9,8 @@ use super::{Invariant, Observation};
 use crate::event::{Author, short_id};
 use crate::world::World;
 
-/// Twice the heartbeat timeout. A node that is reachable for this long must get a heartbeat through, despite elections
-/// and broken streams.
+/// How long a node must have been reachable before orphaning its tasks is a violation. This is twice the heartbeat
+/// timeout, which is enough for a heartbeat to arrive despite elections and broken streams.
 const HEARTBEAT_GRACE: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]

@@ -1,5 +1,5 @@
-//! A service slot runs at most once per node, and every process belongs to a container whose task is not in a terminal
-//! state.
+//! No node runs two processes for the same service slot, and every process belongs to a container whose task is not in
+//! a terminal state.
 
 use std::collections::{BTreeMap, BTreeSet};
 

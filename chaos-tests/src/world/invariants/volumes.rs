@@ -20,8 +20,8 @@ impl Invariant for Volumes {
     }
 }
 
-/// Returns whether one of the task's volumes exists on other nodes but not on `node`. A volume that is on fewer nodes
-/// than the service has slots does not count, because each task then gets a separate volume.
+/// Returns whether one of the task's volumes exists on other nodes but not on `node`. A volume is ignored if fewer
+/// nodes have it than the service has slots, because each task then gets a separate volume.
 pub fn lacks_volume(state: &State, node: &Node, task: &Task) -> bool {
     let Some(slots) = state.services.get(&task.service).and_then(|service| service.spec.mode.slots()) else {
         return false;

@@ -1,4 +1,5 @@
-//! Build context files. The file list is sent first, and contents are sent when the daemon requests them.
+//! Reads the files of a build context for the daemon. The client sends the file list first, and sends a file's contents
+//! when the daemon requests them.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -15,16 +16,16 @@ use image::content::Spool;
 
 use crate::error::{Error, Result};
 
-/// The maximum number of content bytes per message.
+/// The maximum number of bytes of file content in one message to the daemon.
 const CHUNK_BYTES: usize = 256 << 10;
 
 /// The maximum number of symlinks to follow when looking up a file, such as the Dockerfile, in an archive.
 const MAX_SYMLINKS: usize = 8;
 
-/// The maximum directory depth, which is also the limit for `COPY`.
+/// The maximum directory depth of a build context. `COPY` has the same limit.
 const MAX_DEPTH: usize = 256;
 
-/// The name of the anonymous spool file in error messages.
+/// The name that error messages use for the anonymous temporary file.
 const SPOOL_NAME: &str = "the temporary file for the build context";
 
 /// The files of a build context.
@@ -238,7 +239,7 @@ impl BuildContext {
 fn filter_ignored(files: Vec<TarFile>, ignore: &IgnoreRules) -> Vec<TarFile> {
     let name = |path: &[u8]| dockerfile::clean_path(&String::from_utf8_lossy(path));
     let mut kept = Vec::new();
-    // Maps the path of each ignored file to the entry that replaces hard links to it.
+    // Maps the path of each ignored file to the entry kind and offset that hard links to that file use instead.
     let mut replacements: BTreeMap<String, (ContextKind, u64)> = BTreeMap::new();
     for mut file in files {
         let path = name(&file.entry.path);
@@ -333,7 +334,8 @@ fn build_file(full_path: &Path, path: &[u8], metadata: &std::fs::Metadata) -> Re
     Ok(Some(BuildFile { path: path.to_vec(), kind: kind.into(), mode, uid: 0, gid: 0, mtime, size, target }))
 }
 
-/// Sends the contents of `source` in chunks, stopping early if `send` returns false.
+/// Passes the contents of `source` to `send` in chunks, and stops early if `send` returns `false`. `name` identifies
+/// the source in errors.
 pub fn send_all(source: &mut dyn Read, name: &str, mut send: impl FnMut(Vec<u8>) -> bool) -> Result<()> {
     loop {
         let mut chunk = Vec::new();
@@ -413,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn hard_links_keep_contents_of_ignored_archive_files() {
+    fn hard_link_to_ignored_archive_file_keeps_its_contents() {
         let file = |path: &str, kind: ContextKind, offset: u64| {
             let entry = ContextEntry { path: path.into(), kind, mode: 0o644, uid: 7, gid: 7, mtime: 0 };
             TarFile { entry, offset }

@@ -22,7 +22,7 @@ pub struct BuildSources {
     pub dockerfile: Dockerfile,
     /// The build context, or `None` if only a Dockerfile was given.
     pub context: Option<BuildContext>,
-    /// The reason why there is no build context.
+    /// The error to report if the Dockerfile needs a build context and `context` is `None`.
     pub no_context_reason: Option<String>,
 }
 
@@ -37,8 +37,10 @@ impl BuildSources {
         })
     }
 
-    /// Resolves `context`, which is a local directory or a remote source. The Dockerfile is `text` if given, and
-    /// otherwise the file `name` in the context.
+    /// Loads the Dockerfile and the build context from `context`, which is a local directory, a git repository or a
+    /// URL.
+    ///
+    /// If `text` is given, it is used as the Dockerfile. Otherwise the file `name` is read from the context.
     pub fn resolve(context: &str, name: &str, text: Option<Dockerfile>, keep_git_dir: bool) -> Result<BuildSources> {
         let Some(remote) = parse_remote(context)? else {
             let dockerfile = text.map_or_else(|| read_dockerfile(&Path::new(context).join(name)), Ok)?;
@@ -50,7 +52,8 @@ impl BuildSources {
         }
     }
 
-    /// Reads a stream that contains either a context archive or only a Dockerfile.
+    /// Reads a stream that contains either a context archive or only a Dockerfile. For an archive, the Dockerfile is
+    /// `text` if given, and otherwise the entry named `file`.
     pub fn from_reader(mut source: impl Read, file: &str, text: Option<Dockerfile>) -> Result<BuildSources> {
         let failed = |source| Error::Terminal { action: "read the build context", source };
         let mut head = Vec::new();
@@ -100,18 +103,20 @@ pub fn parse_remote(context: &str) -> Result<Option<Remote>> {
 /// Additional named build contexts (`--build-context`).
 #[derive(Debug, Default)]
 pub struct NamedContexts {
-    /// The source to send to the daemon for each name: an image reference, or an empty string if the client serves the
-    /// files.
+    /// Maps each context name to the source that is sent to the daemon: an image or OCI layout reference, or an empty
+    /// string if the client sends the files itself.
     pub sources: BTreeMap<String, String>,
-    /// The contexts whose files the client serves.
+    /// The contexts whose files the client sends to the daemon on request, by name.
     pub files: BTreeMap<String, BuildContext>,
     /// The contexts that are OCI layouts.
     pub layouts: Vec<CacheLocation>,
 }
 
 impl NamedContexts {
-    /// Resolves `(name, source)` pairs. The daemon requests layouts by index, and their indexes start at `caches`, the
-    /// number of cache sources.
+    /// Loads the contexts given as `(name, source)` pairs.
+    ///
+    /// `caches` is the number of `--cache-from` sources. The daemon requests caches and OCI layouts by index in one
+    /// shared list, so the first layout gets the index `caches`.
     pub fn read<'a>(sources: impl IntoIterator<Item = (&'a str, &'a str)>, caches: usize) -> Result<NamedContexts> {
         let mut found = NamedContexts::default();
         for (name, source) in sources {

@@ -4,8 +4,8 @@ use api::image::{LayerProgress, LayerState};
 
 use crate::output::human;
 
-/// Returns the status label for a layer and whether that operation has finished, or `None` if the layer needs no work
-/// yet.
+/// Returns the progress label for a layer's current operation, and whether that operation has finished. Returns `None`
+/// if no operation has started or the layer already exists.
 pub fn status(layer: &LayerProgress) -> Option<(String, bool)> {
     let LayerProgress { digest, detail, .. } = layer;
     let detail = detail.as_deref().unwrap_or_default();

@@ -93,7 +93,7 @@ impl Output {
     }
 }
 
-/// Writes the build result that the daemon streams to its destination.
+/// Receives the build result from the daemon in chunks and writes it to the `--output` destination.
 #[derive(Debug)]
 pub struct Sink {
     chunks: Option<mpsc::Sender<Vec<u8>>>,
@@ -101,7 +101,7 @@ pub struct Sink {
 }
 
 impl Sink {
-    /// Opens the destination. Doing so before the build reports an unwritable path early.
+    /// Opens the destination. Call this before the build starts, so that an unwritable path is reported early.
     pub fn open(output: &Output) -> Result<Sink> {
         let (sender, chunks) = mpsc::channel(QUEUE_CAPACITY);
         let work = match output {
@@ -122,7 +122,8 @@ impl Sink {
                     };
                     let mut chunks = ChunkReader { chunks, current: Vec::new(), position: 0, received_any: false };
                     let extracted = extract(&mut chunks, &root, b"", options);
-                    // If no data arrived, the build failed, and its error is more useful than the extraction error.
+                    // Ignore the extraction error if no data arrived. In that case the build failed, and the build
+                    // error is more useful.
                     if !chunks.received_any {
                         return Ok(());
                     }

@@ -88,7 +88,7 @@ struct Step {
     state: Option<String>,
     /// The most recent line of output.
     last_line: String,
-    /// The start time, progress text and completion flag of each layer operation.
+    /// The start time, progress text and completion flag of each layer operation, keyed by its progress label.
     layers: BTreeMap<String, (Instant, String, bool)>,
 }
 
@@ -184,7 +184,7 @@ impl BuildProgress {
         self.print_plain(&format!("#{number} {state}"));
     }
 
-    /// Prints a line that a `RUN` wrote. As in Docker, plain progress passes it through unchanged.
+    /// Prints one line of a `RUN` instruction's output, in plain mode only. As in Docker, the line is not escaped.
     fn print_output(&self, number: u32, seconds: f64, line: &str) {
         if self.mode == ProgressMode::Plain {
             write_raw(true, format!("#{number} {seconds:.3} {line}\n").as_bytes());

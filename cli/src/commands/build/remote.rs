@@ -1,7 +1,7 @@
 //! Remote build sources: git repositories and HTTP URLs.
 //!
-//! The client fetches them, because it has the user's keys, proxies and network access. It then sends them to the
-//! daemon like local files.
+//! The client fetches remote sources and sends them to the daemon like local files, because only the client has the
+//! user's keys, proxies and network access.
 
 use std::fs::{DirBuilder, remove_dir_all};
 use std::io::{BufReader, ErrorKind, Read, Seek};
@@ -39,8 +39,10 @@ impl Remote {
         })
     }
 
-    /// Returns an identifier of the current content without fetching it: a commit, or the version that the server
-    /// reports, if any. Later fetches of a repository use the returned commit.
+    /// Returns the source's current version without downloading it.
+    ///
+    /// For a git repository, the version is a commit ID, and later fetches use that commit. For a URL, it is the
+    /// version that the server reports, if any.
     pub fn pin(&mut self) -> Result<Option<String>> {
         match self {
             Remote::Repository(repository) => repository.pin().map(Some),
@@ -108,8 +110,8 @@ impl Checkout {
         Ok(checkout)
     }
 
-    /// Creates an empty directory with mode 0700. Existing directories are skipped, because they may belong to another
-    /// user.
+    /// Creates an empty temporary directory with mode 0700. An existing directory is never reused, because it may
+    /// belong to another user.
     fn create_dir() -> Result<Checkout> {
         for number in 0.. {
             let root = std::env::temp_dir().join(format!("orca-{}-{number}", std::process::id()));

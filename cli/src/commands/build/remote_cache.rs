@@ -31,7 +31,8 @@ pub enum CacheLocation {
 /// A cache export destination (`--cache-to`).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CacheTo {
-    /// The destination. `None` means inline cache, which every built image contains.
+    /// The destination, or `None` for `type=inline`. Every built image already contains an inline cache, so nothing is
+    /// exported in that case.
     cache: Option<CacheLocation>,
     /// Whether to export all stages (`mode=max`) instead of only those in the final image.
     is_max: bool,
@@ -60,7 +61,7 @@ fn parse_cache_flag(text: &str, path: &str) -> std::result::Result<(Option<Cache
             ("ref", value) => reference = Some(name(value)?),
             ("mode", value @ ("min" | "max")) => mode = Some(value.to_owned()),
             (key, value) if key == path => location = Some(PathBuf::from(value)),
-            // These options are always enabled.
+            // Accept and ignore these options, because Orca always behaves as if they were set.
             ("oci-mediatypes" | "image-manifest", "true") => {}
             (key, value) => {
                 return Err(format!("unknown option {key}={value}: expected type, ref, {path} or mode=min|max"));
@@ -82,7 +83,7 @@ impl CacheLocation {
     pub fn parse(text: &str) -> std::result::Result<CacheLocation, String> {
         parse_cache_flag(text, "src")?
             .0
-            .ok_or_else(|| "an inline cache is in an image: import it with type=registry,ref=NAME".to_owned())
+            .ok_or_else(|| "an inline cache is in an image, so type=inline is not a cache source: import it with type=registry,ref=NAME".to_owned())
     }
 
     /// Resolves the text after `oci-layout://`: `DIRECTORY:NAME`, `DIRECTORY@DIGEST`, or `DIRECTORY` if the layout has
@@ -111,7 +112,7 @@ impl CacheLocation {
         }
     }
 
-    /// Opens a layer blob. The recipient must verify its digest.
+    /// Opens a layer blob for reading. The receiver of the data must verify it against `digest`.
     pub fn blob(&self, digest: &str, registries: &Registries) -> Result<Box<dyn Read>> {
         let digest: Digest = digest.parse().map_err(registry_error)?;
         match self {
@@ -172,7 +173,8 @@ pub async fn export_all(client: &mut Client, id: &str, destinations: &[CacheTo],
     sent
 }
 
-/// Pushes image `id` as `name`, then restores the local tag if it referred to another image before.
+/// Tags image `id` as `name` and pushes it. If the local tag `name` referred to another image before, the tag is
+/// restored afterwards.
 async fn push(client: &mut Client, id: &str, name: &str, quiet: bool) -> Result<()> {
     let before = find_image(client, name).await?.map(|image| image.id);
     let tag = |source: &str| TagRequest { source: source.to_owned(), target: name.to_owned() };

@@ -58,7 +58,8 @@ pub fn read_dockerfile(path: &Path) -> Result<Dockerfile> {
     Ok(Dockerfile { name, text, path: Some(path.to_path_buf()) })
 }
 
-/// Returns the path with the file name in lower case if that name is `Dockerfile`. Docker accepts both spellings.
+/// Returns `path` with the file name changed from `Dockerfile` to `dockerfile`, or `None` for any other file name.
+/// Docker accepts both spellings.
 pub fn lowercase_fallback(path: &Path) -> Option<PathBuf> {
     path.ends_with(DOCKERFILE).then(|| path.with_file_name(DOCKERFILE.to_ascii_lowercase()))
 }
@@ -132,8 +133,10 @@ pub async fn execute(client: &mut Client, job: BuildJob, progress: &mut BuildPro
     done.ok_or_else(|| Error::NotConverged("the daemon closed the build stream without a result".into()))
 }
 
-/// Returns the credentials that `ADD` may use for git repositories. As with BuildKit, the user must opt in. Otherwise a
-/// hostile Dockerfile could copy any of the user's private repositories and exfiltrate it in a `RUN`.
+/// Returns which of the user's git credentials `ADD` may use.
+///
+/// As with BuildKit, the user must opt in, with `--ssh` or a `GIT_AUTH_*` secret. Otherwise a hostile Dockerfile could
+/// copy any of the user's private repositories and exfiltrate it in a `RUN`.
 fn git_access(start: &BuildStart) -> Access {
     let is_git_secret = |id: &String| id.starts_with("GIT_AUTH_TOKEN") || id.starts_with("GIT_AUTH_HEADER");
     Access { ssh: !start.ssh.is_empty(), http: start.secrets.keys().any(is_git_secret) }
@@ -155,7 +158,7 @@ async fn handle_request(
     let _ = inputs.send(BuildInput { input: Some(input) }).await;
 }
 
-/// Returns the daemon's insecure registries, which the client may then also access without TLS.
+/// Returns the registries that the daemon treats as insecure. The client may access these registries without TLS too.
 async fn insecure_registries(client: &mut Client) -> Result<Vec<InsecureRegistry>> {
     let known = client.images.get_registries(GetRegistriesRequest {}).await?.into_inner().insecure;
     Ok(known.iter().filter_map(|name| InsecureRegistry::parse(name).ok()).collect())

@@ -17,7 +17,8 @@ const MAX_RESPONSE_BYTES: u32 = 256 << 10;
 /// How long to wait for an agent response. The agent may prompt its user before signing.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The script that `ssh-agent` runs. It prints the socket path and kills the agent when its standard input is closed.
+/// The script that `ssh-agent` runs. The script prints the agent's socket path, waits until its own standard input is
+/// closed, and then kills the agent.
 const WATCHDOG_SCRIPT: &str = "trap '' INT; echo \"$SSH_AUTH_SOCK\"; cat > /dev/null; kill \"$SSH_AGENT_PID\"";
 
 /// An SSH agent that is forwarded to a build.
@@ -87,7 +88,7 @@ fn start_with_keys(files: &str) -> Result<(PathBuf, Watchdog), String> {
 }
 
 fn round_trip(socket: &Path, message: &[u8]) -> std::io::Result<Vec<u8>> {
-    let too_long = || std::io::Error::other("message is too long");
+    let too_long = || std::io::Error::other("the SSH agent message is too long");
     let mut stream = UnixStream::connect(socket)?;
     stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
     let length = u32::try_from(message.len()).map_err(|_| too_long())?;

@@ -64,11 +64,11 @@ fn value_part(word: &str) -> Option<&str> {
 /// The parse state after all words except the one being completed.
 struct ParseState<'a> {
     command: &'a Command,
-    /// The subcommand names, each with the flags that precede the next subcommand.
+    /// The subcommands typed so far, starting with the root command, each with the flags that were given to it.
     path: Vec<(&'a str, Vec<String>)>,
     /// The number of positional arguments so far.
     positionals: usize,
-    /// Whether flag parsing has ended.
+    /// Whether the remaining words can no longer be flags, as after `--` or in a container's command.
     flags_ended: bool,
 }
 
@@ -163,12 +163,13 @@ impl ParseState<'_> {
         Candidates { files: list_args.is_empty() && is_file, list_args, ..Candidates::default() }
     }
 
-    /// Returns the `orca` arguments that list the possible values of an argument with the value name `name`.
+    /// Returns the arguments of an `orca` command that lists the candidates for a placeholder such as `CONTAINER` or
+    /// `IMAGE`. `name` is the placeholder.
     fn list_command(&self, name: &str, positional: bool) -> Option<Vec<String>> {
         let path: Vec<&str> = self.path.iter().map(|(name, _)| *name).collect();
         let (noun, subcommand) = (*path.get(1)?, *path.last()?);
         let in_compose = ["compose", "up", "down"].contains(&noun);
-        // The name of a new object cannot be completed.
+        // Offer no candidates if the argument is the name of a new object.
         let is_new =
             positional && (subcommand == "create" || subcommand == "rename" && self.positionals > 0) && name != "IMAGE";
         let list: &[&str] = match name.split(['=', ':', '[', '|']).next()?.trim_end_matches('S') {
@@ -215,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_complete_with_matching_object_names() {
+    fn arguments_complete_to_object_names_of_the_expected_kind() {
         let containers = "ps --all --format {{.Names}}";
         let images = "images --format {{.Repository}}:{{.Tag}}";
         for (line, names) in [

@@ -18,7 +18,7 @@ use crate::output::reporter;
 /// Options for attached mode.
 #[derive(Debug, Clone)]
 pub struct AttachOptions {
-    /// The condition under which one container's exit stops the whole application.
+    /// The kind of container exit that stops the whole application, or `None` if no exit stops it.
     pub abort: Option<Abort>,
     /// The service whose exit code the command returns.
     pub exit_code_from: Option<String>,
@@ -28,15 +28,16 @@ pub struct AttachOptions {
     pub colour: bool,
     /// Whether to prefix each line with a timestamp.
     pub timestamps: bool,
-    /// The stop timeout, overriding the services' grace periods.
+    /// How long to wait for a container to stop before killing it. Overrides the services' grace periods.
     pub timeout: Option<Duration>,
-    /// The time from which logs are shown.
+    /// The time at which `up` submitted the application. Earlier log lines are not shown.
     pub started_at: Timestamp,
     /// The services whose logs are shown.
     pub shown: BTreeSet<String>,
-    /// The services that the command waits for. It exits when they have exited, and other services keep running.
+    /// The services that `up` waits for. Once all of them have exited, `up` exits and leaves the other services
+    /// running.
     pub awaited: BTreeSet<String>,
-    /// The services named on the command line, which Ctrl-C stops. Empty means all.
+    /// The services named on the command line. Ctrl-C stops these services, or all services if the list is empty.
     pub named: Vec<String>,
 }
 
@@ -73,7 +74,7 @@ struct Run {
     ended: bool,
 }
 
-/// A container exit that is reported after the container's last log line.
+/// A container exit that has not been printed yet. It is printed after the container's last log line.
 struct PendingExit {
     container: ContainerId,
     label: String,
@@ -86,7 +87,7 @@ pub struct AttachedApp {
     session: Session,
     project: String,
     keys: Vec<String>,
-    /// The subset of `keys` that Ctrl-C stops.
+    /// The keys of the services that Ctrl-C stops. This is a subset of `keys`.
     stop_keys: Vec<String>,
     options: AttachOptions,
     printer: LogPrinter,
@@ -110,7 +111,7 @@ enum ExitReason {
 }
 
 impl AttachedApp {
-    /// Installs the signal handlers. From then on, Ctrl-C stops the application.
+    /// Creates the attached state and installs the signal handlers. From then on, Ctrl-C stops the application.
     pub fn new(client: &Client, stack: &Stack, options: AttachOptions) -> Result<Self> {
         let error = |source| Error::Terminal { action: "watch for Ctrl-C", source };
         let named = &options.named;
@@ -192,7 +193,8 @@ impl AttachedApp {
         let shown = selected_ids(&services, &self.options.shown);
         let containers = tasks.iter().filter_map(|task| task.status.container.as_ref());
         let runs = containers.filter(|container| container.started_at.is_set());
-        // Keep previously seen runs: a container briefly has no task while a new task adopts it.
+        // Keep the runs from earlier snapshots. While a new task takes over an existing container, that container
+        // briefly belongs to no task.
         let known = self.runs.iter().map(|(id, run)| (*id, run.started_at));
         let runs = known.chain(runs.map(|container| (container.id, container.started_at)));
         let mut expected = StartTimes::new();
@@ -216,7 +218,8 @@ impl AttachedApp {
         }
     }
 
-    /// Processes a new snapshot: follows new runs and reports exits. Returns the reason to end attached mode, if any.
+    /// Processes a new snapshot of the project: reads the logs of newly started containers and reports exits. Returns
+    /// the reason to end attached mode, if any.
     fn update(&mut self, view: ProjectState) -> Option<ExitReason> {
         self.follow(&view);
         let mut end = None;
@@ -243,8 +246,8 @@ impl AttachedApp {
         let has_exited = |task: &&Task| task.status.state.is_terminal() || task.intent.stopped;
         let awaited = selected_ids(&services, &self.options.awaited);
         let mut awaited_tasks = tasks.iter().filter(|task| awaited.contains(&task.service));
-        // Do not exit in the gap between a container and its replacement. Removed services get no replacement, so they
-        // are not waited for.
+        // Keep running while a service is waiting for a replacement container. Do not wait for removed services, which
+        // get no replacement.
         if end.is_none() && view.has_all_tasks(&self.keys) && awaited_tasks.all(has_exited) {
             end = Some(ExitReason::AllExited);
         }
@@ -284,8 +287,8 @@ impl AttachedApp {
         self.print_exits(false);
     }
 
-    /// Prints the remaining logs. Call this only after the containers have stopped, because a container that logs
-    /// continuously would keep it from returning.
+    /// Prints the remaining logs. Call this only after the containers have stopped: it never returns while a container
+    /// keeps logging.
     async fn drain(&mut self) {
         while self.outputs.is_active() {
             let timeout = if self.exits.is_empty() { DRAIN_TIMEOUT } else { UNREAD_LOGS_TIMEOUT };
@@ -338,7 +341,8 @@ impl AttachedApp {
         let (project, keys, timeout) = (self.project.clone(), self.stop_keys.clone(), self.options.timeout);
         let session = self.session.clone();
         let mut stop = std::pin::pin!(async {
-            // Wait for pending replacements, which would otherwise start after the stop.
+            // Wait until pending replacement containers exist. Otherwise they would start after the services have been
+            // stopped.
             let mut watch =
                 StateWatch::open_for_logs(&session, &project).await.map_err(compose::Error::with_detached_notice)?;
             while !watch.next().await?.has_all_tasks(&keys) {}

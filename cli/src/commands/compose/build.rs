@@ -130,7 +130,8 @@ pub async fn build(host: &DaemonTarget, project: &ProjectArgs, args: BuildArgs) 
     checked
 }
 
-/// Builds the missing images of these services, or all their buildable images with `--build`.
+/// Builds the images of the services in `keys` that are missing on the node. With `--build`, also rebuilds existing
+/// images.
 pub async fn ensure_images(
     client: &mut Client,
     loaded: &LoadedProject,
@@ -141,7 +142,7 @@ pub async fn ensure_images(
     build_services(client, loaded, &to_build, flags.quiet_build).await
 }
 
-/// Returns the images that would be built for these services, without building them.
+/// Returns the names of the images that [`ensure_images`] would build, without building them.
 pub async fn images_to_build(
     client: &mut Client,
     loaded: &LoadedProject,
@@ -177,7 +178,7 @@ async fn services_to_build(
     Ok(to_build)
 }
 
-/// Builds the images of these services, after any service images that they are based on.
+/// Builds the images of the services in `to_build`. Service images that they are based on are built first.
 pub async fn build_services(
     client: &mut Client,
     loaded: &LoadedProject,
@@ -191,7 +192,8 @@ pub async fn build_services(
     Ok(())
 }
 
-/// Returns the build definitions of the selected services, each ordered after the builds whose images it uses.
+/// Returns the build definitions of the selected services in dependency order: a build comes after the builds whose
+/// images it uses.
 fn ordered_builds(
     loaded: &LoadedProject,
     is_selected: impl Fn(&Service<'_>) -> bool,

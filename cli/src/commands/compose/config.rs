@@ -85,13 +85,14 @@ impl ConfigArgs {
             no_normalize: self.no_normalize,
             no_path_resolution: self.no_path_resolution,
             no_env_resolution: self.no_env_resolution,
-            // Resolving digests sends image names, and any variable in them, to registries.
+            // Resolving digests is more than inspection: it sends image names to registries, including the values of
+            // any variables in those names.
             inspect_only: !self.resolve_image_digests && !self.lock_image_digests,
             ..LoadMode::default()
         }
     }
 
-    /// Returns the first given flag whose output depends on variable values.
+    /// Returns the name of a given flag that requires variable interpolation, if there is one.
     fn flag_needing_interpolation(&self) -> Option<&'static str> {
         let flags = [
             ("--volumes", self.volumes),

@@ -1,9 +1,9 @@
 //! Asks for confirmation before a project with remote Compose files (`oci://`, git) gets access to the user's
 //! variables, files or host privileges.
 //!
-//! Source: `checksForRemoteStack` in Docker Compose's `cmd/compose/options.go`. Orca also lists privileges, covers
-//! `include` or `extends` in a local file, and never prints the value of a variable. Unlike Compose, it asks even if
-//! the list is empty, so that a gap in the list cannot skip the question.
+//! Based on `checksForRemoteStack` in Docker Compose's `cmd/compose/options.go`. Orca also lists privileges, also asks
+//! when a local file uses a remote one through `include` or `extends`, and never prints the value of a variable. Unlike
+//! Compose, Orca asks even if it finds nothing to list, in case its detection has missed something.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -19,14 +19,14 @@ use crate::error::{Error, Result};
 use crate::output::table::Table;
 use crate::output::terminal;
 
-/// The environment variable that skips the prompt in every command. It is read only from the process environment, so
-/// that a remote `.env` cannot set it.
+/// The environment variable that disables the confirmation prompt for all commands. It is read only from the process
+/// environment, so that a remote `.env` cannot set it.
 const TRUST_ENV_VAR: &str = "ORCA_TRUST_REMOTE_COMPOSE";
 
 /// Whether `--yes` was given. This is global because a command loads its project several times, from several places.
 static ASSUME_YES: AtomicBool = AtomicBool::new(false);
 
-/// Whether the command has a `--yes` flag, which an error can then suggest.
+/// Whether the current command accepts `--yes`. If so, the error for a missing confirmation suggests that flag.
 static HAS_YES_FLAG: AtomicBool = AtomicBool::new(false);
 
 /// Adds `--yes` to the arguments of a command.
@@ -92,7 +92,8 @@ pub fn confirm_reference(from: &Path, variables: &BTreeSet<String>) -> Result<()
     prompt_once(&summary)
 }
 
-/// Prompts once for each distinct summary.
+/// Prints `summary` and asks for confirmation. The answer is remembered, so the user is asked only once about the same
+/// summary.
 fn prompt_once(summary: &str) -> Result<(), String> {
     static ANSWERS: Mutex<BTreeMap<String, Result<(), String>>> = Mutex::new(BTreeMap::new());
     if ASSUME_YES.load(Ordering::Relaxed)
@@ -119,7 +120,7 @@ fn prompt_once(summary: &str) -> Result<(), String> {
 }
 
 fn describe_variables(project: &Project, inputs: &Inputs) -> String {
-    // The loader sets the project name itself.
+    // Omit `COMPOSE_PROJECT_NAME`, which the loader sets itself.
     let mut names = inputs.variables.iter().filter(|name| *name != "COMPOSE_PROJECT_NAME").peekable();
     if names.peek().is_none() {
         return String::new();
@@ -134,7 +135,7 @@ fn describe_variables(project: &Project, inputs: &Inputs) -> String {
         };
         table.row([format!("  {}", sanitize(name)), source.to_owned()]);
     }
-    format!("\nIt reads these variables:\n{}", table.render())
+    format!("\nThe project reads these variables:\n{}", table.render())
 }
 
 fn describe_privileges(project: &Project, inputs: &Inputs) -> String {
@@ -146,7 +147,7 @@ fn describe_privileges(project: &Project, inputs: &Inputs) -> String {
             Some(path) => local_path(path).map(|path| format!("{prefix}: {path}")),
         });
     }
-    // A repository's `.env` can be a symlink to one of the user's files.
+    // Check `.env` too, because in a fetched repository it can be a symlink to one of the user's files.
     let dot_env = Some(project.directory.join(".env")).filter(|_| remote::is_fetched(&project.directory));
     let files = inputs.files.iter().chain(dot_env.iter().filter(|path| path.exists()));
     lines.extend(files.filter_map(|path| local_path(path)).map(|path| format!("reads the file {path}")));
@@ -154,10 +155,10 @@ fn describe_privileges(project: &Project, inputs: &Inputs) -> String {
         return String::new();
     }
     let lines: String = lines.iter().map(|line| format!("  {}\n", sanitize(line))).collect();
-    format!("\nIt requests these privileges and local files:\n{lines}")
+    format!("\nThe project requests these privileges and local files:\n{lines}")
 }
 
-/// Returns `path` with symlinks resolved, or `None` if the result is inside the fetched content.
+/// Returns `path` with symlinks resolved, or `None` if it resolves to a file inside a fetched artifact or git checkout.
 fn local_path(path: &Path) -> Option<String> {
     match path.canonicalize() {
         Ok(real) => (!remote::is_fetched(&real)).then(|| real.to_string_lossy().into_owned()),

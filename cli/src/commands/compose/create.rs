@@ -76,7 +76,8 @@ pub async fn create(host: &DaemonTarget, project: &ProjectArgs, args: CreateArgs
     unless_interrupted(created).await
 }
 
-/// Returns the request that `up` would send for a project, and the steps that would precede it. Makes no changes.
+/// Returns the `ApplyStack` request that `up` would send for a project, and the steps that `up` would perform before
+/// sending it. Makes no changes.
 pub async fn prepare_request(
     client: &mut Client,
     project: &ProjectArgs,
@@ -97,7 +98,8 @@ pub async fn prepare_request(
     Ok((prepared.request, prepared.before))
 }
 
-/// Rejects a provider that depends on containers. Used by commands that start no containers.
+/// Returns the error for a provider service that depends on containers. Commands that start no containers cannot run
+/// such a provider.
 pub async fn reject_provider_deps(_: Stack, provider: &compose_spec::Provider) -> Result<()> {
     let needs: Vec<&str> = provider.depends_on.iter().map(|(service, _)| service.as_str()).collect();
     Err(Error::Unsupported {
@@ -133,7 +135,8 @@ pub async fn dry_run_start(client: &mut Client, loaded: &LoadedProject, services
 }
 
 impl CreateFlags {
-    /// Starts the containers that a provider depends on, and waits until its `depends_on` conditions are met.
+    /// Starts the containers that a provider depends on, and waits until the provider's `depends_on` conditions are
+    /// met. `part` is the subset of the project that contains those containers.
     pub async fn start_provider_deps(
         &self,
         client: &mut Client,
@@ -142,7 +145,7 @@ impl CreateFlags {
         provider: &compose_spec::Provider,
     ) -> Result<()> {
         let services: Vec<String> = provider.depends_on.iter().map(|(service, _)| service.clone()).collect();
-        // Forced recreation happens later, with the rest of the project.
+        // Do not pass on `--force-recreate`. It is applied later, when the whole project is created.
         let options = Self {
             pull: self.pull,
             quiet_pull: self.quiet_pull,
@@ -164,7 +167,7 @@ impl CreateFlags {
         Ok(wait::wait_for_dependencies(&session, &mut Progress::new(), name, needs, deployment.since).await?)
     }
 
-    /// Returns default options that keep orphans and optionally suppress build output.
+    /// Returns the default flags, except that orphan containers are never removed and `quiet_build` is set as given.
     pub fn with_quiet_build(quiet_build: bool) -> Self {
         let build = build::BuildFlags { quiet_build, ..build::BuildFlags::default() };
         Self { build, remove_orphans: Some(false), ..Self::default() }
@@ -239,7 +242,7 @@ impl CreateFlags {
     }
 }
 
-/// Pulls, builds and prompts on behalf of the create workflow.
+/// The CLI's implementation of [`Hooks`]: pulls images, builds images and prompts the user for `compose::create`.
 struct CliHooks<'a> {
     client: &'a mut Client,
     loaded: &'a LoadedProject,

@@ -70,8 +70,8 @@ pub fn lock_file(project: &Project) -> serde_json::Value {
     json!({ "services": serde_json::Map::from_iter(services) })
 }
 
-/// Warns that `pre_start` images cannot be locked. Merging files concatenates the step lists, so a step in the override
-/// file would run twice.
+/// Warns that the lock file omits `pre_start` images. Merging Compose files concatenates `pre_start` lists, so a step
+/// that was repeated in the lock file would run twice.
 pub fn warn_unlocked_pre_start(project: &Project) {
     let has_image = |node: &Node| {
         let steps = node.get("pre_start").and_then(Node::as_list).unwrap_or_default();

@@ -51,12 +51,13 @@ enum RemoveImages {
 /// Stops and removes the application.
 pub async fn down(host: &DaemonTarget, project: &ProjectArgs, args: DownArgs) -> Result<()> {
     let name = project.name()?;
-    // Even with `-p`, a remote file chooses which images are removed.
+    // Ask for confirmation even if `-p` names the project, because a remote Compose file determines which images
+    // `--rmi` removes.
     if args.rmi.is_some() && project.has_file()? {
         project.load_all_profiles()?.confirm()?;
     }
     let session = reporter::session(&*Client::connect(host).await?);
-    // With `-p`, there may be no Compose file.
+    // Ignore load errors, because the Compose file is optional with `-p`.
     if let Ok(loaded) = project.load_all_profiles() {
         compose::name_conflict::check(&session, &loaded.project, loaded.is_remote()).await?;
     }
@@ -97,8 +98,10 @@ pub async fn down(host: &DaemonTarget, project: &ProjectArgs, args: DownArgs) ->
     Ok(removal.remove_data(&session).await?)
 }
 
-/// Returns the images to remove. Names come from the Compose file, which also covers services that are already down, or
-/// from the containers if there is no file.
+/// Returns the names of the images that `--rmi` removes.
+///
+/// The names come from the Compose file, which also lists services that have no containers any more. Without a file,
+/// the names come from the containers.
 async fn images_to_remove(
     session: &Session,
     project: &ProjectArgs,

@@ -11,7 +11,7 @@ use super::remote::{cache_path, create_private_dir};
 use crate::error::{Error, Result};
 use crate::git::GitRef;
 
-/// Docker Compose's environment variable for disabling git remotes.
+/// The environment variable that disables Compose files from git repositories when set to false, as in Docker Compose.
 const ENABLE_ENV_VAR: &str = "COMPOSE_EXPERIMENTAL_GIT_REMOTE";
 
 /// The default Compose file names, in order of preference.

@@ -79,8 +79,8 @@ pub async fn images(host: &DaemonTarget, project: &ProjectArgs, args: ImagesArgs
     format::print(&args.format, ids, rows.iter().map(to_json).collect(), table)
 }
 
-/// Builds a row that shows the image name the container was created with, or `<none>` if the image no longer has that
-/// name.
+/// Builds the table row for a container. The row shows the image name that the container was created with, or `<none>`
+/// if the image no longer has that name.
 fn row(container: Container, image: Image) -> Row {
     let requested = container.spec.as_ref().map(|spec| spec.image.clone()).unwrap_or_default();
     let requested = requested.parse::<image::Reference>().map(|name| name.with_default_tag().familiar());

@@ -7,7 +7,8 @@ use crate::error::{Error, Result};
 /// The exit code after Ctrl-C: 128 + SIGINT.
 pub const INTERRUPTED: u8 = 130;
 
-/// Waits for an operation that runs in the background. Ctrl-C ends only the wait, and the returned error says so.
+/// Awaits `wait` until it completes or the user presses Ctrl-C. Ctrl-C does not cancel the operation on the managers,
+/// and the returned error message states this.
 pub async fn unless_interrupted(wait: impl Future<Output = compose::Result<()>>) -> Result<()> {
     tokio::select! {
         done = wait => Ok(done?),

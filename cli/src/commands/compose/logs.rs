@@ -36,8 +36,8 @@ pub struct LogsArgs {
     services: Vec<String>,
 }
 
-/// Prints the logs of a project's containers. With `--follow`, also prints those of containers that start later, until
-/// all have stopped.
+/// Prints the logs of a project's containers. With `--follow`, also includes containers that start later, and continues
+/// until all containers have stopped.
 pub async fn logs(host: &DaemonTarget, project: &ProjectArgs, args: LogsArgs) -> Result<()> {
     let name = project.name()?;
     let request = args.flags.request(String::new())?;
@@ -59,7 +59,8 @@ pub async fn logs(host: &DaemonTarget, project: &ProjectArgs, args: LogsArgs) ->
         LogReader { args, silent, client, project: name, local_node, request, runs, labels, outputs, printer };
     reader.start(&containers, watch.is_some());
     let mut deadline = std::pin::pin!(wait_until(reader.request.until));
-    // Containers that outlive all services, such as those of `compose run`, are followed until they exit.
+    // After the project watch ends, keep following the containers that still run, such as those of `compose run`, until
+    // they exit.
     while watch.is_some() || reader.outputs.is_active() {
         let is_watched = watch.is_some();
         tokio::select! {
@@ -91,8 +92,8 @@ async fn open_watch(client: &mut Client, project: &str, follow: bool) -> Option<
     watch.inspect_err(warn_watch_failed).ok()
 }
 
-/// Warns that new containers will be missed. The logs of running containers do not depend on the managers, so they
-/// continue.
+/// Warns that the logs of containers that start later will not be shown. Logs of running containers continue, because
+/// reading them does not involve the managers.
 fn warn_watch_failed(error: &Error) {
     eprintln!("orca: logs of containers that start later will not be shown: {error}");
 }
@@ -120,8 +121,8 @@ struct LogReader {
     /// The ID of the local node.
     local_node: String,
     request: LogsRequest,
-    /// The last run of each known container. This includes containers that existed when the command started and belong
-    /// to no service.
+    /// The latest start time of each known container. This includes containers that belong to no service, if they
+    /// existed when the command started.
     runs: StartTimes,
     /// The name of each container whose logs are read, without the project prefix.
     labels: Vec<String>,
@@ -130,7 +131,8 @@ struct LogReader {
 }
 
 impl LogReader {
-    /// Starts reading the logs of existing containers. `may_continue` is whether more runs may start later.
+    /// Starts reading the logs of existing containers. `may_continue` is `true` if containers may still start or
+    /// restart later.
     fn start(&mut self, containers: &[Container], may_continue: bool) {
         self.outputs.set_expected(self.runs.clone(), may_continue);
         for container in containers {
@@ -149,7 +151,8 @@ impl LogReader {
         self.outputs.add_reader(self.client.clone(), LogsRequest { container, ..self.request.clone() }, has_exited);
     }
 
-    /// Starts reading the logs of the containers that are new in `view`. Returns whether more runs may start.
+    /// Starts reading the logs of the containers that are new in `view`. Returns whether containers may still start or
+    /// restart later.
     fn update(&mut self, view: &ProjectState) -> bool {
         let only = &self.args.services;
         let is_named = |owner: &str| only.is_empty() || only.iter().any(|name| name == owner);
@@ -160,7 +163,7 @@ impl LogReader {
         let tasks = services.iter().flat_map(|service| view.current_tasks(service)).filter(is_local);
         let tasks: Vec<&Task> = tasks.filter(|task| self.args.index.is_none_or(|index| task.slot == index)).collect();
         let has_ended = |task: &Task| task.status.state.is_terminal() || task.intent.stopped;
-        // Keep following in the gap between a container and its replacement.
+        // Keep following while a service is waiting for a replacement container.
         let may_continue = !view.has_all_tasks(&keys) || !tasks.iter().all(|task| has_ended(task));
         let containers = tasks.into_iter().filter_map(|task| Some((task, task.status.container.as_ref()?)));
         let runs: Vec<(&Task, &ContainerStatus)> = containers.filter(|(_, it)| it.started_at.is_set()).collect();

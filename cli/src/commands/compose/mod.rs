@@ -142,7 +142,8 @@ enum Command {
 }
 
 impl Command {
-    /// Returns whether the command neither changes nor enters containers.
+    /// Returns whether the subcommand only reads state: it does not change containers or access their processes or
+    /// files.
     fn is_read_only(&self) -> bool {
         match self {
             Self::Ps(_)

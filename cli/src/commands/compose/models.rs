@@ -30,7 +30,9 @@ pub async fn ensure(project: &Project) -> Result<ServiceVariables> {
     let json = async |args: [&str; 2]| {
         let bytes = run(&args.map(str::to_owned)).await?;
         let value: Result<Value, _> = serde_json::from_slice(&bytes);
-        value.map_err(|error| Error::NotConverged(format!("{} {}: {error}", program.display(), args.join(" "))))
+        value.map_err(|error| {
+            Error::NotConverged(format!("invalid JSON from {} {}: {error}", program.display(), args.join(" ")))
+        })
     };
     let installed = tags(&json(["ls", "--json"]).await?);
     for model in &models {

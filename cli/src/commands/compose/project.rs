@@ -124,8 +124,8 @@ pub struct LoadMode {
     pub no_path_resolution: bool,
     /// Whether to leave `env_file` entries unresolved.
     pub no_env_resolution: bool,
-    /// Whether the command only inspects the files. Such a command runs, builds and sends nothing, so remote files need
-    /// no confirmation.
+    /// Whether the command only inspects the Compose files, without running, building or sending anything. If so, the
+    /// user is not asked to confirm remote files.
     pub inspect_only: bool,
 }
 
@@ -140,8 +140,10 @@ impl ProjectArgs {
         self.manner.init(&self.environment())
     }
 
-    /// Returns the variables of the process and the env files. Errors are ignored here and reported when the project is
-    /// loaded. Remote files are not fetched: with one, the result is empty.
+    /// Returns the variables from the process environment and the env files.
+    ///
+    /// Returns an empty map if a Compose file is remote, because this function fetches nothing. Errors are ignored here
+    /// and reported when the project is loaded.
     fn environment(&self) -> BTreeMap<String, String> {
         let is_remote = |path: &PathBuf| path.to_str().is_some_and(compose_spec::publish::is_remote);
         if self.file.iter().any(is_remote) {
@@ -190,7 +192,7 @@ impl ProjectArgs {
         self.load_with(LoadMode { all_profiles: true, no_consistency: true, inspect_only: true, ..LoadMode::default() })
     }
 
-    /// Loads the project, and asks the user to confirm its remote files unless it is only inspected.
+    /// Loads the project. Unless `mode.inspect_only` is set, also asks the user to confirm any remote files.
     pub fn load_with(&self, mode: LoadMode) -> Result<LoadedProject> {
         let inspect_only = mode.inspect_only;
         let options = LoadOptions { stdin: self.stdin()?, ..self.options(mode)? };
@@ -258,7 +260,8 @@ impl ProjectArgs {
 
     /// Returns the explicitly given project name, or else the name from the Compose files.
     ///
-    /// A remote file can name any local project, so the user must confirm it unless the command is read-only.
+    /// If the project has remote files and the command is not read-only, asks the user for confirmation. A remote file
+    /// could set the name of any local project, and the command would then act on that project.
     pub fn name(&self) -> Result<String> {
         if let Some(name) = self.given_name() {
             return Ok(name);
@@ -295,7 +298,7 @@ impl ProjectArgs {
         Ok(())
     }
 
-    /// Fails if any of the services is not defined in the Compose file. Succeeds if there is no file to check against.
+    /// Checks that the Compose file defines all of the named services. Succeeds if there is no Compose file.
     pub fn require_services<'a>(&self, names: impl Iterator<Item = &'a String>) -> Result<()> {
         let names: Vec<&String> = names.collect();
         if names.is_empty() || !self.has_file()? {
@@ -362,7 +365,7 @@ impl LoadedProject {
         remote::cache_path("").is_ok_and(|cache| self.project.directory.starts_with(cache))
     }
 
-    /// Returns the project in the form that the create workflow takes.
+    /// Converts the project into the [`Application`] that `compose::create` takes.
     pub fn application(&self) -> Result<Application<'_>> {
         let (unused_volumes, kept_replicas) = (self.unused_volumes()?, self.kept_replicas()?);
         Ok(Application { project: &self.project, is_remote: self.is_remote(), unused_volumes, kept_replicas })
@@ -441,10 +444,11 @@ impl LoadedProject {
         self.translate(&TranslateOptions { is_stack: true, ..translate_options(&[], false, &[]) })
     }
 
-    /// Like [`stack`](Self::stack), but first runs the providers and the model runner and adds their variables.
+    /// Like [`stack`](Self::stack), but first runs the providers and the model runner, and adds the environment
+    /// variables that they return.
     ///
-    /// Before running a provider that depends on containers, calls `before` with the part of the project that the
-    /// provider needs. A dry run only prints these steps.
+    /// If a provider depends on containers, `before` is called first with a stack of only those services. With
+    /// `dry_run`, the steps are printed instead of performed.
     pub async fn stack_with_providers(
         &self,
         services: &[String],
@@ -473,7 +477,7 @@ impl LoadedProject {
                 let services = provider.depends_on.iter().map(|(service, _)| service.clone()).collect();
                 let mut needed = TranslateOptions { services, scale: Default::default(), ..options.clone() };
                 let part = self.translate(&needed)?;
-                // Keep only the `--scale` values of services in this part.
+                // Keep only the `--scale` values for services that the provider depends on.
                 let is_in_part = |key: &String| part.services.iter().any(|service| service.key() == key);
                 let scale = options.scale.iter().filter(|(key, _)| is_in_part(key));
                 needed.scale = scale.map(|(key, number)| (key.clone(), *number)).collect();

@@ -54,9 +54,9 @@ impl ProviderAction {
 /// The environment variables that a provider has set.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ProviderEnv {
-    /// Variables that dependents receive with the service name as a prefix (`setenv`).
+    /// Variables that dependent services receive with the provider service's name as a prefix (`setenv`).
     prefixed: BTreeMap<String, String>,
-    /// Variables that dependents receive unchanged (`rawsetenv`).
+    /// Variables that dependent services receive without a prefix (`rawsetenv`).
     raw: BTreeMap<String, String>,
 }
 
@@ -169,7 +169,7 @@ fn parse_message(line: &str) -> Result<(String, String), String> {
     Ok((kind, value["message"].as_str().unwrap_or_default().to_owned()))
 }
 
-/// Handles one message. Returns whether it requests the service's configuration.
+/// Handles one message from a provider. Returns `true` if the provider requested the service's configuration.
 fn handle_message(
     (kind, text): (String, String),
     provider: &Provider,
@@ -201,8 +201,8 @@ async fn metadata(program: &Path, project: &Project) -> Value {
     serde_json::from_slice(&text).ok().filter(Value::is_object).unwrap_or_else(|| Value::Object(Default::default()))
 }
 
-/// Formats the options that the provider's metadata lists as `--OPTION=VALUE`. Without metadata, all options are
-/// passed.
+/// Returns the provider's options as `--OPTION=VALUE` arguments. Only the options that `metadata` declares for `action`
+/// are included, or all options if the provider has no metadata.
 fn options(provider: &Provider, metadata: &Value, action: ProviderAction) -> Result<Vec<String>, String> {
     let no_metadata = ["description", "up", "down"].iter().all(|key| metadata.get(key).is_none());
     let known = metadata[action.as_str()]["parameters"].as_array().cloned().unwrap_or_default();
@@ -227,7 +227,8 @@ pub fn split(project: &ProjectArgs, services: &[String]) -> Result<ServiceSplit>
     };
     let named = |provider: &Provider| services.is_empty() || services.contains(&provider.service);
     let providers: Vec<Provider> = loaded.providers()?.into_iter().filter(named).collect();
-    // Stopping a provider service runs the program that the file names, so remote files need confirmation.
+    // Ask the user to confirm remote files, because stopping a provider service runs a program that the Compose file
+    // chooses.
     if !providers.is_empty() {
         loaded.confirm()?;
     }
@@ -241,15 +242,15 @@ pub fn split(project: &ProjectArgs, services: &[String]) -> Result<ServiceSplit>
 #[derive(Debug)]
 pub struct ServiceSplit {
     providers: Option<(LoadedProject, Vec<Provider>)>,
-    /// The selected services that have containers. Empty means all, unless only providers were named.
+    /// The selected services that run as containers. An empty list means all services, unless `only_providers` is set.
     pub container_services: Vec<String>,
     /// Whether only provider services were named.
     pub only_providers: bool,
 }
 
 impl ServiceSplit {
-    /// Stops or removes the providers that depend on containers, while those containers still run. Each provider's
-    /// dependents are stopped first.
+    /// Stops or removes the provider services that depend on containers. Call this while those containers still run.
+    /// Services that depend on a provider are stopped before that provider.
     pub async fn shut_down_dependent_providers(&mut self, session: &Session, action: ProviderAction) -> Result<()> {
         let Some((loaded, providers)) = &mut self.providers else { return Ok(()) };
         let (early, late) = std::mem::take(providers).into_iter().partition(|provider| !provider.depends_on.is_empty());

@@ -63,7 +63,7 @@ struct SourceFile {
     base: PathBuf,
     text: String,
     contents: FileSummary,
-    /// The published name by which `extends` refers to the file, or `None` for a top-level file.
+    /// The name under which the file is published if it is the target of an `extends`, or `None` for a top-level file.
     extended_as: Option<String>,
 }
 
@@ -110,7 +110,7 @@ pub async fn publish(host: &DaemonTarget, project: &ProjectArgs, args: PublishAr
     }
     let registries = registry::direct_client(Vec::new());
     let to = RemoteRef { reference, credentials };
-    // Copy the images first, so that the application is never published without them.
+    // Copy the images first, so that a published application never refers to missing images.
     let images = if args.app { copy_images(&registries, &loaded, &to).await? } else { Vec::new() };
     let RemoteRef { reference, credentials } = &to;
     let pushed = match registries.push_artifact(reference, credentials.as_ref(), &artifact).await {
@@ -143,7 +143,7 @@ async fn copy_images(registries: &Registries, loaded: &LoadedProject, to: &Remot
     Ok(manifests)
 }
 
-/// Pushes an index that lists the images and has the application as its subject.
+/// Pushes an OCI index that lists the service images. Its `subject` field refers to the application's manifest.
 async fn put_index(
     registries: &Registries,
     manifests: &[Descriptor],

@@ -57,7 +57,7 @@ pub enum PullFlag {
     Policy,
 }
 
-/// The condition under which an image is pulled, ordered from least to most frequent.
+/// When an image is pulled. The variants are ordered from the least to the most frequent pulling.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum PullPolicy {
     Never,
@@ -67,7 +67,8 @@ enum PullPolicy {
 }
 
 impl PullPolicy {
-    /// Parses a `is_pull_policy` value that the loader has already validated.
+    /// Parses a `pull_policy` value that the loader has already validated. `refresh_after` is the service's
+    /// `pull_refresh_after`.
     fn parse(text: Option<&str>, refresh_after: Option<&str>) -> Self {
         const DAY: u64 = 24 * 60 * 60;
         match text {
@@ -137,7 +138,7 @@ impl PullFlag {
 }
 
 /// Returns the pull policy that `compose pull` applies to a service. Existing images are pulled again unless `policy`
-/// or the service's `is_pull_policy` prevents it.
+/// (the `--policy` flag) or the service's `pull_policy` prevents it.
 fn explicit_pull_policy(policy: Option<&str>, service: &Service<'_>) -> PullPolicy {
     match policy.or(service.text("pull_policy")) {
         Some("missing" | "if_not_present") => PullPolicy::Missing,
@@ -146,8 +147,8 @@ fn explicit_pull_policy(policy: Option<&str>, service: &Service<'_>) -> PullPoli
     }
 }
 
-/// Returns the distinct images that these services require, each with the most frequent policy among them. The images
-/// of services with a `build` section are included only if `built` is set.
+/// Returns the distinct images that the services in `keys` require. If services share an image, the policy that pulls
+/// most often applies. The images of services with a `build` section are included only if `built` is set.
 fn required_images(
     loaded: &LoadedProject,
     keys: &BTreeSet<&str>,
@@ -325,7 +326,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pull_policies_decide_by_image_age() {
+    fn pull_policy_and_image_age_decide_whether_to_pull() {
         let (day, now) = (86_400, Timestamp(1_000_000 * 1_000_000_000));
         let ago = |seconds: i64| Some(Timestamp(now.0 - seconds * 1_000_000_000));
         for (policy, missing, fresh, old) in [

@@ -26,8 +26,8 @@ pub struct PushArgs {
     services: Vec<String>,
 }
 
-/// Pushes the images of services that have a `build` section. As in Docker, other images are skipped because they came
-/// from a registry.
+/// Pushes the images of services that have a `build` section. As in Docker, the images of other services are skipped,
+/// because those images came from a registry.
 pub async fn push(host: &DaemonTarget, project: &ProjectArgs, args: PushArgs) -> Result<()> {
     let mode = LoadMode { services: args.services.clone(), no_deps: !args.include_deps, ..LoadMode::default() };
     let loaded = project.load_with(mode)?;

@@ -48,7 +48,7 @@ pub const EXTENDS_ANNOTATION: &str = "com.docker.compose.extends";
 /// The URL scheme of a Compose file in a registry.
 const SCHEME: &str = "oci://";
 
-/// The file in which the application's top-level Compose files are stored, one YAML document each.
+/// The name of the cached file that holds all top-level Compose files of an application, each as one YAML document.
 const MAIN_FILE: &str = "compose.yaml";
 
 /// The maximum number of cached applications. The oldest are evicted first.
@@ -78,8 +78,7 @@ pub fn fetched() -> Vec<String> {
     FETCHED.lock().keys().cloned().collect()
 }
 
-/// Returns whether `file` came from any remote source, even if it is reached through a symlink such as
-/// `/proc/self/root`.
+/// Returns whether `file` is in the cache of remote Compose files. Symlinks such as `/proc/self/root` are resolved.
 pub fn is_cached(file: &Path) -> bool {
     let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
     cache_path("").is_ok_and(|cache| file.starts_with(&cache) || real(file).starts_with(real(&cache)))
@@ -97,7 +96,8 @@ pub fn is_fetched(path: &Path) -> bool {
     })
 }
 
-/// Fetches each name only once per command, so that the command sees one consistent version.
+/// Calls `fetch` the first time that `name` is requested, and returns the same path afterwards. This ensures that a
+/// command sees one consistent version of a remote file.
 fn fetch_once(name: &str, fetch: impl FnOnce() -> Result<PathBuf>) -> Result<PathBuf> {
     let mut known = FETCHED.lock();
     if let Some(path) = known.get(name) {
@@ -204,8 +204,8 @@ pub fn cache_path(subdir: &str) -> Result<PathBuf> {
             "cannot locate the cache for remote Compose files: set XDG_CACHE_HOME or HOME to an absolute path".into(),
         )
     })?;
-    // The loader resolves `..` in the paths of fetched files, so this path must be resolved too for `is_fetched` to
-    // compare them.
+    // Resolve `..` here, because the loader also resolves it in the paths of fetched files, and `is_fetched` compares
+    // those paths with this one.
     let has_parent = cache.components().any(|part| part == std::path::Component::ParentDir);
     let cache = if has_parent { cache.canonicalize().map_err(file_error("resolve", &cache))? } else { cache };
     Ok(cache.join("orca").join(subdir))
@@ -245,7 +245,8 @@ fn store(cache: &Path, digest_dir: &Path, base: &str, files: &BTreeMap<String, V
     Ok(())
 }
 
-/// Evicts the oldest cached applications to make room for a new one. They contain no user data: see [`check_paths`].
+/// Evicts the oldest cached applications to make room for a new one. This is safe because [`check_paths`] keeps user
+/// data out of the cache.
 fn evict_oldest(cache: &Path) {
     let entries = fs::read_dir(cache).into_iter().flatten().flatten();
     let mut entries: Vec<_> =
@@ -256,8 +257,8 @@ fn evict_oldest(cache: &Path) {
     }
 }
 
-/// Rejects a project whose bind mounts, watch paths or build contexts point into the cache. Such relative paths refer
-/// to files that exist only on the publisher's machine.
+/// Rejects a project whose bind mounts, watch paths or build contexts point into the cache. This happens when a
+/// published Compose file has a relative path to a file that exists only on the publisher's machine.
 pub fn check_paths(project: &Project) -> Result<()> {
     let Ok(cache) = cache_path("compose") else { return Ok(()) };
     for service in project.services() {

@@ -56,7 +56,8 @@ pub async fn remove(host: &DaemonTarget, project: &ProjectArgs, args: RemoveArgs
         };
         let request = RemoveStackRequest { stack: name, services: keys };
         let steps = compose::dry_run::steps(&session, Change::RemoveStack(request)).await?;
-        // The containers would already be stopped, so omit the stop steps.
+        // Omit the stop steps: without `--stop` the containers are already stopped, and with it those steps were
+        // printed above.
         dry_run::print(steps.into_iter().filter(|step| !step.is_stop()));
         dry_run::print(anonymous.into_iter().map(|volume| DryRunStep::new("Volume", volume, "Removed")));
         return Ok(());

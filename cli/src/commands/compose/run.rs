@@ -156,10 +156,10 @@ pub async fn run(host: &DaemonTarget, project: &ProjectArgs, args: RunArgs) -> R
     }
 }
 
-/// How long to wait for a newly declared network to reach this node.
+/// How long to wait for a newly created network to become available on this node.
 const NETWORK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Creates the container, retrying while its networks have not reached the node yet.
+/// Creates the container. Retries for up to `NETWORK_TIMEOUT` if one of its networks is not available on this node yet.
 async fn create_container(client: &mut Client, request: &CreateContainerRequest) -> Result<CreateContainerResponse> {
     let deadline = tokio::time::Instant::now() + NETWORK_TIMEOUT;
     loop {
@@ -177,8 +177,8 @@ async fn create_container(client: &mut Client, request: &CreateContainerRequest)
     }
 }
 
-/// The data of a service's secrets and configs. The client sends it, because the managers send it only for tasks and a
-/// one-off container has no task.
+/// The contents of a service's secrets and configs. The client must send them to the daemon, because the managers
+/// distribute them only to tasks, and a one-off container has no task.
 struct SecretsAndConfigs {
     secrets: Vec<Vec<u8>>,
     configs: Vec<Vec<u8>>,
@@ -208,8 +208,8 @@ fn find_service(stack: &Stack, key: &str) -> Result<(ServiceSpec, SecretsAndConf
     Ok((service, SecretsAndConfigs { secrets, configs }))
 }
 
-/// Starts the service's dependencies. If the service is not deployed yet, it is declared with zero replicas so that its
-/// networks are created.
+/// Starts the dependencies of the service to run. If that service is not deployed yet, it is deployed with zero
+/// replicas so that its networks are created.
 async fn start_dependencies(
     client: &mut Client,
     loaded: &LoadedProject,
@@ -326,7 +326,8 @@ fn create_request(
     })
 }
 
-/// Returns the service's networks without its static addresses. Its aliases are included only with `use_aliases`.
+/// Returns the network configuration for a one-off container: the service's networks without static IP or MAC
+/// addresses. The service's aliases are included only with `use_aliases`.
 fn network_mode(service: &ServiceSpec, use_aliases: bool) -> NetworkMode {
     let NetworkMode::Networks(attachments) = &service.network else { return service.network.clone() };
     let attachment = |attachment: &AttachmentSpec| {

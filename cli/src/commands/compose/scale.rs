@@ -20,7 +20,7 @@ pub struct ScaleArgs {
     scale: Vec<(String, u32)>,
 }
 
-/// Changes the number of containers of services.
+/// Sets the number of containers for each of the given services.
 pub async fn scale(host: &DaemonTarget, project: &ProjectArgs, args: ScaleArgs) -> Result<()> {
     let services: Vec<String> = args.scale.iter().map(|(service, _)| service.clone()).collect();
     let loaded = project.load(&services)?;

@@ -85,8 +85,8 @@ pub fn phase(container: &Container) -> ContainerPhase {
     container.status.as_ref().map_or(ContainerPhase::Created, |status| status.phase())
 }
 
-/// Applies `action` to each container, and prints the status `done` or the error for each. A dry run only prints the
-/// steps.
+/// Calls `action` with the ID of each container. Prints the status text `done` (such as `Paused`) after each success,
+/// and the error after each failure. A dry run only prints the steps.
 pub async fn for_each_container<F>(
     host: &DaemonTarget,
     client: &mut Client,

@@ -153,7 +153,7 @@ pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Res
         deployment.since,
     );
     foreground.wait_created(created).await?;
-    // Wait only for the start, because the attached output reports containers that fail.
+    // Wait only until the containers have started. If one fails afterwards, the attached output reports it.
     progress.stop_redrawing();
     foreground.wait_started(deployment.start(&session, &mut progress, condition)).await?;
     let Some(watching) = watching else { return foreground.run().await };
@@ -164,10 +164,10 @@ pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Res
     }
 }
 
-/// Returns the services whose logs are shown, which includes their `pre_start` steps.
+/// Returns the services whose logs `up` shows. The logs of their `pre_start` steps are shown too.
 ///
-/// These are the `--attach` services if any are given. Otherwise they are the named services (or all), except those
-/// with `attach: false`. `--no-attach` services are always excluded.
+/// If `--attach` is given, it selects the services. Otherwise the services named on the command line (or all services)
+/// are selected, except those with `attach: false`. Services listed in `--no-attach` are always excluded.
 fn attached_services(args: &UpArgs, loaded: &LoadedProject, stack: &Stack) -> Result<BTreeSet<String>> {
     let keys: BTreeSet<String> = stack.services.iter().map(|service| service.owner().to_owned()).collect();
     if let Some(other) = args.attach.iter().find(|service| !keys.contains(*service)) {
@@ -186,8 +186,10 @@ fn attached_services(args: &UpArgs, loaded: &LoadedProject, stack: &Stack) -> Re
     Ok(shown)
 }
 
-/// Returns the services whose exit ends an attached `up`. As in Compose, these are the named services, or else the
-/// attached ones, or else all. Their dependencies keep running.
+/// Returns the services that an attached `up` waits for before it exits. Their dependencies keep running.
+///
+/// As in Compose, these are the services named on the command line. If there are none, they are the services whose logs
+/// are shown, or all services if no logs are shown.
 fn awaited_services(args: &UpArgs, shown: &BTreeSet<String>, stack: &Stack) -> BTreeSet<String> {
     let mut selected: BTreeSet<String> = args.services.iter().chain(&args.exit_code_from).cloned().collect();
     if args.services.is_empty() {

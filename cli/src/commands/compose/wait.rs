@@ -22,7 +22,7 @@ pub struct WaitArgs {
     services: Vec<String>,
 }
 
-/// Waits for the containers of services to exit, and returns the exit code of the first to exit.
+/// Waits for the services' containers to exit. The command exits with the exit code of the first container that exited.
 pub async fn wait(host: &DaemonTarget, project: &ProjectArgs, args: WaitArgs) -> Result<()> {
     let (client, mut containers) = select::running_containers(host, project, &args.services).await?;
     containers.retain(|container| !containers::is_step(container));

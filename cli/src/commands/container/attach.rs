@@ -68,7 +68,7 @@ pub async fn attach_to(
         terminal::require_tty()?;
     }
     let detach = Some(stdio::detach_keys(keys.detach_keys.as_deref())?);
-    // As in Docker, do not proxy signals to a TTY container: terminating a client that attached later must not stop the
+    // As in Docker, do not forward signals to a container with a TTY. Killing the `attach` client must not stop such a
     // container.
     let signals = signals && !spec.tty;
     let options = stdio::AttachOptions { stdin, tty: spec.tty, signals, detach, ..stdio::AttachOptions::default() };

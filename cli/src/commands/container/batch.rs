@@ -22,8 +22,8 @@ impl ContainerNames {
     }
 }
 
-/// The maximum number of containers processed concurrently, as in Docker. Containers are started one at a time instead,
-/// because each may depend on those named before it.
+/// The maximum number of containers that a command processes concurrently, as in Docker. `orca start` does not use this
+/// limit: it starts containers one at a time, because each may depend on those named before it.
 pub const MAX_CONCURRENT: usize = 50;
 
 /// Runs `action` on each named container. Prints the name on success and the error on failure, in the order of `names`.

@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use crate::error::{Error, Result};
 
-/// A container ID file. It is created before the container, and removed on drop if no ID was written.
+/// The file that `--cidfile` names. The file is created before the container is, and is removed on drop if no container
+/// ID was written to it.
 #[derive(Debug)]
 pub struct Cidfile {
     path: PathBuf,

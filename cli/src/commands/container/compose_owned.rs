@@ -1,5 +1,7 @@
-//! Removal of containers that belong to Compose projects. The service would recreate a removed container, so it is
-//! removed together with its containers. The next `up` creates both again.
+//! Removes containers that belong to Compose projects.
+//!
+//! A Compose service would recreate a container that was removed on its own, so the service is removed together with
+//! its containers. The next `up` creates the service and its containers again.
 
 use std::collections::BTreeMap;
 
@@ -15,8 +17,8 @@ use crate::output::reporter;
 /// A project's service with all of its containers, including those of its `pre_start` steps.
 pub type ServiceContainers<'a> = (&'a Service, Vec<&'a Container>);
 
-/// Returns the project services whose containers are all selected. `pre_start` steps are grouped with the service that
-/// they belong to.
+/// Returns the Compose services for which `selected` accepts every container, each with its containers. The containers
+/// of `pre_start` steps are listed under the service that they belong to.
 pub fn fully_selected<'a>(
     services: &'a [Service],
     containers: &'a [Container],
@@ -51,7 +53,7 @@ pub async fn remove(client: &mut Client, services: &[ServiceContainers<'_>], vol
     let containers = || services.iter().flat_map(|(_, containers)| containers);
     for container in containers().filter(|container| is_up(container)) {
         let kill = KillContainerRequest { container: container.id.clone(), signal: "SIGKILL".into() };
-        // The kill fails if the container has just exited, which is the desired result.
+        // Ignore errors: the kill fails if the container has just exited, and then it is stopped anyway.
         let _ = client.node.kill_container(kill).await;
     }
     let mut stacks: BTreeMap<&str, Vec<String>> = BTreeMap::new();
@@ -73,7 +75,7 @@ pub async fn remove(client: &mut Client, services: &[ServiceContainers<'_>], vol
     Ok(compose::down::remove_anonymous(&session, anonymous).await?)
 }
 
-/// Removes the stopped project services whose containers are all selected. Returns the removed containers.
+/// Removes the stopped Compose services for which `selected` accepts every container. Returns the removed containers.
 pub async fn prune(
     client: &mut Client,
     containers: &[Container],
@@ -129,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn service_is_removed_only_with_all_its_containers() {
+    fn service_is_removed_only_if_all_its_containers_are_selected() {
         let (web, db, mut step, mut rolling) =
             (service(1, "web"), service(2, "db"), service(3, "step"), service(4, "job"));
         step.spec.step_of = Some("web".into());

@@ -214,7 +214,7 @@ pub struct CreateArgs {
 }
 
 impl CreateArgs {
-    /// Builds the create request from the flags. `detached` is whether the client will not attach to the container.
+    /// Builds the create request from the flags. Set `detached` if the client will not attach to the container.
     pub fn request(self, detached: bool) -> Result<api::node::CreateContainerRequest> {
         let ports = self.ports()?;
         let network = self.network_mode()?;
@@ -265,7 +265,7 @@ impl CreateArgs {
         for (index, mount) in all.iter().enumerate().filter(|(_, mount)| !mount.target.is_empty()) {
             if all[..index].iter().any(|other| other.target.trim_end_matches('/') == mount.target.trim_end_matches('/'))
             {
-                let reason = "two mounts have this target".into();
+                let reason = "duplicate mount point: two mounts have this target".into();
                 return Err(Error::Flag { flag: "--mount", value: mount.target.clone(), reason });
             }
         }
@@ -334,7 +334,8 @@ impl CreateArgs {
             dns_options: self.dns_option,
             sysctls: flags::labels(&self.sysctl),
             ulimits: self.ulimit.into_iter().collect(),
-            // As in Docker, 0 selects the default size. Without a limit, a container could fill the node's memory.
+            // As in Docker, 0 selects the default size. It must not mean unlimited, because a container could then fill
+            // the node's memory.
             shm_size: self.shm_size.filter(|size| *size > 0),
             devices,
             device_requests,
@@ -386,8 +387,10 @@ pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
     format::write(&format!("{id}\n"))
 }
 
-/// Creates a container, prints the daemon's warnings and writes the ID to `cidfile`. Adds the user's proxy settings as
-/// environment variables unless the request already sets or unsets them.
+/// Creates a container and returns its ID. Also prints the daemon's warnings and writes the ID to `cidfile`.
+///
+/// The user's proxy settings are added as environment variables, except for variables that the request already sets or
+/// unsets.
 pub async fn create_container(
     client: &mut Client,
     mut request: CreateContainerRequest,

@@ -26,7 +26,8 @@ pub async fn export(host: &DaemonTarget, args: ExportArgs) -> Result<()> {
     export_to(&mut client, container, args.output.as_deref()).await
 }
 
-/// Exports a container to a file or to standard output. A regular file appears only once it is complete.
+/// Exports a container's filesystem to the file `output`, or to standard output if it is `None`. A regular file is
+/// written under a temporary name and renamed when it is complete.
 pub async fn export_to(client: &mut Client, container: String, output: Option<&Path>) -> Result<()> {
     let Some(path) = output else {
         if terminal::stdout_is_terminal() {

@@ -1,4 +1,5 @@
-//! Controls a service's container through its task, so that the managers record the desired state.
+//! Starts, stops and restarts a service's container by setting its task's intent: the desired run state that the
+//! managers record for the task.
 
 use std::time::Duration;
 
@@ -9,19 +10,22 @@ use super::batch::inspect;
 use crate::client::Client;
 use crate::error::{Error, Result};
 
+/// Returns the ID of the container's task, or `None` for a standalone container.
 pub fn task_of(container: &Container) -> Option<String> {
     container.task.as_ref().map(|task| task.task.clone())
 }
 
+/// Asks the managers to start, stop or restart a task. Does not wait for the container.
 pub async fn set_intent(client: &mut Client, task: String, action: IntentAction) -> Result<()> {
     client.control.control_tasks(ControlTasksRequest { tasks: vec![task], action: action.into() }).await?;
     Ok(())
 }
 
-/// The maximum time to wait for a container to act on its task's intent. The daemon's own deadlines are shorter.
+/// How long to wait for a container to start after its task's intent was set. The daemon's own timeouts are shorter.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Sets the task's intent, then waits until its container has started again, even if it has since exited.
+/// Sets the task's intent, then waits until its container has started again. A container that has started and already
+/// exited counts as started.
 pub async fn set_intent_and_wait(
     client: &mut Client,
     task: String,
@@ -38,8 +42,8 @@ pub async fn set_intent_and_wait(
         if ![0, before].contains(&started_at(&now)) {
             return Ok(());
         }
-        // Ignore an error left by an earlier run. An error counts once a new task has adopted the container or another
-        // run has failed.
+        // Ignore an error left by an earlier run. The error is new only if a new task has taken over the container or
+        // another run has failed.
         let is_new =
             now.task != container.task || now.error != container.error || finished_at(&now) != finished_at(container);
         if let Some(error) = now.error.filter(|error| is_new && !error.is_empty()) {

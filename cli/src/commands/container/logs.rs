@@ -80,8 +80,7 @@ impl LogsFlags {
     }
 }
 
-/// Sleeps until the `--until` time has passed, after which no matching line can be written. Never completes if `until`
-/// is `None`.
+/// Sleeps until the `--until` time, given in nanoseconds since the Unix epoch. Never completes if `until` is `None`.
 pub async fn wait_until(until: Option<i64>) {
     match until {
         Some(until) => tokio::time::sleep(Timestamp(until).since(clock::now())).await,
@@ -95,7 +94,8 @@ pub async fn logs(host: &DaemonTarget, args: LogsArgs) -> Result<()> {
     let (mut client, container) = locate::find(&Client::connect(host).await?, &args.container).await?;
     let request = LogsRequest { container, ..request };
     let mut batches = client.node.logs_batched(request).await?.into_inner();
-    // Bypass std's handles: line-buffered stdout would scan for newlines in data that is already whole lines.
+    // Write to the file descriptors directly. The data is already whole lines, so the line buffering of
+    // `std::io::Stdout` would only add a needless scan for newlines.
     let (mut stdout, mut stderr) = (file(std::io::stdout())?, file(std::io::stderr())?);
     while let Some(batch) = batches.message().await? {
         for run in batch.runs {

@@ -35,7 +35,7 @@ pub struct PruneFilter {
 }
 
 impl PruneFilter {
-    /// Parses the `--filter` values, as returned by [`clock::resolve_until`].
+    /// Parses `--filter` values. Pass them through [`clock::resolve_until`] first.
     pub fn parse(filters: &[String]) -> Result<Self> {
         let mut criteria = Self::default();
         for text in filters {

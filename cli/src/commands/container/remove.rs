@@ -79,7 +79,7 @@ async fn remove_with_services<'a>(
 }
 
 async fn remove_one(client: &mut Client, container: Container, args: &RemoveArgs) -> Result<()> {
-    // Without `--force`, let the node reject a running container with its own error.
+    // Without `--force`, skip this check for a running container. The node then rejects the request with its own error.
     if let Some(error) = compose_owned::removal_error(&container).filter(|_| args.force || !is_up(&container)) {
         return Err(error);
     }

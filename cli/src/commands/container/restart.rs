@@ -15,8 +15,8 @@ pub async fn restart(host: &DaemonTarget, args: StopArgs) -> Result<()> {
     let timeout = timeout_nanos(args.timeout);
     let uses_defaults = timeout.is_none() && args.signal.is_none();
     for_each_container(host, &args.containers, "restart", 1, async |client, container| match task_of(&container) {
-        // An intent has no signal or timeout. If either is given, restart a running container directly and leave its
-        // intent unchanged.
+        // A task intent cannot carry a signal or a timeout. If either is given, restart a running container through the
+        // node API and leave its intent unchanged.
         Some(task) if uses_defaults || !is_up(&container) => {
             set_intent_and_wait(client, task, IntentAction::Restart, &container).await
         }

@@ -52,8 +52,8 @@ impl StreamArgs {
     }
 }
 
-/// Creates and starts a container. Unless detached, stays attached until the container exits, then exits with its exit
-/// code.
+/// Creates and starts a container. Without `--detach`, stays attached until the container exits, and the command then
+/// exits with the container's exit code.
 pub async fn run(host: &DaemonTarget, args: RunArgs) -> Result<()> {
     let streams = &args.create.streams;
     let AttachConfig { stdout, stderr, .. } = streams.attach_config(args.create.interactive, args.detach);
@@ -106,8 +106,8 @@ async fn start_and_attach(client: &mut Client, id: &str, options: stdio::AttachO
     attach::attach_streams(client, start, options).await
 }
 
-/// Removes an auto-remove container that failed to start. If only attaching failed and the container is running, it
-/// keeps running until it exits.
+/// Removes a `--rm` container after starting it or attaching to it has failed. The removal is not forced, so a
+/// container that did start keeps running.
 pub async fn remove_after_failure(client: &mut Client, auto_remove: bool, id: &str) {
     if auto_remove {
         let remove = RemoveContainerRequest { container: id.into(), force: false, volumes: true };

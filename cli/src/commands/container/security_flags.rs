@@ -1,4 +1,5 @@
-//! Namespace, security and less common limit flags of `run` and `create`. The everyday flags are in [`super::create`].
+//! The namespace flags, security flags and less common resource limit flags of `run` and `create`. The common flags are
+//! in [`super::create`].
 
 use clap::Args;
 use model::{
@@ -135,7 +136,7 @@ impl IsolationArgs {
         if let SeccompProfile::Custom(profile) = &security.seccomp
             && let Err(error) = serde_json::from_str::<serde_json::Value>(profile)
         {
-            let reason = format!("the profile is not JSON: {error}");
+            let reason = format!("the seccomp profile is not JSON: {error}");
             return Err(Error::Flag { flag: "--security-opt", value: self.security_opt.join(" "), reason });
         }
         Ok(security)

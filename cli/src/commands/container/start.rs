@@ -41,7 +41,8 @@ pub async fn start(host: &DaemonTarget, args: StartArgs) -> Result<()> {
         if is_up(&container) && phase(&container) != ContainerPhase::Paused {
             return Ok(());
         }
-        // A paused container goes to the node API, which reports that it is paused.
+        // Send the request for a paused container to the node API, which returns the error that the container is
+        // paused.
         match task_of(&container).filter(|_| !is_up(&container)) {
             Some(task) => set_intent_and_wait(client, task, start_action(&container), &container).await,
             None => {
@@ -75,10 +76,11 @@ async fn start_attached(host: &DaemonTarget, args: &StartArgs) -> Result<()> {
     attach::attach_to(&mut client, &container, start, &args.keys, true).await
 }
 
-/// Returns the action that starts a container's task.
+/// Returns the action that starts a container's task: `Restart` if the container exited on its own, and `Start`
+/// otherwise.
 ///
-/// The managers may still consider a container running just after it has exited on its own. They would treat `Start` as
-/// a no-op, but they handle a `Restart` that races with the exit.
+/// Just after such an exit, the managers may still consider the container running and would ignore `Start`. `Restart`
+/// works whether or not they have seen the exit.
 fn start_action(container: &Container) -> IntentAction {
     let has_exited = phase(container) == ContainerPhase::Exited && !container.stopped_by_user;
     if has_exited { IntentAction::Restart } else { IntentAction::Start }

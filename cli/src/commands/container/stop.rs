@@ -38,7 +38,8 @@ pub async fn stop(host: &DaemonTarget, args: StopArgs) -> Result<()> {
     for_each_container(host, &args.containers, "stop", MAX_CONCURRENT, async |client, container| {
         let stop = StopContainerRequest { container: container.id.clone(), timeout, signal: args.signal.clone() };
         match task_of(&container) {
-            // An intent has no signal or timeout, so stop the container with those options first.
+            // A task intent cannot carry a signal or a timeout, so first stop the container through the node API, then
+            // record the intent.
             Some(task) if !uses_defaults => {
                 client.node.stop_container(stop).await?;
                 set_intent(client, task, IntentAction::Stop).await

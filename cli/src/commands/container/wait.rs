@@ -16,7 +16,8 @@ pub async fn wait(host: &DaemonTarget, args: ContainerNames) -> Result<()> {
         .map(|container| {
             let mut node = client.node.clone();
             let wait = WaitContainerRequest { container, condition: WaitCondition::NotRunning.into() };
-            // Wait concurrently: an auto-removed container could be deleted before its turn.
+            // Wait for all containers concurrently. Otherwise a `--rm` container could be deleted while the command is
+            // still waiting for an earlier one.
             tokio::spawn(async move { node.wait_container(wait).await })
         })
         .collect();

@@ -54,8 +54,8 @@ pub fn create(store: &Store, options: &ConnectionOptions, args: CreateArgs) -> R
     print_success(&args.name, "Successfully created context")
 }
 
-/// Parses `--docker` values such as `host=tcp://a,ca=…,cert=…,key=…` into an address and TLS material. The fields may
-/// be spread over several flags.
+/// Parses `--docker` values such as `host=tcp://a,ca=…,cert=…,key=…` into an address and TLS certificates. The fields
+/// may be spread over several flags. Returns `None` if `given` is empty.
 pub fn parse_endpoint(given: &[String]) -> Result<Option<(String, Option<Tls>)>> {
     if given.is_empty() {
         return Ok(None);

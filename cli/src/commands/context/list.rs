@@ -30,7 +30,8 @@ const LISTING: Listing<'_> = Listing {
 pub fn list(store: &Store, options: &ConnectionOptions, args: ListArgs) -> Result<()> {
     let in_use = options.effective_context(&store.current()?);
     let mut names = store.names();
-    // List the current context even if it no longer exists, because every other command fails on it.
+    // List the current context even if it no longer exists. Its row then shows the error that makes all other commands
+    // fail.
     if !names.contains(&in_use) {
         names.push(in_use.clone());
     }

@@ -18,8 +18,10 @@ pub struct InstallArgs {
 
 const UNIT: &str = "/etc/systemd/system/orca.service";
 
-/// Renders the systemd unit. Shims and netd outlive the daemon: `KillMode=process` leaves them running, and
-/// `Delegate=yes` lets Orca manage the cgroups below the service's cgroup (systemd.resource-control(5)).
+/// Renders the systemd unit.
+///
+/// Container shims and netd must outlive the daemon, so `KillMode=process` leaves them running when it stops.
+/// `Delegate=yes` lets Orca manage the cgroups below the service's cgroup. See systemd.resource-control(5).
 fn unit(program: &Path, data_dir: &Path, run_dir: &Path, log: &LogConfig, flags: &[String]) -> String {
     format!(
         "[Unit]\n\

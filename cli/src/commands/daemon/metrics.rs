@@ -1,4 +1,4 @@
-//! The value of `orca daemon --metrics-addr ADDRESS[:PORT]`.
+//! Parses the value of `orca daemon --metrics-addr ADDRESS[:PORT]`.
 
 use std::net::{IpAddr, SocketAddr};
 

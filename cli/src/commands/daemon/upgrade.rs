@@ -14,8 +14,8 @@ use crate::error::{Error, Result};
 use crate::output::format;
 use crate::stdio::read_chunk;
 
-/// The maximum time to wait for the daemon to respond again. Longer than the time after which a new binary that fails
-/// to start is rolled back.
+/// How long to wait for the daemon to respond after an upgrade. This is longer than the daemon takes to roll back a new
+/// binary that fails to start.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The interval at which the restarting daemon is polled.
@@ -52,8 +52,8 @@ pub async fn upgrade(host: &DaemonTarget, args: UpgradeArgs) -> Result<()> {
     format::write(&success_message(&before.release, &now.release, is_locked))
 }
 
-/// Formats the success message. Adds an unlock hint if the manager is locked, because it does nothing until it is
-/// unlocked.
+/// Formats the message for a successful upgrade. If the manager is locked, adds a hint to unlock it, because a locked
+/// manager does no work.
 fn success_message(before: &str, now: &str, is_locked: bool) -> String {
     let more = if is_locked { format!("{}\n", model::SWARM_LOCKED_MESSAGE) } else { String::new() };
     format!("Upgraded from orca {before} to {now}.\n{more}")
@@ -69,8 +69,8 @@ async fn send(mut program: impl AsyncRead + Unpin + Send, chunks: mpsc::Sender<U
     Ok(())
 }
 
-/// Waits until the daemon is running again with the same PID and a new start time. The trial run of the new binary has
-/// a different PID and is ignored.
+/// Waits until the daemon responds with the same PID as `before` and a new start time. Responses with another PID come
+/// from the trial run of the new binary and are ignored.
 async fn wait_for_restart(host: &DaemonTarget, before: &GetDaemonResponse) -> Result<GetDaemonResponse> {
     let again = async {
         loop {

@@ -133,8 +133,10 @@ async fn source(host: &DaemonTarget, from: &Location) -> Result<CopyEndpoint> {
     Ok(CopyEndpoint::Layout(Arc::new(layout), label))
 }
 
-/// Returns the source for the image `wanted` on another node, which the node resolved to `reported`. If `wanted` is a
-/// digest or an ID, verifies that the node did not substitute another image.
+/// Returns the copy source for the image `wanted` on another node. `reported` is the reference that the node resolved
+/// `wanted` to.
+///
+/// If `wanted` is a digest or an ID, verifies that the node did not substitute another image.
 async fn pinned_source(dialer: TunnelDialer, wanted: &str, reported: Reference) -> Result<CopyEndpoint> {
     let Some(hex) = pinned_hex(wanted) else { return Ok(CopyEndpoint::Node(dialer, reported)) };
     let matches = |digest: &Digest| digest.hex().starts_with(hex);
@@ -144,7 +146,8 @@ async fn pinned_source(dialer: TunnelDialer, wanted: &str, reported: Reference) 
         return Ok(CopyEndpoint::Node(dialer, reported));
     }
     match Digest::from_hex(hex) {
-        // For the digest of an index, a node reports its own platform's manifest. The copy verifies the index.
+        // If `wanted` is the digest of an index, the node reports the manifest for its own platform instead. Request
+        // the index by digest, which the copy then verifies.
         Ok(digest) if wanted.contains('@') => Ok(CopyEndpoint::Node(dialer, reported.at_digest(digest))),
         _ => Err(Error::Registry(format!("the node returned a different image for {wanted}; nothing was copied"))),
     }
@@ -183,8 +186,8 @@ async fn node_client(mut client: Client, location: &Location) -> Result<(Client,
     match location {
         Location::Node { node: Some(node), image } => Ok((node::connect_to(&mut client, node).await?.0, image.clone())),
         Location::Node { node: None, image } => Ok((client, image.clone())),
-        // Resolving `self` fails on a worker, because only managers can list nodes. Every manager has all images of the
-        // cluster registry.
+        // For the cluster registry, use the connected node, because every manager stores all of that registry's images.
+        // On a worker, looking up `self` fails, because only managers can list nodes.
         location => {
             let name = location.name().map(ToString::to_string).unwrap_or_default();
             Ok((node::connect_to(&mut client, "self").await?.0, name))
@@ -224,7 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn digests_and_ids_are_pinned_and_tags_are_not() {
+    fn pinned_hex_accepts_digests_and_ids_but_not_tags() {
         for (image, hex) in [
             ("app:1@sha256:abc", Some("abc")),
             ("sha256:abc", Some("abc")),

@@ -15,7 +15,7 @@ use crate::output::human;
 /// The maximum number of characters in the CREATED BY column, unless `--no-trunc` is given.
 const CREATED_BY_MAX: usize = 45;
 
-/// The start of the year 2000. Earlier creation times are placeholders, not real build times.
+/// The start of the year 2000. Creation times up to this one are treated as placeholders, not as real build times.
 const EARLIEST_REAL_TIME: Timestamp = Timestamp(946_684_800 * 1_000_000_000);
 
 /// Arguments of `orca history`.

@@ -53,7 +53,7 @@ pub async fn inspect(host: &DaemonTarget, args: InspectArgs) -> Result<()> {
     .await
 }
 
-/// Verifies that a local image, which has a single platform, matches the requested platform.
+/// Checks that a local image matches the requested platform, if any. A local image has exactly one platform.
 fn check_platform(image: &ImageInspect, name: &str, wanted: Option<&Platform>) -> Result<()> {
     let Some(wanted) = wanted else { return Ok(()) };
     let variant = wanted.variant.as_deref().unwrap_or_default();

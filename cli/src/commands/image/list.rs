@@ -171,7 +171,7 @@ fn display_id(id: &str, full: bool) -> String {
     if full { id.into() } else { id.trim_start_matches("sha256:").chars().take(12).collect() }
 }
 
-/// Returns the table row for the first name of an image.
+/// Returns the first row that `orca images` would show for an image. With `full`, the ID is not truncated.
 pub fn first_row(image: &Image, now: Timestamp, full: bool) -> Json {
     rows(image, false).first().map_or(Json::Null, |row| describe(row, now, full))
 }

@@ -55,7 +55,7 @@ async fn write_file(first: Option<SaveChunk>, chunks: &mut Streaming<SaveChunk>,
     let mut name = path.as_os_str().to_owned();
     name.push(format!(".{}.tmp", std::process::id()));
     let staged = PathBuf::from(name);
-    // As in Docker, the archive is private: images can contain credentials.
+    // As in Docker, create the archive with mode 0600, because images can contain credentials.
     let file = File::options().write(true).create_new(true).mode(0o600).open(&staged).await;
     let mut file = file.map_err(failed("create"))?;
     let written = match write(first, chunks, &mut file, path).await {

@@ -29,7 +29,7 @@ pub enum Location {
         path: PathBuf,
         /// Selects an image within the archive.
         label: Option<LayoutRef>,
-        /// Whether every version of `docker load` must be able to read the archive.
+        /// Whether this is a `docker-archive:`, which every version of `docker load` must be able to read.
         docker: bool,
     },
 }
@@ -59,9 +59,12 @@ impl Location {
                 }
                 Ok(Self::Archive { path: file()?, label: name.map(LayoutRef::Name), docker: true })
             }
-            "docker-daemon" if rest.is_empty() => Err(Error::Registry(format!("{text} names no image"))),
+            "docker-daemon" if rest.is_empty() => {
+                Err(Error::Registry(format!("{text} names no image: expected docker-daemon:IMAGE")))
+            }
             "docker-daemon" => Ok(Self::Node { node: None, image: rest.to_owned() }),
-            // A tag cannot contain a slash, so this is not a tag of the image named `node`.
+            // Require a slash to distinguish `node:NODE/IMAGE` from a tag of the image `node`, such as `node:20`. Tags
+            // cannot contain slashes.
             "node" if rest.contains('/') => match rest.split_once('/') {
                 Some((node, image)) if !node.is_empty() && !image.is_empty() => {
                     Ok(Self::Node { node: Some(node.to_owned()), image: image.to_owned() })

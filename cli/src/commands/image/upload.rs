@@ -19,6 +19,7 @@ pub struct Source {
 }
 
 impl Source {
+    /// Opens an archive file. The path `-` selects standard input.
     pub async fn open(path: &std::path::Path) -> Result<Self> {
         if path.as_os_str() == "-" {
             return Ok(Self::stdin());
@@ -42,7 +43,8 @@ impl Source {
     }
 }
 
-/// Sends the header and then all chunks of the archive. Returns early if the daemon stops reading.
+/// Sends the message `first` to `parts`, followed by each chunk of the archive, converted with `wrap`. Returns early if
+/// the daemon stops reading.
 pub async fn upload<T>(
     source: &mut Source,
     parts: mpsc::Sender<T>,

@@ -53,8 +53,8 @@ pub async fn inspect(host: &DaemonTarget, args: InspectArgs) -> Result<()> {
     format::write(&format!("{}\n", String::from_utf8_lossy(&bytes)))
 }
 
-/// Fetches a manifest or manifest list from its registry. With `--verbose`, `known` replaces the descriptor that the
-/// registry returns.
+/// Fetches a manifest or manifest list from its registry. `known` is the manifest's descriptor in a local list, if any.
+/// `--verbose` prints it instead of the registry's descriptor.
 async fn fetch_manifest(
     host: &DaemonTarget,
     args: &InspectArgs,

@@ -73,7 +73,7 @@ fn config_of(name: &str, document: &Document) -> Result<Descriptor> {
     Ok(manifest.map_err(|error| Error::Registry(error.to_string()))?.config)
 }
 
-/// Like [`InsecureArgs::registries`], but the client can also reach the cluster's built-in registry.
+/// Like [`InsecureArgs::registries`], but the returned registry client can also reach the cluster's built-in registry.
 async fn connect(host: &DaemonTarget, insecure: &InsecureArgs, names: &[&Reference]) -> Result<Registries> {
     with_cluster_registry(host, insecure.registries(names), names).await
 }

@@ -75,8 +75,10 @@ impl ClusterView {
         self.nodes.iter().filter_map(check).collect()
     }
 
-    /// Returns a finding for each service whose backends on a node (`has`) differ from the serving tasks. `now` is the
-    /// managers' view after the node was queried. Services that changed in the meantime are skipped.
+    /// Returns a finding for each service that a node load-balances to the wrong tasks.
+    ///
+    /// `has` lists the backends that the node reported. `now` lists the serving tasks according to the managers,
+    /// fetched after the node was queried. Services whose tasks changed during the check are skipped.
     fn stale_backends(&self, now: &ServingTasks, has: &[ServiceBackends]) -> Vec<Finding> {
         let finding = |has: &ServiceBackends| {
             let service = self.services.iter().find(|service| service.id.to_string() == has.service)?;
@@ -88,7 +90,7 @@ impl ClusterView {
                 subject: service.spec.name.clone(),
                 message: "the node does not route traffic to the tasks that currently serve this service".into(),
                 advice:
-                    "check the node's daemon log for a session with a manager: the node catches up as soon as it has one"
+                    "check the node's daemon log for a session with a manager: the node updates its routing as soon as it is connected to one"
                         .into(),
             })
         };
@@ -96,7 +98,7 @@ impl ClusterView {
     }
 }
 
-/// Fetches the tasks that should receive traffic from the managers.
+/// Queries the managers for the tasks that should receive traffic.
 async fn serving_tasks(client: &mut Client) -> Result<ServingTasks> {
     let mut serving = ServingTasks::new();
     for task in client.control.list_tasks(ListTasksRequest::default()).await?.into_inner().tasks {
@@ -136,8 +138,8 @@ pub async fn doctor(host: &DaemonTarget, args: Args) -> Result<()> {
     print(&args, findings)
 }
 
-/// Runs the checks on this node only. Used on a worker, and on a manager that cannot query the cluster. In the second
-/// case, that error is reported as an additional finding.
+/// Runs the checks on this node only. This is the fallback on a worker, and on a manager that cannot query the cluster.
+/// `manager_error` is the error of that query, and is reported as an additional finding.
 async fn diagnose_local_node(client: &mut Client, args: Args, manager_error: Option<Error>) -> Result<()> {
     if let Some(name) = args.name.filter(|name| name != "self") {
         let instead =

@@ -14,8 +14,8 @@ use crate::error::{Error, Result};
 /// Name of the driver for networks that span the nodes of a cluster.
 pub const OVERLAY: &str = "overlay";
 
-/// The number of attempts and the interval when polling for a new network on this node. Their product is the time for
-/// which an agent can be disconnected without this being detected.
+/// The number of attempts, and the interval between them, when polling for a new network on this node. The total equals
+/// the time for which an agent can be disconnected before that is detected.
 const CREATE_POLL: (u32, Duration) = (100, Duration::from_millis(50));
 
 /// Returns the cluster's networks in the node API's format, or an empty list if this node is not a manager. A failure
@@ -43,7 +43,7 @@ fn to_node_network(network: model::Network) -> Network {
     let pool = |subnet: &IpSubnet| AddressRange {
         subnet: subnet.to_string(),
         range: spec.ipam.ranges.iter().find(|range| subnet.contains(range.network())).map(ToString::to_string),
-        // Empty if no gateway was specified. Each node then uses a different one.
+        // Empty if the user specified no gateway. In that case, each node uses a different gateway address.
         gateway: spec
             .ipam
             .gateways
@@ -75,7 +75,7 @@ fn to_node_network(network: model::Network) -> Network {
     Network { network: Some(network), driver, stack: Some(spec.stack.unwrap_or_default()), ..Network::default() }
 }
 
-/// Fetches the services on a cluster network from the managers, if this node reported none.
+/// Fills in `network.services` from the managers, if it is a cluster network and this node reported no services for it.
 pub async fn add_services(client: &mut Client, network: &mut Network) -> Result<()> {
     let needs_lookup = network.services.is_empty() && network.stack.is_some();
     if let Some(local) = network.network.as_ref().filter(|_| needs_lookup) {
@@ -84,8 +84,8 @@ pub async fn add_services(client: &mut Client, network: &mut Network) -> Result<
     Ok(())
 }
 
-/// Fetches the services on a network, with their tasks, from the managers. A node that does not participate in the
-/// network has no record of them. Returns an empty list if this node is not a manager.
+/// Fetches the services on a network, with their tasks, from the managers. This is needed because a node knows the
+/// services only of networks that it participates in. Returns an empty list if this node is not a manager.
 async fn services(client: &mut Client, network: &LocalNetwork) -> Result<Vec<ServiceEndpoint>> {
     let services = match client.control.list_services(ListServicesRequest::default()).await {
         Ok(reply) => reply.into_inner().services,

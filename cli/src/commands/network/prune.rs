@@ -54,7 +54,7 @@ pub async fn prune_now(client: &mut Client, request: PruneRequest) -> Result<()>
     format::write(&format::deleted("Networks", &names))
 }
 
-/// Builds a prune request from the `--filter` values, as returned by [`clock::resolve_until`].
+/// Builds a prune request from `--filter` values. Pass them through [`clock::resolve_until`] first.
 pub fn prune_request(filters: &[String]) -> Result<PruneRequest> {
     let label_filter = |label: &str, negate| {
         let (key, value) = label.split_once('=').map_or((label, None), |(key, value)| (key, Some(value)));

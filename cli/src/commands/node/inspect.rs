@@ -56,8 +56,8 @@ pub async fn find(client: &mut Client, name: &str, format: Option<&str>) -> Resu
     Ok(json_for_format(&nodes, node, format))
 }
 
-/// Returns the `inspect` object of a node for the given `--format`. As in Docker, templates see a null `ManagerStatus`
-/// for a worker, while the JSON output omits the field.
+/// Returns the `inspect` object of a node for the given `--format`. As in Docker, a worker's `ManagerStatus` is null in
+/// templates and omitted from JSON output.
 fn json_for_format(nodes: &ClusterNodes, node: &Node, format: Option<&str>) -> Json {
     let mut object = json!(convert::node(node, &nodes.leader, &nodes.unreachable));
     if node.manager.is_none() && format.is_some_and(|format| format.contains("{{")) {

@@ -72,8 +72,9 @@ pub fn find<'a>(nodes: &'a [Node], own: &str, name: &str) -> Result<&'a Node> {
     if let Some(node) = nodes.iter().find(id) {
         return Ok(node);
     }
-    // A worker chooses its own hostname, so a hostname must not take precedence over another node's ID prefix. Names
-    // under three characters are exempt, because they match IDs by chance.
+    // Give ID prefixes the same precedence as hostnames. Otherwise a worker, which chooses its own hostname, could
+    // shadow another node's ID prefix. Names shorter than three characters prefer the hostname, because they often
+    // match an ID by chance.
     let is_prefix = |node: &Node| name.len() >= 3 && node.id.to_string().starts_with(name);
     let named: Vec<&Node> = nodes.iter().filter(|node| node.description.hostname == name || is_prefix(node)).collect();
     let by_prefix = || nodes.iter().filter(|node| node.id.to_string().starts_with(name)).collect::<Vec<_>>();

@@ -24,7 +24,8 @@ const DEMOTE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval between checks while waiting for a demotion.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Waits until a demoted manager has left the Raft group. The node cannot be removed before that.
+/// Waits until a demoted manager has left the Raft group, which must happen before the node can be removed. Prints a
+/// warning on timeout.
 pub async fn wait_for_demotion(client: &mut Client, name: &str) {
     let demoted = async {
         // An error also ends the wait, because a node that has demoted itself can no longer query the cluster.

@@ -32,7 +32,8 @@ pub struct UpdateArgs {
 /// Maximum number of retries when an update conflicts with a concurrent one.
 const MAX_RETRIES: u32 = 5;
 
-/// Applies `edit` to a node's spec, and retries on a version conflict. Returns `false` if `edit` made no change.
+/// Updates a node's spec to the one that `edit` returns, and retries on a version conflict. If `edit` returns `None`,
+/// changes nothing and returns `false`.
 pub async fn update_spec(client: &mut Client, name: &str, edit: impl Fn(&Node) -> Option<NodeSpec>) -> Result<bool> {
     let mut retries = 0;
     loop {

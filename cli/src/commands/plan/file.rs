@@ -15,7 +15,8 @@ use crate::error::{Error, Result};
 /// The file format version that this binary writes.
 const FORMAT: u64 = 1;
 
-/// Maximum size of a plan file, in bytes. It must fit a base64-encoded API message and the human-readable plan.
+/// Maximum size of a plan file, in bytes. The limit leaves room for a base64-encoded API message and the human-readable
+/// plan.
 const FILE_MAX: u64 = 128 << 20;
 
 /// The parts of a plan file that `orca apply` needs.

@@ -44,8 +44,8 @@ fn client_for(client: &Client, own: &str, node: &str) -> Result<Client> {
     if node == own { Ok(client.clone()) } else { client.for_node(node) }
 }
 
-/// Resolves the image names of a project to their current IDs. The names are local to the node and may refer to other
-/// images by the time the plan is applied.
+/// Returns the IDs that the plan's image names currently have on their nodes. `orca apply` compares these IDs, because
+/// a name may be retagged before the plan is applied.
 pub async fn resolve(client: &Client, plan: &Plan) -> Result<ResolvedImages> {
     resolve_ids(client, required_images(plan)).await
 }
@@ -75,7 +75,7 @@ pub async fn check_unchanged(client: &Client, planned_ids: &ResolvedImages) -> R
     }
     let names = changed.into_iter().collect::<Vec<_>>().join(", ");
     Err(Error::NotConverged(format!(
-        "the plan was not applied because these images have changed since it was created: {names}. Run `orca plan` again"
+        "the plan was not applied because these images have changed since the plan was created: {names}. Run `orca plan` again"
     )))
 }
 
@@ -86,7 +86,7 @@ fn changed_names<'a>(planned_ids: &'a ResolvedImages, now: &ResolvedImages) -> B
     all.filter(|(node, name, id)| !is_same(node, name, id)).map(|(_, name, _)| name.as_str()).collect()
 }
 
-/// Queries each node that would receive a task for the images that it lacks.
+/// Returns the images that planned tasks need but that their target nodes do not have.
 pub async fn missing(client: &Client, plan: &Plan) -> Result<Vec<MissingImage>> {
     let required = required_images(plan);
     if required.is_empty() {

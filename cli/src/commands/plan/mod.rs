@@ -83,7 +83,7 @@ pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
     let planned = dry_run::plan(&reporter::session(&client), request, saves).await?;
     let images = images::missing(&client, &planned).await?;
     if let Some(path) = &args.output {
-        // The images of a stack are already pinned to digests.
+        // Record image IDs only for a Compose project. The images of a stack are already pinned to digests.
         let image_ids = if args.stack.is_none() {
             images::resolve(&client, &planned).await?
         } else {

@@ -95,8 +95,8 @@ async fn serve(args: ServeArgs) -> Result<()> {
     eprintln!("Serving {} at {address}", args.data_dir.display());
     let mut terminate = signal(SignalKind::terminate()).map_err(start_error("install a signal handler"))?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(start_error("install a signal handler"))?;
-    // Connection limits are derived from the soft limit, which is often 1024. Raising it to the hard limit needs no
-    // privilege.
+    // Raise the soft limit on open files, which is often 1024, because the connection limits are derived from it.
+    // Raising it to the hard limit needs no privilege.
     let files = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });
     let (handshakes, hashing) = (Handshakes::default(), FairQueue::new(CONCURRENT_HASHES));
@@ -129,7 +129,7 @@ struct Server {
     gate: Option<Authenticator>,
     tls: Option<Arc<ServerConfig>>,
     handshakes: Handshakes,
-    /// Shares bcrypt capacity fairly among source addresses.
+    /// Limits concurrent bcrypt password checks, and shares them fairly among client IP addresses.
     hashing: FairQueue,
 }
 
@@ -162,8 +162,8 @@ impl Server {
         .await;
     }
 
-    /// Authenticates a request and returns the resulting connection stage. `Err` holds the response to send instead,
-    /// which is a rejection or a token.
+    /// Authenticates a request and returns the connection's new [`Stage`]. If the request must not reach the registry,
+    /// `Err` holds the response to send: a rejection, or the token that the client requested.
     async fn authorize<B>(&self, request: &mut Request<B>, slot: &Slot) -> Result<Stage, Box<HttpResponse>> {
         let Some(gate) = &self.gate else { return Ok(Stage::Public) };
         let mut _turn = None;

@@ -67,7 +67,8 @@ fn read_env_var(variable: &str) -> Result<Vec<u8>> {
     Ok(value.into_vec())
 }
 
-/// Reads at most `limit + 1` bytes, which is enough for the managers to reject oversized data.
+/// Reads `file`, or standard input for `-`. Stops after `limit + 1` bytes, which is enough for the managers to reject
+/// the data as too large.
 async fn read(file: &Path, limit: usize) -> Result<Vec<u8>> {
     let failed = |source| Error::File { action: "read", path: file.into(), source };
     let max_bytes = limit as u64 + 1;

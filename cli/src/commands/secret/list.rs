@@ -76,7 +76,7 @@ fn row(kind: Kind, content: &SecretOrConfig, now: Timestamp) -> Json {
         "UpdatedAt": human::ago(content.meta.updated_at, now),
     });
     if kind == Kind::Secret {
-        // In Docker, `Driver` names a plugin. Orca's secrets are always stored by the managers.
+        // Leave `Driver` empty. In Docker it names a secrets plugin, but Orca always stores secrets on the managers.
         row["Driver"] = "".into();
     }
     row

@@ -105,7 +105,8 @@ struct LogPrinter {
     outputs: LogMux,
     /// The line prefix of each log stream, by stream index.
     prefixes: Vec<LinePrefix>,
-    /// Errors of incomplete streams, which are reported at the end unless `--follow` is set.
+    /// The errors of incomplete log streams, to be reported at the end. With `--follow`, errors are printed immediately
+    /// instead.
     failed: Vec<String>,
 }
 
@@ -116,7 +117,8 @@ struct LinePrefix {
 }
 
 impl LogPrinter {
-    /// Starts reading the logs of containers that are new in `view`. Returns whether more containers may follow.
+    /// Starts reading the logs of containers that are new in `view`. Returns whether to keep watching for containers
+    /// that start later.
     async fn update(&mut self, view: &ProjectState) -> bool {
         let mut tasks: Vec<&Task> = view.tasks.iter().filter(|task| self.task.is_none_or(|id| id == task.id)).collect();
         tasks.sort_by_key(|task| (task.slot_key(), task.meta.created_at));
@@ -154,7 +156,7 @@ impl LogPrinter {
             let nodes = reply.into_inner().nodes.into_iter().filter_map(|node| Node::try_from(node).ok());
             self.nodes = nodes.map(|node| (node.id, node.name())).collect();
         }
-        // Fall back to the ID. The name of a new node is unknown while no manager responds.
+        // Fall back to the node ID, because the name of a new node cannot be looked up while no manager responds.
         let host = self.nodes.get(&node).cloned().unwrap_or_else(|| node.to_string());
         let name = ps::short_name(service, task);
         let source = format!("{name} on node {host}");
@@ -162,8 +164,8 @@ impl LogPrinter {
         LinePrefix { text: printable(&text), source }
     }
 
-    /// Prints log lines to standard output or standard error, according to their origin. Returns `false` if the output
-    /// has been closed.
+    /// Prints each log line to the stream that the container wrote it to: standard output or standard error. Returns
+    /// `false` if the output has been closed.
     fn print(&mut self, event: LogEvent) -> bool {
         let lines = match event {
             LogEvent::Lines(lines) => lines,

@@ -56,8 +56,8 @@ pub enum Command {
 }
 
 impl Command {
-    /// Returns the wait flags if the subcommand waits for convergence. The exit code of such a command also indicates
-    /// how the wait ended.
+    /// Returns the wait flags if the subcommand waits for services to converge, and `None` otherwise. These subcommands
+    /// report the outcome of the wait through their exit code.
     pub fn wait_flags(&self) -> Option<&WaitFlags> {
         match self {
             Self::Create(args) => Some(&args.common.wait),

@@ -70,7 +70,7 @@ pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
     combine_errors(failed)
 }
 
-/// Prints the tasks of `services`. Each task is followed by the earlier tasks of its slot.
+/// Prints the tasks of `services`. Each current task is followed by the earlier tasks of the same replica slot.
 pub async fn print_tasks(client: &mut Client, services: &[Service], flags: &TaskFlags) -> Result<()> {
     let filters = Filters::parse(&flags.filter, &["desired-state", "id", "name", "node"])?;
     filters.check_values("desired-state", &["running", "shutdown", "accepted"])?;

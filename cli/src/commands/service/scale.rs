@@ -67,8 +67,11 @@ pub async fn scale(host: &DaemonTarget, args: ScaleArgs) -> Result<()> {
     if changed.is_empty() { combine_errors(failed) } else { partial_result(failed, waited) }
 }
 
-/// Returns the result of a command that changed some services but may have failed to change others. Such a failure gets
-/// the exit code of a failed operation, because the code for a rejected request implies that nothing changed.
+/// Returns the result of a command that changed at least one service. `failed` lists the errors for the services that
+/// it could not change.
+///
+/// Any such error gives the exit code for a failed operation. The exit code for a rejected request would wrongly imply
+/// that nothing changed.
 fn partial_result(mut failed: Vec<String>, waited: Result<()>) -> Result<()> {
     if failed.is_empty() {
         return waited;
@@ -82,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn partial_failure_does_not_exit_as_rejected() {
+    fn partial_failure_exits_with_operation_failed_code() {
         let slow = || Err(WaitError::TimedOut(std::time::Duration::ZERO).into_error("orca service ps web", None));
         let code = |failed: &[&str], waited| {
             let failed = failed.iter().map(|&message| message.to_owned()).collect();

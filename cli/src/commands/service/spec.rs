@@ -6,8 +6,8 @@ use super::args::{CommonFlags, CreateArgs, RollbackFlags, UpdateFlags};
 use crate::error::{Error, Result};
 use crate::opts::{ValueError, flags, mounts, service_flags};
 
-/// Returns a closure that turns a reason into the error for an invalid flag value. The value is truncated to 200
-/// characters.
+/// Returns a closure that converts a [`ValueError`] into the error for an invalid value of `flag`. The message shows at
+/// most 200 characters of the value.
 pub fn invalid(flag: &'static str, value: &str) -> impl FnOnce(ValueError) -> Error {
     let value = value.chars().take(200).collect();
     move |error| Error::Flag { flag, value, reason: error.to_string() }
@@ -32,7 +32,8 @@ impl CommonFlags {
                 self.rollback.apply(spec.rollback.get_or_insert_default());
                 None
             }
-            // Enabling rolling updates here would cause the next `orca up` to be rejected.
+            // Reject the flags instead of enabling rolling updates, which would cause the next `orca up` to be
+            // rejected.
             None => {
                 Some("containers created by `orca up` do not support rolling updates: they are all replaced together")
             }

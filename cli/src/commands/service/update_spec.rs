@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn env_without_value_stays_unset_until_set_or_removed() {
+    fn env_add_without_value_unsets_variable_until_it_is_set_or_removed() {
         let set = edited(ServiceSpec::default(), "--env-add NOBODYS=1").unwrap();
         let unset = edited(set.clone(), "--env-add NOBODYS").unwrap();
         assert_eq!((unset.container.env.len(), &unset.container.unset_env[..]), (0, &["NOBODYS".to_owned()][..]));

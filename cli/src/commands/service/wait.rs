@@ -1,5 +1,5 @@
-//! Flags and exit codes for commands that wait for convergence. The managers continue the operation however the wait
-//! ends.
+//! Flags and exit codes for commands that wait for services to converge. Ending the wait never cancels the operation:
+//! the managers continue it.
 
 use std::time::Duration;
 
@@ -10,20 +10,20 @@ use crate::error::{Error, Result};
 use crate::opts::flags;
 use crate::output::options::{self, ProgressMode};
 
-/// Exit code for services that have not converged and will not without intervention.
+/// Exit code if the services failed to converge and need user intervention.
 const FAILED: u8 = 122;
 
 /// Exit code for an update that failed and was rolled back.
 const ROLLED_BACK: u8 = 123;
 
-/// Exit code for a wait that timed out, as in timeout(1), or that lost contact with the managers. The operation
-/// continues.
+/// Exit code if the wait timed out (as in timeout(1)) or lost contact with the managers. The operation continues in the
+/// background.
 const TIMED_OUT: u8 = 124;
 
 /// Exit code for a wait that was interrupted by Ctrl-C: 128 + SIGINT.
 const INTERRUPTED: u8 = 130;
 
-/// The `outcome` in JSON output for a request that received no response.
+/// The value of the `outcome` field in JSON output if the managers did not respond.
 const UNANSWERED: &str = "unanswered";
 
 /// Flags of commands that wait for convergence.
@@ -73,8 +73,10 @@ impl WaitFlags {
     }
 }
 
-/// Converts the status of a failed change request into an error. A request without a response may still have been
-/// applied, so it is not reported as rejected.
+/// Converts the gRPC status of a failed request to change a service or stack into a CLI error.
+///
+/// If the managers did not respond, the change may still have been applied. The error then states that, instead of
+/// reporting the request as rejected.
 pub fn change_failed(status: Status) -> Error {
     if !retry::is_transient(&status) {
         return status.into();
@@ -97,13 +99,15 @@ pub enum WaitError {
     TimedOut(Duration),
     /// The user pressed Ctrl-C.
     Interrupted,
-    /// The managers stopped reporting on the services, for the given reason.
+    /// The connection to the managers was lost during the wait, for the given reason.
     Disconnected(String),
 }
 
 impl WaitError {
-    /// Converts this into a CLI error with a message and an exit code. `status_command` is a command that shows the
-    /// progress. `pending_reason` is the reason why the services are still waiting, if known.
+    /// Converts this error into a CLI error with a message and an exit code.
+    ///
+    /// `status_command` is the command that the message suggests for checking progress. `pending_reason` explains why
+    /// the services have not converged yet, if that is known.
     pub fn into_error(self, status_command: &str, pending_reason: Option<&str>) -> Error {
         let status_command = format!("run `{status_command}` to check progress");
         let (reason, code, outcome) = match self {
@@ -155,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn unanswered_change_is_not_reported_as_rejected() {
+    fn change_without_response_is_not_reported_as_rejected() {
         let broken = Status::from_error(Box::new(std::io::Error::from(std::io::ErrorKind::BrokenPipe)));
         for status in [broken, Status::unavailable("nobody leads")] {
             let error = change_failed(status);

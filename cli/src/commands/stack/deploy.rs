@@ -38,8 +38,10 @@ pub struct DeployArgs {
     stack: String,
 }
 
-/// Maximum number of restarts of a service that others wait for with `service_completed_successfully`. The delays add
-/// up to about 30 seconds, which gives its own dependencies time to start. After that, the release fails.
+/// The maximum number of restarts of a service that other services wait for with `service_completed_successfully`.
+/// After the last restart, the release fails.
+///
+/// The restart delays add up to about 30 seconds, which gives the service's own dependencies time to start.
 const MAX_RESTARTS: u64 = 8;
 
 /// Loads the Compose files and builds the request that deploys them as a stack. Image tags are resolved through the
@@ -59,8 +61,8 @@ pub async fn build_request(
         dependencies.filter(|(_, on)| on.condition == complete).map(|(key, _)| key).collect();
     for service in &mut stack.services {
         service.name = format!("{name}_{}", service.key());
-        // As in Swarm, the tasks of a stack are always restarted by default. Jobs and services whose completion others
-        // wait for are only restarted on failure.
+        // As in Swarm, the default restart condition in a stack is to always restart. The exceptions are jobs and
+        // services that other services wait to complete, which restart only on failure.
         if service.step_of.is_none() && !loaded.has_restart_policy(service.key()) {
             let is_awaited = awaited.contains(service.key());
             service.container.restart.condition = match service.mode.is_job() || is_awaited {

@@ -27,7 +27,8 @@ pub async fn rollback(host: &DaemonTarget, args: RollbackArgs) -> Result<()> {
     let reply = client.control.rollback_stack(request).await.map_err(service::change_failed)?.into_inner();
     format::write(&format!("Rolling back {} to release {}\n", args.stack, reply.release))?;
     let is_present = |service: &Service| !service.removing;
-    // If the managers perform this as an ordinary update, a completed rollback means that the update failed.
+    // The managers may apply the rollback as an ordinary update. Wait for an update in that case, so that an automatic
+    // rollback of that update counts as a failure.
     let operation = if reply.as_rollback { service::Operation::Rollback } else { service::Operation::Update };
     service::wait_for_stack(&mut client, &args.stack, is_present, reply.version, operation, &args.wait).await
 }

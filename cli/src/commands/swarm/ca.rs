@@ -11,7 +11,7 @@ use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::format;
 
-/// The first feature level at which all managers support external CAs.
+/// The lowest cluster feature level at which all managers support external CAs.
 const EXTERNAL_CA_LEVEL: u32 = 1;
 
 /// Interval between checks of a rotation's progress.
@@ -79,7 +79,7 @@ pub async fn wait_for_rotation(client: &mut Client, quiet: bool) -> Result<Strin
         let digest = api::identity::digest_of_pem(&next.ca)?;
         let missing = pending_nodes(&nodes, &digest);
         if !quiet && missing != reported && !missing.is_empty() {
-            eprintln!("waiting for: {missing}");
+            eprintln!("waiting for these nodes to get a certificate from the new CA: {missing}");
             reported = missing;
         }
         tokio::time::sleep(POLL_INTERVAL).await;

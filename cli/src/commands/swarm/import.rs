@@ -1,4 +1,5 @@
-//! `orca swarm import ls|inspect|approve|rm`: the manager's side of `swarm join --import` (ADR 46).
+//! `orca swarm import ls|inspect|approve|rm`: reviews and approves, on a manager, the requests that nodes make with
+//! `swarm join --import` (ADR 46).
 
 use api::control::{ImportSummary, ListImportsRequest, SetImportApprovalRequest};
 use model::Timestamp;

@@ -33,7 +33,7 @@ pub async fn unlock_key(host: &DaemonTarget, args: KeyArgs) -> Result<()> {
     format::write(&format!("{rotated}{}", instructions(&key)))
 }
 
-/// Applies a change to the unlock key and returns the resulting key. It is empty if autolock is disabled.
+/// Applies `change` to the unlock key and returns the resulting key, or an empty string if autolock is disabled.
 pub async fn change_key(client: &mut Client, change: UnlockKeyChange) -> Result<String> {
     Ok(client.control.unlock_key(UnlockKeyRequest { change: change.into() }).await?.into_inner().key)
 }

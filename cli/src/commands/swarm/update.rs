@@ -99,7 +99,8 @@ pub async fn update_cluster(client: &mut Client, changes: UpdateClusterRequest) 
     }
     let cluster = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().cluster;
     let cluster = cluster.map(Cluster::try_from).transpose()?.filter(|cluster| cluster.identity.is_some());
-    // Reject this on a standalone node. `swarm init` would discard the settings, and has flags for them instead.
+    // Reject the update on a standalone node, because a later `swarm init` would discard these settings. `swarm init`
+    // has its own flags for them.
     let before = cluster.ok_or_else(|| {
         Error::NotConverged(
             "this node is not part of a cluster: use `orca swarm init` or `orca swarm join` first".into(),
@@ -144,8 +145,8 @@ mod tests {
         let request = with_full_spec(request, before).unwrap();
         // A leader on an older version applies all of `spec` and ignores the other fields.
         assert_eq!(request.spec, Some(ClusterSpec { rebalance: true, ..before }.into()));
-        // A current leader applies only the given fields and keeps concurrent changes. From an older CLI, it applies
-        // the whole spec.
+        // A current leader applies only the given fields and keeps concurrent changes. If the request comes from an
+        // older CLI, the leader applies the whole spec.
         let meanwhile = ClusterSpec { task_history: 9, ..before };
         assert_eq!(request.apply_to(meanwhile).unwrap(), ClusterSpec { rebalance: true, ..meanwhile });
         let older = UpdateClusterRequest { spec: Some(before.into()), ..UpdateClusterRequest::default() };

@@ -12,8 +12,8 @@ use crate::error::{Error, Result};
 use crate::output::format;
 use crate::output::table::Table;
 
-/// Maximum number of times to query the managers until all report the same version. During writes, they can be a few
-/// entries apart.
+/// The maximum number of times to query the managers while waiting for all of them to report the same state version.
+/// During writes, managers can be a few log entries apart.
 const MAX_ATTEMPTS: usize = 50;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -26,7 +26,8 @@ pub async fn verify(host: &DaemonTarget) -> Result<()> {
     let managers: Vec<Node> = nodes.into_iter().filter(|node| node.manager.is_some()).collect();
     if managers.is_empty() {
         return Err(Error::NotConverged(
-            "this node is not part of a cluster: it has the only copy of its state".into(),
+            "this node is not part of a cluster: it has the only copy of its state, so there is nothing to compare"
+                .into(),
         ));
     }
     let mut states = fetch_states(&client, &managers).await;

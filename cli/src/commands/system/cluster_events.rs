@@ -1,4 +1,5 @@
-//! Merges the events of all cluster nodes and the managers' events about cluster objects into one stream.
+//! Merges the events of all cluster nodes into one stream, together with the managers' events about cluster objects
+//! such as services.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -28,7 +29,8 @@ const NODE_ATTRIBUTE: &str = "node";
 pub enum StreamItem {
     /// An event from a node or from the managers.
     Event(Event),
-    /// A gap in the events of the named source (a node or the managers), and the error that caused it.
+    /// A notice that events from a source are missing. Holds the name of the source (a node or the managers) and the
+    /// error.
     Missing(String, Error),
 }
 
@@ -113,8 +115,8 @@ async fn follow_managers(client: Client, filters: Filters, request: EventsReques
     let _ = tokio::time::timeout(left.unwrap_or(Duration::MAX / 4), read).await;
 }
 
-/// Converts an audit log entry to an event if it matches the filters. Only swarm-scoped kinds are converted, because
-/// the nodes report network events.
+/// Converts an audit log entry to an event. Returns `None` if the event does not match the filters or its type is not
+/// swarm-scoped. Network events are skipped because the nodes report them.
 fn audit_event(entry: AuditEvent, filters: &Filters) -> Option<Event> {
     let kind = EventType::from_name(&entry.kind).filter(|kind| kind.scope() == "swarm")?;
     let mut attributes = entry.attributes;
@@ -129,8 +131,8 @@ fn audit_event(entry: AuditEvent, filters: &Filters) -> Option<Event> {
     is_match.then(|| Event { at: at.0, r#type: kind.as_str().into(), action, id, attributes })
 }
 
-/// Returns the selected nodes that are not in `known` yet, and adds them to it. Returns `None` if no cluster can be
-/// queried.
+/// Returns the nodes that `wanted` selects and that are not in `known` yet, and adds their IDs to `known`. Returns
+/// `None` if this node cannot query the cluster.
 async fn discover_nodes(
     client: &Client,
     wanted: Option<&[String]>,

@@ -50,7 +50,7 @@ pub async fn usage(host: &DaemonTarget, args: UsageArgs) -> Result<()> {
     let containers = ListContainersRequest { all: true, size: true, ..Default::default() };
     let volumes = ListVolumesRequest { size: true, ..Default::default() };
     let mut containers = client.node.list_containers(containers).await?.into_inner().containers;
-    // The size of a container's image is counted under images.
+    // Exclude the image from each container's size, because images are counted separately.
     containers.iter_mut().for_each(|container| container.size_root_fs = None);
     let disk_usage = DiskUsage {
         images: client.node.list_images(ListImagesRequest { all: true, reference: None }).await?.into_inner().images,

@@ -65,7 +65,8 @@ pub async fn events(host: &DaemonTarget, args: EventsArgs) -> Result<()> {
     Ok(())
 }
 
-/// Prints the cluster's events. Those that arrive within `sort_window` are sorted by time first.
+/// Prints the cluster's events. Events that arrive during the initial `sort_window` are sorted by time. Later events
+/// are printed as they arrive.
 async fn print_cluster_events(
     mut items: mpsc::Receiver<StreamItem>,
     format: &Format,
@@ -126,7 +127,8 @@ pub fn request(since: Option<&str>, until: Option<&str>, filters: &[String]) -> 
 fn format_event(event: &Event, format: &Format) -> Result<SafeText> {
     match format {
         Format::Json => Ok(SafeText::new(&format!("{}\n", docker_json(event)))),
-        // `{{json .}}` prints the API's JSON keys, which differ from the Go field names that templates use.
+        // Handle `{{json .}}` separately. It must print the API's JSON keys, which differ from the Go field names that
+        // templates use.
         Format::Template(text) if text.split_whitespace().collect::<String>() == "{{json.}}" => {
             Ok(SafeText::new(&format!("{}\n", docker_json(event))))
         }

@@ -26,7 +26,8 @@ pub struct PruneArgs {
     force: bool,
 }
 
-/// Removes unused data. Containers are removed first, because they keep the other objects in use.
+/// Removes unused data. Containers are removed first, because a network, volume or image cannot be pruned while a
+/// container uses it.
 pub async fn prune(host: &DaemonTarget, args: PruneArgs) -> Result<()> {
     // Validate all filters before removing anything.
     let is_age = |filter: &String| filter.starts_with("until=");

@@ -39,8 +39,8 @@ pub async fn reset(host: &DaemonTarget, args: ResetArgs) -> Result<()> {
     Err(Error::Multiple(format!("failed to remove:\n{}", left.join("\n"))))
 }
 
-/// Leaves the swarm, if this node is in one. A reset must only affect this node, so the swarm's services keep running
-/// on the other nodes.
+/// Leaves the swarm, if this node is in one. Leaving first limits the reset to this node, so the swarm's services keep
+/// running on the other nodes.
 async fn leave(client: &mut Client) -> Result<()> {
     let swarm = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner();
     if !swarm.cluster.is_empty() {
@@ -76,8 +76,8 @@ async fn remove_services(client: &mut Client) -> Result<()> {
     }
 }
 
-/// Removes a service that does not belong to a stack. Ignores a version conflict, because the caller retries, and a
-/// service that no longer exists.
+/// Removes a service that does not belong to a stack. Succeeds if the service no longer exists. A version conflict is
+/// ignored too, because the caller retries.
 async fn remove_standalone_service(client: &mut Client, service: String, expected_version: u64) -> Result<()> {
     match client.control.remove_service(RemoveServiceRequest { service, expected_version }).await {
         Err(status) if !matches!(status.code(), Code::Aborted | Code::NotFound) => Err(status.into()),

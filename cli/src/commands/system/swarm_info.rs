@@ -12,7 +12,8 @@ use tonic::Status;
 use crate::client::Client;
 use crate::error::Result;
 
-/// The timeout for fetching the node count from the managers. Without a leader, they would keep retrying the request.
+/// The timeout for fetching the node count from the managers. If the cluster has no leader, the managers would
+/// otherwise keep retrying the request.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Builds the `Swarm` object of Docker's `info` output.

@@ -40,8 +40,8 @@ pub async fn prune(host: &DaemonTarget, args: PruneArgs) -> Result<()> {
 
 /// Removes unused volumes without prompting and prints their names. Returns the number of bytes reclaimed.
 pub async fn prune_now(client: &mut Client, mut request: PruneVolumesRequest) -> Result<u64> {
-    // List volumes before services. The service that owns any volume up to `newest` is then either in the list or
-    // already removed.
+    // List the volumes before the services. This order guarantees that if a volume was created no later than `newest`,
+    // its service is either in the service list or already removed.
     let volumes = client.node.list_volumes(ListVolumesRequest::default()).await?.into_inner().volumes;
     let newest = volumes.iter().map(|volume| volume.created_at).max().unwrap_or(0);
     // If no manager responds, the services are unknown, so all volumes left by services are kept.
@@ -54,8 +54,8 @@ pub async fn prune_now(client: &mut Client, mut request: PruneVolumesRequest) ->
     Ok(reply.reclaimed)
 }
 
-/// Returns the slots of a service whose volumes must be kept for its next containers. Returns `None` if the service is
-/// being removed.
+/// Returns the replica slots of a service. The volumes of these slots must not be pruned, because the service's next
+/// containers will use them. Returns `None` if the service is being removed.
 fn volume_slots(service: api::types::Service) -> Option<VolumeSlots> {
     let service = model::Service::try_from(service).ok().filter(|service| !service.removing)?;
     // A global service has no slots and runs one task per node.

@@ -68,8 +68,8 @@ pub async fn why(host: &DaemonTarget, args: Args) -> Result<()> {
 }
 
 impl ClusterView {
-    /// Returns whether `name` is the task's name, a prefix of its ID, or the name of the slot that it currently
-    /// occupies.
+    /// Returns whether `name` identifies the task: by its full name, by a prefix of its ID, or, for a live task, as
+    /// `SERVICE.SLOT`.
     fn task_matches(&self, task: &Task, name: &str) -> bool {
         let place = || self.service_of(task).map(|service| service::short_name(service, task));
         let is_named = task.name == name || task.id.to_string().starts_with(name);

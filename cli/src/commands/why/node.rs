@@ -1,5 +1,5 @@
-//! Explains the state of a node: when and by whom it was changed, which tasks moved away, and what reserves its
-//! resources.
+//! Explains the state of a node: when and by whom the node was changed, which tasks moved to other nodes, and which
+//! tasks reserve its resources.
 
 use std::fmt::Write;
 

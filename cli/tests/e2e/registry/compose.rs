@@ -40,7 +40,7 @@ fn up_pulls_according_to_pull_policy() {
     assert!(row.contains(&registry.name("web")) && row.contains(" linux/"), "{images}");
     assert_eq!(node.ok(&["compose", "-f", file, "images", "-q"]).lines().count(), 1);
 
-    // No pull is due now, but `--pull always` contacts the registry anyway.
+    // The pull policies do not require another pull yet, but `--pull always` contacts the registry anyway.
     let stderr = String::from_utf8_lossy(&node.orca(&["up", "-d", "-f", file]).stderr).into_owned();
     assert!(!stderr.contains("Pulling"), "{stderr}");
     let stderr = String::from_utf8_lossy(&node.orca(&["up", "-d", "--pull", "always", "-f", file]).stderr).into_owned();

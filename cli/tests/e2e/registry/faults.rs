@@ -270,7 +270,7 @@ fn concurrent_pulls_share_layers_and_survive_prune() {
 }
 
 #[test]
-fn layers_unpack_during_download_and_push_concurrently() {
+fn layers_unpack_during_download_and_are_pushed_concurrently() {
     let node = Node::start();
     let mut content = RegistryContent::default();
     let image = content.image("linux/amd64", &[b"first", b"second"], Compression::Gzip);
@@ -302,7 +302,7 @@ fn layers_unpack_during_download_and_push_concurrently() {
 }
 
 #[test]
-fn unpacking_respects_disk_reserve() {
+fn unpacking_cannot_use_reserved_disk_space() {
     let mut node = Node::prepare(&[]);
     node.mount_disk("96m");
     node.start_daemon();

@@ -30,8 +30,8 @@ fn raw_manifest(node: &Node, name: &str) -> String {
     node.in_host(&["skopeo", "inspect", "--raw", "--tls-verify=false", &format!("docker://{name}")])
 }
 
-/// Copies a manifest list through OCI directories and archives, and images through the node. skopeo reads what Orca
-/// writes, and Orca reads what skopeo writes.
+/// Copies a manifest list through OCI directories and archives, and copies single images through the node's image
+/// store. Checks that skopeo reads what Orca writes, and that Orca reads what skopeo writes.
 fn check_copy_round_trips(node: &Node, registry: &Registry, list: &str, digest: &str) {
     let at = |kind: &str, file: &str| format!("{kind}:{}", node.files().join(file).display());
     let copy = |more: &[&str], from: &str, to: &str| ok(node, &[&["image", "copy"], more, &[from, to]].concat());

@@ -28,8 +28,8 @@ pub struct Registry {
 }
 
 impl Registry {
-    /// Starts a registry on `address`. `extra_config` is extra configuration: the text before an optional `---` goes
-    /// into the `http` section, the rest to the top level.
+    /// Starts a registry on `address`. `extra_config` is added to its configuration file: the text before an optional
+    /// `---` goes into the `http` section, and the rest goes to the top level.
     pub fn start(node: &Node, address: &str, extra_config: &str) -> Self {
         let dir = node.files().join(format!("registry-{}", address.replace([':', '.'], "-")));
         std::fs::create_dir_all(&dir).unwrap();

@@ -132,7 +132,7 @@ fn unsafe_publish_and_invalid_remote_projects_are_rejected() {
     let message = error(publish("services: {a: {build: .}}", &["-y"]));
     assert!(message.contains("services a have a build section and no image"), "{message}");
 
-    // OCI 1.0 for older registries, and a bind mount of a directory that only the author has.
+    // Publish as OCI 1.0, for older registries. The project bind-mounts a directory that only its author has.
     let output = publish(bind, &["-y", "--oci-version", "1.0"]);
     assert!(output.status.success(), "{}", error(output));
     assert_eq!(

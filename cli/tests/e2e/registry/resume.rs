@@ -1,7 +1,7 @@
 //! Tests that a push retries a busy registry, and resumes a broken upload at the offset that the registry reports.
 //!
-//! Debian's docker-registry cannot report one. It treats an upload with unconfirmed bytes as invalid, so the push
-//! restarts there.
+//! The test uses a fake registry, because Debian's docker-registry cannot report an offset. It treats an upload with
+//! unconfirmed bytes as invalid, so a push to it restarts the upload.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};

@@ -31,7 +31,8 @@ fn assert_rejected(node: &Node, dockerfile: &str, reason: &str) {
     assert!(progress.contains(reason), "{dockerfile}\n{progress}");
 }
 
-/// A host directory that contains a secret and an empty file, which a careless cleanup of mount stubs would delete.
+/// A host directory that builds must not touch. It contains a secret, and an empty file that a faulty cleanup of mount
+/// point stubs would delete.
 struct HostDir(PathBuf);
 
 impl HostDir {
@@ -89,7 +90,7 @@ fn run_mounts_cannot_reach_the_host() {
 
 /// Covers moby GHSA-vp35-85q5-9f25, Podman CVE-2026-55686, BuildKit CVE-2024-23653 and moby CVE-2024-24557.
 #[test]
-fn instructions_and_triggers_stay_inside_the_image() {
+fn instructions_and_onbuild_triggers_cannot_escape_the_image() {
     let node = Node::start();
     let host = HostDir::new(&node);
     let dir = host.0.display();
@@ -107,7 +108,8 @@ fn instructions_and_triggers_stay_inside_the_image() {
         assert_rejected(&node, &format!("FROM evil:1\n{line}\n"), reason);
     }
 
-    // Destinations follow the symlink inside the image. A local output replaces a symlink that an earlier build left.
+    // A destination path resolves symlinks inside the image. A local output (`-o`) replaces a symlink that an earlier
+    // build left in the output directory.
     build(&node, "FROM scratch\nCOPY . /\n", &["-o", "result"]).unwrap();
     assert!(node.files().join("result/link").is_symlink());
     build(&node, "FROM scratch\nCOPY planted /link/\n", &["-o", "result"]).unwrap();

@@ -8,12 +8,12 @@ use tar::{Builder, EntryType, Header};
 
 use crate::support::{Node, busybox};
 
-/// An entry of the hand-made layer. The first field is its path, without a leading slash.
+/// An entry of the hand-made layer. The first field of each variant is the entry's path, without a leading slash.
 #[derive(Clone, Debug)]
 pub enum Entry {
-    /// A regular file with mode 0755 and its content.
+    /// A regular file with mode 0755. The second field is its content.
     File(String, Vec<u8>),
-    /// A symbolic link and its target.
+    /// A symbolic link. The second field is its target.
     Symlink(String, String),
     Directory(String),
     Fifo(String),

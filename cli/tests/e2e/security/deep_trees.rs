@@ -8,7 +8,7 @@ use crate::support::Node;
 
 const DEPTH: usize = 30_000;
 
-/// Nests directories as a container can with `mkdir("d"); chdir("d")` in a loop.
+/// Creates `DEPTH` nested directories in `dir`, as a container can by calling `mkdir("d"); chdir("d")` in a loop.
 fn nest(dir: &Path) {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let mut current = open(dir, flags, Mode::empty()).unwrap();

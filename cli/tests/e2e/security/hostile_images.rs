@@ -51,7 +51,8 @@ struct Case {
     exec_directory: String,
 }
 
-/// Generates paths that escape to the host if they are resolved in the wrong root or with a host descriptor open.
+/// Generates paths that escape to the host if the runtime resolves them against the wrong root, or while it has a host
+/// file descriptor open.
 fn hostile_path(canary: &str) -> BoxedStrategy<String> {
     let up = format!("../../../../../../../../../../../..{canary}");
     let on_host = vec![canary.to_owned(), format!("{canary}/ptmx"), format!("{canary}/new"), up.clone()];

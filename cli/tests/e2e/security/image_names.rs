@@ -1,5 +1,5 @@
-//! Only managers and registries decide which image a tag resolves to, and a worker cannot block a download (ADR 18,
-//! 36).
+//! Tests that only managers and registries decide which image a tag resolves to, and that a worker cannot block a
+//! download (ADR 18, 36).
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
@@ -50,8 +50,8 @@ fn run(cluster: &Cluster, service: &str, image: &str) -> String {
     logs()
 }
 
-/// A server on the cluster port of a host whose daemon is stopped. It claims to have every image, and sends bodies one
-/// byte at a time.
+/// A malicious registry server that listens on the cluster port of a host whose daemon is stopped. The server claims to
+/// have every image, and sends response bodies one byte at a time.
 struct HostileNode {
     listener: Arc<TcpListener>,
     requests: Arc<Mutex<Vec<String>>>,
@@ -154,7 +154,7 @@ fn worker_cannot_control_tag_resolution() {
     cluster.wait_for("the manager logs the rejected certificate", || manager.daemon_log().contains(&rejected));
     assert_eq!(impostor.requests(), Vec::<String>::new());
 
-    // Without a quorum, the cleanup would wait for timeouts.
+    // Restart the daemons, because without a quorum the test's cleanup would wait for timeouts.
     drop((hostile, impostor));
     cluster.start_daemon(2);
     cluster.start_daemon(3);

@@ -2,7 +2,7 @@
 
 use crate::cluster::{start, with_busybox};
 
-/// Returns the import id from the error of a join that waits for approval.
+/// Extracts the import ID from the error that `swarm join --import` prints while the import awaits approval.
 pub fn requested_id(error: &str) -> String {
     let (_, rest) = error.split_once("`orca swarm import approve ").unwrap_or_else(|| panic!("{error}"));
     rest.split('`').next().unwrap().to_owned()

@@ -22,7 +22,8 @@ impl Drop for KillOnDrop {
     }
 }
 
-/// Runs the floods of `flood.py` one after another, checks the outcome of each, and keeps their connections open.
+/// Runs connection floods from `flood.py` one after another. Each pair in `floods` is a flood and its expected outcome.
+/// The connections stay open until the result is dropped.
 fn flood(mut python: Command, host: &str, floods: &[(&str, &str)]) -> KillOnDrop {
     python.args(["-c", include_str!("flood.py"), host]).args(floods.iter().map(|(flood, _)| flood));
     let mut running = KillOnDrop(python.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
@@ -34,7 +35,7 @@ fn flood(mut python: Command, host: &str, floods: &[(&str, &str)]) -> KillOnDrop
 }
 
 #[test]
-fn nodes_join_during_floods_from_their_own_address() {
+fn node_can_join_during_connection_flood_from_same_address() {
     let mut cluster = start(0);
     cluster.add(&["--metrics-addr", "0.0.0.0:9323"]);
     cluster.add(&[]);
@@ -57,7 +58,7 @@ fn nodes_join_during_floods_from_their_own_address() {
     let metrics = cluster.host(2).run(&["curl", "-sS", "--noproxy", "*", &format!("http://{address}:9323/metrics")]);
     assert!(metrics.contains("process_open_fds"), "{metrics}");
 
-    // Thousands of connections were evicted, and each listener logged that at most every 10 s.
+    // Thousands of connections were evicted, but each listener logged the evictions at most once every 10 s.
     let log = cluster.host(1).daemon_log();
     let evictions: Vec<&str> = log.lines().filter(|line| line.contains("too many connections")).collect();
     for listener in ["cluster port", "metrics"] {

@@ -34,7 +34,7 @@ fn set_mode(path: &Path, mode: u32) {
 
 /// Covers moby CVE-2021-41091 and CVE-2021-21284, and containerd CVE-2021-41103 and CVE-2024-25621.
 #[test]
-fn state_is_private_and_open_directories_are_corrected_at_start() {
+fn daemon_state_is_private_and_loose_permissions_are_fixed_at_startup() {
     let mut node = Node::prepare(&[]);
     set_mode(node.dir(), 0o755);
     let public = node.file("etc/passwd", "alice:x:1000:1000::/:\n");

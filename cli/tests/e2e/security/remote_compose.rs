@@ -58,7 +58,7 @@ fn run_with_answer(git_server: &GitServer, args: &str, answer: &str) -> String {
 }
 
 #[test]
-fn remote_files_are_confirmed_before_anything_runs() {
+fn remote_compose_files_need_confirmation_before_anything_runs() {
     let git_server = GitServer::start();
     let node = &git_server.node;
     let private = node.file("private.env", "KEY=canary\n");
@@ -106,7 +106,7 @@ fn remote_files_are_confirmed_before_anything_runs() {
     assert!(run_with_answer(&git_server, &format!("{run} app"), "y\n").contains("took-canary"));
     assert!(combined_output(&orca(&git_server, &format!("{run} -y app")).output().unwrap()).contains("took-canary"));
 
-    // A file is confirmed even if it lists no privilege. Only inspecting it needs no confirmation.
+    // A remote file needs confirmation even if it requests no privileges. Commands that only inspect the file do not.
     run_unconfirmed(&git_server, &format!("compose -p part -f {} up -d", url("part.yaml")));
     git_server.ok(&["compose", "-p", "app", "-f", &greedy, "config"]);
 }

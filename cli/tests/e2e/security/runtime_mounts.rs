@@ -12,7 +12,7 @@ const RUNTIMES: [&str; 2] = ["--runtime=orca", "--runtime=runc"];
 
 /// Covers CVE-2026-41579, CVE-2025-54867 and CVE-2023-28642.
 #[test]
-fn init_layer_covers_the_image() {
+fn init_layer_hides_hostile_system_paths_in_image() {
     let node = Node::start_with(&["--add-runtime", "runc=/usr/sbin/runc"]).with_busybox();
     let file = node.file("canary/ptmx", "mine");
     let canary = file.parent().unwrap();
@@ -111,7 +111,7 @@ fn mount_targets_are_resolved_and_validated() {
     let masks = "grep ' /proc/keys ' /proc/self/mountinfo | cut -d' ' -f4";
     assert_eq!(node.ok(&["run", "--rm", "-v", "/dev", "volume:4", "sh", "-c", masks]), "/null\n");
 
-    // A container changes its own writable layer and is restarted.
+    // The mounts are validated again on restart, after the container has planted a symlink in its own writable layer.
     let mount = format!("{source}:/a/sys");
     let script = "umount /a/sys && rm -r /a && ln -s /proc /a";
     let privileges = ["--cap-add=SYS_ADMIN", "--security-opt=apparmor=unconfined"];
@@ -121,7 +121,7 @@ fn mount_targets_are_resolved_and_validated() {
 }
 
 #[test]
-fn daemon_does_not_read_an_unbounded_hosts_file() {
+fn daemon_refuses_to_read_oversized_hostname_file() {
     let node = Node::start().with_busybox();
     node.ok(&["run", "-d", "--name", "box", "busybox", "sleep", "1000"]);
     let join = ["run", "--rm", "--network", "container:box", "busybox", "true"];

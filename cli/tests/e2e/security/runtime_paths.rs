@@ -54,8 +54,8 @@ fn working_directory_and_command_cannot_reach_the_host() {
     let output = String::from_utf8_lossy(&[build.stdout, build.stderr].concat()).into_owned();
     assert!(!build.status.success() && output.contains("cannot enter working directory"), "{output}");
 
-    // In the host's PID namespace, the `/proc` links of other processes stay usable. Only the check of the resulting
-    // directory rejects them.
+    // In the host's PID namespace, the `/proc` links of other processes can be followed. The runtime catches this only
+    // by checking the resulting working directory.
     let test_root = format!("/proc/{}/root", std::process::id());
     assert_rejected(&node, 126, &["run", "--rm", "--pid=host", "-w", &test_root, "links:1", "true"], OUTSIDE);
     node.ok(&["run", "-d", "--name", "shared", "--pid=host", "links:1", "sleep", "1000"]);
@@ -77,14 +77,14 @@ fn runtime_files_and_privileges_stay_out_of_the_container() {
     // Looking up HOME through NSS would block on the FIFO, or load the image's libraries (as in CVE-2019-14271).
     assert_eq!(node.ok(&["run", "--rm", "odd:1", "sh", "-c", "echo $HOME"]), "/root\n");
 
-    // CVE-2019-5736: the image can run the runtime's executable, but it is a sealed copy.
+    // CVE-2019-5736: the container can run the runtime's executable, but only gets a sealed in-memory copy.
     let keep = "exec 3</proc/1/exe; readlink /proc/1/exe; ! echo x 2>/dev/null >>/proc/self/fd/3";
     let exe = node.ok(&["run", "--rm", "odd:1", "/proc/self/exe", "init", "sh", "-c", keep]);
     assert_eq!(exe, "/memfd:orca-shim (deleted)\n");
     let init = node.ok(&["run", "--rm", "--init", "odd:1", "sh", "-c", "chmod u+w /proc/1/exe 2>&1; true"]);
     assert!(init.contains("Read-only file system"), "{init}");
 
-    // The container's root could change the mode of the host's /dev/null if that were its standard input.
+    // Standard input must not be the host's /dev/null, because root in the container could then change its mode.
     node.ok(&["run", "-d", "--name", "box", "odd:1", "sleep", "1000"]);
     let host = std::fs::metadata("/dev/null").unwrap();
     for stdin in ["/proc/self/fd/0", "/proc/1/fd/0"] {

@@ -8,7 +8,7 @@ use crate::support::Node;
 /// The marker `evil`, followed by OSC, BEL, a C1 CSI, a carriage return and a right-to-left override.
 const HOSTILE: &str = "evil\x1b]0;t\x07\u{9b}2J\rx\u{202e}";
 
-/// Asserts that the command printed the marker of the hostile text, and none of its control characters.
+/// Asserts that the command printed the word `evil` from `HOSTILE`, but none of the control characters that follow it.
 fn assert_escaped(args: &[&str], output: &std::process::Output) {
     let text = String::from_utf8([&output.stdout[..], &output.stderr].concat()).unwrap();
     assert!(text.contains("evil"), "{args:?} does not show the text: {text:?}");
@@ -50,7 +50,7 @@ fn text_from_an_image_is_escaped_and_container_output_is_not() {
     let config = node.ok(&["compose", "-f", file.to_str().unwrap(), "config"]);
     assert!(config.contains("note: \"a\\u202eb\""), "{config}");
 
-    // Managers may reject such text from workers, so the test stores it as an operator.
+    // Managers may reject such text from workers, so the test stores it through `node update` instead.
     node.ok(&["swarm", "init", "--advertise-addr", "127.0.0.1"]);
     let id = node.ok(&["node", "ls", "-q"]);
     node.ok(&["node", "update", "--label-add", &format!("note={HOSTILE}"), id.trim()]);

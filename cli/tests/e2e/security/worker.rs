@@ -1,4 +1,4 @@
-//! A malicious worker that speaks the real protocol with a real node's certificate (ADR 45).
+//! Tests with a malicious worker that uses the real protocol and a real node's certificate (ADR 45).
 
 use std::net::SocketAddr;
 
@@ -69,7 +69,7 @@ impl Session {
 }
 
 #[test]
-fn worker_credentials_grant_only_its_own_tasks() {
+fn worker_credentials_give_access_only_to_own_tasks() {
     let mut cluster = start(3);
     with_busybox(&cluster);
     cluster.form(1, 1);
@@ -102,7 +102,8 @@ fn worker_credentials_grant_only_its_own_tasks() {
     });
 }
 
-/// Host 3 joins, leaves and joins again while a standalone container keeps running. Returns its final id.
+/// Makes host 3 join, leave and join again while a standalone container keeps running. Returns the host's final node
+/// ID.
 fn check_rejoin_creates_new_node(cluster: &mut Cluster, token: &str) -> NodeId {
     let (manager, host) = (cluster.host(1), cluster.host(3));
     run(host, "run -d --name before busybox sleep 600");

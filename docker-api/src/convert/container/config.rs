@@ -57,8 +57,8 @@ fn inherited<T>(image_config: &Json, key: &str) -> Option<Inheritable<T>> {
     image_config.get(key).filter(|value| !value.is_null()).cloned().map(Inheritable::Inherited)
 }
 
-/// Returns the timeout in seconds. An infinite timeout, which the API encodes as `u64::MAX` nanoseconds, is shown as
-/// -1, as the user specified it.
+/// Returns the stop timeout in seconds. Returns -1 for an infinite timeout, which the API encodes as `u64::MAX`
+/// nanoseconds.
 fn stop_timeout(grace: Duration) -> i64 {
     if grace >= Duration::from_nanos(u64::MAX) { -1 } else { grace.as_secs().cast_signed() }
 }

@@ -13,7 +13,7 @@ use crate::types::{
     WeightDevice,
 };
 
-/// Describes the runtime options of a container. `spec` is the container's decoded spec.
+/// Builds the `HostConfig` section of `container inspect`. `spec` is the container's decoded spec.
 pub fn host_config(container: &Container, spec: &ContainerSpec) -> HostConfig {
     let restricts_paths = !(spec.privileged || spec.security.systempaths_unconfined);
     HostConfig {

@@ -1,4 +1,4 @@
-//! Containers.
+//! Converts containers to the output of `container inspect`.
 
 mod config;
 mod host_config;
@@ -16,8 +16,8 @@ use super::fields::{STORAGE_DRIVER, non_empty, optional_time};
 use super::mount::short_options;
 use crate::types::{ContainerInspect, ContainerState, DriverData, Health, HealthcheckResult, MountPoint, OverlayDirs};
 
-/// Describes a container. `image` supplies the settings that the container does not override; pass a default value if
-/// the image was removed.
+/// Builds the output of `container inspect`. `image` supplies the settings that the container does not override; pass a
+/// default value if the image was removed.
 ///
 /// # Errors
 /// Fails if the container's spec is invalid.

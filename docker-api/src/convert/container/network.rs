@@ -81,7 +81,7 @@ fn endpoint(container: &Container, attachment: &NamedAttachment) -> EndpointSett
         driver_opts: options(container, &attachment.network),
         gw_priority: requested.map_or(0, |spec| spec.gateway_priority),
         network_id: attachment.network_id.clone(),
-        // A container has only one endpoint per network, so its ID identifies the endpoint on that network.
+        // A container has only one endpoint per network, so the container ID also serves as the endpoint ID.
         endpoint_id: if is_up { container.id.clone() } else { String::new() },
         gateway: found.gateway,
         ip_address: found.v4,

@@ -1,4 +1,5 @@
-//! The state, networks and ports of a container in Docker's terms. Both `inspect` and container lists show them.
+//! Helpers that describe a container's state, networks and ports in Docker's terms, for both `inspect` and container
+//! lists.
 
 use api::node::Container;
 use api::types::network_mode::Mode;
@@ -33,7 +34,7 @@ pub fn is_up(container: &Container) -> bool {
     matches!(phase, Some(ContainerPhase::Running | ContainerPhase::Paused | ContainerPhase::Restarting))
 }
 
-/// Returns `host` or `none` if the container uses that network mode. Both are listed as networks, although the
+/// Returns `host` or `none` if the container uses that network mode. Docker lists both modes as networks, although the
 /// container has no address on them.
 pub fn addressless_network(container: &Container) -> Option<&'static str> {
     match container.network.as_ref()?.mode.as_ref()? {
@@ -54,8 +55,9 @@ pub fn protocol(port: &PortSpec) -> &'static str {
 
 /// Returns the host addresses that a port is published on, as Docker lists them.
 ///
-/// Without an explicit host IP, these are the wildcard addresses of the families on which the port is reachable. Over
-/// IPv6, TCP reaches every container, while other protocols only reach containers that have an IPv6 address.
+/// Without an explicit host IP, returns the wildcard address of each IP version over which the port is reachable. A TCP
+/// port is always reachable over IPv6. Other protocols are reachable over IPv6 only if the container has an IPv6
+/// address.
 pub fn host_addresses(container: &Container, port: &PortSpec) -> Vec<String> {
     if let Some(ip) = &port.host_ip {
         return vec![ip.clone()];

@@ -16,8 +16,8 @@ impl Store {
     /// Writes images created by [`Store::assemble`] to an archive under `names`, and returns the digest that the names
     /// resolve to.
     ///
-    /// For several images, one per platform, that is the digest of their index. Readers without index support see only
-    /// the first image. The caller must hold leases on the layers.
+    /// With several images, one per platform, the result is the digest of their index. Readers without index support
+    /// see only the first image. The caller must hold leases on the layers.
     pub fn save_built(&self, images: &[Image], names: &[Reference], writer: impl Write) -> Result<Digest> {
         let tags: BTreeSet<String> = names.iter().map(|name| name.clone().with_default_tag().to_string()).collect();
         let (mut blobs, mut saved, mut leases) = (BTreeMap::new(), Vec::new(), Vec::new());

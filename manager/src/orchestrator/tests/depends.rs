@@ -11,7 +11,7 @@ use crate::orchestrator::dependencies::{DependencyStatus, evaluate};
 use crate::state::Command;
 use crate::test_fixture::{STACK, TestCluster, dependency, node, replicas, rolling, service, stack};
 
-/// Builds a cluster in which `web` has this dependency on `db`.
+/// Builds a cluster in which service `web` has the given dependency on service `db`.
 fn app(dependency: Dependency) -> TestCluster {
     let mut web = service("web");
     web.depends_on.insert("db".into(), dependency);
@@ -126,7 +126,7 @@ fn waits_for_all_replicas_and_ignores_undeployed_dependencies() {
 }
 
 #[test]
-fn task_with_old_spec_does_not_satisfy_dependency() {
+fn dependency_task_with_outdated_spec_does_not_count_as_started() {
     let mut world = app(dependency(DependencyCondition::ServiceStarted));
     world.run(&world.task("db"), Health::None);
     let mut db = service("db");
@@ -164,7 +164,8 @@ fn stack_starts_in_order_and_stops_in_reverse() {
     assert!(world.state.services.is_empty());
 }
 
-/// Builds a stack with three `web` replicas, each version of which requires `migrate` to complete first.
+/// Builds a stack with a `migrate` service and three `web` replicas that depend on `migrate` completing. Both services
+/// use `version` as their image.
 fn release(version: &str, update: UpdateConfig) -> Stack {
     let done = dependency(DependencyCondition::ServiceCompletedSuccessfully);
     let mut specs = ["migrate", "web"].map(|key| rolling(key, |config| *config = update));
@@ -181,7 +182,8 @@ fn images(world: &TestCluster) -> Vec<String> {
     serving.map(|task| task.spec.container.image.clone()).collect()
 }
 
-/// Builds a cluster in which the first version is running, the second is deployed, and its migration is in progress.
+/// Builds a cluster in which version one is running, version two is deployed, and the migration for version two is
+/// still in progress.
 fn migrating(update: UpdateConfig) -> TestCluster {
     let mut world = TestCluster::new(2);
     for version in ["one", "two"] {
@@ -215,7 +217,7 @@ fn update_waits_for_migration() {
 }
 
 #[test]
-fn failed_migration_stops_update_before_it_starts() {
+fn failed_migration_keeps_dependent_service_on_old_version() {
     for (action, expected) in [
         (FailureAction::Pause, UpdateState::Paused),
         (FailureAction::Continue, UpdateState::Updating),
@@ -242,7 +244,7 @@ fn failed_migration_stops_update_before_it_starts() {
 }
 
 #[test]
-fn migration_fails_when_retries_are_exhausted_or_unlimited() {
+fn migration_restart_pauses_update_if_retries_are_exhausted_or_unlimited() {
     for (most, restarts, state, image) in [
         (Some(3), 1, UpdateState::Updating, "three"),
         (Some(3), 4, UpdateState::Paused, "two"),
@@ -333,7 +335,7 @@ fn continue_on_failure_accepts_rolled_back_dependency() {
 }
 
 #[test]
-fn started_version_does_not_wait_for_dependencies_again() {
+fn replacement_tasks_of_running_version_do_not_wait_for_dependencies() {
     let mut world = migrating(UpdateConfig::default());
     world.exit(&world.live("migrate")[0], TaskState::Complete, 0);
     world.finish();

@@ -58,7 +58,7 @@ fn orphaned_job_tasks_are_replaced_but_failed_ones_are_not() {
 }
 
 #[test]
-fn new_iteration_resets_completions() {
+fn forced_job_rerun_resets_completion_count() {
     let mut world = start(1, ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 });
     world.exit(&running(&world)[0], TaskState::Complete, 0);
     world.finish();

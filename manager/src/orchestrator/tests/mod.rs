@@ -29,7 +29,7 @@ fn slots(world: &TestCluster) -> Vec<u32> {
 }
 
 #[test]
-fn scaling_adds_and_removes_highest_slots() {
+fn scaling_adds_and_removes_highest_numbered_slots() {
     let mut world = TestCluster::new(2);
     for (count, expected) in [(2, vec![1, 2]), (4, vec![1, 2, 3, 4]), (1, vec![1]), (0, vec![]), (1, vec![1])] {
         world.up(web(count, |_| ())).unwrap();

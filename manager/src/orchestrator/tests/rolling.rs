@@ -75,7 +75,7 @@ fn fail(world: &mut TestCluster, state: TaskState) -> Task {
 }
 
 #[test]
-fn stop_first_respects_parallelism_and_waits_for_ready() {
+fn stop_first_update_stops_at_most_parallelism_tasks_at_once() {
     for parallelism in [1, 2, 0] {
         let mut world = web(5, |update| update.parallelism = parallelism);
         world.update("web", |spec| image(spec, "other"));
@@ -96,7 +96,7 @@ fn start_first_never_reduces_serving_replicas() {
 }
 
 #[test]
-fn update_waits_delay_between_tasks_and_monitor_after_last() {
+fn update_waits_between_tasks_and_after_last_task() {
     let mut world = web(2, |update| {
         update.delay = Duration::from_secs(30);
         update.monitor = Duration::from_secs(7);
@@ -118,7 +118,7 @@ fn update_waits_delay_between_tasks_and_monitor_after_last() {
 }
 
 #[test]
-fn late_task_failure_counts_while_update_is_in_progress() {
+fn failure_after_monitor_period_pauses_unfinished_update() {
     let mut world = web(2, |update| update.delay = Duration::from_secs(60));
     world.update("web", |spec| image(spec, "other"));
     world.converge();
@@ -155,7 +155,8 @@ fn failure_pauses_update_and_keeps_old_tasks() {
     }
 }
 
-/// Resumes both with the same spec (`service update` without flags) and by redeploying the same file.
+/// Resumes the update in two ways: by submitting the same spec (`service update` without flags) and by redeploying the
+/// same Compose file.
 #[test]
 fn resumed_update_respects_parallelism() {
     for (by_file, failure) in [

@@ -30,7 +30,7 @@ use crate::store::replica::{PublishedState, StateReplica};
 
 /// Duration of the fault injection phase.
 const FAULT_DURATION: Duration = Duration::from_secs(12);
-/// A run needs more acknowledged writes than this to be meaningful.
+/// The number of acknowledged writes that a simulation run must exceed to be meaningful.
 const MIN_WRITES: usize = 50;
 /// Maximum time for the members to converge after the faults end.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -40,7 +40,7 @@ const CLIENTS: u64 = 3;
 /// Number of seeds to run, unless the `SEEDS` environment variable overrides it.
 const SEEDS: u64 = 40;
 
-/// Number of hosts that are not members initially.
+/// Number of spare hosts, which start outside the Raft group and can join later.
 const SPARES: u64 = 3;
 
 /// A simulated machine. Its disk contents survive a power failure.
@@ -426,7 +426,7 @@ fn leadership_transfer_completes_before_election_timeout() {
     });
 }
 
-/// openraft keeps a removed leader in office briefly, and fails an assertion if that leader changes the membership.
+/// openraft lets a removed leader continue briefly, and panics if that leader changes the membership.
 #[test]
 fn removed_leader_cannot_change_membership() {
     Runtime::with_seed(1).block_on(async {
@@ -455,7 +455,7 @@ fn leftover_joint_config_resolves_to_new_voters() {
     });
 }
 
-/// Sending the entry takes longer than the heartbeat timeout.
+/// The link is so slow that sending the entry takes longer than the heartbeat timeout.
 #[test]
 fn large_entry_replicates_over_slow_link() {
     Runtime::with_seed(1).block_on(async {
@@ -514,11 +514,11 @@ fn membership_changes_never_lose_quorum() {
 }
 
 #[test]
-fn same_seed_gives_same_run() {
+fn same_seed_gives_same_simulation_result() {
     assert_eq!(run(7), run(7));
 }
 
-/// Checks that the simulation is able to detect lost writes at all.
+/// Injects a writer bug to check that the simulation can detect lost writes.
 #[test]
 fn simulation_detects_ack_before_fsync() {
     ACK_BEFORE_FSYNC.set(true);

@@ -11,12 +11,12 @@ use super::{BRIDGE, Draft};
 
 /// Maximum number of claims by one node on one network. Each claim is a route on all other nodes.
 const NODE_CLAIMS_MAX: usize = 1024;
-/// Maximum number of claims by all nodes on one network. Every session holds a route for each claim.
+/// Maximum number of claims by all nodes on one network. Every agent session holds a route for each claim.
 const NETWORK_CLAIMS_MAX: usize = 2048;
 
 impl Draft<'_> {
-    /// Applies a node's report, which lists all of that node's claims and its responses to other nodes' claims. Never
-    /// fails, because an error would end the node's session.
+    /// Applies a node's report of static IP claims. The report lists all of the node's own claims and its responses to
+    /// other nodes' claims. Never fails, because an error would end the node's session.
     pub(super) fn update_claims(&mut self, node: NodeId, reported: &[AddressClaim]) {
         let claimed = self.state.networks.values().filter(|network| !network.claims.is_empty());
         let ids = claimed.map(|network| network.id).chain(reported.iter().map(|claim| claim.network));
@@ -77,7 +77,8 @@ impl Draft<'_> {
         claims
     }
 
-    /// Describes the current user of `address`, as far as the managers know. Claims by `requester` are ignored.
+    /// Describes the service, task or container that uses `address`, as far as the managers know. Claims by `requester`
+    /// are ignored.
     fn address_holder(&self, network: &Network, address: IpAddr, requester: NodeId) -> Option<String> {
         if network.spec.ipam.reserved().any(|reserved| reserved == address) {
             return Some("the network itself".into());

@@ -11,11 +11,11 @@ use model::{
 use super::{ApplyError, Draft, check_version};
 use crate::state::{Event, ForceNewCluster, InitSwarm};
 
-/// The version jump made when forcing a new cluster. It exceeds the number of changes that the old cluster can have
-/// made since the backup, or since the surviving manager lost contact.
+/// Amount added to the state version when forcing a new cluster. It exceeds the number of changes that the old cluster
+/// can have made since the backup, or since the surviving manager lost contact.
 const RECOVERY_VERSION_JUMP: u64 = 1 << 32;
-/// Imports may raise the number of firewall rules only up to this limit, so that a join token cannot use up the
-/// cluster's entire quota.
+/// Maximum total number of firewall rules after an import. The lower limit keeps a joining node from using up the
+/// cluster's entire rule quota.
 const IMPORT_RULES_MAX: usize = MAX_FIREWALL_RULES / 2;
 /// Maximum assumed clock skew between two managers. Certificates use the same bound.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(2 * 24 * 3600);
@@ -27,7 +27,8 @@ impl Draft<'_> {
 
     fn put_cluster(&mut self, mut cluster: Cluster) {
         let now = self.now;
-        // Managers below feature level 1 do not support these fields.
+        // Remember how long leases and certificates issued under the old, longer settings stay valid. Managers below
+        // feature level 1 do not support these fields.
         if let Some(before) = self.state.cluster.as_ref().filter(|_| self.state.keeps_history()) {
             let ClusterSpec { heartbeat, certificate_expiry, .. } = before.spec;
             if cluster.spec.heartbeat < heartbeat {
@@ -178,9 +179,9 @@ impl Draft<'_> {
     pub(super) fn rotate_ca(&mut self, next: &RootRotation) -> Result<(), ApplyError> {
         let cluster = self.cluster()?;
         let identity = cluster.identity.clone().ok_or(ApplyError::NotInSwarm)?;
-        // A second rotation to a built-in CA is redundant while one is in progress. Any other rotation replaces the
-        // pending one, which may never finish if an external CA has stopped responding. All nodes keep trusting the
-        // current CA, which has cross-signed both.
+        // Reject a second rotation to a built-in CA while one is in progress, because it is redundant. Any other
+        // rotation replaces the pending one, which may never finish if an external CA has stopped responding. Replacing
+        // is safe: all nodes still trust the current CA, which has cross-signed both new CAs.
         let is_builtin = |next: &RootRotation| next.signer.is_empty();
         if identity
             .next
@@ -299,7 +300,7 @@ impl Draft<'_> {
         self.events.insert(Event::Node(id));
         let mut cluster = self.cluster()?;
         let (now, expiry) = (self.now, cluster.spec.certificate_expiry);
-        // Another manager's clock may consider the certificate valid for longer.
+        // Keep removed nodes blocked past their certificates' expiry, because another manager's clock may be behind.
         let skew = if self.state.keeps_history() { MAX_CLOCK_SKEW } else { Duration::ZERO };
         cluster.removed.retain(|_, until| until.plus(skew) > now);
         cluster.removed.insert(id, cluster.certified.max(now.plus(expiry)));
@@ -336,7 +337,8 @@ impl Draft<'_> {
         if self.cluster()?.identity.is_none() {
             return Err(ApplyError::NotInSwarm);
         }
-        // Fencing tokens are state versions. Tokens issued after this state was saved must stay below all future ones.
+        // Fencing tokens are state versions. Jump ahead so that all new tokens exceed any token that the old cluster
+        // issued after this state was saved.
         self.version = self.version.saturating_add(RECOVERY_VERSION_JUMP);
         let is_manager = |node: &&Node| node.spec.role == NodeRole::Manager || node.manager.is_some();
         let others: Vec<Node> =
@@ -347,8 +349,9 @@ impl Draft<'_> {
             self.remove_node(other.id, true)?;
         }
         let mut cluster = self.cluster()?;
-        // The removed managers have the CA key and can renew their certificates forever, so block them permanently.
-        // Earlier releases expire these entries, but no other manager applies this command.
+        // Block the removed managers permanently, because they have the CA key and can renew their certificates
+        // forever. Earlier releases would let the block expire, but the states cannot diverge, because no other manager
+        // applies this command.
         if self.state.keeps_history() {
             cluster.removed.extend(others.iter().map(|other| (other.id, Timestamp(i64::MAX))));
         }

@@ -11,7 +11,7 @@ use model::{
 
 use super::{ApplyError, Draft};
 
-/// Returns the reason why a singleton's spec would run two containers at the same time, if it would.
+/// Returns an error message if the service is a singleton and its spec could run two containers at the same time.
 fn singleton_violation(spec: &ServiceSpec) -> Option<&'static str> {
     let starts_first =
         |config: &Option<model::UpdateConfig>| config.is_some_and(|c| c.order == UpdateOrder::StartFirst);
@@ -127,7 +127,7 @@ impl Draft<'_> {
     }
 
     /// Checks that no other service publishes the same port. Two services may share a port if they bind different
-    /// addresses, are pinned to different nodes, or one has no containers.
+    /// addresses, are pinned to different nodes, or if either service has no containers.
     fn check_ports(&self, service: &Service) -> Result<(), ApplyError> {
         if !service.wants_containers() {
             return Ok(());
@@ -177,8 +177,8 @@ pub(super) fn fixed_addresses(network: &NetworkMode) -> impl Iterator<Item = IpA
     attachments.flat_map(|attachment| attachment.ipv4_address.into_iter().chain(attachment.ipv6_address))
 }
 
-/// Returns the ports in the spec (`false`) and the allocated ports (`true`). An allocated port only counts while the
-/// spec still requests it.
+/// Returns the service's ports, each with a flag that is `false` for a port in the spec and `true` for an allocated
+/// port. An allocated port only causes conflicts while the spec still requests it.
 fn held_ports(service: &Service) -> impl Iterator<Item = (&PortSpec, bool)> {
     let allocated = service.endpoint.ports.iter().map(|port| (port, true));
     service.spec.ports.iter().map(|port| (port, false)).chain(allocated)

@@ -142,12 +142,12 @@ pub enum ApplyError {
         node: String,
         /// The overlapping subnet on the node.
         other: model::IpSubnet,
-        /// The user of that subnet, such as `device eth0` or `network front`.
+        /// The device or network that uses the subnet on the node, such as `device eth0` or `network front`.
         holder: String,
     },
     /// A node reported a WireGuard key that belongs to another node.
     #[error(
-        "node {node} has the same WireGuard key as node {holder}, which happens when a running machine is cloned: it will generate a new key automatically, or when you stop `orca netd` on it"
+        "node {node} has the same WireGuard key as node {holder}, which happens when a running machine is cloned: node {node} will generate a new key automatically, or when you stop `orca netd` on that node"
     )]
     DuplicateMeshKey {
         /// The name of the node that is registering.
@@ -196,7 +196,7 @@ pub enum ApplyError {
     DependencyCycle {
         /// A service in the cycle.
         service: String,
-        /// The direct dependency that blocks the service.
+        /// The direct dependency of `service` that leads back to `service`.
         through: String,
     },
     /// An address range cannot be allocated to a node or as a service VIP.
@@ -210,7 +210,7 @@ pub enum ApplyError {
     },
     /// A service publishes ports, but its containers' traffic bypasses the host (macvlan or ipvlan).
     #[error(
-        "service {service}: its ports cannot be published: on network {network} its containers get addresses in the parent interface's network and are reached there directly"
+        "service {service}: its ports cannot be published: on network {network}, containers get addresses in the parent interface's network and are reached directly at those addresses"
     )]
     PortsBypassHost {
         service: String,
@@ -220,7 +220,7 @@ pub enum ApplyError {
     /// A service publishes more ports than allowed.
     #[error("service {service}: {error}")]
     TooManyPorts { service: String, error: model::TooManyPorts },
-    /// The state is not a valid desired state for a task.
+    /// The requested state is not a valid desired state for a task.
     #[error("invalid desired state {state} for task {task}")]
     InvalidDesiredState { task: model::TaskId, state: model::TaskState },
     /// The command needs a swarm, but this node is standalone.
@@ -234,7 +234,7 @@ pub enum ApplyError {
     /// The last manager cannot be demoted or leave the cluster.
     #[error("node {node} is the last manager of the cluster; promote another one first")]
     LastManager { node: model::NodeId },
-    /// The entry contains a field that would stop a manager running an older release.
+    /// The log entry contains a field that managers running an older release cannot apply.
     #[error(
         "this change requires {what}, which not all managers support yet (the cluster's feature level is {level}): run `orca daemon upgrade` on each manager first"
     )]

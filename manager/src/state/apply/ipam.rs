@@ -62,7 +62,7 @@ impl Draft<'_> {
             if network.leases.values().flatten().any(|block| block.contains(vip.address)) {
                 return Err(unavailable(range, "it is in a node's address block"));
             }
-            // The allocator ran before this claim existed.
+            // Reject the VIP as stale if a node has claimed the address since the allocator chose it.
             if let Some(claim) = network.claims.iter().find(|claim| claim.address == vip.address && claim.is_active()) {
                 let (id, expected_version) = (network.id.to_string(), claim.since.saturating_sub(1));
                 return Err(ApplyError::Stale {

@@ -36,7 +36,8 @@ struct Draft<'a> {
     events: BTreeSet<Event>,
     /// The state version that this entry produces.
     version: u64,
-    /// If the previous command created a task, its service and creation time. No task of that service is newer.
+    /// The service and creation time of the task that the previous command created, if any. Caches the service's latest
+    /// task creation time for the next `CreateTask` command.
     newest_task: Option<(ServiceId, Timestamp)>,
 }
 

@@ -69,7 +69,8 @@ impl Draft<'_> {
         self.remove_network(id, network.meta.version)
     }
 
-    /// Describes the services and containers that use the network or could return to it in a rollback.
+    /// Describes the services and containers that use the network, including services that would use it again after a
+    /// rollback.
     fn users_of_network(&self, network: &Network) -> Vec<String> {
         let is_on = |mode: &NetworkMode| {
             let mut attachments = mode.attachments().iter();

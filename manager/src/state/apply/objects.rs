@@ -111,7 +111,7 @@ impl Draft<'_> {
     }
 
     /// Checks that user-specified subnets do not overlap the local subnets of nodes that may run the network's
-    /// services. The scheduler skips nodes that develop an overlap later.
+    /// services. If a node gets an overlapping subnet later, the scheduler skips that node.
     pub(super) fn check_host_subnets(&self, network: &NetworkSpec, services: &[ServiceSpec]) -> Result<(), ApplyError> {
         let known = self.state.network_named(&network.name);
         // A macvlan or ipvlan network is expected to share its parent interface's subnet.
@@ -201,8 +201,8 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Rejects the removal of an object as stale if a service has started to use it, even though the object itself is
-    /// unchanged.
+    /// Checks that no service uses an object that is about to be removed. Returns [`ApplyError::Stale`] if a service
+    /// has started to use the object, even though the object itself is unchanged.
     pub(super) fn check_unused(
         &self,
         kind: &'static str,

@@ -14,7 +14,7 @@ pub(super) const MAX_RELEASES: usize = 10;
 
 impl Draft<'_> {
     /// Records the stack's current specs as a new release, unless they equal the last release. Projects created by
-    /// `orca up` have no releases, because their files define them.
+    /// `orca up` have no releases, because their Compose files are the source of truth.
     pub(super) fn record_release(&mut self, stack: &str, rollback_of: u64, keep_replicas: &[String]) {
         let members = self.state.services_of_stack(stack).filter(|service| !service.removing);
         let services: Vec<ServiceSpec> = members.map(|service| service.spec.clone()).collect();
@@ -98,8 +98,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Returns whether the service is a one-off (a job or a migration) that has completed. `pre_start` steps do not
-    /// count, because they run for each version of their service.
+    /// Returns whether the service is a one-off (a job or a migration) that has completed. `pre_start` steps are
+    /// excluded, because they run again for each version of the service that declares them.
     fn is_completed_one_off(&self, service: &Service) -> bool {
         let is_present = |task: &&model::Task| task.is_live() && task.spec_version == service.spec_version;
         let tasks: Vec<_> = self.state.tasks_of(service.id).filter(is_present).collect();
@@ -136,7 +136,8 @@ impl Draft<'_> {
         };
         let owner = |spec: &ServiceSpec| spec.stack.as_ref().map(|member| member.stack.clone());
         check_owner("service", &spec.name, owner(&before.spec).as_deref(), owner(spec).as_deref())?;
-        // Do not run an older migration after a newer one. It is not needed and could not read the newer schema.
+        // Do not rerun the older version of a completed migration. The older migration is not needed and could not read
+        // the newer schema.
         let differs = before.spec.needs_recreate(spec) || changed.affects(spec);
         let (id, recreate) =
             (before.id, differs && !(self.state.has_feature_level(2) && self.is_completed_one_off(&before)));

@@ -1,5 +1,5 @@
-//! Limits on replica counts. Every replica is a task in each manager's memory, and an excessive count in the log would
-//! exhaust that memory again after each restart.
+//! Limits on replica counts. Every replica is a task in each manager's memory. Without limits, one log entry with a
+//! huge count would exhaust that memory, and would do so again whenever the log is replayed.
 
 use model::ServiceSpec;
 
@@ -7,9 +7,10 @@ use super::{ApplyError, Draft};
 
 /// Maximum replicas of one service, or completions of one job.
 const SERVICE_MAX: u32 = 100_000;
-/// Maximum replicas of all services together: the size of the largest simulated cluster.
+/// Maximum total replicas of all services. This is the size of the largest cluster tested in simulation.
 const CLUSTER_MAX: u64 = 1_000_000;
-/// Commands that declare at most this many replicas skip the cluster-wide count, which visits every service.
+/// Largest number of replicas that a command may declare without triggering the cluster-wide limit check, which has to
+/// visit every service.
 const SKIP_COUNT_MAX: u64 = 100;
 
 fn sum<'a>(specs: impl Iterator<Item = &'a ServiceSpec>) -> u64 {
@@ -24,7 +25,8 @@ pub(super) fn check_replicas(spec: &ServiceSpec) -> Result<(), ApplyError> {
 }
 
 impl Draft<'_> {
-    /// Runs `change`, which declares `specs`, and rejects it if it raises the cluster's total replicas above the limit.
+    /// Runs `change` and returns an error if it raises the cluster's total replicas above the limit. `specs` are the
+    /// service specs that the change creates or updates.
     pub(super) fn within_cluster_limit<'a>(
         &mut self,
         specs: impl IntoIterator<Item = &'a ServiceSpec>,

@@ -26,7 +26,7 @@ macro_rules! contents {
                 self.state.$put(object);
             }
 
-            /// Creates or updates an object of a stack. Returns whether the name now refers to different data.
+            /// Creates or updates a stack's secret or config. Returns whether the name now refers to different data.
             pub(super) fn $apply(
                 &mut self,
                 spec: &$spec,
@@ -53,7 +53,7 @@ macro_rules! contents {
                 Ok(changed)
             }
 
-            /// Creates an object that belongs to no stack.
+            /// Creates a secret or config that belongs to no stack.
             pub(super) fn $create(&mut self, spec: &$spec, mut ids: IdSource) -> Result<(), ApplyError> {
                 let name = || spec.name.clone();
                 if let Some(stack) = spec.stack.clone() {

@@ -53,8 +53,8 @@ impl Draft<'_> {
         self.check_conflicts(&name)
     }
 
-    /// Returns the service with a new spec. If `recreate` is set, the spec version is incremented so that its tasks are
-    /// replaced.
+    /// Returns the service with a new spec. If `recreate` is set, increments the spec version, which causes the
+    /// service's tasks to be replaced.
     pub(super) fn with_new_spec(&self, before: Service, spec: ServiceSpec, recreate: bool) -> Service {
         // The new version must be higher than that of every existing task, even after rollbacks.
         let newest = self.state.tasks_of(before.id).map(|task| task.spec_version).max().unwrap_or_default();

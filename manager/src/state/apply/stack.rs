@@ -215,8 +215,8 @@ impl Draft<'_> {
         Ok(recreate.then_some(id))
     }
 
-    /// Recreates the services that this deployment does not declare, but that use a network, secret or config that it
-    /// changed.
+    /// Recreates the services that use a network, secret or config changed by this deployment, but that are not part of
+    /// the deployment themselves.
     fn roll_other_users(
         &mut self,
         apply: &ApplyStack,
@@ -239,12 +239,12 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Implements `depends_on: { x: { restart: true } }`: restarts the dependents of recreated services, unless they
-    /// are being recreated too.
+    /// Implements `depends_on: { x: { restart: true } }`: restarts the dependents of recreated services, unless the
+    /// dependents are being recreated too.
     ///
     /// A dependent with rolling updates is replaced task by task once its dependency is available again. A dependent
-    /// that shares the dependency's network namespace is skipped, because it would join the old container. Its node
-    /// restarts it when the new container exists.
+    /// that shares the dependency's network namespace is skipped here, because it would join the old container's
+    /// namespace. The node restarts such a dependent once the new container exists.
     pub(super) fn restart_dependents(&mut self, stack: &str, recreated: &BTreeSet<ServiceId>, ids: &mut IdSource) {
         let keys: BTreeSet<String> = recreated
             .iter()
@@ -296,7 +296,7 @@ impl Draft<'_> {
         tasks.filter(|task| task.desired <= TaskState::Running).cloned()
     }
 
-    /// Marks for removal the `pre_start` steps that their service no longer declares.
+    /// Marks `pre_start` steps for removal if the service that owns them no longer declares them.
     fn remove_former_steps(&mut self, stack: &Stack) {
         let declared: BTreeSet<&str> = stack.services.iter().map(ServiceSpec::key).collect();
         let is_former = |service: &&Service| {
@@ -359,8 +359,8 @@ pub(super) fn keep_replicas(spec: &mut ServiceSpec, before: Option<&Service>, ke
     }
 }
 
-/// Keeps the parts of the spec that containers are created from, for deployments that must not recreate containers.
-/// Networks, secrets and configs are kept too, so the next deployment still detects the difference.
+/// Copies the container-related fields of `before` into `spec`, for deployments that must not recreate containers. The
+/// network, secret and config references are copied too, so that the next deployment still detects the pending change.
 fn keep_containers(spec: &mut ServiceSpec, before: &ServiceSpec) {
     spec.container.clone_from(&before.container);
     spec.network.clone_from(&before.network);

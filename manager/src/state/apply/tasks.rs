@@ -51,7 +51,7 @@ impl Draft<'_> {
             let others = self.state.tasks_of(task.service).map(|other| other.meta.created_at);
             others.chain(update).max()
         });
-        // Of two tasks in one slot the newer one takes precedence, so their timestamps must differ.
+        // The newer of two tasks in one slot takes precedence, so their creation times must differ.
         let others = self.state.tasks_in_slot(task.service, place).map(|other| other.meta.created_at);
         let after_slot =
             others.max().filter(|_| self.state.has_feature_level(1)).map(|at| at.plus(Duration::from_nanos(1)));
@@ -181,8 +181,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Replaces a terminated task with a new task that reuses its container. If the old task never had a container, the
-    /// new one starts from scratch.
+    /// Replaces a terminated task with a new task that reuses the same container. If the old task never had a
+    /// container, the new task creates one.
     fn continue_task(&mut self, ended: Task, id: TaskId) {
         let predecessor = ended.status.container.is_some().then_some(ended.id);
         // During a rolling update, a replacement task must not start before its turn.

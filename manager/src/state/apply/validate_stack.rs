@@ -42,7 +42,8 @@ fn check_unique<'a>(kind: &'static str, names: impl Iterator<Item = &'a str>) ->
 }
 
 impl Draft<'_> {
-    /// Rejects dependency cycles. Services in a cycle could neither start nor, on removal, stop.
+    /// Rejects dependency cycles, because services in a cycle would wait for each other forever when starting or being
+    /// removed.
     pub(super) fn check_dependencies(&self, stack: &str) -> Result<(), ApplyError> {
         let mut waiting: BTreeMap<&str, &Service> = BTreeMap::new();
         // Do not use the index: it holds only one service per key and would hide duplicates.
@@ -71,7 +72,8 @@ impl Draft<'_> {
 }
 
 /// Returns a service that is in a cycle, and its dependency. `blocked` maps each service to a dependency that is also
-/// blocked. The first service may only depend on a cycle, so this follows the dependencies until one repeats.
+/// blocked. The first service in the map may depend on a cycle without being part of it, so the search follows
+/// dependencies until a service repeats.
 fn find_cycle_edge<'a>(blocked: &BTreeMap<&'a str, String>) -> Option<(&'a str, String)> {
     let mut visited = BTreeSet::new();
     let (mut service, mut through) = blocked.first_key_value()?;

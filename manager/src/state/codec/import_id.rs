@@ -3,13 +3,14 @@
 use model::{FirewallMatch, FirewallRule, LocalState, Meta, NodeId};
 use prost::Message;
 
-/// Number of SHA-256 bytes in an import ID. A node chooses its own content, so the ID must be collision-resistant.
+/// Number of SHA-256 bytes in an import ID. The ID must be collision-resistant, because the joining node controls the
+/// hashed content.
 const ID_BYTES: usize = 20;
 
 /// Computes the ID of an import from the joining node's address and everything that the node declares.
 ///
-/// The ID omits whatever changes between two join attempts: node IDs, timestamps, tasks, address blocks and update
-/// progress. `apply` derives or bounds those values instead.
+/// The ID excludes values that change between two join attempts: node IDs, timestamps, tasks, address blocks and update
+/// progress. `apply` recomputes or validates those values instead.
 pub fn import_id(address: &str, projects: &LocalState) -> String {
     let mut declared = LocalState { tasks: Vec::new(), ..projects.clone() };
     let LocalState { networks, secrets, configs, services, tasks: _, firewall, releases } = &mut declared;
@@ -30,7 +31,8 @@ pub fn import_id(address: &str, projects: &LocalState) -> String {
         FirewallRule { clients: FirewallMatch { node, ..rule.clients }, ..*rule }
     };
     *firewall = firewall.rules().iter().map(anonymous).collect();
-    // This message has the two fields that are needed, and protobuf delimits them unambiguously.
+    // Reuse this message as the hash input: it has fields for the address and the projects, and protobuf delimits them
+    // unambiguously.
     let encoded = api::log::ImportProjects { node: address.to_owned(), projects: Some(declared.into()) };
     super::digest_of(&encoded.encode_to_vec())[..ID_BYTES].iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -15,7 +15,7 @@ use prost::Message;
 use super::{Command, Entry, State};
 pub use import_id::import_id;
 
-/// The format that this version writes.
+/// The format version that this Orca release writes.
 pub const FORMAT: u32 = 1;
 
 /// An error decoding an entry or state: the bytes are invalid, or use a format or field that this version does not
@@ -42,8 +42,8 @@ pub enum CodecError {
     InvalidValue(String),
 }
 
-/// A [`wire::Entry`] whose commands are still encoded. A decoded command takes kilobytes and an entry can have
-/// thousands, so they are processed one at a time to stay in the CPU cache.
+/// A [`wire::Entry`] whose commands are still encoded, so that they can be converted one at a time. This keeps the work
+/// in the CPU cache: a decoded command takes kilobytes, and an entry can have thousands of commands.
 #[derive(Message)]
 #[prost(skip_debug)]
 struct Envelope {
@@ -81,15 +81,16 @@ pub fn decode_entry(bytes: &[u8]) -> Result<Entry, CodecError> {
         commands.push(Command::try_from(command)?.share_spec_with(commands.last()));
         Ok::<_, CodecError>(commands)
     });
-    // A command may have failed to decode because a newer release wrote it. That is the more useful error.
+    // Check for unknown fields first. If a command failed to decode because a newer release wrote it, that is the more
+    // useful error.
     if !is_complete || commands.is_err() {
         check_known(LEVEL, ENTRY, bytes)?;
     }
     Ok(Entry { now: Timestamp(now), actor, request_id, commands: commands? })
 }
 
-/// Rejects a message with fields that `level` does not support. If re-encoding gives the original length, decoding
-/// dropped no fields, so the current level needs no scan.
+/// Rejects a message with fields that feature level `level` does not support. The field scan is skipped if `level` is
+/// the current level and `reencoded_len` equals the original length, which shows that decoding dropped no fields.
 fn check(level: u32, message: &str, bytes: &[u8], reencoded_len: usize) -> Result<(), CodecError> {
     if reencoded_len == bytes.len() && level >= LEVEL {
         return Ok(());

@@ -26,7 +26,7 @@ fn base_commands_round_trip() {
 }
 
 #[test]
-fn base_samples_cover_commands_1_to_19() {
+fn base_samples_cover_command_field_numbers_1_to_19() {
     let numbers: Vec<u32> = samples::commands().into_iter().map(number_of).collect();
     assert_eq!(numbers, (1..=19).collect::<Vec<_>>());
 }

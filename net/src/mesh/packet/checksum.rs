@@ -34,7 +34,7 @@ fn sum_vectors(vectors: &[[u8; 32]]) -> u64 {
 }
 
 fn sum_words(bytes: &[u8], start: u64) -> u64 {
-    // A build optimized for size does not vectorize this loop, so it uses 128-bit words and adds four per iteration.
+    // Add four 128-bit words per iteration, because a build optimized for size does not vectorize this loop.
     let (blocks, rest) = bytes.as_chunks::<64>();
     let (mut wide, mut carries) = (0u128, 0u64);
     for block in blocks {
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn no_carry_is_lost_at_maximum_packet_size() {
+    fn checksum_is_correct_for_maximum_size_packet_of_all_ones() {
         let bytes = [0xff; 65_535];
         for sum in [sum, sum_words] {
             assert_eq!(u16::from_be_bytes(finish(sum(&bytes, 0), false)), reference(&bytes));

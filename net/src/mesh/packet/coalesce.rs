@@ -1,7 +1,8 @@
 //! Coalesces packets of the same flow, so that the kernel processes them as one packet.
 //!
-//! The rules are those of the kernel's GRO: packets must be consecutive and have equal headers and valid checksums. The
-//! packets of a flow keep their order. A packet that cannot be merged closes the current group of its flow.
+//! The rules are those of the kernel's generic receive offload (GRO): packets must be consecutive and have equal
+//! headers and valid checksums. The packets of a flow keep their order. A packet that cannot be merged ends its flow's
+//! current group of merged packets.
 
 use std::ops::Range;
 
@@ -12,7 +13,8 @@ use super::{
 
 const ACK: u8 = 0x10;
 const PSH: u8 = 0x08;
-/// Maximum number of flows open for coalescing. Opening another one closes the oldest.
+/// Maximum number of flows that can accept more packets for merging at the same time. Beyond this, the oldest flow
+/// stops accepting packets.
 const MAX_OPEN_FLOWS: usize = 64;
 /// Maximum number of packets merged into one. This is the kernel's limit for UDP (`UDP_MAX_SEGMENTS`), and is enough
 /// for TCP.
@@ -260,7 +262,8 @@ impl PacketGroup {
     }
 }
 
-/// Margin in bytes below the maximum packet size. The kernel accepts UDP payloads of at most 65,507 bytes.
+/// Number of bytes by which a merged packet stays below the maximum IP packet size, because the kernel accepts UDP
+/// payloads of at most 65,507 bytes.
 const SIZE_MARGIN: usize = 64;
 
 /// Returns whether two packets agree in all header fields that the kernel copies to every segment.

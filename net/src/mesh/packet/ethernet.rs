@@ -38,8 +38,9 @@ pub fn ethernet_header(from: ConntrackZone, is_ipv6: bool) -> [u8; ETHERNET_HEAD
     header
 }
 
-/// Returns the virtio header `head`, adjusted for Ethernet and followed by an Ethernet header. `first` is the first
-/// byte of the IP packet.
+/// Builds the headers for writing an IP packet to the TAP interface: the virtio header `head` with its offsets
+/// adjusted, then an Ethernet header. `first` is the first byte of the IP packet, which determines the EtherType.
+/// `from` is the sending node's zone.
 pub fn add_ethernet(
     head: &[u8],
     first: u8,
@@ -83,7 +84,7 @@ mod tests {
         }
 
         #[test]
-        fn arbitrary_bytes_do_not_panic(mut bytes: Vec<u8>, length in 0usize..100) {
+        fn strip_ethernet_does_not_panic_on_arbitrary_bytes(mut bytes: Vec<u8>, length in 0usize..100) {
             let _ = strip_ethernet(&mut bytes, length);
         }
     }

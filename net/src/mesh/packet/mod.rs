@@ -2,8 +2,8 @@
 //!
 //! With segmentation offload, the kernel exchanges many packets of a flow as one large packet, preceded by a header
 //! that says how to segment it (`struct virtio_net_hdr`, `linux/virtio_net.h`). A tunnel datagram holds a single
-//! packet. [`gso`](split::split) segments large packets and [`Coalescer`] merges small ones. Both handle the checksums
-//! that the kernel offloads to hardware.
+//! packet. [`gso::split`] segments large packets and [`Coalescer`] merges small ones. Both handle the checksums that
+//! the kernel offloads to hardware.
 
 pub(crate) mod checksum;
 pub mod coalesce;

@@ -1,5 +1,5 @@
 //! Liveness and path MTU probes, which nodes exchange inside the tunnel on the VXLAN port. A node running an older
-//! release sees an invalid client packet and does not respond.
+//! release drops a probe as an invalid VXLAN packet and does not respond.
 
 /// Length in bytes of the headers around a probe: 40 for IPv6 and 8 for UDP.
 const HEADERS_LEN: usize = 48;
@@ -13,8 +13,8 @@ const ROAMED: u8 = 3;
 pub enum Probe {
     /// Shows that the sender is alive. The packet is not empty, so WireGuard itself responds within 10 s.
     Keepalive,
-    /// Notifies the receiver that its observed endpoint differs from the advertised one, so it must send periodic
-    /// keepalives to stay reachable.
+    /// Notifies the receiver that its packets arrive from an address other than the one it advertises. The receiver is
+    /// behind NAT and must send periodic keepalives to stay reachable.
     Roamed,
     /// An MTU probe, padded so that its IP packet has this size in bytes.
     MtuRequest(u16),

@@ -123,7 +123,7 @@ proptest! {
     }
 
     #[test]
-    fn corrupted_headers_do_not_panic(is_ipv6: bool, udp: bool, at in 0usize..100, byte: u8, payload: Vec<u8>) {
+    fn segmenting_and_coalescing_corrupted_headers_does_not_panic(is_ipv6: bool, udp: bool, at in 0usize..100, byte: u8, payload: Vec<u8>) {
         let packets = stream(is_ipv6, udp, 50, &payload);
         for write in coalesced(&packets) {
             let mut write = write;

@@ -1,4 +1,5 @@
-//! Encapsulates the packets of published-port clients in VXLAN (RFC 7348) between the inner addresses of two nodes.
+//! Encapsulates traffic from external clients of published ports in VXLAN (RFC 7348), for forwarding between the tunnel
+//! addresses of two nodes.
 //!
 //! The tunnel accepts only packets whose source address belongs to the sending peer, and no peer owns a client's
 //! address. Client packets are therefore wrapped in an outer packet, in the same format that the kernel's VXLAN
@@ -25,8 +26,8 @@ pub fn wrap(packet: &[u8], from: Ipv6Addr, to: Ipv6Addr, buffer: &mut Vec<u8>) {
     buffer.resize(buffer.len().next_multiple_of(PADDING), 0);
 }
 
-/// Builds an IPv6 UDP packet between two inner addresses with `datagram` as its payload, replacing the contents of
-/// `buffer`.
+/// Builds an IPv6 UDP packet between the tunnel addresses of two nodes, with `datagram` as its payload. Replaces the
+/// contents of `buffer`.
 pub fn build_udp_packet(datagram: &[u8], from: Ipv6Addr, to: Ipv6Addr, buffer: &mut Vec<u8>) {
     write_outer_headers(datagram.len(), from, to, buffer);
     buffer.extend(datagram);
@@ -72,8 +73,8 @@ pub fn inner_packet(datagram: &[u8]) -> Option<Range<usize>> {
 /// Returns the range of the UDP payload, or `None` if `packet` is not a UDP packet from `from` to `to` on the VXLAN
 /// port.
 ///
-/// The source port must also be [`PORT`], which netd holds. With kernel WireGuard, any user on a node can send from its
-/// inner address (moby CVE-2026-92542).
+/// The source port must also be [`PORT`], which only netd can use. The address alone is not enough: with kernel
+/// WireGuard, any user on a node can send from the node's tunnel address (moby CVE-2026-92542).
 pub fn udp_payload(packet: &[u8], from: Ipv6Addr, to: Ipv6Addr) -> Option<Range<usize>> {
     let is_between = packet.first()? >> 4 == 6
         && packet.get(6) == Some(&UDP)

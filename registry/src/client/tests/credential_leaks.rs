@@ -62,7 +62,7 @@ async fn pull(settings: Settings, RemoteRef { reference, credentials }: RemoteRe
     registries.pull(&store, &Unpacker::InProcess, request, &reporter()).await.map_err(|error| error.to_string())
 }
 
-/// Mirrors Docker Hub's setup: the token service and the blob storage are on different origins than the registry.
+/// Reproduces Docker Hub's setup: the token service and the blob storage are on different origins than the registry.
 #[tokio::test(flavor = "multi_thread")]
 async fn token_service_gets_the_password_and_blob_storage_gets_nothing() {
     let (image, tokens) = (image(), token_service());
@@ -109,7 +109,7 @@ async fn challenge_from_redirect_target_is_ignored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn redirect_of_the_token_service_drops_the_password() {
+async fn password_is_not_sent_after_token_service_redirects() {
     let target = Server::start(|_| json(401, "{}"));
     let to = target.address;
     let tokens = Server::start(move |request| redirect(to, request));
@@ -126,7 +126,7 @@ async fn redirect_of_the_token_service_drops_the_password() {
 
 /// Regression test for oras-go CVE-2026-48978.
 #[tokio::test(flavor = "multi_thread")]
-async fn https_registry_cannot_name_a_plain_http_token_service() {
+async fn https_registry_cannot_use_plain_http_token_service() {
     let tokens = token_service();
     let answer = async |registry: &str, realm: String| {
         let insecure = vec![InsecureRegistry::parse("10.0.0.1").unwrap()];

@@ -1,4 +1,4 @@
-//! Tests that a hostile node can only deliver the content of the requested digest or fail.
+//! Tests that a download from a hostile node either yields the content with the requested digest or fails.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -62,7 +62,7 @@ async fn oversized_layer_is_rejected() {
 
 /// Regression test for CVE-2021-41190.
 #[tokio::test(flavor = "multi_thread")]
-async fn content_type_cannot_choose_between_two_images_with_one_digest() {
+async fn document_with_both_manifests_and_layers_is_rejected_for_any_content_type() {
     let plain = image();
     let mut document: serde_json::Value = serde_json::from_slice(&plain.manifest).unwrap();
     document.as_object_mut().unwrap().remove("mediaType");
@@ -77,7 +77,7 @@ async fn content_type_cannot_choose_between_two_images_with_one_digest() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn redirects_challenges_and_delays_of_a_node_are_ignored() {
+async fn redirect_challenge_and_retry_after_from_node_are_ignored() {
     let (image, internal) = (image(), Server::start(|_| json(200, r#"{"token":"internal"}"#)));
     for (expected, header) in [
         (307, format!("Location: http://{}/", internal.address)),

@@ -46,7 +46,7 @@ impl Authenticator {
         Ok(Authenticator { users, tokens: TokenIssuer::new()?, public })
     }
 
-    /// Returns whether [`admit`](Self::admit) has to run bcrypt for a request with these headers.
+    /// Returns whether [`authorize`](Self::authorize) has to run bcrypt for a request with these headers.
     pub fn must_hash(&self, headers: &HeaderMap) -> bool {
         self.users.must_hash(headers)
     }

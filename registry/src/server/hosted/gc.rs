@@ -1,5 +1,5 @@
-//! Registry garbage collection. Removes blobs that no manifest in any repository references, one day after they were
-//! uploaded. Optionally removes untagged manifests first.
+//! Registry garbage collection. Removes blobs that were uploaded more than a day ago and that no manifest in any
+//! repository references. Optionally removes untagged manifests first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
@@ -12,8 +12,8 @@ use super::Registry;
 use super::manifests::Document;
 use super::repository::{LinkKind, Repository, list_repositories};
 
-/// How long an unreferenced blob is retained while it waits for its manifest, which is pushed after the last layer. The
-/// time does not run while an upload to the same repository is in progress.
+/// How long an unreferenced blob is retained, so that the client has time to push the manifest after the last layer.
+/// The period does not advance while an upload to the same repository is in progress.
 pub const GC_GRACE_PERIOD: Duration = Duration::from_secs(86_400);
 
 /// Retention settings for one garbage collection run.

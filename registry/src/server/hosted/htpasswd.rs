@@ -84,7 +84,7 @@ impl Users {
         let permit = self.hash_permits.clone().acquire_owned().await;
         let (hashes, name) = (Arc::clone(&self.hashes), user.clone());
         let verified = tokio::task::spawn_blocking(move || {
-            // Hashing continues if the client hangs up, so the permit must stay with the thread.
+            // Hold the permit on this thread, because hashing continues even if the client disconnects.
             let _turn = permit;
             // Hash the password for an unknown user too, so that timing does not reveal which users exist.
             let (hash, is_known) = match hashes.get(&name) {
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_hangs_up_does_not_free_its_hashing_permit() {
+    fn client_disconnect_does_not_release_hashing_permit() {
         let hash = bcrypt::hash_with_salt("secret", 4, [7; 16]).unwrap().to_string();
         let hashes = Arc::new(BTreeMap::from([("ana".to_owned(), hash)]));
         let users = Users { hashes, hash_permits: Arc::new(Semaphore::new(1)), cache: Mutex::default() };

@@ -181,8 +181,8 @@ impl Registry {
             Route::Blob { name, digest } if is_read => {
                 let repository = self.repository(&name);
                 if method == Method::HEAD {
-                    // A client that finds the blob will skip uploading it, so restart the grace period until the
-                    // client's manifest arrives.
+                    // Restart the blob's grace period. A client that finds the blob skips uploading it, so the blob
+                    // must survive garbage collection until the client's manifest arrives.
                     let _shared = self.gc_lock.read();
                     repository.renew(LinkKind::Blobs, &digest);
                 }

@@ -101,8 +101,8 @@ impl Repository {
         let _ = link.and_then(|link| link.set_modified(SystemTime::now()));
     }
 
-    /// Renews the manifest that `tag` points to, before the tag is moved or removed. A client that has just resolved
-    /// the tag can then still pull the manifest.
+    /// Restarts the grace period of the manifest that `tag` points to. Call this before moving or removing the tag, so
+    /// that a client that has just resolved the tag can still pull the manifest.
     fn renew_tagged(&self, tag: &str) {
         self.resolve_tag(tag).iter().for_each(|digest| self.renew(LinkKind::Manifests, digest));
     }

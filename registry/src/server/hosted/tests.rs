@@ -80,7 +80,7 @@ fn location(response: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn push_pull_copy_delete_and_garbage_collect() {
+async fn image_can_be_pushed_pulled_copied_deleted_and_garbage_collected() {
     let dir = tempfile::tempdir().unwrap();
     let (registry, address) = serve(&dir.path().join("registry")).await;
     let name: Reference = format!("{address}/team/app:1").parse().unwrap();
@@ -209,7 +209,7 @@ async fn gc_retains_layers_of_push_in_progress() {
     let late = GcPolicy { grace: GC_GRACE_PERIOD, untagged: None, now: SystemTime::now() + 2 * GC_GRACE_PERIOD };
     assert_eq!(registry.collect_garbage(late).unwrap(), 0, "an upload to the same repository is in progress");
     assert!(http_request(address, &format!("DELETE {slow}\n"), "").await.starts_with("HTTP/1.1 204"));
-    // A `HEAD` request renews a layer, because the client will then skip uploading it.
+    // A `HEAD` request restarts a layer's grace period, because the client will then skip uploading the layer.
     let link = |digest: &Digest| dir.path().join("repositories/a/_blobs").join(digest.hex());
     for (_, digest) in [first, found] {
         let link = std::fs::File::options().append(true).open(link(&digest)).unwrap();

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// How long no further change must occur before a batch is processed, the same as in Compose.
+/// How long to wait after the most recent change before processing a batch. Compose uses the same value.
 pub const QUIET_PERIOD: Duration = Duration::from_millis(500);
 
 /// The maximum time that a batch is delayed when changes keep arriving.
@@ -28,8 +28,8 @@ impl Batch {
         }
     }
 
-    /// Puts back paths that failed to be processed. They are retried with the next change and do not set a deadline
-    /// themselves.
+    /// Puts back paths whose processing failed. This does not schedule the batch: the paths are retried together with
+    /// the next change.
     pub fn requeue(&mut self, paths: BTreeSet<PathBuf>) {
         self.paths.extend(paths);
     }

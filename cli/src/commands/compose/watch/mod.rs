@@ -1,7 +1,7 @@
 //! `orca compose watch` and `up --watch`: applies local file changes to containers, as configured in `develop.watch`.
 //!
-//! [`watcher`] reports changed files, [`debounce`] debounces them, [`rules`] selects the actions, and [`sync`] and
-//! [`rebuild`] perform them.
+//! [`watcher`] reports changed files, [`debounce`] groups the changes into batches, [`rules`] selects the actions for a
+//! batch, and [`sync`] and [`rebuild`] perform those actions.
 
 mod debounce;
 mod rebuild;
@@ -56,7 +56,7 @@ pub struct WatchArgs {
     services: Vec<String>,
 }
 
-/// Watches for file changes until Ctrl-C, which leaves the application running.
+/// Watches for file changes until the user presses Ctrl-C. The application keeps running afterwards.
 pub async fn watch(host: &DaemonTarget, project: &ProjectArgs, args: WatchArgs) -> Result<()> {
     let loaded = project.load(&args.services)?;
     // Start watching first, so that changes made during startup are not missed.
@@ -104,7 +104,8 @@ impl WatchSession {
         let Self { rules, watcher, dry_run } = self;
         let first = initial_plan(&rules, watcher.known_paths());
         let (sender, mut changes) = mpsc::channel(QUEUE_CAPACITY);
-        // The thread ends with the process, or at the first change after the receiver is dropped.
+        // The thread is never joined. It ends when the process exits, or at the first change after the receiver is
+        // dropped.
         std::thread::spawn(move || send_changes(watcher, &sender));
         let mut act = async |plan: Plan| match dry_run {
             true => {

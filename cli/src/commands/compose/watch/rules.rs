@@ -90,7 +90,8 @@ impl Rule {
             && !self.in_context(path).is_some_and(|(ignored, path)| ignored.ignores(path))
     }
 
-    /// Returns whether no path in the directory `path` can match, so that the directory need not be watched.
+    /// Returns whether this rule can match nothing inside the directory `path`. Such a directory does not need to be
+    /// watched for this rule.
     pub fn excludes_dir(&self, path: &Path) -> bool {
         let Ok(relative) = path.strip_prefix(&self.trigger.path) else { return true };
         if relative.as_os_str().is_empty() {
@@ -165,8 +166,8 @@ impl Plan {
     }
 }
 
-/// Removes duplicates and paths that are inside another of the paths, because deleting a directory also deletes its
-/// contents.
+/// Returns `paths` without duplicates and without any path that is inside another listed path. Deleting the returned
+/// paths therefore deletes all of `paths`.
 pub fn topmost<'p>(paths: impl IntoIterator<Item = &'p [u8]>) -> Vec<&'p [u8]> {
     let mut top: Vec<&[u8]> = Vec::new();
     let sorted: BTreeSet<PathKey<'_>> = paths.into_iter().map(PathKey).collect();
@@ -179,7 +180,7 @@ pub fn topmost<'p>(paths: impl IntoIterator<Item = &'p [u8]>) -> Vec<&'p [u8]> {
     top
 }
 
-/// A path that sorts by component, so that a directory's contents directly follow it.
+/// A path that sorts component by component, so that each directory is followed immediately by its contents.
 #[derive(PartialEq, Eq)]
 struct PathKey<'p>(&'p [u8]);
 

@@ -26,7 +26,8 @@ async fn containers(client: &mut Client, project: &str, service: &str, all: bool
     Ok(found)
 }
 
-/// Syncs these files to a service's containers. Files that no longer exist locally are deleted in the containers.
+/// Copies the files in `copies` to each of a service's containers. Files that no longer exist locally are deleted in
+/// the containers.
 pub async fn copy_files(client: &mut Client, project: &str, service: &str, copies: &SyncMap) -> Result<()> {
     let is_deleted = |path: &Path| {
         use std::io::ErrorKind::{NotADirectory, NotFound};
@@ -35,7 +36,7 @@ pub async fn copy_files(client: &mut Client, project: &str, service: &str, copie
     let (deleted, present): (Vec<_>, Vec<_>) = copies.iter().partition(|(_, path)| is_deleted(path));
     let deleted: Vec<Vec<u8>> = topmost(deleted.into_iter().map(|(target, _)| target.as_slice()))
         .into_iter()
-        // Keep a path if another file is copied into it, because it is then a directory again.
+        // Do not delete a path if another file is being copied into it. That path is now a directory.
         .filter(|target| !present.iter().any(|(other, _)| is_inside(other, target)))
         .map(<[u8]>::to_vec)
         .collect();

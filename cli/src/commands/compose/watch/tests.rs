@@ -126,7 +126,7 @@ fn rules() -> impl Strategy<Value = Vec<Rule>> {
 
 proptest! {
     #[test]
-    fn plan_of_union_equals_union_of_plans(rules in rules(), one in paths(), other in paths()) {
+    fn planning_changes_together_equals_merging_separate_plans(rules in rules(), one in paths(), other in paths()) {
         let (a, b) = (plan(&rules, &one), plan(&rules, &other));
         let whole = plan(&rules, one.union(&other));
         prop_assert_eq!(&whole.rebuild, &a.rebuild.union(&b.rebuild).cloned().collect());
@@ -157,7 +157,7 @@ proptest! {
     }
 
     #[test]
-    fn debouncing_neither_loses_nor_overdelays_changes(steps in prop::collection::vec((paths(), 0u64..900), 1..20)) {
+    fn debouncing_keeps_every_change_and_respects_max_delay(steps in prop::collection::vec((paths(), 0u64..900), 1..20)) {
         let (mut batch, mut now) = (Batch::default(), Duration::ZERO);
         let (mut added, mut taken, mut oldest) = (BTreeSet::new(), BTreeSet::new(), None);
         for (paths, pause) in steps {
@@ -213,8 +213,8 @@ impl WatchedDir {
         fs::write(self.path(name), name).unwrap();
     }
 
-    /// Collects changed paths until they include all of `wanted`. Events are ordered, so all earlier changes have then
-    /// been reported too.
+    /// Collects changed paths until all of `wanted` have been seen. Because inotify events are ordered, the result also
+    /// includes every earlier change.
     fn changes(&mut self, wanted: &[&str]) -> Vec<String> {
         let mut found = BTreeSet::new();
         while !wanted.iter().all(|name| found.contains(&self.path(name))) {
@@ -261,7 +261,7 @@ fn watcher_reports_saves_new_directories_and_removals() {
 }
 
 #[test]
-fn watcher_follows_created_removed_and_replaced_roots() {
+fn watcher_keeps_working_when_root_is_created_removed_or_replaced() {
     let mut watched = watched(&["conf/app.ini", "later/src"], |dir| {
         fs::create_dir(dir.join("conf")).unwrap();
         fs::write(dir.join("conf/app.ini"), "").unwrap();

@@ -28,7 +28,8 @@ pub struct FileWatcher {
     inotify: OwnedFd,
     roots: Vec<PathBuf>,
     filter: DirFilter,
-    /// The directories of each watch descriptor. A directory can have several paths if a root is a symlink.
+    /// Maps each inotify watch descriptor to the paths of its directory. A directory can have several paths if a root
+    /// is a symlink.
     watches: HashMap<i32, BTreeSet<PathBuf>>,
     known: BTreeMap<PathBuf, FileStamp>,
 }
@@ -64,7 +65,8 @@ impl FileWatcher {
         Ok(tree)
     }
 
-    /// Returns all known paths.
+    /// Returns the paths of all files and directories that currently exist under the roots, as far as the watcher
+    /// knows.
     pub fn known_paths(&self) -> impl Iterator<Item = &PathBuf> {
         self.known.keys()
     }
@@ -212,7 +214,7 @@ impl FileWatcher {
         }
     }
 
-    /// Marks `path` and everything under it as changed, and drops their records and watches.
+    /// Adds `path` and everything under it to `changed`, forgets those paths, and removes their inotify watches.
     fn remove_subtree(&mut self, path: &Path, changed: &mut BTreeSet<PathBuf>) {
         let from = (Bound::Included(path.to_owned()), Bound::Unbounded);
         let gone: Vec<PathBuf> = self

@@ -113,16 +113,18 @@ pub async fn from_container(
     let mut stream = client.files.copy_from(request).await?.into_inner();
     let first = stream.message().await?.and_then(|message| message.part);
     let Some(FromPart::Stat(stat)) = first else {
-        return Err(Error::Files("the daemon sent no archive".into()));
+        return Err(Error::Files("protocol error: the daemon sent no archive for the requested path".into()));
     };
     source.is_dir = is_dir(&stat);
-    // Not `stat.name`: the node that runs the container must not choose which local file is written.
+    // Take the name from the requested path, not from `stat.name`. Otherwise the node that runs the container could
+    // choose which local file is written.
     let in_archive = paths::base_name(&source.path);
     let chunks = forward_chunks(stream);
     let Some(local_info) = local_info else {
         return to_stdout(chunks).await;
     };
-    // The archive's first component is the name after resolving symlinks, but the plan uses the requested name.
+    // The first path component in the archive is the source's name after resolving symlinks. The copy must use the name
+    // that the user requested instead.
     let requested = source.name.take();
     let named = CopyInfo { path: format!("/{in_archive}"), name: requested.clone(), ..source };
     let plan = paths::plan(&named, &local_info).map_err(|error| invalid_destination(target, error))?;
@@ -296,8 +298,8 @@ fn stdin_chunks() -> mpsc::Receiver<io::Result<Vec<u8>>> {
     receiver
 }
 
-/// Uploads an archive. If reading it fails locally, the request is cancelled so that the daemon does not treat the
-/// partial archive as complete.
+/// Uploads a tar archive to a container. If reading the archive fails locally, the request is cancelled so that the
+/// daemon does not treat the partial archive as complete.
 async fn upload_archive(
     client: &mut Client,
     header: CopyToHeader,

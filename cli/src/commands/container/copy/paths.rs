@@ -113,8 +113,8 @@ pub fn absolute(cwd: &str, path: &str) -> String {
     cleaned
 }
 
-/// Returns `resolved`, the symlink target of `path`, with the trailing slash or dot of `path` restored. Also returns
-/// the original base name if it differs.
+/// Adjusts `resolved`, the symlink target of `path`, for a copy. Returns `resolved` with any trailing slash or dot of
+/// `path` appended, and the base name of `path` if resolving changed it.
 pub fn rebase_resolved(path: &str, resolved: &str) -> (String, Option<String>) {
     let mut resolved = resolved.to_owned();
     if is_current_directory(path) && !is_current_directory(&resolved) {

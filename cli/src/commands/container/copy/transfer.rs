@@ -31,8 +31,8 @@ pub fn pack_local(path: &str, name: &str) -> mpsc::Receiver<io::Result<Vec<u8>>>
     })
 }
 
-/// Archives the given files, symlinks and directories, each under its paired name. The contents of directories are not
-/// included.
+/// Archives each `(local path, name in the archive)` pair on a separate thread, and returns the archive's chunks.
+/// Directories are added without their contents.
 pub fn pack_files(files: Vec<(PathBuf, Vec<u8>)>) -> mpsc::Receiver<io::Result<Vec<u8>>> {
     spawn_packer(move |writer| {
         let entries = files.iter().map(|(path, name)| (path.as_os_str().as_encoded_bytes(), name.as_slice()));
@@ -55,8 +55,8 @@ fn spawn_packer(
     receiver
 }
 
-/// Extracts the archive received on `chunks` into `directory`, on a separate thread. The archive may contain only
-/// `requested`, which is written as `name`.
+/// Extracts the archive received on `chunks` into `directory`, on a separate thread. The archive's only top-level entry
+/// must be named `requested`, and is extracted as `name`.
 pub async fn extract_local(
     chunks: mpsc::Receiver<io::Result<Vec<u8>>>,
     directory: &str,

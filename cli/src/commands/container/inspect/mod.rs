@@ -35,7 +35,8 @@ pub async fn find(client: &mut Client, name: &str, size: bool) -> Result<Json> {
     let (mut client, container) = locate::find(client, name).await?;
     let request = InspectContainerRequest { container, size };
     let container = client.node.inspect_container(request).await?.into_inner();
-    // The image config supplies defaults for what the user did not set. The image may have been force-removed.
+    // Fetch the image config, which supplies defaults for the settings that the user left unset. Ignore errors, because
+    // the image may have been force-removed.
     let image = InspectImageRequest { image: container.image_id.clone() };
     let image = client.node.inspect_image(image).await.map(tonic::Response::into_inner).unwrap_or_default();
     Ok(json!(convert::container_inspect(&container, &image)?))
@@ -50,7 +51,7 @@ mod tests {
     use crate::opts::mounts::{parse_mount, volume};
 
     #[test]
-    fn long_syntax_mounts_are_listed_apart_from_binds() {
+    fn mount_flag_appears_under_mounts_and_volume_flag_under_binds() {
         let root = std::path::Path::new("/");
         let mounts = [
             volume("/host:/a:ro", root),

@@ -14,7 +14,8 @@ use crate::commands::service::wait::WaitError;
 pub enum Convergence {
     /// Every task is in its desired state.
     Converged,
-    /// Not converged yet. Holds the time at which to evaluate again even if nothing changes, if there is one.
+    /// Not converged yet. If set, the value is the time since the start of the wait at which to evaluate again, even if
+    /// the state has not changed.
     Pending(Option<Duration>),
     /// The services will not converge without intervention.
     Failed(WaitError),
@@ -26,7 +27,7 @@ impl Convergence {
         Self::Failed(WaitError::Failed(reason))
     }
 
-    /// Combines two statuses. The worse one wins.
+    /// Combines two statuses and returns the more severe one.
     fn and(self, other: Self) -> Self {
         match (self, other) {
             (Self::Pending(one), Self::Pending(other)) => Self::Pending(one.into_iter().chain(other).min()),
@@ -39,14 +40,16 @@ impl Convergence {
         match self {
             Self::Converged => 0,
             Self::Pending(_) => 1,
-            // A failed job ranks highest, because it is the reason why its dependents do not start.
+            // A failed job is the most severe status, because it explains why the services that depend on the job do
+            // not start.
             Self::Failed(WaitError::JobFailed(..)) => 3,
             Self::Failed(_) => 2,
         }
     }
 }
 
-/// Tracks the convergence of services across successive views. Times are relative to the start of the wait.
+/// Tracks the convergence of services across successive snapshots of the cluster state. All times are measured from the
+/// start of the wait.
 #[derive(Debug)]
 pub struct ConvergenceTracker {
     /// The state version that includes the command's change.
@@ -54,16 +57,17 @@ pub struct ConvergenceTracker {
     /// Whether the command requested a rollback.
     is_rollback: bool,
     task_progress: BTreeMap<TaskId, TaskProgress>,
-    /// The reasons for which the managers rolled updates back.
+    /// The reason for each rollback that the managers started, by service.
     rollback_reasons: BTreeMap<ServiceId, String>,
-    /// The completion times of updates that are known to have finished and do not count as a failure of this change.
+    /// The completion time of each service's latest update that is known to have finished. Such an update does not
+    /// count as a failure of this command's change.
     finished_updates: BTreeMap<ServiceId, Timestamp>,
     /// Global services for which no node is eligible.
     unschedulable: BTreeSet<ServiceId>,
 }
 
 impl ConvergenceTracker {
-    /// Creates a tracker for the change in state version `since`.
+    /// Creates a tracker for a change that the cluster state includes from version `since` onwards.
     pub fn new(since: u64, is_rollback: bool) -> Self {
         let (task_progress, rollback_reasons, finished_updates, unschedulable) = Default::default();
         Self { since, is_rollback, task_progress, rollback_reasons, finished_updates, unschedulable }
@@ -117,8 +121,8 @@ impl ConvergenceTracker {
         }
     }
 
-    /// Returns the status that follows from an update that is in progress, paused or rolled back. Returns `None` if the
-    /// tasks decide the status.
+    /// Returns the service's status if its update is in progress, paused or rolled back. Otherwise returns `None`, and
+    /// the status depends on the service's tasks.
     fn check_update(&mut self, service: &Service) -> Option<Convergence> {
         let update = service.update.as_ref()?;
         let name = &service.spec.name;
@@ -295,7 +299,7 @@ pub mod tests {
     }
 
     #[test]
-    fn update_state_decides_unless_it_predates_change() {
+    fn update_state_determines_status_but_earlier_rollback_is_ignored() {
         use UpdateState::{Completed, Paused, RollbackCompleted, RollbackPaused, Updating};
         for (state, version, is_rollback, expected) in [
             (Updating, 6, false, '?'),
@@ -320,7 +324,7 @@ pub mod tests {
     }
 
     #[test]
-    fn rollback_reason_is_remembered() {
+    fn rollback_error_includes_reason_from_start_of_rollback() {
         let mut tracker = ConvergenceTracker::new(5, false);
         let mut view = |state, message: &str| {
             let update = Some(UpdateStatus { message: message.into(), ..UpdateStatus::started(state, Timestamp(1)) });

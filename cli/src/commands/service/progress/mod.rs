@@ -24,7 +24,8 @@ use convergence::{Convergence, ConvergenceTracker};
 /// The kind of change that a command is waiting for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
-    /// A spec update. Concurrent scaling by other clients does not conflict with it.
+    /// A change to the service spec. It is not considered superseded if another client only scales the service in the
+    /// meantime.
     Update,
     /// A change of the replica count.
     Scale,
@@ -32,8 +33,10 @@ pub enum Operation {
     Rollback,
 }
 
-/// Waits for a service to converge and displays its progress. `since` is the state version that includes the change.
-/// Ctrl-C ends the wait, but the managers continue the operation.
+/// Waits for a service to converge and displays its progress.
+///
+/// `since` is the version of the cluster state that first includes this command's change. Ctrl-C ends the wait, but the
+/// managers continue the operation.
 pub async fn wait(
     client: &mut Client,
     id: ServiceId,
@@ -71,7 +74,7 @@ pub async fn wait_for_services(
     Err(error.into_error(&status_command, view.services.iter().find_map(|service| pending_reason(&view, service))))
 }
 
-/// Like [`wait`], for the services of a changed stack that match a predicate.
+/// Like [`wait`], for the services of `stack` that `is_selected` accepts.
 pub async fn wait_for_stack(
     client: &mut Client,
     stack: &str,
@@ -96,7 +99,8 @@ pub async fn wait_for_stack(
     wait_for_services(client, &ids, since, operation, flags).await
 }
 
-/// Watches the services until they converge (`None`) or fail. On return, `view` holds the last observed state.
+/// Watches the services until they converge or fail. Returns `None` if they converged, and the failure otherwise. On
+/// return, `view` holds the last observed state.
 async fn converge(
     client: &mut Client,
     ids: &[ServiceId],
@@ -138,10 +142,11 @@ async fn converge(
     })
 }
 
-/// Returns the completion times of rollbacks that finished before this command's change.
+/// Returns the completion time of each service's rollback, if that rollback finished before this command's change.
 ///
-/// The service's version cannot identify them, because the managers may have modified the service since. A rollback
-/// counts as earlier if `events` records no completed rollback of that service.
+/// A rollback counts as earlier if `events`, the audit events since the change, contain no completed rollback of that
+/// service. Comparing service versions would not work, because the managers may have modified the service after the
+/// change.
 fn earlier_rollbacks(view: &ProjectState, events: &[AuditEvent]) -> BTreeMap<ServiceId, Timestamp> {
     let rolled_back = UpdateState::RollbackCompleted;
     let is_new = |id: ServiceId| {
@@ -186,8 +191,10 @@ async fn read_audit_events(client: &mut Client, since: u64) -> Result<Vec<AuditE
     Ok(found)
 }
 
-/// Describes an audit event if it supersedes this command's change, because another user removed or changed one of the
-/// services. Scaling alone only supersedes another scale operation.
+/// Returns a description of `event` if it supersedes this command's change, and `None` otherwise.
+///
+/// An event supersedes the change if a user removed or changed one of the services. An event that only changes the
+/// replica count supersedes only [`Operation::Scale`].
 fn conflicting_change(event: &AuditEvent, ids: &[ServiceId], operation: Operation) -> Option<String> {
     let is_selected = !event.actor.is_empty() && ids.iter().any(|id| id.to_string() == event.id);
     let changed =
@@ -227,8 +234,8 @@ fn pending_reason<'a>(view: &'a ProjectState, service: &Service) -> Option<&'a s
     tasks.find_map(|task| view.waiting.get(&task.id)).map(String::as_str)
 }
 
-/// Displays the progress of tasks and services. Unless lines are redrawn, a service's summary is only printed when it
-/// has changed.
+/// Displays the progress of tasks and services. On a terminal, the lines are redrawn in place. Otherwise a service's
+/// summary is printed only when it differs from the one in `reported`.
 fn report_progress(view: &ProjectState, progress: &mut Progress, reported: &mut BTreeMap<ServiceId, String>) {
     let mut changed = Vec::new();
     for service in &view.services {
@@ -274,7 +281,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn concurrent_changes_by_others_are_detected() {
+    fn concurrent_change_by_another_user_supersedes_the_operation() {
         let (web, db) = (ServiceId::from_random(1), ServiceId::from_random(2));
         let event = |id: ServiceId, by: &str, action: &str, changed: Option<&str>| AuditEvent {
             id: id.to_string(),

@@ -6,14 +6,15 @@ use model::{ContainerPhase, Health, Task, TaskState, Timestamp};
 
 use super::convergence::Convergence;
 
-/// How long a task without a health check must run, so that an immediate exit is detected.
+/// How long a task without a health check must run before it counts as converged. The delay detects containers that
+/// exit immediately.
 const MIN_UPTIME: Duration = Duration::from_secs(1);
 
 /// The number of consecutive exits after which a task is considered to be in a crash loop.
 const MAX_EXITS: u32 = 5;
 
-/// Minimum time before a crash loop counts as a failure, because the task's dependencies may start slightly later than
-/// the task.
+/// How long a crash loop is tolerated, at least, before the wait fails. A task may crash only because its dependencies
+/// start slightly later than it does.
 const CRASH_LOOP_GRACE: Duration = Duration::from_secs(60);
 
 /// The criteria and context for evaluating a task.
@@ -21,9 +22,11 @@ const CRASH_LOOP_GRACE: Duration = Duration::from_secs(60);
 pub struct TaskCriteria<'a> {
     /// Whether the task is expected to run to completion. Its health is then ignored.
     pub runs_to_completion: bool,
-    /// How long a task may be failing, and how long it must serve after a failure to count as recovered.
+    /// The update's monitoring period. A task fails the wait if it keeps failing for this long, and has recovered once
+    /// it serves for this long after a failure.
     pub monitor: Duration,
-    /// The time until which the managers monitored the service's tasks themselves.
+    /// The time at which the managers finished monitoring the service's last update. A task created earlier that has
+    /// never restarted needs no further monitoring.
     pub monitored_until: Timestamp,
     /// The reason why the task cannot start without intervention, if any.
     pub blocked_reason: Option<&'a str>,
@@ -98,14 +101,16 @@ impl TaskProgress {
         if until > now && !is_healthy && !already_monitored {
             return Convergence::Pending(Some(until));
         }
-        // A task that runs to completion keeps its exit count, because only completing counts as success.
+        // Do not reset the exit count of a task that runs to completion, because such a task succeeds only by
+        // completing.
         if !criteria.runs_to_completion {
             (self.exits, self.failing_since) = (0, None);
         }
         Convergence::Converged
     }
 
-    /// Returns how long the task's current problem may last before the wait fails, and a description of the problem.
+    /// Returns the task's current problem, if any: how long the problem may last before the wait fails, and its
+    /// description.
     fn problem(&self, task: &Task, criteria: &TaskCriteria<'_>) -> Option<(Duration, String)> {
         if let Some(why) = criteria.blocked_reason {
             return Some((criteria.monitor, format!("cannot start: {why}")));
@@ -155,8 +160,8 @@ mod tests {
         task
     }
 
-    /// Feeds the observations to a tracker and returns one token per result: `+` for converged, `-` for failed, and for
-    /// pending the deadline in seconds or `?`.
+    /// Evaluates each `(seconds, task)` observation in order, and returns the results separated by spaces. A result is
+    /// `+` if converged and `-` if failed. A pending result is its deadline in seconds, or `?` if it has none.
     fn evaluate(criteria: TaskCriteria<'_>, observations: &[(u64, Task)]) -> String {
         let mut progress = TaskProgress::new(&observations[0].1);
         let results =
@@ -242,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn task_monitored_by_managers_converges_immediately() {
+    fn task_already_monitored_during_update_converges_immediately() {
         let criteria = TaskCriteria { monitored_until: Timestamp(i64::MAX), ..CRITERIA };
         let run = |count| task_in(ContainerPhase::Running, Health::None, count);
         assert_eq!(evaluate(criteria, &[(0, run(0))]), "+");

@@ -45,9 +45,9 @@ impl Draft<'_> {
         Ok(approval.imported_by)
     }
 
-    /// Removes the objects imported by `earlier` if that node never connected. Its join was interrupted after the
-    /// import, and the same machine is now joining as a new node. Objects that other services have started to use are
-    /// kept, which makes the new import fail.
+    /// Removes the objects imported by node `earlier`, if that node never connected. This happens when a join is
+    /// interrupted after the import and the same machine joins again as a new node. Objects that other services have
+    /// started to use are kept, which makes the new import fail.
     pub(super) fn undo_interrupted_import(&mut self, earlier: NodeId, projects: &LocalState) {
         if self.state.nodes.get(&earlier).is_some_and(model::Node::has_connected) {
             return;

@@ -30,7 +30,7 @@ fn invalid<T>(kind: &'static str, name: &str, reason: impl Into<String>) -> Resu
 fn check_counters(kind: &'static str, name: &str, counters: &[u64]) -> Result<(), ApplyError> {
     match counters.iter().find(|counter| **counter > u64::from(u32::MAX)) {
         None => Ok(()),
-        Some(counter) => invalid(kind, name, format!("the counter {counter} is out of range")),
+        Some(counter) => invalid(kind, name, format!("a version or counter value ({counter}) is out of range")),
     }
 }
 
@@ -59,8 +59,9 @@ impl Draft<'_> {
         self.import_tasks(node, projects, &renumbered)
     }
 
-    /// Checks that every imported stack is new, and that no object claims a stack that is not imported. Such an object
-    /// would be adopted by that stack's first deploy, which would then update the object's users.
+    /// Checks that every imported stack is new to the cluster, and that every network, secret and config with a stack
+    /// belongs to an imported stack. Otherwise, a later deploy of the named stack would take over the object and update
+    /// the services that use it.
     fn check_imported_stacks(&self, projects: &LocalState) -> Result<(), ApplyError> {
         let stacks = projects.stacks();
         for stack in &stacks {
@@ -88,7 +89,8 @@ impl Draft<'_> {
     }
 
     fn import_secrets_and_configs(&mut self, projects: &LocalState) -> Result<(), ApplyError> {
-        // Import superseded versions first, so that any object that already has their name must belong to the cluster.
+        // Import superseded versions first. They are not indexed by name, so any object found under the same name
+        // belongs to the cluster and is a real conflict.
         for superseded in [true, false] {
             for secret in projects.secrets.iter().filter(|secret| secret.superseded == superseded) {
                 let name = &secret.spec.name;

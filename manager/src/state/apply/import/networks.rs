@@ -9,7 +9,8 @@ use crate::state::apply::networks::{RESERVED, check_network_spec};
 use crate::state::apply::objects::has_left;
 use crate::state::apply::{ApplyError, Draft};
 
-/// Shortest prefix of an imported subnet that overlaps an address pool, unless the pool's own subnets are larger.
+/// Minimum prefix length of an imported subnet that overlaps an address pool. If the pool hands out larger subnets, the
+/// pool's prefix length applies instead.
 const POOL_PREFIX_MIN: u8 = 16;
 
 impl Draft<'_> {
@@ -21,7 +22,11 @@ impl Draft<'_> {
             return already_exists("network", &spec.name);
         }
         if let Some(subnet) = spec.subnets.iter().find(|subnet| !network.subnets.contains(subnet)) {
-            return invalid("network", &spec.name, format!("it declares subnet {subnet}, but does not have it"));
+            return invalid(
+                "network",
+                &spec.name,
+                format!("declared subnet {subnet} is missing from the network's allocated subnets"),
+            );
         }
         // The node's own manager allocated the other subnets, so they need the same checks as the declared ones.
         let allocated = NetworkSpec { subnets: network.subnets.clone(), ..spec.clone() };
@@ -46,7 +51,8 @@ impl Draft<'_> {
         Ok(renumbered)
     }
 
-    /// Runs the checks of a deploy, and rejects settings whose effect on other nodes is not evident from an approval.
+    /// Validates an imported network like a deployed one. Also rejects settings that affect other nodes in ways that
+    /// the approving operator could not see.
     pub(super) fn check_imported_network(&self, spec: &NetworkSpec) -> Result<(), ApplyError> {
         check_network_spec(spec)?;
         let refuse = |reason: String| invalid("network", &spec.name, reason);

@@ -67,7 +67,7 @@ impl Draft<'_> {
             requested.contains(allocated) || requested.contains(&PortSpec { published: None, ..allocated.clone() })
         };
         own.endpoint.ports.retain(is_requested);
-        // The allocator replaces the addresses that a renumbered network has lost.
+        // Drop the VIPs that are no longer in their network's subnets. The allocator assigns new ones.
         own.endpoint.vips.retain(|vip| {
             self.state.networks.get(&vip.network).is_some_and(|network| {
                 imported.networks.contains(network.spec.name.as_str())
@@ -105,7 +105,8 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Validates a current or earlier spec, pins it to the node, and binds it to imported secrets and configs.
+    /// Validates a current or earlier service spec, pins it to `node`, and resolves its references to imported secrets
+    /// and configs.
     fn adopt_spec(&self, node: NodeId, spec: &mut ServiceSpec, imported: &Imported) -> Result<(), ApplyError> {
         let name = spec.name.clone();
         model::check_object_name("service", &name)?;
@@ -117,8 +118,8 @@ impl Draft<'_> {
         check_replicas(spec)?;
         check_counters("service", &name, &[spec.force_update])?;
         spec.placement.node = Some(node);
-        // Also reject a name that resolves to nothing: it would refer to the cluster's object as soon as one is created
-        // with that name.
+        // Also reject references to objects that do not exist. Otherwise, the service would gain access to any cluster
+        // object that is later created with that name.
         let foreign = |kind: &str, object: &str| {
             invalid("service", &name, format!("it uses {kind} {object:?}, which is not part of the import"))
         };

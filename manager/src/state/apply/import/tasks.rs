@@ -1,4 +1,4 @@
-//! Imports tasks. The approval does not cover them, so each task's spec is derived from its approved service.
+//! Imports tasks. The import approval does not cover tasks, so each task's spec is derived from its approved service.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -20,7 +20,8 @@ pub(super) fn sanitize_text(text: &str) -> String {
     text.chars().take(TEXT_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
-/// Returns the version of the service's spec that the task was created from, if it is the current or previous one.
+/// Returns the service's current or previous spec, whichever the task was created from. Returns `None` if the task
+/// matches neither.
 fn spec_of<'a>(service: &'a Service, task: &Task) -> Option<&'a ServiceSpec> {
     if task.spec_version == service.spec_version {
         return Some(&service.spec);
@@ -29,7 +30,8 @@ fn spec_of<'a>(service: &'a Service, task: &Task) -> Option<&'a ServiceSpec> {
     previous.map(|previous| &previous.spec)
 }
 
-/// Returns whether the orchestrator could have given the task its name. `exec` and `logs` find tasks by name.
+/// Returns whether the task's name follows the orchestrator's naming scheme for its service. The check matters because
+/// `exec` and `logs` find tasks by name.
 fn has_valid_name(spec: &ServiceSpec, task: &Task) -> bool {
     let is_generated = || {
         task.name.strip_prefix(&spec.name).is_some_and(|rest| rest.matches('.').count() == 2 && rest.starts_with('.'))

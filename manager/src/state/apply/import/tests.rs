@@ -1,4 +1,5 @@
-//! Tests of imports through `apply`. Each attack is approved by a manager first, so that it reaches validation.
+//! Tests of imports through `apply`. Each malicious import is approved by a manager first, so that it reaches
+//! validation.
 
 use std::sync::Arc;
 
@@ -298,7 +299,7 @@ fn approved_import_is_validated_like_a_deploy() {
 }
 
 #[test]
-fn imported_tasks_cannot_exceed_the_approved_spec() {
+fn imported_tasks_use_the_approved_service_spec() {
     let honest = TestCluster::standalone(shop_with_secret()).state.projects();
     let mut world = with_bank();
     approve(&mut world, &honest);

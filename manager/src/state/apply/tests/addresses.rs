@@ -60,7 +60,7 @@ fn web(ipv4_address: Option<IpAddr>) -> model::Stack {
 }
 
 #[test]
-fn first_claim_wins_until_released_or_node_removed() {
+fn static_ip_stays_with_first_claimant_until_released_or_node_removed() {
     let mut world = cluster();
     assert_eq!(claim_address(&mut world, 1, [10, 8, 0, 1].into(), 1), None);
     let before = world.state.clone();
@@ -81,7 +81,7 @@ fn first_claim_wins_until_released_or_node_removed() {
 }
 
 #[test]
-fn claim_in_another_nodes_block_needs_its_approval() {
+fn static_ip_in_another_nodes_block_needs_that_nodes_approval() {
     let mut world = cluster();
     let address = front(&world).leases[&node(2)][0].nth(5).unwrap();
     assert_eq!(claim_address(&mut world, 1, address, 1), Some(Open));
@@ -101,7 +101,7 @@ fn claim_in_another_nodes_block_needs_its_approval() {
 }
 
 #[test]
-fn service_addresses_and_claims_do_not_conflict() {
+fn service_addresses_and_static_ip_claims_exclude_each_other() {
     let mut world = cluster();
     world.up(web(Some(at(200)))).unwrap();
     let planned = crate::allocator::allocate(&world.state, &crate::dirty_set::DirtySet::everything());
@@ -133,7 +133,7 @@ fn claimed_address_never_becomes_a_gateway() {
 }
 
 #[test]
-fn claims_are_bounded_and_sent_only_to_affected_nodes() {
+fn static_ip_claims_are_limited_and_sent_only_to_affected_nodes() {
     let mut world = unallocated_cluster("10.7.0.0/16");
     world.converge();
     let network = front(&world).id;

@@ -71,7 +71,8 @@ fn other_managers_are_removed_and_blocked_but_workers_stay() {
     assert_eq!(state.nodes[&NodeId::from_random(2)].spec.role, NodeRole::Manager);
 }
 
-/// Otherwise, nodes that do not know about the removal would accept it as a manager again.
+/// If the block expired earlier, nodes that do not know about the removal would accept the removed node as a manager
+/// again.
 #[test]
 fn removed_node_is_blocked_until_its_certificates_expire() {
     let (mut state, hour, day) = (state(), Duration::from_secs(3600), Duration::from_secs(86_400));

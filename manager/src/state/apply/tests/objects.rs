@@ -14,7 +14,7 @@ fn second_bootstrap_is_rejected() {
 }
 
 #[test]
-fn node_state_follows_down_and_register() {
+fn down_node_becomes_ready_when_it_registers_again() {
     let mut world = TestCluster::new(1);
     let mark = |state| Command::SetNodeState { node: node(1), state };
     let made = world.state.nodes[&node(1)].meta.created_at;
@@ -28,7 +28,7 @@ fn node_state_follows_down_and_register() {
 }
 
 #[test]
-fn removal_is_stale_if_service_started_using_object() {
+fn removing_object_fails_if_a_service_started_using_it() {
     let mut world = TestCluster::new(1);
     let mut app = stack([]);
     app.secrets = vec![secret("shop_key", "x")];

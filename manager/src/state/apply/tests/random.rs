@@ -1,6 +1,8 @@
-//! Property test with random actions by users, agents, and leaders that plan from stale state. Whether commands are
-//! applied or rejected, the invariants hold (`TestCluster::try_apply` checks them), nothing panics, and the cluster
-//! converges at the end. After every step, each node's incremental assignments match its full assignments.
+//! Property test that applies random actions by users, agents, and leaders that plan from stale state. It checks that:
+//!
+//! - the invariants hold (see `TestCluster::try_apply`) and nothing panics, whether commands are applied or rejected
+//! - after every step, each node's incremental assignments match its full assignments
+//! - the cluster converges at the end
 
 use std::collections::BTreeMap;
 
@@ -13,7 +15,7 @@ use crate::test_fixture::{
     NET, STACK, TestCluster, description, network, node, on, port, replicas, secret, secret_file, service, stack,
 };
 
-/// One step of a random walk. Numbers are indexes into the available choices.
+/// One random action in the property test. Numbers are indexes into the available choices.
 #[derive(Debug, Clone)]
 enum Step {
     Up {

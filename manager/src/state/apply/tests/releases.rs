@@ -147,7 +147,7 @@ fn rollback_restores_removed_objects_and_removes_new_ones() {
 }
 
 #[test]
-fn releases_are_bounded_and_deleted_with_the_stack() {
+fn release_history_is_limited_and_deleted_with_the_stack() {
     let mut world = TestCluster::new(1);
     for number in 0..12 {
         world.up(app(&number.to_string())).unwrap();

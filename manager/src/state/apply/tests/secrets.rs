@@ -90,7 +90,7 @@ fn withdraw(world: &mut TestCluster, name: &str) -> Result<(), String> {
 }
 
 #[test]
-fn secret_names_are_unique_and_removal_requires_no_users() {
+fn secret_names_are_unique_and_secrets_in_use_cannot_be_removed() {
     let mut world = TestCluster::new(1);
     create_secret(&mut world, "key", b"one").unwrap();
     assert_eq!(create_secret(&mut world, "key", b"two").unwrap_err(), "secret key already exists");

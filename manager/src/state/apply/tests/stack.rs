@@ -59,7 +59,7 @@ fn only_container_changes_bump_spec_version() {
 }
 
 #[test]
-fn force_always_recreates_and_never_does_not() {
+fn force_recreate_always_recreates_and_no_recreate_never_does() {
     let image = |spec: &mut ServiceSpec| spec.container.image = "other".into();
     assert_eq!(version_after(web(|_| ()), web(|_| ()), |apply| apply.recreate = Recreate::Force), 2);
     assert_eq!(version_after(web(|_| ()), web(image), |apply| apply.recreate = Recreate::Never), 1);
@@ -99,7 +99,7 @@ fn changed_secret_or_config_recreates_its_users() {
 }
 
 #[test]
-fn subnet_change_recreates_undeclared_services_too() {
+fn subnet_change_also_recreates_services_omitted_from_the_deploy() {
     let mut world = TestCluster::new(1);
     let app = |subnet, services: Vec<ServiceSpec>| Stack {
         networks: vec![network("shop_default", &[subnet])],
@@ -236,7 +236,7 @@ fn roll(world: &mut TestCluster, next: u64) {
 }
 
 #[test]
-fn remove_stack_marks_all_or_named_services() {
+fn remove_stack_marks_all_or_named_services_for_removal() {
     let mut world = TestCluster::new(1);
     world.up(stack([service("web"), service("db")])).unwrap();
     let unknown =
@@ -311,7 +311,7 @@ fn no_recreate_keeps_networks_secrets_and_configs() {
 }
 
 #[test]
-fn no_start_creates_tasks_stopped_until_started() {
+fn no_start_creates_tasks_that_stay_stopped_until_started() {
     let app = |image: &str| {
         let (mut web, mut db) = (service("web"), service("db"));
         db.container.image = image.into();

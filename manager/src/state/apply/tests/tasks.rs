@@ -76,7 +76,7 @@ fn stop_ignores_removed_task_and_rejects_unknown_task() {
 }
 
 #[test]
-fn outdated_or_foreign_status_reports_are_ignored() {
+fn status_reports_that_are_outdated_or_from_another_node_are_ignored() {
     let mut world = running();
     let task = world.task("web");
     let other = if task.node == Some(node(1)) { node(2) } else { node(1) };
@@ -135,7 +135,7 @@ fn entry_is_applied_atomically() {
 }
 
 #[test]
-fn desired_state_is_monotonic_and_slot_has_one_live_task() {
+fn desired_state_never_goes_back_and_slot_has_one_live_task() {
     let mut world = running();
     let task = world.task("web");
     let expected_version = task.meta.version;

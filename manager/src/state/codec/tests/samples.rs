@@ -322,8 +322,7 @@ pub fn shortened_heartbeat_state() -> State {
     state
 }
 
-/// Returns a state with an applied request ID and the expiry of certificates issued before their lifetime was
-/// shortened.
+/// Returns a state with an applied request ID and the cluster's `certified` timestamp set.
 pub fn request_state() -> State {
     let mut state = cluster_state();
     state.cluster_mut().certified = Timestamp(13);
