@@ -22,8 +22,8 @@ pub fn docker_time(at: Timestamp) -> String {
 
 /// Parses a time given as RFC 3339, a date, Unix seconds, or a duration before `now` (such as `10m`). A time without a
 /// zone is in the local time zone.
-pub fn parse(text: &str, now: Timestamp) -> Result<Timestamp, String> {
-    time_spec::parse(text, now, &TimeZone::system()).map_err(|error| error.to_string())
+pub fn parse(text: &str, now: Timestamp) -> Result<Timestamp, time_spec::TimeSpecError> {
+    time_spec::parse(text, now, &TimeZone::system())
 }
 
 /// Rewrites each `until=TIME` filter of a prune command to Unix seconds. This makes a relative time mean the same

@@ -2,10 +2,11 @@
 
 use std::cmp::Ordering;
 
+use super::call_error::CallError;
 use super::value::{NilKind, Value};
 
 /// Calls the comparison function `name`.
-pub fn call(name: &str, args: &[Value]) -> Result<Value, String> {
+pub fn call(name: &str, args: &[Value]) -> Result<Value, CallError> {
     let (first, rest) = args.split_first().ok_or_else(|| arg_count_error(name, args))?;
     if name == "eq" {
         if rest.is_empty() {
@@ -29,12 +30,12 @@ pub fn call(name: &str, args: &[Value]) -> Result<Value, String> {
     Ok(Value::Bool(result))
 }
 
-fn arg_count_error(name: &str, args: &[Value]) -> String {
+fn arg_count_error(name: &str, args: &[Value]) -> CallError {
     let (least, wanted) = if name == "eq" { ("at least ", 1) } else { ("", 2) };
-    format!("wrong number of args for {name}: want {least}{wanted} got {}", args.len())
+    format!("wrong number of args for {name}: want {least}{wanted} got {}", args.len()).into()
 }
 
-fn equal(a: &Value, b: &Value) -> Result<bool, String> {
+fn equal(a: &Value, b: &Value) -> Result<bool, CallError> {
     match (a, b) {
         (Value::Bool(a), Value::Bool(b)) => Ok(a == b),
         (Value::Integer(a), Value::Integer(b)) => Ok(a == b),
@@ -47,12 +48,12 @@ fn equal(a: &Value, b: &Value) -> Result<bool, String> {
         (a, b) if a.is_basic() && b.is_basic() => Err("incompatible types for comparison".into()),
         (a, b) => {
             let culprit = if a.is_basic() { b } else { a };
-            Err(format!("non-comparable type {}: {}", culprit.print(), culprit.type_name()))
+            Err(format!("non-comparable type {}: {}", culprit.print(), culprit.type_name()).into())
         }
     }
 }
 
-fn order(a: &Value, b: &Value) -> Result<Option<Ordering>, String> {
+fn order(a: &Value, b: &Value) -> Result<Option<Ordering>, CallError> {
     match (a, b) {
         (Value::Integer(a), Value::Integer(b)) => Ok(Some(a.cmp(b))),
         (Value::Float(a), Value::Float(b)) => Ok(a.partial_cmp(b)),

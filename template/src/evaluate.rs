@@ -301,7 +301,7 @@ impl<'a> Evaluator<'a> {
     ) -> Result<Value, Error> {
         let count = args.len() + usize::from(last.is_some());
         if let Err(reason) = functions::check_arg_count(name, count) {
-            return self.error(word.at, &word.to_string(), &reason);
+            return self.error(word.at, &word.to_string(), &reason.to_string());
         }
         if name == "and" || name == "or" {
             return self.and_or(name == "or", args, dot, last);
@@ -346,7 +346,7 @@ impl<'a> Evaluator<'a> {
         }
         Parameter::for_argument(name, index)
             .check(value, constant)
-            .or_else(|reason| self.error(at.at, &at.to_string(), &reason))
+            .or_else(|reason| self.error(at.at, &at.to_string(), &reason.to_string()))
     }
 
     /// Evaluates `and` or `or` with short-circuiting: returns the first argument whose truth value equals `stop_on`, or

@@ -1,5 +1,6 @@
 //! The built-in template functions of Go and Docker.
 
+use super::call_error::CallError;
 use super::value::{NilKind, Value};
 use super::{Lookup, VALUES_MAX, compare, escape, printf};
 
@@ -60,19 +61,19 @@ pub fn exists(name: &str) -> bool {
 }
 
 /// Checks the number of arguments passed to the function `name`.
-pub fn check_arg_count(name: &str, count: usize) -> Result<(), String> {
+pub fn check_arg_count(name: &str, count: usize) -> Result<(), CallError> {
     // Custom functions are not in the table and take one string.
     let known = BUILTINS.iter().find(|(builtin, ..)| *builtin == name);
     let (_, min, max) = known.unwrap_or(&("", 1, 1));
     let wanted = if *max == VARIADIC { format!("at least {min}") } else { min.to_string() };
     if count < *min || count > *max {
-        return Err(format!("wrong number of args for {name}: want {wanted} got {count}"));
+        return Err(format!("wrong number of args for {name}: want {wanted} got {count}").into());
     }
     Ok(())
 }
 
 /// Calls a function. The evaluator handles `and` and `or`, because they short-circuit.
-pub fn call(name: &str, args: &[Value], functions: FunctionMode<'_>) -> Result<Value, String> {
+pub fn call(name: &str, args: &[Value], functions: FunctionMode<'_>) -> Result<Value, CallError> {
     match name {
         "eq" | "ne" | "lt" | "le" | "gt" | "ge" => compare::call(name, args),
         "not" => Ok(Value::Bool(!args.first().is_some_and(Value::is_true))),
@@ -85,10 +86,10 @@ pub fn call(name: &str, args: &[Value], functions: FunctionMode<'_>) -> Result<V
         "html" => Ok(Value::Text(escape::html(&stringify_args(args)))),
         "js" => Ok(Value::Text(escape::js(&stringify_args(args)))),
         "urlquery" => Ok(Value::Text(escape::urlquery(&stringify_args(args)))),
-        "call" => Err(format!("non-function {} of type {}", args[0].print(), args[0].type_name())),
+        "call" => Err(format!("non-function {} of type {}", args[0].print(), args[0].type_name()).into()),
         _ => match (functions, args) {
             (FunctionMode::Headers, _) => Ok(args[0].clone()),
-            (FunctionMode::Lookup(find), [Value::Text(text)]) if !exists(name) => find(name, text).map(Value::Text),
+            (FunctionMode::Lookup(find), [Value::Text(text)]) if !exists(name) => Ok(Value::Text(find(name, text)?)),
             _ => call_docker(name, args),
         },
     }
@@ -118,7 +119,7 @@ impl Parameter {
 
     /// Checks that `value` has this type. Go uses different error messages for constants, so `constant` is the source
     /// text if the argument is one.
-    pub fn check(self, value: &Value, constant: Option<&str>) -> Result<(), String> {
+    pub fn check(self, value: &Value, constant: Option<&str>) -> Result<(), CallError> {
         let fits = match self {
             Self::Any => true,
             Self::Text => matches!(value, Value::Text(_)),
@@ -132,16 +133,18 @@ impl Parameter {
         };
         match (fits, value, constant) {
             (true, ..) => Ok(()),
-            (false, _, Some("nil")) => Err(format!("cannot assign nil to {short}")),
-            (false, _, Some(constant)) => Err(format!("expected {long}; found {constant}")),
-            (false, Value::None, None) => Err(format!("invalid value; expected {short}")),
-            (false, value, None) => Err(format!("wrong type for value; expected {short}; got {}", value.type_name())),
+            (false, _, Some("nil")) => Err(format!("cannot assign nil to {short}").into()),
+            (false, _, Some(constant)) => Err(format!("expected {long}; found {constant}").into()),
+            (false, Value::None, None) => Err(format!("invalid value; expected {short}").into()),
+            (false, value, None) => {
+                Err(format!("wrong type for value; expected {short}; got {}", value.type_name()).into())
+            }
         }
     }
 }
 
 /// Calls one of Docker's functions. The arguments have already been checked.
-fn call_docker(name: &str, args: &[Value]) -> Result<Value, String> {
+fn call_docker(name: &str, args: &[Value]) -> Result<Value, CallError> {
     Ok(match (name, args) {
         ("json", [value]) => Value::Text(value.to_json().to_string()),
         ("split", [Value::Text(whole), Value::Text(separator)]) => {
@@ -150,7 +153,7 @@ fn call_docker(name: &str, args: &[Value]) -> Result<Value, String> {
                 separator => whole.split(separator).collect(),
             };
             if parts.len() > SPLIT_PARTS_MAX {
-                return Err(format!("the result has more than {SPLIT_PARTS_MAX} substrings"));
+                return Err(format!("the result has more than {SPLIT_PARTS_MAX} substrings").into());
             }
             Value::List(parts.into_iter().map(|part| Value::Text(part.to_owned())).collect())
         }
@@ -174,7 +177,7 @@ fn call_docker(name: &str, args: &[Value]) -> Result<Value, String> {
         }
         ("truncate", [Value::Text(whole), Value::Integer(max)]) => {
             let Ok(count) = usize::try_from(*max) else {
-                return Err(format!("runtime error: slice bounds out of range [:{max}]"));
+                return Err(format!("runtime error: slice bounds out of range [:{max}]").into());
             };
             Value::Text(String::from_utf8_lossy(&whole.as_bytes()[..count.min(whole.len())]).into_owned())
         }
@@ -206,19 +209,19 @@ fn title(text: &str) -> String {
     out
 }
 
-fn length(value: &Value) -> Result<Value, String> {
+fn length(value: &Value) -> Result<Value, CallError> {
     let length = match value {
         Value::Text(text) => text.len(),
         Value::List(items) => items.len(),
         Value::Map(map) => map.len(),
         Value::Null(NilKind::List | NilKind::Map) => 0,
         Value::None | Value::Null(_) => return Err("len of nil pointer".into()),
-        other => return Err(format!("len of type {}", other.type_name())),
+        other => return Err(format!("len of type {}", other.type_name()).into()),
     };
     Ok(Value::Integer(i64::try_from(length).unwrap_or(i64::MAX)))
 }
 
-fn index(value: &Value, key: &Value) -> Result<Value, String> {
+fn index(value: &Value, key: &Value) -> Result<Value, CallError> {
     match value {
         Value::List(items) => {
             let at = position(key, items.len())?;
@@ -242,44 +245,44 @@ fn index(value: &Value, key: &Value) -> Result<Value, String> {
                 Ok(map.get(key).cloned().unwrap_or(zero))
             }
             Value::None | Value::Null(_) => Err("value is nil; should be of type string".into()),
-            other => Err(format!("value has type {}; should be string", other.type_name())),
+            other => Err(format!("value has type {}; should be string", other.type_name()).into()),
         },
         Value::Null(NilKind::Map) => Ok(Value::Text(String::new())),
         Value::None | Value::Null(NilKind::Pointer) => Err("index of untyped nil".into()),
-        other => Err(format!("can't index item of type {}", other.type_name())),
+        other => Err(format!("can't index item of type {}", other.type_name()).into()),
     }
 }
 
 /// Converts `key` to an index from 0 to `length`, inclusive.
-fn position(key: &Value, length: usize) -> Result<usize, String> {
+fn position(key: &Value, length: usize) -> Result<usize, CallError> {
     let Value::Integer(n) = key else {
         return Err(match key {
             Value::None | Value::Null(_) => "cannot index slice/array with nil".into(),
-            other => format!("cannot index slice/array with type {}", other.type_name()),
+            other => format!("cannot index slice/array with type {}", other.type_name()).into(),
         });
     };
     let fits = usize::try_from(*n).ok().filter(|n| *n <= length);
-    fits.ok_or_else(|| format!("index out of range: {n}"))
+    fits.ok_or_else(|| format!("index out of range: {n}").into())
 }
 
-fn slice(value: &Value, bounds: &[Value]) -> Result<Value, String> {
+fn slice(value: &Value, bounds: &[Value]) -> Result<Value, CallError> {
     let length = match value {
         Value::Text(text) => text.len(),
         Value::List(items) => items.len(),
         Value::None | Value::Null(_) => return Err("slice of untyped nil".into()),
-        other => return Err(format!("can't slice item of type {}", other.type_name())),
+        other => return Err(format!("can't slice item of type {}", other.type_name()).into()),
     };
     let max = if matches!(value, Value::Text(_)) { 2 } else { 3 };
     if bounds.len() > max {
         return Err(match max {
             2 => "cannot 3-index slice a string".into(),
-            _ => format!("too many slice indexes: {}", bounds.len()),
+            _ => format!("too many slice indexes: {}", bounds.len()).into(),
         });
     }
     let start = bounds.first().map_or(Ok(0), |bound| position(bound, length))?;
     let end = bounds.get(1).map_or(Ok(length), |bound| position(bound, length))?;
     if start > end {
-        return Err(format!("invalid slice index: {start} > {end}"));
+        return Err(format!("invalid slice index: {start} > {end}").into());
     }
     Ok(match value {
         Value::Text(text) => Value::Text(String::from_utf8_lossy(&text.as_bytes()[start..end]).into_owned()),

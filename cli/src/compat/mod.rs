@@ -16,6 +16,7 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
+use crate::opts::ValueError;
 use crate::output::safe::SafeText;
 
 pub use noop_flags::with_noop_flags;
@@ -124,7 +125,7 @@ fn bool_flag(arg: Arg) -> Arg {
 }
 
 /// Parses a boolean like Go's `strconv.ParseBool`. The empty string, as in an empty environment variable, is `false`.
-pub fn go_bool(text: &str) -> Result<bool, String> {
+pub fn go_bool(text: &str) -> Result<bool, ValueError> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
         "" | "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
@@ -184,7 +185,7 @@ fn walk<'a>(root: &Command, args: &'a [String]) -> CommandPosition<'a> {
         if word.starts_with('-') {
             match flag_arg_count(command, word) {
                 Ok(words) => index += words,
-                Err(flag) => {
+                Err(UnknownFlag(flag)) => {
                     unknown = Some(flag);
                     break;
                 }
@@ -209,16 +210,20 @@ fn top_level_alias(command: &str) -> Option<&str> {
     command.strip_prefix("compose ").filter(|subcommand| matches!(*subcommand, "up" | "down"))
 }
 
-/// Returns the number of arguments that a flag occupies, including its value. `Err` holds the name of an unknown flag.
-pub fn flag_arg_count(command: &Command, word: &str) -> Result<usize, String> {
+/// The name of a flag that the command does not have, including its dashes.
+#[derive(Debug)]
+pub struct UnknownFlag(String);
+
+/// Returns the number of arguments that a flag occupies, including its value.
+pub fn flag_arg_count(command: &Command, word: &str) -> Result<usize, UnknownFlag> {
     if let Some(long) = word.strip_prefix("--") {
         let (name, value) = long.split_once('=').map_or((long, None), |(name, value)| (name, Some(value)));
-        let arg = find(command, |arg| has_long(arg, name)).ok_or_else(|| format!("--{name}"))?;
+        let arg = find(command, |arg| has_long(arg, name)).ok_or_else(|| UnknownFlag(format!("--{name}")))?;
         return Ok(if value.is_none() && takes_value(arg) { 2 } else { 1 });
     }
     let letters: Vec<char> = word.chars().skip(1).collect();
     for (index, letter) in letters.iter().enumerate() {
-        let arg = find(command, |arg| has_short(arg, *letter)).ok_or_else(|| format!("-{letter}"))?;
+        let arg = find(command, |arg| has_short(arg, *letter)).ok_or_else(|| UnknownFlag(format!("-{letter}")))?;
         let last = index + 1 == letters.len();
         if takes_value(arg) {
             return Ok(if last { 2 } else { 1 });

@@ -15,6 +15,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use self::rate_limit::RateLimitedFormat;
+use crate::opts::ValueError;
 use crate::output::safe::SafeText;
 use crate::output::{options, terminal};
 use rotation::LogRotation;
@@ -82,7 +83,7 @@ fn default_filter(level: LevelFilter) -> EnvFilter {
 /// # Errors
 /// Returns a message if a level or directive is invalid. A word without `=` must be a level: `EnvFilter` would read a
 /// misspelled level as a module name and log nothing.
-pub fn parse_filter(text: &str) -> Result<EnvFilter, String> {
+pub fn parse_filter(text: &str) -> Result<EnvFilter, ValueError> {
     let level = |name: &str| match name.to_ascii_lowercase().as_str() {
         "off" => Ok(LevelFilter::OFF),
         "trace" => Ok(LevelFilter::TRACE),
@@ -90,7 +91,7 @@ pub fn parse_filter(text: &str) -> Result<EnvFilter, String> {
             .map_err(|_| format!("{name:?} is not a log level: expected off, error, warn, info, debug or trace")),
     };
     if !text.contains([',', '=']) {
-        return level(text).map(default_filter);
+        return Ok(default_filter(level(text)?));
     }
     // A module name, which may be followed or replaced by a `[span]`.
     let is_selector = |selector: &str| {
@@ -103,7 +104,7 @@ pub fn parse_filter(text: &str) -> Result<EnvFilter, String> {
         Some((other, _)) => Err(format!("{other:?} is not a module name such as manager::raft")),
     });
     let directives = directives.collect::<Result<Vec<_>, String>>()?;
-    EnvFilter::try_new(directives.join(",")).map_err(|error| error.to_string())
+    EnvFilter::try_new(directives.join(",")).map_err(|error| error.to_string().into())
 }
 
 /// Initializes logging for the daemon. Rotates the log if standard error is the file `background_log`.
@@ -187,7 +188,7 @@ mod tests {
     #[test]
     fn invalid_filter_error_names_the_bad_part() {
         for (text, named) in [("loud", "loud"), ("h2=loud", "loud"), ("info,loud", "loud"), ("a b=debug", "a b")] {
-            assert!(parse_filter(text).unwrap_err().starts_with(&format!("{named:?} is ")), "{text}");
+            assert!(parse_filter(text).unwrap_err().to_string().starts_with(&format!("{named:?} is ")), "{text}");
         }
     }
 

@@ -8,6 +8,7 @@ use template::{FunctionMode, MissingField, Template, Value};
 use super::safe::{SafeText, is_plain};
 use super::table::{Table, align, printable};
 use crate::error::{Error, Result};
+use crate::opts::ValueError;
 
 /// The output format of a list command.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -24,7 +25,7 @@ pub enum Format {
 }
 
 /// Parses the value of `--format`. As in Docker, a template is not validated until it is used.
-pub fn parse(value: &str) -> Result<Format, String> {
+pub fn parse(value: &str) -> Result<Format, ValueError> {
     let value = value.trim_matches(' ');
     match value {
         "" | "table" => Ok(Format::Table),
@@ -42,7 +43,11 @@ pub fn parse(value: &str) -> Result<Format, String> {
 /// Parses a default list format from Docker's `config.json`.
 pub fn from_config(value: Option<String>) -> Result<Format> {
     let value = value.unwrap_or_default();
-    parse(&value).map_err(|reason| Error::Flag { flag: "format in Docker's config.json", value, reason })
+    parse(&value).map_err(|error| Error::Flag {
+        flag: "format in Docker's config.json",
+        value,
+        reason: error.to_string(),
+    })
 }
 
 impl Format {

@@ -9,6 +9,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use crate::error::{Error, Result};
+use crate::opts::ValueError;
 
 /// The number of chunks that can be queued for writing.
 const QUEUE_CAPACITY: usize = 8;
@@ -35,7 +36,7 @@ pub enum Output {
 
 impl Output {
     /// Parses an `--output` value such as `type=local,dest=DIR`, `DIR` or `-`.
-    pub fn parse(text: &str) -> std::result::Result<Output, String> {
+    pub fn parse(text: &str) -> std::result::Result<Output, ValueError> {
         if text == "-" {
             return Ok(Output::Tar("-".into()));
         }
@@ -52,7 +53,7 @@ impl Output {
                 ("tar", "true") => {}
                 ("rewrite-timestamp", "true") => {}
                 ("push", value) => push = value == "true",
-                (key, _) => return Err(format!("unknown option {key}: expected type, dest or name")),
+                (key, _) => return Err(format!("unknown option {key}: expected type, dest or name").into()),
             }
         }
         let needed = |dest: Option<PathBuf>| dest.ok_or_else(|| format!("type={kind} needs dest=PATH"));
@@ -63,12 +64,13 @@ impl Output {
             "docker" if dest.is_some() => Ok(Output::Archive(needed(dest)?)),
             "registry" => Ok(Output::Pushed(name)),
             "image" if push => Ok(Output::Pushed(name)),
-            _ if push => Err(format!("type={kind} cannot be pushed: use type=image")),
+            _ if push => Err(format!("type={kind} cannot be pushed: use type=image").into()),
             "image" | "docker" => Ok(name.map_or(Output::Image, Output::Named)),
             "cacheonly" => Ok(Output::CacheOnly),
             other => Err(format!(
                 "unknown output type {other:?}: expected local, tar, oci, docker, image, registry or cacheonly"
-            )),
+            )
+            .into()),
         }
     }
 

@@ -12,6 +12,7 @@ use super::rawjson::RawJson;
 use crate::clock;
 use crate::error::{Error, Result};
 use crate::log_mux::write_raw;
+use crate::opts::ValueError;
 use crate::output::options::{self, Style};
 use crate::output::safe::SafeText;
 use crate::output::table::printable;
@@ -32,15 +33,17 @@ pub enum ProgressMode {
 
 impl ProgressMode {
     /// Parses a `--progress` value.
-    pub fn parse(text: &str) -> Result<ProgressMode, String> {
+    pub fn parse(text: &str) -> Result<ProgressMode, ValueError> {
         match text {
             "auto" if terminal::stderr_is_terminal() => Ok(ProgressMode::Terminal),
             "auto" | "plain" => Ok(ProgressMode::Plain),
             "tty" if terminal::stderr_is_terminal() => Ok(ProgressMode::Terminal),
-            "tty" => Err("standard error is not a terminal".to_owned()),
+            "tty" => Err("standard error is not a terminal".into()),
             "quiet" | "none" => Ok(ProgressMode::Quiet),
             "rawjson" => Ok(ProgressMode::Json),
-            other => Err(format!("unknown progress type {other:?}: expected auto, plain, tty, quiet or rawjson")),
+            other => {
+                Err(format!("unknown progress type {other:?}: expected auto, plain, tty, quiet or rawjson").into())
+            }
         }
     }
 

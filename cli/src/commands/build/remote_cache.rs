@@ -17,6 +17,7 @@ use super::context::spool;
 use super::output::{Output, Sink};
 use crate::client::Client;
 use crate::error::{Error, Result};
+use crate::opts::ValueError;
 use crate::registry::{block_on, find_image, lookup_credentials, push_image};
 
 /// The location of an external build cache.
@@ -80,10 +81,10 @@ fn parse_cache_flag(text: &str, path: &str) -> std::result::Result<(Option<Cache
 
 impl CacheLocation {
     /// Parses a `--cache-from` value: `NAME`, `type=registry,ref=NAME` or `type=local,src=DIRECTORY`.
-    pub fn parse(text: &str) -> std::result::Result<CacheLocation, String> {
+    pub fn parse(text: &str) -> std::result::Result<CacheLocation, ValueError> {
         parse_cache_flag(text, "src")?
             .0
-            .ok_or_else(|| "an inline cache is in an image, so type=inline is not a cache source: import it with type=registry,ref=NAME".to_owned())
+            .ok_or_else(|| "an inline cache is in an image, so type=inline is not a cache source: import it with type=registry,ref=NAME".into())
     }
 
     /// Resolves the text after `oci-layout://`: `DIRECTORY:NAME`, `DIRECTORY@DIGEST`, or `DIRECTORY` if the layout has
@@ -135,7 +136,7 @@ impl CacheLocation {
 impl CacheTo {
     /// Parses a `--cache-to` value: `NAME`, `type=inline`, `type=registry,ref=NAME` or `type=local,dest=DIRECTORY`,
     /// with an optional `mode=min|max`.
-    pub fn parse(text: &str) -> std::result::Result<CacheTo, String> {
+    pub fn parse(text: &str) -> std::result::Result<CacheTo, ValueError> {
         let (cache, mode) = parse_cache_flag(text, "dest")?;
         Ok(CacheTo { cache, is_max: mode.as_deref() == Some("max") })
     }
@@ -283,7 +284,7 @@ mod tests {
             ("type=local,src=/c,mode=all", "mode=all"),
             ("A B", "invalid reference"),
         ] {
-            let error = CacheLocation::parse(bad).unwrap_err();
+            let error = CacheLocation::parse(bad).unwrap_err().to_string();
             assert!(error.contains(part), "{bad}: {error}");
         }
     }

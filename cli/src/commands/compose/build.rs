@@ -309,9 +309,9 @@ fn build_job(
         push: false,
     };
     let cache_from = build.cache_from.iter().map(|text| CacheLocation::parse(text)).collect::<Result<_, _>>();
-    let cache_from = cache_from.map_err(|reason| invalid("cache_from", reason))?;
+    let cache_from = cache_from.map_err(|error| invalid("cache_from", error.to_string()))?;
     let cache_to = build.cache_to.iter().map(|text| CacheTo::parse(text)).collect::<Result<_, _>>();
-    let cache_to = cache_to.map_err(|reason| invalid("cache_to", reason))?;
+    let cache_to = cache_to.map_err(|error| invalid("cache_to", error.to_string()))?;
     // As in Compose, an image is pushed only if the service has an explicit `image` name.
     let is_named = loaded.project.services().any(|candidate| candidate.name == service && candidate.image().is_some());
     let output = if overrides.push && is_named { Output::Pushed(None) } else { Output::Image };

@@ -77,19 +77,24 @@ pub fn confirm(project: &Project, inputs: &Inputs) -> Result<()> {
     prompt_once(&summary).map_err(Error::Declined)
 }
 
+/// The reason why a remote file was not confirmed: the user declined, or could not be asked.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct NotConfirmed(String);
+
 /// Asks for confirmation before a remote file includes or extends a path that contains `variables`. A remote path
 /// would send their values to a server, and a local path can select which address is fetched next.
 ///
 /// # Errors
 /// Returns the reason if the file must not be loaded.
-pub fn confirm_reference(from: &Path, variables: &BTreeSet<String>) -> Result<(), String> {
+pub fn confirm_reference(from: &Path, variables: &BTreeSet<String>) -> Result<(), NotConfirmed> {
     if !remote::is_cached(from) || variables.is_empty() {
         return Ok(());
     }
     let names = sanitize(&Vec::from_iter(variables.iter().map(String::as_str)).join(", "));
     let from = sanitize(&from.to_string_lossy());
     let summary = format!("The remote Compose file {from} loads a path that contains these variables: {names}\n");
-    prompt_once(&summary)
+    prompt_once(&summary).map_err(NotConfirmed)
 }
 
 /// Prints `summary` and asks for confirmation. The answer is remembered, so the user is asked only once about the same

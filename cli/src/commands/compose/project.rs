@@ -93,7 +93,7 @@ impl Files for LocalFiles {
     }
 
     fn check_reference(&self, from: &Path, _path: &str, variables: &BTreeSet<String>) -> Result<(), String> {
-        consent::confirm_reference(from, variables)
+        consent::confirm_reference(from, variables).map_err(|error| error.to_string())
     }
 }
 

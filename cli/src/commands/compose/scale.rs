@@ -7,6 +7,7 @@ use super::interrupt::unless_interrupted;
 use super::project::ProjectArgs;
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
+use crate::opts::ValueError;
 use crate::output::reporter;
 
 /// Arguments of `orca compose scale`.
@@ -36,7 +37,7 @@ pub async fn scale(host: &DaemonTarget, project: &ProjectArgs, args: ScaleArgs) 
 }
 
 /// Parses `SERVICE=NUMBER`.
-pub fn parse_scale(text: &str) -> Result<(String, u32), String> {
+pub fn parse_scale(text: &str) -> Result<(String, u32), ValueError> {
     let (service, number) = text.split_once('=').ok_or("expected SERVICE=NUMBER")?;
     let number = number.parse().map_err(|_| format!("invalid number of containers {number:?}"))?;
     Ok((service.to_owned(), number))

@@ -52,7 +52,7 @@ impl LogsFlags {
             None => Ok(None),
             Some(text) => match clock::parse(text, now) {
                 Ok(at) => Ok(Some(at.0)),
-                Err(reason) => Err(Error::Flag { flag, value: text.clone(), reason }),
+                Err(error) => Err(Error::Flag { flag, value: text.clone(), reason: error.to_string() }),
             },
         };
         let tail = match self.tail.as_str() {

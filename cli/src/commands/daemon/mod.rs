@@ -149,7 +149,8 @@ fn absolute(path: &Path) -> String {
 pub fn run(args: DaemonArgs) -> Result<()> {
     let default = crate::opts::log_driver::config(args.log_driver.as_deref(), &args.log_opt)?;
     let filter = logging::parse_filter(&args.log);
-    let filter = filter.map_err(|reason| Error::Flag { flag: "--log", value: args.log.clone(), reason })?;
+    let filter =
+        filter.map_err(|error| Error::Flag { flag: "--log", value: args.log.clone(), reason: error.to_string() })?;
     if let Some(DaemonCommand::Install(install)) = args.verb {
         // Validate these flags now, instead of installing a unit that fails to start.
         args.registries.settings()?;

@@ -96,7 +96,7 @@ fn select(images: Vec<Image>, filters: &Filters, now: Timestamp) -> Result<Vec<I
     let dangling = filters.bool_value("dangling")?;
     let until = filters.values("until").map(|text| {
         let invalid = |reason| Error::Flag { flag: "--filter", value: format!("until={text}"), reason };
-        clock::parse(text, now).map(|at| at.0).map_err(invalid)
+        clock::parse(text, now).map(|at| at.0).map_err(|error| invalid(error.to_string()))
     });
     // If several times are given, all of them apply.
     let before =

@@ -68,6 +68,15 @@ pub struct Annotation {
     pub variant: Option<String>,
 }
 
+/// Why a stored manifest list cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum ParseError {
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("unsupported format version {0}: this binary supports up to version {VERSION}")]
+    UnsupportedVersion(u32),
+}
+
 impl ManifestList {
     /// Creates an empty manifest list.
     pub fn new(name: String) -> Self {
@@ -75,13 +84,10 @@ impl ManifestList {
     }
 
     /// Parses a stored manifest list. Fails if its format version is newer than this binary supports.
-    pub fn parse(bytes: &[u8]) -> Result<Self, String> {
-        let list: Self = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
+    pub fn parse(bytes: &[u8]) -> Result<Self, ParseError> {
+        let list: Self = serde_json::from_slice(bytes)?;
         if list.version > VERSION {
-            return Err(format!(
-                "unsupported format version {}: this binary supports up to version {VERSION}",
-                list.version
-            ));
+            return Err(ParseError::UnsupportedVersion(list.version));
         }
         Ok(list)
     }
@@ -165,6 +171,8 @@ mod tests {
         assert_eq!((list.index().0, list.entries.len()), (MEDIA_INDEX, 2));
         assert_eq!(ManifestList::parse(&serde_json::to_vec(&list).unwrap()).unwrap(), list);
         list.version = 2;
-        assert!(ManifestList::parse(&serde_json::to_vec(&list).unwrap()).unwrap_err().contains("version 2"));
+        assert!(
+            ManifestList::parse(&serde_json::to_vec(&list).unwrap()).unwrap_err().to_string().contains("version 2")
+        );
     }
 }

@@ -36,10 +36,10 @@ const LISTING: Listing<'_> = Listing {
 pub async fn audit(host: &DaemonTarget, args: AuditArgs) -> Result<()> {
     let filters = Filters::parse(&args.filter, &["by", "kind", "name"])?;
     let since = args.since.as_deref().map(|text| clock::parse(text, clock::now())).transpose();
-    let since = since.map_err(|reason| Error::Flag {
+    let since = since.map_err(|error| Error::Flag {
         flag: "--since",
         value: args.since.clone().unwrap_or_default(),
-        reason,
+        reason: error.to_string(),
     })?;
     let mut client = Client::connect(host).await?;
     let events = audit_events(&mut client, since.unwrap_or(Timestamp(0))).await?;

@@ -107,8 +107,9 @@ async fn next_event(items: &mut mpsc::Receiver<StreamItem>) -> Option<Event> {
 pub fn request(since: Option<&str>, until: Option<&str>, filters: &[String]) -> Result<EventsRequest> {
     let now = clock::now();
     let time = |flag: &'static str, text: Option<&str>| {
-        let parsed =
-            text.map(|text| clock::parse(text, now).map_err(|reason| Error::Flag { flag, value: text.into(), reason }));
+        let parsed = text.map(|text| {
+            clock::parse(text, now).map_err(|error| Error::Flag { flag, value: text.into(), reason: error.to_string() })
+        });
         Ok::<_, Error>(parsed.transpose()?.map(|at| at.0))
     };
     let mut map: HashMap<String, StringList> = HashMap::new();

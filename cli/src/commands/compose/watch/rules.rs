@@ -7,6 +7,8 @@ use std::sync::Arc;
 use builder::dockerfile::IgnoreRules;
 use compose_spec::watch::{Action, Trigger};
 
+use crate::opts::ValueError;
+
 /// Editor temporary files and Git metadata, which are always ignored, as in Compose.
 const ALWAYS_IGNORED: &str = "
 **/.git
@@ -65,7 +67,7 @@ pub struct Plan {
 
 impl Rule {
     /// Creates a rule by compiling the trigger's patterns.
-    pub fn new(trigger: Trigger, is_file: bool, context: Option<Arc<Context>>) -> Result<Self, String> {
+    pub fn new(trigger: Trigger, is_file: bool, context: Option<Arc<Context>>) -> Result<Self, ValueError> {
         Ok(Self {
             always_ignored: IgnoreRules::parse(ALWAYS_IGNORED)?,
             ignored: IgnoreRules::from_patterns(&trigger.ignore)?,
