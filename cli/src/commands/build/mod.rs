@@ -12,6 +12,7 @@
 //! - [`remote_cache`]: cache import and export
 
 mod args;
+mod builder;
 mod buildx;
 mod cache;
 mod context;
@@ -19,6 +20,7 @@ mod input;
 mod layer_progress;
 mod output;
 mod progress;
+mod prune;
 mod rawjson;
 mod remote;
 mod remote_cache;
@@ -26,7 +28,8 @@ mod session;
 mod ssh_agent;
 
 pub use args::{BuildArgs, build, keeps_git_dir, source_date_epoch};
-pub use buildx::{BuilderCommand, BuildxCommand, builder, buildx};
+pub use builder::{BuilderCommand, builder};
+pub use buildx::{BuildxCommand, buildx};
 pub use cache::{entries as cache_entries, kind as cache_kind, prune_cache};
 pub use context::spool;
 pub use input::{BuildSources, NamedContexts};

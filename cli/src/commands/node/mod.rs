@@ -1,7 +1,9 @@
 //! `orca node ls|inspect|ps|promote|demote|update|rm`.
 
+mod demote;
 pub mod inspect;
 mod list;
+mod promote;
 mod ps;
 mod remove;
 mod role;
@@ -11,7 +13,7 @@ use std::net::SocketAddr;
 
 use api::control::{GetClusterRequest, GetClusterResponse};
 use clap::Subcommand;
-use model::{Node, NodeRole};
+use model::Node;
 
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
@@ -42,10 +44,10 @@ pub enum Command {
 /// Runs an `orca node` subcommand.
 pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
     match command {
-        Command::Demote(args) => role::set_role(host, args, NodeRole::Worker).await,
+        Command::Demote(args) => demote::demote(host, args).await,
         Command::Inspect(args) => inspect::inspect(host, args).await,
         Command::Ls(args) => list::list(host, args).await,
-        Command::Promote(args) => role::set_role(host, args, NodeRole::Manager).await,
+        Command::Promote(args) => promote::promote(host, args).await,
         Command::Ps(args) => ps::list(host, args).await,
         Command::Rm(args) => remove::remove(host, args).await,
         Command::Update(args) => update::update(host, args).await,

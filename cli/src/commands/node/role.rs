@@ -1,21 +1,20 @@
-//! `orca node promote` and `orca node demote`.
+//! Changes to a node's role, shared by `orca node promote`, `demote` and `update`.
 
 use std::time::Duration;
 
 use model::{Node, NodeRole, NodeSpec};
 
+use super::ClusterNodes;
 use super::update::update_spec;
-use super::{ClusterNodes, combine_errors};
-use crate::client::{Client, DaemonTarget};
+use crate::client::Client;
 use crate::error::Result;
-use crate::output::format;
 
 /// Arguments of `orca node promote` and `orca node demote`.
 #[derive(Debug, clap::Args)]
 pub struct RoleArgs {
     /// Node IDs, hostnames, or self
     #[arg(required = true)]
-    nodes: Vec<String>,
+    pub nodes: Vec<String>,
 }
 
 /// How long to wait for a demoted manager to be removed from the Raft group.
@@ -42,24 +41,8 @@ pub async fn wait_for_demotion(client: &mut Client, name: &str) {
     }
 }
 
-/// Promotes or demotes nodes to `role`.
-pub async fn set_role(host: &DaemonTarget, args: RoleArgs, role: NodeRole) -> Result<()> {
-    let mut client = Client::connect(host).await?;
-    let mut failed = Vec::new();
-    for name in &args.nodes {
-        let edit = |node: &Node| (node.spec.role != role).then(|| NodeSpec { role, ..node.spec.clone() });
-        let changed = update_spec(&mut client, name, edit).await;
-        if changed.is_ok() && role == NodeRole::Worker {
-            wait_for_demotion(&mut client, name).await;
-        }
-        match changed {
-            Ok(true) if role == NodeRole::Manager => {
-                format::write(&format!("Node {name} promoted to a manager in the swarm.\n"))?;
-            }
-            Ok(true) => format::write(&format!("Manager {name} demoted in the swarm.\n"))?,
-            Ok(false) => format::write(&format!("Node {name} is already a {role}.\n"))?,
-            Err(error) => failed.push(error.to_string()),
-        }
-    }
-    combine_errors(failed)
+/// Sets the role of a node. Returns `false` if the node already had that role.
+pub async fn set_role(client: &mut Client, name: &str, role: NodeRole) -> Result<bool> {
+    let edit = |node: &Node| (node.spec.role != role).then(|| NodeSpec { role, ..node.spec.clone() });
+    update_spec(client, name, edit).await
 }

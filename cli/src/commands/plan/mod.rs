@@ -1,22 +1,22 @@
-//! `orca plan` and `orca apply`: previews the changes that a Compose file would make, then applies exactly those
-//! changes or none.
+//! `orca plan`: previews the changes that a Compose file would make, and saves them for `orca apply`.
 
+mod apply;
 mod file;
 mod images;
 mod render;
 
 use std::path::PathBuf;
 
-use api::control::{ApplyPlanRequest, GetClusterRequest, PlanResponse};
-use compose::{Plan, dry_run};
-use model::Service;
+use compose::dry_run;
 
 use crate::client::{Client, DaemonTarget};
 use crate::commands::compose::{ProjectArgs, assume_yes, prepare_request};
-use crate::commands::{service, stack};
+use crate::commands::stack;
 use crate::error::{Error, Result};
-use crate::output::{format, plan_summary, reporter};
+use crate::output::{format, reporter};
 use crate::registry::ResolveImage;
+
+pub use apply::{ApplyArgs, apply};
 
 /// Exit code of `orca plan` when the plan contains changes.
 const EXIT_CHANGES: u8 = 2;
@@ -44,15 +44,6 @@ pub struct PlanArgs {
     /// Use remote Compose files without asking for confirmation
     #[arg(short, long)]
     yes: bool,
-}
-
-/// Arguments of `orca apply`.
-#[derive(Debug, clap::Args)]
-pub struct ApplyArgs {
-    #[command(flatten)]
-    pub wait: service::WaitFlags,
-    /// Plan file written by `orca plan -o FILE`
-    file: PathBuf,
 }
 
 /// Prints the changes that a deployment would make. Exits with code 2 if there are any.
@@ -102,23 +93,4 @@ pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
         true => Ok(()),
         false => Err(Error::Exit(EXIT_CHANGES)),
     }
-}
-
-/// Applies a saved plan and waits for the services to converge.
-pub async fn apply(host: &DaemonTarget, args: ApplyArgs) -> Result<()> {
-    let saved = file::read(&args.file)?;
-    let mut client = Client::connect(host).await?;
-    images::check_unchanged(&client, &saved.image_ids).await?;
-    let nodes = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().nodes;
-    let reply = client.control.apply_plan(ApplyPlanRequest { saved: saved.encrypted }).await;
-    let reply = reply.map_err(service::change_failed)?.into_inner();
-    let plan = Plan {
-        name: reply.stack.clone(),
-        reply: PlanResponse { services: reply.services, ..PlanResponse::default() },
-        nodes,
-    };
-    plan_summary::print(&plan)?;
-    let is_declared = |service: &Service| reply.declared.contains(&service.spec.name);
-    let operation = service::Operation::Update;
-    service::wait_for_stack(&mut client, &reply.stack, is_declared, reply.version, operation, &args.wait).await
 }

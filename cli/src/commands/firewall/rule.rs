@@ -1,31 +1,13 @@
-//! `orca firewall allow|deny|ls|rm`: controls which clients can reach published ports.
+//! The arguments and the request that `orca firewall allow`, `deny` and `rm` share.
 
-use api::control::{GetClusterRequest, SetFirewallRuleRequest};
+use api::control::SetFirewallRuleRequest;
 use api::swarm::GetSwarmRequest;
-use clap::Subcommand;
-use model::{Firewall, FirewallAction, FirewallMatch, FirewallRule, IpSubnet, Node, NodeId, Protocol};
-use serde_json::json;
-use template::Value;
+use model::{FirewallAction, FirewallMatch, FirewallRule, IpSubnet, Protocol};
 
+use super::nodes;
 use crate::client::{Client, DaemonTarget};
 use crate::commands::node;
 use crate::error::{Error, Result};
-use crate::output::format::{self, Format, Listing};
-
-/// Manage firewall rules for published ports
-#[derive(Debug, Subcommand)]
-pub enum FirewallCommand {
-    /// Allow clients to reach published ports; with --port, all other clients are then denied on that port
-    Allow(RuleArgs),
-    /// Deny clients access to published ports
-    Deny(RuleArgs),
-    /// List firewall rules in order of precedence
-    #[command(alias = "list")]
-    Ls(ListArgs),
-    /// Remove the rule for the given clients
-    #[command(alias = "remove")]
-    Rm(RuleArgs),
-}
 
 /// The clients and ports that a rule applies to
 #[derive(Debug, clap::Args)]
@@ -39,14 +21,6 @@ pub struct RuleArgs {
     /// Source of the traffic: an IP address, a subnet, or `any`
     #[arg(value_parser = source)]
     source: Source,
-}
-
-/// Arguments of `orca firewall ls`.
-#[derive(Debug, clap::Args)]
-pub struct ListArgs {
-    /// Format output: table, json, a Go template, or "table TEMPLATE" for a template with column headers
-    #[arg(long, default_value = "table", value_parser = format::parse)]
-    format: Format,
 }
 
 /// The source subnet of a rule. `None` matches all addresses.
@@ -74,17 +48,8 @@ fn port(text: &str) -> Result<(Protocol, u16), String> {
     protocol.zip(number).ok_or_else(|| "expected PORT or PORT/PROTOCOL, as in 5432 or 53/udp".into())
 }
 
-/// Runs an `orca firewall` subcommand.
-pub async fn run(host: &DaemonTarget, command: FirewallCommand) -> Result<()> {
-    match command {
-        FirewallCommand::Allow(rule) => set(host, rule, Some(FirewallAction::Allow)).await,
-        FirewallCommand::Deny(rule) => set(host, rule, Some(FirewallAction::Deny)).await,
-        FirewallCommand::Rm(rule) => set(host, rule, None).await,
-        FirewallCommand::Ls(args) => list(host, args).await,
-    }
-}
-
-async fn set(host: &DaemonTarget, rule: RuleArgs, access: Option<FirewallAction>) -> Result<()> {
+/// Sets the action of a rule, or removes the rule if `access` is `None`.
+pub async fn set(host: &DaemonTarget, rule: RuleArgs, access: Option<FirewallAction>) -> Result<()> {
     let RuleArgs { port, node, source: Source(source) } = rule;
     // Start the daemon if needed, because a rule may be added before the first container is created.
     let mut client = Client::connect_or_start(host).await?;
@@ -103,39 +68,6 @@ async fn set(host: &DaemonTarget, rule: RuleArgs, access: Option<FirewallAction>
         return Err(Error::NotConverged("no such firewall rule: run `orca firewall ls` to list the rules".into()));
     }
     Ok(())
-}
-
-async fn nodes(client: &mut Client) -> Result<(Vec<Node>, Firewall)> {
-    let reply = client.control.get_cluster(GetClusterRequest {}).await?.into_inner();
-    let nodes: Result<Vec<Node>, api::Error> = reply.nodes.into_iter().map(Node::try_from).collect();
-    let cluster = reply.cluster.map(model::Cluster::try_from).transpose()?;
-    Ok((nodes?, cluster.map(|cluster| cluster.firewall).unwrap_or_default()))
-}
-
-const LISTING: Listing<'_> = Listing {
-    kind: "*formatter.firewallContext",
-    columns: "{{.Access}}\t{{.Source}}\t{{.Port}}\t{{.Node}}",
-    headers: &[],
-};
-
-async fn list(host: &DaemonTarget, args: ListArgs) -> Result<()> {
-    let mut client = Client::connect_or_start(host).await?;
-    let (nodes, firewall) = nodes(&mut client).await?;
-    let row = |rule: &FirewallRule| {
-        let FirewallMatch { source, port, node } = rule.clients;
-        let name = |id: NodeId| {
-            let known = nodes.iter().find(|node| node.id == id).map(|node| node.description.hostname.clone());
-            known.filter(|name| !name.is_empty()).unwrap_or_else(|| id.to_string())
-        };
-        let object = json!({
-            "Access": if rule.access == FirewallAction::Allow { "allow" } else { "deny" },
-            "Source": source.map_or("any".to_owned(), |source| source.to_string()),
-            "Port": port.map_or("any".to_owned(), |(protocol, port)| format!("{port}/{protocol}")),
-            "Node": node.map_or("any".to_owned(), name),
-        });
-        Value::row(&object, Default::default())
-    };
-    LISTING.print(&args.format, &firewall.rules().iter().map(row).collect::<Vec<_>>())
 }
 
 #[cfg(test)]

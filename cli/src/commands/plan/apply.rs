@@ -1,0 +1,41 @@
+//! `orca apply`: makes exactly the changes of a saved plan, or none.
+
+use std::path::PathBuf;
+
+use api::control::{ApplyPlanRequest, GetClusterRequest, PlanResponse};
+use compose::Plan;
+use model::Service;
+
+use super::{file, images};
+use crate::client::{Client, DaemonTarget};
+use crate::commands::service;
+use crate::error::Result;
+use crate::output::plan_summary;
+
+/// Arguments of `orca apply`.
+#[derive(Debug, clap::Args)]
+pub struct ApplyArgs {
+    #[command(flatten)]
+    pub wait: service::WaitFlags,
+    /// Plan file written by `orca plan -o FILE`
+    file: PathBuf,
+}
+
+/// Applies a saved plan and waits for the services to converge.
+pub async fn apply(host: &DaemonTarget, args: ApplyArgs) -> Result<()> {
+    let saved = file::read(&args.file)?;
+    let mut client = Client::connect(host).await?;
+    images::check_unchanged(&client, &saved.image_ids).await?;
+    let nodes = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().nodes;
+    let reply = client.control.apply_plan(ApplyPlanRequest { saved: saved.encrypted }).await;
+    let reply = reply.map_err(service::change_failed)?.into_inner();
+    let plan = Plan {
+        name: reply.stack.clone(),
+        reply: PlanResponse { services: reply.services, ..PlanResponse::default() },
+        nodes,
+    };
+    plan_summary::print(&plan)?;
+    let is_declared = |service: &Service| reply.declared.contains(&service.spec.name);
+    let operation = service::Operation::Update;
+    service::wait_for_stack(&mut client, &reply.stack, is_declared, reply.version, operation, &args.wait).await
+}
