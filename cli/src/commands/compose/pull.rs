@@ -71,13 +71,14 @@ impl PullPolicy {
     /// `pull_refresh_after`.
     fn parse(text: Option<&str>, refresh_after: Option<&str>) -> Self {
         const DAY: u64 = 24 * 60 * 60;
+        let older_than = |period: &str| model::duration::parse_with_days(period).map_or(Self::Missing, Self::OlderThan);
         match text {
             Some("always") => Self::Always,
             Some("never" | "build") => Self::Never,
             Some("daily") => Self::OlderThan(Duration::from_secs(DAY)),
-            Some("refresh") => refresh_after.and_then(parse_period).map_or(Self::Missing, Self::OlderThan),
+            Some("refresh") => refresh_after.map_or(Self::Missing, older_than),
             Some("weekly") => Self::OlderThan(Duration::from_secs(7 * DAY)),
-            Some(text) => text.strip_prefix("every_").and_then(parse_period).map_or(Self::Missing, Self::OlderThan),
+            Some(text) => text.strip_prefix("every_").map_or(Self::Missing, older_than),
             None => Self::Missing,
         }
     }
@@ -92,26 +93,6 @@ impl PullPolicy {
             (Self::OlderThan(period), Some(pulled_at)) => now.since(pulled_at) >= period,
         }
     }
-}
-
-/// Parses a period such as `1w2d12h30m10s`, in which every unit is optional.
-fn parse_period(text: &str) -> Option<Duration> {
-    let mut seconds: u64 = 0;
-    let mut rest = text;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit())?;
-        let unit = match rest[digits..].chars().next()? {
-            'w' => 7 * 86_400,
-            'd' => 86_400,
-            'h' => 3600,
-            'm' => 60,
-            's' => 1,
-            _ => return None,
-        };
-        seconds = seconds.checked_add(rest[..digits].parse::<u64>().ok()?.checked_mul(unit)?)?;
-        rest = &rest[digits + 1..];
-    }
-    (!text.is_empty()).then(|| Duration::from_secs(seconds))
 }
 
 /// An image that one or more services require.
@@ -344,9 +325,11 @@ mod tests {
             let due = (when.should_pull(None, now), when.should_pull(ago(60), now), when.should_pull(ago(day), now));
             assert_eq!(due, (missing, fresh, old), "{policy:?}");
         }
-        assert_eq!(parse_period("1w2d3h4m5s"), Some(Duration::from_secs(604_800 + 172_800 + 10_800 + 240 + 5)));
+        let refresh = |period| PullPolicy::parse(Some("refresh"), Some(period));
+        let period = Duration::from_secs(604_800 + 172_800 + 10_800 + 240 + 5);
+        assert_eq!(refresh("1w2d3h4m5s"), PullPolicy::OlderThan(period));
         for bad in ["", "1", "h", "1y", "99999999999999999999s"] {
-            assert_eq!(parse_period(bad), None, "{bad}");
+            assert_eq!(refresh(bad), PullPolicy::Missing, "{bad}");
         }
     }
 }
