@@ -41,9 +41,15 @@ impl Ruleset {
             Family::V6 => (EtherType::Ipv6, vec![Match::IsIcmpv6, Match::PortIs(Field::SourcePort, 136 << 8)]),
         };
         let rules = vec![
-            drop_spoofed("tells neighbours another's address", claims, Field::ClaimedAddress, ASSIGNED_IPS, IP_OWNERS),
-            drop_spoofed("another's address", vec![Match::EtherType(packets)], Field::Source, ASSIGNED_IPS, IP_OWNERS),
-            drop_spoofed("another's link address", Vec::new(), Field::SourceMac, ASSIGNED_MACS, MAC_OWNERS),
+            drop_spoofed(
+                "spoofed ARP or neighbour advertisement",
+                claims,
+                Field::ClaimedAddress,
+                ASSIGNED_IPS,
+                IP_OWNERS,
+            ),
+            drop_spoofed("spoofed IP address", vec![Match::EtherType(packets)], Field::Source, ASSIGNED_IPS, IP_OWNERS),
+            drop_spoofed("spoofed MAC address", Vec::new(), Field::SourceMac, ASSIGNED_MACS, MAC_OWNERS),
         ];
         let chains = vec![chain("antispoof", Hook::BridgePrerouting, rules)];
         Self { table_family, table: table_family.table(&plan.node_key), sets, chains, comments: Default::default() }

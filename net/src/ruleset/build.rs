@@ -228,8 +228,8 @@ fn to_container_subnet() -> Match {
 
 fn reject_all() -> Chain {
     let rules = vec![
-        rule("refuse TCP at once", vec![Match::ProtocolIs(Protocol::Tcp)], Action::RejectTcp),
-        rule("refuse the rest at once", vec![], Action::RejectPort),
+        rule("reject TCP with a reset", vec![Match::ProtocolIs(Protocol::Tcp)], Action::RejectTcp),
+        rule("reject other protocols with port unreachable", vec![], Action::RejectPort),
     ];
     Chain { name: REJECT_CHAIN.into(), hook: None, rules }
 }
@@ -251,26 +251,26 @@ fn from_network(resolved: &TableNetwork<'_>, cross_node: CrossNode<'_>) -> Chain
     let on_bridge =
         |bridge: &String| rule("stays on the bridge", vec![Match::ToDevices(bridge.clone())], Action::Accept);
     let mut rules: Vec<Rule> = resolved.bridge.iter().map(on_bridge).collect();
-    rules.push(rule("containers of the network", members, Action::Accept));
+    rules.push(rule("local containers on the same network", members, Action::Accept));
     if let Some(mesh) = mesh.filter(|mesh| mesh.to_remote(network.id).is_some()) {
         let lost = vec![Match::InPrefix(Field::Destination, resolved.subnet), mesh.to_orphaned()];
         rules.extend([
-            rule("gone with its node", lost, Action::Goto(REJECT_CHAIN.into())),
-            rule("and those at other nodes", others, Action::Accept),
+            rule("orphaned task on a down node", lost, Action::Goto(REJECT_CHAIN.into())),
+            rule("remote containers on the same network", others, Action::Accept),
         ]);
     }
     rules.extend(cross_node.ingress.filter(|_| !network.internal).map(IngressRules::container_rule));
     rules.extend([
         rule(
-            "nobody there",
+            "unassigned address",
             vec![Match::InPrefix(Field::Destination, resolved.subnet)],
             Action::Goto(REJECT_CHAIN.into()),
         ),
         rule("other networks", vec![to_container_subnet()], Action::Drop),
         host_isolation::metadata_rule(),
         match network.internal {
-            true => rule("internal: no way out", vec![], Action::Drop),
-            false => rule("the outside", vec![], Action::Accept),
+            true => rule("internal network has no external access", vec![], Action::Drop),
+            false => rule("external traffic", vec![], Action::Accept),
         },
     ]);
     Chain { name: from_chain(network), hook: None, rules }
@@ -281,8 +281,10 @@ fn from_network(resolved: &TableNetwork<'_>, cross_node: CrossNode<'_>) -> Chain
 fn antispoof(family: Family, plan: &NodePlan, cross_node: CrossNode<'_>) -> [Chain; 2] {
     let loopback = vec![Match::InLoopback(Field::Destination)];
     let owned = vec![in_set(&[Field::IifName, Field::Source], "owners")];
-    let mut rules =
-        vec![rule("the host's loopback is closed", loopback, Action::Drop), rule("a container", owned, Action::Accept)];
+    let mut rules = vec![
+        rule("containers may not reach the host loopback", loopback, Action::Drop),
+        rule("valid container source address", owned, Action::Accept),
+    ];
     rules.extend(cross_node.mesh.into_iter().flat_map(MeshRules::antispoof_rules));
     rules.extend(cross_node.ingress.into_iter().flat_map(IngressRules::antispoof_rules));
     if family == Family::V6 {
@@ -291,11 +293,11 @@ fn antispoof(family: Family, plan: &NodePlan, cross_node: CrossNode<'_>) -> [Cha
         rules.push(neighbour(Match::FromLinkLocal));
         rules.push(neighbour(Match::Address(Field::Source, Family::V6.unspecified())));
     }
-    rules.push(rule("a container with an address that is not its own", Vec::new(), Action::Drop));
+    rules.push(rule("spoofed container source address", Vec::new(), Action::Drop));
     let ours = vec![Match::FromDevices(plan.node_key.device_prefix())];
     let mut all = vec![rule("containers and other nodes", ours, Action::Goto(OWN_DEVICES_CHAIN.into()))];
     all.extend(host_input::track_rerouted(plan));
-    all.push(rule("the host", vec![Match::FromDevice("lo".into())], Action::Accept));
+    all.push(rule("traffic from the host", vec![Match::FromDevice("lo".into())], Action::Accept));
     if family == Family::V4 {
         // The kernel checks for 127.0.0.0/8 only after DNAT, and not at all with `route_localnet`. It checks for ::1
         // before any hook.
@@ -305,7 +307,7 @@ fn antispoof(family: Family, plan: &NodePlan, cross_node: CrossNode<'_>) -> [Cha
         }));
     }
     all.push(rule(
-        "somebody outside with a container's address",
+        "external packet with a container source address",
         vec![in_set(&[Field::Source], INNER_SET)],
         Action::Drop,
     ));
@@ -326,25 +328,21 @@ fn forward(prefix: &str, networks: &[TableNetwork<'_>], cross_node: CrossNode<'_
     };
     let mut rules: Vec<Rule> = cross_node.mesh.and_then(MeshRules::protect_tunnel_rule).into_iter().collect();
     rules.extend([
-        rule("the container is gone", gone(is_routed, Match::IsDnat), Action::Goto(REJECT_CHAIN.into())),
+        rule("container was removed", gone(is_routed, Match::IsDnat), Action::Goto(REJECT_CHAIN.into())),
         // Otherwise the connection's packets would loop through `lo` until their TTL expires.
-        rule(
-            "a connection has outlived its container",
-            gone(true, Match::Established),
-            Action::Goto(REJECT_CHAIN.into()),
-        ),
-        rule("known connections", vec![Match::Established], Action::Accept),
+        rule("connection of a removed container", gone(true, Match::Established), Action::Goto(REJECT_CHAIN.into())),
+        rule("established connections", vec![Match::Established], Action::Accept),
     ]);
     rules.extend(cross_node.mesh.map(MeshRules::dispatch));
     rules.extend(cross_node.ingress.map(IngressRules::dispatch));
     let by_network = Action::VerdictMap { field: Field::Source, map: "networks".into() };
     rules.extend([
-        rule("containers, by their network", vec![ours.clone()], by_network),
-        rule("of no network", vec![ours], Action::Drop),
+        rule("dispatch container traffic by network", vec![ours.clone()], by_network),
+        rule("source belongs to no network", vec![ours], Action::Drop),
     ]);
     rules.extend(cross_node.ingress.into_iter().flat_map(IngressRules::forward_rules));
     rules.extend([
-        rule("who is outside asks published ports only", vec![to_container_subnet()], Action::Drop),
+        rule("external clients may reach only published ports", vec![to_container_subnet()], Action::Drop),
         rule("published ports", vec![to_us.clone(), Match::IsDnat], Action::Accept),
         rule("not published", vec![to_us], Action::Drop),
     ]);
@@ -355,7 +353,7 @@ fn input(prefix: &str, cross_node: CrossNode<'_>) -> Chain {
     // Match the port first, because the local address lookup is more expensive.
     let idle = |condition| {
         rule(
-            "published, but nobody serves",
+            "published port without backends",
             vec![condition, Match::LocalDestination(true)],
             Action::Goto(REJECT_CHAIN.into()),
         )
@@ -376,8 +374,8 @@ fn output(cross_node: CrossNode<'_>) -> Chain {
     unassigned.extend(cross_node.not_remote());
     let lost = cross_node
         .mesh
-        .map(|mesh| rule("gone with its node", vec![mesh.to_orphaned()], Action::Goto(REJECT_CHAIN.into())));
-    let unassigned = rule("nobody there", unassigned, Action::Goto(REJECT_CHAIN.into()));
+        .map(|mesh| rule("orphaned task on a down node", vec![mesh.to_orphaned()], Action::Goto(REJECT_CHAIN.into())));
+    let unassigned = rule("unassigned address", unassigned, Action::Goto(REJECT_CHAIN.into()));
     chain("output", Hook::FilterOutput, lost.into_iter().chain([unassigned]).collect())
 }
 
@@ -398,10 +396,10 @@ fn nat_postrouting(
 ) -> Chain {
     let as_gateway = || Action::Snat { field: Field::Destination, map: "gateways".into() };
     let itself = vec![in_set(&[Field::Source, Field::Destination], "hairpin")];
-    let mut rules = vec![rule("a container that asks itself", itself, as_gateway())];
+    let mut rules = vec![rule("hairpin from a container to itself", itself, as_gateway())];
     if family == Family::V4 {
         let loopback = vec![Match::ToDevices(prefix.into()), Match::InLoopback(Field::Source)];
-        rules.push(rule("the host, by its loopback", loopback, as_gateway()));
+        rules.push(rule("host client with a loopback source address", loopback, as_gateway()));
     }
     let not_a_vip = Match::OriginalDestination { set: "subnets".into(), negate: true };
     let snat = SNAT_PORTS.either_original().map(|port| vec![Match::IsDnat, not_a_vip.clone(), port]);
@@ -413,12 +411,12 @@ fn nat_postrouting(
     for (resolved, bridge) in networks.iter().filter_map(|resolved| Some((resolved, resolved.bridge.as_ref()?))) {
         let within = |field| in_set(&[field], &members_set(resolved.network));
         let via_published_port = vec![within(Field::Source), within(Field::Destination), Match::IsDnat];
-        rules.push(rule("neighbours on a bridge, by a published port", via_published_port, as_gateway()));
+        rules.push(rule("same-bridge traffic through a published port", via_published_port, as_gateway()));
         // Traffic that stays on the bridge keeps its source address, even with `br_netfilter`.
         let on_link = vec![Match::ToDevices(bridge.clone()), within(Field::Source)];
         rules.push(rule("stays on the bridge", on_link, Action::Accept));
     }
     let out = vec![in_set(&[Field::Source], "outbound"), not_in_set(&[Field::Destination], "subnets")];
-    rules.push(rule("containers appear outside as the node", out, Action::Masquerade));
+    rules.push(rule("masquerade outbound container traffic", out, Action::Masquerade));
     chain("nat_postrouting", Hook::NatPostrouting, rules)
 }

@@ -14,8 +14,8 @@ use super::{Action, Chain, Datum, Element, Field, Hook, Match, Rule, Ruleset, Se
 use crate::plan::Family;
 use crate::resolve::ADDRESS;
 
-const QUERY_COMMENT: &str = "to where the name server listens";
-const RESPONSE_COMMENT: &str = "from the port that was asked";
+const QUERY_COMMENT: &str = "redirect DNS queries to the embedded server";
+const RESPONSE_COMMENT: &str = "restore the source port of DNS responses";
 
 /// The family of the table, which sees the IPv4 packets that a container sends to itself.
 const TABLE_FAMILY: TableFamily = TableFamily::Host(Family::V4);

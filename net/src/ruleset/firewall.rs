@@ -29,14 +29,16 @@ pub(super) fn firewall(family: Family, plan: &NodePlan) -> Option<Chain> {
     let others = [
         ("not published", PUBLISHED_PORTS.neither().into()),
         ("not to this host", vec![Match::LocalDestination(false)]),
-        ("answers to this host", vec![Match::ReplyDirection]),
+        ("replies to this host", vec![Match::ReplyDirection]),
     ];
     let rules: Vec<Rule> = others
         .into_iter()
         .map(|(comment, matches)| rule(comment, matches, Action::Accept))
         .chain(decided)
         .chain(
-            plan.firewall.allowlisted_ports().map(|port| rule("allowed to others", at_port(port).into(), Action::Drop)),
+            plan.firewall
+                .allowlisted_ports()
+                .map(|port| rule("client is not in the allowlist of the port", at_port(port).into(), Action::Drop)),
         )
         .collect();
     Some(chain("firewall", Hook::ManglePrerouting, rules))

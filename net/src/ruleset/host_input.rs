@@ -40,7 +40,7 @@ fn from_outside(plan: &NodePlan) -> impl Iterator<Item = Vec<Match>> {
 
 /// Returns the rules that skip DNAT for packets which the host firewall has not seen yet.
 pub(super) fn skip_dnat(plan: &NodePlan) -> impl Iterator<Item = Rule> {
-    from_outside(plan).map(|matches| rule("the host's own rules are asked first", matches, Action::Accept))
+    from_outside(plan).map(|matches| rule("defer DNAT until the host firewall accepts", matches, Action::Accept))
 }
 
 /// Returns the chain that re-injects packets which the host firewall has accepted.
@@ -48,8 +48,8 @@ pub(super) fn reinject_chain(family: Family, plan: &NodePlan) -> Option<Chain> {
     let with_backends = |matches: Vec<Match>| {
         let duplicate =
             Action::Duplicate { to: family.reinject_addresses()[0], device: plan.node_key.reinject_tx_device() };
-        let reinject = rule("the host lets it in: on to the container", matches.clone(), duplicate);
-        [reinject, rule("it was sent on", matches, Action::Drop)]
+        let reinject = rule("accepted by the host firewall: re-inject for DNAT", matches.clone(), duplicate);
+        [reinject, rule("original of a re-injected packet", matches, Action::Drop)]
     };
     plan.uses_host_firewall()
         .then(|| chain("host_accepted", Hook::LastInput, from_outside(plan).flat_map(with_backends).collect()))

@@ -69,7 +69,7 @@ pub(super) fn metadata_rule() -> Rule {
         not_in_set(&[Field::Source, Field::Destination], METADATA_ACCESS_SET),
         not_in_set(&port_key_shape(true).1, METADATA_DNS_SET),
     ];
-    rule("a cloud's metadata, unless extra_hosts has it", matches, Action::Goto(REJECT_CHAIN.into()))
+    rule("cloud metadata endpoint not listed in extra_hosts", matches, Action::Goto(REJECT_CHAIN.into()))
 }
 
 /// Returns the input rules for traffic from containers to the host.
@@ -79,13 +79,12 @@ pub(super) fn metadata_rule() -> Rule {
 pub(super) fn input_rules(prefix: &str) -> Vec<Rule> {
     let ours = |condition| vec![Match::FromDevices(prefix.into()), condition];
     let accepted = [
-        ("answers to the host", Match::Established),
+        ("replies to the host", Match::Established),
         ("extra_hosts has host-gateway", in_set(&[Field::Source], HOST_ACCESS_SET)),
     ];
     let accepted = accepted.into_iter().chain(PUBLISHED_PORTS.either().map(|condition| ("published ports", condition)));
     let accepted = accepted.map(|(comment, condition)| rule(comment, ours(condition), Action::Accept));
     let rejected = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp].map(Match::ProtocolIs);
-    let rejected =
-        rejected.map(|condition| rule("the host's own ports", ours(condition), Action::Goto(REJECT_CHAIN.into())));
+    let rejected = rejected.map(|condition| rule("host ports", ours(condition), Action::Goto(REJECT_CHAIN.into())));
     accepted.chain(rejected).collect()
 }

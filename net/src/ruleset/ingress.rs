@@ -125,21 +125,21 @@ impl IngressRules {
         let mut rules = Vec::new();
         if self.family == Family::V6 {
             let link = vec![self.match_input(), Match::FromLinkLocal];
-            rules.push(rule("an address of some link", link, Action::Drop));
+            rules.push(rule("link-local source address", link, Action::Drop));
         }
-        rules.push(rule("clients, by the node where they entered", vec![self.match_input()], Action::ZoneFromMac));
-        rules.push(rule("clients that entered at other nodes", vec![self.match_input()], Action::Accept));
+        rules.push(rule("set the conntrack zone of the ingress node", vec![self.match_input()], Action::ZoneFromMac));
+        rules.push(rule("ingress traffic from other nodes", vec![self.match_input()], Action::Accept));
         rules
     }
 
     /// Returns the rule that lets a local container reach a published port's backend on another node.
     pub(super) fn container_rule(&self) -> Rule {
         let matches = vec![in_set(&[Field::Destination], REMOTE_BACKENDS_SET), Match::IsDnat];
-        rule("a published port that leads to another node", matches, Action::Accept)
+        rule("published port with a remote backend", matches, Action::Accept)
     }
 
     pub(super) fn dispatch(&self) -> Rule {
-        rule("clients that entered at other nodes", vec![self.match_input()], Action::Goto(CHAIN.into()))
+        rule("ingress traffic from other nodes", vec![self.match_input()], Action::Goto(CHAIN.into()))
     }
 
     /// Returns the chain that restricts clients from other nodes to the published ports of local containers.
@@ -157,16 +157,16 @@ impl IngressRules {
     /// Returns the forward rules that let only published-port traffic leave through the ingress interface.
     pub(super) fn forward_rules(&self) -> [Rule; 2] {
         [
-            rule("published ports that lead to other nodes", vec![self.match_output(), Match::IsDnat], Action::Accept),
-            rule("nothing else goes that way", vec![self.match_output()], Action::Drop),
+            rule("published ports with remote backends", vec![self.match_output(), Match::IsDnat], Action::Accept),
+            rule("other traffic to the ingress interface", vec![self.match_output()], Action::Drop),
         ]
     }
 
     /// Returns the input rules that let only replies reach the host through the ingress interface.
     pub(super) fn input_rules(&self) -> [Rule; 2] {
         [
-            rule("answers to the host", vec![self.match_input(), Match::Established], Action::Accept),
-            rule("other nodes' clients ask containers only", vec![self.match_input()], Action::Drop),
+            rule("replies to the host", vec![self.match_input(), Match::Established], Action::Accept),
+            rule("ingress traffic may not reach the host", vec![self.match_input()], Action::Drop),
         ]
     }
 
@@ -179,16 +179,16 @@ impl IngressRules {
         let mut rules = Vec::new();
         if family == Family::V4 {
             let loopback = vec![self.match_output(), Match::InLoopback(Field::Source)];
-            rules.push(rule("the host, by its loopback", loopback, Action::Masquerade));
+            rules.push(rule("host client with a loopback source address", loopback, Action::Masquerade));
         }
         let node_and_backend =
             vec![self.match_output(), in_set(&[Field::Source, Field::Destination], BACKEND_NODES_SET)];
-        rules.push(rule("a node that is led back to itself", node_and_backend, Action::Masquerade));
+        rules.push(rule("client is the node that runs the backend", node_and_backend, Action::Masquerade));
         rules.extend(snat.map(|mut snat| {
             snat.insert(0, self.match_output());
             rule("published with snat", snat, Action::Masquerade)
         }));
-        rules.push(rule("clients keep their addresses", vec![self.match_output()], Action::Accept));
+        rules.push(rule("preserve the client address", vec![self.match_output()], Action::Accept));
         rules
     }
 
@@ -197,7 +197,7 @@ impl IngressRules {
         let unmarked = ConntrackZone::NONE.mark();
         let reply = || vec![Match::ReplyDirection, Match::HasZone];
         let mark_reply =
-            |matches| rule("answers leave where the client entered", matches, Action::MarkFromZone(unmarked));
+            |matches| rule("route replies through the ingress node", matches, Action::MarkFromZone(unmarked));
         let mut from_container = reply();
         from_container.insert(0, Match::FromDevices(prefix.into()));
         let not_a_vip = || Match::OriginalDestination { set: "subnets".into(), negate: true };
@@ -206,22 +206,26 @@ impl IngressRules {
             // Use the connection's protocol and port instead of the packet's, so that ICMP errors are routed like their
             // connection.
             let fields = vec![Field::OriginalProtocol, Field::OriginalPort, Field::Destination];
-            rule("on to the backend's node", matches, Action::MarkFromMap { fields, map: REMOTE_MARKS_MAP.into() })
+            rule(
+                "route to the node that runs the backend",
+                matches,
+                Action::MarkFromMap { fields, map: REMOTE_MARKS_MAP.into() },
+            )
         };
         // The host's own packets are rerouted right after DNAT, before the backend's mark is set. Until then they get a
         // placeholder mark that has a route to any destination.
         let to_ports = REMOTE_PORTS.either().map(|condition| {
             // Match only the host's own packets, because marking a re-injected packet would reroute it.
             let matches = vec![Match::ToDevice("lo".into()), condition, Match::LocalDestination(true)];
-            rule("which way is not known yet", matches, Action::Mark(unmarked))
+            rule("set a placeholder mark until DNAT selects a backend", matches, Action::Mark(unmarked))
         });
         let own = vec![
             mark_remote(),
-            rule("to a backend here", vec![Match::Marked(unmarked)], Action::Mark(0)),
+            rule("clear the placeholder mark for a local backend", vec![Match::Marked(unmarked)], Action::Mark(0)),
             mark_reply(reply()),
         ];
         let syn = vec![self.match_output(), Match::ProtocolIs(Protocol::Tcp), Match::IsSyn];
-        let clamp = rule("room for what is put around packets", syn, Action::ClampMss(self.mss));
+        let clamp = rule("clamp the MSS for tunnel overhead", syn, Action::ClampMss(self.mss));
         vec![
             chain("mark_answers", Hook::ManglePrerouting, vec![mark_reply(from_container)]),
             chain("mark_remote", Hook::AfterDnat, vec![mark_remote()]),

@@ -75,8 +75,12 @@ impl MeshRules {
     pub(super) fn antispoof_rules(&self) -> Vec<Rule> {
         let from = || self.match_input();
         let rules = [
-            rule("nobody at another node", vec![from(), not_in_set(&[Field::Source], REMOTE_SET)], Action::Drop),
-            rule("a container of another node", vec![from()], Action::Accept),
+            rule(
+                "source is not a remote container address",
+                vec![from(), not_in_set(&[Field::Source], REMOTE_SET)],
+                Action::Drop,
+            ),
+            rule("valid remote container source address", vec![from()], Action::Accept),
         ];
         self.vxlan_rule().into_iter().chain(rules).collect()
     }
@@ -89,7 +93,7 @@ impl MeshRules {
         let mut matches = vec![self.match_input()];
         matches.extend(between);
         matches.extend([Match::ProtocolIs(Protocol::Udp), Match::PortIs(Field::Port, PORT)]);
-        Some(rule("wrapped packets of clients that entered at other nodes", matches, Action::Accept))
+        Some(rule("encapsulated ingress traffic from other nodes", matches, Action::Accept))
     }
 
     /// Returns the rule that drops all forwarded packets to the nodes' tunnel addresses, even for established
@@ -100,11 +104,11 @@ impl MeshRules {
     pub(super) fn protect_tunnel_rule(&self) -> Option<Rule> {
         let inner = tunnel_subnet().filter(|_| self.family == Family::V6)?;
         let to_a_node = vec![Match::InPrefix(Field::Destination, inner)];
-        Some(rule("only nodes speak to nodes in the mesh", to_a_node, Action::Drop))
+        Some(rule("only nodes may send to a mesh endpoint", to_a_node, Action::Drop))
     }
 
     pub(super) fn dispatch(&self) -> Rule {
-        rule("containers of other nodes", vec![self.match_input()], Action::Goto(CHAIN.into()))
+        rule("traffic from remote containers", vec![self.match_input()], Action::Goto(CHAIN.into()))
     }
 
     /// Returns the chain that lets containers on other nodes reach only local containers on the same network.
@@ -116,8 +120,8 @@ impl MeshRules {
             let to_members = vec![from(), in_set(&[Field::Destination], &members_set(resolved.network))];
             let to_unassigned = vec![from(), Match::InPrefix(Field::Destination, resolved.subnet)];
             Some([
-                rule("containers of the same network", to_members, Action::Accept),
-                rule("nobody there", to_unassigned, Action::Goto(REJECT_CHAIN.into())),
+                rule("containers on the same network", to_members, Action::Accept),
+                rule("unassigned address", to_unassigned, Action::Goto(REJECT_CHAIN.into())),
             ])
         });
         let rules = rules.flatten().chain([rule("other networks", Vec::new(), Action::Drop)]).collect();
@@ -127,8 +131,8 @@ impl MeshRules {
     /// Returns the input rules for the mesh interface, which accept only replies and encapsulated client packets.
     pub(super) fn input_rules(&self) -> Vec<Rule> {
         let rules = [
-            rule("answers to the host", vec![self.match_input(), Match::Established], Action::Accept),
-            rule("nothing else comes by the mesh", vec![self.match_input()], Action::Drop),
+            rule("replies to the host", vec![self.match_input(), Match::Established], Action::Accept),
+            rule("other traffic from the mesh", vec![self.match_input()], Action::Drop),
         ];
         self.vxlan_rule().into_iter().chain(rules).collect()
     }
