@@ -86,7 +86,8 @@ fn mesh_metrics(networks: &NetworkController, peers: &[PeerState], reader: &mut 
         "Unix time of the last WireGuard handshake with another node.",
     );
     for (node, endpoint) in &assigned.peers {
-        let last_handshake = peers.iter().find(|peer| peer.key == endpoint.key).and_then(|peer| peer.heard);
+        let last_handshake =
+            peers.iter().find(|peer| peer.key == endpoint.key).and_then(|peer| peer.last_handshake_age_ms);
         if let Some(ago) = last_handshake.and_then(|ago| i64::try_from(ago).ok()) {
             let labels = vec![("node", node.to_string()), ("address", endpoint.address.to_string())];
             keys.add(labels, seconds(Timestamp(now.0.saturating_sub(ago.saturating_mul(1_000_000)))));

@@ -54,7 +54,7 @@ class Netd:
     def set_peers(self, peers):
         """Configures the peers and returns this node's public key."""
         mesh = {"device": "orca0", "port": 2378, "mtu": MTU, "peers": peers}
-        tables = {"dns": {"zones": {}, "askers": {}}, "ports": [], "mesh": mesh}
+        tables = {"dns": {"zones": {}, "clients": {}}, "ports": [], "mesh": mesh}
         report = self.send({"set_tables": tables})["report"]["mesh"]
         if "up" not in report:
             raise Failed(f"the mesh is not up: {report}")

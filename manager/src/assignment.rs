@@ -106,7 +106,7 @@ fn network_assignment(state: &State, network: &Network, node: NodeId) -> Option<
         options: network.spec.options.clone(),
         gateways: network.spec.ipam.gateways.clone(),
         reserved: network.spec.ipam.reserved().collect(),
-        foreign: remote_ranges(state, network, node),
+        remote_prefixes: remote_ranges(state, network, node),
         claims: network.claims.iter().filter(concerns_node).cloned().collect(),
     })
 }
@@ -205,21 +205,22 @@ fn remote_ranges(state: &State, network: &Network, node: NodeId) -> BTreeMap<Nod
         return BTreeMap::new();
     }
     let others = network.leases.iter().filter(|(other, _)| **other != node);
-    let mut foreign: BTreeMap<NodeId, Vec<IpSubnet>> = others.map(|(other, blocks)| (*other, blocks.clone())).collect();
+    let mut remote_prefixes: BTreeMap<NodeId, Vec<IpSubnet>> =
+        others.map(|(other, blocks)| (*other, blocks.clone())).collect();
     for task in state.static_ip_tasks() {
         let Some(at) = task.node.filter(|at| *at != node) else { continue };
         let on = task.spec.network.attachments().iter().filter(|on| on.network == network.spec.name && !on.local);
         let is_inside = |address: &IpAddr| network.subnets.iter().any(|subnet| subnet.contains(*address));
         for address in on.flat_map(|on| on.ipv4_address.into_iter().chain(on.ipv6_address)).filter(is_inside) {
             let host_range = IpSubnet::new(address, if address.is_ipv4() { 32 } else { 128 });
-            let blocks = foreign.entry(at).or_default();
+            let blocks = remote_prefixes.entry(at).or_default();
             blocks.extend(host_range.filter(|host_range| !blocks.contains(host_range)));
         }
     }
     for &AddressClaim { node: at, address, .. } in granted(network).filter(|claim| claim.node != node) {
-        foreign.entry(at).or_default().extend(IpSubnet::new(address, if address.is_ipv4() { 32 } else { 128 }));
+        remote_prefixes.entry(at).or_default().extend(IpSubnet::new(address, if address.is_ipv4() { 32 } else { 128 }));
     }
-    foreign
+    remote_prefixes
 }
 
 /// Returns the static addresses on a network: those in service specs, and those granted to nodes. Granted addresses are
@@ -243,7 +244,7 @@ fn metadata_only_endpoint(service: &Service) -> ServiceEndpoint {
         networks: Vec::new(),
         ports: Vec::new(),
         backends: Vec::new(),
-        lost: Vec::new(),
+        orphaned_addresses: Vec::new(),
         balancing: service.spec.balancing,
         version: service.meta.version,
     }
@@ -267,10 +268,10 @@ fn orphaned_addresses<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Ite
 fn endpoint(state: &State, service: &Service) -> ServiceEndpoint {
     let networks = service.spec.network.attachments().iter().filter_map(|attachment| {
         let found = state.network_of(attachment)?;
-        let (network, internal, elsewhere) = (found.id, found.spec.internal, found.spec.bypasses_host());
+        let (network, internal, bypasses_host) = (found.id, found.spec.internal, found.spec.bypasses_host());
         let vips = service.endpoint.vips.iter().filter(|vip| vip.network == network).map(|vip| vip.address);
         let vips = if service.spec.endpoint_mode == EndpointMode::Vip { vips.collect() } else { Vec::new() };
-        Some(EndpointNetwork { network, vips, aliases: attachment.aliases.clone(), internal, elsewhere })
+        Some(EndpointNetwork { network, vips, aliases: attachment.aliases.clone(), internal, bypasses_host })
     });
     let mut version = service.meta.version;
     let backend = |task: &Task| {
@@ -283,7 +284,7 @@ fn endpoint(state: &State, service: &Service) -> ServiceEndpoint {
         networks: networks.collect(),
         ports: service.endpoint.ports.iter().map(|port| effective_port(service, port)).collect(),
         backends,
-        lost: state.tasks_of(service.id).flat_map(|task| orphaned_addresses(state, task)).collect(),
+        orphaned_addresses: state.tasks_of(service.id).flat_map(|task| orphaned_addresses(state, task)).collect(),
         version,
         ..metadata_only_endpoint(service)
     }

@@ -52,7 +52,7 @@ struct HeaderRecord {
     #[prost(string, tag = "2")]
     cluster: String,
     #[prost(int64, tag = "3")]
-    made_at: i64,
+    created_at: i64,
     #[prost(string, tag = "4")]
     release: String,
     #[prost(uint64, tag = "5")]
@@ -95,7 +95,7 @@ pub fn create(
     state: &State,
     client_identity: Option<&Identity>,
     key: &UnlockKey,
-    made_at: Timestamp,
+    created_at: Timestamp,
 ) -> Result<BackupChunks, Error> {
     let failed = |flaw| Error::Backup(BackupError::Cipher(flaw));
     let cluster = state.cluster.as_ref().ok_or(crate::state::ApplyError::NotInSwarm)?;
@@ -107,7 +107,7 @@ pub fn create(
     let header = HeaderRecord {
         nonce: nonce.to_vec(),
         cluster: cluster.id.to_string(),
-        made_at: made_at.0,
+        created_at: created_at.0,
         release: env!("CARGO_PKG_VERSION").into(),
         version: state.version,
         digest: codec::digest_of(&encoded).to_vec(),
@@ -164,7 +164,7 @@ pub fn open(mut input: impl Read, key: &UnlockKey) -> Result<Backup, BackupError
     let nonce = header.nonce.as_slice().try_into().map_err(|_| bad("nonce"))?;
     let metadata = BackupMetadata {
         cluster: header.cluster.parse().map_err(|_| bad("cluster"))?,
-        created_at: Timestamp(header.made_at),
+        created_at: Timestamp(header.created_at),
         release: header.release.clone(),
         version: header.version,
         digest: header.digest.as_slice().try_into().map_err(|_| bad("digest"))?,

@@ -142,7 +142,7 @@ impl DirtySet {
                 DiffItem::Remove(_, old) => (Some(old), None),
             };
             touched.extend(old.or(new).map(|service| service.id));
-            let claims = |service: &Service| (service.removing, service.held, service.spec_version);
+            let claims = |service: &Service| (service.removing, service.create_only, service.spec_version);
             let declares_the_same = match (old, new) {
                 (Some(old), Some(new)) => {
                     claims(old) == claims(new) && old.spec == new.spec && old.previous == new.previous

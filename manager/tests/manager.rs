@@ -227,7 +227,7 @@ async fn deployed_stack_runs_on_agent_and_is_removed() {
             assigned
                 .endpoints
                 .values()
-                .any(|endpoint| endpoint.backends.iter().filter(|backend| backend.serves).count() == 2)
+                .any(|endpoint| endpoint.backends.iter().filter(|backend| backend.is_serving).count() == 2)
         })
         .await;
     let endpoint = agent.assignments.endpoints.values().find(|endpoint| endpoint.name == "shop-web").unwrap();

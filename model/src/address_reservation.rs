@@ -20,7 +20,7 @@ pub struct AddressClaim {
     /// The version of the cluster state at which the claim was recorded. Managers use it to ignore responses that other
     /// nodes gave to earlier claims.
     pub since: u64,
-    pub verdict: ReservationStatus,
+    pub status: ReservationStatus,
 }
 
 /// The outcome of an address claim.
@@ -38,16 +38,16 @@ pub enum ReservationStatus {
 impl AddressClaim {
     /// Creates a pending claim.
     pub const fn new(network: NetworkId, address: IpAddr, node: NodeId, container: String, ticket: u64) -> Self {
-        Self { network, address, node, container, ticket, since: 0, verdict: ReservationStatus::Open }
+        Self { network, address, node, container, ticket, since: 0, status: ReservationStatus::Open }
     }
 
     /// Returns whether the claim is pending or granted, in which case the address must not be allocated elsewhere.
     pub const fn is_active(&self) -> bool {
-        !matches!(self.verdict, ReservationStatus::Taken(_))
+        !matches!(self.status, ReservationStatus::Taken(_))
     }
 
     /// Returns whether the address is reserved for the claiming node.
     pub const fn is_granted(&self) -> bool {
-        matches!(self.verdict, ReservationStatus::Granted)
+        matches!(self.status, ReservationStatus::Granted)
     }
 }

@@ -59,7 +59,7 @@ pub struct NetworkAssignment {
     pub reserved: Vec<IpAddr>,
     /// The address blocks of other nodes, plus single addresses outside those blocks that their containers use.
     #[serde(default)]
-    pub foreign: BTreeMap<NodeId, Vec<IpSubnet>>,
+    pub remote_prefixes: BTreeMap<NodeId, Vec<IpSubnet>>,
     /// This node's address claims, and the active claims of other nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub claims: Vec<AddressClaim>,
@@ -87,7 +87,7 @@ pub struct ServiceEndpoint {
     /// The addresses of tasks that were orphaned when their nodes went down. These addresses are unreachable until the
     /// nodes reconnect.
     #[serde(default)]
-    pub lost: Vec<IpAddr>,
+    pub orphaned_addresses: Vec<IpAddr>,
     /// The policy that selects a backend for a new connection.
     #[serde(default)]
     pub balancing: LoadBalancingPolicy,
@@ -100,10 +100,22 @@ pub struct ServiceEndpoint {
 impl ServiceEndpoint {
     /// Returns whether both endpoints route clients identically, that is, whether they are equal except for `version`.
     fn routes_same_as(&self, other: &Self) -> bool {
-        let Self { service, name, labels, stack, mode, networks, ports, backends, lost, balancing, version: _ } = self;
+        let Self {
+            service,
+            name,
+            labels,
+            stack,
+            mode,
+            networks,
+            ports,
+            backends,
+            orphaned_addresses,
+            balancing,
+            version: _,
+        } = self;
         (*service, name, labels, stack, *mode) == (other.service, &other.name, &other.labels, &other.stack, other.mode)
             && (networks, ports, *balancing) == (&other.networks, &other.ports, other.balancing)
-            && (backends, lost) == (&other.backends, &other.lost)
+            && (backends, orphaned_addresses) == (&other.backends, &other.orphaned_addresses)
     }
 }
 
@@ -121,7 +133,7 @@ pub struct EndpointNetwork {
     /// Whether container traffic bypasses the host (macvlan, ipvlan). Published ports are then routed through another
     /// network, or not at all.
     #[serde(default)]
-    pub elsewhere: bool,
+    pub bypasses_host: bool,
 }
 
 /// A task that backs a service's load balancer and DNS records.
@@ -134,7 +146,7 @@ pub struct Backend {
     /// The container's networks and addresses.
     pub attachments: Vec<Attachment>,
     /// Whether the backend may receive traffic.
-    pub serves: bool,
+    pub is_serving: bool,
 }
 
 impl Backend {
@@ -151,7 +163,7 @@ impl Backend {
             name: task.name.clone(),
             node: task.node?,
             attachments: container.attachments.clone(),
-            serves: task.status.is_serving() && !stopping,
+            is_serving: task.status.is_serving() && !stopping,
         })
     }
 }

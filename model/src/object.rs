@@ -50,10 +50,10 @@ pub struct Cluster {
     /// The durations of leases that were granted before the heartbeat period was shortened. Each key is the time until
     /// which a node may still hold a lease of that duration.
     #[serde(default)]
-    pub held: BTreeMap<Timestamp, Duration>,
+    pub outstanding_leases: BTreeMap<Timestamp, Duration>,
     /// The time by which all certificates that were issued before the validity period was shortened will have expired.
     #[serde(default)]
-    pub certified: Timestamp,
+    pub certificates_expire_by: Timestamp,
 }
 
 const fn mesh_port() -> u16 {
@@ -83,7 +83,7 @@ pub struct Service {
     pub removing: bool,
     /// Whether new tasks are only prepared, and wait for a user to start them.
     #[serde(default)]
-    pub held: bool,
+    pub create_only: bool,
     /// The VIPs and ports allocated to the service.
     pub endpoint: Endpoint,
     /// The spec before the last update that replaced the service's tasks.
@@ -108,10 +108,22 @@ pub struct PreviousSpec {
 
 impl Service {
     /// Creates a service at spec version 1.
-    pub fn new(id: ServiceId, meta: Meta, spec: ServiceSpec, held: bool) -> Self {
+    pub fn new(id: ServiceId, meta: Meta, spec: ServiceSpec, create_only: bool) -> Self {
         let (endpoint, previous, update) = (Endpoint::default(), None, None);
         let (spec_version, volumes_since, removing, rebalances) = (1, 0, false, false);
-        Self { id, meta, spec, spec_version, volumes_since, removing, held, endpoint, previous, update, rebalances }
+        Self {
+            id,
+            meta,
+            spec,
+            spec_version,
+            volumes_since,
+            removing,
+            create_only,
+            endpoint,
+            previous,
+            update,
+            rebalances,
+        }
     }
 
     /// Returns the spec that a rollback would restore, if there is one.
@@ -315,14 +327,27 @@ impl Node {
 impl Cluster {
     /// Creates a single-node cluster that other nodes cannot join yet.
     pub fn new(id: ClusterId, meta: Meta, address_pools: Vec<AddressPool>) -> Self {
-        let (spec, removed, held, certified) = Default::default();
+        let (spec, removed, outstanding_leases, certificates_expire_by) = Default::default();
         let (identity, data_path_port, level, firewall) = (None, MESH_PORT, 0, Firewall::default());
-        Self { id, meta, address_pools, spec, identity, removed, data_path_port, level, firewall, held, certified }
+        Self {
+            id,
+            meta,
+            address_pools,
+            spec,
+            identity,
+            removed,
+            data_path_port,
+            level,
+            firewall,
+            outstanding_leases,
+            certificates_expire_by,
+        }
     }
 
     /// Returns the longest lease that a node may still hold at `now`.
     pub fn longest_lease(&self, now: Timestamp) -> Duration {
-        let held = self.held.iter().filter(|(until, _)| **until > now).map(|(_, lease)| *lease);
-        held.fold(self.spec.heartbeat, Duration::max)
+        let outstanding_leases =
+            self.outstanding_leases.iter().filter(|(until, _)| **until > now).map(|(_, lease)| *lease);
+        outstanding_leases.fold(self.spec.heartbeat, Duration::max)
     }
 }

@@ -101,7 +101,7 @@ pub struct ShimSpec {
     pub namespace_dirs: Vec<PathBuf>,
     /// The processes whose namespaces this container joins through `/proc/PID/ns/…` paths in the OCI configuration.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub donors: Vec<NamespaceSource>,
+    pub namespace_sources: Vec<NamespaceSource>,
     /// The lease that the container needs in order to run. With `None`, it runs unconditionally.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<Lease>,

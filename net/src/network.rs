@@ -322,7 +322,7 @@ impl Network {
     /// is set up.
     fn effective_plan<'a>(&self, plan: &'a NodePlan) -> Cow<'a, NodePlan> {
         match self.reinject_ready.load(Ordering::Relaxed) {
-            true => Cow::Owned(NodePlan { host_filters: true, ..plan.clone() }),
+            true => Cow::Owned(NodePlan { host_has_input_rules: true, ..plan.clone() }),
             false => Cow::Borrowed(plan),
         }
     }

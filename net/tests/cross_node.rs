@@ -28,10 +28,10 @@ fn ingress_plan(topology: &mut Topology) -> NodePlan {
     let remote = ["10.9.0.5:80", "[fd00:9::5]:80"].map(|backend| backend.parse::<std::net::SocketAddr>().unwrap());
     let local = [("10.1.0.5".parse().unwrap(), Protocol::Tcp, 80)].into();
     let forwarding = IngressPlan {
-        away: remote.iter().map(|backend| (backend.ip(), [(Protocol::Tcp, 8090, zone)].into())).collect(),
-        here: local,
+        remote_backends: remote.iter().map(|backend| (backend.ip(), [(Protocol::Tcp, 8090, zone)].into())).collect(),
+        local_backends: local,
     };
-    plan.mesh = Some(MeshPlan { mesh, foreign: BTreeMap::new(), crossing: forwarding });
+    plan.mesh = Some(MeshPlan { mesh, remote_prefixes: BTreeMap::new(), ingress: forwarding });
     let backends = remote.to_vec();
     plan.ports.push(net::plan::PortPlan { backends, ..port(Protocol::Tcp, 8090, &[]) });
     plan.ports.push(net::plan::PortPlan { snat: true, ..port(Protocol::Udp, 8091, &[(5, 80)]) });
@@ -86,7 +86,7 @@ fn veth_mesh(t: &Topology) -> MeshPlan {
         t.ip(name, &format!("link set {device} address 02:00:00:00:00:07 arp off up"));
     }
     let mesh = Mesh { device, port: 2378, mtu: 1420, peers: Vec::new(), ingress: None };
-    MeshPlan { mesh, foreign: BTreeMap::new(), crossing: IngressPlan::default() }
+    MeshPlan { mesh, remote_prefixes: BTreeMap::new(), ingress: IngressPlan::default() }
 }
 
 #[test]
@@ -117,8 +117,8 @@ fn direct_connections_to_orphaned_task_are_reset() {
     let mut t = Topology::new();
     let mut plan = crate::topology::plan(&mut t);
     let far = IpAddr::from([10, 1, 0, 200]);
-    let foreign = [(plan.networks[0].id, vec!["10.1.0.128/25".parse().unwrap()])].into();
-    plan.mesh = Some(MeshPlan { foreign, ..veth_mesh(&t) });
+    let remote_prefixes = [(plan.networks[0].id, vec!["10.1.0.128/25".parse().unwrap()])].into();
+    plan.mesh = Some(MeshPlan { remote_prefixes, ..veth_mesh(&t) });
     t.ip("outside", &format!("addr add {far}/32 dev mesh0"));
     t.ip("outside", "route add 10.1.0.0/24 dev mesh0");
     plan.running = [far].into();
@@ -132,7 +132,7 @@ fn direct_connections_to_orphaned_task_are_reset() {
     });
     // The task's node fails silently, and the task is marked orphaned.
     t.ip("outside", "link set mesh0 down");
-    plan.lost = std::mem::take(&mut plan.running);
+    plan.orphaned_addresses = std::mem::take(&mut plan.running);
     assert!(t.on_host(|| network.apply(&plan).unwrap()).flows_deleted >= 2);
     for (mut client, _) in clients {
         assert_eq!(client.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);

@@ -144,8 +144,8 @@ fn two_nodes(plan: &NodePlan) -> MeshPlan {
     let ingress = Some(net::peers::Ingress { device: key().ingress_device(), node: model::NodeId::from_random(7) });
     let mesh = net::peers::Mesh { device: key().mesh_device(), port: 2378, mtu: 1420, peers: vec![peer], ingress };
     let remote_backends = [("10.1.0.70".parse().unwrap(), [(model::Protocol::Tcp, 8090, zone)].into())].into();
-    let crossing = net::plan::IngressPlan { away: remote_backends, ..net::plan::IngressPlan::default() };
-    MeshPlan { mesh, foreign: [(plan.networks[0].id, remote)].into(), crossing }
+    let ingress = net::plan::IngressPlan { remote_backends, ..net::plan::IngressPlan::default() };
+    MeshPlan { mesh, remote_prefixes: [(plan.networks[0].id, remote)].into(), ingress }
 }
 
 #[test]
@@ -212,11 +212,11 @@ fn incrementally_added_container_is_reachable_and_checked_for_drift() {
 
 #[test]
 fn incrementally_added_ports_serve_existing_udp_clients_and_obey_host_firewall() {
-    for host_filters in [false, true] {
+    for host_has_input_rules in [false, true] {
         let mut t = Topology::new();
         let mut plan = plan(&mut t);
         let nft = |script: &str| assert!(t.run("host", "nft", &[script]).status.success(), "{script}");
-        if host_filters {
+        if host_has_input_rules {
             nft("table ip own { chain input { type filter hook input priority 0; tcp dport 9001 reject; }; }");
         }
         let network = Network::new(key());
@@ -234,7 +234,7 @@ fn incrementally_added_ports_serve_existing_udp_clients_and_obey_host_firewall()
         assert!(join(ports.to_vec()));
         t.serve("a", Ipv4Addr::new(10, 1, 0, 5), 80);
         assert_eq!(t.request("outside", "tcp", HOST, 9000), format!("a {OUTSIDE}"));
-        assert_eq!(t.request("outside", "tcp", HOST, 9001) == "ConnectionRefusedError", host_filters);
+        assert_eq!(t.request("outside", "tcp", HOST, 9001) == "ConnectionRefusedError", host_has_input_rules);
         early.send_to(b"x", (HOST, 9000)).unwrap();
         early.recv(&mut [0; 100]).unwrap();
 

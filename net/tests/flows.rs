@@ -77,7 +77,8 @@ fn connections_survive_default_route_change() {
     assert_default_route("dev eth0");
     let moved = plan.attachments.iter_mut().filter(|attachment| attachment.container == crate::topology::container(7));
     moved.for_each(|attachment| {
-        attachment.ways_out = if attachment.interface == "eth1" { Family::ALL.to_vec() } else { Vec::new() }
+        attachment.default_route_families =
+            if attachment.interface == "eth1" { Family::ALL.to_vec() } else { Vec::new() }
     });
     apply(&t, &network, &plan);
     assert_default_route("dev eth1");
@@ -206,7 +207,7 @@ fn no_connection_is_refused_while_rules_are_replaced() {
     std::thread::scope(|scope| {
         let client = scope.spawn(|| netns::within::<Result<()>>(&t.path("outside"), || Ok(until_done())).unwrap());
         let replace = |_: &usize| {
-            plan.networks[2].apart ^= true;
+            plan.networks[2].isolate_containers ^= true;
             t.on_host(|| network.apply(&plan)).is_ok_and(|report| report.table_replaced)
         };
         let replaced = (0..ROUNDS).filter(replace).count();

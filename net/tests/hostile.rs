@@ -217,7 +217,7 @@ fn host_ports_and_cloud_metadata_require_explicit_access() {
     assert_eq!(t.request("b", "tcp", HOST, 2222), "a 10.1.0.6");
     assert_eq!(t.request("b", "tcp", own[1], 2222), "ConnectionRefusedError");
     plan.ports.pop();
-    let reach = &mut plan.attachments[0].reach;
+    let reach = &mut plan.attachments[0].host_access;
     reach.host = true;
     reach.link = metadata.into();
     t.on_host(|| network.apply(&plan).unwrap());

@@ -360,8 +360,8 @@ fn netd_proxies_ports_that_nftables_cannot_forward() {
     assert!(is_running(first), "the predecessor must keep running while it has connections");
     // A port without backends stays reserved and refuses connections.
     let mut idle = tables;
-    idle.relayed.clear();
-    idle.datagrams.clear();
+    idle.proxied_tcp_ports.clear();
+    idle.proxied_udp_ports.clear();
     block_on(async { Client::connect(t.run_dir()).await.unwrap().set_tables(&idle).await.unwrap() });
     assert_eq!(t.request("host", "tcp", local, 8082), "ConnectionRefusedError");
     assert!(t.on_host(|| std::net::TcpListener::bind((local, 8082)).is_err()), "still reserved");

@@ -113,9 +113,9 @@ impl Cluster {
         // The remote node also has a task with the local task's address. That remote task must not receive the local
         // task's clients.
         let remote_backends = remote.into_iter().chain(local).map(|address| (address, forwarded.into())).collect();
-        let crossing = IngressPlan { away: remote_backends, here: [(local[0], Protocol::Udp, 99)].into() };
-        let foreign = [(network_id, [leased, third].concat())].into();
-        plan.mesh = Some(MeshPlan { mesh: host_mesh(unknown), foreign, crossing });
+        let ingress = IngressPlan { remote_backends, local_backends: [(local[0], Protocol::Udp, 99)].into() };
+        let remote_prefixes = [(network_id, [leased, third].concat())].into();
+        plan.mesh = Some(MeshPlan { mesh: host_mesh(unknown), remote_prefixes, ingress });
         let network = Network::new(key());
         apply(&t, &network, &plan);
 
@@ -129,9 +129,9 @@ impl Cluster {
             .push(AttachmentPlan { addresses: remote.into(), ..attachment(&t.namespace("r"), 130, 1, "eth0") });
         let local_backends =
             remote.into_iter().flat_map(|at| [(at, Protocol::Tcp, 80), (at, Protocol::Udp, 80)]).collect();
-        let (foreign, crossing) =
-            ([(network_id, own.into())].into(), IngressPlan { here: local_backends, ..IngressPlan::default() });
-        other.mesh = Some(MeshPlan { mesh: other_mesh(unknown), foreign, crossing });
+        let (remote_prefixes, ingress) =
+            ([(network_id, own.into())].into(), IngressPlan { local_backends, ..IngressPlan::default() });
+        other.mesh = Some(MeshPlan { mesh: other_mesh(unknown), remote_prefixes, ingress });
         let report = t.within("outside", || Network::new(other.node_key.clone()).apply(&other).unwrap());
         assert!(report.failures.is_empty(), "{:?}", report.failures);
 

@@ -386,8 +386,8 @@ fn a_spoofed_source_is_dropped() {
 fn network_can_isolate_containers_and_disable_masquerading() {
     let mut t = Topology::new();
     let mut plan = plan(&mut t);
-    plan.networks[0].apart = true;
-    plan.networks[0].own_source = true;
+    plan.networks[0].isolate_containers = true;
+    plan.networks[0].disable_masquerade = true;
     let network = Network::new(key());
     apply(&t, &network, &plan);
     t.serve("a", ip("10.1.0.5"), 80);

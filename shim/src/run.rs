@@ -89,7 +89,7 @@ fn create(bundle: Bundle, spec: ShimSpec) -> Result<Supervisor> {
         external::check_binary(program)?;
     }
     let log = Log::open(&spec.log)?;
-    let namespace_sources = shared_namespaces::NamespaceSources::open(&spec.donors)?;
+    let namespace_sources = shared_namespaces::NamespaceSources::open(&spec.namespace_sources)?;
     let mut binds = PendingBinds::capture(&view, &spec)?;
     daemonize::detach_from_parent()?;
     // The configuration refers to staged namespaces by their staging path, so add their source paths.

@@ -62,7 +62,7 @@ fn bundle_files_and_reports_match_golden_files() {
         shared_shm: None,
         users: None,
         namespace_dirs: Vec::new(),
-        donors: Vec::new(),
+        namespace_sources: Vec::new(),
         lease: None,
     };
     golden("shim", &spec);

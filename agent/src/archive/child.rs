@@ -75,7 +75,7 @@ fn execute(
         (FileOperation::Changes, RootfsSource::Layers { lower, upper }) => {
             let mut emit = |change: Change| json_line(output, &(change.kind, change.path)).map_err(into_image);
             fs_archive::changes(upper, lower, &mut emit)?;
-            Ok(ArchiveResponse::Told)
+            Ok(ArchiveResponse::Changes)
         }
         (FileOperation::Layer { mount_points, newest }, RootfsSource::Layers { lower, upper }) => {
             let rules = fs_archive::LayerOptions { mount_points: mount_points.clone(), max_mtime: *newest };

@@ -129,7 +129,7 @@ pub enum ArchiveResponse {
     /// The result of [`FileOperation::Extract`].
     Extracted(ExtractStats),
     /// The result of [`FileOperation::Changes`]. The changes themselves were written to standard output.
-    Told,
+    Changes,
 }
 
 /// The serializable form of [`PathStat`].

@@ -54,7 +54,8 @@ impl ContainerManagerInner {
         let receives_traffic = || {
             let assigned = self.executor.networks().assignments();
             let endpoint = assigned.endpoints.get(&owner.service);
-            endpoint.is_some_and(|it| it.backends.iter().any(|backend| backend.task == owner.task && backend.serves))
+            endpoint
+                .is_some_and(|it| it.backends.iter().any(|backend| backend.task == owner.task && backend.is_serving))
         };
         if !receives_traffic() {
             return;

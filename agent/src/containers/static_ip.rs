@@ -137,10 +137,10 @@ impl ContainerManagerInner {
         let (mut changes, mut deadline) = (self.changes.subscribe(), Instant::now() + GRANT_TIMEOUT);
         let is_wanted = || self.state.lock().entries.get(&record.id).is_some_and(|entry| entry.machine.should_run());
         self.notify_claims_changed();
-        while let Some((claim, verdict)) = self.first_ungranted_claim(record) {
+        while let Some((claim, status)) = self.first_ungranted_claim(record) {
             // Managers never decide on claims for a network that is not attachable, so fail early.
             networks.resolve(&record.network, true)?;
-            let is_taken = matches!(verdict, Some(ReservationStatus::Taken(_)));
+            let is_taken = matches!(status, Some(ReservationStatus::Taken(_)));
             if !is_taken && timeout_at(deadline, changes.changed()).await.is_ok() {
                 continue;
             }
@@ -150,7 +150,7 @@ impl ContainerManagerInner {
             }
             // Drop the claim, so that a retry gets a new ticket and a fresh decision.
             self.state.lock().claims.reported.retain(|reported| *reported != claim);
-            let detail = match verdict {
+            let detail = match status {
                 Some(ReservationStatus::Taken(holder)) => format!("belongs to {holder}: choose another address"),
                 Some(_) => {
                     "is in the address block of a node that is not responding or runs an older version: choose another address"
@@ -173,7 +173,7 @@ impl ContainerManagerInner {
         let (needed, assigned) = (self.addresses_to_claim(record), self.executor.networks().assignments());
         let own = state.claims.reported.iter().filter(|claim| needed.contains(&(claim.network, claim.address)));
         let mut verdicts = own.map(|claim| (claim.clone(), status(&assigned, claim).cloned()));
-        verdicts.find(|(_, verdict)| *verdict != Some(ReservationStatus::Granted))
+        verdicts.find(|(_, status)| *status != Some(ReservationStatus::Granted))
     }
 }
 

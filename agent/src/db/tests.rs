@@ -146,7 +146,7 @@ fn network_and_secret() -> Assignments {
         options: BTreeMap::new(),
         gateways: Vec::new(),
         reserved: Vec::new(),
-        foreign: BTreeMap::from([(model::NodeId::from_random(2), vec!["10.1.0.128/26".parse().unwrap()])]),
+        remote_prefixes: BTreeMap::from([(model::NodeId::from_random(2), vec!["10.1.0.128/26".parse().unwrap()])]),
         claims: Vec::new(),
     };
     let end = model::WireGuardEndpoint {

@@ -233,7 +233,7 @@ impl Executor {
                 let target = self.paths.shared_shm(record.id);
                 i32::try_from(peer.process).ok().map(|pid| SharedShm { pid, target })
             }),
-            donors: [peers.pid, peers.ipc].into_iter().flatten().filter_map(namespace_source).collect(),
+            namespace_sources: [peers.pid, peers.ipc].into_iter().flatten().filter_map(namespace_source).collect(),
             lease: record.needs_lease().then(|| Lease { file: self.paths.lease(), grace: record.spec.stop_grace() }),
         })
     }

@@ -55,7 +55,7 @@ impl ImagePeers {
         let config = identity.client_for_manager();
         let config = config.inspect_err(|error| tracing::warn!(%error, "failed to create the TLS configuration for requesting images from managers"));
         let Ok(config) = config.map(Arc::new) else { return Vec::new() };
-        let peer = |address| Peer { address, config: Arc::clone(&config), is_ahead: false, is_manager: true };
+        let peer = |address| Peer { address, config: Arc::clone(&config), is_upstream: false, is_manager: true };
         addresses.into_iter().filter(|address| Some(*address) != own).map(peer).collect()
     }
 
@@ -71,7 +71,7 @@ impl ImagePeers {
             let config = identity.client_for_node(*node);
             let config = config.inspect_err(|error| tracing::warn!(%error, "failed to create the TLS configuration for requesting images from another node"));
             let (address, config) = (endpoint.images?, Arc::new(config.ok()?));
-            Some(Peer { address, config, is_ahead: *node < own, is_manager: self.is_manager_address(address) })
+            Some(Peer { address, config, is_upstream: *node < own, is_manager: self.is_manager_address(address) })
         };
         rotate_from(&known.peers, own).filter_map(peer).collect()
     }

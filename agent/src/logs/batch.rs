@@ -12,7 +12,7 @@ const TEXT_BATCH_BYTES: usize = 256 * 1024;
 const RECORDS_PER_BATCH: usize = 512;
 
 /// Collects log lines into batches.
-pub trait Collect: Send + 'static {
+pub trait LogBatcher: Send + 'static {
     /// The type of a finished batch.
     type Batch: Send + 'static;
     /// Adds a line to the current batch.
@@ -38,7 +38,7 @@ pub struct Record {
 #[derive(Debug, Default)]
 pub struct Records(Vec<Record>);
 
-impl Collect for Records {
+impl LogBatcher for Records {
     type Batch = Vec<Record>;
 
     fn push(&mut self, line: Line<'_>) {
@@ -96,7 +96,7 @@ impl Text {
     }
 }
 
-impl Collect for Text {
+impl LogBatcher for Text {
     type Batch = Vec<TextChunk>;
 
     fn push(&mut self, line: Line<'_>) {

@@ -22,7 +22,7 @@ use model::Timestamp;
 use tokio::sync::mpsc;
 
 use crate::{Error, Result};
-pub use batch::{Collect, Record, Records, Text, TextChunk};
+pub use batch::{LogBatcher, Record, Records, Text, TextChunk};
 pub use line::Line;
 pub use reader::{Progress, Reader};
 
@@ -67,11 +67,11 @@ impl Query {
 }
 
 /// A channel that delivers the batches produced by the collector `C`.
-type Batches<C> = mpsc::Receiver<Result<<C as Collect>::Batch>>;
+type Batches<C> = mpsc::Receiver<Result<<C as LogBatcher>::Batch>>;
 
 /// Reads the current contents of the log at `path` in batches. The channel is bounded, and dropping the receiver stops
 /// the read.
-pub fn read<C: Collect>(path: PathBuf, query: Query, collect: C) -> Batches<C> {
+pub fn read<C: LogBatcher>(path: PathBuf, query: Query, collect: C) -> Batches<C> {
     follow(path, query, collect, std::future::ready(()))
 }
 
@@ -79,7 +79,7 @@ pub fn read<C: Collect>(path: PathBuf, query: Query, collect: C) -> Batches<C> {
 /// resolves, the remaining output is read and the stream ends.
 ///
 /// A missing file is treated as an empty log.
-pub fn follow<C: Collect>(
+pub fn follow<C: LogBatcher>(
     path: PathBuf,
     query: Query,
     collect: C,
@@ -95,7 +95,7 @@ pub fn follow<C: Collect>(
     receiver
 }
 
-async fn pump<C: Collect>(
+async fn pump<C: LogBatcher>(
     path: &Path,
     query: Query,
     mut collect: C,
@@ -129,7 +129,7 @@ async fn pump<C: Collect>(
     }
 }
 
-fn read_batch<C: Collect>(mut reader: Reader, mut collect: C) -> Result<(Reader, C, Progress)> {
+fn read_batch<C: LogBatcher>(mut reader: Reader, mut collect: C) -> Result<(Reader, C, Progress)> {
     loop {
         let progress = reader.read(&mut collect)?;
         if progress != Progress::More || collect.is_full() {

@@ -10,7 +10,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use memchr::{memchr_iter, memrchr};
 use model::Timestamp;
 
-use super::batch::Collect;
+use super::batch::LogBatcher;
 use super::files::{FileId, LogFile, Source, open_all};
 use super::line::{Decoder, Line, MAX_LINE_BYTES};
 use super::{Query, tail};
@@ -85,7 +85,7 @@ impl Reader {
     ///
     /// # Errors
     /// Fails if the file cannot be read.
-    pub fn read(&mut self, out: &mut impl Collect) -> Result<Progress> {
+    pub fn read(&mut self, out: &mut impl LogBatcher) -> Result<Progress> {
         if let Some(progress) = self.read_current(out)? {
             return Ok(progress);
         }
@@ -104,7 +104,7 @@ impl Reader {
     }
 
     /// Reads from the current file. Returns `None` at its end.
-    fn read_current(&mut self, out: &mut impl Collect) -> Result<Option<Progress>> {
+    fn read_current(&mut self, out: &mut impl LogBatcher) -> Result<Option<Progress>> {
         let Some(position) = &mut self.current else { return Ok(None) };
         let query = &self.query;
         let step = position.read(&mut self.decoder, &mut |line| {

@@ -288,7 +288,7 @@ impl ApplyLoop {
             applied.containers.insert(failure.container, failure.message);
         }
         let names = report.names.into_iter().map(|message| (DriftKind::Names, message));
-        for (kind, message) in report.mended.into_iter().map(|message| (DriftKind::Peer, message)).chain(names) {
+        for (kind, message) in report.repairs.into_iter().map(|message| (DriftKind::Peer, message)).chain(names) {
             self.controller.drift.record_repair(&Drift { kind, message });
         }
         self.record_mesh_status(report.mesh);

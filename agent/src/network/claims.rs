@@ -23,7 +23,7 @@ pub fn needs_claim(assigned: &Assignments, network: &ResolvedNetwork, address: I
 pub fn status<'a>(assigned: &'a Assignments, own: &AddressClaim) -> Option<&'a ReservationStatus> {
     let is_same_claim =
         |claim: &&AddressClaim| (claim.node, claim.address, claim.ticket) == (own.node, own.address, own.ticket);
-    Some(&assigned.networks.get(&own.network)?.claims.iter().find(is_same_claim)?.verdict)
+    Some(&assigned.networks.get(&own.network)?.claims.iter().find(is_same_claim)?.status)
 }
 
 /// Returns this node's responses to undecided claims that other nodes have made on addresses in this node's blocks.
@@ -35,16 +35,16 @@ pub fn responses(
 ) -> Vec<AddressClaim> {
     let mut answers = Vec::new();
     for network in assigned.networks.values() {
-        let open = network.claims.iter().filter(|claim| claim.node != node && claim.verdict == ReservationStatus::Open);
+        let open = network.claims.iter().filter(|claim| claim.node != node && claim.status == ReservationStatus::Open);
         for claim in open.filter(|claim| any_contains(&network.blocks, claim.address)) {
-            let verdict = match holder(network.id, claim.address) {
+            let status = match holder(network.id, claim.address) {
                 Some(name) => ReservationStatus::Taken(format!("container {name}")),
                 None if ResolvedNetwork::from(network).gateways.contains(&claim.address) => {
                     ReservationStatus::Taken("the gateway".into())
                 }
                 None => ReservationStatus::Granted,
             };
-            answers.push(AddressClaim { verdict, ..claim.clone() });
+            answers.push(AddressClaim { status, ..claim.clone() });
         }
     }
     answers

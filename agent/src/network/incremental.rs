@@ -78,7 +78,8 @@ fn has_one_owner(inputs: &Inputs<'_>, address: &IpAddr) -> bool {
     let attachments = inputs.sandboxes.values().flat_map(|active| &active.attachments);
     let mut services = inputs.assigned.endpoints.values();
     attachments.filter(|on| on.addresses.contains(address)).count() == 1
-        && !services.any(|of| of.lost.contains(address) || of.networks.iter().any(|on| on.vips.contains(address)))
+        && !services
+            .any(|of| of.orphaned_addresses.contains(address) || of.networks.iter().any(|on| on.vips.contains(address)))
 }
 
 #[cfg(test)]
@@ -156,7 +157,7 @@ mod tests {
         #[test]
         fn incremental_updates_equal_full_plan(steps in proptest::collection::vec((0u8..8, 0u8..6, container()), 1..16), batch_size in 1usize..3) {
             let mut service = endpoint(EndpointMode::Vip, vec![port(80, PublishMode::Ingress)]);
-            service.lost.push([10, 1, 0, 75].into());
+            service.orphaned_addresses.push([10, 1, 0, 75].into());
             with_inputs(service, sandbox("tool", &[(1, 70)]), |inputs| {
                 let mut now = inputs.sandboxes.clone();
                 for steps in steps.chunks(batch_size) {

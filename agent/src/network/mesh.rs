@@ -114,10 +114,10 @@ impl NetworkController {
         let longest = inner_mtu(path_mtu);
         let measured = async { Client::connect(self.paths.run()).await?.probe_mtu(longest).await };
         match measured.await {
-            Ok(PathMtu { longest: Some(delivered), silent }) if delivered < longest => {
-                (path_mtu.min(delivered + OVERHEAD), silent == 0)
+            Ok(PathMtu { max_packet_bytes: Some(delivered), unresponsive_peers }) if delivered < longest => {
+                (path_mtu.min(delivered + OVERHEAD), unresponsive_peers == 0)
             }
-            Ok(PathMtu { silent, .. }) => (path_mtu, silent == 0),
+            Ok(PathMtu { unresponsive_peers, .. }) => (path_mtu, unresponsive_peers == 0),
             Err(error) => {
                 tracing::debug!(%error, "netd failed to probe the path MTU");
                 (path_mtu, false)

@@ -48,7 +48,7 @@ pub use attachments::HeldAddresses;
 pub use doctor::{Diagnosis, Finding};
 pub use drift::DriftReporter;
 pub use local::{NetworkView, bridge_subnet};
-use plan::{Inputs, Sandbox, SandboxAttachment, Sandboxes, interface_names, ports_clash, service_ports};
+use plan::{Inputs, Sandbox, SandboxAttachment, Sandboxes, interface_names, ports_conflict, service_ports};
 pub use remote_names::remote_containers;
 use resolved::ResolvedNetwork;
 use state::State;
@@ -144,7 +144,7 @@ impl NetworkController {
             options: BTreeMap::new(),
             gateways: Vec::new(),
             reserved: Vec::new(),
-            foreign: BTreeMap::new(),
+            remote_prefixes: BTreeMap::new(),
             claims: Vec::new(),
         };
         Arc::new(Self {
@@ -451,9 +451,9 @@ impl NetworkController {
         for port in &active.ports {
             let others = state.sandboxes.iter().filter(|(id, _)| **id != record.id);
             let mut container_bound = others.flat_map(|(_, other)| other.ports.iter().map(|port| (&other.name, port)));
-            let container = container_bound.find(|(_, other)| ports_clash(port, other));
+            let container = container_bound.find(|(_, other)| ports_conflict(port, other));
             let holder = container.map(|(name, _)| format!("container {name}")).or_else(|| {
-                let service = service_bound.iter().find(|(_, other)| ports_clash(port, other));
+                let service = service_bound.iter().find(|(_, other)| ports_conflict(port, other));
                 service.map(|(service, _)| format!("service {}", service.name))
             });
             if let Some(holder) = holder {

@@ -159,9 +159,9 @@ pub fn plan(inputs: &Inputs<'_>) -> NodePlan {
     let mut plan = NodePlan { firewall: inputs.assigned.firewall.clone(), ..NodePlan::empty(inputs.key.clone()) };
     plan.networks = networks(inputs);
     plan.mesh = plan_mesh(&plan, inputs);
-    if let Some(MeshPlan { foreign, .. }) = &plan.mesh {
+    if let Some(MeshPlan { remote_prefixes, .. }) = &plan.mesh {
         let mtu = inputs.mtu();
-        let overlays = plan.networks.iter_mut().filter(|network| foreign.contains_key(&network.id));
+        let overlays = plan.networks.iter_mut().filter(|network| remote_prefixes.contains_key(&network.id));
         overlays.for_each(|network| network.mtu = Some(network.mtu.map_or(mtu, |own| own.min(mtu))));
     }
     for (id, active) in inputs.sandboxes.iter().filter(|(_, active)| active.ready) {
@@ -180,8 +180,8 @@ pub fn plan(inputs: &Inputs<'_>) -> NodePlan {
     // Do not treat an address as lost if it is in use again: a lost task's static address may already belong to its
     // replacement.
     let is_here = |address: &IpAddr| plan.attachments.iter().any(|on| on.addresses.contains(address));
-    let lost = inputs.assigned.endpoints.values().flat_map(|endpoint| endpoint.lost.iter().copied());
-    plan.lost = lost.filter(|address| !plan.running.contains(address) && !is_here(address)).collect();
+    let lost = inputs.assigned.endpoints.values().flat_map(|endpoint| endpoint.orphaned_addresses.iter().copied());
+    plan.orphaned_addresses = lost.filter(|address| !plan.running.contains(address) && !is_here(address)).collect();
     plan
 }
 
@@ -196,17 +196,21 @@ fn plan_mesh(plan: &NodePlan, inputs: &Inputs<'_>) -> Option<MeshPlan> {
         node: *node,
         key: end.key,
         endpoint: end.endpoint(),
-        prefixes: overlays().filter_map(|network| network.foreign.get(node)).flatten().copied().collect(),
+        prefixes: overlays().filter_map(|network| network.remote_prefixes.get(node)).flatten().copied().collect(),
         zone: zones.get(node).copied().unwrap_or_default(),
     };
     let peers = inputs.assigned.peers.iter().map(peer).collect();
-    let foreign = |network: &NetworkAssignment| {
-        let parts: Vec<_> = network.foreign.values().flatten().copied().collect();
+    let remote_prefixes = |network: &NetworkAssignment| {
+        let parts: Vec<_> = network.remote_prefixes.values().flatten().copied().collect();
         (!parts.is_empty()).then_some((network.id, parts))
     };
     let ingress = Some(Ingress { device: inputs.key.ingress_device(), node: inputs.node });
     let mesh = Mesh { device: inputs.key.mesh_device(), port, mtu: inputs.mtu(), peers, ingress };
-    Some(MeshPlan { mesh, foreign: overlays().filter_map(foreign).collect(), crossing: IngressPlan::default() })
+    Some(MeshPlan {
+        mesh,
+        remote_prefixes: overlays().filter_map(remote_prefixes).collect(),
+        ingress: IngressPlan::default(),
+    })
 }
 
 pub(super) fn attach(plan: &mut NodePlan, inputs: &Inputs<'_>, id: ContainerId, active: &Sandbox) {
@@ -224,8 +228,12 @@ pub(super) fn attach(plan: &mut NodePlan, inputs: &Inputs<'_>, id: ContainerId, 
             mac: Some(on.mac.octets()),
             link_local: on.link_local.clone(),
             sysctls: on.sysctls.clone(),
-            ways_out: default_routes.iter().filter(|(_, at)| *at == Some(index)).map(|(family, _)| *family).collect(),
-            reach: active.host_access.clone(),
+            default_route_families: default_routes
+                .iter()
+                .filter(|(_, at)| *at == Some(index))
+                .map(|(family, _)| *family)
+                .collect(),
+            host_access: active.host_access.clone(),
         });
     }
 }
@@ -242,8 +250,8 @@ fn address_on(backend: &Backend, network: NetworkId, family: Family) -> Option<I
 /// Returns a predicate for whether a task may receive new connections that originate on or enter through `node`.
 fn backend_filter(endpoint: &ServiceEndpoint, node: NodeId) -> impl Fn(&Backend) -> bool + use<> {
     let is_here = move |backend: &Backend| backend.node == node;
-    let local_only = endpoint.balancing.local_first && endpoint.backends.iter().any(|b| b.serves && is_here(b));
-    move |backend| backend.serves && (!local_only || is_here(backend))
+    let local_only = endpoint.balancing.local_first && endpoint.backends.iter().any(|b| b.is_serving && is_here(b));
+    move |backend| backend.is_serving && (!local_only || is_here(backend))
 }
 
 fn plan_vips(plan: &mut NodePlan, inputs: &Inputs<'_>) {
@@ -286,7 +294,7 @@ pub fn conflicting_container<'a>(own: &BTreeMap<PortKey, &'a str>, port: &PortSp
 }
 
 /// Returns whether two published ports conflict: same protocol, same host port and overlapping host addresses.
-pub fn ports_clash(one: &PortSpec, other: &PortSpec) -> bool {
+pub fn ports_conflict(one: &PortSpec, other: &PortSpec) -> bool {
     match (port_key(one), port_key(other)) {
         (Some((p, n, a)), Some((q, m, b))) => p == q && n == m && addresses_conflict(a, b),
         _ => false,
@@ -352,7 +360,7 @@ pub(super) fn standalone_ports(plan: &NodePlan, inputs: &Inputs<'_>) -> BTreeMap
 
 fn plan_ports(plan: &mut NodePlan, inputs: &Inputs<'_>) {
     let mut published = standalone_ports(plan, inputs);
-    let mut crossing = IngressPlan::default();
+    let mut ingress_plan = IngressPlan::default();
     for active in inputs.sandboxes.values().filter(|active| active.ready) {
         // Accept routing mesh traffic for as long as the container runs, because other nodes may receive their
         // assignments before or after this node.
@@ -361,7 +369,7 @@ fn plan_ports(plan: &mut NodePlan, inputs: &Inputs<'_>) {
         let here = ingress.flat_map(|port| {
             local_targets(active, port, plan, inputs).into_iter().map(|at| (at.ip(), port.protocol, at.port()))
         });
-        crossing.here.extend(here.filter(|_| plan.mesh.is_some()));
+        ingress_plan.local_backends.extend(here.filter(|_| plan.mesh.is_some()));
     }
     let own = standalone_port_owners(inputs);
     for endpoint in inputs.assigned.endpoints.values() {
@@ -377,26 +385,26 @@ fn plan_ports(plan: &mut NodePlan, inputs: &Inputs<'_>) {
                 (port_plan.snat || port.snat, port_plan.affinity || endpoint.balancing.affinity);
             for backend in &endpoint.backends {
                 let backend = (backend, serves(backend));
-                port_plan.backends.extend(backend_targets(endpoint, port, backend, plan, inputs, &mut crossing));
+                port_plan.backends.extend(backend_targets(endpoint, port, backend, plan, inputs, &mut ingress_plan));
             }
         }
     }
     if let Some(mesh) = &mut plan.mesh {
-        mesh.crossing = crossing;
+        mesh.ingress = ingress_plan;
     }
     plan.ports = published.into_values().collect();
     plan.ports.iter_mut().for_each(|port| port.backends.truncate(MAX_BACKENDS));
 }
 
 /// Returns the addresses to which a service port forwards for one task, local or remote. Empty if the task does not
-/// accept traffic. Also records remote addresses in `crossing` for the routing mesh.
+/// accept traffic. Also records remote addresses in `ingress_plan` for the routing mesh.
 fn backend_targets(
     endpoint: &ServiceEndpoint,
     port: &PortSpec,
     (backend, serves): (&Backend, bool),
     plan: &NodePlan,
     inputs: &Inputs<'_>,
-    crossing: &mut IngressPlan,
+    ingress_plan: &mut IngressPlan,
 ) -> Vec<SocketAddr> {
     let mut found = targets(port, |family| backend_address(endpoint, backend, inputs, family));
     if backend.node == inputs.node {
@@ -412,7 +420,7 @@ fn backend_targets(
     // Existing connections to the task keep working while it drains.
     for at in &found {
         let forwarded = port.published.map(|published| (port.protocol, published, peer.zone));
-        crossing.away.entry(at.ip()).or_default().extend(forwarded);
+        ingress_plan.remote_backends.entry(at.ip()).or_default().extend(forwarded);
     }
     if serves { found } else { Vec::new() }
 }
@@ -429,7 +437,7 @@ fn backend_address(
     let is_here = backend.node == inputs.node;
     let meets_host = |id: &NetworkId| {
         let served = || !is_here || inputs.network_plan(*id).is_some_and(|network| network.is_host_routed());
-        !known(*id).is_some_and(|on| on.elsewhere) && served()
+        !known(*id).is_some_and(|on| on.bypasses_host) && served()
     };
     let networks = || {
         let all = backend.attachments.iter().map(|attachment| attachment.network).filter(meets_host);
@@ -532,7 +540,7 @@ fn add_service(tables: &mut Tables, endpoint: &ServiceEndpoint, held: &BTreeSet<
                 zone.add_task(&endpoint.name, address);
             }
             let resolves_to_task = !has_vip(Family::of(address)) || endpoint.mode == EndpointMode::Dnsrr;
-            if backend.serves && resolves_to_task {
+            if backend.is_serving && resolves_to_task {
                 names.iter().for_each(|name| zone.add(name, address));
             }
         }

@@ -44,7 +44,7 @@ impl From<&NetworkAssignment> for ResolvedNetwork {
             options,
             gateways: given,
             reserved,
-            foreign: _,
+            remote_prefixes: _,
             claims: _,
         } = network.clone();
         let mut reserved: BTreeSet<IpAddr> = reserved.into_iter().collect();
@@ -106,8 +106,8 @@ impl ResolvedNetwork {
             internal: self.internal,
             mtu: self.link.mtu,
             link: self.link.link.clone(),
-            apart: self.link.disable_icc,
-            own_source: self.link.disable_masquerade,
+            isolate_containers: self.link.disable_icc,
+            disable_masquerade: self.link.disable_masquerade,
         })
     }
 }

@@ -11,7 +11,9 @@ use net::resolve::{LookupResult, QueryType, lookup};
 use super::attachments::remote_conflict;
 use super::claims;
 use super::conflicts::{containers_on_excluded_networks, overlapping_local};
-use super::plan::{Inputs, Sandbox, SandboxAttachment, dns_tables, interface_names, plan, ports_clash, service_ports};
+use super::plan::{
+    Inputs, Sandbox, SandboxAttachment, dns_tables, interface_names, plan, ports_conflict, service_ports,
+};
 use super::rejected::describe_rejections;
 use super::resolved::ResolvedNetwork;
 
@@ -28,7 +30,7 @@ fn network(n: u8, internal: bool) -> NetworkAssignment {
         options: BTreeMap::new(),
         gateways: Vec::new(),
         reserved: Vec::new(),
-        foreign: BTreeMap::new(),
+        remote_prefixes: BTreeMap::new(),
         claims: Vec::new(),
     }
 }
@@ -67,7 +69,7 @@ pub(super) fn port(published: u16, mode: PublishMode) -> PortSpec {
     PortSpec { published: Some(published), target: 80, mode, ..PortSpec::default() }
 }
 
-fn backend(n: u8, node: u8, last: u8, serves: bool) -> Backend {
+fn backend(n: u8, node: u8, last: u8, is_serving: bool) -> Backend {
     Backend {
         task: TaskId::from_random(last.into()),
         name: format!("web-{last}"),
@@ -76,7 +78,7 @@ fn backend(n: u8, node: u8, last: u8, serves: bool) -> Backend {
             network: NetworkId::from_random(n.into()),
             addresses: vec![address(n, last).into()],
         }],
-        serves,
+        is_serving,
     }
 }
 
@@ -93,11 +95,11 @@ pub(super) fn endpoint(mode: EndpointMode, ports: Vec<PortSpec>) -> ServiceEndpo
             vips,
             aliases: vec!["www".into()],
             internal: false,
-            elsewhere: false,
+            bypasses_host: false,
         }],
         ports,
         backends: vec![backend(1, 1, 65, true), backend(1, 2, 66, true), backend(1, 1, 67, false)],
-        lost: Vec::new(),
+        orphaned_addresses: Vec::new(),
         balancing: model::LoadBalancingPolicy::default(),
         version: 7,
     }
@@ -132,7 +134,7 @@ fn plan_is_valid_and_default_route_skips_internal_networks() {
     assert_eq!(plan.networks.len(), 2, "the unused default network is not planned");
     assert_eq!(plan.networks[0].subnets[0].gateway, address(1, 64));
     let interfaces: Vec<_> =
-        plan.attachments.iter().map(|a| (a.interface.as_str(), a.ways_out == Family::ALL[..1])).collect();
+        plan.attachments.iter().map(|a| (a.interface.as_str(), a.default_route_families == Family::ALL[..1])).collect();
     assert_eq!(interfaces, [("eth0", false), ("eth1", true)]);
     assert_eq!(plan.vips[0].backends, [address(1, 65), address(1, 66)]);
 }
@@ -172,7 +174,13 @@ fn ingress_ports_reach_remote_tasks_through_mesh() {
     let [internal, external] = [2, 7].map(|n| backend(n, 2, 80, true).attachments.remove(0));
     endpoint.backends.push(Backend { attachments: vec![internal, external], ..backend(7, 2, 80, true) });
     for (network, internal) in [(NetworkId::from_random(2), true), (remote_only, false)] {
-        endpoint.networks.push(EndpointNetwork { network, vips: vec![], aliases: vec![], internal, elsewhere: false });
+        endpoint.networks.push(EndpointNetwork {
+            network,
+            vips: vec![],
+            aliases: vec![],
+            internal,
+            bypasses_host: false,
+        });
     }
     let node = NodeId::from_random(1);
     let (key, own, bridge) = (NodeKey::from_node_id(node), BTreeMap::new(), network(200, false));
@@ -209,10 +217,15 @@ fn ingress_ports_reach_remote_tasks_through_mesh() {
     assert_eq!(backends(&plan, 81), Some(vec![address(1, 65).into()]));
     let mesh = plan.mesh.unwrap();
     assert_eq!(mesh.mesh.mtu, 1400, "the MTU is limited by the peer's");
-    let away: Vec<_> = mesh.crossing.away.keys().copied().collect();
-    assert_eq!(away, [address(1, 66), address(7, 80)]);
-    assert!(mesh.crossing.away.values().all(|ports| *ports == [(Protocol::Tcp, 80, mesh.mesh.peers[0].zone)].into()));
-    let here: Vec<_> = mesh.crossing.here.iter().map(|(address, _, port)| (*address, *port)).collect();
+    let remote_backends: Vec<_> = mesh.ingress.remote_backends.keys().copied().collect();
+    assert_eq!(remote_backends, [address(1, 66), address(7, 80)]);
+    assert!(
+        mesh.ingress
+            .remote_backends
+            .values()
+            .all(|ports| *ports == [(Protocol::Tcp, 80, mesh.mesh.peers[0].zone)].into())
+    );
+    let here: Vec<_> = mesh.ingress.local_backends.iter().map(|(address, _, port)| (*address, *port)).collect();
     assert_eq!(here, [(IpAddr::from(address(1, 65)), 80), (IpAddr::from(address(1, 67)), 80)]);
     // Existing connections still reach a task that is draining on another node.
     let mut drains = assigned.clone();
@@ -220,15 +233,15 @@ fn ingress_ports_reach_remote_tasks_through_mesh() {
         .endpoints
         .values_mut()
         .flat_map(|endpoint| &mut endpoint.backends)
-        .for_each(|backend| backend.serves = false);
+        .for_each(|backend| backend.is_serving = false);
     let plan = evaluate(&drains);
     assert_eq!(backends(&plan, 80), Some(vec![]));
-    assert_eq!(plan.mesh.unwrap().crossing.away.len(), 2);
+    assert_eq!(plan.mesh.unwrap().ingress.remote_backends.len(), 2);
     assert!(plan.running.contains(&address(1, 66).into()) && plan.draining.contains(&address(1, 66).into()));
     // An address from a lost node counts as lost only if no running task has it again.
     let orphaned = [66, 99].map(|last| address(1, last).into());
-    drains.endpoints.values_mut().for_each(|endpoint| endpoint.lost = orphaned.into());
-    assert_eq!(evaluate(&drains).lost, [address(1, 99).into()].into());
+    drains.endpoints.values_mut().for_each(|endpoint| endpoint.orphaned_addresses = orphaned.into());
+    assert_eq!(evaluate(&drains).orphaned_addresses, [address(1, 99).into()].into());
     let mut six = assigned.clone();
     let any = Some(std::net::Ipv6Addr::UNSPECIFIED.into());
     six.endpoints.values_mut().for_each(|endpoint| endpoint.ports[0].host_ip = any);
@@ -248,7 +261,7 @@ fn ingress_ports_reach_remote_tasks_through_mesh() {
     assert!(local.ports.iter().all(|port| port.affinity && port.snat == (port.published == 80)));
     assert!(local.draining.contains(&address(1, 66).into()), "existing connections to the remote task continue");
     for endpoint in assigned.endpoints.values_mut() {
-        endpoint.backends[0].serves = false;
+        endpoint.backends[0].is_serving = false;
     }
     assert_eq!(
         evaluate(&assigned).vips[0].backends,
@@ -295,7 +308,8 @@ fn default_routes_port_targets_and_dns_are_per_address_family() {
     };
     let plan = inputs(plan);
     plan.validate().unwrap();
-    let default_routes: Vec<_> = plan.attachments.iter().map(|attachment| attachment.ways_out.clone()).collect();
+    let default_routes: Vec<_> =
+        plan.attachments.iter().map(|attachment| attachment.default_route_families.clone()).collect();
     assert_eq!(default_routes, [vec![Family::V4], vec![Family::V6]]);
     let targets: Vec<Vec<IpAddr>> =
         plan.ports.iter().map(|port| port.backends.iter().map(|backend| backend.ip()).collect()).collect();
@@ -351,15 +365,18 @@ fn same_port_conflicts_unless_host_address_or_protocol_differs() {
         host_ip: host_ip.map(|text| text.parse().unwrap()),
         ..port(published, PublishMode::Host)
     };
-    assert!(ports_clash(&on(None, 80), &on(Some("10.0.0.1"), 80)));
-    assert!(ports_clash(&on(Some("0.0.0.0"), 80), &on(Some("10.0.0.1"), 80)));
-    assert!(!ports_clash(&on(Some("10.0.0.2"), 80), &on(Some("10.0.0.1"), 80)));
-    assert!(!ports_clash(&on(None, 80), &on(None, 81)));
-    assert!(!ports_clash(&on(Some("0.0.0.0"), 80), &on(Some("::"), 80)), "different address families do not conflict");
-    assert!(ports_clash(&on(Some("::"), 80), &on(Some("::1"), 80)));
-    assert!(ports_clash(&on(None, 80), &on(Some("::1"), 80)));
+    assert!(ports_conflict(&on(None, 80), &on(Some("10.0.0.1"), 80)));
+    assert!(ports_conflict(&on(Some("0.0.0.0"), 80), &on(Some("10.0.0.1"), 80)));
+    assert!(!ports_conflict(&on(Some("10.0.0.2"), 80), &on(Some("10.0.0.1"), 80)));
+    assert!(!ports_conflict(&on(None, 80), &on(None, 81)));
+    assert!(
+        !ports_conflict(&on(Some("0.0.0.0"), 80), &on(Some("::"), 80)),
+        "different address families do not conflict"
+    );
+    assert!(ports_conflict(&on(Some("::"), 80), &on(Some("::1"), 80)));
+    assert!(ports_conflict(&on(None, 80), &on(Some("::1"), 80)));
     let udp = PortSpec { protocol: Protocol::Udp, ..on(None, 80) };
-    assert!(!ports_clash(&on(None, 80), &udp));
+    assert!(!ports_conflict(&on(None, 80), &udp));
 }
 
 #[test]
@@ -438,7 +455,7 @@ fn vip_and_port_conflicts_leave_rest_of_service_working() {
 #[test]
 fn only_addresses_outside_current_subnet_are_dropped_from_plan() {
     let mut endpoint = endpoint(EndpointMode::Vip, vec![port(80, PublishMode::Ingress)]);
-    endpoint.backends[2].serves = true;
+    endpoint.backends[2].is_serving = true;
     endpoint.backends[2].attachments[0].addresses = vec![address(9, 67).into()];
     let mut old = sandbox("old", &[(1, 70), (2, 70)]);
     old.attachments[0].addresses = vec![address(9, 70).into()];
@@ -458,7 +475,7 @@ fn only_addresses_outside_current_subnet_are_dropped_from_plan() {
 fn address_outside_node_blocks_needs_claim_in_cluster() {
     let mut on = network(1, false);
     let own = model::AddressClaim::new(on.id, address(1, 9).into(), NodeId::from_random(1), "db".into(), 7);
-    on.claims.push(model::AddressClaim { verdict: model::ReservationStatus::Granted, ..own.clone() });
+    on.claims.push(model::AddressClaim { status: model::ReservationStatus::Granted, ..own.clone() });
     let mut assigned = Assignments { networks: BTreeMap::from([(on.id, on.clone())]), ..Assignments::default() };
     let needs =
         |assigned: &Assignments, at: Ipv4Addr| claims::needs_claim(assigned, &ResolvedNetwork::from(&on), at.into());
@@ -482,7 +499,7 @@ fn node_grants_claims_on_free_addresses_in_its_blocks() {
         [9, 64, 65, 66].map(|last| model::AddressClaim::new(id, address(1, last).into(), there, "db".into(), 1)).into();
     let assigned = Assignments { networks: BTreeMap::from([(id, on)]), ..Assignments::default() };
     let responses = claims::responses(&assigned, here, |_, at| (at == address(1, 65)).then(|| "tool".into()));
-    let verdicts: Vec<_> = responses.into_iter().map(|claim| claim.verdict).collect();
+    let verdicts: Vec<_> = responses.into_iter().map(|claim| claim.status).collect();
     assert_eq!(verdicts, [Taken("the gateway".into()), Taken("container tool".into()), Granted]);
     assert_eq!([here, there].map(|node| claims::remote_claims(&assigned, node, id).count()), [4, 0]);
 }

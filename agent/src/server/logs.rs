@@ -10,7 +10,7 @@ use tonic::Status;
 use super::{NodeService, ResponseStream, convert};
 use crate::bundle::logging::has_log_files;
 use crate::containers::ContainerManager;
-use crate::logs::{self, Collect, Query, Record, Records, Text};
+use crate::logs::{self, LogBatcher, Query, Record, Records, Text};
 use crate::{Error, Result};
 
 /// Number of single-line messages buffered for a slow client.
@@ -36,7 +36,7 @@ pub async fn logs_batched(
     Ok(forward(open(service, &request, collect)?, BATCH_CAPACITY, |runs| vec![convert::log_batch(runs)]))
 }
 
-fn open<C: Collect>(
+fn open<C: LogBatcher>(
     service: &NodeService,
     request: &wire::LogsRequest,
     collect: C,

@@ -13,7 +13,7 @@ use tonic::Status;
 use super::{NodeService, blocking};
 use crate::cgroup::reservation;
 use crate::containers::mount_warnings;
-use crate::network::plan::ports_clash;
+use crate::network::plan::ports_conflict;
 
 /// The ports that one service or container publishes on this node.
 struct PublishedPorts {
@@ -148,7 +148,7 @@ fn path_problem(what: &str, path: &str) -> Option<String> {
 fn port_problem(port: &PortSpec, own: &[&PublishedPorts], others: &[&PublishedPorts]) -> Option<String> {
     let number = port.published?;
     let address = port.host_ip.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
-    let has = |published: &PublishedPorts| published.ports.iter().any(|other| ports_clash(port, other));
+    let has = |published: &PublishedPorts| published.ports.iter().any(|other| ports_conflict(port, other));
     let taken =
         |by: &str| format!("bind for {address}:{number}/{} failed: port is already allocated{by}", port.protocol);
     if let Some(other) = others.iter().find(|other| has(other)) {

@@ -52,7 +52,7 @@ pub struct StateMachine {
     /// The wall clock minus the monotonic clock, in nanoseconds. A change in this offset means that the wall clock was
     /// set, and `restarted_at` is then shifted to match.
     pub(super) clock_offset: Option<i64>,
-    pub(super) restarts_wanted: u64,
+    pub(super) restarts_requested: u64,
     pub(super) restarts_done: u64,
     pub(super) last_exit: Option<Exit>,
     pub(super) error: Option<String>,
@@ -138,7 +138,7 @@ impl StateMachine {
             restart_count: if pending { 0 } else { restart_count },
             restarted_at,
             clock_offset: None,
-            restarts_wanted: restarts_done,
+            restarts_requested: restarts_done,
             restarts_done,
             last_exit,
             error,
@@ -211,14 +211,14 @@ impl StateMachine {
             Event::UserSignaled => self.on_user_signal(),
             // A finished task is not restarted. A new task adopts the container instead.
             Event::Run | Event::Restart { .. } if self.is_task_finished() => {}
-            Event::Run => self.run_again(),
+            Event::Run => self.handle_start_request(),
             Event::Restart { count, options } => {
-                self.restarts_wanted = count.unwrap_or(self.restarts_wanted).max(self.restarts_wanted);
+                self.restarts_requested = count.unwrap_or(self.restarts_requested).max(self.restarts_requested);
                 // If a stop is in progress, default options do not override its grace period.
                 if !self.is_stopping() || options != StopOptions::default() {
                     self.options = options;
                 }
-                self.run_again();
+                self.handle_start_request();
                 self.rerun = true;
             }
             Event::Adopted { restarts } => self.adopted(restarts),
@@ -290,7 +290,7 @@ impl StateMachine {
     }
 
     /// Handles a user's request to start the container.
-    fn run_again(&mut self) {
+    fn handle_start_request(&mut self) {
         if matches!(self.desired_state, DesiredState::Created) {
             self.desired_state = DesiredState::Run;
         }
@@ -310,7 +310,7 @@ impl StateMachine {
         self.task_state = TaskState::Accepted;
         self.desired_state = DesiredState::Ready;
         (self.stopped, self.user_signaled) = (false, false);
-        (self.restarts_wanted, self.restarts_done) = (restarts, restarts);
+        (self.restarts_requested, self.restarts_done) = (restarts, restarts);
         self.reset_restart_counters();
         self.error = None;
         (self.post_start_killed, self.post_start_failed) = (self.post_start_killed || self.post_start_failed, false);
@@ -505,7 +505,7 @@ impl StateMachine {
     /// Updates the task state of a container that a user has stopped. If the container has exited, the task still
     /// counts as running. If the container is only prepared, the task state is unchanged.
     fn advance_stopped(&mut self) {
-        self.restarts_done = self.restarts_wanted;
+        self.restarts_done = self.restarts_requested;
         if matches!(self.state, ContainerState::Exited) {
             self.advance(TaskState::Running);
         }
@@ -514,7 +514,7 @@ impl StateMachine {
     fn start_run(&mut self) -> Vec<Action> {
         self.state = ContainerState::Starting;
         self.rerun = false;
-        self.restarts_done = self.restarts_wanted;
+        self.restarts_done = self.restarts_requested;
         self.generation += 1;
         self.stopped_unhealthy = false;
         self.reset_hooks();

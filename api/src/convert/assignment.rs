@@ -20,7 +20,7 @@ impl From<model::NetworkAssignment> for types::NetworkAssignment {
             options,
             gateways,
             reserved,
-            foreign,
+            remote_prefixes,
             claims,
         } = network;
         let list = |subnets| types::SubnetList { subnets: strings::<model::IpSubnet>(subnets) };
@@ -36,7 +36,10 @@ impl From<model::NetworkAssignment> for types::NetworkAssignment {
             options,
             gateways: strings(gateways),
             reserved: strings(reserved),
-            foreign: foreign.into_iter().map(|(node, subnets)| (node.to_string(), list(subnets))).collect(),
+            remote_prefixes: remote_prefixes
+                .into_iter()
+                .map(|(node, subnets)| (node.to_string(), list(subnets)))
+                .collect(),
             claims: to_wire_list(claims),
         }
     }
@@ -58,11 +61,11 @@ impl TryFrom<types::NetworkAssignment> for model::NetworkAssignment {
             options,
             gateways,
             reserved,
-            foreign,
+            remote_prefixes,
             claims,
         } = network;
         let parse_blocks = |(node, list): (String, types::SubnetList)| {
-            Ok((parse_field("network.foreign", node)?, parse_list("network.foreign", list.subnets)?))
+            Ok((parse_field("network.remote_prefixes", node)?, parse_list("network.remote_prefixes", list.subnets)?))
         };
         Ok(Self {
             id: parse_field("network.id", id)?,
@@ -76,7 +79,7 @@ impl TryFrom<types::NetworkAssignment> for model::NetworkAssignment {
             options,
             gateways: parse_list("network.gateways", gateways)?,
             reserved: parse_list("network.reserved", reserved)?,
-            foreign: foreign.into_iter().map(parse_blocks).collect::<Result<_, Error>>()?,
+            remote_prefixes: remote_prefixes.into_iter().map(parse_blocks).collect::<Result<_, Error>>()?,
             claims: from_wire_list(claims)?,
         })
     }
@@ -93,7 +96,7 @@ impl From<model::ServiceEndpoint> for types::ServiceEndpoint {
             networks,
             ports,
             backends,
-            lost,
+            orphaned_addresses,
             balancing,
             version,
         } = endpoint;
@@ -106,7 +109,7 @@ impl From<model::ServiceEndpoint> for types::ServiceEndpoint {
             networks: to_wire_list(networks),
             ports: to_wire_list(ports),
             backends: to_wire_list(backends),
-            lost: strings(lost),
+            orphaned_addresses: strings(orphaned_addresses),
             balancing: super::service::encode_balancing(balancing),
             version,
         }
@@ -126,7 +129,7 @@ impl TryFrom<types::ServiceEndpoint> for model::ServiceEndpoint {
             networks,
             ports,
             backends,
-            lost,
+            orphaned_addresses,
             balancing,
             version,
         } = endpoint;
@@ -139,7 +142,7 @@ impl TryFrom<types::ServiceEndpoint> for model::ServiceEndpoint {
             networks: from_wire_list(networks)?,
             ports: from_wire_list(ports)?,
             backends: from_wire_list(backends)?,
-            lost: parse_list("endpoint.lost", lost)?,
+            orphaned_addresses: parse_list("endpoint.orphaned_addresses", orphaned_addresses)?,
             balancing: balancing.unwrap_or_default().into(),
             version,
         })
@@ -148,8 +151,8 @@ impl TryFrom<types::ServiceEndpoint> for model::ServiceEndpoint {
 
 impl From<model::EndpointNetwork> for types::EndpointNetwork {
     fn from(endpoint_network: model::EndpointNetwork) -> Self {
-        let model::EndpointNetwork { network, vips, aliases, internal, elsewhere } = endpoint_network;
-        Self { network: network.to_string(), vips: strings(vips), aliases, internal, elsewhere }
+        let model::EndpointNetwork { network, vips, aliases, internal, bypasses_host } = endpoint_network;
+        Self { network: network.to_string(), vips: strings(vips), aliases, internal, bypasses_host }
     }
 }
 
@@ -157,15 +160,21 @@ impl TryFrom<types::EndpointNetwork> for model::EndpointNetwork {
     type Error = Error;
 
     fn try_from(endpoint_network: types::EndpointNetwork) -> Result<Self, Error> {
-        let types::EndpointNetwork { network, vips, aliases, internal, elsewhere } = endpoint_network;
+        let types::EndpointNetwork { network, vips, aliases, internal, bypasses_host } = endpoint_network;
         let (network, vips) = (parse_field("endpoint.network", network)?, parse_list("endpoint.vips", vips)?);
-        Ok(Self { network, vips, aliases, internal, elsewhere })
+        Ok(Self { network, vips, aliases, internal, bypasses_host })
     }
 }
 
 impl From<model::Backend> for types::Backend {
-    fn from(model::Backend { task, name, node, attachments, serves }: model::Backend) -> Self {
-        Self { task: task.to_string(), name, node: node.to_string(), attachments: to_wire_list(attachments), serves }
+    fn from(model::Backend { task, name, node, attachments, is_serving }: model::Backend) -> Self {
+        Self {
+            task: task.to_string(),
+            name,
+            node: node.to_string(),
+            attachments: to_wire_list(attachments),
+            is_serving,
+        }
     }
 }
 
@@ -173,9 +182,9 @@ impl TryFrom<types::Backend> for model::Backend {
     type Error = Error;
 
     fn try_from(backend: types::Backend) -> Result<Self, Error> {
-        let types::Backend { task, name, node, attachments, serves } = backend;
+        let types::Backend { task, name, node, attachments, is_serving } = backend;
         let (task, node) = (parse_field("backend.task", task)?, parse_field("backend.node", node)?);
-        Ok(Self { task, name, node, attachments: from_wire_list(attachments)?, serves })
+        Ok(Self { task, name, node, attachments: from_wire_list(attachments)?, is_serving })
     }
 }
 

@@ -21,8 +21,8 @@ impl From<model::Cluster> for types::Cluster {
             data_path_port,
             level,
             firewall,
-            held,
-            certified,
+            outstanding_leases,
+            certificates_expire_by,
         } = cluster;
         Self {
             id: id.to_string(),
@@ -35,8 +35,8 @@ impl From<model::Cluster> for types::Cluster {
             data_path_port: encode_data_path_port(data_path_port),
             level,
             firewall: to_wire_list(firewall.rules().iter().copied()),
-            held: held.into_iter().map(|(until, lease)| (until.0, nanos(lease))).collect(),
-            certified: certified.0,
+            outstanding_leases: outstanding_leases.into_iter().map(|(until, lease)| (until.0, nanos(lease))).collect(),
+            certificates_expire_by: certificates_expire_by.0,
         }
     }
 }
@@ -55,13 +55,14 @@ impl TryFrom<types::Cluster> for model::Cluster {
             data_path_port,
             level,
             firewall,
-            held,
-            certified,
+            outstanding_leases,
+            certificates_expire_by,
         } = cluster;
         let removed = removed
             .into_iter()
             .map(|(node, until)| Ok((parse_field("cluster.removed", node)?, model::Timestamp(until))));
-        let held = held.into_iter().map(|(until, lease)| (model::Timestamp(until), Duration::from_nanos(lease)));
+        let outstanding_leases =
+            outstanding_leases.into_iter().map(|(until, lease)| (model::Timestamp(until), Duration::from_nanos(lease)));
         Ok(Self {
             id: parse_field("cluster.id", id)?,
             meta: or_default(meta)?,
@@ -72,8 +73,8 @@ impl TryFrom<types::Cluster> for model::Cluster {
             data_path_port: decode_data_path_port(data_path_port)?,
             level,
             firewall: from_wire_list::<_, model::FirewallRule>(firewall)?.into_iter().collect(),
-            held: held.collect(),
-            certified: model::Timestamp(certified),
+            outstanding_leases: outstanding_leases.collect(),
+            certificates_expire_by: model::Timestamp(certificates_expire_by),
         })
     }
 }

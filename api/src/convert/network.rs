@@ -66,8 +66,8 @@ impl TryFrom<types::StandaloneEndpoint> for model::StandaloneEndpoint {
 impl From<model::AddressClaim> for types::AddressClaim {
     fn from(claim: model::AddressClaim) -> Self {
         let granted = claim.is_granted();
-        let model::AddressClaim { network, address, node, container, ticket, since, verdict } = claim;
-        let holder = if let model::ReservationStatus::Taken(holder) = verdict { Some(holder) } else { None };
+        let model::AddressClaim { network, address, node, container, ticket, since, status } = claim;
+        let holder = if let model::ReservationStatus::Taken(holder) = status { Some(holder) } else { None };
         let (network, address, node) = (network.to_string(), address.to_string(), node.to_string());
         Self { network, address, node, container, ticket, since, granted, holder }
     }
@@ -78,13 +78,13 @@ impl TryFrom<types::AddressClaim> for model::AddressClaim {
 
     fn try_from(claim: types::AddressClaim) -> Result<Self, Error> {
         let types::AddressClaim { network, address, node, container, ticket, since, granted, holder } = claim;
-        let verdict = match holder {
+        let status = match holder {
             Some(holder) => model::ReservationStatus::Taken(holder),
             None if granted => model::ReservationStatus::Granted,
             None => model::ReservationStatus::Open,
         };
         let (network, address) = (parse_field("claim.network", network)?, parse_field("claim.address", address)?);
-        Ok(Self { network, address, node: parse_field("claim.node", node)?, container, ticket, since, verdict })
+        Ok(Self { network, address, node: parse_field("claim.node", node)?, container, ticket, since, status })
     }
 }
 

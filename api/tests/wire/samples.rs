@@ -261,7 +261,7 @@ pub fn assignments_diff() -> AssignmentsDiff {
         options: Default::default(),
         gateways: Vec::new(),
         reserved: Vec::new(),
-        foreign: Default::default(),
+        remote_prefixes: Default::default(),
         claims: Vec::new(),
     };
     let backend = Backend {
@@ -269,7 +269,7 @@ pub fn assignments_diff() -> AssignmentsDiff {
         name: text("shop-web-1"),
         node: NodeId::from_random(25),
         attachments: attachments(),
-        serves: true,
+        is_serving: true,
     };
     let endpoint = ServiceEndpoint {
         service: ServiceId::from_random(26),
@@ -282,11 +282,11 @@ pub fn assignments_diff() -> AssignmentsDiff {
             vips: vec!["10.4.0.2".parse().unwrap()],
             aliases: strings(&["www"]),
             internal: false,
-            elsewhere: false,
+            bypasses_host: false,
         }],
         ports: vec![port()],
         backends: vec![backend],
-        lost: Vec::new(),
+        orphaned_addresses: Vec::new(),
         balancing: Default::default(),
         version: 0,
     };
@@ -312,8 +312,11 @@ pub fn assignments_diff() -> AssignmentsDiff {
 pub fn mesh_diff() -> AssignmentsDiff {
     let mut diff = assignments_diff();
     let node = NodeId::from_random(35);
-    let foreign = vec!["10.4.0.128/26".parse().unwrap(), "10.4.0.7/32".parse().unwrap()];
-    diff.upserts.networks.values_mut().for_each(|network| drop(network.foreign.insert(node, foreign.clone())));
+    let remote_prefixes = vec!["10.4.0.128/26".parse().unwrap(), "10.4.0.7/32".parse().unwrap()];
+    diff.upserts
+        .networks
+        .values_mut()
+        .for_each(|network| drop(network.remote_prefixes.insert(node, remote_prefixes.clone())));
     let address = "192.0.2.7".parse().unwrap();
     let end = WireGuardEndpoint { key: MeshKey::new([7; 32]), address, port: 2378, images: None, mtu: None };
     diff.upserts.peers.insert(node, end);

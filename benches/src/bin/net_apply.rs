@@ -32,8 +32,8 @@ fn plan() -> NodePlan {
         internal: false,
         mtu: None,
         link: model::NetworkDriver::Routed,
-        apart: false,
-        own_source: false,
+        isolate_containers: false,
+        disable_masquerade: false,
     };
     let vip = |service| VipPlan {
         network: network.id,

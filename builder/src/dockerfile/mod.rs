@@ -5,7 +5,7 @@
 //!
 //! - [`lexer`]: splits text into logical lines
 //! - [`instruction`]: parses one line into an [`Instruction`]
-//! - [`file`]: groups instructions into stages
+//! - [`parser`]: groups instructions into stages
 //! - [`expand`] and [`glob`]: variables and patterns
 //! - [`apply`]: applies instructions to an image config
 //! - [`graph`]: finds and orders the stages that a target needs
@@ -17,7 +17,6 @@ mod apply;
 mod device;
 mod excerpt;
 mod expand;
-mod file;
 mod glob;
 mod graph;
 mod healthcheck;
@@ -26,6 +25,7 @@ mod instruction;
 mod lexer;
 mod lint;
 mod mount;
+mod parser;
 mod scope;
 mod suggest;
 #[cfg(test)]
@@ -35,13 +35,13 @@ pub use apply::{apply, clean_path, set_working_dir, shell_form};
 pub use device::Device;
 pub use excerpt::excerpt;
 pub use expand::Expander;
-pub use file::{Dockerfile, Stage};
 pub use graph::{Base, FromSource, Graph, Options, PlannedStage};
 pub use ignore::{IgnoreRules, SIZE_LIMIT as IGNORE_SIZE_LIMIT};
 pub use instruction::{Arg, Command, Copy, Instruction, Kind, Run, parse_trigger};
 pub use lexer::{Directives, Heredoc, SIZE_LIMIT};
 pub use lint::{Finding, LintConfig, LintInput, lint};
 pub use mount::{Mount, MountKind, Sharing};
+pub use parser::{Dockerfile, Stage};
 pub use scope::{CACHE_NAMESPACE, HOSTNAME, Scope, platform_args};
 
 use image::manifest::{Healthcheck, RunConfig};

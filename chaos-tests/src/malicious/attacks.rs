@@ -104,13 +104,13 @@ fn take_service_name(scenario: &mut Scenario) {
 /// Claims the victim's address, then reports the claim a second time to forge a grant. The second report is needed
 /// because a response must name the state version at which the claim was recorded.
 fn claim_victim_address(scenario: &mut Scenario) {
-    let (node, verdict) = (scenario.attacker, ReservationStatus::Granted);
+    let (node, status) = (scenario.attacker, ReservationStatus::Granted);
     let attachments = scenario.victim_container().map(|container| container.attachments).unwrap_or_default();
     for _ in 0..2 {
         let claim = |on: &Attachment, address: IpAddr| {
             let recorded = scenario.world.state().claims().find(|it| it.node == node && it.address == address);
             let new = AddressClaim::new(on.network, address, node, "own".into(), 1);
-            AddressClaim { since: recorded.map_or(0, |it| it.since), verdict: verdict.clone(), ..new }
+            AddressClaim { since: recorded.map_or(0, |it| it.since), status: status.clone(), ..new }
         };
         let claims = attachments.iter().filter_map(|on| Some(claim(on, *on.addresses.first()?))).collect();
         scenario.send_forged_description(|sent| sent.claims = claims);

@@ -93,7 +93,7 @@ fn shadows_no_service_names(scenario: &Scenario) -> Result<(), String> {
 
 fn cannot_intercept_traffic(scenario: &Scenario) -> Result<(), String> {
     let assigned = scenario.assignments_of(scenario.world.nodes[0].id);
-    let routes = assigned.networks.values().filter_map(|network| network.foreign.get(&scenario.attacker));
+    let routes = assigned.networks.values().filter_map(|network| network.remote_prefixes.get(&scenario.attacker));
     let routes: Vec<_> = routes.flatten().collect();
     let containers = scenario.victim_reports.values().filter_map(|status| status.container.as_ref());
     let mut addresses = containers.flat_map(|container| &container.attachments).flat_map(|on| &on.addresses);

@@ -233,7 +233,7 @@ impl World {
         let (after, is_assigned) = (live(assignments), |id: &TaskId| assignments.tasks.contains_key(id));
         let stopping: Vec<TaskId> = before.difference(&after).copied().filter(is_assigned).collect();
         let backends = assignments.endpoints.values().flat_map(|endpoint| &endpoint.backends);
-        let tasks = backends.filter(|backend| backend.serves).map(|backend| backend.task).collect();
+        let tasks = backends.filter(|backend| backend.is_serving).map(|backend| backend.task).collect();
         let saved = assignments.clone();
         self.nodes[node].saved_assignments = Some(saved);
         self.queue.after(NFTABLES_DELAY, Event::UpdateBackends { node, session, sequence, tasks });

@@ -71,7 +71,7 @@ fn apply_issue_reply(
         reply.cluster.parse().map_err(|_| Status::internal("the managers returned an invalid cluster ID"))?;
     (membership.issued_at, membership.expires_at) = local_validity(&reply);
     (membership.ca, membership.certificate, membership.authority) = (reply.ca, reply.certificate, reply.issuer_digest);
-    membership.told = Some(membership.address.ip());
+    membership.registered_address = Some(membership.address.ip());
     if !reply.managers.is_empty() {
         membership.managers = reply.managers;
     }
@@ -160,7 +160,7 @@ impl ClusterNode {
         let mut renewed = apply_issue_reply(membership.clone(), reply)?;
         if !is_certified {
             // Managers ignore the address reported by a node that presents no certificate.
-            renewed.told = membership.told;
+            renewed.registered_address = membership.registered_address;
         }
         Ok(renewed)
     }

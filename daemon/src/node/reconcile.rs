@@ -111,7 +111,7 @@ async fn reconcile(cluster: &ClusterNode, membership: &MembershipState, backoff:
         cluster.ensure_worker_listener(membership).await;
     }
     let ca_changed = view.as_ref().is_some_and(|view| !view.ca.is_empty() && view.ca != membership.ca);
-    let address_reported = membership.told.is_none_or(|told| told == membership.address.ip());
+    let address_reported = membership.registered_address.is_none_or(|address| address == membership.address.ip());
     let now = agent::clock::wall();
     let needs_renewal = match key_locked {
         true => ca_changed || is_due(&membership.with_agent_certificate(), now),

@@ -70,10 +70,10 @@ pub struct MembershipState {
     /// The address flags as the user specified them. Files written by the first releases contain only the resolved
     /// addresses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    said: Option<AddressSpec>,
+    address_flags: Option<AddressSpec>,
     /// The address that the managers have on record for this node. Absent in files written by the first releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub told: Option<IpAddr>,
+    pub registered_address: Option<IpAddr>,
     /// A worker certificate that the agent uses while the manager is locked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub for_agent: Option<AgentCertificate>,
@@ -99,15 +99,15 @@ impl MembershipState {
             address,
             managers,
             data_path,
-            said: Some(flags),
-            told: None,
+            address_flags: Some(flags),
+            registered_address: None,
             for_agent: None,
         }
     }
 
     /// Returns the address flags that the user specified, or the resolved addresses if the file has no flags.
     pub fn address_flags(&self) -> AddressSpec {
-        self.said.clone().unwrap_or_else(|| AddressSpec {
+        self.address_flags.clone().unwrap_or_else(|| AddressSpec {
             listen: self.listen.to_string(),
             advertise: self.address.to_string(),
             data_path: self.data_path.map(|ip| ip.to_string()).unwrap_or_default(),
@@ -121,8 +121,20 @@ impl MembershipState {
         let managers = self.managers.iter().map(|manager| if *manager == before { &now } else { manager }.clone());
         // The first manager never joined, so it has no recorded address yet. Record the old address, so that the
         // reconcile loop detects the change and reports the new address to the managers.
-        let told = if address.ip() == self.address.ip() { self.told } else { self.told.or(Some(self.address.ip())) };
-        Self { listen, address, data_path, managers: managers.collect(), said: Some(flags), told, ..self.clone() }
+        let registered_address = if address.ip() == self.address.ip() {
+            self.registered_address
+        } else {
+            self.registered_address.or(Some(self.address.ip()))
+        };
+        Self {
+            listen,
+            address,
+            data_path,
+            managers: managers.collect(),
+            address_flags: Some(flags),
+            registered_address,
+            ..self.clone()
+        }
     }
 
     /// Returns the TLS identity that the node presents to other nodes.
@@ -294,7 +306,10 @@ mod tests {
         fs::write(dir.path().join(DIR).join(FILE), text).unwrap();
         let membership = StateFiles::new(dir.path()).load().unwrap().unwrap();
         assert_eq!((membership.role, membership.cluster), (NodeRole::Manager, ClusterId::from_random(1)));
-        assert_eq!((membership.address_flags().advertise.as_str(), membership.told), ("10.0.0.1:2377", None));
+        assert_eq!(
+            (membership.address_flags().advertise.as_str(), membership.registered_address),
+            ("10.0.0.1:2377", None)
+        );
     }
 
     #[test]

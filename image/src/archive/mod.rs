@@ -64,12 +64,12 @@ pub(crate) struct LimitedReader<R> {
     inner: R,
     remaining: u64,
     limit: u64,
-    what: &'static str,
+    limit_name: &'static str,
 }
 
 impl<R: Read> LimitedReader<R> {
-    pub(crate) fn new(inner: R, limit: u64, what: &'static str) -> LimitedReader<R> {
-        LimitedReader { inner, remaining: limit, limit, what }
+    pub(crate) fn new(inner: R, limit: u64, limit_name: &'static str) -> LimitedReader<R> {
+        LimitedReader { inner, remaining: limit, limit, limit_name }
     }
 }
 
@@ -79,7 +79,7 @@ impl<R: Read> Read for LimitedReader<R> {
         self.remaining = self
             .remaining
             .checked_sub(count as u64)
-            .ok_or(Error::LimitExceeded { what: self.what, limit: self.limit })?;
+            .ok_or(Error::LimitExceeded { what: self.limit_name, limit: self.limit })?;
         Ok(count)
     }
 }

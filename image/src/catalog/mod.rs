@@ -30,7 +30,7 @@ pub struct ImageRecord {
     /// The manifests that the image had before its layers were compressed. Services may still reference these
     /// manifests, and nodes request them by digest.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub earlier: Vec<Descriptor>,
+    pub previous_manifests: Vec<Descriptor>,
     /// Total uncompressed size of the layers, in bytes.
     pub size: u64,
     /// When the image was added to this store, in seconds since the Unix epoch.
@@ -124,7 +124,7 @@ impl Catalog {
     pub fn add(&mut self, id: Digest, manifest: Descriptor, layer_sizes: Vec<u64>, now: i64) {
         let record = self.images.entry(id).or_insert_with(|| ImageRecord {
             manifest,
-            earlier: Vec::new(),
+            previous_manifests: Vec::new(),
             size: layer_sizes.iter().sum(),
             added: now,
             tags: BTreeSet::new(),
@@ -145,7 +145,7 @@ impl Catalog {
             && record.manifest != manifest
         {
             let before = std::mem::replace(&mut record.manifest, manifest);
-            record.earlier.push(before);
+            record.previous_manifests.push(before);
         }
     }
 
@@ -253,7 +253,7 @@ impl ImageRecord {
 
     /// Returns the image's manifests, starting with the current manifest.
     pub fn manifests(&self) -> impl Iterator<Item = &Descriptor> {
-        std::iter::once(&self.manifest).chain(&self.earlier)
+        std::iter::once(&self.manifest).chain(&self.previous_manifests)
     }
 
     fn has_manifest(&self, digest: &Digest) -> bool {

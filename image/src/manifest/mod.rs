@@ -108,7 +108,7 @@ impl Manifest {
     /// than [`LAYER_LIMIT`] layers.
     pub fn parse(what: &str, bytes: &[u8]) -> Result<Manifest> {
         let manifest: Manifest = parse_json(what, bytes)?;
-        if parse_json::<Shape>(what, bytes)?.suggests_index() {
+        if parse_json::<ManifestKindProbe>(what, bytes)?.suggests_index() {
             return Err(Error::document(what, AMBIGUOUS));
         }
         if manifest.schema_version != 2 {
@@ -162,7 +162,7 @@ impl Index {
     /// Returns [`Error::InvalidDocument`] if `bytes` is not a valid index.
     pub fn parse(what: &str, bytes: &[u8]) -> Result<Index> {
         let index: Index = parse_json(what, bytes)?;
-        if parse_json::<Shape>(what, bytes)?.suggests_manifest() {
+        if parse_json::<ManifestKindProbe>(what, bytes)?.suggests_manifest() {
             return Err(Error::document(what, AMBIGUOUS));
         }
         if index.schema_version != 2 {
@@ -216,13 +216,13 @@ const AMBIGUOUS: &str = "it is ambiguous: it has the fields or media type of bot
 /// different readers could resolve its digest to different images (CVE-2021-41190).
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Shape {
+struct ManifestKindProbe {
     media_type: Option<String>,
     layers: Option<Vec<IgnoredAny>>,
     manifests: Option<Vec<IgnoredAny>>,
 }
 
-impl Shape {
+impl ManifestKindProbe {
     fn suggests_index(&self) -> bool {
         self.manifests.as_ref().is_some_and(|manifests| !manifests.is_empty())
             || matches!(self.media_type.as_deref(), Some(MEDIA_INDEX | MEDIA_DOCKER_LIST))
@@ -303,11 +303,11 @@ pub fn to_json<T: Serialize>(what: &str, value: &T) -> Result<Vec<u8>> {
 pub fn declared_media_type(bytes: &[u8]) -> String {
     #[derive(serde::Deserialize)]
     #[serde(rename_all = "camelCase")]
-    struct Typed {
+    struct MediaTypeProbe {
         media_type: Option<String>,
         manifests: Option<serde::de::IgnoredAny>,
     }
-    let typed = serde_json::from_slice::<Typed>(bytes).ok();
+    let typed = serde_json::from_slice::<MediaTypeProbe>(bytes).ok();
     let is_index = typed.as_ref().is_some_and(|typed| typed.manifests.is_some());
     let declared =
         typed.and_then(|typed| typed.media_type).filter(|declared| !declared.is_empty() && declared.len() < 256);

@@ -253,7 +253,7 @@ impl Store {
             let image = self.read_image(id, &record)?;
             let diff_ids = &image.config.rootfs.diff_ids;
             images.push(GcRefs::new(record.manifest.digest, &image.manifest, diff_ids));
-            for manifest in &record.earlier {
+            for manifest in &record.previous_manifests {
                 images.push(GcRefs::new(manifest.digest, &self.read_manifest(&id, manifest)?, diff_ids));
             }
             for digest in record.whole.values() {

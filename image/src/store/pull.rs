@@ -171,7 +171,7 @@ impl Store {
         // Prefer the registry's index if it is stored, because registries serve that digest and nodes of other
         // architectures need it. If no registry has the image under this name, use the original manifest digest, even
         // if the image was recompressed for a push under another name.
-        let first = record.earlier.first().unwrap_or(&record.manifest).digest;
+        let first = record.previous_manifests.first().unwrap_or(&record.manifest).digest;
         let stored = || repo_digests.into_iter().find(|digest| self.complete_manifest(digest).is_some());
         let digest = record.whole.get(&tag).copied().or_else(stored).unwrap_or(first);
         Some(TagInfo { digest, pulled, tagged_at: record.tagged_at(&tag) })

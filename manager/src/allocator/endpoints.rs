@@ -161,7 +161,7 @@ fn free_address(
 /// ports to other services.
 fn published(state: &State, service: &Service, taken: &mut InUse) -> Vec<PortSpec> {
     let runs = |task: &Task| task.desired <= TaskState::Running && !task.intent.stopped;
-    if !service.wants_containers() || service.held && !state.tasks_of(service.id).any(runs) {
+    if !service.wants_containers() || service.create_only && !state.tasks_of(service.id).any(runs) {
         return Vec::new();
     }
     let mut held: Vec<&PortSpec> = service.endpoint.ports.iter().collect();

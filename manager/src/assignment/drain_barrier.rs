@@ -41,7 +41,7 @@ struct NodeAcks {
     /// Unacknowledged messages, as (sequence number, state version).
     sent: VecDeque<(u64, u64)>,
     /// Whether the node missed a drain deadline and has not caught up yet. Shutdowns do not wait for such a node.
-    late: bool,
+    missed_deadline: bool,
 }
 
 /// A task shutdown that waits for load balancers to drain.
@@ -96,7 +96,7 @@ impl DrainBarrier {
                 while let Some((_, version)) = known.sent.pop_front_if(|(sent, _)| *sent <= sequence) {
                     known.applied_version = version;
                 }
-                known.late &= !known.sent.is_empty();
+                known.missed_deadline &= !known.sent.is_empty();
             }
         }
         known.applied_version > before
@@ -125,16 +125,16 @@ impl DrainBarrier {
     }
 
     /// Returns whether the shutdown must wait for a node that may still route to the service's task. Marks nodes that
-    /// missed the deadline as late.
+    /// missed the deadline.
     fn must_wait(&mut self, state: &State, service: &Service, end: PendingShutdown, now: Duration) -> bool {
         let mut awaited = false;
         let is_ready = |node: &NodeId| state.nodes.get(node).is_some_and(|node| node.state == NodeState::Ready);
         for node in balancing_nodes(state, service).filter(is_ready) {
             let has = self.has_applied(node, end.version);
             let known = self.nodes.entry(node).or_default();
-            if !has && !known.late {
-                known.late = end.deadline <= now;
-                awaited |= !known.late;
+            if !has && !known.missed_deadline {
+                known.missed_deadline = end.deadline <= now;
+                awaited |= !known.missed_deadline;
             }
         }
         awaited

@@ -138,7 +138,7 @@ fn backends_must_be_running_and_serve_only_when_healthy() {
     world.reconcile();
     let serving = |world: &TestCluster| {
         let endpoint = assignments(&world.state, node(1)).endpoints.remove(&world.service("web").id).unwrap();
-        endpoint.backends.into_iter().map(|backend| backend.serves).collect::<Vec<_>>()
+        endpoint.backends.into_iter().map(|backend| backend.is_serving).collect::<Vec<_>>()
     };
     assert!(serving(&world).is_empty());
     let tasks = world.tasks("web");
@@ -179,7 +179,8 @@ fn orphaned_addresses_are_sent_until_node_returns() {
         let network = model::NetworkId::from_random(77);
         attachments.push(model::Attachment { network, addresses: vec![[8, 8, 8, 8].into()] });
     });
-    let lost = |world: &TestCluster| assignments(&world.state, node(1)).endpoints[&task.service].lost.clone();
+    let lost =
+        |world: &TestCluster| assignments(&world.state, node(1)).endpoints[&task.service].orphaned_addresses.clone();
     world.apply([Command::SetNodeState { node: at, state: model::NodeState::Down }]);
     assert!(lost(&world).is_empty(), "the task is not orphaned yet");
     world.finish();
@@ -205,11 +206,14 @@ fn swarm_nodes_receive_peer_endpoints_and_addresses() {
     world.converge();
     let lan = world.state.network_named("shop_lan").unwrap().clone();
     let result = |world: &TestCluster, id| assignments(&world.state, node(id));
-    let foreign = &result(&world, 1).networks[&lan.id].foreign;
+    let foreign = &result(&world, 1).networks[&lan.id].remote_prefixes;
     let mut expected = lan.leases[&node(2)].clone();
     expected.push("10.9.0.70/32".parse().unwrap());
     assert_eq!(foreign, &BTreeMap::from([(node(2), expected)]));
-    assert_eq!(result(&world, 2).networks[&lan.id].foreign, BTreeMap::from([(node(1), lan.leases[&node(1)].clone())]));
+    assert_eq!(
+        result(&world, 2).networks[&lan.id].remote_prefixes,
+        BTreeMap::from([(node(1), lan.leases[&node(1)].clone())])
+    );
     assert!(!result(&world, 3).networks.contains_key(&lan.id), "node 3 has no task on the network");
     // Before `swarm init` a node has no peers.
     assert_eq!((result(&world, 1).data_path_port, result(&world, 1).peers.len()), (None, 0));

@@ -11,17 +11,17 @@ use tonic::body::Body;
 /// Wraps `inner` so that a stream error becomes an `ABORTED` status that names `origin`. `guard` is kept alive as long
 /// as the body.
 pub fn guarded<K: Send + Unpin + 'static>(inner: Body, origin: String, guard: K) -> Body {
-    Body::new(Guarded { inner, origin, done: false, _guard: guard })
+    Body::new(GuardedBody { inner, origin, done: false, _guard: guard })
 }
 
-struct Guarded<K> {
+struct GuardedBody<K> {
     inner: Body,
     origin: String,
     done: bool,
     _guard: K,
 }
 
-impl<K: Unpin> http_body::Body for Guarded<K> {
+impl<K: Unpin> http_body::Body for GuardedBody<K> {
     type Data = <Body as http_body::Body>::Data;
     type Error = Status;
 

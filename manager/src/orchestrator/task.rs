@@ -183,7 +183,7 @@ pub fn new_task(
         spec_version: service.spec_version,
         node: None,
         desired: if ready { limit } else { TaskState::Ready },
-        intent: stopped(service.held),
+        intent: stopped(service.create_only),
         predecessor: None,
         // A slot's next container can only reuse the previous container's volumes if the service is pinned to one node.
         volumes_since: service.spec.placement.node.map(|_| service.volumes_since),

@@ -103,7 +103,8 @@ pub fn is_failing(state: &State, service: &Service, task: &Task) -> bool {
         container.is_some_and(|container| container.restart_count > 0 || container.health == Health::Unhealthy);
     let ended = matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
     let restarts = container.map_or(0, |container| container.restart_count);
-    let may_restart = || !task.spec.container.restart.may_restart_forever(restarts) && state.is_awaited(service);
+    let may_restart =
+        || !task.spec.container.restart.may_restart_forever(restarts) && state.has_completion_dependents(service);
     ended || is_unstable && !task.intent.stopped && !may_restart()
 }
 

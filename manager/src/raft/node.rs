@@ -105,7 +105,7 @@ pub struct Raft {
     key: RaftKey,
     leadership: watch::Receiver<Leadership>,
     /// When a check last found ample free disk space.
-    ample_space_at: Mutex<Option<std::time::Instant>>,
+    disk_check_passed_at: Mutex<Option<std::time::Instant>>,
     runtime: Option<Runtime>,
 }
 
@@ -135,8 +135,19 @@ impl Raft {
             Ok((raft, log, snapshots, address_book, key, leadership)) => {
                 let (batcher, batcher_task) = ProposalBatcher::new(raft.clone());
                 runtime.spawn(batcher_task);
-                let (dir, ample_space_at, runtime) = (config.dir, Mutex::default(), Some(runtime));
-                Ok(Self { raft, batcher, log, snapshots, address_book, dir, key, leadership, ample_space_at, runtime })
+                let (dir, disk_check_passed_at, runtime) = (config.dir, Mutex::default(), Some(runtime));
+                Ok(Self {
+                    raft,
+                    batcher,
+                    log,
+                    snapshots,
+                    address_book,
+                    dir,
+                    key,
+                    leadership,
+                    disk_check_passed_at,
+                    runtime,
+                })
             }
             Err(error) => {
                 runtime.shutdown_background();
@@ -295,12 +306,12 @@ impl Raft {
 
     /// Returns whether at least `needed` bytes of disk space are free. `needed` must not exceed [`AMPLE_SPACE`].
     fn has_disk_space(&self, needed: u64) -> Result<bool, Error> {
-        let mut ample_space_at = self.ample_space_at.lock();
-        if ample_space_at.is_some_and(|at| at.elapsed() < SPACE_CHECK_TTL) {
+        let mut disk_check_passed_at = self.disk_check_passed_at.lock();
+        if disk_check_passed_at.is_some_and(|at| at.elapsed() < SPACE_CHECK_TTL) {
             return Ok(true);
         }
         let free = free_bytes(&self.dir)?;
-        *ample_space_at = (free > AMPLE_SPACE).then(std::time::Instant::now);
+        *disk_check_passed_at = (free > AMPLE_SPACE).then(std::time::Instant::now);
         Ok(free >= needed)
     }
 

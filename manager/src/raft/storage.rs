@@ -51,7 +51,7 @@ pub enum Write {
 
 /// The location where a batch was made durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Durable {
+pub enum PersistedTo {
     /// The batch is in the WAL, which is not read until the next startup.
     Wal,
     /// The batch and all earlier ones are in the database.
@@ -100,7 +100,7 @@ impl Storage {
     }
 
     /// Makes a batch of writes durable atomically.
-    pub fn write(&self, batch: &[Write]) -> Result<Durable, Error> {
+    pub fn write(&self, batch: &[Write]) -> Result<PersistedTo, Error> {
         let database = self.database.read();
         let database = database.as_ref().ok_or_else(|| Error::database(&self.path, redb::Error::DatabaseClosed))?;
         let (wal, pending) = &mut *self.wal.lock();
@@ -110,13 +110,13 @@ impl Storage {
         let is_busy = wal.is_used() || entries.clone().count() >= COMMIT_SIBLINGS;
         if only_appends && is_busy && wal.try_append(entries.clone().chain(&committed)) {
             entries.chain(&committed).for_each(|record| pending.add(record.clone()));
-            return Ok(Durable::Wal);
+            return Ok(PersistedTo::Wal);
         }
         let generation = wal.is_used().then(|| wal.end_generation());
         commit(database, pending, generation, batch).map_err(|error| Error::database(&self.path, error))?;
         *pending = Pending::default();
         generation.into_iter().for_each(|generation| wal.start_generation(generation));
-        Ok(Durable::Database)
+        Ok(PersistedTo::Database)
     }
 
     /// Reopens the database. After an I/O error, redb rejects all operations until its file is reopened.
@@ -230,7 +230,7 @@ fn commit(database: &Database, pending: &Pending, generation: Option<u64>, batch
 /// once the writer has stopped.
 pub fn notify_waiters(
     batch: impl Iterator<Item = Write>,
-    result: &Result<Durable, Error>,
+    result: &Result<PersistedTo, Error>,
     flushed: &dyn Fn(u64),
 ) -> Option<oneshot::Sender<()>> {
     let outcome = || match result {
@@ -241,7 +241,7 @@ pub fn notify_waiters(
     for write in batch {
         match write {
             Write::Append { ticket, done, .. } => {
-                if matches!(result, Ok(Durable::Database)) {
+                if matches!(result, Ok(PersistedTo::Database)) {
                     flushed(ticket);
                 }
                 done.io_completed(outcome());
@@ -280,7 +280,7 @@ mod tests {
         proptest::collection::vec(step, 1..20)
     }
 
-    fn append(storage: &Storage, entries: &[Record]) -> Durable {
+    fn append(storage: &Storage, entries: &[Record]) -> PersistedTo {
         storage.write(&[Write::Append { entries: entries.to_vec(), ticket: 0, done: IOFlushed::noop() }]).unwrap()
     }
 
@@ -299,11 +299,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (storage, wal) = (Storage::open(&dir.path().join("log.redb")).unwrap(), dir.path().join("log.intake"));
         let entries: Vec<Record> = (0..20).map(|index| (index, vec![1])).collect();
-        assert_eq!((append(&storage, &entries[..1]), wal.exists()), (Durable::Database, false));
+        assert_eq!((append(&storage, &entries[..1]), wal.exists()), (PersistedTo::Database, false));
         std::fs::create_dir(&wal).unwrap();
-        assert_eq!(append(&storage, &entries[1..10]), Durable::Database);
+        assert_eq!(append(&storage, &entries[1..10]), PersistedTo::Database);
         std::fs::remove_dir(&wal).unwrap();
-        assert_eq!([append(&storage, &entries[10..19]), append(&storage, &entries[19..])], [Durable::Wal; 2]);
+        assert_eq!([append(&storage, &entries[10..19]), append(&storage, &entries[19..])], [PersistedTo::Wal; 2]);
         assert_eq!(all(&storage), entries[..10]);
         storage.write(&[Write::Stop(oneshot::channel().0)]).unwrap();
         assert_eq!(all(&storage), entries, "a clean shutdown leaves nothing in the WAL");
@@ -318,7 +318,7 @@ mod tests {
         let entries: Vec<Record> = (0..10).map(|index| (index, vec![1])).collect();
         let batch =
             [Write::Committed(vec![7]), Write::Append { entries: entries.clone(), ticket: 0, done: IOFlushed::noop() }];
-        assert_eq!(open().write(&batch).unwrap(), Durable::Wal);
+        assert_eq!(open().write(&batch).unwrap(), PersistedTo::Wal);
         let storage = open();
         let committed = storage.read(|transaction| {
             Ok(transaction.open_table(META)?.get("committed")?.map(|record| record.value().to_vec()))
@@ -339,7 +339,7 @@ mod tests {
                 let is_readable = match step {
                     Step::Append { count, length } => {
                         written.extend((next..next + count).map(|index| (index as u64, vec![mark; length])));
-                        append(&storage, &written[next..]) == Durable::Database
+                        append(&storage, &written[next..]) == PersistedTo::Database
                     }
                     Step::TruncateLast(count) => {
                         written.truncate(next.saturating_sub(count));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use super::storage::{Durable, Storage, Write, notify_waiters};
+use super::storage::{PersistedTo, Storage, Write, notify_waiters};
 use crate::error::Error;
 
 /// Maximum number of writes per transaction, so that the first write in a long queue does not wait for the last.
@@ -77,7 +77,7 @@ fn collect(first: Write, writes: &mpsc::Receiver<Write>, batch: &mut Vec<Write>)
 
 /// Writes `batch`, retrying while the disk is full because a failed write would stop Raft permanently. Other errors are
 /// returned.
-fn write_with_retry(disk: &Storage, batch: &[Write]) -> Result<Durable, Error> {
+fn write_with_retry(disk: &Storage, batch: &[Write]) -> Result<PersistedTo, Error> {
     loop {
         let error = match disk.write(batch) {
             Ok(durable) => {

@@ -242,7 +242,7 @@ impl State {
 
     /// Returns whether another service in the stack waits for this one to complete successfully, as with a database
     /// migration.
-    pub fn is_awaited(&self, service: &Service) -> bool {
+    pub fn has_completion_dependents(&self, service: &Service) -> bool {
         let Some(member) = &service.spec.stack else { return false };
         let waits = |other: &Service| {
             let dependency = other.spec.depends_on.get(&member.key);

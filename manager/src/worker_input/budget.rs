@@ -30,7 +30,7 @@ pub enum Account {
 /// The rate limit state of all accounts that have been charged recently.
 #[derive(Debug, Clone, Default)]
 pub struct Budgets {
-    paid_until: BTreeMap<Account, Duration>,
+    refilled_at: BTreeMap<Account, Duration>,
 }
 
 impl Budgets {
@@ -39,10 +39,10 @@ impl Budgets {
     /// # Errors
     /// If the budget is used up, charges nothing and returns the time to wait before retrying.
     pub fn try_spend(&mut self, account: Account, bytes: usize, now: Duration) -> Result<(), Duration> {
-        if !self.paid_until.contains_key(&account) {
-            self.paid_until.retain(|_, until| *until > now);
+        if !self.refilled_at.contains_key(&account) {
+            self.refilled_at.retain(|_, until| *until > now);
         }
-        let until = self.paid_until.entry(account).or_default();
+        let until = self.refilled_at.entry(account).or_default();
         let wait = until.saturating_sub(now + BURST);
         if !wait.is_zero() {
             return Err(wait);

@@ -86,7 +86,7 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
     let labels =
         labels.iter().map(|(key, value)| (sanitize_line(key, NAME_MAX), sanitize_line(value, LABEL_VALUE_MAX)));
     let generic = generic.iter().map(|(kind, count)| (sanitize_line(kind, NAME_MAX), *count));
-    let claim_size = |claim: &AddressClaim| match &claim.verdict {
+    let claim_size = |claim: &AddressClaim| match &claim.status {
         ReservationStatus::Taken(holder) => 64 + claim.container.len() + holder.len(),
         _ => 64 + claim.container.len(),
     };
@@ -127,11 +127,11 @@ fn bound_attached(StandaloneEndpoint { network, names, addresses }: StandaloneEn
 }
 
 fn bound_claim(claim: AddressClaim) -> AddressClaim {
-    let verdict = match &claim.verdict {
+    let status = match &claim.status {
         ReservationStatus::Taken(holder) => ReservationStatus::Taken(sanitize_line(holder, 2 * NAME_MAX)),
         other => other.clone(),
     };
-    AddressClaim { container: sanitize_line(&claim.container, NAME_MAX), verdict, ..claim }
+    AddressClaim { container: sanitize_line(&claim.container, NAME_MAX), status, ..claim }
 }
 
 /// Rejects a hostname that is a prefix of another node's ID. Commands accept a hostname wherever they accept an ID, so

@@ -112,7 +112,7 @@ fn every_node_description_field_is_size_limited_and_printable() {
     let texts = || (0..3_000).map(|number| format!("{number}\u{1b}\u{9b}\u{202e}{}", "x".repeat(number % 600)));
     let (long, address) = (texts().collect::<String>(), IpAddr::from([10, 0, 0, 1]));
     let claim = |text: String| AddressClaim {
-        verdict: ReservationStatus::Taken(text.clone()),
+        status: ReservationStatus::Taken(text.clone()),
         ..AddressClaim::new(network, address, node(1), text, 1)
     };
     let subnet = |number: u32| model::IpSubnet::new(number.to_be_bytes().into(), 32).unwrap();

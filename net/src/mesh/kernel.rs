@@ -274,10 +274,10 @@ impl KernelTunnel {
             let handshake_age = found.filter(|found| !found.handshake.is_zero());
             let handshake_age = handshake_age.map(|found| now.saturating_sub(found.handshake).as_millis());
             let handshake_age = handshake_age.map(|handshake_age| u64::try_from(handshake_age).unwrap_or(u64::MAX));
-            let answers = found
+            let responded = found
                 .is_some_and(|found| received_at_ping.get(&found.key).is_some_and(|before| found.received > *before));
             let endpoint = found.and_then(|found| found.endpoint).unwrap_or(peer.endpoint);
-            PeerState { key: peer.key, endpoint, heard: handshake_age, answers }
+            PeerState { key: peer.key, endpoint, last_handshake_age_ms: handshake_age, responded }
         };
         applied.peers.iter().map(state).collect()
     }

@@ -49,8 +49,8 @@ impl PeerSession {
         PeerState {
             key: self.key,
             endpoint: self.endpoint(),
-            heard: handshake_age,
-            answers: self.responded.load(Ordering::Relaxed),
+            last_handshake_age_ms: handshake_age,
+            responded: self.responded.load(Ordering::Relaxed),
         }
     }
 

@@ -154,10 +154,10 @@ impl Client {
         self.request_peers(&Request::KnownPeers).await
     }
 
-    /// Probes the path MTU to the other nodes, up to `longest` bytes.
-    pub async fn probe_mtu(&mut self, longest: u32) -> Result<PathMtu, Error> {
-        match self.call(&Request::Measure { longest }).await? {
-            Reply::Lengths(lengths) => Ok(lengths),
+    /// Probes the path MTU to the other nodes, up to `max_packet_bytes`.
+    pub async fn probe_mtu(&mut self, max_packet_bytes: u32) -> Result<PathMtu, Error> {
+        match self.call(&Request::ProbeMtu { max_packet_bytes }).await? {
+            Reply::PathMtu(lengths) => Ok(lengths),
             other => Err(unexpected(&other)),
         }
     }
@@ -232,7 +232,7 @@ fn unexpected(reply: &Reply) -> Error {
         Reply::Handover(_) => "handover",
         Reply::Done => "done",
         Reply::Peers(_) => "list of peers",
-        Reply::Lengths(_) => "MTU probe result",
+        Reply::PathMtu(_) => "MTU probe result",
     };
     Error::NetdMessage { reason: format!("unexpected response: {name}") }
 }

@@ -33,7 +33,7 @@ pub(super) async fn send(stream: &UnixStream, descriptors: &[BorrowedFd<'_>]) ->
 
 /// Receives the file descriptors that `handover` describes.
 pub(super) async fn receive(stream: &UnixStream, handover: &Handover) -> Result<Vec<OwnedFd>, Error> {
-    let count = handover.held.iter().map(|held| match held {
+    let count = handover.handover_items.iter().map(|held| match held {
         HandoverItem::Container { .. } => 2,
         HandoverItem::Port { descriptors, .. } => *descriptors,
         HandoverItem::Mesh { queues, sockets, ingress, .. } => queues.saturating_add(*sockets).saturating_add(*ingress),

@@ -271,9 +271,9 @@ impl Netd {
                     let peers = self.state.lock().await.mesh().map(MeshBackend::peers).unwrap_or_default();
                     protocol::write(&mut stream, &Reply::Peers(peers)).await?;
                 }
-                Request::Measure { longest } => {
-                    let lengths = self.probe_mtu(longest).await;
-                    protocol::write(&mut stream, &Reply::Lengths(lengths)).await?;
+                Request::ProbeMtu { max_packet_bytes } => {
+                    let lengths = self.probe_mtu(max_packet_bytes).await;
+                    protocol::write(&mut stream, &Reply::PathMtu(lengths)).await?;
                 }
                 Request::RenewKey => {
                     self.state.lock().await.renew_key()?;
@@ -297,22 +297,22 @@ impl Netd {
         let timeout = self.state.lock().await.mesh().map(MeshBackend::ping_peers).unwrap_or_default();
         loop {
             let peers = self.state.lock().await.mesh().map(MeshBackend::peers).unwrap_or_default();
-            if peers.iter().all(|peer| peer.answers) || start.elapsed() >= timeout {
+            if peers.iter().all(|peer| peer.responded) || start.elapsed() >= timeout {
                 return peers;
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 
-    /// Probes the path MTU to the other nodes, up to `longest` bytes. Peers acknowledge each probe that they receive.
+    /// Probes the path MTU to the other nodes, up to `max_packet_bytes`. Peers acknowledge each probe they receive.
     /// Larger probes are sent first, so if only a smaller probe is acknowledged, the larger one was lost.
-    async fn probe_mtu(&self, longest: u32) -> PathMtu {
+    async fn probe_mtu(&self, max_packet_bytes: u32) -> PathMtu {
         let smallest = MIN_MTU as u16;
-        let longest = u16::try_from(longest).unwrap_or(u16::MAX).max(smallest);
-        let between = FALLBACK_MTUS.into_iter().filter(|length| (smallest + 1..longest).contains(length));
-        let all: Vec<u16> = [longest].into_iter().chain(between).chain([smallest]).collect();
+        let max_packet_bytes = u16::try_from(max_packet_bytes).unwrap_or(u16::MAX).max(smallest);
+        let between = FALLBACK_MTUS.into_iter().filter(|length| (smallest + 1..max_packet_bytes).contains(length));
+        let all: Vec<u16> = [max_packet_bytes].into_iter().chain(between).chain([smallest]).collect();
         // Most paths support the largest size.
-        let first = [longest, smallest];
+        let first = [max_packet_bytes, smallest];
         let probed = async || self.state.lock().await.mesh().map(MeshBackend::probed_mtus).unwrap_or_default();
         'tries: for attempt in 0..MTU_PROBE_ATTEMPTS {
             let lengths = if attempt < 2 { &first[..] } else { &all[..] };
@@ -321,7 +321,7 @@ impl Netd {
             }
             let start = tokio::time::Instant::now();
             while start.elapsed() < MTU_PROBE_TIMEOUT {
-                if probed().await.iter().all(|length| *length >= longest) {
+                if probed().await.iter().all(|length| *length >= max_packet_bytes) {
                     break 'tries;
                 }
                 tokio::time::sleep(Duration::from_millis(20)).await;
@@ -330,8 +330,8 @@ impl Netd {
         let probed = probed().await;
         let acknowledged = probed.iter().copied().filter(|length| *length > 0);
         PathMtu {
-            longest: acknowledged.min().map(u32::from),
-            silent: probed.iter().filter(|length| **length == 0).count(),
+            max_packet_bytes: acknowledged.min().map(u32::from),
+            unresponsive_peers: probed.iter().filter(|length| **length == 0).count(),
         }
     }
 

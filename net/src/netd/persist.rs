@@ -34,7 +34,7 @@ struct MeshRecord {
     secret: Secret,
     /// The largest observed offset of the wall clock from the uptime, in seconds.
     clock: i64,
-    elsewhere: RoamedEndpoints,
+    roamed_endpoints: RoamedEndpoints,
 }
 
 /// The latest mesh state, and the file in which it is persisted.
@@ -43,7 +43,7 @@ pub(super) struct PersistedMesh {
     path: Option<PathBuf>,
     record: Option<MeshRecord>,
     /// The uptime in seconds at which netd first noticed that the wall clock had been set back.
-    behind_since: Option<i64>,
+    clock_regressed_at: Option<i64>,
 }
 
 /// Returns the number of seconds since boot.
@@ -79,7 +79,7 @@ impl PersistedMesh {
     pub(super) fn open(run_dir: &Path) -> Self {
         let path = run_dir.join(FILE);
         let path = path.parent().is_some_and(is_tmpfs).then_some(path);
-        Self { record: path.as_deref().and_then(read), path, behind_since: None }
+        Self { record: path.as_deref().and_then(read), path, clock_regressed_at: None }
     }
 
     /// Returns the stored private key, if any, and the observed peer endpoints.
@@ -102,7 +102,7 @@ impl PersistedMesh {
 
     /// Returns the stored observed endpoints of peers behind NAT.
     pub(super) fn roamed_endpoints(&self) -> RoamedEndpoints {
-        self.record.as_ref().map(|record| record.elsewhere.clone()).unwrap_or_default()
+        self.record.as_ref().map(|record| record.roamed_endpoints.clone()).unwrap_or_default()
     }
 
     /// Replaces the private key with a new one, if a key is stored.
@@ -110,7 +110,7 @@ impl PersistedMesh {
         if let Some(record) = &mut self.record {
             (record.secret, record.clock) = (Secret(generate_key()?), clock_offset());
         }
-        self.behind_since = None;
+        self.clock_regressed_at = None;
         Ok(())
     }
 
@@ -120,20 +120,20 @@ impl PersistedMesh {
         let record = self.record.as_ref().map_or(clock, |record| record.clock);
         let behind = record.saturating_sub(clock);
         if behind <= CLOCK_TOLERANCE {
-            self.behind_since = None;
+            self.clock_regressed_at = None;
             return record.max(clock);
         }
-        if uptime - *self.behind_since.get_or_insert(uptime) <= behind {
+        if uptime - *self.clock_regressed_at.get_or_insert(uptime) <= behind {
             return record;
         }
-        self.behind_since = None;
+        self.clock_regressed_at = None;
         clock
     }
 
     /// Records the current state, and writes the file if the state has changed.
     pub(super) fn save(&mut self, node: Option<NodeId>, secret: [u8; 32], roamed: RoamedEndpoints) {
         let clock = self.max_clock_offset(clock_offset(), uptime());
-        let now = MeshRecord { version: VERSION, node, secret: Secret(secret), clock, elsewhere: roamed };
+        let now = MeshRecord { version: VERSION, node, secret: Secret(secret), clock, roamed_endpoints: roamed };
         if self.record.as_ref() == Some(&now) {
             return;
         }
@@ -162,7 +162,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("mesh");
         let node = Some(NodeId::from_random(1));
-        let reopen = || PersistedMesh { record: read(&path), path: Some(path.clone()), behind_since: None };
+        let reopen = || PersistedMesh { record: read(&path), path: Some(path.clone()), clock_regressed_at: None };
         let roamed = RoamedEndpoints::from([(model::MeshKey::new([7; 32]), "192.0.2.2:4000".parse().unwrap())]);
         reopen().save(node, [3; 32], roamed.clone());
         assert_eq!(fs::metadata(&path).map(|file| std::os::unix::fs::MetadataExt::mode(&file) & 0o777).unwrap(), 0o600);
@@ -200,7 +200,7 @@ mod tests {
     #[test]
     fn state_file_v1_round_trips() {
         let record: MeshRecord = serde_json::from_str(GOLDEN).unwrap();
-        assert_eq!((record.version, record.secret.0, record.elsewhere.len()), (1, [3; 32], 1));
+        assert_eq!((record.version, record.secret.0, record.roamed_endpoints.len()), (1, [3; 32], 1));
         assert_eq!(serde_json::to_string_pretty(&record).unwrap() + "\n", GOLDEN);
     }
 }

@@ -30,10 +30,10 @@ pub struct Tables {
     pub ports: Vec<Reservation>,
     /// The reserved TCP ports whose IPv6 socket is proxied in userspace, because nftables cannot forward the traffic.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub relayed: Vec<ProxiedPort>,
+    pub proxied_tcp_ports: Vec<ProxiedPort>,
     /// The reserved UDP ports whose IPv6 socket is proxied in userspace.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub datagrams: Vec<ProxiedPort>,
+    pub proxied_udp_ports: Vec<ProxiedPort>,
     /// The configuration of the WireGuard mesh, if the node has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mesh: Option<Mesh>,
@@ -92,30 +92,31 @@ impl Tables {
             let ports = plan.ports.iter().filter(move |port| port.protocol == protocol);
             ports.filter_map(|port| proxied_port(plan, port)).collect()
         };
-        Self { dns, ports, relayed: proxied(Protocol::Tcp), datagrams: proxied(Protocol::Udp), mesh }
+        Self { dns, ports, proxied_tcp_ports: proxied(Protocol::Tcp), proxied_udp_ports: proxied(Protocol::Udp), mesh }
     }
 
     /// Adds DNS entries and ports. The mesh configuration is not changed.
-    pub(super) fn extend(&mut self, Self { dns, ports, relayed, datagrams, mesh: _ }: Self) {
+    pub(super) fn extend(&mut self, Self { dns, ports, proxied_tcp_ports, proxied_udp_ports, mesh: _ }: Self) {
         self.dns.extend(dns);
         self.ports.extend(ports);
-        self.relayed.extend(relayed);
-        self.datagrams.extend(datagrams);
+        self.proxied_tcp_ports.extend(proxied_tcp_ports);
+        self.proxied_udp_ports.extend(proxied_udp_ports);
     }
 
     /// Returns the DNS entries added since `before`, or `None` if anything else has changed.
     pub(super) fn names_since(&self, before: &Self) -> Option<resolve::Tables> {
-        let Self { dns, ports, relayed, datagrams, mesh } = self;
-        let is_same =
-            (ports, relayed, datagrams, mesh) == (&before.ports, &before.relayed, &before.datagrams, &before.mesh);
+        let Self { dns, ports, proxied_tcp_ports, proxied_udp_ports, mesh } = self;
+        let is_same = (ports, proxied_tcp_ports, proxied_udp_ports, mesh)
+            == (&before.ports, &before.proxied_tcp_ports, &before.proxied_udp_ports, &before.mesh);
         dns.added_since(&before.dns).filter(|_| is_same)
     }
 }
 
 fn proxied_port(plan: &NodePlan, port: &PortPlan) -> Option<ProxiedPort> {
     let (v4, v6) = (port.backends_of(Family::V4), port.backends_of(Family::V6));
-    let is_remote =
-        |backend: &SocketAddr| plan.ingress().is_some_and(|(_, ingress)| ingress.away.contains_key(&backend.ip()));
+    let is_remote = |backend: &SocketAddr| {
+        plan.ingress().is_some_and(|(_, ingress)| ingress.remote_backends.contains_key(&backend.ip()))
+    };
     let backends = if port.host_ip.is_none() && !v4.is_empty() && port.backends.iter().any(is_remote) {
         // Connect to the published port on IPv4 loopback, so that the routing mesh forwards the traffic to other nodes.
         vec![SocketAddr::from((std::net::Ipv4Addr::LOCALHOST, port.published))]
@@ -157,9 +158,9 @@ pub enum Request {
     KnownPeers,
     /// Probes the path MTU to the mesh peers. The response is [`Reply::Lengths`]. An older netd closes the connection
     /// on this request.
-    Measure {
+    ProbeMtu {
         /// The largest packet size to probe, in bytes.
-        longest: u32,
+        max_packet_bytes: u32,
     },
     /// Replaces this node's WireGuard key, because another node has the same key. An older netd closes the connection
     /// on this request.
@@ -186,7 +187,7 @@ pub enum Reply {
     /// Response to [`Request::Peers`] and [`Request::KnownPeers`].
     Peers(Vec<PeerState>),
     /// Response to [`Request::Measure`].
-    Lengths(PathMtu),
+    PathMtu(PathMtu),
 }
 
 /// The failures and repairs from applying tables. Everything not listed as failed was applied.
@@ -201,7 +202,7 @@ pub struct Report {
     pub mesh: Option<MeshReport>,
     /// User-facing messages about external changes to the mesh that were repaired.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub mended: Vec<String>,
+    pub repairs: Vec<String>,
     /// User-facing messages about DNS redirects that were repaired since the last report.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub names: Vec<String>,
@@ -240,7 +241,7 @@ pub struct Handover {
     pub tables: Tables,
     /// The resources, in the order of their descriptors. A container has two descriptors (UDP, then TCP), and a port
     /// has one per socket.
-    pub held: Vec<HandoverItem>,
+    pub handover_items: Vec<HandoverItem>,
 }
 
 /// A resource whose file descriptors are passed in a handover.
@@ -359,7 +360,7 @@ mod tests {
     fn replies() -> Vec<Reply> {
         let reservation = Reservation { protocol: Protocol::Udp, port: 53, host_ip: Some([192, 0, 2, 1].into()) };
         let container = ContainerId::from_random([1; 32]);
-        let held = vec![
+        let handover_items = vec![
             HandoverItem::Container { container, namespace: (4, 7) },
             HandoverItem::Port { reservation, descriptors: 1 },
         ];
@@ -370,7 +371,7 @@ mod tests {
                 containers: vec![ContainerFailure { container, message: "gone".into() }],
                 ..Report::default()
             }),
-            Reply::Handover(Box::new(Handover { tables: Tables::default(), held })),
+            Reply::Handover(Box::new(Handover { tables: Tables::default(), handover_items })),
             Reply::Done,
         ]
     }
@@ -423,11 +424,11 @@ mod tests {
         let tables = Tables { mesh: plan.mesh.map(|plan| plan.mesh), ..Tables::default() };
         golden("mesh-requests-v1.json", &[Request::SetTables(Box::new(tables))]);
         let report = |mesh| Reply::Report(Report { mesh: Some(mesh), ..Report::default() });
-        let held = vec![HandoverItem::Mesh { secret: Secret([3; 32]), queues: 2, sockets: 2, ingress: 0 }];
+        let handover_items = vec![HandoverItem::Mesh { secret: Secret([3; 32]), queues: 2, sockets: 2, ingress: 0 }];
         let replies = [
             report(MeshReport::Up(MeshKey::new([7; 32]))),
             report(MeshReport::Down("the port is taken".into())),
-            Reply::Handover(Box::new(Handover { tables: Tables::default(), held })),
+            Reply::Handover(Box::new(Handover { tables: Tables::default(), handover_items })),
         ];
         assert!(!format!("{replies:?}").contains("3, 3"), "Debug output must not contain the private key");
         golden("mesh-replies-v1.json", &replies);
@@ -438,8 +439,11 @@ mod tests {
         let plan = crate::plan::fixtures::ingress_plan();
         let tables = Tables { mesh: plan.mesh.map(|plan| plan.mesh), ..Tables::default() };
         golden("ingress-requests-v1.json", &[Request::SetTables(Box::new(tables))]);
-        let held = vec![HandoverItem::Mesh { secret: Secret([3; 32]), queues: 2, sockets: 2, ingress: 2 }];
-        golden("ingress-replies-v1.json", &[Reply::Handover(Box::new(Handover { tables: Tables::default(), held }))]);
+        let handover_items = vec![HandoverItem::Mesh { secret: Secret([3; 32]), queues: 2, sockets: 2, ingress: 2 }];
+        golden(
+            "ingress-replies-v1.json",
+            &[Reply::Handover(Box::new(Handover { tables: Tables::default(), handover_items }))],
+        );
     }
 
     #[test]
@@ -455,20 +459,20 @@ mod tests {
     fn v1_peer_messages_match_golden_files() {
         golden("peers-requests-v1.json", &[Request::Peers]);
         golden("known-peers-requests-v1.json", &[Request::KnownPeers]);
-        let state = |heard| PeerState {
+        let state = |last_handshake_age_ms| PeerState {
             key: MeshKey::new([7; 32]),
             endpoint: "192.0.2.2:2378".parse().unwrap(),
-            heard,
-            answers: heard.is_some(),
+            last_handshake_age_ms,
+            responded: last_handshake_age_ms.is_some(),
         };
         golden("peers-replies-v1.json", &[Reply::Peers(vec![state(Some(1200)), state(None)])]);
     }
 
     #[test]
     fn v1_mtu_probe_and_repair_messages_match_golden_files() {
-        golden("measure-requests-v1.json", &[Request::Measure { longest: 1420 }, Request::RenewKey]);
-        let report = Report { mended: vec!["a peer was removed".into()], ..Report::default() };
-        let lengths = |longest| Reply::Lengths(PathMtu { longest, silent: 1 });
+        golden("measure-requests-v1.json", &[Request::ProbeMtu { max_packet_bytes: 1420 }, Request::RenewKey]);
+        let report = Report { repairs: vec!["a peer was removed".into()], ..Report::default() };
+        let lengths = |max_packet_bytes| Reply::PathMtu(PathMtu { max_packet_bytes, unresponsive_peers: 1 });
         golden("measure-replies-v1.json", &[Reply::Report(report), lengths(Some(1380)), lengths(None)]);
     }
 

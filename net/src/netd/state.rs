@@ -83,7 +83,7 @@ impl State {
         self.dns.set_tables(Arc::new(tables.dns.clone()));
         self.servers.retain(|container, _| tables.dns.clients.contains_key(container));
         let desired: BTreeSet<Reservation> = tables.ports.iter().copied().collect();
-        let relayed = tables.relayed.iter().chain(&tables.datagrams);
+        let relayed = tables.proxied_tcp_ports.iter().chain(&tables.proxied_udp_ports);
         let served: BTreeSet<Reservation> = relayed.map(|relayed| relayed.reservation).collect();
         self.proxies.retain(|reservation, _| served.contains(reservation));
         self.ports.retain(|reservation, _| desired.contains(reservation));
@@ -133,13 +133,15 @@ impl State {
                 Err(error) => report.ports.push(PortFailure { reservation, message: error.to_string() }),
             }
         }
-        for ProxiedPort { reservation, backends } in to_reserve.relayed.iter().chain(&to_reserve.datagrams) {
+        for ProxiedPort { reservation, backends } in
+            to_reserve.proxied_tcp_ports.iter().chain(&to_reserve.proxied_udp_ports)
+        {
             if let Err(error) = self.ensure_proxy(*reservation, backends) {
                 report.ports.push(PortFailure { reservation: *reservation, message: error.to_string() });
             }
         }
         self.has_failed_ports = !report.ports.is_empty();
-        (report.mesh, report.mended) = self.reconcile_mesh(tables.mesh.as_ref());
+        (report.mesh, report.repairs) = self.reconcile_mesh(tables.mesh.as_ref());
         report.names = std::mem::take(&mut self.dns_repairs);
         report
     }
@@ -313,7 +315,7 @@ impl State {
             held.push(protocol::HandoverItem::Mesh { secret: protocol::Secret(secret), queues, sockets, ingress });
             descriptors.extend(more);
         }
-        (Handover { tables: Tables::clone(&tables), held }, descriptors)
+        (Handover { tables: Tables::clone(&tables), handover_items: held }, descriptors)
     }
 
     /// Builds the state from the handover of the previous netd.
@@ -326,7 +328,7 @@ impl State {
         let mut descriptors = descriptors.into_iter();
         let mut next =
             || descriptors.next().ok_or(Error::Malformed { what: "the file descriptors of the previous netd" });
-        for held in handover.held {
+        for held in handover.handover_items {
             match held {
                 protocol::HandoverItem::Container { container, namespace } => {
                     let sockets = Sockets { udp: next()?.into(), tcp: next()?.into() };

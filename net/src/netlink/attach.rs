@@ -182,7 +182,7 @@ fn container_side(index: u32, network: &NetworkPlan, attachment: &AttachmentPlan
         let family = Family::of(address);
         let Some(side) = network.subnet(family) else { continue };
         let next_hop = if is_routed { family.next_hop() } else { side.gateway };
-        let is_default_route = attachment.ways_out.contains(&family) && !network.internal;
+        let is_default_route = attachment.default_route_families.contains(&family) && !network.internal;
         if is_routed && family == Family::V4 {
             // Every interface has a route to the next hop. Prefer the interface that has the default route.
             let metric = if is_default_route { 0 } else { 100 + index };

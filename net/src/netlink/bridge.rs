@@ -160,7 +160,7 @@ pub fn try_ipvlan(parent: &str, link: &NetworkLink) -> Result<(), Error> {
     let index = rtnetlink::find(&socket, parent)?.ok_or_else(|| Error::NoDevice { name: parent.into() })?.index;
     let name = format!("orcatry{index}");
     let mut batch = Batch::default();
-    rtnetlink::create_ipvlan_here(&mut batch, &name, index, *mode, *flag);
+    rtnetlink::create_ipvlan_in_current_netns(&mut batch, &name, index, *mode, *flag);
     rtnetlink::remove(&mut batch, &name);
     socket.execute(&batch, &[])
 }

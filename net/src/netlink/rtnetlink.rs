@@ -171,7 +171,13 @@ pub(super) fn create_ipvlan(batch: &mut Batch, peer: &Peer<'_>, parent: u32, mod
 }
 
 /// Creates an ipvlan interface on `parent`, in the current namespace.
-pub(super) fn create_ipvlan_here(batch: &mut Batch, name: &str, parent: u32, mode: IpvlanMode, flag: IpvlanFlag) {
+pub(super) fn create_ipvlan_in_current_netns(
+    batch: &mut Batch,
+    name: &str,
+    parent: u32,
+    mode: IpvlanMode,
+    flag: IpvlanFlag,
+) {
     ipvlan(batch, name, parent, mode, flag, |_| {});
 }
 
@@ -480,7 +486,7 @@ mod tests {
     #[test]
     fn ipvlan_request_matches_iproute2_encoding() {
         let mut batch = Batch::default();
-        create_ipvlan_here(&mut batch, "try", 7, IpvlanMode::L3s, IpvlanFlag::Vepa);
+        create_ipvlan_in_current_netns(&mut batch, "try", 7, IpvlanMode::L3s, IpvlanFlag::Vepa);
         let message = batch.as_bytes();
         let mut expected = Vec::new();
         let mut attribute = |length: u16, kind: u16, content: &[u8]| {

@@ -12,7 +12,7 @@ use crate::{Error, netlink, nft};
 /// the plan has no ports yet, because the first port also adds rules. Also returns `false` while a task on another node
 /// is draining, because every port then counts as forwarding to that node.
 pub(super) fn can_add_ports(plan: &NodePlan) -> bool {
-    let is_remote = |address| plan.ingress().is_some_and(|(_, ingress)| ingress.away.contains_key(address));
+    let is_remote = |address| plan.ingress().is_some_and(|(_, ingress)| ingress.remote_backends.contains_key(address));
     !plan.ports.is_empty() && !plan.draining.iter().any(is_remote)
 }
 
@@ -161,8 +161,8 @@ mod tests {
         let mut attachment = fixtures::attachment(c, 1, "eth0");
         (attachment.network, attachment.mac) = (network.id, Some([2, 0, 0, 0, 0, c % 2]));
         attachment.addresses = network.subnets.iter().filter_map(|side| side.subnet.nth(number.into())).collect();
-        attachment.reach.host = number > 40;
-        attachment.reach.link.extend((number > 60).then_some(std::net::IpAddr::from([169, 254, 169, 254])));
+        attachment.host_access.host = number > 40;
+        attachment.host_access.link.extend((number > 60).then_some(std::net::IpAddr::from([169, 254, 169, 254])));
         NodePlan {
             networks: vec![network.clone()],
             attachments: vec![attachment],
@@ -211,14 +211,14 @@ mod tests {
         fn incremental_updates_match_full_apply(
             mut plan in prop_oneof![Just(fixtures::bridge_plan()), Just(fixtures::ingress_plan()), fixtures::small_plans()],
             more in proptest::collection::vec((0usize..3, prop_oneof![2u8..9, 69u8..72, 2u8..80], ports()), 1..5),
-            (host_filters, drains) in any::<(bool, bool)>(),
+            (host_has_input_rules, drains) in any::<(bool, bool)>(),
         ) {
-            plan.host_filters = host_filters;
+            plan.host_has_input_rules = host_has_input_rules;
             plan.draining.extend(drains.then_some(std::net::IpAddr::from([10, 9, 0, 70])));
             let (mut loaded, mut observed) = (full_tables(None, &plan), Observed::from_plan(&plan, &BTreeSet::new()));
             for (c, (n, number, ports)) in (100..).zip(more) {
                 let Some(network) = plan.networks.get(n) else { continue };
-                let mut part = NodePlan { ports, host_filters, ..part(&plan, network, c, number) };
+                let mut part = NodePlan { ports, host_has_input_rules, ..part(&plan, network, c, number) };
                 for port in part.ports.iter_mut().filter(|_| network.is_host_routed()) {
                     port.backends = part.attachments[0].addresses.iter().map(|address| (*address, 80).into()).collect();
                 }
@@ -231,8 +231,8 @@ mod tests {
                 let (before, after) = (full_tables(Some(&loaded), &plan), full_tables(Some(&loaded), &next));
                 let tables = loaded.tables_for(&part);
                 let changes = loaded.add(&part, &tables);
-                let is_remote = |address| plan.ingress().is_some_and(|(_, ingress)| ingress.away.contains_key(address));
-                let is_address_taken = part.attachments[0].addresses.iter().any(|address| plan.lost.contains(address) || is_remote(address));
+                let is_remote = |address| plan.ingress().is_some_and(|(_, ingress)| ingress.remote_backends.contains_key(address));
+                let is_address_taken = part.attachments[0].addresses.iter().any(|address| plan.orphaned_addresses.contains(address) || is_remote(address));
                 let is_new = |new: &PortPlan| plan.ports.iter().all(|old| (old.protocol, old.published) != (new.protocol, new.published));
                 let ports_are_addable = part.ports.iter().all(|port| before.can_add_ports && is_new(port) && before.changes(&after).is_some());
                 prop_assert_eq!(changes.is_some(), next.validate().is_ok() && !is_address_taken && ports_are_addable);

@@ -87,18 +87,18 @@ pub struct PeerState {
     pub endpoint: SocketAddr,
     /// Milliseconds since the last handshake. `None` if there was none since the peer was added, or it was too long
     /// ago.
-    pub heard: Option<u64>,
+    pub last_handshake_age_ms: Option<u64>,
     /// Whether the peer responded to the probe that was just sent.
-    pub answers: bool,
+    pub responded: bool,
 }
 
 /// The result of probing the path MTU to all peers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PathMtu {
     /// The size in bytes of the largest packet that reached every responding peer. `None` if no peer responded.
-    pub longest: Option<u32>,
+    pub max_packet_bytes: Option<u32>,
     /// The number of peers that did not respond.
-    pub silent: usize,
+    pub unresponsive_peers: usize,
 }
 
 /// Sorts prefixes and removes those contained in another prefix, as an nftables interval set requires.

@@ -30,8 +30,8 @@ pub(crate) fn network(n: u8, internal: bool) -> NetworkPlan {
         internal,
         mtu: None,
         link: model::NetworkDriver::Routed,
-        apart: false,
-        own_source: false,
+        isolate_containers: false,
+        disable_masquerade: false,
     }
 }
 
@@ -46,8 +46,8 @@ pub(crate) fn attachment(c: u8, n: u8, interface: &str) -> AttachmentPlan {
         mac: None,
         link_local: Vec::new(),
         sysctls: BTreeMap::new(),
-        ways_out: if interface == "eth0" { Family::ALL.to_vec() } else { Vec::new() },
-        reach: HostAccess::default(),
+        default_route_families: if interface == "eth0" { Family::ALL.to_vec() } else { Vec::new() },
+        host_access: HostAccess::default(),
     }
 }
 
@@ -96,10 +96,10 @@ pub(crate) fn plan() -> NodePlan {
         ],
         mesh: None,
         firewall: Firewall::default(),
-        host_filters: false,
+        host_has_input_rules: false,
         running: BTreeSet::new(),
         draining: BTreeSet::new(),
-        lost: BTreeSet::new(),
+        orphaned_addresses: BTreeSet::new(),
     }
 }
 
@@ -124,23 +124,28 @@ pub(crate) fn bridge_plan() -> NodePlan {
 pub(crate) fn mesh_plan() -> NodePlan {
     let mut plan = dual_stack_plan();
     plan.mesh = Some(mesh(&plan, 1));
-    plan.lost = ["10.1.0.71", "fd00:1:0:0:1::7"].map(|address| address.parse().unwrap()).into();
+    plan.orphaned_addresses = ["10.1.0.71", "fd00:1:0:0:1::7"].map(|address| address.parse().unwrap()).into();
     plan
 }
 
 fn mesh(plan: &NodePlan, n: u8) -> MeshPlan {
-    let foreign: Vec<IpSubnet> = [format!("10.{n}.0.64/26"), format!("10.{n}.0.9/32"), format!("fd00:{n}:0:0:1::/80")]
-        .map(|prefix| prefix.parse().unwrap())
-        .into();
+    let remote_prefixes: Vec<IpSubnet> =
+        [format!("10.{n}.0.64/26"), format!("10.{n}.0.9/32"), format!("fd00:{n}:0:0:1::/80")]
+            .map(|prefix| prefix.parse().unwrap())
+            .into();
     let peer = crate::peers::Peer {
         node: NodeId::from_random(2),
         key: model::MeshKey::new([2; 32]),
         endpoint: "192.0.2.2:2378".parse().unwrap(),
-        prefixes: foreign.iter().copied().collect(),
+        prefixes: remote_prefixes.iter().copied().collect(),
         zone: ConntrackZone::NONE,
     };
     let mesh = Mesh { device: plan.node_key.mesh_device(), port: 2378, mtu: 1420, peers: vec![peer], ingress: None };
-    MeshPlan { mesh, foreign: [(NetworkId::from_random(n.into()), foreign)].into(), crossing: IngressPlan::default() }
+    MeshPlan {
+        mesh,
+        remote_prefixes: [(NetworkId::from_random(n.into()), remote_prefixes)].into(),
+        ingress: IngressPlan::default(),
+    }
 }
 
 /// Returns the mesh fixture with published ports that are forwarded between the two nodes. One of the ports uses SNAT.
@@ -162,17 +167,17 @@ pub(crate) fn ingress_plan() -> NodePlan {
 
 /// Enables routing mesh traffic to and from the plan's only peer.
 fn enable_ingress(plan: &mut NodePlan) {
-    let ingress = plan.node_key.ingress_device();
-    let Some(MeshPlan { mesh, crossing, .. }) = &mut plan.mesh else { return };
-    mesh.ingress = Some(crate::peers::Ingress { device: ingress, node: NodeId::from_random(1) });
+    let device = plan.node_key.ingress_device();
+    let Some(MeshPlan { mesh, ingress, .. }) = &mut plan.mesh else { return };
+    mesh.ingress = Some(crate::peers::Ingress { device, node: NodeId::from_random(1) });
     let zones = crate::peers::assign_zones(mesh.peers.iter().map(|peer| peer.node));
     for peer in &mut mesh.peers {
         peer.zone = zones[&peer.node];
         for address in ["10.1.0.70", "10.9.0.70", "fd00:1:0:0:1::5"] {
-            crossing.away.insert(address.parse().unwrap(), [(Protocol::Tcp, 8090, peer.zone)].into());
+            ingress.remote_backends.insert(address.parse().unwrap(), [(Protocol::Tcp, 8090, peer.zone)].into());
         }
     }
-    crossing.here =
+    ingress.local_backends =
         [("10.1.0.5".parse().unwrap(), Protocol::Tcp, 80), ("fd00:1::5".parse().unwrap(), Protocol::Tcp, 80)].into();
 }
 

@@ -60,7 +60,7 @@ pub struct NodePlan {
     /// Whether the host firewall has input rules, which then also apply to published ports. [`crate::Network`] detects
     /// this automatically.
     #[serde(skip)]
-    pub host_filters: bool,
+    pub host_has_input_rules: bool,
     /// The addresses of running tasks on all nodes.
     #[serde(default)]
     pub running: BTreeSet<IpAddr>,
@@ -70,7 +70,7 @@ pub struct NodePlan {
     /// The addresses of orphaned tasks on nodes that are down. This node rejects traffic to these addresses, because
     /// the nodes that ran the tasks cannot.
     #[serde(default)]
-    pub lost: BTreeSet<IpAddr>,
+    pub orphaned_addresses: BTreeSet<IpAddr>,
 }
 
 /// The desired state of the mesh between this node and the other nodes.
@@ -79,10 +79,10 @@ pub struct MeshPlan {
     /// This node's WireGuard configuration and its peers.
     pub mesh: Mesh,
     /// For each of this node's networks, the prefixes that are on other nodes.
-    pub foreign: BTreeMap<NetworkId, Vec<IpSubnet>>,
+    pub remote_prefixes: BTreeMap<NetworkId, Vec<IpSubnet>>,
     /// The published-port traffic that is forwarded between nodes.
     #[serde(default)]
-    pub crossing: IngressPlan,
+    pub ingress: IngressPlan,
 }
 
 /// The routing mesh: published-port backends that are reached across nodes.
@@ -92,20 +92,23 @@ pub struct IngressPlan {
     /// port number, zone of the backend's node).
     ///
     /// An address alone does not identify a backend, because every node has the same addresses on its `bridge` network.
-    pub away: BTreeMap<IpAddr, BTreeSet<(Protocol, u16, ConntrackZone)>>,
+    pub remote_backends: BTreeMap<IpAddr, BTreeSet<(Protocol, u16, ConntrackZone)>>,
     /// The local backends (address, protocol, port) to which other nodes may forward clients.
-    pub here: BTreeSet<(IpAddr, Protocol, u16)>,
+    pub local_backends: BTreeSet<(IpAddr, Protocol, u16)>,
 }
 
 impl IngressPlan {
     /// Returns whether no traffic is forwarded between nodes.
     pub fn is_empty(&self) -> bool {
-        self.away.is_empty() && self.here.is_empty()
+        self.remote_backends.is_empty() && self.local_backends.is_empty()
     }
 
     /// Returns whether any local or remote backend has an address of `family`.
     pub fn has_family(&self, family: Family) -> bool {
-        self.away.keys().chain(self.here.iter().map(|(address, ..)| address)).any(|a| Family::of(*a) == family)
+        self.remote_backends
+            .keys()
+            .chain(self.local_backends.iter().map(|(address, ..)| address))
+            .any(|a| Family::of(*a) == family)
     }
 }
 
@@ -124,9 +127,9 @@ pub struct NetworkPlan {
     /// The driver that connects the network's containers.
     pub link: NetworkDriver,
     /// Whether containers are isolated from each other, except through VIPs and published ports.
-    pub apart: bool,
+    pub isolate_containers: bool,
     /// Whether outbound traffic keeps its source address instead of being masqueraded.
-    pub own_source: bool,
+    pub disable_masquerade: bool,
 }
 
 /// A network's subnet and gateway for one address family.
@@ -158,10 +161,10 @@ pub struct AttachmentPlan {
     #[serde(default)]
     pub sysctls: BTreeMap<String, String>,
     /// The address families whose default route uses this interface. Ignored on an internal network.
-    pub ways_out: Vec<Family>,
+    pub default_route_families: Vec<Family>,
     /// The host resources that the container may access.
     #[serde(default)]
-    pub reach: HostAccess,
+    pub host_access: HostAccess,
 }
 
 /// The destinations that a container may reach in addition to other containers, published ports and external networks.
@@ -217,16 +220,16 @@ impl NodePlan {
             ports: Vec::new(),
             mesh: None,
             firewall: Firewall::default(),
-            host_filters: false,
+            host_has_input_rules: false,
             running: BTreeSet::new(),
             draining: BTreeSet::new(),
-            lost: BTreeSet::new(),
+            orphaned_addresses: BTreeSet::new(),
         }
     }
 
     /// Returns whether connections to published ports must pass the host firewall's input rules.
     pub(crate) fn uses_host_firewall(&self) -> bool {
-        self.host_filters && !self.ports.is_empty()
+        self.host_has_input_rules && !self.ports.is_empty()
     }
 
     /// Returns the network with the given ID.
@@ -236,14 +239,14 @@ impl NodePlan {
 
     /// Returns the prefixes of a network that are on other nodes, for one address family.
     pub fn remote_prefixes(&self, network: NetworkId, family: Family) -> impl Iterator<Item = IpSubnet> {
-        let foreign = self.mesh.iter().filter_map(move |mesh| mesh.foreign.get(&network)).flatten();
-        foreign.copied().filter(move |prefix| family.matches(prefix))
+        let remote_prefixes = self.mesh.iter().filter_map(move |mesh| mesh.remote_prefixes.get(&network)).flatten();
+        remote_prefixes.copied().filter(move |prefix| family.matches(prefix))
     }
 
     /// Returns the mesh and the routing mesh plan, or `None` if no published-port traffic is forwarded between nodes.
     pub(crate) fn ingress(&self) -> Option<(&Mesh, &IngressPlan)> {
-        let mesh = self.mesh.as_ref().filter(|mesh| !mesh.crossing.is_empty())?;
-        Some((&mesh.mesh, &mesh.crossing))
+        let mesh = self.mesh.as_ref().filter(|mesh| !mesh.ingress.is_empty())?;
+        Some((&mesh.mesh, &mesh.ingress))
     }
 
     /// Returns the name of the host side of an attachment's veth pair.

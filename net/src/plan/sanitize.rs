@@ -98,7 +98,8 @@ impl NodePlan {
         }
         let subnets = || networks.iter().flat_map(|network| &network.subnets);
         let is_inside = |address: IpAddr| subnets().any(|entry| entry.subnet.contains(address));
-        let is_remote = |address: IpAddr| mesh.as_ref().is_some_and(|mesh| mesh.crossing.away.contains_key(&address));
+        let is_remote =
+            |address: IpAddr| mesh.as_ref().is_some_and(|mesh| mesh.ingress.remote_backends.contains_key(&address));
         for port in ports {
             port.backends.retain(|backend| is_inside(backend.ip()) || is_remote(backend.ip()));
         }

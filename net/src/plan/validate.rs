@@ -158,7 +158,7 @@ impl NodePlan {
         let subnets = self.networks.iter().flat_map(|network| &network.subnets);
         let inside = |address: IpAddr| subnets.clone().any(|entry| entry.subnet.contains(address));
         let is_remote =
-            |address: &IpAddr| self.ingress().is_some_and(|(_, ingress)| ingress.away.contains_key(address));
+            |address: &IpAddr| self.ingress().is_some_and(|(_, ingress)| ingress.remote_backends.contains_key(address));
         let stray = |port: &PortPlan| port.backends.iter().map(|b| b.ip()).find(|ip| !inside(*ip) && !is_remote(ip));
         for port in &self.ports {
             if let Some(address) = stray(port) {

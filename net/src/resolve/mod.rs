@@ -29,8 +29,6 @@ pub struct Tables {
     /// The records of each network.
     pub zones: BTreeMap<NetworkId, Zone>,
     /// The DNS configuration of each container.
-    // The serialized name is part of the protocol between a daemon and a netd of another release.
-    #[serde(rename = "askers")]
     pub clients: BTreeMap<ContainerId, DnsClient>,
 }
 

@@ -63,9 +63,9 @@ impl Ruleset {
         sets.push(set(
             "outbound",
             &[Type::Prefix],
-            prefixes(&networks, |network| !network.internal && !network.own_source),
+            prefixes(&networks, |network| !network.internal && !network.disable_masquerade),
         ));
-        sets.push(set(INNER_SET, &[Type::Prefix], prefixes(&networks, |network| !network.own_source)));
+        sets.push(set(INNER_SET, &[Type::Prefix], prefixes(&networks, |network| !network.disable_masquerade)));
         sets.extend(networks.iter().map(|resolved| network_members(&members, resolved.network)));
         let mesh = MeshRules::new(family, plan, &networks);
         sets.extend(mesh.iter().flat_map(MeshRules::sets));
@@ -243,7 +243,7 @@ fn from_network(resolved: &TableNetwork<'_>, cross_node: CrossNode<'_>) -> Chain
     let network = resolved.network;
     let mut members = vec![in_set(&[Field::Destination], &members_set(network))];
     let mut others: Vec<Match> = mesh.and_then(|mesh| mesh.to_remote(network.id)).into_iter().collect();
-    if network.apart {
+    if network.isolate_containers {
         members.push(Match::IsDnat);
         others.push(Match::IsDnat);
     }

@@ -40,11 +40,11 @@ fn metadata_prefixes(family: Family) -> impl Iterator<Item = IpSubnet> {
 pub(super) fn sets(family: Family, plan: &NodePlan) -> impl Iterator<Item = Set> {
     let own = || plan.attachments.iter().filter_map(|attachment| Some((attachment, attachment.address(family)?)));
     let host_access =
-        own().filter(|(attachment, _)| attachment.reach.host).map(|(_, address)| vec![Datum::Address(address)]);
+        own().filter(|(attachment, _)| attachment.host_access.host).map(|(_, address)| vec![Datum::Address(address)]);
     let metadata_access = own().flat_map(|(attachment, address)| {
         let is_metadata = |to: &&IpAddr| metadata_prefixes(family).any(|prefix| prefix.contains(**to));
         attachment
-            .reach
+            .host_access
             .link
             .iter()
             .filter(is_metadata)

@@ -50,10 +50,10 @@ impl IngressRules {
         let (mesh, ingress) = plan.ingress()?;
         let of_family = |address: &IpAddr| Family::of(*address) == family;
         let mut remote = BTreeMap::new();
-        for (address, ports) in ingress.away.iter().filter(|(address, _)| of_family(address)) {
+        for (address, ports) in ingress.remote_backends.iter().filter(|(address, _)| of_family(address)) {
             remote.extend(ports.iter().map(|(protocol, port, zone)| ((*protocol, *port, *address), *zone)));
         }
-        let is_remote = |address: &IpAddr| of_family(address) && ingress.away.contains_key(address);
+        let is_remote = |address: &IpAddr| of_family(address) && ingress.remote_backends.contains_key(address);
         let at =
             |zone: ConntrackZone| remote.iter().filter(move |(_, at)| **at == zone).map(|((.., address), _)| *address);
         let nodes = mesh.peers.iter().map(|peer| (peer.endpoint.ip(), peer.zone)).filter(|(node, _)| of_family(node));
@@ -69,7 +69,7 @@ impl IngressRules {
             family,
             device: mesh.ingress.as_ref()?.device.clone(),
             backend_nodes: nodes.flat_map(|(node, zone)| at(zone).map(move |backend| (node, backend))).collect(),
-            local: ingress.here.iter().filter(|(address, ..)| of_family(address)).copied().collect(),
+            local: ingress.local_backends.iter().filter(|(address, ..)| of_family(address)).copied().collect(),
             mss: u16::try_from(mesh.ingress_mtu().saturating_sub(headers)).unwrap_or(u16::MAX),
             ports,
             remote,

@@ -36,7 +36,7 @@ impl MeshRules {
         let prefixes =
             |id| outermost(plan.remote_prefixes(id, family)).into_iter().map(|prefix| vec![Datum::Prefix(prefix)]);
         let remote = routed.map(|id| (id, prefixes(id).collect::<Vec<_>>()));
-        let orphaned = plan.lost.iter().filter(|address| Family::of(**address) == family);
+        let orphaned = plan.orphaned_addresses.iter().filter(|address| Family::of(**address) == family);
         let orphaned = orphaned.map(|address| vec![Datum::Address(*address)]).collect();
         Some(Self { family, device, remote: remote.filter(|(_, prefixes)| !prefixes.is_empty()).collect(), orphaned })
     }

@@ -79,8 +79,8 @@ impl FlowGuards {
             vips: plan.vips.iter().map(|vip| (vip.address, vip.backends.iter().copied().collect())).collect(),
             draining: plan.draining.clone(),
             tracked: plan.running.clone(),
-            orphaned: plan.lost.clone(),
-            remote: plan.ingress().iter().flat_map(|(_, ingress)| ingress.away.keys().copied()).collect(),
+            orphaned: plan.orphaned_addresses.clone(),
+            remote: plan.ingress().iter().flat_map(|(_, ingress)| ingress.remote_backends.keys().copied()).collect(),
             local: plan.attachments.iter().flat_map(|attachment| attachment.addresses.iter().copied()).collect(),
         }
     }
@@ -296,7 +296,7 @@ mod tests {
             })
         };
         assert_eq!(stale(&plan), [false; 2]);
-        plan.lost.insert(address);
+        plan.orphaned_addresses.insert(address);
         assert_eq!(stale(&plan), [true; 2]);
     }
 }

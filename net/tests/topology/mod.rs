@@ -244,8 +244,8 @@ pub fn network(n: u8, internal: bool) -> NetworkPlan {
         internal,
         mtu: None,
         link: model::NetworkDriver::Routed,
-        apart: false,
-        own_source: false,
+        isolate_containers: false,
+        disable_masquerade: false,
     }
 }
 
@@ -259,8 +259,8 @@ pub fn attachment(path: &Path, c: u8, n: u8, interface: &str) -> AttachmentPlan 
         mac: Some([2, 0x42, 10, n, 0, c]),
         link_local: Vec::new(),
         sysctls: BTreeMap::new(),
-        ways_out: if interface == "eth0" { Family::ALL.to_vec() } else { Vec::new() },
-        reach: net::plan::HostAccess::default(),
+        default_route_families: if interface == "eth0" { Family::ALL.to_vec() } else { Vec::new() },
+        host_access: net::plan::HostAccess::default(),
     }
 }
 
@@ -339,10 +339,10 @@ pub fn plan(topology: &mut Topology) -> NodePlan {
         ],
         mesh: None,
         firewall: model::Firewall::default(),
-        host_filters: false,
+        host_has_input_rules: false,
         running: Default::default(),
         draining: Default::default(),
-        lost: Default::default(),
+        orphaned_addresses: Default::default(),
     }
 }
 

@@ -19,8 +19,8 @@ use url::Url;
 
 use super::dns::{DnsResolver, is_private};
 use super::endpoint::{authority, display_url, redirect};
+use super::peer_selection::MinimumRate;
 use super::proxy::{Connector, Proxies, TunnelDialer};
-use super::search::MinimumRate;
 use super::throughput::RateMeter;
 use super::{Error, Result, Settings, backoff, endpoint, error_body, tls};
 use crate::body::{Body, empty, full};

@@ -17,7 +17,7 @@
 //! | `transfer`, [`multi_source`] | I/O | layer downloads shared by several pulls, or spread over several nodes |
 //! | [`select_platform`], `pull`, `push` | I/O | platform selection; pulling and pushing complete images |
 //! | `peers` | I/O | pulling from other nodes of the cluster |
-//! | `search` | pure | which nodes to try after others have failed |
+//! | `peer_selection` | pure | which nodes to try after others have failed |
 //! | `throughput` | I/O | the minimum transfer rate for another node |
 //!
 //! The daemon sends the registry requests. The CLI reads the user's `config.json` and passes the credentials with each
@@ -38,6 +38,7 @@ mod http;
 mod inspect;
 pub mod login;
 mod multi_source;
+mod peer_selection;
 mod peers;
 mod progress;
 mod proxy;
@@ -47,7 +48,6 @@ mod range;
 pub(crate) mod repository;
 mod resume;
 mod retry;
-mod search;
 mod select_platform;
 #[cfg(test)]
 mod tests;

@@ -22,7 +22,7 @@ const RANGE_SIZE: u64 = 4 << 20;
 const MISSES_MAX: usize = 3;
 /// Partial sources are no longer used after this many ranges in total were too slow. Without this limit, a slow node
 /// could stay in use by delivering every third range quickly.
-const LATE_MAX: usize = 8;
+const SLOW_REQUESTS_MAX: usize = 8;
 /// Duration from which a range from a partial source counts as slow. It includes the time that the source itself waits
 /// for the data. The cause may be the source or the local link.
 const SLOW_THRESHOLD: Duration = Duration::from_millis(500);
@@ -59,7 +59,7 @@ struct SourceSelector {
     /// Like `total_misses`, but counts only consecutive misses.
     misses: usize,
     /// Number of requests to partial sources that took too long, whether or not they succeeded.
-    late: usize,
+    slow_requests: usize,
     /// Number of ranges requested from partial sources.
     requests: usize,
     /// Number of ranges that partial sources delivered slowly, whatever the cause.
@@ -74,7 +74,9 @@ impl SourceSelector {
     /// Returns the index of the partial source to use next, or `None` if partial sources should not be used. `partial`
     /// is the number of usable partial sources.
     fn next_partial(&self, partial: usize) -> Option<usize> {
-        self.total_misses.checked_rem(partial).filter(|_| self.misses < MISSES_MAX && self.late < LATE_MAX)
+        self.total_misses
+            .checked_rem(partial)
+            .filter(|_| self.misses < MISSES_MAX && self.slow_requests < SLOW_REQUESTS_MAX)
     }
 
     /// Returns whether to request the next range from the nearest partial source again, although that node was skipped
@@ -101,7 +103,7 @@ impl SourceSelector {
 
     /// Records how long a request to a partial source took, whether or not it succeeded.
     fn record_latency(&mut self, elapsed: Duration) {
-        self.late += usize::from(self.is_too_slow(elapsed));
+        self.slow_requests += usize::from(self.is_too_slow(elapsed));
     }
 
     /// Records the result of a request to a partial source. `took` is `None` if the node did not deliver the range.
@@ -292,7 +294,7 @@ mod tests {
     #[test]
     fn alternating_slow_and_fast_ranges_cannot_keep_source_in_use() {
         let mut selector = SourceSelector { baseline: Some(Duration::from_millis(10)), ..SourceSelector::default() };
-        for _ in 0..LATE_MAX {
+        for _ in 0..SLOW_REQUESTS_MAX {
             assert_eq!(selector.next_partial(1), Some(0));
             for elapsed in [RANGE_TIMEOUT, Duration::ZERO] {
                 selector.record_latency(elapsed);

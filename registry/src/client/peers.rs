@@ -18,10 +18,10 @@ use rustls::ClientConfig;
 use url::Url;
 
 use super::http::HttpClient;
+use super::peer_selection::{MinimumRate, NextStep, PeerFailure, Search};
 use super::progress::Reporter;
 use super::pull::PullRequest;
 use super::repository::{ALL_PLATFORMS, Repository};
-use super::search::{MinimumRate, NextStep, PeerFailure, Search};
 use super::{Error, Registries, Result, copy};
 
 /// Maximum number of nodes queried concurrently.
@@ -29,7 +29,7 @@ const MAX_CONCURRENT_QUERIES: usize = 16;
 /// Maximum number of nodes that one image is downloaded from.
 const MAX_SOURCES: usize = 4;
 /// Maximum number of peers to use as partial sources, that is, nodes that may still be pulling the same image.
-const MAX_PEERS_AHEAD: usize = 3;
+const MAX_UPSTREAM_PEERS: usize = 3;
 /// Timeout for a node to report whether it has an image.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long to wait for further nodes after one has reported that it has the image.
@@ -43,7 +43,7 @@ pub struct Peer {
     pub config: Arc<ClientConfig>,
     /// Whether the peer precedes this node in an order that all nodes agree on. When several nodes pull an image
     /// concurrently, each node fetches partial content only from preceding nodes, which prevents deadlock.
-    pub is_ahead: bool,
+    pub is_upstream: bool,
     /// Whether the peer has a manager's address. This only affects the order in which sources are tried; it grants no
     /// trust.
     pub is_manager: bool,
@@ -68,16 +68,17 @@ impl Registries {
             let holders = sources.iter().filter_map(|source| source.address());
             let excluded: Vec<SocketAddr> = holders.chain(unresponsive.iter().copied()).collect();
             // After a failure, stop using partial sources. Their data is unverified and may have caused the failure.
-            let ahead = peers_ahead(peers, &excluded).filter(|_| !search.has_failures());
-            let ahead: Vec<_> = ahead.filter_map(|peer| self.repository(peer, name, None)).map(Arc::new).collect();
-            if self.fetch_from_nodes((&sources, &ahead), store, unpacker, &request, reporter).await {
+            let upstream = upstream_peers(peers, &excluded).filter(|_| !search.has_failures());
+            let upstream: Vec<_> =
+                upstream.filter_map(|peer| self.repository(peer, name, None)).map(Arc::new).collect();
+            if self.fetch_from_nodes((&sources, &upstream), store, unpacker, &request, reporter).await {
                 return Ok(());
             }
             let error = match registry_error.take() {
                 Some(error) => error,
                 None => {
-                    let ahead = if sources.is_empty() { &ahead[..] } else { &[] };
-                    let fetched = self.fetch_from_registry(ahead, store, unpacker, &request, reporter).await;
+                    let upstream = if sources.is_empty() { &upstream[..] } else { &[] };
+                    let fetched = self.fetch_from_registry(upstream, store, unpacker, &request, reporter).await;
                     let Err(error) = fetched else { return Ok(()) };
                     error
                 }
@@ -128,7 +129,7 @@ impl Registries {
     /// logged.
     pub(super) async fn fetch_from_nodes(
         &self,
-        (sources, ahead): (&[Arc<Repository>], &[Arc<Repository>]),
+        (sources, upstream): (&[Arc<Repository>], &[Arc<Repository>]),
         store: &Arc<Store>,
         unpacker: &Unpacker,
         request: &PullRequest,
@@ -137,12 +138,12 @@ impl Registries {
         // If the combined attempt fails, retry each node separately. A digest mismatch on a layer assembled from
         // several nodes does not identify the faulty node.
         let mut attempts = Vec::new();
-        if !sources.is_empty() && sources.len() + ahead.len() > 1 {
-            attempts.push((sources, ahead));
+        if !sources.is_empty() && sources.len() + upstream.len() > 1 {
+            attempts.push((sources, upstream));
         }
         attempts.extend(sources.chunks(1).map(|one| (one, &[][..])));
-        for (sources, ahead) in attempts {
-            match self.pull_from(sources, ahead, store, unpacker, request, reporter).await {
+        for (sources, upstream) in attempts {
+            match self.pull_from(sources, upstream, store, unpacker, request, reporter).await {
                 Ok(()) => {
                     tracing::info!(image = %request.reference, nodes = sources.len(), "fetched image from other nodes");
                     return true;
@@ -158,14 +159,14 @@ impl Registries {
 
     async fn fetch_from_registry(
         &self,
-        ahead: &[Arc<Repository>],
+        upstream: &[Arc<Repository>],
         store: &Arc<Store>,
         unpacker: &Unpacker,
         request: &PullRequest,
         reporter: &Reporter,
     ) -> Result<()> {
-        match self.pull_with_peers(ahead, store, unpacker, request.clone(), reporter).await {
-            Err(Error::Image(image::Error::DigestMismatch { .. })) if !ahead.is_empty() => {
+        match self.pull_with_peers(upstream, store, unpacker, request.clone(), reporter).await {
+            Err(Error::Image(image::Error::DigestMismatch { .. })) if !upstream.is_empty() => {
                 self.pull(store, unpacker, request.clone(), reporter).await
             }
             done => done,
@@ -293,8 +294,12 @@ type QueryResult = Result<Option<Holder>, Unresponsive>;
 /// `excluded` holds the unresponsive nodes, which would delay every layer, and the nodes that have the complete image.
 /// Skipping the latter makes this node fetch from a node that is still pulling, so that data is passed on from node to
 /// node.
-fn peers_ahead<'p>(peers: &'p [Peer], excluded: &[SocketAddr]) -> impl Iterator<Item = &'p Peer> {
-    peers.iter().rev().filter(move |peer| peer.is_ahead && !excluded.contains(&peer.address)).take(MAX_PEERS_AHEAD)
+fn upstream_peers<'p>(peers: &'p [Peer], excluded: &[SocketAddr]) -> impl Iterator<Item = &'p Peer> {
+    peers
+        .iter()
+        .rev()
+        .filter(move |peer| peer.is_upstream && !excluded.contains(&peer.address))
+        .take(MAX_UPSTREAM_PEERS)
 }
 
 fn failures(sources: &[Arc<Repository>]) -> Vec<PeerFailure> {
@@ -344,13 +349,13 @@ mod tests {
         let address = |number: u8| SocketAddr::from(([10, 77, 0, number], 2377));
         // The peer list of node 5 of 6: the nodes after it, then those from node 1 onwards.
         let peers = [6, 1, 2, 3, 4].map(|number| {
-            let (config, is_ahead) = (Arc::clone(&config), number < 5);
-            Peer { address: address(number), config, is_ahead, is_manager: false }
+            let (config, is_upstream) = (Arc::clone(&config), number < 5);
+            Peer { address: address(number), config, is_upstream, is_manager: false }
         });
         for (excluded, expected) in [(&[][..], &[4, 3, 2][..]), (&[4][..], &[3, 2, 1][..]), (&[4, 2][..], &[3, 1][..])]
         {
             let excluded: Vec<SocketAddr> = excluded.iter().map(|number| address(*number)).collect();
-            let found: Vec<SocketAddr> = peers_ahead(&peers, &excluded).map(|peer| peer.address).collect();
+            let found: Vec<SocketAddr> = upstream_peers(&peers, &excluded).map(|peer| peer.address).collect();
             assert_eq!(found, expected.iter().map(|number| address(*number)).collect::<Vec<_>>());
         }
     }

@@ -37,7 +37,7 @@ struct Pull<'a> {
     /// The repositories that have the image. The manifest and config are fetched from the first.
     sources: &'a [Arc<Repository>],
     /// Nodes that may be pulling the same image concurrently.
-    ahead: &'a [Arc<Repository>],
+    upstream_peers: &'a [Arc<Repository>],
     repository: &'a Arc<Repository>,
     store: &'a Arc<Store>,
     unpacker: &'a Unpacker,
@@ -61,11 +61,11 @@ impl Registries {
         self.pull_with_peers(&[], store, unpacker, request, reporter).await
     }
 
-    /// Pulls from the registry, but also fetches partial content from the nodes `ahead`, which may be pulling the same
+    /// Pulls from the registry, but also fetches partial content from `upstream_peers`, which may be pulling the same
     /// image.
     pub(super) async fn pull_with_peers(
         &self,
-        ahead: &[Arc<Repository>],
+        upstream_peers: &[Arc<Repository>],
         store: &Arc<Store>,
         unpacker: &Unpacker,
         request: PullRequest,
@@ -82,7 +82,8 @@ impl Registries {
                 // The registry itself is always the last endpoint.
                 let Some(repository) = rest.next() else { return Err(Error::no_source_for_image(&name)) };
                 let (sources, request) = (std::slice::from_ref(repository), &request);
-                let pull = Pull { registries: self, sources, ahead, repository, store, unpacker, reporter, request };
+                let pull =
+                    Pull { registries: self, sources, upstream_peers, repository, store, unpacker, reporter, request };
                 match pull.run(&name).await {
                     Ok(()) => break,
                     Err(error) if repository.is_mirror() => {
@@ -99,14 +100,14 @@ impl Registries {
     pub(super) async fn pull_from(
         &self,
         sources: &[Arc<Repository>],
-        ahead: &[Arc<Repository>],
+        upstream_peers: &[Arc<Repository>],
         store: &Arc<Store>,
         unpacker: &Unpacker,
         request: &PullRequest,
         reporter: &Reporter,
     ) -> Result<()> {
         let repository = sources.first().ok_or_else(|| Error::no_source_for_image(&request.reference))?;
-        let pull = Pull { registries: self, sources, ahead, repository, store, unpacker, reporter, request };
+        let pull = Pull { registries: self, sources, upstream_peers, repository, store, unpacker, reporter, request };
         pull.run(&request.reference).await
     }
 }
@@ -202,7 +203,7 @@ impl Pull<'_> {
             return Ok(false);
         }
         // Start each layer at a different source to spread the load.
-        let mut sources = LayerSources { complete: self.sources.to_vec(), partial: self.ahead.to_vec() };
+        let mut sources = LayerSources { complete: self.sources.to_vec(), partial: self.upstream_peers.to_vec() };
         sources.complete.rotate_left(index % self.sources.len().max(1));
         self.registries.transfers.fetch(&sources, self.store, layer, self.reporter).await?;
         self.reporter.layer(layer.digest, LayerState::Downloaded, layer.size).await;

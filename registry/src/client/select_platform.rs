@@ -6,9 +6,9 @@ use image::manifest::{Descriptor, ImageConfig, Index, Manifest, NESTING_LIMIT, P
 use image::reference::Reference;
 use image::store::Store;
 
+use super::peer_selection::Search;
 use super::pull::{PullRequest, blocking};
 use super::repository::{Document, Repository};
-use super::search::Search;
 use super::{Error, Peer, Registries, Result};
 
 /// The manifest selected for a platform, with its config.
@@ -116,13 +116,13 @@ impl Registries {
 pub fn media_type(what: &str, document: &Document) -> Result<String> {
     #[derive(serde::Deserialize)]
     #[serde(rename_all = "camelCase")]
-    struct Typed {
+    struct MediaTypeProbe {
         media_type: Option<String>,
         schema_version: Option<u64>,
         manifests: Option<serde::de::IgnoredAny>,
         layers: Option<serde::de::IgnoredAny>,
     }
-    let typed: Typed = image::manifest::parse_json(what, &document.bytes)?;
+    let typed: MediaTypeProbe = image::manifest::parse_json(what, &document.bytes)?;
     if typed.schema_version == Some(1) {
         let reason = "Docker's schema 1 is not supported: push the image again with a newer tool".to_owned();
         return Err(image::Error::InvalidDocument { what: what.to_owned(), reason }.into());

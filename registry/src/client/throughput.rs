@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use super::search::MinimumRate;
+use super::peer_selection::MinimumRate;
 
 /// Measures the download rate from one node and compares it with a [`MinimumRate`]. Only time spent waiting for the
 /// node counts, not time spent on disk I/O.

@@ -78,7 +78,7 @@ impl Sandbox {
             shared_shm: None,
             users: None,
             namespace_dirs: Vec::new(),
-            donors: Vec::new(),
+            namespace_sources: Vec::new(),
             lease: None,
         };
         Self { dir, id, config, spec, children: Vec::new() }

@@ -90,11 +90,12 @@ pub fn check_mesh(
     let find = |end: &model::WireGuardEndpoint| states.iter().find(|state| state.key == end.key);
     let finding = |(node, end): (&NodeId, &model::WireGuardEndpoint)| {
         let at = find(end).map_or_else(|| end.endpoint(), |state| state.endpoint);
-        if find(end).is_some_and(|state| state.answers) {
+        if find(end).is_some_and(|state| state.responded) {
             return Finding::ok("mesh", node.to_string(), format!("peer responds at {at}"));
         }
-        let heard = find(end).and_then(|state| state.heard);
-        let last = heard.map_or("no recent response".into(), |ms| format!("last response {} s ago", ms / 1000));
+        let last_handshake_age_ms = find(end).and_then(|state| state.last_handshake_age_ms);
+        let last = last_handshake_age_ms
+            .map_or("no recent response".into(), |ms| format!("last response {} s ago", ms / 1000));
         let advice = format!(
             "allow UDP port {} in both directions between the two nodes, and check that the peer's daemon is running and that its address is {}",
             at.port(),
@@ -152,7 +153,9 @@ pub fn check_container(member: &ContainerNetworkState) -> Vec<Finding> {
                 all.push(Finding::broken("container", name, message, &restart));
             }
         }
-        for family in on.ways_out.iter().filter(|family| *has_egress && !observed.default_routes.contains(family)) {
+        for family in
+            on.default_route_families.iter().filter(|family| *has_egress && !observed.default_routes.contains(family))
+        {
             let family_name = if *family == Family::V4 { "IPv4" } else { "IPv6" };
             all.push(Finding::broken("container", name, format!("no default route for {family_name}"), &restart));
         }
@@ -320,11 +323,11 @@ mod tests {
             mtu: None,
         };
         let peers: BTreeMap<_, _> = (1..=3).map(|n| (NodeId::from_random(n.into()), end(n))).collect();
-        let state = |n, heard| PeerState {
+        let state = |n, last_handshake_age_ms| PeerState {
             key: end(n).key,
             endpoint: end(n).endpoint(),
-            heard,
-            answers: heard.is_some_and(|heard| heard < 100),
+            last_handshake_age_ms,
+            responded: last_handshake_age_ms.is_some_and(|age| age < 100),
         };
         let found = check_mesh(&peers, &Ok(vec![state(1, Some(40)), state(2, Some(90_000))]));
         assert_eq!(
@@ -354,8 +357,8 @@ mod tests {
             mac: None,
             link_local: Vec::new(),
             sysctls: BTreeMap::new(),
-            ways_out: vec![Family::V4],
-            reach: net::plan::HostAccess::default(),
+            default_route_families: vec![Family::V4],
+            host_access: net::plan::HostAccess::default(),
         };
         type Change = fn(&mut NetnsState);
         let member = |change: Change| {

@@ -102,7 +102,7 @@ impl NetworkController {
         // Read the backends last. The caller compares them with the managers' view, so this gives the node the most
         // time to catch up.
         let serving = |endpoint: &ServiceEndpoint| {
-            endpoint.backends.iter().filter(|task| task.serves).map(|task| task.task).collect()
+            endpoint.backends.iter().filter(|task| task.is_serving).map(|task| task.task).collect()
         };
         let known = self.assignments();
         let known = known.endpoints.values().filter(|endpoint| is_selected(Some(endpoint.service)));
@@ -158,12 +158,12 @@ fn prepare_probe(
     let (id, client) =
         clients().find(|(_, client)| client.service != Some(endpoint.service)).or_else(|| clients().next())?;
     let own = address(client);
-    let serving: Vec<&Backend> = endpoint.backends.iter().filter(|backend| backend.serves).collect();
+    let serving: Vec<&Backend> = endpoint.backends.iter().filter(|backend| backend.is_serving).collect();
     let at = |backend: &Backend| {
         let here = backend.attachments.iter().find(|attachment| attachment.network == on.network)?;
         here.addresses.iter().copied().find(|address| Family::of(*address) == family)
     };
-    let reachable = |backend: &&&Backend| !network.apart && at(backend) != own;
+    let reachable = |backend: &&&Backend| !network.isolate_containers && at(backend) != own;
     let mut sent: BTreeSet<Echo> = BTreeSet::new();
     let mut tasks = BTreeMap::new();
     for backend in serving.iter().filter(reachable).take(MAX_PROBED_TASKS) {

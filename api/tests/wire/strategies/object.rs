@@ -33,7 +33,8 @@ prop_compose! {
         removed in btree_map(super::id(NodeId::from_random), timestamp(), 0..3),
         data_path_port in 1u16..,
         (firewall, level) in (firewall(), any::<u32>()),
-        (held, certified) in (btree_map(timestamp(), any::<u64>().prop_map(Duration::from_nanos), 0..3), timestamp()),
+        (outstanding_leases, certificates_expire_by) in
+            (btree_map(timestamp(), any::<u64>().prop_map(Duration::from_nanos), 0..3), timestamp()),
     ) -> Cluster {
         let (heartbeat, certificate_expiry) = (Duration::from_millis(heartbeat.into()), Duration::from_secs(expiry.into()));
         let data = |text: &str| SecretData::new(text.as_bytes().to_vec());
@@ -46,7 +47,7 @@ prop_compose! {
         });
         Cluster {
             id, meta, address_pools, spec: ClusterSpec { task_history, heartbeat, certificate_expiry, rebalance },
-            identity, removed, data_path_port, level, firewall, held, certified,
+            identity, removed, data_path_port, level, firewall, outstanding_leases, certificates_expire_by,
         }
     }
 }
@@ -80,14 +81,16 @@ prop_compose! {
         spec in service_spec(),
         spec_version in any::<u64>(),
         volumes_since in any::<u64>(),
-        (removing, held, rebalances) in any::<(bool, bool, bool)>(),
+        (removing, create_only, rebalances) in any::<(bool, bool, bool)>(),
         vips in few(vip()),
         ports in few(port_spec()),
         update in maybe(update_status()),
     ) -> Service {
         let endpoint = Endpoint { vips, ports };
         let previous = update.is_some().then(|| Box::new(PreviousSpec { spec: spec.clone(), spec_version }));
-        Service { id, meta, spec, spec_version, volumes_since, removing, held, endpoint, previous, update, rebalances }
+        Service {
+            id, meta, spec, spec_version, volumes_since, removing, create_only, endpoint, previous, update, rebalances,
+        }
     }
 }
 
@@ -128,9 +131,9 @@ prop_compose! {
     fn claim()(
         network in id(NetworkId::from_random), address in any::<IpAddr>(), node in id(NodeId::from_random),
         container in text(), ticket in any::<u64>(), since in any::<u64>(),
-        verdict in prop_oneof![Just(ReservationStatus::Open), Just(ReservationStatus::Granted), text().prop_map(ReservationStatus::Taken)],
+        status in prop_oneof![Just(ReservationStatus::Open), Just(ReservationStatus::Granted), text().prop_map(ReservationStatus::Taken)],
     ) -> AddressClaim {
-        AddressClaim { network, address, node, container, ticket, since, verdict }
+        AddressClaim { network, address, node, container, ticket, since, status }
     }
 }
 
@@ -287,10 +290,10 @@ prop_compose! {
         (driver, options) in (text(), labels()),
         gateways in few(any::<std::net::IpAddr>()),
         reserved in few(any::<std::net::IpAddr>()),
-        (foreign, claims) in (btree_map(id(NodeId::from_random), few(subnet()), 0..3), few(claim())),
+        (remote_prefixes, claims) in (btree_map(id(NodeId::from_random), few(subnet()), 0..3), few(claim())),
     ) -> NetworkAssignment {
         NetworkAssignment {
-            id, name, subnets, blocks, internal, attachable, fixed, driver, options, gateways, reserved, foreign,
+            id, name, subnets, blocks, internal, attachable, fixed, driver, options, gateways, reserved, remote_prefixes,
             claims,
         }
     }
@@ -299,9 +302,9 @@ prop_compose! {
 prop_compose! {
     fn endpoint_network()(
         network in id(NetworkId::from_random), vips in few(any::<IpAddr>()), aliases in texts(),
-        internal: bool, elsewhere: bool,
+        internal: bool, bypasses_host: bool,
     ) -> EndpointNetwork {
-        EndpointNetwork { network, vips, aliases, internal, elsewhere }
+        EndpointNetwork { network, vips, aliases, internal, bypasses_host }
     }
 }
 
@@ -311,9 +314,9 @@ prop_compose! {
         name in text(),
         node in id(NodeId::from_random),
         attachments in few(attachment()),
-        serves in any::<bool>(),
+        is_serving in any::<bool>(),
     ) -> Backend {
-        Backend { task, name, node, attachments, serves }
+        Backend { task, name, node, attachments, is_serving }
     }
 }
 
@@ -326,12 +329,14 @@ prop_compose! {
         networks in few(endpoint_network()),
         ports in few(port_spec()),
         backends in few(backend()),
-        lost in few(any::<IpAddr>()),
+        orphaned_addresses in few(any::<IpAddr>()),
         balancing in balancing(),
         version in any::<u64>(),
         labels in labels(),
     ) -> ServiceEndpoint {
-        ServiceEndpoint { service, name, labels, stack, mode, networks, ports, backends, lost, balancing, version }
+        ServiceEndpoint {
+            service, name, labels, stack, mode, networks, ports, backends, orphaned_addresses, balancing, version,
+        }
     }
 }
 

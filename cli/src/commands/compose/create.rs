@@ -51,25 +51,25 @@ pub struct CreateFlags {
 #[derive(Debug, Args)]
 pub struct CreateArgs {
     #[command(flatten)]
-    making: CreateFlags,
+    create_flags: CreateFlags,
     /// Services to create (default: all)
     services: Vec<String>,
 }
 
 /// Creates the application's containers without starting them.
 pub async fn create(host: &DaemonTarget, project: &ProjectArgs, args: CreateArgs) -> Result<()> {
-    consent::assume_yes(args.making.yes);
+    consent::assume_yes(args.create_flags.yes);
     let loaded = project.load(&args.services)?;
     let args = CreateArgs { services: loaded.project.expand(&args.services), ..args };
     let stack = loaded
-        .stack_with_providers(&args.services, false, &args.making.scale, host.dry_run, reject_provider_deps)
+        .stack_with_providers(&args.services, false, &args.create_flags.scale, host.dry_run, reject_provider_deps)
         .await?;
     let mut client = Client::connect_or_start(host).await?;
     let recreate_options = RecreateOptions { services: &args.services, ..RecreateOptions::default() };
     if host.dry_run {
-        return args.making.dry_run(&mut client, &loaded, stack, false, &recreate_options).await;
+        return args.create_flags.dry_run(&mut client, &loaded, stack, false, &recreate_options).await;
     }
-    let deployment = args.making.create(&mut client, &loaded, stack, false, &recreate_options).await?;
+    let deployment = args.create_flags.create(&mut client, &loaded, stack, false, &recreate_options).await?;
     let session = reporter::session(&client);
     let created =
         wait::until(&session, &deployment.stack.name, &deployment.keys, WaitCondition::Created, deployment.since);

@@ -46,17 +46,27 @@ pub async fn logs(host: &DaemonTarget, project: &ProjectArgs, args: LogsArgs) ->
     let slot = |container: &Container| container.task.as_ref().map(|task| task.slot);
     containers.retain(|container| args.index.is_none_or(|index| slot(container) == Some(index)));
     // As in Compose, the logs of a service with `attach: false` are shown only if it is named explicitly.
-    let silent = match args.services.is_empty() && project.has_file()? {
+    let unattached_services = match args.services.is_empty() && project.has_file()? {
         true => project.load_all_profiles()?.unattached_services(),
         false => BTreeSet::new(),
     };
-    containers.retain(|container| !silent.contains(containers::service(container)));
+    containers.retain(|container| !unattached_services.contains(containers::service(container)));
     let mut watch = open_watch(&mut client, &name, request.follow).await;
     let local_node = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner().node;
     let printer = LogPrinter::new(!args.no_log_prefix, !args.no_color);
     let (runs, labels, outputs) = (containers.iter().filter_map(last_run).collect(), Vec::new(), LogMux::new());
-    let mut reader =
-        LogReader { args, silent, client, project: name, local_node, request, runs, labels, outputs, printer };
+    let mut reader = LogReader {
+        args,
+        unattached_services,
+        client,
+        project: name,
+        local_node,
+        request,
+        runs,
+        labels,
+        outputs,
+        printer,
+    };
     reader.start(&containers, watch.is_some());
     let mut deadline = std::pin::pin!(wait_until(reader.request.until));
     // After the project watch ends, keep following the containers that still run, such as those of `compose run`, until
@@ -115,7 +125,7 @@ fn last_run(container: &Container) -> Option<(String, Timestamp)> {
 struct LogReader {
     args: LogsArgs,
     /// The services whose logs are hidden (`attach: false`).
-    silent: BTreeSet<String>,
+    unattached_services: BTreeSet<String>,
     client: Client,
     project: String,
     /// The ID of the local node.
@@ -156,7 +166,7 @@ impl LogReader {
     fn update(&mut self, view: &ProjectState) -> bool {
         let only = &self.args.services;
         let is_named = |owner: &str| only.is_empty() || only.iter().any(|name| name == owner);
-        let is_wanted = |owner: &str| is_named(owner) && !self.silent.contains(owner);
+        let is_wanted = |owner: &str| is_named(owner) && !self.unattached_services.contains(owner);
         let services: Vec<_> = view.services.iter().filter(|service| is_wanted(service.spec.owner())).collect();
         let keys: Vec<String> = services.iter().map(|service| service.spec.key().to_owned()).collect();
         let is_local = |task: &&Task| task.node.is_none_or(|node| node.to_string() == self.local_node);

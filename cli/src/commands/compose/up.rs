@@ -32,7 +32,7 @@ pub struct UpArgs {
     #[arg(long, value_name = "SECONDS")]
     wait_timeout: Option<u64>,
     #[command(flatten)]
-    making: CreateFlags,
+    create_flags: CreateFlags,
     /// Don't start the services that the named services depend on
     #[arg(long)]
     no_deps: bool,
@@ -86,7 +86,7 @@ pub struct UpArgs {
 
 /// Creates and starts the application.
 pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Result<()> {
-    consent::assume_yes(args.making.yes);
+    consent::assume_yes(args.create_flags.yes);
     let loaded = project.load(&args.services)?;
     if loaded.project.services.is_empty() && !loaded.all_resources {
         let reason = "no service selected: the Compose file has no service without a profile; enable a profile with --profile NAME";
@@ -96,11 +96,14 @@ pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Res
     let before = async |part: Stack, provider: &compose_spec::Provider| match args.no_start {
         true => reject_provider_deps(part, provider).await,
         false => {
-            args.making.start_provider_deps(&mut Client::connect_or_start(host).await?, &loaded, part, provider).await
+            args.create_flags
+                .start_provider_deps(&mut Client::connect_or_start(host).await?, &loaded, part, provider)
+                .await
         }
     };
-    let stack =
-        loaded.stack_with_providers(&args.services, args.no_deps, &args.making.scale, host.dry_run, before).await?;
+    let stack = loaded
+        .stack_with_providers(&args.services, args.no_deps, &args.create_flags.scale, host.dry_run, before)
+        .await?;
     if let Some(service) = &args.exit_code_from
         && !stack.services.iter().any(|spec| spec.key() == service)
     {
@@ -113,9 +116,9 @@ pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Res
     let (dependencies, volumes) = (args.always_recreate_deps, args.renew_anon_volumes);
     let recreate_options = RecreateOptions { services: &args.services, dependencies, volumes, timeout };
     if host.dry_run {
-        return args.making.dry_run(&mut client, &loaded, stack, !args.no_start, &recreate_options).await;
+        return args.create_flags.dry_run(&mut client, &loaded, stack, !args.no_start, &recreate_options).await;
     }
-    let deployment = args.making.create(&mut client, &loaded, stack, !args.no_start, &recreate_options).await?;
+    let deployment = args.create_flags.create(&mut client, &loaded, stack, !args.no_start, &recreate_options).await?;
     let condition = match (args.no_start, args.wait) {
         (true, _) => WaitCondition::Created,
         (_, true) => WaitCondition::Serving,
@@ -157,7 +160,7 @@ pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Res
     progress.stop_redrawing();
     foreground.wait_started(deployment.start(&session, &mut progress, condition)).await?;
     let Some(watching) = watching else { return foreground.run().await };
-    let quiet_build = args.making.quiet_build();
+    let quiet_build = args.create_flags.quiet_build();
     tokio::select! {
         ended = foreground.run() => ended,
         failed = watching.run(&mut client, &loaded, RebuildOptions { quiet: quiet_build, prune: true }) => failed,

@@ -102,7 +102,8 @@ fn add_summary(row: &mut Value, network: &Network) {
     vips.sort();
     let version = network.services.iter().map(|service| service.version).max();
     row["Attachments"] = json!(network.endpoints.len().to_string());
-    row["Backends"] = json!(format!("{}/{}", backends().filter(|backend| backend.serves).count(), backends().count()));
+    row["Backends"] =
+        json!(format!("{}/{}", backends().filter(|backend| backend.is_serving).count(), backends().count()));
     row["VIPs"] = json!(vips.join(" "));
     row["Version"] = json!(version.map(|version| version.to_string()).unwrap_or_default());
 }

@@ -41,10 +41,10 @@ impl Draft<'_> {
                 };
                 (known.ticket, known.container) = (report.ticket, report.container.clone());
             } else if let Some(report) = report.filter(|report| report.since == known.since)
-                && known.verdict == ReservationStatus::Open
+                && known.status == ReservationStatus::Open
                 && network.block_owner(known.address) == Some(node)
             {
-                known.verdict = match &report.verdict {
+                known.status = match &report.status {
                     ReservationStatus::Taken(holder) => ReservationStatus::Taken(self.on_node(holder, node)),
                     other => other.clone(),
                 };
@@ -63,7 +63,7 @@ impl Draft<'_> {
                 && claims.len() < NETWORK_CLAIMS_MAX
                 && own.insert(report.address)
             {
-                let verdict =
+                let status =
                     match (self.address_holder(network, report.address, node), network.block_owner(report.address)) {
                         (Some(holder), _) => ReservationStatus::Taken(holder),
                         // The node that owns the address block allocates from it locally, so only that node knows
@@ -71,7 +71,7 @@ impl Draft<'_> {
                         (None, Some(lessee)) if lessee != node => ReservationStatus::Open,
                         (None, _) => ReservationStatus::Granted,
                     };
-                claims.push(AddressClaim { since: self.version, verdict, ..report.clone() });
+                claims.push(AddressClaim { since: self.version, status, ..report.clone() });
             }
         }
         claims

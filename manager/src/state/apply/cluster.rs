@@ -32,11 +32,11 @@ impl Draft<'_> {
         if let Some(before) = self.state.cluster.as_ref().filter(|_| self.state.keeps_history()) {
             let ClusterSpec { heartbeat, certificate_expiry, .. } = before.spec;
             if cluster.spec.heartbeat < heartbeat {
-                cluster.held.retain(|until, lease| *until > now && *lease > heartbeat);
-                cluster.held.insert(now.plus(heartbeat + MAX_CLOCK_SKEW), heartbeat);
+                cluster.outstanding_leases.retain(|until, lease| *until > now && *lease > heartbeat);
+                cluster.outstanding_leases.insert(now.plus(heartbeat + MAX_CLOCK_SKEW), heartbeat);
             }
             if cluster.spec.certificate_expiry < certificate_expiry {
-                cluster.certified = cluster.certified.max(now.plus(certificate_expiry));
+                cluster.certificates_expire_by = cluster.certificates_expire_by.max(now.plus(certificate_expiry));
             }
         }
         self.state.cluster = Some(Cluster { meta: self.updated_meta(cluster.meta), ..cluster }.into());
@@ -303,7 +303,7 @@ impl Draft<'_> {
         // Keep removed nodes blocked past their certificates' expiry, because another manager's clock may be behind.
         let skew = if self.state.keeps_history() { MAX_CLOCK_SKEW } else { Duration::ZERO };
         cluster.removed.retain(|_, until| until.plus(skew) > now);
-        cluster.removed.insert(id, cluster.certified.max(now.plus(expiry)));
+        cluster.removed.insert(id, cluster.certificates_expire_by.max(now.plus(expiry)));
         let rules = cluster.firewall.rules().iter().filter(|rule| rule.clients.node != Some(id)).copied();
         cluster.firewall = rules.collect();
         self.put_cluster(cluster);

@@ -134,7 +134,7 @@ impl Draft<'_> {
         }
         // Below feature level 2, managers neither distinguish nodes nor treat 0.0.0.0 as all addresses.
         let is_exact = self.state.has_feature_level(2);
-        let clash = |held: &PortSpec, port: &PortSpec| clash(held, port, is_exact);
+        let ports_conflict = |held: &PortSpec, port: &PortSpec| ports_conflict(held, port, is_exact);
         // The current holder of each port. Ports are looked up by number, because each service may have thousands.
         let ports = &service.spec.ports;
         let mut holders: Vec<Option<&Service>> = vec![None; ports.len()];
@@ -142,7 +142,7 @@ impl Draft<'_> {
         for (index, port) in ports.iter().enumerate() {
             let Some(number) = port.published else { continue };
             let same = wanted.entry((port.protocol, number)).or_default();
-            holders[index] = same.iter().any(|before| clash(&ports[*before], port)).then_some(service);
+            holders[index] = same.iter().any(|before| ports_conflict(&ports[*before], port)).then_some(service);
             same.push(index);
         }
         if wanted.is_empty() {
@@ -154,7 +154,10 @@ impl Draft<'_> {
                 let Some(number) = held.published else { continue };
                 for index in wanted.get(&(held.protocol, number)).into_iter().flatten() {
                     let is_free = holders[*index].is_none();
-                    if is_free && clash(held, &ports[*index]) && (!is_allocated || requests_port(&other.spec, held)) {
+                    if is_free
+                        && ports_conflict(held, &ports[*index])
+                        && (!is_allocated || requests_port(&other.spec, held))
+                    {
                         holders[*index] = Some(other);
                     }
                 }
@@ -195,7 +198,7 @@ fn may_share_node(one: &ServiceSpec, other: &ServiceSpec) -> bool {
     places.is_none_or(|(one, other)| one == other)
 }
 
-fn clash(held: &PortSpec, port: &PortSpec, is_exact: bool) -> bool {
+fn ports_conflict(held: &PortSpec, port: &PortSpec, is_exact: bool) -> bool {
     let apart = match is_exact {
         true => !model::addresses_conflict(held.host_ip, port.host_ip),
         false => matches!((held.host_ip, port.host_ip), (Some(held), Some(port)) if held != port),

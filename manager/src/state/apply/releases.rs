@@ -103,7 +103,8 @@ impl Draft<'_> {
     fn is_completed_one_off(&self, service: &Service) -> bool {
         let is_present = |task: &&model::Task| task.is_live() && task.spec_version == service.spec_version;
         let tasks: Vec<_> = self.state.tasks_of(service.id).filter(is_present).collect();
-        let ends = service.spec.mode.is_job() || self.state.is_awaited(service) && service.spec.step_of.is_none();
+        let ends = service.spec.mode.is_job()
+            || self.state.has_completion_dependents(service) && service.spec.step_of.is_none();
         // A job may not have created all of its tasks yet.
         let least = service.spec.mode.slots().unwrap_or(1).max(1) as usize;
         ends && tasks.len() >= least && tasks.iter().all(|task| task.status.state == TaskState::Complete)

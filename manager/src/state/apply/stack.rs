@@ -204,13 +204,13 @@ impl Draft<'_> {
             Recreate::Never => false,
         };
         let id = before.id;
-        let held = apply.no_start || before.held && !apply.start_stopped;
+        let create_only = apply.no_start || before.create_only && !apply.start_stopped;
         let is_paused = before.update.as_ref().is_some_and(|update| update.state.is_paused());
-        if recreate || before.removing || before.held != held || before.spec != spec || is_paused {
+        if recreate || before.removing || before.create_only != create_only || before.spec != spec || is_paused {
             let after = self.with_new_spec(before, spec, recreate);
             let renews = recreate && apply.renew_volumes;
             let volumes_since = if renews { after.spec_version } else { after.volumes_since };
-            self.put_service(Service { volumes_since, removing: false, held, ..after });
+            self.put_service(Service { volumes_since, removing: false, create_only, ..after });
         }
         Ok(recreate.then_some(id))
     }

@@ -153,7 +153,7 @@ impl Draft<'_> {
             return;
         }
         if action != IntentAction::Stop {
-            self.clear_held(task.service);
+            self.clear_create_only(task.service);
         }
         if task.status.state.is_terminal() {
             if action != IntentAction::Stop {
@@ -174,10 +174,10 @@ impl Draft<'_> {
         }
     }
 
-    /// Clears a service's `held` flag (created but not started) once a user starts one of its tasks.
-    fn clear_held(&mut self, service: ServiceId) {
-        if let Some(service) = self.state.services.get(&service).filter(|service| service.held).cloned() {
-            self.put_service(Service { held: false, ..service });
+    /// Clears a service's `create_only` flag (created but not started) once a user starts one of its tasks.
+    fn clear_create_only(&mut self, service: ServiceId) {
+        if let Some(service) = self.state.services.get(&service).filter(|service| service.create_only).cloned() {
+            self.put_service(Service { create_only: false, ..service });
         }
     }
 

@@ -13,8 +13,8 @@ use url::Url;
 use super::scripted::{Server, content, json, response};
 use super::{Fault, Image, faulty_server, image, reporter, settings};
 use crate::client::http::HttpClient;
+use crate::client::peer_selection::MinimumRate;
 use crate::client::repository::Repository;
-use crate::client::search::MinimumRate;
 use crate::client::{Error, PullRequest, Registries, Result, Settings, tls};
 
 fn name(image: &Image) -> Reference {

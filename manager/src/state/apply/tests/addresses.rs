@@ -44,14 +44,14 @@ fn claim_of(world: &TestCluster, number: u128) -> Option<AddressClaim> {
 /// Has a node claim an address, falsely reporting the claim as granted. Returns the resulting verdict.
 fn claim_address(world: &mut TestCluster, number: u128, address: IpAddr, ticket: u64) -> Option<ReservationStatus> {
     let claim = AddressClaim::new(front(world).id, address, node(number), "db".into(), ticket);
-    report_claims(world, number, vec![AddressClaim { verdict: Granted, ..claim }]);
-    claim_of(world, number).map(|claim| claim.verdict)
+    report_claims(world, number, vec![AddressClaim { status: Granted, ..claim }]);
+    claim_of(world, number).map(|claim| claim.status)
 }
 
 /// Returns whether node 3 has a host route for `address` to node 1.
 fn is_routed(world: &TestCluster, address: IpAddr) -> bool {
     let assigned = assignments(&world.state, node(3));
-    assigned.networks[&front(world).id].foreign[&node(1)].contains(&IpSubnet::new(address, 32).unwrap())
+    assigned.networks[&front(world).id].remote_prefixes[&node(1)].contains(&IpSubnet::new(address, 32).unwrap())
 }
 
 fn web(ipv4_address: Option<IpAddr>) -> model::Stack {
@@ -85,7 +85,7 @@ fn static_ip_in_another_nodes_block_needs_that_nodes_approval() {
     let mut world = cluster();
     let address = front(&world).leases[&node(2)][0].nth(5).unwrap();
     assert_eq!(claim_address(&mut world, 1, address, 1), Some(Open));
-    let answer = |world: &TestCluster, verdict| vec![AddressClaim { verdict, ..claim_of(world, 1).unwrap() }];
+    let answer = |world: &TestCluster, status| vec![AddressClaim { status, ..claim_of(world, 1).unwrap() }];
     let (yes, no) = (answer(&world, Granted), answer(&world, Taken("container x".into())));
     for (number, response, is) in [(1, &yes, false), (3, &yes, false), (2, &yes, true), (2, &no, true)] {
         report_claims(&mut world, number, response.clone());
@@ -97,7 +97,7 @@ fn static_ip_in_another_nodes_block_needs_that_nodes_approval() {
     assert!(!is_routed(&world, address), "the address may have been allocated since that response");
     let no = answer(&world, Taken("container x".into()));
     report_claims(&mut world, 2, no);
-    assert_eq!(claim_of(&world, 1).unwrap().verdict, Taken("container x on node host2".into()));
+    assert_eq!(claim_of(&world, 1).unwrap().status, Taken("container x on node host2".into()));
 }
 
 #[test]

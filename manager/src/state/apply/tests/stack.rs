@@ -327,12 +327,12 @@ fn no_start_creates_tasks_that_stay_stopped_until_started() {
     let (ids, web) = (world.ids, world.task("web"));
     world.apply([Command::SetIntent { tasks: vec![web.id], action: IntentAction::Start, ids }]);
     world.reconcile();
-    assert!(!world.service("web").held && world.service("db").held, "each service is started separately");
+    assert!(!world.service("web").create_only && world.service("db").create_only, "each service is started separately");
     assert_eq!(world.task("web").desired, TaskState::Ready, "web still waits for db");
     assert_eq!(world.service("web").endpoint.ports.len(), 1);
     world.up_with(app("one"), |apply| apply.start_stopped = true).unwrap();
     world.converge();
-    assert!(!world.service("db").held && !world.task("db").intent.stopped);
+    assert!(!world.service("db").create_only && !world.task("db").intent.stopped);
     assert_eq!(world.task("web").status.state, TaskState::Running);
     // Running services keep running and keep their ports. Changed services are recreated but not started.
     world.up_with(app("two"), |apply| apply.no_start = true).unwrap();

@@ -213,7 +213,7 @@ pub fn state() -> State {
         spec_version: 14,
         volumes_since: 0,
         removing: true,
-        held: false,
+        create_only: false,
         rebalances: false,
         endpoint: endpoint(),
     });
@@ -317,15 +317,15 @@ pub fn rebalance_state() -> State {
 /// Returns the state of a cluster whose heartbeat period was shortened.
 pub fn shortened_heartbeat_state() -> State {
     let mut state = cluster_state();
-    let held = [(Timestamp(12), std::time::Duration::from_secs(60))].into();
-    state.cluster_mut().held = held;
+    let outstanding_leases = [(Timestamp(12), std::time::Duration::from_secs(60))].into();
+    state.cluster_mut().outstanding_leases = outstanding_leases;
     state
 }
 
-/// Returns a state with an applied request ID and the cluster's `certified` timestamp set.
+/// Returns a state with an applied request ID and the cluster's `certificates_expire_by` timestamp set.
 pub fn request_state() -> State {
     let mut state = cluster_state();
-    state.cluster_mut().certified = Timestamp(13);
+    state.cluster_mut().certificates_expire_by = Timestamp(13);
     state.requests.add(14);
     state
 }
