@@ -1,0 +1,62 @@
+# The test host and its daemon. Sourced by `run` and by every scenario, inside the host's namespaces.
+#
+# ENGINE is `docker` or `orca`, and HOST_DIR holds the daemon's state, socket and log.
+
+# Configures the new namespaces as a host at 10.98.0.1, on a LAN whose router and DNS server is 10.98.0.254.
+create_host() {
+  hostname testhost
+  mount -t tmpfs tmpfs /run
+  # sysfs shows the interfaces of the network namespace that mounted it.
+  mkdir "$HOST_DIR/cgroup"
+  mount --rbind /sys/fs/cgroup "$HOST_DIR/cgroup"
+  mount -t sysfs sysfs /sys
+  mount --move "$HOST_DIR/cgroup" /sys/fs/cgroup
+  printf 'nameserver 10.98.0.254\n' >"$HOST_DIR/resolv.conf"
+  mount --bind "$HOST_DIR/resolv.conf" /etc/resolv.conf
+  printf '127.0.0.1\tlocalhost\n10.98.0.1\ttesthost\n' >"$HOST_DIR/hosts"
+  mount --bind "$HOST_DIR/hosts" /etc/hosts
+
+  ip netns add lan
+  ip link add eth0 type veth peer name eth0 netns lan
+  ip address add 10.98.0.1/24 dev eth0
+  ip -n lan address add 10.98.0.254/24 dev eth0
+  for link in lo eth0; do ip link set $link up && ip -n lan link set $link up; done
+  ip route add default via 10.98.0.254
+}
+
+# start_daemon [FLAG...]: starts the daemon and waits until it responds.
+start_daemon() {
+  local command
+  if [ "$ENGINE" = docker ]; then
+    echo '{}' >"$HOST_DIR/daemon.json"
+    command=(dockerd --config-file "$HOST_DIR/daemon.json" --data-root "$HOST_DIR/data" --exec-root /run/docker
+      --pidfile /run/docker.pid --host "$DOCKER_HOST" --cgroup-parent "/${HOST_DIR##*/}"
+      --default-ulimit nofile=1024:4096)
+  else
+    command=(env ORCA_NO_DEMO_IMAGE=true "$ORCA" daemon --data-dir "$HOST_DIR/data" --run-dir /run/orca)
+  fi
+  # The subshell makes the daemon a child of PID 1, so that a scenario's `wait` does not wait for it.
+  (cd / && { setsid "${command[@]}" "$@" >>"$HOST_DIR/daemon.log" 2>&1 </dev/null & echo $! >"$HOST_DIR/daemon.pid"; })
+  retry docker ps || { tail "$HOST_DIR/daemon.log" >&2; return 1; }
+}
+
+# stop_daemon [SIGNAL]: stops the daemon and waits until it has exited.
+stop_daemon() {
+  local pid
+  pid=$(cat "$HOST_DIR/daemon.pid")
+  touch "$HOST_DIR/daemon.changed"
+  kill "-${1:-TERM}" "$pid" 2>/dev/null || return 0
+  retry sh -c "! grep -qs '^State:.[^Z]' /proc/$pid/status"
+}
+
+# retry COMMAND...: runs the command silently until it succeeds. Fails after 60 seconds.
+retry() {
+  local deadline=$((SECONDS + 60))
+  until "$@" >/dev/null 2>&1; do
+    if ((SECONDS > deadline)); then
+      echo "timed out waiting for: $*"
+      return 1
+    fi
+    sleep 0.2
+  done
+}

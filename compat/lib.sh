@@ -1,0 +1,28 @@
+# Functions for scenarios. See README.md.
+. "$COMPAT_DIR/host.sh"
+
+# status COMMAND...: runs the command without output and prints its exit code.
+status() {
+  "$@" >&2
+  echo "exit $?"
+}
+
+# quiet COMMAND...: runs the command without output. Prints a line only if it fails.
+quiet() { "$@" >&2 || echo "failed with $?: $*"; }
+
+# lan COMMAND...: runs the command on another machine of the host's LAN, 10.98.0.254.
+lan() { ip netns exec lan "$@"; }
+
+# use_image NAME: imports a root file system of scripts/rootfs as the image NAME.
+use_image() {
+  local archive=$COMPAT_CACHE/images/$1.tar
+  mkdir -p "$COMPAT_CACHE/images"
+  (flock 9 && { [ -e "$archive" ] || "$COMPAT_DIR/../scripts/rootfs" "$COMPAT_CACHE/images" "$1" >&2; }) 9>"$archive.lock"
+  quiet docker import -c 'CMD ["sh"]' "$archive" "$1"
+}
+
+# build_image NAME: builds the Dockerfile on standard input, with the current directory as the context.
+build_image() { quiet docker build -q -t "$1" -f - .; }
+
+# has_state CONTAINER TEMPLATE VALUE: succeeds if the template, such as '{{.State.Status}}', has this value.
+has_state() { [ "$(docker inspect -f "$2" "$1")" = "$3" ]; }
