@@ -33,7 +33,7 @@ impl MembershipApi {
         let (cluster, identity) = self.require_swarm()?;
         let is_join = !matches!(caller, Caller::Node { .. }) && !request.secret.is_empty();
         let Grant { node, role, change } = match caller {
-            _ if is_join => self.join(role_of(&identity, &request.secret)?, request, key)?,
+            _ if is_join => self.join(verify_join_token(&identity, &request.secret)?, request, key)?,
             Caller::Node { node, role } => self.renew((node, role), request, key)?,
             Caller::Local | Caller::Anonymous => self.renew_expired(request, &key)?,
         };
@@ -130,7 +130,7 @@ fn requested_node(request: &IssueNodeCertificateRequest) -> Result<NodeId, Statu
     request.node.parse().map_err(|error: model::ParseIdError| Status::invalid_argument(error.to_string()))
 }
 
-fn role_of(identity: &RootCa, secret: &[u8]) -> Result<NodeRole, Status> {
+fn verify_join_token(identity: &RootCa, secret: &[u8]) -> Result<NodeRole, Status> {
     // Compare digests, so that timing reveals nothing about the secret.
     let hash = |secret: &[u8]| digest(&SHA256, secret).as_ref().to_vec();
     let is = |role| hash(identity.secret(role).reveal()) == hash(secret);
